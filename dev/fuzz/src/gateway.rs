@@ -9,8 +9,8 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use prost::Message;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 use quorate_api::client::auth::Credentials;
-use quorate_api::gateway::json::{self, Written};
-use quorate_api::gateway::objects::Objects;
+use quorate_api::gateway::json::{self, AsJson};
+use quorate_api::gateway::objects::ObjectReader;
 use quorate_api::gateway::{Routes, headers, web_socket};
 
 use crate::{Verdict, refused};
@@ -45,7 +45,7 @@ pub fn body(input: &[u8]) -> Verdict {
 /// Returns the objects of a body that arrives in chunks of this size. Also returns the error if parsing stopped before the end.
 fn cut(body: &[u8], piece_bytes: usize) -> (Vec<Bytes>, Option<String>) {
     let pieces: Vec<_> = body.chunks(piece_bytes.max(1)).map(|piece| Ok(Bytes::copy_from_slice(piece))).collect();
-    let mut objects = Objects::new(Box::pin(stream::iter(pieces)), LIMIT_BYTES);
+    let mut objects = ObjectReader::new(Box::pin(stream::iter(pieces)), LIMIT_BYTES);
     let mut found = Vec::new();
     loop {
         match block_on(objects.next()) {
@@ -58,7 +58,7 @@ fn cut(body: &[u8], piece_bytes: usize) -> (Vec<Bytes>, Option<String>) {
 
 fn check_message(kind: &MessageDescriptor, message: &DynamicMessage) -> Verdict {
     let encoded = message.encode_to_vec();
-    let text = serde_json::to_vec(&Written(message)).expect("what was read can be written");
+    let text = serde_json::to_vec(&AsJson(message)).expect("what was read can be written");
     let again = json::read(kind.clone(), &text).expect("what was written can be read");
     assert_eq!(again.encode_to_vec(), encoded, "{}", text.escape_ascii());
     // Protobuf's decoder rejects messages that are nested too deeply. In the server, the client gets this error from the service.
@@ -83,11 +83,11 @@ pub fn headers(input: &[u8]) -> Verdict {
     }
     let metadata = headers::metadata(&headers);
     assert!(metadata.as_ref().keys().all(|name| !name.as_str().starts_with("grpc-")), "{metadata:?}");
-    let marked = headers::marked(&metadata);
+    let marked = headers::from_metadata(&metadata);
     assert_eq!(headers::metadata(&marked).into_headers(), metadata.clone().into_headers());
 
-    let _ = Credentials::of(&metadata, &tonic::Extensions::new());
-    let _ = (web_socket::is_asked_for(&headers), web_socket::token(&headers));
+    let _ = Credentials::from_parts(&metadata, &tonic::Extensions::new());
+    let _ = (web_socket::is_upgrade(&headers), web_socket::token(&headers));
     match headers::timeout(&headers) {
         Ok(_) if headers.is_empty() => Verdict::Refused,
         Ok(_) => Verdict::Taken,

@@ -1,6 +1,6 @@
 //! The servers of the client, peer and metrics ports. This crate is internal to Quorate's binaries.
 //!
-//! - [`listener`] accepts connections, and [`kind`] detects which requests are gRPC calls.
+//! - [`listener`] accepts connections, and [`content_type`] detects which requests are gRPC calls.
 //! - [`client`] serves etcd's gRPC API, and [`gateway`] the same calls as JSON.
 //! - [`peer`] serves the other members.
 //! - [`admin`] serves health, metrics and version.
@@ -10,12 +10,12 @@
 pub mod admin;
 pub mod client;
 pub mod gateway;
-pub mod kind;
+pub mod content_type;
 pub mod listener;
 pub mod peer;
 pub mod status;
 mod timeout;
-mod turns;
+mod coop;
 pub mod waiting;
 
 #[doc(hidden)]

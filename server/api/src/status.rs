@@ -23,7 +23,7 @@ pub enum Invalid {
 }
 
 pub fn invalid(reason: Invalid) -> Status {
-    let text = match reason {
+    let message = match reason {
         Invalid::EmptyKey => "etcdserver: key is not provided",
         Invalid::ValueProvided => "etcdserver: value is provided",
         Invalid::LeaseProvided => "etcdserver: lease is provided",
@@ -32,7 +32,7 @@ pub fn invalid(reason: Invalid) -> Status {
         Invalid::SortOption => "etcdserver: invalid sort option",
         Invalid::EmptyOp => "etcdserver: key not found",
     };
-    Status::new(Code::InvalidArgument, text)
+    Status::new(Code::InvalidArgument, message)
 }
 
 /// Reasons to refuse a request about a downgrade of the cluster.
@@ -46,7 +46,7 @@ pub enum DowngradeRefusal {
 }
 
 pub fn downgrade(reason: DowngradeRefusal) -> Status {
-    let (code, text) = match reason {
+    let (code, message) = match reason {
         DowngradeRefusal::Format => (Code::InvalidArgument, "etcdserver: wrong downgrade target version format"),
         DowngradeRefusal::Target => (Code::InvalidArgument, "etcdserver: invalid downgrade target version"),
         DowngradeRefusal::VersionUnknown => {
@@ -57,7 +57,7 @@ pub fn downgrade(reason: DowngradeRefusal) -> Status {
         }
         DowngradeRefusal::NoneInFlight => (Code::FailedPrecondition, "etcdserver: no inflight downgrade job"),
     };
-    Status::new(code, text)
+    Status::new(code, message)
 }
 
 /// Returns the status for an unknown action in a downgrade request. etcd doesn't give it a specific code either.
@@ -66,7 +66,7 @@ pub fn unknown_method() -> Status {
 }
 
 pub fn refusal(refusal: Refusal) -> Status {
-    let (code, text) = match refusal {
+    let (code, message) = match refusal {
         Refusal::KeyNotFound => (Code::InvalidArgument, "etcdserver: key not found"),
         Refusal::Compacted => (Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted"),
         Refusal::FutureRevision => (Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision"),
@@ -80,12 +80,12 @@ pub fn refusal(refusal: Refusal) -> Status {
             return Status::new(Code::Unimplemented, format!("etcdserver: {what} is not supported"));
         }
     };
-    Status::new(code, text)
+    Status::new(code, message)
 }
 
 pub fn auth(reason: store::auth::Refusal) -> Status {
     use store::auth::Refusal;
-    let (code, text) = match reason {
+    let (code, message) = match reason {
         Refusal::NotEnabled => (Code::FailedPrecondition, "etcdserver: authentication is not enabled"),
         Refusal::RootUserMissing => (Code::FailedPrecondition, "etcdserver: root user does not exist"),
         Refusal::RootRoleMissing => (Code::FailedPrecondition, "etcdserver: root user does not have root role"),
@@ -110,7 +110,7 @@ pub fn auth(reason: store::auth::Refusal) -> Status {
         Refusal::InvalidManagement => (Code::InvalidArgument, "etcdserver: invalid auth management"),
         Refusal::OldRevision => (Code::InvalidArgument, "etcdserver: revision of auth store is old"),
     };
-    Status::new(code, text)
+    Status::new(code, message)
 }
 
 /// Returns the status for a login on a member that can't sign tokens, because it has only the public key.
@@ -138,7 +138,7 @@ pub fn store(error: store::Error) -> Status {
 }
 
 pub fn raft(error: consensus::Error) -> Status {
-    let (code, text) = match error {
+    let (code, message) = match error {
         consensus::Error::Refused(reason) => return refusal(reason),
         consensus::Error::Timeout => (Code::Unavailable, "etcdserver: request timed out"),
         consensus::Error::NoLeader | consensus::Error::LeaderFailed => {
@@ -162,11 +162,11 @@ pub fn raft(error: consensus::Error) -> Status {
         consensus::Error::Leader(status) => return *status,
         consensus::Error::Stopped => return stopped(),
     };
-    Status::new(code, text)
+    Status::new(code, message)
 }
 
 fn change_refusal(refusal: ChangeRefusal) -> Status {
-    let text = match refusal {
+    let message = match refusal {
         ChangeRefusal::IdExists => "etcdserver: member ID already exist",
         ChangeRefusal::PeerUrlExists => "etcdserver: Peer URLs already exists",
         ChangeRefusal::NotFound | ChangeRefusal::IdRemoved => return Status::not_found("etcdserver: member not found"),
@@ -184,7 +184,7 @@ fn change_refusal(refusal: ChangeRefusal) -> Status {
         ChangeRefusal::Running => return Status::already_exists("the member is running"),
         ChangeRefusal::CommittedMissing { .. } => return Status::data_loss(refusal.to_string()),
     };
-    Status::failed_precondition(text)
+    Status::failed_precondition(message)
 }
 
 pub fn bad_member_urls() -> Status {
@@ -205,7 +205,7 @@ pub fn not_for_learner() -> Status {
 
 /// Replaces the code of a status with `Unknown` and keeps the message. etcd's Lock and Election services do this with the errors
 /// of the services that they call.
-pub fn of_inner_call(status: Status) -> Status {
+pub fn erase_code(status: Status) -> Status {
     Status::new(Code::Unknown, status.message())
 }
 
@@ -229,7 +229,7 @@ pub fn leader_not_given() -> Status {
 pub fn json(error: JsonError) -> Status {
     match error {
         JsonError::TooLarge(_) => Status::resource_exhausted(error.to_string()),
-        JsonError::Incomplete | JsonError::NoObject(_) | JsonError::NoMessage(_) | JsonError::Body(_) => {
+        JsonError::Incomplete | JsonError::NotAnObject(_) | JsonError::InvalidMessage(_) | JsonError::Body(_) => {
             Status::invalid_argument(error.to_string())
         }
     }
@@ -241,14 +241,14 @@ mod tests {
 
     #[test]
     fn status_codes_and_messages_match_etcd() {
-        for (status, code, text) in [
+        for (status, code, message) in [
             (refusal(Refusal::Compacted), Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted"),
             (refusal(Refusal::LeaseNotFound), Code::NotFound, "etcdserver: requested lease not found"),
             (refusal(Refusal::NoSpace), Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
             (raft(consensus::Error::NotLeader), Code::FailedPrecondition, "etcdserver: not leader"),
             (invalid(Invalid::EmptyKey), Code::InvalidArgument, "etcdserver: key is not provided"),
         ] {
-            assert_eq!((status.code(), status.message()), (code, text));
+            assert_eq!((status.code(), status.message()), (code, message));
         }
     }
 }

@@ -34,10 +34,10 @@ pub const WATCH: &str = "http://member/watch";
 pub const SLOW: &str = "http://member/slow";
 pub const QUICK: &str = "http://member/quick";
 
-type Part = Result<Frame<Bytes>, Infallible>;
+type BodyFrame = Result<Frame<Bytes>, Infallible>;
 
 /// Creates a request. Its body consists of everything sent on the channel, and ends when the sender is dropped.
-pub fn request(uri: &str) -> (mpsc::Sender<Part>, Request<StreamBody<ReceiverStream<Part>>>) {
+pub fn request(uri: &str) -> (mpsc::Sender<BodyFrame>, Request<StreamBody<ReceiverStream<BodyFrame>>>) {
     let (sender, parts) = mpsc::channel(1);
     (sender, Request::post(uri).body(StreamBody::new(ReceiverStream::new(parts))).unwrap())
 }
@@ -48,20 +48,20 @@ pub fn options() -> Options {
         keepalive_interval: None,
         keepalive_timeout: Duration::from_secs(20),
         reuse_port: false,
-        drain: Duration::ZERO,
+        drain_timeout: Duration::ZERO,
     }
 }
 
-/// Starts a listener on a Unix domain socket in `folder`, and connects to it.
-pub async fn connect(folder: &Path) -> UnixStream {
-    let socket = folder.join("socket");
+/// Starts a listener on a Unix domain socket in `dir`, and connects to it.
+pub async fn connect(dir: &Path) -> UnixStream {
+    let socket = dir.join("socket");
     let url = Url::parse(&format!("unix://{}", socket.display())).unwrap();
     let listener = Listener::bind_all(&[url], None, &options()).await.unwrap().remove(0);
-    tokio::spawn(listener.serve(answer, Arc::new(Semaphore::new(1)), Arc::<Totals>::default, CancellationToken::new()));
+    tokio::spawn(listener.serve(handle, Arc::new(Semaphore::new(1)), Arc::<Totals>::default, CancellationToken::new()));
     UnixStream::connect(&socket).await.unwrap()
 }
 
-fn answer(
+fn handle(
     request: Request<hyper::body::Incoming>,
     _: &Totals,
 ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
@@ -75,7 +75,7 @@ fn answer(
 }
 
 /// Reads frames until `count` of them were of type `kind`, and returns the bytes of all frames read.
-pub async fn frames(from: &mut (impl AsyncRead + Unpin), kind: u8, mut count: usize) -> Vec<u8> {
+pub async fn read_frames(from: &mut (impl AsyncRead + Unpin), kind: u8, mut count: usize) -> Vec<u8> {
     let mut bytes = Vec::new();
     while count > 0 {
         let start = bytes.len();
@@ -90,7 +90,7 @@ pub async fn frames(from: &mut (impl AsyncRead + Unpin), kind: u8, mut count: us
 }
 
 /// Forwards all bytes from `from` to `to` in the background, including the end of the stream.
-pub fn release(mut from: impl AsyncRead + Unpin + Send + 'static, mut to: impl AsyncWrite + Unpin + Send + 'static) {
+pub fn spawn_copy(mut from: impl AsyncRead + Unpin + Send + 'static, mut to: impl AsyncWrite + Unpin + Send + 'static) {
     tokio::spawn(async move {
         // Ignore errors: if the connection fails, the test's client notices it.
         let _ = tokio::io::copy(&mut from, &mut to).await;
@@ -99,18 +99,18 @@ pub fn release(mut from: impl AsyncRead + Unpin + Send + 'static, mut to: impl A
 }
 
 /// Returns a Unix socket in this directory, and its listener.
-pub async fn listen_in(folder: &Path) -> (PathBuf, Vec<Listener>) {
-    let socket = folder.join("socket");
+pub async fn listen_in(dir: &Path) -> (PathBuf, Vec<Listener>) {
+    let socket = dir.join("socket");
     let url = Url::parse(&format!("unix://{}", socket.display())).unwrap();
     (socket, Listener::bind_all(&[url], None, &options()).await.unwrap())
 }
 
 /// Sends a GET request with this content type, and returns the response.
-pub async fn ask(socket: &Path, path: &str, kind: &str) -> String {
+pub async fn http_get(socket: &Path, path: &str, kind: &str) -> String {
     let mut stream = UnixStream::connect(socket).await.unwrap();
     let request = format!("GET {path} HTTP/1.0\r\nHost: member\r\nContent-Type: {kind}\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
 }

@@ -6,8 +6,8 @@ use http::HeaderValue;
 
 pub const HEADER: &str = "grpc-timeout";
 
-pub fn parse(given: &HeaderValue) -> Option<Duration> {
-    let text = given.to_str().ok()?;
+pub fn parse(value: &HeaderValue) -> Option<Duration> {
+    let text = value.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     if digits.len() > 8 || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
         return None;

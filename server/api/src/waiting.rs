@@ -17,14 +17,14 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::admin::{self, Admin};
-use super::kind::is_grpc;
-use super::listener::{Listener, unread};
+use super::content_type::is_grpc;
+use super::listener::{Listener, drain};
 use super::peer;
 
 /// Maximum number of concurrent connections. Every request gets an immediate response.
-const CONNECTIONS: usize = 1000;
+const MAX_CONNECTIONS: usize = 1000;
 
-type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
 /// Why the member can't start yet. `/livez` succeeds, because a restart wouldn't help. `/readyz` reports the reason.
 pub enum Waiting {
@@ -55,7 +55,7 @@ impl admin::Probe for Waiting {
         Vec::new()
     }
 
-    fn damage(&self) -> Option<String> {
+    fn corruption(&self) -> Option<String> {
         Some(match self {
             Self::Replacement { reason } => {
                 format!("the member waits until the others have replaced it, because it has lost data: {reason}")
@@ -92,38 +92,38 @@ impl admin::Probe for Waiting {
 
 /// Serves probes and rejects client requests until `work` completes, then returns its output. The listeners stay
 /// usable.
-pub async fn answer_during<'a, T>(
+pub async fn serve_probes_during<'a, T>(
     work: impl Future<Output = T>,
     listeners: impl Iterator<Item = &'a Listener>,
     admin: &Admin<Waiting>,
-    access: admin::Access,
+    access: admin::AccessRules,
 ) -> T {
     let access = axum::middleware::from_fn_with_state(access, admin::check_access);
     let refusal = admin.probe.refusal();
     // Fallback for the JSON gateway and unknown paths.
     let refuse = move || std::future::ready(admin::plain_error(StatusCode::SERVICE_UNAVAILABLE, refusal));
     let router = admin.metrics_router().merge(admin.version_router()).fallback(refuse).layer(access);
-    serve_during(work, listeners, move |request, _: &Totals| answer(request, &router, refusal)).await
+    serve_during(work, listeners, move |request, _: &Totals| handle(request, &router, refusal)).await
 }
 
 /// Returns a peer port handler that serves `process_id` and rejects everything else.
-pub fn answer_peers(process_id: ProcessId) -> impl Fn(Request<Incoming>, &Totals) -> Answer + Clone + Send + Sync {
+pub fn peer_handler(process_id: ProcessId) -> impl Fn(Request<Incoming>, &Totals) -> ResponseFuture + Clone + Send + Sync {
     const REFUSAL: &str = "this member takes no part in its cluster yet";
     let refuse = || std::future::ready(admin::plain_error(StatusCode::SERVICE_UNAVAILABLE, REFUSAL));
     let router = peer::process_route(process_id).fallback(refuse);
-    move |request, _| answer(request, &router, REFUSAL)
+    move |request, _| handle(request, &router, REFUSAL)
 }
 
 /// Passes the requests on the listeners to `serve` until `work` is done, and returns its output.
 pub async fn serve_during<'a, T>(
     work: impl Future<Output = T>,
     listeners: impl Iterator<Item = &'a Listener>,
-    serve: impl Fn(Request<Incoming>, &Totals) -> Answer + Clone + Send + Sync + 'static,
+    serve: impl Fn(Request<Incoming>, &Totals) -> ResponseFuture + Clone + Send + Sync + 'static,
 ) -> T {
     let stop = CancellationToken::new();
-    let connections = Arc::new(Semaphore::new(CONNECTIONS));
+    let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let served = listeners
-        .map(|listener| listener.serve_for_now(serve.clone(), connections.clone(), Arc::default, stop.clone()));
+        .map(|listener| listener.serve_temporarily(serve.clone(), connections.clone(), Arc::default, stop.clone()));
     let working = async {
         let output = work.await;
         stop.cancel();
@@ -133,10 +133,10 @@ pub async fn serve_during<'a, T>(
     output
 }
 
-fn answer(request: Request<Incoming>, router: &Router, refusal: &str) -> Answer {
+fn handle(request: Request<Incoming>, router: &Router, refusal: &str) -> ResponseFuture {
     if is_grpc(&request) {
         // Drain the request body. Otherwise, HTTP/2 could reset the stream before the client has the response.
-        drop(unread::Read::new(request.into_body()));
+        drop(drain::DrainOnDrop::new(request.into_body()));
         return Box::pin(std::future::ready(Ok(Status::unavailable(refusal).into_http())));
     }
     admin::serve(router.clone(), request)
@@ -149,17 +149,17 @@ mod tests {
     use quorate_telemetry::metrics::Metrics;
 
     use super::*;
-    use crate::testing::{ask, listen_in};
+    use crate::testing::{http_get, listen_in};
 
     #[tokio::test]
     async fn waiting_member_serves_probes_and_rejects_clients() {
-        let folder = tempfile::tempdir().unwrap();
-        let (socket, listeners) = listen_in(folder.path()).await;
+        let dir = tempfile::tempdir().unwrap();
+        let (socket, listeners) = listen_in(dir.path()).await;
         let admin = Admin {
             probe: Arc::new(Waiting::Replacement { reason: "the disk has lost the last writes".to_owned() }),
             metrics: Arc::new(Metrics::new(false)),
             request_timeout: Duration::from_secs(1),
-            debugged: None,
+            debug_log: None,
         };
         for _ in 0..2 {
             for (path, kind, status, expected) in [
@@ -170,10 +170,10 @@ mod tests {
                 ("/v3/kv/range", "application/json", " 503 ", "this member waits"),
                 ("/etcdserverpb.KV/Range", "application/grpc", " 200 ", "this%20member%20waits"),
             ] {
-                let access = admin::Access { origins: Vec::new(), hosts: Vec::new() };
-                let asked = answer_during(ask(&socket, path, kind), listeners.iter(), &admin, access);
-                let answer = tokio::time::timeout(Duration::from_secs(30), asked).await.unwrap();
-                assert!(answer.contains(status) && answer.contains(expected), "{path}: {answer}");
+                let access = admin::AccessRules { origins: Vec::new(), hosts: Vec::new() };
+                let request = serve_probes_during(http_get(&socket, path, kind), listeners.iter(), &admin, access);
+                let response = tokio::time::timeout(Duration::from_secs(30), request).await.unwrap();
+                assert!(response.contains(status) && response.contains(expected), "{path}: {response}");
             }
         }
     }

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use quorate_api::client;
-use quorate_api::client::auth::{self, Authority};
+use quorate_api::client::auth::{self, Authenticator};
 use quorate_config::{Config, Gate};
 use quorate_consensus as consensus;
 use quorate_jobs as jobs;
@@ -49,8 +49,8 @@ pub fn client_member(
     store: &Store,
     data_dir: &DataFolder,
 ) -> Result<client::Member, auth::Error> {
-    let authenticator = Authority::new(&auth::Settings::of(config))?;
-    let limits = client::Limits::of(config);
+    let authenticator = Authenticator::new(&auth::Settings::from_config(config))?;
+    let limits = client::Limits::from_config(config);
     Ok(client::Member::new(raft.clone(), store.clone(), authenticator, limits, data_dir.member().to_owned()))
 }
 
@@ -78,7 +78,7 @@ pub fn run_jobs<L: FnMut() -> io::Result<Look> + Send + 'static>(
     let compactions = jobs::compare_compactions(members, checks_compactions.then_some(config.compact_hash_check_time));
     let member = member.clone();
     async move {
-        let tokens = member.authority().sweep(member.store());
+        let tokens = member.authenticator().expire_tokens(member.store());
         futures::join!(
             version,
             downgrade,

@@ -127,7 +127,7 @@ async fn serve(config: &Config, peer_urls: &[String], stop: CancellationToken) -
             keepalive_interval: config.grpc_keepalive_interval,
             keepalive_timeout: super::keepalive_timeout(config),
             reuse_port: config.socket_reuse_port,
-            drain: DRAIN_TIMEOUT,
+            drain_timeout: DRAIN_TIMEOUT,
         },
         upstream: grpc::Upstream::new(&endpoints, false, dial, settings).map_err(grpc::Error::from)?,
         namespace: grpc::Namespace::default(),

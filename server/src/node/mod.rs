@@ -210,8 +210,8 @@ fn keepalive_timeout(config: &Config) -> Duration {
     config.grpc_keepalive_timeout.unwrap_or(Duration::from_secs(20))
 }
 
-fn access(config: &Config) -> admin::Access {
-    admin::Access { origins: config.cors.clone(), hosts: config.host_whitelist.clone() }
+fn access(config: &Config) -> admin::AccessRules {
+    admin::AccessRules { origins: config.cors.clone(), hosts: config.host_whitelist.clone() }
 }
 
 /// The parts of a running member that its listeners and background tasks use.
@@ -221,7 +221,7 @@ struct RunningMember {
     metrics: Arc<Metrics>,
     traces: Option<Traces>,
     observer: Arc<dyn consensus::Observer>,
-    access: admin::Access,
+    access: admin::AccessRules,
     stop_grpc_on_defrag: bool,
     watch: client::watch::Service,
     admin: admin::Admin<client::Member>,
@@ -248,10 +248,10 @@ impl RunningMember {
             probe: Arc::new(member.clone()),
             metrics: metrics.clone(),
             request_timeout: config.request_timeout(),
-            debugged: config.can_be_debugged().then_some(log),
+            debug_log: config.can_be_debugged().then_some(log),
         };
         Self {
-            watch: client::watch_service(config, &member, stop.clone()).timed(metrics.clone()),
+            watch: client::watch_service(config, &member, stop.clone()).with_metrics(metrics.clone()),
             admin,
             limits: ConnectionLimits::new(max_connections(), !config.listen_metrics_urls.is_empty()),
             member,
@@ -295,13 +295,13 @@ impl RunningMember {
 
     /// Serves clients. `gateway_routes` is `None` if the JSON gateway is disabled.
     fn serve_clients(&self, grpc: Vec<Listener>, http: Vec<Listener>, gateway_routes: Option<gateway::Routes>) {
-        let parts = client::Parts {
+        let parts = client::Dependencies {
             member: self.member.clone(),
             lessor: self.lessor.clone(),
             watch: self.watch.clone(),
             metrics: self.metrics.clone(),
             traces: self.traces.clone(),
-            rests_on_defrag: self.stop_grpc_on_defrag,
+            stop_grpc_on_defrag: self.stop_grpc_on_defrag,
         };
         let mut services = client::services(parts);
         let mut router = self.admin.client_router().merge(client::v2_members(self.member.clone()));

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_api::listener::{Endpoint, Secured};
+use quorate_api::listener::{Endpoint, ListenerTls};
 use quorate_config::url::texts;
 use quorate_config::{Config, Gate, Tls, TlsVersion, Url};
 use quorate_tls::net::dial::Dialer;
@@ -33,8 +33,8 @@ impl Error {
 }
 
 pub struct Security {
-    pub clients: Option<Secured>,
-    pub peers: Option<Secured>,
+    pub clients: Option<ListenerTls>,
+    pub peers: Option<ListenerTls>,
     pub peer_dialer: Dialer,
 }
 
@@ -117,7 +117,7 @@ impl ListenerTls<'_> {
         }
     }
 
-    fn listen(&self, pair: Option<&KeyPair>, endpoint: Endpoint, protocol: &Protocol) -> Result<Option<Secured>, Error> {
+    fn listen(&self, pair: Option<&KeyPair>, endpoint: Endpoint, protocol: &Protocol) -> Result<Option<ListenerTls>, Error> {
         if self.tls.client_cert_auth {
             let flag = format!("--{}client-cert-auth", self.prefix);
             self.warn_about_plain_urls(&format!("{flag} is enabled; ignoring client cert auth for this URL"));
@@ -140,7 +140,7 @@ impl ListenerTls<'_> {
         })
         .map_err(Error::tls(self.prefix))?;
         let verify_san = matches!(endpoint, Endpoint::Peer) && !self.tls.skip_client_san_verification;
-        Ok(Some(Secured { acceptor: Arc::new(acceptor), endpoint, check_names: verify_san }))
+        Ok(Some(ListenerTls { acceptor: Arc::new(acceptor), endpoint, verify_san }))
     }
 }
 

@@ -34,7 +34,7 @@ impl Sockets {
             keepalive_interval: config.grpc_keepalive_interval,
             keepalive_timeout: keepalive_timeout(config),
             reuse_port: config.socket_reuse_port,
-            drain: Duration::from_secs(5),
+            drain_timeout: Duration::from_secs(5),
         };
         let peer = listener::Options {
             max_concurrent_streams: 10_000,
@@ -42,7 +42,7 @@ impl Sockets {
             keepalive_timeout: config.raft_write_timeout,
             reuse_port: config.socket_reuse_port,
             // Short, because a leader's append stream never closes by itself.
-            drain: Duration::from_millis(200),
+            drain_timeout: Duration::from_millis(200),
         };
         let clients = security.clients.as_ref();
         Ok(Self {
@@ -65,10 +65,10 @@ impl Sockets {
             probe: Arc::new(waiting),
             metrics: metrics.clone(),
             request_timeout: config.request_timeout(),
-            debugged: None,
+            debug_log: None,
         };
         let listeners = self.clients.iter().chain(&self.client_http).chain(&self.metrics);
-        waiting::answer_during(work, listeners, &admin, access(config)).await
+        waiting::serve_probes_during(work, listeners, &admin, access(config)).await
     }
 
     /// Runs `work`, and starts serving "not ready" responses if it is slow. Until then, connections wait.
@@ -88,13 +88,13 @@ impl Sockets {
 
     /// Serves `process_id` on the peer listeners until `work` completes.
     pub async fn serve_peers_during<T>(&self, process_id: ProcessId, work: impl Future<Output = T>) -> T {
-        waiting::serve_during(work, self.peers.iter(), waiting::answer_peers(process_id)).await
+        waiting::serve_during(work, self.peers.iter(), waiting::peer_handler(process_id)).await
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_api::testing::{ask, listen_in};
+    use quorate_api::testing::{http_get, listen_in};
 
     use super::super::test_config;
     use super::*;
@@ -111,7 +111,7 @@ mod tests {
                 ("/readyz", " 503 ", "rebuilds its store"),
                 ("/v3/kv/put", " 503 ", "this member rebuilds"),
             ] {
-                let response = ask(&socket, path, "application/json").await;
+                let response = http_get(&socket, path, "application/json").await;
                 assert!(response.contains(status) && response.contains(text), "{path}: {response}");
             }
         };

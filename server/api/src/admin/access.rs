@@ -7,11 +7,11 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
 use super::plain_error;
-use crate::listener::secured::OverTls;
+use crate::listener::tls::OverTls;
 
 /// Allowed origins and hosts. An empty list, or one that contains `*`, allows all.
 #[derive(Debug, Clone)]
-pub struct Access {
+pub struct AccessRules {
     pub origins: Vec<String>,
     pub hosts: Vec<String>,
 }
@@ -23,15 +23,15 @@ fn allows(list: &[String], item: &str) -> bool {
 
 /// Middleware that rejects requests for hosts that aren't allowed, and adds CORS headers to responses. Over TLS, all
 /// hosts are allowed: the certificate already prevents DNS rebinding.
-pub async fn check(State(access): State<Access>, request: Request, next: Next) -> Response {
+pub async fn check(State(access): State<AccessRules>, request: Request, next: Next) -> Response {
     let host = host(&request);
     if request.extensions().get::<OverTls>().is_none() && !allows(&access.hosts, &host) {
         tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
-        let text = format!(
+        let message = format!(
             "the host {host:?} in the Host header is not in --host-whitelist, which protects this server from web pages that use DNS \
              rebinding (CVE-2018-5702). Add the host to --host-whitelist, or use TLS."
         );
-        return plain_error(StatusCode::MISDIRECTED_REQUEST, &text);
+        return plain_error(StatusCode::MISDIRECTED_REQUEST, &message);
     }
     let origin = access.origin_for(request.headers());
     let mut response = match *request.method() {
@@ -49,7 +49,7 @@ pub async fn check(State(access): State<Access>, request: Request, next: Next) -
     response
 }
 
-impl Access {
+impl AccessRules {
     /// Returns the value of `Access-Control-Allow-Origin`, or `None` if the origin isn't allowed.
     fn origin_for(&self, headers: &HeaderMap) -> Option<HeaderValue> {
         if allows(&self.origins, "*") {
@@ -62,11 +62,11 @@ impl Access {
 
 /// Returns the host that the request was sent to, without the port.
 fn host(request: &Request) -> String {
-    let named = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
-    let named = named.or_else(|| request.uri().authority().map(|authority| authority.as_str())).unwrap_or_default();
-    let name = match named.rsplit_once(':') {
+    let host_port = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
+    let host_port = host_port.or_else(|| request.uri().authority().map(|uri_host| uri_host.as_str())).unwrap_or_default();
+    let name = match host_port.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) => name,
-        _ => named,
+        _ => host_port,
     };
     name.trim_start_matches('[').trim_end_matches(']').to_owned()
 }
@@ -80,16 +80,16 @@ mod tests {
 
     use super::*;
 
-    async fn ask(access: Access, method: Method, host: &str, origin: &str) -> Response {
+    async fn send(access: AccessRules, method: Method, host: &str, origin: &str) -> Response {
         let router = Router::new().route("/version", get(async || "v"));
         let router = router.layer(middleware::from_fn_with_state(access, check));
         let request = Request::builder().method(method).uri("/version").header(header::HOST, host);
         router.oneshot(request.header(header::ORIGIN, origin).body(Body::empty()).unwrap()).await.unwrap()
     }
 
-    fn access(origins: &[&str], hosts: &[&str]) -> Access {
+    fn access(origins: &[&str], hosts: &[&str]) -> AccessRules {
         let owned = |list: &[&str]| list.iter().map(|&item| item.to_owned()).collect();
-        Access { origins: owned(origins), hosts: owned(hosts) }
+        AccessRules { origins: owned(origins), hosts: owned(hosts) }
     }
 
     #[tokio::test]
@@ -100,10 +100,10 @@ mod tests {
             ("[::1]:2379", StatusCode::OK),
             ("evil.com", StatusCode::MISDIRECTED_REQUEST),
         ] {
-            let answer = ask(access(&["*"], &["localhost", "::1"]), Method::GET, host, "http://a.b").await;
-            assert_eq!(answer.status(), status, "{host}");
+            let response = send(access(&["*"], &["localhost", "::1"]), Method::GET, host, "http://a.b").await;
+            assert_eq!(response.status(), status, "{host}");
         }
-        assert_eq!(ask(access(&["*"], &["*"]), Method::GET, "evil.com", "x").await.status(), StatusCode::OK);
+        assert_eq!(send(access(&["*"], &["*"]), Method::GET, "evil.com", "x").await.status(), StatusCode::OK);
     }
 
     #[tokio::test]
@@ -116,13 +116,13 @@ mod tests {
 
     #[tokio::test]
     async fn only_allowed_origins_get_cors_headers() {
-        let told = async |origins: &[&str], origin: &str| {
-            let answer = ask(access(origins, &[]), Method::GET, "h", origin).await;
-            answer.headers().get(header::ACCESS_CONTROL_ALLOW_ORIGIN).map(|value| value.to_str().unwrap().to_owned())
+        let allowed_origin = async |origins: &[&str], origin: &str| {
+            let response = send(access(origins, &[]), Method::GET, "h", origin).await;
+            response.headers().get(header::ACCESS_CONTROL_ALLOW_ORIGIN).map(|value| value.to_str().unwrap().to_owned())
         };
-        assert_eq!(told(&["*"], "http://a.b").await.as_deref(), Some("*"));
-        assert_eq!(told(&["http://a.b"], "http://a.b").await.as_deref(), Some("http://a.b"));
-        assert_eq!(told(&["http://a.b"], "http://c.d").await, None);
-        assert_eq!(ask(access(&["*"], &[]), Method::OPTIONS, "h", "http://a.b").await.status(), StatusCode::OK);
+        assert_eq!(allowed_origin(&["*"], "http://a.b").await.as_deref(), Some("*"));
+        assert_eq!(allowed_origin(&["http://a.b"], "http://a.b").await.as_deref(), Some("http://a.b"));
+        assert_eq!(allowed_origin(&["http://a.b"], "http://c.d").await, None);
+        assert_eq!(send(access(&["*"], &[]), Method::OPTIONS, "h", "http://a.b").await.status(), StatusCode::OK);
     }
 }

@@ -5,7 +5,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use axum::{Extension, Router};
 
-use super::{Admin, Alarm, Probe, plain_error, query, refuse_method};
+use super::{Admin, Alarm, Probe, plain_error, query, require_get};
 
 /// Individual check of `/livez` or `/readyz`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl Check {
             Self::DataCorruption if admin.probe.alarms().contains(&Alarm::Corrupt) => {
                 Err(format!("alarm activated: {}", Alarm::Corrupt.name()))
             }
-            Self::DataCorruption => admin.probe.damage().map_or(Ok(()), Err),
+            Self::DataCorruption => admin.probe.corruption().map_or(Ok(()), Err),
             Self::NonLearner if admin.probe.is_learner() => Err("not supported for learner".to_owned()),
             Self::NonLearner => Ok(()),
             Self::SerializableRead => read(admin, true).await,
@@ -47,18 +47,18 @@ pub(super) fn router<P: Probe>() -> Router {
     let mut router = Router::new().route("/health", any(health::<P>));
     for (kind, checks) in [("livez", LIVEZ), ("readyz", READYZ)] {
         let all = move |method: Method, uri: Uri, Extension(admin): Extension<Admin<P>>| async move {
-            let excluded = values(&uri, "exclude");
-            let (skipped, kept): (Vec<Check>, Vec<Check>) =
+            let excluded = query_values(&uri, "exclude");
+            let (skipped, included): (Vec<Check>, Vec<Check>) =
                 checks.iter().partition(|check| excluded.iter().any(|name| name == check.name()));
             if excluded.iter().any(|name| !skipped.iter().any(|check| check.name() == name)) {
                 tracing::warn!("missing-health-checks" = ?excluded, "some health checks cannot be excluded");
             }
-            answer(&method, &uri, kind, &kept, &admin).await
+            run_checks(&method, &uri, kind, &included, &admin).await
         };
         router = router.route(&format!("/{kind}"), any(all));
         for check in checks {
             let one = move |method: Method, uri: Uri, Extension(admin): Extension<Admin<P>>| async move {
-                answer(&method, &uri, kind, &[*check], &admin).await
+                run_checks(&method, &uri, kind, &[*check], &admin).await
             };
             router = router.route(&format!("/{kind}/{}", check.name()), any(one));
         }
@@ -67,14 +67,14 @@ pub(super) fn router<P: Probe>() -> Router {
 }
 
 /// Runs the checks one after another. The response lists all results if a check fails, or if the query contains `verbose`.
-async fn answer<P: Probe>(
+async fn run_checks<P: Probe>(
     method: &Method,
     uri: &Uri,
     kind: &'static str,
     checks: &[Check],
     admin: &Admin<P>,
 ) -> Response {
-    if let Some(refusal) = refuse_method(method) {
+    if let Some(refusal) = require_get(method) {
         return refusal;
     }
     let mut report = String::new();
@@ -101,14 +101,14 @@ async fn answer<P: Probe>(
 }
 
 async fn health<P: Probe>(method: Method, uri: Uri, Extension(admin): Extension<Admin<P>>) -> Response {
-    if let Some(refusal) = refuse_method(&method) {
+    if let Some(refusal) = require_get(&method) {
         return refusal;
     }
-    let excluded = values(&uri, "exclude");
+    let excluded = query_values(&uri, "exclude");
     // If the parameter is repeated, only its first value counts.
     let serializable =
         query(&uri).into_iter().find(|(name, _)| name == "serializable").is_some_and(|(_, value)| value == "true");
-    let reason = unhealthy(&admin, &excluded, serializable).await;
+    let reason = unhealthy_reason(&admin, &excluded, serializable).await;
     let body = serde_json::json!({
         "health": if reason.is_none() { "true" } else { "false" },
         "reason": reason.clone().unwrap_or_default(),
@@ -124,7 +124,7 @@ async fn health<P: Probe>(method: Method, uri: Uri, Extension(admin): Extension<
 }
 
 /// Returns the first problem, in etcd's order: alarms, missing leader, failed read. Known corruption counts as a failed read.
-async fn unhealthy<P: Probe>(admin: &Admin<P>, excluded: &[String], serializable: bool) -> Option<String> {
+async fn unhealthy_reason<P: Probe>(admin: &Admin<P>, excluded: &[String], serializable: bool) -> Option<String> {
     let raised = admin.probe.alarms().into_iter().find(|alarm| !excluded.iter().any(|name| name == alarm.name()));
     if let Some(alarm) = raised {
         tracing::warn!(alarm = alarm.name(), "serving /health false due to an alarm");
@@ -135,8 +135,8 @@ async fn unhealthy<P: Probe>(admin: &Admin<P>, excluded: &[String], serializable
         return Some("RAFT NO LEADER".to_owned());
     }
     // Liveness probes use serializable reads. Don't fail them, because a restart doesn't repair corruption.
-    if let Some(damage) = admin.probe.damage().filter(|_| !serializable) {
-        return Some(damage);
+    if let Some(corruption) = admin.probe.corruption().filter(|_| !serializable) {
+        return Some(corruption);
     }
     let error = read(admin, serializable).await.err()?;
     tracing::warn!(error, "serving /health false; Range fails");
@@ -154,6 +154,6 @@ async fn read<P: Probe>(admin: &Admin<P>, serializable: bool) -> Result<(), Stri
 }
 
 /// Returns all non-empty values of a parameter that may be repeated.
-fn values(uri: &Uri, name: &str) -> Vec<String> {
+fn query_values(uri: &Uri, name: &str) -> Vec<String> {
     query(uri).into_iter().filter(|(key, value)| key == name && !value.is_empty()).map(|(_, value)| value).collect()
 }

@@ -8,10 +8,10 @@ use quorate_telemetry::command_line;
 use quorate_telemetry::gzip::gzip;
 use quorate_telemetry::metrics::CONTENT_TYPE;
 
-use super::{Admin, Probe, refuse_method};
+use super::{Admin, Probe, require_get};
 
 pub(super) async fn version<P: Probe>(method: Method, Extension(admin): Extension<Admin<P>>) -> Response {
-    if let Some(refusal) = refuse_method(&method) {
+    if let Some(refusal) = require_get(&method) {
         return refusal;
     }
     let versions = admin.probe.versions();
@@ -30,7 +30,7 @@ pub(super) async fn metrics<P: Probe>(Extension(admin): Extension<Admin<P>>, hea
     let Ok(text) = tokio::task::spawn_blocking(move || admin.metrics.render()).await else {
         return StatusCode::INTERNAL_SERVER_ERROR.into_response();
     };
-    if !takes_gzip(&headers) {
+    if !accepts_gzip(&headers) {
         return ([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response();
     }
     match gzip(text.as_bytes()) {
@@ -41,9 +41,9 @@ pub(super) async fn metrics<P: Probe>(Extension(admin): Extension<Admin<P>>, hea
     }
 }
 
-fn takes_gzip(headers: &HeaderMap) -> bool {
-    let given = headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
-    given.flat_map(|value| value.split(',')).any(|coding| {
+fn accepts_gzip(headers: &HeaderMap) -> bool {
+    let encodings = headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
+    encodings.flat_map(|value| value.split(',')).any(|coding| {
         let (name, weight) = coding.split_once(';').unwrap_or((coding, ""));
         name.trim().eq_ignore_ascii_case("gzip") && !matches!(weight.trim(), "q=0" | "q=0.0")
     })
@@ -51,7 +51,7 @@ fn takes_gzip(headers: &HeaderMap) -> bool {
 
 /// Returns the variables in the format of Go's `expvar`, one per line.
 pub(super) async fn vars<P: Probe>(method: Method, Extension(admin): Extension<Admin<P>>) -> Response {
-    if let Some(refusal) = refuse_method(&method) {
+    if let Some(refusal) = require_get(&method) {
         return refusal;
     }
     let mut vars = vec![("cmdline", serde_json::Value::from(command_line::shown(std::env::args_os())))];

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::plain_error;
 
-const LIMIT: usize = 1024;
+const MAX_BODY_BYTES: usize = 1024;
 
 #[derive(Serialize, Deserialize)]
 struct Level {
@@ -20,13 +20,13 @@ struct Level {
 }
 
 pub(super) fn router(log: Handle) -> Router {
-    Router::new().route("/config/local/log", any(answer)).layer(Extension(log))
+    Router::new().route("/config/local/log", any(handle)).layer(Extension(log))
 }
 
-async fn answer(method: Method, Extension(log): Extension<Handle>, body: Body) -> Response {
+async fn handle(method: Method, Extension(log): Extension<Handle>, body: Body) -> Response {
     match method {
         Method::GET => axum::Json(Level { level: log.level().as_str().to_ascii_uppercase() }).into_response(),
-        Method::PUT => match wanted(body).await {
+        Method::PUT => match parse_level(body).await {
             Ok(level) => {
                 // Log this before the change, because the new level may suppress it.
                 tracing::warn!(from = log.level().as_str(), to = level.as_str(), "changing log level");
@@ -43,12 +43,12 @@ async fn answer(method: Method, Extension(log): Extension<Handle>, body: Body) -
     }
 }
 
-async fn wanted(body: Body) -> Result<LogLevel, String> {
-    let body = to_bytes(body, LIMIT).await.map_err(|_| format!("the body has more than {LIMIT} bytes"))?;
+async fn parse_level(body: Body) -> Result<LogLevel, String> {
+    let body = to_bytes(body, MAX_BODY_BYTES).await.map_err(|_| format!("the body has more than {MAX_BODY_BYTES} bytes"))?;
     let Level { level } = serde_json::from_slice(&body)
         .map_err(|error| format!("Invalid json body, not {{\"Level\":\"INFO\"}}: {error}"))?;
-    let known = || format!("Level must be DEBUG, INFO, WARN, ERROR, PANIC or FATAL (set to {level:?})");
-    LogLevel::named(&level).ok_or_else(known)
+    let invalid_level = || format!("Level must be DEBUG, INFO, WARN, ERROR, PANIC or FATAL (set to {level:?})");
+    LogLevel::named(&level).ok_or_else(invalid_level)
 }
 
 #[cfg(test)]
@@ -59,11 +59,11 @@ mod tests {
 
     use super::*;
 
-    async fn ask(log: &Handle, method: Method, body: &str) -> (u16, String) {
+    async fn send(log: &Handle, method: Method, body: &str) -> (u16, String) {
         let request = Request::builder().method(method).uri("/config/local/log").body(Body::from(body.to_owned()));
-        let answer = router(log.clone()).oneshot(request.unwrap()).await.unwrap();
-        let status = answer.status().as_u16();
-        (status, String::from_utf8_lossy(&answer.into_body().collect().await.unwrap().to_bytes()).into_owned())
+        let response = router(log.clone()).oneshot(request.unwrap()).await.unwrap();
+        let status = response.status().as_u16();
+        (status, String::from_utf8_lossy(&response.into_body().collect().await.unwrap().to_bytes()).into_owned())
     }
 
     #[tokio::test]
@@ -71,8 +71,8 @@ mod tests {
         let log = Handle::default();
         for (put, got) in [("WARN", "WARN"), ("debug", "DEBUG"), ("Error", "ERROR"), ("INFO", "INFO")] {
             let body = format!("{{\"Level\":\"{put}\"}}");
-            assert_eq!(ask(&log, Method::PUT, &body).await, (204, String::new()));
-            assert_eq!(ask(&log, Method::GET, "").await, (200, format!("{{\"Level\":\"{got}\"}}")));
+            assert_eq!(send(&log, Method::PUT, &body).await, (204, String::new()));
+            assert_eq!(send(&log, Method::GET, "").await, (200, format!("{{\"Level\":\"{got}\"}}")));
         }
     }
 
@@ -87,10 +87,10 @@ mod tests {
             (r#"{"Level":"LOUD"}"#, "\"LOUD\""),
             (&long, "more than 1024 bytes"),
         ] {
-            let (status, answer) = ask(&log, Method::PUT, body).await;
-            assert_eq!((status, answer.contains(text)), (400, true), "{body}: {answer}");
+            let (status, response) = send(&log, Method::PUT, body).await;
+            assert_eq!((status, response.contains(text)), (400, true), "{body}: {response}");
         }
-        assert_eq!(ask(&log, Method::POST, r#"{"Level":"DEBUG"}"#).await.0, 405);
+        assert_eq!(send(&log, Method::POST, r#"{"Level":"DEBUG"}"#).await.0, 405);
         assert_eq!(log.level(), LogLevel::Error);
     }
 }

@@ -13,7 +13,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use access::{Access, check as check_access};
+pub use access::{AccessRules, check as check_access};
 use axum::Router;
 use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -26,7 +26,7 @@ use quorate_telemetry::metrics::Metrics;
 use tonic::body::Body;
 use tower::ServiceExt;
 
-use super::listener::unread;
+use super::listener::drain;
 
 /// State of the member that the endpoints report. A read that takes longer than [`Admin::request_timeout`] counts as failed.
 pub trait Probe: Send + Sync + 'static {
@@ -34,7 +34,7 @@ pub trait Probe: Send + Sync + 'static {
     fn alarms(&self) -> Vec<Alarm>;
 
     /// Returns a description of any corruption that this member has found in its own data.
-    fn damage(&self) -> Option<String> {
+    fn corruption(&self) -> Option<String> {
         None
     }
 
@@ -85,17 +85,17 @@ pub struct Admin<P> {
     /// Timeout for a health check's read.
     pub request_timeout: Duration,
     /// Handle for changing the log level at run time. `None` disables both `/config/local/log` and `/debug/pprof/`.
-    pub debugged: Option<Handle>,
+    pub debug_log: Option<Handle>,
 }
 
 impl<P> Clone for Admin<P> {
     fn clone(&self) -> Self {
-        let Self { probe, metrics, request_timeout, debugged } = self;
+        let Self { probe, metrics, request_timeout, debug_log } = self;
         Self {
             probe: Arc::clone(probe),
             metrics: Arc::clone(metrics),
             request_timeout: *request_timeout,
-            debugged: debugged.clone(),
+            debug_log: debug_log.clone(),
         }
     }
 }
@@ -109,7 +109,7 @@ impl<P: Probe> Admin<P> {
             .route("/version", any(info::version::<P>))
             .route("/debug/vars", any(info::vars::<P>))
             .layer(axum::Extension(self.clone()));
-        match self.debugged.clone() {
+        match self.debug_log.clone() {
             Some(log) => router.merge(pprof::router()).merge(log_level::router(log)),
             None => router,
         }
@@ -131,7 +131,7 @@ pub fn serve(
     request: Request<Incoming>,
 ) -> BoxFuture<'static, Result<http::Response<Body>, Infallible>> {
     let request = match request.version() {
-        Version::HTTP_2 => request.map(|body| axum::body::Body::new(unread::Read::new(body))),
+        Version::HTTP_2 => request.map(|body| axum::body::Body::new(drain::DrainOnDrop::new(body))),
         // For HTTP/1.1, hyper itself reads the rest of the body or closes the connection.
         _ => request.map(axum::body::Body::new),
     };
@@ -153,7 +153,7 @@ pub(crate) fn plain_error(status: StatusCode, text: &str) -> Response {
 }
 
 /// Returns an error response, unless the method is GET.
-pub(crate) fn refuse_method(method: &Method) -> Option<Response> {
+pub(crate) fn require_get(method: &Method) -> Option<Response> {
     if method == Method::GET {
         return None;
     }
@@ -177,39 +177,39 @@ mod tests {
     use super::*;
 
     #[derive(Clone)]
-    struct Member {
+    struct FakeProbe {
         alarms: Vec<Alarm>,
-        damage: Option<String>,
+        corruption: Option<String>,
         leader: Option<u64>,
         learner: bool,
-        local: Result<(), String>,
-        agreed: Result<(), String>,
+        serializable_result: Result<(), String>,
+        linearizable_result: Result<(), String>,
         versions: Versions,
         hangs: bool,
     }
 
-    impl Member {
+    impl FakeProbe {
         fn healthy() -> Self {
             Self {
                 alarms: Vec::new(),
-                damage: None,
+                corruption: None,
                 leader: Some(1),
                 learner: false,
-                local: Ok(()),
-                agreed: Ok(()),
+                serializable_result: Ok(()),
+                linearizable_result: Ok(()),
                 versions: Versions { cluster: Some("3.7.0".to_owned()), storage: Some("3.7.0".to_owned()) },
                 hangs: false,
             }
         }
     }
 
-    impl Probe for Member {
+    impl Probe for FakeProbe {
         fn alarms(&self) -> Vec<Alarm> {
             self.alarms.clone()
         }
 
-        fn damage(&self) -> Option<String> {
-            self.damage.clone()
+        fn corruption(&self) -> Option<String> {
+            self.corruption.clone()
         }
 
         fn leader(&self) -> Option<u64> {
@@ -229,33 +229,33 @@ mod tests {
         }
 
         async fn serializable_read(&self) -> Result<(), String> {
-            self.local.clone()
+            self.serializable_result.clone()
         }
 
         async fn linearizable_read(&self) -> Result<(), String> {
             if self.hangs {
                 std::future::pending::<()>().await;
             }
-            self.agreed.clone()
+            self.linearizable_result.clone()
         }
     }
 
     /// Sends a request, and returns the status, content type and body of the response.
-    fn check(member: Member, method: &str, path: &str) -> (u16, String, String) {
+    fn send(member: FakeProbe, method: &str, path: &str) -> (u16, String, String) {
         let admin = Admin {
             probe: Arc::new(member),
             metrics: Arc::new(Metrics::new(false)),
             request_timeout: Duration::from_millis(20),
-            debugged: None,
+            debug_log: None,
         };
         let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let response = admin.client_router().fallback(not_found).oneshot(request).await.unwrap();
             let status = response.status().as_u16();
-            let kind = response.headers()[header::CONTENT_TYPE].to_str().unwrap().to_owned();
+            let content_type = response.headers()[header::CONTENT_TYPE].to_str().unwrap().to_owned();
             let body = response.into_body().collect().await.unwrap().to_bytes();
-            (status, kind, String::from_utf8(body.to_vec()).unwrap())
+            (status, content_type, String::from_utf8(body.to_vec()).unwrap())
         })
     }
 
@@ -263,33 +263,33 @@ mod tests {
 
     #[test]
     fn health_responses_match_etcd() {
-        let no_space = || Member { alarms: vec![Alarm::NoSpace], ..Member::healthy() };
-        let both = || Member { alarms: vec![Alarm::NoSpace, Alarm::Corrupt], ..Member::healthy() };
-        let alone = || Member { leader: None, agreed: Err("etcdserver: no leader".to_owned()), ..Member::healthy() };
+        let no_space = || FakeProbe { alarms: vec![Alarm::NoSpace], ..FakeProbe::healthy() };
+        let both = || FakeProbe { alarms: vec![Alarm::NoSpace, Alarm::Corrupt], ..FakeProbe::healthy() };
+        let leaderless = || FakeProbe { leader: None, linearizable_result: Err("etcdserver: no leader".to_owned()), ..FakeProbe::healthy() };
         for (member, path, status, body) in [
-            (Member::healthy(), "/health", 200, OK),
+            (FakeProbe::healthy(), "/health", 200, OK),
             (no_space(), "/health", 503, "{\"health\":\"false\",\"reason\":\"ALARM NOSPACE\"}\n"),
             (no_space(), "/health?exclude=NOSPACE", 200, OK),
             (both(), "/health?exclude=NOSPACE", 503, "{\"health\":\"false\",\"reason\":\"ALARM CORRUPT\"}\n"),
             (both(), "/health?exclude=NOSPACE&exclude=CORRUPT", 200, OK),
-            (alone(), "/health", 503, "{\"health\":\"false\",\"reason\":\"RAFT NO LEADER\"}\n"),
-            (alone(), "/health?serializable=false", 503, "{\"health\":\"false\",\"reason\":\"RAFT NO LEADER\"}\n"),
-            (alone(), "/health?serializable=true", 200, OK),
+            (leaderless(), "/health", 503, "{\"health\":\"false\",\"reason\":\"RAFT NO LEADER\"}\n"),
+            (leaderless(), "/health?serializable=false", 503, "{\"health\":\"false\",\"reason\":\"RAFT NO LEADER\"}\n"),
+            (leaderless(), "/health?serializable=true", 200, OK),
             (
-                Member { agreed: Err("etcdserver: request timed out".to_owned()), ..Member::healthy() },
+                FakeProbe { linearizable_result: Err("etcdserver: request timed out".to_owned()), ..FakeProbe::healthy() },
                 "/health",
                 503,
                 "{\"health\":\"false\",\"reason\":\"RANGE ERROR:etcdserver: request timed out\"}\n",
             ),
             (
-                Member { hangs: true, ..Member::healthy() },
+                FakeProbe { hangs: true, ..FakeProbe::healthy() },
                 "/health",
                 503,
                 "{\"health\":\"false\",\"reason\":\"RANGE ERROR:context deadline exceeded\"}\n",
             ),
         ] {
             let expected = (status, "text/plain; charset=utf-8".to_owned(), body.to_owned());
-            assert_eq!(check(member, "GET", path), expected, "{path}");
+            assert_eq!(send(member, "GET", path), expected, "{path}");
         }
     }
 
@@ -297,8 +297,8 @@ mod tests {
     fn corrupt_member_is_live_but_not_ready_or_healthy() {
         for (path, status) in [("/livez", 200), ("/health?serializable=true", 200), ("/readyz", 503), ("/health", 503)]
         {
-            let damaged = Member { damage: Some("a flipped bit".to_owned()), ..Member::healthy() };
-            let (found, _, body) = check(damaged, "GET", path);
+            let corrupt = FakeProbe { corruption: Some("a flipped bit".to_owned()), ..FakeProbe::healthy() };
+            let (found, _, body) = send(corrupt, "GET", path);
             assert_eq!((found, body.contains("a flipped bit")), (status, status == 503), "{path}: {body}");
         }
     }
@@ -306,9 +306,9 @@ mod tests {
     #[test]
     fn failed_health_check_logs_reason() {
         let lines = capture::lines(|| {
-            check(Member { alarms: vec![Alarm::NoSpace], ..Member::healthy() }, "GET", "/health");
-            check(Member { leader: None, ..Member::healthy() }, "GET", "/health");
-            check(Member { agreed: Err("no".to_owned()), ..Member::healthy() }, "GET", "/health");
+            send(FakeProbe { alarms: vec![Alarm::NoSpace], ..FakeProbe::healthy() }, "GET", "/health");
+            send(FakeProbe { leader: None, ..FakeProbe::healthy() }, "GET", "/health");
+            send(FakeProbe { linearizable_result: Err("no".to_owned()), ..FakeProbe::healthy() }, "GET", "/health");
         });
         for line in [
             r#"{"level":"warn","msg":"serving /health false due to an alarm","alarm":"NOSPACE"}"#,
@@ -321,34 +321,34 @@ mod tests {
 
     #[test]
     fn livez_and_readyz_list_their_checks() {
-        let sick = || Member {
+        let unhealthy = || FakeProbe {
             alarms: vec![Alarm::NoSpace, Alarm::Corrupt],
             learner: true,
-            agreed: Err("no leader".to_owned()),
-            ..Member::healthy()
+            linearizable_result: Err("no leader".to_owned()),
+            ..FakeProbe::healthy()
         };
         let all = "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n[+]non_learner ok\nok\n";
         for (member, path, status, body) in [
-            (Member::healthy(), "/livez", 200, "ok\n"),
-            (Member::healthy(), "/livez?verbose", 200, "[+]serializable_read ok\nok\n"),
-            (Member::healthy(), "/livez?verbose&exclude=serializable_read", 200, "ok\n"),
-            (Member::healthy(), "/livez/serializable_read", 200, "ok\n"),
-            (Member::healthy(), "/livez/linearizable_read", 404, "404 page not found\n"),
-            (Member::healthy(), "/readyz?verbose", 200, all),
-            (Member::healthy(), "/readyz?exclude=nope", 200, "ok\n"),
-            (Member { alarms: vec![Alarm::NoSpace], ..Member::healthy() }, "/readyz", 200, "ok\n"),
+            (FakeProbe::healthy(), "/livez", 200, "ok\n"),
+            (FakeProbe::healthy(), "/livez?verbose", 200, "[+]serializable_read ok\nok\n"),
+            (FakeProbe::healthy(), "/livez?verbose&exclude=serializable_read", 200, "ok\n"),
+            (FakeProbe::healthy(), "/livez/serializable_read", 200, "ok\n"),
+            (FakeProbe::healthy(), "/livez/linearizable_read", 404, "404 page not found\n"),
+            (FakeProbe::healthy(), "/readyz?verbose", 200, all),
+            (FakeProbe::healthy(), "/readyz?exclude=nope", 200, "ok\n"),
+            (FakeProbe { alarms: vec![Alarm::NoSpace], ..FakeProbe::healthy() }, "/readyz", 200, "ok\n"),
             (
-                sick(),
+                unhealthy(),
                 "/readyz",
                 503,
                 "[-]data_corruption failed: alarm activated: CORRUPT\n[+]serializable_read ok\n[-]linearizable_read failed: no leader\n[-]non_learner failed: not supported for learner\n\n",
             ),
-            (sick(), "/livez", 200, "ok\n"),
-            (sick(), "/readyz/serializable_read?verbose", 200, "[+]serializable_read ok\nok\n"),
-            (sick(), "/readyz?exclude=data_corruption&exclude=linearizable_read&exclude=non_learner", 200, "ok\n"),
+            (unhealthy(), "/livez", 200, "ok\n"),
+            (unhealthy(), "/readyz/serializable_read?verbose", 200, "[+]serializable_read ok\nok\n"),
+            (unhealthy(), "/readyz?exclude=data_corruption&exclude=linearizable_read&exclude=non_learner", 200, "ok\n"),
         ] {
             let expected = (status, "text/plain; charset=utf-8".to_owned(), body.to_owned());
-            assert_eq!(check(member, "GET", path), expected, "{path}");
+            assert_eq!(send(member, "GET", path), expected, "{path}");
         }
     }
 
@@ -356,7 +356,7 @@ mod tests {
     fn health_and_info_endpoints_only_allow_get() {
         for path in ["/health", "/livez", "/readyz/non_learner", "/version", "/debug/vars"] {
             for method in ["POST", "PUT", "DELETE", "HEAD"] {
-                let (status, _, body) = check(Member::healthy(), method, path);
+                let (status, _, body) = send(FakeProbe::healthy(), method, path);
                 assert_eq!(status, 405, "{method} {path}");
                 assert!(body == "Method Not Allowed\n" || method == "HEAD", "{body}");
             }
@@ -366,17 +366,17 @@ mod tests {
     #[test]
     fn version_and_debug_vars_match_etcd_format() {
         assert_eq!(
-            check(Member::healthy(), "GET", "/version"),
+            send(FakeProbe::healthy(), "GET", "/version"),
             (
                 200,
                 "application/json".to_owned(),
                 r#"{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0"}"#.to_owned()
             )
         );
-        let (_, _, body) = check(Member { versions: Versions::default(), ..Member::healthy() }, "GET", "/version");
+        let (_, _, body) = send(FakeProbe { versions: Versions::default(), ..FakeProbe::healthy() }, "GET", "/version");
         assert_eq!(body, r#"{"etcdserver":"3.7.3","etcdcluster":"not_decided","storage":"unknown"}"#);
-        let (status, kind, body) = check(Member::healthy(), "GET", "/debug/vars");
-        assert_eq!((status, kind.as_str()), (200, "application/json; charset=utf-8"));
+        let (status, content_type, body) = send(FakeProbe::healthy(), "GET", "/debug/vars");
+        assert_eq!((status, content_type.as_str()), (200, "application/json; charset=utf-8"));
         assert!(
             body.starts_with("{\n\"cmdline\": [") && body.ends_with(",\n\"raft.status\": {\"term\":2}\n}\n"),
             "{body}"
@@ -386,9 +386,9 @@ mod tests {
     #[test]
     fn metrics_endpoint_accepts_any_http_method() {
         for method in ["GET", "POST"] {
-            let (status, kind, body) = check(Member::healthy(), method, "/metrics");
+            let (status, content_type, body) = send(FakeProbe::healthy(), method, "/metrics");
             assert_eq!(
-                (status, kind.as_str()),
+                (status, content_type.as_str()),
                 (200, "text/plain; version=0.0.4; charset=utf-8; escaping=underscores")
             );
             assert!(body.lines().any(|line| line == "etcd_server_has_leader 0"));
@@ -398,10 +398,10 @@ mod tests {
     #[test]
     fn metrics_listener_serves_only_metrics_and_health() {
         let admin = Admin {
-            probe: Arc::new(Member::healthy()),
+            probe: Arc::new(FakeProbe::healthy()),
             metrics: Arc::new(Metrics::new(false)),
             request_timeout: Duration::from_secs(1),
-            debugged: None,
+            debug_log: None,
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {

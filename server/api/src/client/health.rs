@@ -12,49 +12,49 @@ use tonic::{Request, Response, Status};
 
 /// Health of the server. All clones share it.
 #[derive(Clone)]
-pub struct Serving(Arc<watch::Sender<usize>>);
+pub struct HealthState(Arc<watch::Sender<usize>>);
 
 /// Guard that reports the server as `NOT_SERVING` until dropped, so that load-balancing clients use other members.
-pub struct Rest(Serving);
+pub struct NotServingGuard(HealthState);
 
-impl Default for Serving {
+impl Default for HealthState {
     fn default() -> Self {
         Self(Arc::new(watch::Sender::new(0)))
     }
 }
 
-impl Serving {
-    pub fn rest(&self, reason: &'static str) -> Rest {
-        tracing::info!(service = "", status = ServingStatus::NotServing.as_str_name(), reason, "{CHANGED}");
-        self.0.send_modify(|rests| *rests += 1);
-        Rest(self.clone())
+impl HealthState {
+    pub fn set_not_serving(&self, reason: &'static str) -> NotServingGuard {
+        tracing::info!(service = "", status = ServingStatus::NotServing.as_str_name(), reason, "{STATUS_CHANGED}");
+        self.0.send_modify(|guards| *guards += 1);
+        NotServingGuard(self.clone())
     }
 }
 
-const CHANGED: &str = "grpc service status changed";
+const STATUS_CHANGED: &str = "grpc service status changed";
 
-impl Drop for Rest {
+impl Drop for NotServingGuard {
     fn drop(&mut self) {
-        self.0.0.send_modify(|rests| *rests -= 1);
-        tracing::info!(service = "", status = ServingStatus::Serving.as_str_name(), "{CHANGED}");
+        self.0.0.send_modify(|guards| *guards -= 1);
+        tracing::info!(service = "", status = ServingStatus::Serving.as_str_name(), "{STATUS_CHANGED}");
     }
 }
 
-fn status(rests: usize) -> ServingStatus {
-    if rests == 0 { ServingStatus::Serving } else { ServingStatus::NotServing }
+fn status(guards: usize) -> ServingStatus {
+    if guards == 0 { ServingStatus::Serving } else { ServingStatus::NotServing }
 }
 
 pub struct Service {
-    serving: Serving,
+    serving: HealthState,
 }
 
 impl Service {
-    pub fn new(serving: Serving) -> Self {
+    pub fn new(serving: HealthState) -> Self {
         Self { serving }
     }
 }
 
-fn answer(status: ServingStatus) -> HealthCheckResponse {
+fn health_response(status: ServingStatus) -> HealthCheckResponse {
     HealthCheckResponse { status: status as i32 }
 }
 
@@ -67,21 +67,21 @@ impl Health for Service {
         if !request.get_ref().service.is_empty() {
             return Err(Status::not_found("unknown service"));
         }
-        Ok(Response::new(answer(status(*self.serving.0.borrow()))))
+        Ok(Response::new(health_response(status(*self.serving.0.borrow()))))
     }
 
     async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
         if !request.get_ref().service.is_empty() {
-            let unknown = stream::iter([Ok(answer(ServingStatus::ServiceUnknown))]);
+            let unknown = stream::iter([Ok(health_response(ServingStatus::ServiceUnknown))]);
             return Ok(Response::new(Box::pin(unknown.chain(stream::pending()))));
         }
-        let changes = stream::unfold((self.serving.0.subscribe(), None), async |(mut rests, told)| {
+        let changes = stream::unfold((self.serving.0.subscribe(), None), async |(mut guards, last_sent)| {
             loop {
-                let now = status(*rests.borrow_and_update());
-                if told != Some(now) {
-                    return Some((Ok(answer(now)), (rests, Some(now))));
+                let now = status(*guards.borrow_and_update());
+                if last_sent != Some(now) {
+                    return Some((Ok(health_response(now)), (guards, Some(now))));
                 }
-                rests.changed().await.ok()?;
+                guards.changed().await.ok()?;
             }
         });
         Ok(Response::new(Box::pin(changes)))
@@ -94,20 +94,20 @@ mod tests {
 
     #[tokio::test]
     async fn health_watch_reports_each_change_once() {
-        let serving = Serving::default();
+        let serving = HealthState::default();
         let service = Service::new(serving.clone());
-        let ask = || Request::new(HealthCheckRequest::default());
-        let mut told = service.watch(ask()).await.unwrap().into_inner();
-        let mut next = async || told.next().await.unwrap().unwrap().status();
+        let request = || Request::new(HealthCheckRequest::default());
+        let mut updates = service.watch(request()).await.unwrap().into_inner();
+        let mut next = async || updates.next().await.unwrap().unwrap().status();
         assert_eq!(next().await, ServingStatus::Serving);
-        let rest = serving.rest("a test");
-        let another = serving.rest("another");
+        let guard = serving.set_not_serving("a test");
+        let another = serving.set_not_serving("another");
         assert_eq!(next().await, ServingStatus::NotServing);
-        assert_eq!(service.check(ask()).await.unwrap().into_inner().status(), ServingStatus::NotServing);
-        drop(rest);
-        assert_eq!(service.check(ask()).await.unwrap().into_inner().status(), ServingStatus::NotServing);
+        assert_eq!(service.check(request()).await.unwrap().into_inner().status(), ServingStatus::NotServing);
+        drop(guard);
+        assert_eq!(service.check(request()).await.unwrap().into_inner().status(), ServingStatus::NotServing);
         drop(another);
         assert_eq!(next().await, ServingStatus::Serving);
-        assert_eq!(service.check(ask()).await.unwrap().into_inner().status(), ServingStatus::Serving);
+        assert_eq!(service.check(request()).await.unwrap().into_inner().status(), ServingStatus::Serving);
     }
 }

@@ -20,11 +20,11 @@ use tonic::{Request, Response, Status, Streaming};
 use super::auth::Credentials;
 use super::kv::quota;
 use super::member::Member;
-use super::unreadable;
+use super::decode_error;
 use crate::status;
 
 /// Backoff between attempts while the leader is unknown or unreachable.
-const RETRY: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(50));
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(50));
 
 pub struct Service {
     member: Member,
@@ -37,47 +37,47 @@ impl Service {
     }
 }
 
-fn keys_of(store: &Store, lease: i64) -> Vec<Bytes> {
+fn lease_keys(store: &Store, lease: i64) -> Vec<Bytes> {
     store.lease(lease).map(|lease| lease.keys).unwrap_or_default()
 }
 
 /// Lease request that only the leader can serve.
 #[derive(Clone, Copy)]
-enum Question {
+enum LeaseOp {
     /// Renews the lease. Returns the granted TTL in seconds, or 0 if the lease doesn't exist.
     Renew(i64),
     /// Returns the remaining TTL in whole seconds, or -1 if the lease doesn't exist.
-    Remaining(i64),
+    TimeToLive(i64),
 }
 
-impl Question {
+impl LeaseOp {
     /// Serves the request locally. This member must be the leader.
-    async fn answer(self, lessor: &Lessor) -> Result<i64, consensus::Error> {
+    async fn execute(self, lessor: &Lessor) -> Result<i64, consensus::Error> {
         match self {
             Self::Renew(id) => Ok(lessor.renew(id).await?.unwrap_or(0)),
-            Self::Remaining(id) => Ok(lessor.remaining_s(id).await?.unwrap_or(-1)),
+            Self::TimeToLive(id) => Ok(lessor.remaining_s(id).await?.unwrap_or(-1)),
         }
     }
 }
 
 /// Runs the request on the current leader, retrying until the request timeout. Both kinds of request are safe to
 /// repeat.
-async fn ask(member: &Member, lessor: &Lessor, question: Question) -> Result<i64, Status> {
-    let asked = async {
-        let mut backoff = RETRY;
+async fn run_on_leader(member: &Member, lessor: &Lessor, op: LeaseOp) -> Result<i64, Status> {
+    let attempts = async {
+        let mut backoff = RETRY_BACKOFF;
         loop {
             if lessor.leads() {
-                match question.answer(lessor).await {
+                match op.execute(lessor).await {
                     // This member has lost leadership. Retry with the next leader.
                     Err(consensus::Error::NotLeader) => {}
-                    answer => return answer.map_err(status::raft),
+                    result => return result.map_err(status::raft),
                 }
             }
             if let Some((leader, client)) = member.raft().leader_client() {
                 let mut changes = member.raft().changes();
                 tokio::select! {
-                    answer = ask_leader(member, leader, client, question) => match answer {
-                        Ok(answer) => return Ok(answer),
+                    result = forward(member, leader, client, op) => match result {
+                        Ok(result) => return Ok(result),
                         Err(error) => tracing::debug!(%error, "failed to forward lease request to the leader"),
                     },
                     // Don't keep waiting for a hung leader once a new one is elected.
@@ -87,27 +87,27 @@ async fn ask(member: &Member, lessor: &Lessor, question: Question) -> Result<i64
             backoff.wait().await;
         }
     };
-    let answer = tokio::time::timeout(member.raft().request_timeout(), asked).await;
-    answer.unwrap_or_else(|_| Err(status::raft(consensus::Error::Timeout)))
+    let result = tokio::time::timeout(member.raft().request_timeout(), attempts).await;
+    result.unwrap_or_else(|_| Err(status::raft(consensus::Error::Timeout)))
 }
 
-async fn ask_leader(
+async fn forward(
     member: &Member,
     leader: u64,
     mut client: PeerClient<Channel>,
-    question: Question,
+    op: LeaseOp,
 ) -> Result<i64, Status> {
-    let answers = match question {
-        Question::Renew(id) => {
+    let ttls = match op {
+        LeaseOp::Renew(id) => {
             let request = member.raft().peer_request(leader, peer::LeaseKeepAliveRequest { ids: vec![id] });
             client.lease_keep_alive(request).await?.into_inner().ttls
         }
-        Question::Remaining(id) => {
+        LeaseOp::TimeToLive(id) => {
             let request = member.raft().peer_request(leader, peer::LeaseTimeToLiveRequest { ids: vec![id] });
             client.lease_time_to_live(request).await?.into_inner().remaining_ttls
         }
     };
-    answers.first().copied().ok_or_else(|| Status::internal("the leader's response contains no TTL for the lease"))
+    ttls.first().copied().ok_or_else(|| Status::internal("the leader's response contains no TTL for the lease"))
 }
 
 #[tonic::async_trait]
@@ -133,7 +133,7 @@ impl Lease for Service {
         let apply::Response::LeaseGrant(mut response) = response else {
             return Err(Status::internal("etcdserver: unexpected response type for the request"));
         };
-        self.member.complete(&mut response.header);
+        self.member.fill_header(&mut response.header);
         Ok(Response::new(response))
     }
 
@@ -147,7 +147,7 @@ impl Lease for Service {
         let apply::Response::LeaseRevoke(mut response) = response else {
             return Err(Status::internal("etcdserver: unexpected response type for the request"));
         };
-        self.member.complete(&mut response.header);
+        self.member.fill_header(&mut response.header);
         Ok(Response::new(response))
     }
 
@@ -160,16 +160,16 @@ impl Lease for Service {
         let responses = requests.then(move |request| {
             let (member, lessor, credentials) = (member.clone(), lessor.clone(), credentials.clone());
             async move {
-                let id = request.map_err(unreadable::request)?.id;
-                let keys = member.read_store(move |store| keys_of(store, id)).await?;
-                let may = |caller: &Caller, registry: &Registry| {
+                let id = request.map_err(decode_error::map_status)?.id;
+                let keys = member.read_store(move |store| lease_keys(store, id)).await?;
+                let authorize = |caller: &Caller, registry: &Registry| {
                     caller.may_call(registry)?;
                     caller.may_write_all(registry, &keys)
                 };
-                member.permit(&credentials, may).await?.confirm(&member)?;
+                member.authorize(&credentials, authorize).await?.confirm(&member)?;
                 // Create the header before the renewal, so that its revision isn't newer than the renewal.
                 let header = Some(member.header(member.store().revision()));
-                let ttl = ask(&member, &lessor, Question::Renew(id)).await?;
+                let ttl = run_on_leader(&member, &lessor, LeaseOp::Renew(id)).await?;
                 Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
             }
         });
@@ -187,16 +187,16 @@ impl Lease for Service {
         // Create the header before the lease is read, so that its revision isn't newer than the lease.
         let header = Some(self.member.header(self.member.store().revision()));
         let lease = self.member.read_store(move |store| store.lease(id)).await?;
-        let may = |caller: &Caller, registry: &Registry| {
+        let authorize = |caller: &Caller, registry: &Registry| {
             caller.may_call(registry)?;
-            let shown = lease.as_ref().filter(|_| request.keys);
-            shown.map_or(Ok(()), |lease| caller.may_read_all(registry, &lease.keys))
+            let with_keys = lease.as_ref().filter(|_| request.keys);
+            with_keys.map_or(Ok(()), |lease| caller.may_read_all(registry, &lease.keys))
         };
-        let permit = self.member.permit(&credentials, may).await?;
+        let permit = self.member.authorize(&credentials, authorize).await?;
         let Some(lease) = lease else {
             return Ok(Response::new(pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }));
         };
-        let ttl = ask(&self.member, &self.lessor, Question::Remaining(id)).await?;
+        let ttl = run_on_leader(&self.member, &self.lessor, LeaseOp::TimeToLive(id)).await?;
         permit.confirm(&self.member)?;
         if ttl < 0 {
             return Ok(Response::new(pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }));
@@ -211,12 +211,12 @@ impl Lease for Service {
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
         let (credentials, _) = Credentials::split(request);
         let ids = self.member.read_store(Store::leases).await?;
-        let may = |caller: &Caller, registry: &Registry| {
+        let authorize = |caller: &Caller, registry: &Registry| {
             caller.may_call(registry)?;
-            let may_see = |id: &i64| caller.may_read_all(registry, &keys_of(self.member.store(), *id));
+            let may_see = |id: &i64| caller.may_read_all(registry, &lease_keys(self.member.store(), *id));
             if registry.enabled() { ids.iter().try_for_each(may_see) } else { Ok(()) }
         };
-        self.member.permit(&credentials, may).await?.confirm(&self.member)?;
+        self.member.authorize(&credentials, authorize).await?.confirm(&self.member)?;
         let header = Some(self.member.header(self.member.store().revision()));
         let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
         Ok(Response::new(pb::LeaseLeasesResponse { header, leases }))

@@ -12,22 +12,22 @@ use quorate_store::auth::{Caller, Refusal, Registry};
 use quorate_store::{self as store, Store, apply};
 use tonic::Status;
 
-use super::auth::{Authority, Credentials};
-use super::kv::long_reads::LongReads;
-use super::kv::quota::{self, Lack};
+use super::auth::{Authenticator, Credentials};
+use super::kv::long_reads::LongReadLimiter;
+use super::kv::quota::{self, NoSpace};
 use crate::status;
 
 /// Handle to the member, shared by the client services. Cheap to clone.
 #[derive(Clone)]
-pub struct Member(Arc<Parts>);
+pub struct Member(Arc<Inner>);
 
-struct Parts {
+struct Inner {
     raft: consensus::Handle,
     store: Store,
-    authority: Authority,
+    authenticator: Authenticator,
     limits: Limits,
     snapshot_dir: PathBuf,
-    long_reads: LongReads,
+    long_reads: LongReadLimiter,
 }
 
 /// Limits for requests.
@@ -47,7 +47,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    pub fn of(config: &Config) -> Self {
+    pub fn from_config(config: &Config) -> Self {
         // A TTL below 1.5 election timeouts could expire before a new leader takes over.
         let min_lease_ttl_s = (config.election_timeout.as_secs_f64() * 1.5).ceil() as i64;
         Self {
@@ -66,12 +66,12 @@ impl Member {
     pub fn new(
         raft: consensus::Handle,
         store: Store,
-        authority: Authority,
+        authenticator: Authenticator,
         limits: Limits,
         snapshot_dir: PathBuf,
     ) -> Self {
-        let long_reads = LongReads::default();
-        Self(Arc::new(Parts { raft, store, authority, limits, snapshot_dir, long_reads }))
+        let long_reads = LongReadLimiter::default();
+        Self(Arc::new(Inner { raft, store, authenticator, limits, snapshot_dir, long_reads }))
     }
 
     pub fn raft(&self) -> &consensus::Handle {
@@ -95,12 +95,12 @@ impl Member {
         threads::spawn_blocking(move || read(&store)).await.map_err(|error| Status::internal(error.to_string()))
     }
 
-    pub fn long_reads(&self) -> &LongReads {
+    pub fn long_reads(&self) -> &LongReadLimiter {
         &self.0.long_reads
     }
 
-    pub fn authority(&self) -> &Authority {
-        &self.0.authority
+    pub fn authenticator(&self) -> &Authenticator {
+        &self.0.authenticator
     }
 
     pub fn snapshot_dir(&self) -> &Path {
@@ -128,24 +128,24 @@ impl Member {
     }
 
     /// Adds the cluster ID, member ID and term to a header from the store, which only has the revision.
-    pub fn complete(&self, header: &mut Option<pb::ResponseHeader>) {
+    pub fn fill_header(&self, header: &mut Option<pb::ResponseHeader>) {
         let revision = header.as_ref().map(|header| header.revision).unwrap_or_default();
         *header = Some(self.header(revision));
     }
 
     /// Identifies the caller of a request. The result is anonymous if authentication is disabled.
     pub async fn identify(&self, credentials: &Credentials) -> Result<Caller, Status> {
-        self.0.authority.identify(credentials, &self.0.raft, &self.0.store).await
+        self.0.authenticator.identify(credentials, &self.0.raft, &self.0.store).await
     }
 
     /// Authorizes a request that doesn't go through the Raft log. Call [`Permit::confirm`] after reading the data.
-    pub async fn permit(
+    pub async fn authorize(
         &self,
         credentials: &Credentials,
-        may: impl FnOnce(&Caller, &Registry) -> Result<(), Refusal>,
+        authorize: impl FnOnce(&Caller, &Registry) -> Result<(), Refusal>,
     ) -> Result<Permit, Status> {
         let caller = self.identify(credentials).await?;
-        may(&caller, &self.0.store.auth()).map_err(status::auth)?;
+        authorize(&caller, &self.0.store.auth()).map_err(status::auth)?;
         Ok(Permit { revision: caller.revision })
     }
 
@@ -155,7 +155,7 @@ impl Member {
         credentials: &Credentials,
         request: impl Into<Box<pb::InternalRaftRequest>>,
     ) -> Result<apply::Response, Status> {
-        const ATTEMPTS: usize = 3;
+        const MAX_ATTEMPTS: usize = 3;
         let request: Box<pb::InternalRaftRequest> = request.into();
         let mut attempt = 1;
         loop {
@@ -168,7 +168,7 @@ impl Member {
             request.header = Some(pb::RequestHeader { id: 0, username, auth_revision });
             match self.0.raft.propose(request).await {
                 // The request had no effect, because users or roles have changed. Identify the caller again.
-                Err(consensus::Error::Refused(store::Refusal::Auth(Refusal::OldRevision))) if attempt < ATTEMPTS => {
+                Err(consensus::Error::Refused(store::Refusal::Auth(Refusal::OldRevision))) if attempt < MAX_ATTEMPTS => {
                     attempt += 1;
                 }
                 outcome => return outcome.map_err(status::raft),
@@ -180,10 +180,10 @@ impl Member {
     /// reach its quota. The latter also raises the NOSPACE alarm.
     pub async fn check_quota(&self, cost_bytes: usize) -> Result<(), Status> {
         let size = self.0.store.size().total.max(0) as u64;
-        let quota_bytes = match quota::lack(cost_bytes, self.0.raft.refuses_growth(), size, self.0.limits.quota_bytes) {
+        let quota_bytes = match quota::check(cost_bytes, self.0.raft.refuses_growth(), size, self.0.limits.quota_bytes) {
             None => return Ok(()),
-            Some(Lack::Disks) => return Err(status::no_space()),
-            Some(Lack::Quota(quota_bytes)) => quota_bytes,
+            Some(NoSpace::DisksFull) => return Err(status::no_space()),
+            Some(NoSpace::Quota(quota_bytes)) => quota_bytes,
         };
         let alarm = pb::AlarmRequest {
             action: pb::alarm_request::AlarmAction::Activate as i32,
@@ -191,7 +191,7 @@ impl Member {
             alarm: pb::AlarmType::Nospace as i32,
         };
         let refusal = status::no_space();
-        quota::log_excess(size, quota_bytes, &refusal);
+        quota::log_exceeded(size, quota_bytes, &refusal);
         let request = Box::new(pb::InternalRaftRequest { alarm: Some(alarm), ..Default::default() });
         self.0.raft.propose(request).await.map_err(status::raft)?;
         Err(refusal)

@@ -7,8 +7,8 @@ use super::member::Member;
 use crate::admin;
 
 impl admin::Probe for Member {
-    fn damage(&self) -> Option<String> {
-        self.store().damage().found().map(|damage| format!("the store is corrupt: {damage}"))
+    fn corruption(&self) -> Option<String> {
+        self.store().damage().found().map(|corruption| format!("the store is corrupt: {corruption}"))
     }
 
     fn alarms(&self) -> Vec<admin::Alarm> {
@@ -47,16 +47,16 @@ impl admin::Probe for Member {
     }
 
     async fn serializable_read(&self) -> Result<(), String> {
-        one_key(self).await
+        read_one_key(self).await
     }
 
     async fn linearizable_read(&self) -> Result<(), String> {
         self.raft().read_barrier().await.map_err(|error| crate::status::raft(error).message().to_owned())?;
-        one_key(self).await
+        read_one_key(self).await
     }
 }
 
-async fn one_key(member: &Member) -> Result<(), String> {
+async fn read_one_key(member: &Member) -> Result<(), String> {
     let request = pb::RangeRequest { key: bytes::Bytes::from_static(b"\0"), limit: 1, ..Default::default() };
     let read = member.read_store(move |store| store.range(&request).map(drop)).await;
     read.map_err(|status| status.message().to_owned())?.map_err(|error| error.to_string())

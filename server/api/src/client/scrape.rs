@@ -12,27 +12,27 @@ pub fn scrape(member: &Member, traffic: &Arc<Totals>) -> impl Fn(&Metrics) + Sen
     let (member, traffic) = (member.clone(), traffic.clone());
     move |metrics| {
         let status = member.raft().status();
-        let own = member.raft().identity().member_id;
-        metrics.server.set_id(own);
+        let local_id = member.raft().identity().member_id;
+        metrics.server.set_id(local_id);
         metrics.server.set_version(quorate_config::API_VERSION);
         if let Some(version) = member.store().cluster_version() {
             metrics.server.set_cluster_version(&version);
         }
         metrics.server.has_leader.set(i64::from(status.leader != 0));
-        metrics.server.is_leader.set(i64::from(status.leader == own));
+        metrics.server.is_leader.set(i64::from(status.leader == local_id));
         metrics.server.is_learner.set(i64::from(status.is_learner));
-        metrics.server.waiting_voters.set(signed(member.raft().waiting_voters().len() as u64));
+        metrics.server.waiting_voters.set(saturating_i64(member.raft().waiting_voters().len() as u64));
         set_counter(&metrics.server.leader_changes, member.raft().leader_changes());
-        metrics.server.proposals_committed.set(signed(member.raft().committed()));
-        metrics.server.proposals_applied.set(signed(member.raft().applied()));
-        metrics.server.proposals_pending.set(signed(member.raft().pending()));
+        metrics.server.proposals_committed.set(saturating_i64(member.raft().committed()));
+        metrics.server.proposals_applied.set(saturating_i64(member.raft().applied()));
+        metrics.server.proposals_pending.set(saturating_i64(member.raft().pending()));
         set_counter(&metrics.server.proposals_failed, member.raft().failed_proposals());
-        metrics.server.quota_backend_bytes.set(member.limits().quota_bytes.map_or(0, signed));
+        metrics.server.quota_backend_bytes.set(member.limits().quota_bytes.map_or(0, saturating_i64));
 
         set_counter(&metrics.network.client_grpc_received_bytes, traffic.received_bytes());
         set_counter(&metrics.network.client_grpc_sent_bytes, traffic.sent_bytes());
         let members: Vec<u64> = status.members.iter().map(|member| member.id).collect();
-        metrics.peers.set_known(own, &members);
+        metrics.peers.set_known(local_id, &members);
 
         let store = member.store();
         let size = store.size();
@@ -41,7 +41,7 @@ pub fn scrape(member: &Member, traffic: &Arc<Totals>) -> impl Fn(&Metrics) + Sen
         metrics.mvcc.keys.set(store.keys() as i64);
         metrics.mvcc.current_revision.set(store.revision());
         metrics.mvcc.compact_revision.set(store.compact_revision());
-        metrics.lease.auth_revision.set(signed(store.auth().revision()));
+        metrics.lease.auth_revision.set(saturating_i64(store.auth().revision()));
         metrics
             .server
             .set_alarms(store.alarms().into_iter().map(|alarm| (alarm.member_id, alarm.alarm().as_str_name())));
@@ -53,6 +53,6 @@ pub fn scrape(member: &Member, traffic: &Arc<Totals>) -> impl Fn(&Metrics) + Sen
     }
 }
 
-fn signed(value: u64) -> i64 {
+fn saturating_i64(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }

@@ -26,25 +26,25 @@ use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
 use tower::Service;
 
-use super::counted::Counted;
-use super::kv::reads::Reads;
+use super::rpc_tracker::RpcTracker;
+use super::kv::read_timer::ReadTimer;
 use super::kv::{self, large};
 use super::member::Member;
-use super::{auth, cluster, concurrency, health, lease, maintenance, unreadable, watch};
-use crate::kind::is_grpc;
+use super::{auth, cluster, concurrency, health, lease, maintenance, decode_error, watch};
+use crate::content_type::is_grpc;
 use crate::{admin, status, timeout};
 
 /// gRPC overhead allowed on top of `--max-request-bytes`, as in etcd. Larger messages are rejected before decoding.
 const OVERHEAD_BYTES: usize = 512 << 10;
 
-pub struct Parts {
+pub struct Dependencies {
     pub member: Member,
     pub lessor: Lessor,
     pub watch: watch::Service,
     pub metrics: Arc<Metrics>,
     pub traces: Option<Traces>,
     /// Whether the feature gate `StopGRPCServiceOnDefrag` is on.
-    pub rests_on_defrag: bool,
+    pub stop_grpc_on_defrag: bool,
 }
 
 /// Services of the client port. gRPC requests are dispatched by the service name in their path, and other requests go to the
@@ -68,10 +68,10 @@ pub struct Services {
 }
 
 /// Creates the services without an HTTP router. [`Services::with_http`] adds one.
-pub fn services(parts: Parts) -> Services {
-    let Parts { member, lessor, watch, metrics, traces, rests_on_defrag } = parts;
-    let reads = Reads::new(metrics.clone(), member.limits().slow_read);
-    let serving = health::Serving::default();
+pub fn services(deps: Dependencies) -> Services {
+    let Dependencies { member, lessor, watch, metrics, traces, stop_grpc_on_defrag } = deps;
+    let reads = ReadTimer::new(metrics.clone(), member.limits().slow_read);
+    let serving = health::HealthState::default();
     let limit = message_limit_bytes(&member);
     macro_rules! bounded {
         ($server:ident, $service:expr) => {
@@ -81,7 +81,7 @@ pub fn services(parts: Parts) -> Services {
                 .max_encoding_message_size(i32::MAX as usize)
         };
     }
-    let inner = Arc::new(concurrency::Inner {
+    let inner = Arc::new(concurrency::CoreServices {
         kv: kv::Service::new(member.clone(), reads.clone()),
         lease: lease::Service::new(member.clone(), lessor.clone()),
         watch: watch.clone(),
@@ -95,7 +95,7 @@ pub fn services(parts: Parts) -> Services {
         cluster: bounded!(ClusterServer, cluster::Service::new(member.clone())),
         maintenance: bounded!(
             MaintenanceServer,
-            maintenance::Service::new(member.clone(), rests_on_defrag.then(|| serving.clone()), metrics)
+            maintenance::Service::new(member.clone(), stop_grpc_on_defrag.then(|| serving.clone()), metrics)
         ),
         auth: bounded!(AuthServer, auth::Service::new(member.clone())),
         lock: bounded!(LockServer, concurrency::LockService::new(inner.clone())),
@@ -110,7 +110,7 @@ fn message_limit_bytes(member: &Member) -> usize {
     member.limits().max_request_bytes.saturating_add(OVERHEAD_BYTES)
 }
 
-type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
 impl Services {
     pub fn with_http(self, http: Router) -> Self {
@@ -123,34 +123,34 @@ impl Services {
     }
 
     /// Returns true if callers are identified by their client certificates.
-    pub fn takes_certificates(&self) -> bool {
-        self.member.authority().takes_certificates(self.member.store())
+    pub fn uses_cert_auth(&self) -> bool {
+        self.member.authenticator().uses_cert_auth(self.member.store())
     }
 
-    pub fn serve(&self, request: Request<Incoming>) -> Answer {
-        if is_grpc(&request) { self.call(request) } else { self.plain(request) }
+    pub fn serve(&self, request: Request<Incoming>) -> ResponseFuture {
+        if is_grpc(&request) { self.call(request) } else { self.serve_http(request) }
     }
 
     /// Dispatches a gRPC request, which may come from the network or from within this process.
-    pub fn call<B>(&self, request: Request<B>) -> Answer
+    pub fn call<B>(&self, request: Request<B>) -> ResponseFuture
     where
         B: http_body::Body<Error: Into<tower::BoxError> + Send> + Send + 'static,
     {
-        let is_inside = request.extensions().get::<large::Inside>().is_some();
+        let in_process = request.extensions().get::<large::InProcess>().is_some();
         let path = request.uri().path();
         let rpc = self.metrics.rpcs.get(path);
         // Don't trace unknown methods: clients could create an unbounded number of span names.
         let span = self.traces.as_ref().filter(|_| rpc.is_some()).map(|traces| traces.call(path, request.headers()));
         let context = span.as_ref().map(Call::context);
-        let counted = Counted::start(rpc, self.member.limits().slow_call, span);
-        let admitted = in_time(request.headers())
+        let tracker = RpcTracker::start(rpc, self.member.limits().slow_call, span);
+        let admitted = check_timeout(request.headers())
             .and_then(|()| self.count_version(request.headers(), rpc.is_some_and(|rpc| rpc.streams)));
         if let Err(refused) = admitted.and_then(|()| self.admit(path, request.headers())) {
-            counted.handled(refused.code());
+            tracker.finish(refused.code());
             return Box::pin(std::future::ready(Ok(refused.into_http())));
         }
         let service = path.strip_prefix('/').and_then(|path| path.split_once('/')).map(|(service, _)| service);
-        let answer = match service {
+        let future = match service {
             Some("etcdserverpb.KV") => self.kv.clone().call(request),
             Some("etcdserverpb.Watch") => self.watch.clone().call(request),
             Some("etcdserverpb.Lease") => self.lease.clone().call(request),
@@ -165,13 +165,13 @@ impl Services {
                 return Box::pin(std::future::ready(Ok(refused.into_http())));
             }
         };
-        let answer = match context {
-            Some(context) => answer.with_context(context).boxed(),
-            None => answer,
+        let future = match context {
+            Some(context) => future.with_context(context).boxed(),
+            None => future,
         };
         Box::pin(async move {
-            let response = unreadable::response(answer.await?);
-            Ok(counted.answered(if is_inside { response } else { large::unfold(response) }))
+            let response = decode_error::map_response(future.await?);
+            Ok(tracker.on_response(if in_process { response } else { large::stream_body(response) }))
         })
     }
 
@@ -191,13 +191,13 @@ impl Services {
         if headers.get("hasleader").is_some_and(|value| value == "true") && raft.leader() == 0 {
             return Err(status::no_leader());
         }
-        if raft.is_learner() && !open_to_learners(path) {
+        if raft.is_learner() && !allowed_on_learner(path) {
             return Err(status::not_for_learner());
         }
         Ok(())
     }
 
-    fn plain(&self, request: Request<Incoming>) -> Answer {
+    fn serve_http(&self, request: Request<Incoming>) -> ResponseFuture {
         let Some(http) = self.http.clone() else {
             let mut response = Response::new(Body::empty());
             *response.status_mut() = http::StatusCode::NOT_FOUND;
@@ -209,17 +209,17 @@ impl Services {
 
 /// Fails if `grpc-timeout` is zero or malformed. Other values needn't be enforced, because the client resets the stream
 /// at its deadline.
-fn in_time(headers: &HeaderMap) -> Result<(), Status> {
-    let Some(given) = headers.get(timeout::HEADER) else { return Ok(()) };
-    match timeout::parse(given) {
+fn check_timeout(headers: &HeaderMap) -> Result<(), Status> {
+    let Some(value) = headers.get(timeout::HEADER) else { return Ok(()) };
+    match timeout::parse(value) {
         Some(Duration::ZERO) => Err(Status::deadline_exceeded("context deadline exceeded")),
         Some(_) => Ok(()),
-        None => Err(Status::internal(format!("malformed grpc-timeout: {given:?}"))),
+        None => Err(Status::internal(format!("malformed grpc-timeout: {value:?}"))),
     }
 }
 
 /// Returns true if learners serve this method: their own status, snapshots, and ranges. `range` then refuses ranges that aren't
 /// serializable.
-fn open_to_learners(path: &str) -> bool {
+fn allowed_on_learner(path: &str) -> bool {
     matches!(path, "/etcdserverpb.Maintenance/Status" | "/etcdserverpb.Maintenance/Snapshot" | "/etcdserverpb.KV/Range")
 }

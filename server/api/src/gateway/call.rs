@@ -16,22 +16,22 @@ use tonic::{Response, Status, Streaming};
 
 use super::codec::{Codec, Encoded};
 use super::json;
-use super::objects::Objects;
-use super::reply::Line;
+use super::objects::ObjectReader;
+use super::responses::Line;
 use super::route::Route;
-use super::text::{self, Text};
-use crate::client::{Inside, Services};
+use super::json_body::{self, JsonBody};
+use crate::client::{InProcess, Services};
 use crate::status;
 
 pub type Lines = Pin<Box<dyn Stream<Item = Line> + Send>>;
 
-pub struct Answer {
+pub struct CallResponse {
     pub metadata: MetadataMap,
-    pub body: AnswerBody,
+    pub body: ResponseBody,
 }
 
-pub enum AnswerBody {
-    Message(Text),
+pub enum ResponseBody {
+    Message(JsonBody),
     /// Newline-delimited JSON stream, produced lazily as the connection polls it.
     Lines(Lines),
 }
@@ -41,10 +41,10 @@ pub enum AnswerBody {
 pub struct Deadline(pub Option<Instant>);
 
 impl Deadline {
-    async fn bound<T>(self, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    async fn enforce<T>(self, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
         let Some(end) = self.0 else { return work.await };
-        let late = |_| Err(Status::deadline_exceeded("context deadline exceeded"));
-        tokio::time::timeout_at(end, work).await.unwrap_or_else(late)
+        let exceeded = |_| Err(Status::deadline_exceeded("context deadline exceeded"));
+        tokio::time::timeout_at(end, work).await.unwrap_or_else(exceeded)
     }
 }
 
@@ -52,33 +52,33 @@ impl Deadline {
 pub struct Call {
     pub route: Arc<Route>,
     pub metadata: MetadataMap,
-    pub objects: Objects,
+    pub objects: ObjectReader,
     pub deadline: Deadline,
 }
 
 impl Call {
-    pub async fn run(mut self, services: Services) -> Result<Answer, Status> {
+    pub async fn run(mut self, services: Services) -> Result<CallResponse, Status> {
         let deadline = self.deadline;
         if self.route.method.is_client_streaming() {
-            let replies = deadline.bound(self.open(services)).await;
-            return Ok(lines(replies, deadline));
+            let responses = deadline.enforce(self.open(services)).await;
+            return Ok(lines(responses, deadline));
         }
-        let request = deadline.bound(self.request()).await?;
+        let request = deadline.enforce(self.request()).await?;
         let Self { route, metadata, objects, .. } = self;
         // The call takes only one request, so drop the rest of the body.
         drop(objects);
         let requests = stream::once(std::future::ready(request));
-        let replies = deadline.bound(send(services, &route, metadata, requests)).await;
+        let responses = deadline.enforce(send(services, &route, metadata, requests)).await;
         if route.method.is_server_streaming() {
-            return Ok(lines(replies, deadline));
+            return Ok(lines(responses, deadline));
         }
-        let (metadata, mut replies, mut beside) = replies?.into_parts();
+        let (metadata, mut responses, mut extensions) = responses?.into_parts();
         let missing = || Status::internal("the RPC returned no response");
-        let message = deadline.bound(replies.message()).await?.ok_or_else(missing)?;
+        let message = deadline.enforce(responses.message()).await?.ok_or_else(missing)?;
         // An error in the trailers fails the call, even after a response message.
-        deadline.bound(replies.trailers()).await?;
-        let message = message.or(beside.remove());
-        Ok(Answer { metadata, body: AnswerBody::Message(Text::of(message).await?) })
+        deadline.enforce(responses.trailers()).await?;
+        let message = message.with_large(extensions.remove());
+        Ok(CallResponse { metadata, body: ResponseBody::Message(JsonBody::serialize(message).await?) })
     }
 
     /// Reads the single request of a unary or server-streaming RPC. An empty body is an empty message. Anything after
@@ -115,11 +115,11 @@ impl Call {
     }
 }
 
-async fn read(kind: MessageDescriptor, object: Bytes) -> Result<DynamicMessage, json::Error> {
-    if object.len() <= text::SMALL_BYTES {
-        return json::read(kind, &object);
+async fn read(descriptor: MessageDescriptor, object: Bytes) -> Result<DynamicMessage, json::Error> {
+    if object.len() <= json_body::MAX_INLINE_BYTES {
+        return json::read(descriptor, &object);
     }
-    background::run("json", move || json::read(kind, &object)).await.map_err(|error| json::Error::Body(error.into()))?
+    background::run("json", move || json::read(descriptor, &object)).await.map_err(|error| json::Error::Body(error.into()))?
 }
 
 async fn send(
@@ -129,7 +129,7 @@ async fn send(
     requests: impl Stream<Item = DynamicMessage> + Send + 'static,
 ) -> Result<Response<Streaming<Encoded>>, Status> {
     let service = tower::service_fn(move |mut request: Request<Body>| {
-        request.extensions_mut().insert(Inside);
+        request.extensions_mut().insert(InProcess);
         services.call(request)
     });
     let mut grpc = Grpc::new(service).max_decoding_message_size(usize::MAX);
@@ -139,24 +139,24 @@ async fn send(
 }
 
 /// Returns the responses as a stream of lines. An error becomes the last line, even if the call fails immediately.
-fn lines(replies: Result<Response<Streaming<Encoded>>, Status>, deadline: Deadline) -> Answer {
-    let (metadata, replies) = match replies {
-        Ok(replies) => {
-            let (metadata, replies, _) = replies.into_parts();
-            (metadata, replies)
+fn lines(responses: Result<Response<Streaming<Encoded>>, Status>, deadline: Deadline) -> CallResponse {
+    let (metadata, responses) = match responses {
+        Ok(responses) => {
+            let (metadata, responses, _) = responses.into_parts();
+            (metadata, responses)
         }
         Err(status) => {
             let line = stream::once(std::future::ready(Line::error(&status)));
-            return Answer { metadata: MetadataMap::new(), body: AnswerBody::Lines(line.boxed()) };
+            return CallResponse { metadata: MetadataMap::new(), body: ResponseBody::Lines(line.boxed()) };
         }
     };
-    let lines = stream::unfold(Some(replies), move |replies| async move {
-        let mut replies = replies?;
-        match deadline.bound(replies.message()).await {
-            Ok(Some(message)) => Some((text::line(message).await, Some(replies))),
+    let lines = stream::unfold(Some(responses), move |responses| async move {
+        let mut responses = responses?;
+        match deadline.enforce(responses.message()).await {
+            Ok(Some(message)) => Some((json_body::line(message).await, Some(responses))),
             Ok(None) => None,
             Err(status) => Some((Line::error(&status), None)),
         }
     });
-    Answer { metadata, body: AnswerBody::Lines(lines.boxed()) }
+    CallResponse { metadata, body: ResponseBody::Lines(lines.boxed()) }
 }

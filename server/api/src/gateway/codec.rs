@@ -6,36 +6,36 @@ use prost_reflect::{DynamicMessage, MessageDescriptor};
 use tonic::Status;
 use tonic::codec::{DecodeBuf, EncodeBuf};
 
-use crate::client::Large;
+use crate::client::LargeMessage;
 
 /// Response message that hasn't been decoded yet.
 #[derive(Clone)]
 pub struct Encoded {
-    kind: MessageDescriptor,
+    descriptor: MessageDescriptor,
     message: Message,
 }
 
 #[derive(Clone)]
 enum Message {
-    Whole(Bytes),
-    Large(Large),
+    Buffered(Bytes),
+    Large(LargeMessage),
 }
 
 impl Encoded {
     #[cfg(test)]
-    pub fn new(kind: MessageDescriptor, message: Bytes) -> Self {
-        Self { kind, message: Message::Whole(message) }
+    pub fn new(descriptor: MessageDescriptor, message: Bytes) -> Self {
+        Self { descriptor, message: Message::Buffered(message) }
     }
 
     /// Replaces the message with `large`, if present. In-process services return a large message in the response
     /// extensions, with an empty placeholder as the body.
-    pub fn or(self, large: Option<Large>) -> Self {
+    pub fn with_large(self, large: Option<LargeMessage>) -> Self {
         Self { message: large.map_or(self.message, Message::Large), ..self }
     }
 
     pub fn bytes(&self) -> usize {
         match &self.message {
-            Message::Whole(message) => message.len(),
+            Message::Buffered(message) => message.len(),
             Message::Large(message) => message.bytes(),
         }
     }
@@ -43,8 +43,8 @@ impl Encoded {
     /// Decodes the message. Its `bytes` fields share memory with the encoded form.
     pub fn decode(self) -> Result<DynamicMessage, Status> {
         let decoded = match self.message {
-            Message::Whole(message) => DynamicMessage::decode(self.kind, message),
-            Message::Large(message) => DynamicMessage::decode(self.kind, message.read()),
+            Message::Buffered(message) => DynamicMessage::decode(self.descriptor, message),
+            Message::Large(message) => DynamicMessage::decode(self.descriptor, message.into_reader()),
         };
         decoded.map_err(|error| Status::internal(error.to_string()))
     }
@@ -86,7 +86,7 @@ impl tonic::codec::Decoder for Decoder {
     type Error = Status;
 
     fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<Encoded>, Status> {
-        let message = Message::Whole(from.copy_to_bytes(from.remaining()));
-        Ok(Some(Encoded { kind: self.0.clone(), message }))
+        let message = Message::Buffered(from.copy_to_bytes(from.remaining()));
+        Ok(Some(Encoded { descriptor: self.0.clone(), message }))
     }
 }

@@ -9,19 +9,19 @@ use tonic::metadata::MetadataMap;
 use crate::timeout;
 
 /// Prefix of HTTP headers that contain gRPC metadata, in requests and in responses.
-const PREFIX: &str = "grpc-metadata-";
+const METADATA_PREFIX: &str = "grpc-metadata-";
 /// Prefix of metadata names that are reserved for gRPC.
-const OWN_PREFIX: &str = "grpc-";
+const RESERVED_PREFIX: &str = "grpc-";
 
 /// Returns the metadata of a request: `Authorization`, and the headers with the prefix. Other headers are ignored.
 pub fn metadata(headers: &HeaderMap) -> MetadataMap {
     let mut metadata = HeaderMap::new();
     for (name, value) in headers {
-        let inner = match name.as_str().strip_prefix(PREFIX) {
+        let inner = match name.as_str().strip_prefix(METADATA_PREFIX) {
             Some(inner) => HeaderName::try_from(inner).ok(),
             None => (name == header::AUTHORIZATION).then_some(header::AUTHORIZATION),
         };
-        if let Some(inner) = inner.filter(|inner| !inner.as_str().starts_with(OWN_PREFIX))
+        if let Some(inner) = inner.filter(|inner| !inner.as_str().starts_with(RESERVED_PREFIX))
             && value.to_str().is_ok()
         {
             metadata.append(inner, value.clone());
@@ -31,10 +31,10 @@ pub fn metadata(headers: &HeaderMap) -> MetadataMap {
 }
 
 /// Converts response metadata to `Grpc-Metadata-*` headers.
-pub fn marked(metadata: &MetadataMap) -> HeaderMap {
+pub fn from_metadata(metadata: &MetadataMap) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for (name, value) in metadata.as_ref() {
-        if let Ok(name) = HeaderName::try_from(format!("{PREFIX}{name}")) {
+        if let Ok(name) = HeaderName::try_from(format!("{METADATA_PREFIX}{name}")) {
             headers.append(name, value.clone());
         }
     }
@@ -43,10 +43,10 @@ pub fn marked(metadata: &MetadataMap) -> HeaderMap {
 
 /// Returns the client's timeout, or `None` if it hasn't set one.
 pub fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
-    let Some(given) = headers.get(timeout::HEADER) else { return Ok(None) };
+    let Some(input) = headers.get(timeout::HEADER) else { return Ok(None) };
     let refused =
-        || Status::invalid_argument(format!("invalid grpc-timeout: {}", String::from_utf8_lossy(given.as_bytes())));
-    timeout::parse(given).map(Some).ok_or_else(refused)
+        || Status::invalid_argument(format!("invalid grpc-timeout: {}", String::from_utf8_lossy(input.as_bytes())));
+    timeout::parse(input).map(Some).ok_or_else(refused)
 }
 
 #[cfg(test)]
@@ -61,21 +61,21 @@ mod tests {
 
     #[test]
     fn only_authorization_and_grpc_metadata_headers_are_forwarded() {
-        let given = headers(&[
+        let input = headers(&[
             ("authorization", "token"),
             ("grpc-metadata-hasleader", "true"),
             ("grpc-metadata-grpc-timeout", "1S"),
             ("user-agent", "curl"),
             ("cookie", "a=b"),
         ]);
-        let metadata = metadata(&given).into_headers();
+        let metadata = metadata(&input).into_headers();
         assert_eq!(metadata, headers(&[("authorization", "token"), ("hasleader", "true")]));
     }
 
     #[test]
     fn response_metadata_gets_grpc_metadata_prefix() {
         let metadata = MetadataMap::from_headers(headers(&[("content-type", "application/grpc")]));
-        assert_eq!(marked(&metadata)["grpc-metadata-content-type"], HeaderValue::from_static("application/grpc"));
+        assert_eq!(from_metadata(&metadata)["grpc-metadata-content-type"], HeaderValue::from_static("application/grpc"));
     }
 
     #[test]

@@ -4,10 +4,10 @@
 use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions};
 use serde::Serialize;
 
-use super::form;
+use super::strict;
 
-const READ: DeserializeOptions = DeserializeOptions::new().deny_unknown_fields(false);
-const WRITTEN: SerializeOptions = SerializeOptions::new().use_proto_field_name(true);
+const DESERIALIZE_OPTIONS: DeserializeOptions = DeserializeOptions::new().deny_unknown_fields(false);
+const SERIALIZE_OPTIONS: SerializeOptions = SerializeOptions::new().use_proto_field_name(true);
 
 /// Reasons why a request can't be decoded.
 #[derive(Debug, thiserror::Error)]
@@ -15,27 +15,27 @@ pub enum Error {
     #[error("unexpected EOF")]
     Incomplete,
     #[error("invalid character '{}' looking for beginning of value", .0.escape_ascii())]
-    NoObject(u8),
+    NotAnObject(u8),
     #[error("request body with a JSON object larger than max ({0} bytes)")]
     TooLarge(usize),
     #[error("the request's body can't be read")]
     Body(#[source] tower::BoxError),
     #[error("proto: {0}")]
-    NoMessage(serde_json::Error),
+    InvalidMessage(serde_json::Error),
 }
 
-pub fn read(kind: MessageDescriptor, object: &[u8]) -> Result<DynamicMessage, Error> {
-    form::check(&kind, object).map_err(Error::NoMessage)?;
+pub fn read(descriptor: MessageDescriptor, object: &[u8]) -> Result<DynamicMessage, Error> {
+    strict::check(&descriptor, object).map_err(Error::InvalidMessage)?;
     let mut text = serde_json::Deserializer::from_slice(object);
-    DynamicMessage::deserialize_with_options(kind, &mut text, &READ).map_err(Error::NoMessage)
+    DynamicMessage::deserialize_with_options(descriptor, &mut text, &DESERIALIZE_OPTIONS).map_err(Error::InvalidMessage)
 }
 
 /// Wrapper that serializes a message with this mapping.
-pub struct Written<'a>(pub &'a DynamicMessage);
+pub struct AsJson<'a>(pub &'a DynamicMessage);
 
-impl Serialize for Written<'_> {
+impl Serialize for AsJson<'_> {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.0.serialize_with_options(serializer, &WRITTEN)
+        self.0.serialize_with_options(serializer, &SERIALIZE_OPTIONS)
     }
 }
 
@@ -49,18 +49,18 @@ mod tests {
 
     use super::*;
 
-    fn kind(name: &str) -> MessageDescriptor {
+    fn descriptor(name: &str) -> MessageDescriptor {
         DescriptorPool::decode(quorate_proto::DESCRIPTORS).unwrap().get_message_by_name(name).unwrap()
     }
 
     fn range(text: &str) -> Result<pb::RangeRequest, Error> {
-        let message = read(kind("etcdserverpb.RangeRequest"), text.as_bytes())?;
+        let message = read(descriptor("etcdserverpb.RangeRequest"), text.as_bytes())?;
         Ok(pb::RangeRequest::decode(&*message.encode_to_vec()).unwrap())
     }
 
-    fn written(name: &str, message: &impl Message) -> String {
-        let message = DynamicMessage::decode(kind(name), &*message.encode_to_vec()).unwrap();
-        serde_json::to_string(&Written(&message)).unwrap()
+    fn to_json(name: &str, message: &impl Message) -> String {
+        let message = DynamicMessage::decode(descriptor(name), &*message.encode_to_vec()).unwrap();
+        serde_json::to_string(&AsJson(&message)).unwrap()
     }
 
     #[test]
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn multiple_oneof_fields_are_rejected() {
-        let watch = kind("etcdserverpb.WatchRequest");
+        let watch = descriptor("etcdserverpb.WatchRequest");
         assert!(read(watch, br#"{"cancel_request":{},"progress_request":{}}"#).is_err());
     }
 
@@ -121,9 +121,9 @@ mod tests {
     fn int64_is_serialized_as_string_and_defaults_are_omitted() {
         let pair = KeyValue { key: Bytes::from_static(b"k"), mod_revision: 1 << 60, ..KeyValue::default() };
         let header = Some(pb::ResponseHeader { cluster_id: u64::MAX, ..Default::default() });
-        let reply = pb::RangeResponse { header, kvs: vec![pair], ..Default::default() };
+        let response = pb::RangeResponse { header, kvs: vec![pair], ..Default::default() };
         assert_eq!(
-            written("etcdserverpb.RangeResponse", &reply),
+            to_json("etcdserverpb.RangeResponse", &response),
             r#"{"header":{"cluster_id":"18446744073709551615"},"kvs":[{"key":"aw==","mod_revision":"1152921504606846976"}]}"#
         );
     }
@@ -131,15 +131,15 @@ mod tests {
     #[test]
     fn enum_is_serialized_by_name_and_uint32_as_number() {
         let alarm = pb::AlarmMember { member_id: 1, alarm: pb::AlarmType::Nospace as i32 };
-        assert_eq!(written("etcdserverpb.AlarmMember", &alarm), r#"{"memberID":"1","alarm":"NOSPACE"}"#);
+        assert_eq!(to_json("etcdserverpb.AlarmMember", &alarm), r#"{"memberID":"1","alarm":"NOSPACE"}"#);
         let hash = pb::HashResponse { hash: 7, ..Default::default() };
-        assert_eq!(written("etcdserverpb.HashResponse", &hash), r#"{"hash":7}"#);
+        assert_eq!(to_json("etcdserverpb.HashResponse", &hash), r#"{"hash":7}"#);
     }
 
     /// Without the field, a client couldn't see which field of the `oneof` is set.
     #[test]
     fn oneof_field_is_serialized_even_when_zero() {
         let compare = pb::Compare { target_union: Some(pb::compare::TargetUnion::Version(0)), ..Default::default() };
-        assert_eq!(written("etcdserverpb.Compare", &compare), r#"{"version":"0"}"#);
+        assert_eq!(to_json("etcdserverpb.Compare", &compare), r#"{"version":"0"}"#);
     }
 }

@@ -11,38 +11,38 @@ use super::json::Error;
 pub type Chunks = Pin<Box<dyn Stream<Item = Result<Bytes, tower::BoxError>> + Send>>;
 
 /// JSON objects of a body. The body is read only as far as necessary for the next object.
-pub struct Objects {
+pub struct ObjectReader {
     chunks: Chunks,
     /// Bytes that were received but not returned: the start of the next object, and possibly later objects.
     buffered: BytesMut,
-    scan: Scan,
+    scanner: Scanner,
     limit_bytes: usize,
 }
 
-impl Objects {
+impl ObjectReader {
     /// Creates the splitter. It refuses objects of more than `limit_bytes`.
     pub fn new(chunks: Chunks, limit_bytes: usize) -> Self {
-        Self { chunks, buffered: BytesMut::new(), scan: Scan::default(), limit_bytes }
+        Self { chunks, buffered: BytesMut::new(), scanner: Scanner::default(), limit_bytes }
     }
 
     /// Returns the next object, or `None` at the end of the body.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         loop {
-            if self.scan.is_outside() {
+            if self.scanner.is_outside() {
                 let blank = self.buffered.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
                 self.buffered.advance(blank);
             }
-            let end = self.scan.end(&self.buffered)?;
+            let end = self.scanner.find_end(&self.buffered)?;
             if end.unwrap_or(self.buffered.len()) > self.limit_bytes {
                 return Err(Error::TooLarge(self.limit_bytes));
             }
             if let Some(end) = end {
-                self.scan = Scan::default();
+                self.scanner = Scanner::default();
                 return Ok(Some(self.buffered.split_to(end).freeze()));
             }
             match self.chunks.next().await {
                 Some(chunk) => self.buffered.extend_from_slice(&chunk.map_err(Error::Body)?),
-                None if self.scan.is_outside() => return Ok(None),
+                None if self.scanner.is_outside() => return Ok(None),
                 None => return Err(Error::Incomplete),
             }
         }
@@ -51,33 +51,33 @@ impl Objects {
 
 /// Finds the end of a JSON object. It only tracks brackets and strings; the deserializer checks the syntax.
 #[derive(Default)]
-struct Scan {
+struct Scanner {
     /// Number of bytes that have already been searched.
     scanned: usize,
     /// Number of open brackets.
     depth: usize,
-    in_text: bool,
+    in_string: bool,
     is_escaped: bool,
 }
 
-impl Scan {
+impl Scanner {
     fn is_outside(&self) -> bool {
         self.depth == 0
     }
 
     /// Returns the end of the object at the start of `bytes`, or `None` if the object is still incomplete.
-    fn end(&mut self, bytes: &[u8]) -> Result<Option<usize>, Error> {
+    fn find_end(&mut self, bytes: &[u8]) -> Result<Option<usize>, Error> {
         for (at, &byte) in bytes.iter().enumerate().skip(self.scanned) {
-            if self.in_text {
-                self.in_text = byte != b'"' || self.is_escaped;
+            if self.in_string {
+                self.in_string = byte != b'"' || self.is_escaped;
                 self.is_escaped = byte == b'\\' && !self.is_escaped;
                 continue;
             }
             match byte {
                 b'{' | b'[' => self.depth += 1,
-                _ if self.depth == 0 => return Err(Error::NoObject(byte)),
+                _ if self.depth == 0 => return Err(Error::NotAnObject(byte)),
                 b'}' | b']' => self.depth -= 1,
-                b'"' => self.in_text = true,
+                b'"' => self.in_string = true,
                 _ => {}
             }
             if self.depth == 0 {
@@ -96,9 +96,9 @@ mod tests {
     const LIMIT_BYTES: usize = 40;
 
     /// Splits a body that arrives in chunks of `size` bytes. Returns the objects and the final result.
-    async fn cut(body: &str, size: usize) -> (Vec<String>, Result<(), String>) {
+    async fn split(body: &str, size: usize) -> (Vec<String>, Result<(), String>) {
         let chunks: Vec<_> = body.as_bytes().chunks(size).map(|chunk| Ok(Bytes::copy_from_slice(chunk))).collect();
-        let mut objects = Objects::new(Box::pin(futures::stream::iter(chunks)), LIMIT_BYTES);
+        let mut objects = ObjectReader::new(Box::pin(futures::stream::iter(chunks)), LIMIT_BYTES);
         let mut found = Vec::new();
         loop {
             match objects.next().await {
@@ -111,7 +111,7 @@ mod tests {
 
     async fn check(body: &str, objects: &[&str], end: Result<(), &str>) {
         for size in [1, 2, 7, 1000] {
-            let (found, ended) = cut(body, size).await;
+            let (found, ended) = split(body, size).await;
             assert_eq!(
                 (found.as_slice(), ended.as_ref().map_err(String::as_str)),
                 (&*owned(objects), end.as_ref().map_err(|text| *text)),

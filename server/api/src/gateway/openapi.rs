@@ -3,13 +3,13 @@
 use serde_json::{Map, Value, json};
 
 use super::route::{Route, Routes};
-use super::schema::{FAILURE, Schemas, comment, describe, reference};
+use super::schema::{ERROR_SCHEMA, Schemas, comment, describe, reference};
 
 const JSON: &str = "application/json";
 /// Methods that refuse a call with HTTP status 500, because their errors have no specific gRPC code. As in etcd, Lock and
 /// Election return the error messages of the services that they call, without the codes. etcd also has no code for an unknown action in
 /// `Downgrade`, and for a password hash that isn't base64.
-const WITHOUT_CODES: [&str; 4] = [
+const UNKNOWN_CODE_METHODS: [&str; 4] = [
     "v3lockpb.Lock.",
     "v3electionpb.Election.",
     "etcdserverpb.Maintenance.Downgrade",
@@ -42,10 +42,10 @@ fn operation(path: &str, route: &Route) -> Value {
     let method = &route.method;
     let service = method.parent_service();
     let output = reference(route.output().full_name());
-    let reply = match method.is_server_streaming() {
+    let response = match method.is_server_streaming() {
         true => json!({
             "type": "object",
-            "properties": { "result": output, "error": reference(FAILURE) },
+            "properties": { "result": output, "error": reference(ERROR_SCHEMA) },
             "description": "The response body is a stream of these objects, one per line.",
         }),
         false => output,
@@ -63,12 +63,12 @@ fn operation(path: &str, route: &Route) -> Value {
         "requestBody".to_owned(),
         json!({ "description": request, "content": content(reference(route.input().full_name())) }),
     );
-    operation.insert("responses".to_owned(), responses(method.full_name(), reply).into());
+    operation.insert("responses".to_owned(), responses(method.full_name(), response).into());
     operation.into()
 }
 
 /// Returns the documented responses of a method. The response `default` stands for failures of the server itself.
-fn responses(method: &str, reply: Value) -> Map<String, Value> {
+fn responses(method: &str, response: Value) -> Map<String, Value> {
     let failures = [
         ("400", "The request is invalid, or the current state of the cluster doesn't allow it."),
         ("401", "The token is invalid or has expired."),
@@ -79,13 +79,13 @@ fn responses(method: &str, reply: Value) -> Map<String, Value> {
         ("504", "The client's deadline was exceeded."),
         ("default", "Internal error of the server."),
     ];
-    let refused = WITHOUT_CODES.iter().any(|prefix| method.starts_with(prefix));
+    let refused = UNKNOWN_CODE_METHODS.iter().any(|prefix| method.starts_with(prefix));
     let refused = refused.then_some(("500", "The call was refused. The message has the reason."));
     let failures = failures.into_iter().chain(refused);
     let mut responses: Map<String, Value> = failures
-        .map(|(code, why)| (code.to_owned(), json!({ "description": why, "content": content(reference(FAILURE)) })))
+        .map(|(code, why)| (code.to_owned(), json!({ "description": why, "content": content(reference(ERROR_SCHEMA)) })))
         .collect();
-    responses.insert("200".to_owned(), json!({ "description": "Success.", "content": content(reply) }));
+    responses.insert("200".to_owned(), json!({ "description": "Success.", "content": content(response) }));
     responses
 }
 

@@ -8,15 +8,15 @@ use http::uri::PathAndQuery;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, Value};
 
 /// Names of the option, and of the fields that are read from it.
-const RULE: &str = "google.api.http";
+const HTTP_OPTION: &str = "google.api.http";
 const POST: &str = "post";
-const OTHER_PATHS: &str = "additional_bindings";
+const ADDITIONAL_BINDINGS: &str = "additional_bindings";
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("the protobuf descriptors can't be read")]
     Descriptors(#[from] prost_reflect::DescriptorError),
-    #[error("the protobuf descriptors lack the option {RULE}")]
+    #[error("the protobuf descriptors lack the option {HTTP_OPTION}")]
     NoRules,
     #[error("{0} is not the path of a gRPC method")]
     Path(String),
@@ -56,7 +56,7 @@ impl Routes {
     /// Builds the table for etcd's API.
     pub fn load() -> Result<Self, Error> {
         let pool = DescriptorPool::decode(quorate_proto::DESCRIPTORS)?;
-        let rule = pool.get_extension_by_name(RULE).ok_or(Error::NoRules)?;
+        let rule = pool.get_extension_by_name(HTTP_OPTION).ok_or(Error::NoRules)?;
         let mut routes = BTreeMap::new();
         for method in pool.services().flat_map(|service| service.methods().collect::<Vec<_>>()) {
             let options = method.options();
@@ -85,7 +85,7 @@ fn collect_paths(rule: &Value, paths: &mut Vec<String>) {
     let Some(rule) = rule.as_message() else { return };
     let field = |name: &str| -> Option<Cow<'_, Value>> { DynamicMessage::get_field_by_name(rule, name) };
     paths.extend(field(POST).and_then(|path| path.as_str().map(str::to_owned)).filter(|path| !path.is_empty()));
-    if let Some(others) = field(OTHER_PATHS) {
+    if let Some(others) = field(ADDITIONAL_BINDINGS) {
         for other in others.as_list().unwrap_or_default() {
             collect_paths(other, paths);
         }

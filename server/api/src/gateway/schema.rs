@@ -6,7 +6,7 @@ use prost_reflect::{EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, Messa
 use serde_json::{Map, Value, json};
 
 /// Name of the schema for the response to a failed call.
-pub const FAILURE: &str = "Error";
+pub const ERROR_SCHEMA: &str = "Error";
 /// Patterns for 64-bit integers in strings. As in JSON, leading zeros aren't allowed.
 const INTEGER: &str = "^(0|-?[1-9][0-9]*)$";
 const UNSIGNED: &str = "^(0|[1-9][0-9]*)$";
@@ -32,9 +32,9 @@ pub fn comment(file: &FileDescriptor, path: &[i32]) -> Option<String> {
 /// Direction of a message. Request schemas are more lenient: they allow quoted or unquoted integers, `null` for omitted
 /// fields, and unknown enum names.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Side {
-    Read,
-    Written,
+enum Direction {
+    Request,
+    Response,
 }
 
 /// Schemas of all messages and enums that the methods use, directly or in other messages.
@@ -48,31 +48,31 @@ impl Schemas {
     /// Adds the schema of a request. Add all requests before the first response: a type that is used in both keeps the schema for
     /// requests.
     pub fn add_input(&mut self, message: &MessageDescriptor) {
-        self.add(message, Side::Read);
+        self.add(message, Direction::Request);
     }
 
     pub fn add_output(&mut self, message: &MessageDescriptor) {
-        self.add(message, Side::Written);
+        self.add(message, Direction::Response);
     }
 
-    fn add(&mut self, message: &MessageDescriptor, side: Side) {
+    fn add(&mut self, message: &MessageDescriptor, direction: Direction) {
         if !self.seen.insert(message.full_name().to_owned()) {
             return;
         }
         let mut properties = Map::new();
         for field in message.fields() {
             match field.kind() {
-                Kind::Message(inner) => self.add(&inner, side),
+                Kind::Message(inner) => self.add(&inner, direction),
                 Kind::Enum(inner) => self.add_enum(&inner),
                 _ => {}
             }
-            properties.insert(field.name().to_owned(), property(&field, side));
+            properties.insert(field.name().to_owned(), property(&field, direction));
         }
         let mut schema = Map::new();
         schema.insert("type".to_owned(), "object".into());
         describe(&mut schema, comment(&message.parent_file(), message.path()));
         schema.insert("properties".to_owned(), properties.into());
-        let pairs = exclusive(message);
+        let pairs = oneof_conflicts(message);
         if !pairs.is_empty() {
             schema.insert("not".to_owned(), json!({ "anyOf": pairs }));
         }
@@ -100,14 +100,14 @@ impl Schemas {
             "required": ["code", "message"],
             "additionalProperties": false,
         });
-        self.by_name.insert(FAILURE.to_owned(), failure);
+        self.by_name.insert(ERROR_SCHEMA.to_owned(), failure);
         Value::Object(self.by_name.into_iter().collect())
     }
 }
 
 /// Returns all pairs of fields that can't be set together, because they belong to the same `oneof`. `null` counts as not set.
-fn exclusive(message: &MessageDescriptor) -> Vec<Value> {
-    let given = || json!({ "not": { "type": "null" } });
+fn oneof_conflicts(message: &MessageDescriptor) -> Vec<Value> {
+    let non_null = || json!({ "not": { "type": "null" } });
     let mut pairs = Vec::new();
     for oneof in message.oneofs() {
         let names: Vec<String> = oneof.fields().map(|field| field.name().to_owned()).collect();
@@ -115,7 +115,7 @@ fn exclusive(message: &MessageDescriptor) -> Vec<Value> {
             let other = names.iter().skip(at + 1);
             pairs.extend(
                 other.map(
-                    |other| json!({ "required": [one, other], "properties": { (one): given(), (other): given() } }),
+                    |other| json!({ "required": [one, other], "properties": { (one): non_null(), (other): non_null() } }),
                 ),
             );
         }
@@ -123,13 +123,13 @@ fn exclusive(message: &MessageDescriptor) -> Vec<Value> {
     pairs
 }
 
-fn property(field: &FieldDescriptor, side: Side) -> Value {
-    let one = value(&field.kind(), side);
-    let mut schema = match (field.is_list(), side) {
-        (true, Side::Read) => json!({ "type": ["array", "null"], "items": one }),
-        (true, Side::Written) => json!({ "type": "array", "items": one }),
-        (false, Side::Read) => or_null(one),
-        (false, Side::Written) => one,
+fn property(field: &FieldDescriptor, direction: Direction) -> Value {
+    let one = value(&field.kind(), direction);
+    let mut schema = match (field.is_list(), direction) {
+        (true, Direction::Request) => json!({ "type": ["array", "null"], "items": one }),
+        (true, Direction::Response) => json!({ "type": "array", "items": one }),
+        (false, Direction::Request) => or_null(one),
+        (false, Direction::Response) => one,
     };
     if let Value::Object(schema) = &mut schema {
         describe(schema, comment(&field.parent_file(), field.path()));
@@ -137,7 +137,7 @@ fn property(field: &FieldDescriptor, side: Side) -> Value {
     schema
 }
 
-fn value(kind: &Kind, side: Side) -> Value {
+fn value(kind: &Kind, direction: Direction) -> Value {
     match kind {
         Kind::Bool => json!({ "type": "boolean" }),
         Kind::String => json!({ "type": "string" }),
@@ -150,28 +150,28 @@ fn value(kind: &Kind, side: Side) -> Value {
         Kind::Uint32 | Kind::Fixed32 => {
             json!({ "type": "integer", "format": "uint32", "minimum": 0, "maximum": u32::MAX })
         }
-        Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => large("int64", INTEGER, i64::MIN.into(), i64::MAX.into(), side),
-        Kind::Uint64 | Kind::Fixed64 => large("uint64", UNSIGNED, 0.into(), u64::MAX.into(), side),
+        Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => int64_schema("int64", INTEGER, i64::MIN.into(), i64::MAX.into(), direction),
+        Kind::Uint64 | Kind::Fixed64 => int64_schema("uint64", UNSIGNED, 0.into(), u64::MAX.into(), direction),
         Kind::Message(message) => reference(message.full_name()),
-        Kind::Enum(kind) => match side {
-            Side::Read => json!({ "anyOf": [
+        Kind::Enum(kind) => match direction {
+            Direction::Request => json!({ "anyOf": [
                 reference(kind.full_name()),
                 { "type": "integer", "format": "int32", "minimum": i32::MIN, "maximum": i32::MAX },
                 { "type": "string", "description": "Unknown names are ignored." },
             ] }),
-            Side::Written => reference(kind.full_name()),
+            Direction::Response => reference(kind.full_name()),
         },
     }
 }
 
 /// Returns the schema of a 64-bit integer. Responses contain it as a string, because numbers in JavaScript have a precision of 53
 /// bits.
-fn large(format: &str, pattern: &str, minimum: Value, maximum: Value, side: Side) -> Value {
-    match side {
-        Side::Read => json!({
+fn int64_schema(format: &str, pattern: &str, minimum: Value, maximum: Value, direction: Direction) -> Value {
+    match direction {
+        Direction::Request => json!({
             "type": ["string", "integer"], "format": format, "pattern": pattern, "minimum": minimum, "maximum": maximum,
         }),
-        Side::Written => json!({ "type": "string", "format": format, "pattern": pattern }),
+        Direction::Response => json!({ "type": "string", "format": format, "pattern": pattern }),
     }
 }
 

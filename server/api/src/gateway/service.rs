@@ -15,21 +15,21 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::Status;
 
-use super::call::{Answer, AnswerBody, Call, Deadline};
-use super::objects::{Chunks, Objects};
-use super::reply::Line;
+use super::call::{CallResponse, ResponseBody, Call, Deadline};
+use super::objects::{Chunks, ObjectReader};
+use super::responses::Line;
 use super::route::Routes;
-use super::text::Text;
-use super::{headers, openapi, reply, web_socket};
+use super::json_body::JsonBody;
+use super::{headers, openapi, responses, web_socket};
 use crate::admin;
 use crate::client::Services;
-use crate::listener::secured::CommonName;
+use crate::listener::tls::CommonName;
 
 /// Root of the paths in etcd 3.3 and earlier.
-const OLD_ROOT: &str = "/v3beta/";
+const LEGACY_ROOT: &str = "/v3beta/";
 const ROOT: &str = "/v3/";
 /// etcd's error message for a client whose certificate has a common name.
-const NAMED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
+const COMMON_NAME_ERROR: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
 /// A JSON object may be this many times the protobuf size limit, plus a fixed overhead. Base64 adds a third, and field
 /// names and numbers add more.
 const JSON_GROWTH: usize = 2;
@@ -37,12 +37,12 @@ const JSON_OVERHEAD_BYTES: usize = 64 << 10;
 
 /// Handle to the JSON gateway. Cheap to clone.
 #[derive(Clone)]
-pub struct Gateway(Arc<Parts>);
+pub struct Gateway(Arc<Inner>);
 
-struct Parts {
+struct Inner {
     routes: Routes,
     services: Services,
-    description: OnceLock<Bytes>,
+    openapi_json: OnceLock<Bytes>,
     /// Tasks that serve WebSockets. The listeners no longer track a connection after its upgrade.
     upgraded: TaskTracker,
     stop: CancellationToken,
@@ -51,26 +51,26 @@ struct Parts {
 impl Gateway {
     /// Creates the gateway. WebSockets are served by tasks in `upgraded`, and end when `stop` is cancelled.
     pub fn new(routes: Routes, services: Services, upgraded: TaskTracker, stop: CancellationToken) -> Self {
-        Self(Arc::new(Parts { routes, services, description: OnceLock::new(), upgraded, stop }))
+        Self(Arc::new(Inner { routes, services, openapi_json: OnceLock::new(), upgraded, stop }))
     }
 
     pub fn router(self) -> Router {
         Router::new()
-            .route("/v3/openapi.json", get(describe).fallback(serve))
+            .route("/v3/openapi.json", get(serve_openapi).fallback(serve))
             .route("/v3/", any(serve))
             .route("/v3/{*path}", any(serve))
             .route("/v3beta/{*path}", any(serve))
             .with_state(self)
     }
 
-    pub(super) async fn answer(
+    pub(super) async fn call(
         &self,
         method: &Method,
         path: &str,
         headers: &HeaderMap,
         body: Chunks,
-    ) -> Result<Answer, Status> {
-        let path = match path.strip_prefix(OLD_ROOT) {
+    ) -> Result<CallResponse, Status> {
+        let path = match path.strip_prefix(LEGACY_ROOT) {
             Some(rest) => format!("{ROOT}{rest}"),
             None => path.to_owned(),
         };
@@ -82,7 +82,7 @@ impl Gateway {
         let call = Call {
             route: Arc::clone(route),
             metadata: headers::metadata(headers),
-            objects: Objects::new(body, self.object_limit_bytes()),
+            objects: ObjectReader::new(body, self.object_limit_bytes()),
             deadline: Deadline(timeout.map(|timeout| Instant::now() + timeout)),
         };
         call.run(self.0.services.clone()).await
@@ -101,41 +101,41 @@ impl Gateway {
     }
 }
 
-async fn describe(State(gateway): State<Gateway>) -> Response {
-    let description = gateway.0.description.get_or_init(|| openapi::document(&gateway.0.routes).to_string().into());
-    reply::answer(StatusCode::OK, HeaderMap::new(), description.clone())
+async fn serve_openapi(State(gateway): State<Gateway>) -> Response {
+    let openapi_json = gateway.0.openapi_json.get_or_init(|| openapi::document(&gateway.0.routes).to_string().into());
+    responses::json_response(StatusCode::OK, HeaderMap::new(), openapi_json.clone())
 }
 
 async fn serve(State(gateway): State<Gateway>, request: Request) -> Response {
     // The gateway can't identify a caller by its client certificate. Refuse the call, because the client may rely on that.
-    let is_named = request.extensions().get::<CommonName>().is_some_and(|name| !name.0.is_empty());
-    if is_named && gateway.0.services.takes_certificates() {
-        return admin::plain_error(StatusCode::BAD_REQUEST, NAMED);
+    let has_common_name = request.extensions().get::<CommonName>().is_some_and(|name| !name.0.is_empty());
+    if has_common_name && gateway.0.services.uses_cert_auth() {
+        return admin::plain_error(StatusCode::BAD_REQUEST, COMMON_NAME_ERROR);
     }
-    if web_socket::is_asked_for(request.headers()) {
+    if web_socket::is_upgrade(request.headers()) {
         return web_socket::accept(gateway, request);
     }
     let (parts, body) = request.into_parts();
     let chunks = body.into_data_stream().map(|chunk| chunk.map_err(tower::BoxError::from));
-    match gateway.answer(&parts.method, parts.uri.path(), &parts.headers, Box::pin(chunks)).await {
-        Ok(answer) => respond(answer).await,
-        Err(status) => reply::refused(&status),
+    match gateway.call(&parts.method, parts.uri.path(), &parts.headers, Box::pin(chunks)).await {
+        Ok(response) => respond(response).await,
+        Err(status) => responses::error_response(&status),
     }
 }
 
-async fn respond(answer: Answer) -> Response {
-    let headers = headers::marked(&answer.metadata);
-    let mut lines = match answer.body {
-        AnswerBody::Message(Text::Whole(message)) => return reply::answer(StatusCode::OK, headers, message),
-        AnswerBody::Message(Text::Pieces(pieces)) => {
-            return reply::answer(StatusCode::OK, headers, Body::from_stream(pieces));
+async fn respond(response: CallResponse) -> Response {
+    let headers = headers::from_metadata(&response.metadata);
+    let mut lines = match response.body {
+        ResponseBody::Message(JsonBody::Buffered(message)) => return responses::json_response(StatusCode::OK, headers, message),
+        ResponseBody::Message(JsonBody::Chunked(chunks)) => {
+            return responses::json_response(StatusCode::OK, headers, Body::from_stream(chunks));
         }
-        AnswerBody::Lines(lines) => lines,
+        ResponseBody::Lines(lines) => lines,
     };
     // The status code is sent before the rest of the stream is known, so it depends on the first line only.
     let Some(first) = lines.next().await else { return Response::new(Body::empty()) };
-    let code = reply::http_code(first.code);
+    let code = responses::http_code(first.code);
     let lines = futures::stream::once(std::future::ready(first)).chain(lines);
     let body = lines.map(|line: Line| Ok::<_, std::convert::Infallible>(line.text));
-    reply::answer(code, headers, Body::from_stream(body))
+    responses::json_response(code, headers, Body::from_stream(body))
 }

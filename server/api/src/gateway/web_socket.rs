@@ -24,9 +24,9 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 use tokio_tungstenite::tungstenite::{self, Message, Utf8Bytes};
 use tokio_util::sync::CancellationToken;
 
-use super::call::AnswerBody;
+use super::call::ResponseBody;
 use super::objects::Chunks;
-use super::reply;
+use super::responses;
 use super::service::Gateway;
 use crate::admin;
 
@@ -37,18 +37,18 @@ const BEARER: &str = "Bearer";
 /// The only WebSocket protocol version (RFC 6455).
 const VERSION: &str = "13";
 /// Capacity of the inbound message queue. When it is full, the server stops reading (backpressure).
-const WAITING_MESSAGES: usize = 1;
+const INBOUND_CAPACITY: usize = 1;
 /// Timeout for sending the close frame during shutdown.
-const CLOSING: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
-pub fn is_asked_for(headers: &HeaderMap) -> bool {
-    names(headers, header::CONNECTION, "upgrade") && names(headers, header::UPGRADE, "websocket")
+pub fn is_upgrade(headers: &HeaderMap) -> bool {
+    header_contains(headers, header::CONNECTION, "upgrade") && header_contains(headers, header::UPGRADE, "websocket")
 }
 
 /// Returns true if a comma-separated header contains `word`, ignoring case.
-fn names(headers: &HeaderMap, name: header::HeaderName, word: &str) -> bool {
+fn header_contains(headers: &HeaderMap, name: header::HeaderName, word: &str) -> bool {
     let lists = headers.get_all(name);
     lists
         .iter()
@@ -66,14 +66,14 @@ pub fn accept(gateway: Gateway, mut request: Request) -> Response {
     let (Some(key), true) = (headers.get(header::SEC_WEBSOCKET_KEY), is_current) else {
         return refuse(StatusCode::BAD_REQUEST, "Bad Request");
     };
-    let mut answer = HeaderMap::new();
+    let mut response_headers = HeaderMap::new();
     if let Ok(accepted) = HeaderValue::try_from(derive_accept_key(key.as_bytes())) {
-        answer.insert(header::SEC_WEBSOCKET_ACCEPT, accepted);
+        response_headers.insert(header::SEC_WEBSOCKET_ACCEPT, accepted);
     }
-    answer.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
-    answer.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+    response_headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    response_headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
     if protocol(headers).is_some_and(|protocol| protocol.starts_with(BEARER)) {
-        answer.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(BEARER));
+        response_headers.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(BEARER));
     }
     let upgrade = hyper::upgrade::on(&mut request);
     let (request, _) = request.into_parts();
@@ -85,7 +85,7 @@ pub fn accept(gateway: Gateway, mut request: Request) -> Response {
     });
     let mut response = Response::new(axum::body::Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    *response.headers_mut() = answer;
+    *response.headers_mut() = response_headers;
     response
 }
 
@@ -128,47 +128,47 @@ async fn serve(gateway: Gateway, upgrade: OnUpgrade, request: &Parts) -> Result<
     {
         headers.insert(header::AUTHORIZATION, token);
     }
-    let (messages, body) = mpsc::channel(WAITING_MESSAGES);
+    let (messages, body) = mpsc::channel(INBOUND_CAPACITY);
     let body: Chunks = Box::pin(ReceiverStream::new(body).map(Ok));
     let call = async {
         // The upgrade request is a GET, but calls are always a POST.
-        match gateway.answer(&Method::POST, request.uri.path(), &headers, body).await {
-            Ok(answer) => send(&mut outgoing, answer.body).await,
-            Err(status) => outgoing.send(text(reply::failure(&status))).await,
+        match gateway.call(&Method::POST, request.uri.path(), &headers, body).await {
+            Ok(response) => send(&mut outgoing, response.body).await,
+            Err(status) => outgoing.send(text(responses::error_body(&status))).await,
         }
     };
-    let why = tokio::select! {
+    let close_code = tokio::select! {
         sent = call => {
             sent?;
             CloseCode::Normal
         }
         received = receive(incoming, messages) => match received {
             Ok(()) => return Ok(()),
-            Err(error) => fault(&error).ok_or(error)?,
+            Err(error) => error_close_code(&error).ok_or(error)?,
         },
         () = gateway.stop().cancelled() => CloseCode::Away,
     };
-    close(&mut outgoing, why, gateway.stop()).await
+    close(&mut outgoing, close_code, gateway.stop()).await
 }
 
 /// Sends the close frame. A client that doesn't read it can't block shutdown.
 async fn close(
     outgoing: &mut (impl Sink<Message, Error = tungstenite::Error> + Unpin),
-    why: CloseCode,
+    close_code: CloseCode,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
-    let too_late = async {
+    let timed_out = async {
         stop.cancelled().await;
-        tokio::time::sleep(CLOSING).await;
+        tokio::time::sleep(CLOSE_TIMEOUT).await;
     };
     tokio::select! {
-        sent = outgoing.send(Message::Close(Some(CloseFrame { code: why, reason: Utf8Bytes::default() }))) => Ok(sent?),
-        () = too_late => Ok(()),
+        sent = outgoing.send(Message::Close(Some(CloseFrame { code: close_code, reason: Utf8Bytes::default() }))) => Ok(sent?),
+        () = timed_out => Ok(()),
     }
 }
 
 /// Returns the close code for a client that has violated the protocol, or `None` if the connection has failed.
-fn fault(error: &tungstenite::Error) -> Option<CloseCode> {
+fn error_close_code(error: &tungstenite::Error) -> Option<CloseCode> {
     match error {
         tungstenite::Error::Protocol(_) => Some(CloseCode::Protocol),
         tungstenite::Error::Capacity(_) => Some(CloseCode::Size),
@@ -191,13 +191,13 @@ async fn receive(mut incoming: SplitStream<Socket>, to: mpsc::Sender<Bytes>) -> 
     Ok(())
 }
 
-async fn send(outgoing: &mut SplitSink<Socket, Message>, body: AnswerBody) -> Result<(), tungstenite::Error> {
+async fn send(outgoing: &mut SplitSink<Socket, Message>, body: ResponseBody) -> Result<(), tungstenite::Error> {
     match body {
-        AnswerBody::Message(message) => {
-            let message = message.whole().await.unwrap_or_else(|status| reply::failure(&status));
+        ResponseBody::Message(message) => {
+            let message = message.into_bytes().await.unwrap_or_else(|status| responses::error_body(&status));
             outgoing.send(text(message)).await
         }
-        AnswerBody::Lines(mut lines) => {
+        ResponseBody::Lines(mut lines) => {
             while let Some(line) = lines.next().await {
                 outgoing.send(text(line.text.slice(..line.text.len() - 1))).await?;
             }
@@ -228,28 +228,28 @@ mod tests {
         let mut socket = WebSocketStream::from_raw_socket(server, Role::Server, None).await;
         let stop = CancellationToken::new();
         stop.cancel();
-        let closed = tokio::time::timeout(30 * CLOSING, close(&mut socket, CloseCode::Away, &stop)).await;
+        let closed = tokio::time::timeout(30 * CLOSE_TIMEOUT, close(&mut socket, CloseCode::Away, &stop)).await;
         assert!(closed.unwrap().is_ok());
     }
 
     #[test]
     fn websocket_upgrade_needs_connection_and_upgrade_headers() {
-        let asked = headers(&[(header::CONNECTION, "keep-alive, Upgrade"), (header::UPGRADE, "WebSocket")]);
-        assert!(is_asked_for(&asked));
-        assert!(!is_asked_for(&headers(&[(header::UPGRADE, "websocket")])));
-        assert!(!is_asked_for(&headers(&[(header::CONNECTION, "upgrade"), (header::UPGRADE, "h2c")])));
+        let upgrade = headers(&[(header::CONNECTION, "keep-alive, Upgrade"), (header::UPGRADE, "WebSocket")]);
+        assert!(is_upgrade(&upgrade));
+        assert!(!is_upgrade(&headers(&[(header::UPGRADE, "websocket")])));
+        assert!(!is_upgrade(&headers(&[(header::CONNECTION, "upgrade"), (header::UPGRADE, "h2c")])));
     }
 
     #[test]
     fn token_is_read_from_cookie_or_subprotocol() {
-        for (given, expected) in [
+        for (input, expected) in [
             (vec![(header::SEC_WEBSOCKET_PROTOCOL, "Bearer, t.1")], Some("t.1")),
             (vec![(header::SEC_WEBSOCKET_PROTOCOL, "Bearer,t.1")], Some("t.1")),
             (vec![(header::SEC_WEBSOCKET_PROTOCOL, "chat")], None),
             (vec![(header::COOKIE, "a=b; token=t.2"), (header::SEC_WEBSOCKET_PROTOCOL, "Bearer, t.1")], Some("t.2")),
             (vec![], None),
         ] {
-            assert_eq!(token(&headers(&given)), expected, "{given:?}");
+            assert_eq!(token(&headers(&input)), expected, "{input:?}");
         }
     }
 }

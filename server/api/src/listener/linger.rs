@@ -14,20 +14,20 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
 /// Time that a client gets to read the response and close the connection.
-const MOST_TIME: Duration = Duration::from_millis(500);
+const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Size of the buffer for discarded input.
-const PIECE_BYTES: usize = 8 << 10;
+const CHUNK_BYTES: usize = 8 << 10;
 
 /// Connection whose shutdown waits until the client has closed its side.
 pub(crate) struct Lingering<S> {
     stream: S,
     /// Linger timer, started when the write half is shut down.
-    time_left: Option<Pin<Box<Sleep>>>,
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> Lingering<S> {
     pub(crate) fn new(stream: S) -> Self {
-        Self { stream, time_left: None }
+        Self { stream, timer: None }
     }
 }
 
@@ -41,19 +41,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Lingering<S> {
     quorate_tls::forward_writes!(stream);
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { stream, time_left } = &mut *self;
-        let time_left = match time_left {
-            Some(time_left) => time_left,
+        let Self { stream, timer } = &mut *self;
+        let timer = match timer {
+            Some(timer) => timer,
             None => {
                 ready!(Pin::new(&mut *stream).poll_shutdown(cx))?;
-                time_left.insert(Box::pin(tokio::time::sleep(MOST_TIME)))
+                timer.insert(Box::pin(tokio::time::sleep(LINGER_TIMEOUT)))
             }
         };
-        while time_left.as_mut().poll(cx).is_pending() {
-            let mut piece = [MaybeUninit::uninit(); PIECE_BYTES];
-            let mut piece = ReadBuf::uninit(&mut piece);
-            match ready!(Pin::new(&mut *stream).poll_read(cx, &mut piece)) {
-                Ok(()) if !piece.filled().is_empty() => {}
+        while timer.as_mut().poll(cx).is_pending() {
+            let mut chunk = [MaybeUninit::uninit(); CHUNK_BYTES];
+            let mut chunk = ReadBuf::uninit(&mut chunk);
+            match ready!(Pin::new(&mut *stream).poll_read(cx, &mut chunk)) {
+                Ok(()) if !chunk.filled().is_empty() => {}
                 // The client has closed the connection, or the connection has failed.
                 Ok(()) | Err(_) => break,
             }
@@ -72,7 +72,7 @@ mod tests {
     async fn client_receives_response_while_still_sending() {
         let (client, server) = tokio::io::duplex(1 << 10);
         let (mut reader, mut writer) = tokio::io::split(client);
-        let answered = async move {
+        let served = async move {
             let mut server = Lingering::new(server);
             server.write_all(b"enough").await.unwrap();
             server.shutdown().await.unwrap();
@@ -81,16 +81,16 @@ mod tests {
             writer.write_all(&[0; 64 << 10]).await.unwrap();
             writer.shutdown().await.unwrap();
         };
-        let mut answer = String::new();
-        let (_, (), ()) = tokio::join!(reader.read_to_string(&mut answer), answered, sent);
-        assert_eq!(answer, "enough");
+        let mut response = String::new();
+        let (_, (), ()) = tokio::join!(reader.read_to_string(&mut response), served, sent);
+        assert_eq!(response, "enough");
     }
 
     #[tokio::test(start_paused = true)]
     async fn lingering_close_times_out_on_unresponsive_client() {
         let (_client, server) = tokio::io::duplex(1 << 10);
-        let begun = tokio::time::Instant::now();
-        tokio::time::timeout(2 * MOST_TIME, Lingering::new(server).shutdown()).await.unwrap().unwrap();
-        assert_eq!(begun.elapsed(), MOST_TIME);
+        let started = tokio::time::Instant::now();
+        tokio::time::timeout(2 * LINGER_TIMEOUT, Lingering::new(server).shutdown()).await.unwrap().unwrap();
+        assert_eq!(started.elapsed(), LINGER_TIMEOUT);
     }
 }

@@ -1,14 +1,14 @@
 //! Listeners and their connections. HTTP/1.1 and HTTP/2 share a port and are distinguished by the first bytes.
 //!
-//! [`secured`] performs the TLS handshake, and [`names`] checks a peer certificate's SANs. [`opening`] closes connections
-//! without a request. [`unread`] (HTTP/2) and [`linger`] (HTTP/1.1) drain the request after an early response.
+//! [`tls`] performs the TLS handshake, and [`san`] checks a peer certificate's SANs. [`first_request`] closes connections
+//! without a request. [`drain`] (HTTP/2) and [`linger`] (HTTP/1.1) drain the request after an early response.
 
 pub(crate) mod linger;
-pub(crate) mod names;
-pub(crate) mod opening;
-pub(crate) mod secured;
+pub(crate) mod san;
+pub(crate) mod first_request;
+pub(crate) mod tls;
 pub(crate) mod socket;
-pub(crate) mod unread;
+pub(crate) mod drain;
 
 use std::convert::Infallible;
 use std::io;
@@ -21,10 +21,10 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use linger::Lingering;
-use opening::Opening;
+use first_request::FirstRequestTimeout;
 use quorate_config::Url;
 use quorate_telemetry::traffic::{Meter, Metered};
-pub use secured::{Endpoint, Secured};
+pub use tls::{Endpoint, ListenerTls};
 use socket::{Incoming, Io, Socket, is_tls};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -42,7 +42,7 @@ pub struct Options {
     pub keepalive_timeout: Duration,
     pub reuse_port: bool,
     /// Grace period for in-flight requests during graceful shutdown.
-    pub drain: Duration,
+    pub drain_timeout: Duration,
 }
 
 /// Largest total size of a request's headers over HTTP/2; etcd's value. Most clients themselves refuse a call with larger
@@ -51,17 +51,17 @@ const HEADER_LIST_BYTES: u32 = 16 << 20;
 /// Size limit of the HTTP/1.1 buffers. They must hold a request's headers: 1 MiB as in etcd, and a margin.
 const HTTP1_BUFFER_BYTES: usize = 5 << 18;
 /// Timeout for a new connection's first request headers or HTTP/2 preface. Same as grpc-go's connection timeout.
-const OPENING_TIME: Duration = Duration::from_secs(120);
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// HTTP/2 flow-control windows. With small windows, a client would have to pause while it sends a large value.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// Limit on streams per connection that the client resets before the server accepts them (rapid reset protection).
 /// Exceeding it closes the connection and all its watches, so it is higher than the number of streams that the server
 /// reads at once.
-const CANCELLED_UNSEEN: usize = 50_000;
+const MAX_PENDING_RESETS: usize = 50_000;
 /// Lifetime limit on the stream resets that a client may provoke on one connection by sending frames on closed streams.
 /// Each reset stays in memory until the client reads it.
-const ANSWERED_BY_RESET: usize = 10_000;
+const MAX_ERROR_RESETS: usize = 10_000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -98,39 +98,39 @@ impl<M, S> Service<M> for S where
 pub struct Listener {
     socket: Socket,
     /// TLS settings; `None` if clients connect in plain text.
-    secured: Option<Secured>,
+    tls: Option<ListenerTls>,
     /// Whether clients may also connect in plain text. True if the address is configured with both schemes.
-    also_plain: bool,
+    allow_plaintext: bool,
     options: Options,
 }
 
 impl Listener {
     /// Binds every address once. An address that is configured with and without TLS serves both on one socket.
-    pub async fn bind_all(urls: &[Url], secured: Option<&Secured>, options: &Options) -> Result<Vec<Self>, Error> {
+    pub async fn bind_all(urls: &[Url], tls: Option<&ListenerTls>, options: &Options) -> Result<Vec<Self>, Error> {
         let mut listeners = Vec::with_capacity(urls.len());
         // Bind wildcard addresses last, so that they don't take the port from a specific address.
         let mut urls: Vec<&Url> = urls.iter().collect();
         urls.sort_by_key(|url| url.is_wildcard());
-        for (place, url) in urls.iter().enumerate() {
-            if urls[..place].iter().any(|other| share_socket(other, url)) {
+        for (index, url) in urls.iter().enumerate() {
+            if urls[..index].iter().any(|other| share_socket(other, url)) {
                 continue;
             }
-            let others = urls[place + 1..].iter().filter(|other| share_socket(other, url));
+            let others = urls[index + 1..].iter().filter(|other| share_socket(other, url));
             let schemes: Vec<bool> = others.chain([url]).map(|url| url.is_tls()).collect();
-            let (is_tls, also_plain) = (schemes.contains(&true), schemes.contains(&true) && schemes.contains(&false));
-            let secured = match (is_tls, secured) {
+            let (is_tls, allow_plaintext) = (schemes.contains(&true), schemes.contains(&true) && schemes.contains(&false));
+            let tls = match (is_tls, tls) {
                 (true, None) => return Err(Error::NoCertificate(url.to_string())),
-                (true, secured) => secured.cloned(),
+                (true, tls) => tls.cloned(),
                 (false, _) => None,
             };
             let socket = Socket::bind(url, options.reuse_port).await?;
-            listeners.push(Self { socket, secured, also_plain, options: options.clone() });
+            listeners.push(Self { socket, tls, allow_plaintext, options: options.clone() });
         }
         Ok(listeners)
     }
 
     /// Accepts connections until `stop` is cancelled. Open connections may then finish their requests, but are closed after
-    /// [`Options::drain`]. `meter` creates a meter for each connection, which `service` receives with every request.
+    /// [`Options::drain_timeout`]. `meter` creates a meter for each connection, which `service` receives with every request.
     pub async fn serve<S, M>(
         self,
         service: S,
@@ -144,11 +144,11 @@ impl Listener {
         let open = self.accept(service, connections, meter, stop).await;
         let Self { socket, options, .. } = self;
         drop(socket);
-        open.end(options.drain).await;
+        open.drain(options.drain_timeout).await;
     }
 
     /// Serves as [`Listener::serve`] does, but keeps the socket for another service.
-    pub async fn serve_for_now<S, M>(
+    pub async fn serve_temporarily<S, M>(
         &self,
         service: S,
         connections: Arc<Semaphore>,
@@ -158,7 +158,7 @@ impl Listener {
         M: Meter + 'static,
         S: Service<M>,
     {
-        self.accept(service, connections, meter, stop).await.end(self.options.drain).await;
+        self.accept(service, connections, meter, stop).await.drain(self.options.drain_timeout).await;
     }
 
     /// Accepts connections until `stop` is cancelled. Returns the open connections.
@@ -168,16 +168,16 @@ impl Listener {
         connections: Arc<Semaphore>,
         meter: impl Fn() -> Arc<M>,
         stop: CancellationToken,
-    ) -> Open
+    ) -> OpenConnections
     where
         M: Meter + 'static,
         S: Service<M>,
     {
         let tasks = TaskTracker::new();
-        let cut = CancellationToken::new();
+        let abort = CancellationToken::new();
         loop {
-            let place = stop.run_until_cancelled(connections.clone().acquire_owned());
-            let Some(Ok(place)) = place.await else { break };
+            let permit = stop.run_until_cancelled(connections.clone().acquire_owned());
+            let Some(Ok(permit)) = permit.await else { break };
             let (stream, remote) = tokio::select! {
                 accepted = self.socket.accept() => match accepted {
                     Ok(accepted) => accepted,
@@ -192,18 +192,18 @@ impl Listener {
             };
             let server =
                 Server { options: self.options.clone(), service: service.clone(), meter: meter(), stop: stop.clone() };
-            let secured = self.secured.clone();
-            let also_plain = self.also_plain;
-            let cut = cut.clone();
+            let tls = self.tls.clone();
+            let allow_plaintext = self.allow_plaintext;
+            let abort = abort.clone();
             tasks.spawn(async move {
                 let connection = async {
-                    match (stream, secured) {
+                    match (stream, tls) {
                         (Incoming::Tcp(stream), None) => server.serve(stream, Extensions::new()).await,
-                        (Incoming::Tcp(stream), Some(_)) if also_plain && !is_tls(&stream).await => {
+                        (Incoming::Tcp(stream), Some(_)) if allow_plaintext && !is_tls(&stream).await => {
                             server.serve(stream, Extensions::new()).await;
                         }
-                        (stream, Some(secured)) => {
-                            if let Some((stream, extensions)) = secured.accept(stream.boxed(), remote).await {
+                        (stream, Some(tls)) => {
+                            if let Some((stream, extensions)) = tls.accept(stream.boxed(), remote).await {
                                 server.serve(stream, extensions).await;
                             }
                         }
@@ -212,12 +212,12 @@ impl Listener {
                 };
                 tokio::select! {
                     () = connection => {}
-                    () = cut.cancelled() => {}
+                    () = abort.cancelled() => {}
                 }
-                drop(place);
+                drop(permit);
             });
         }
-        Open { tasks, cut }
+        OpenConnections { tasks, abort }
     }
 }
 
@@ -229,19 +229,19 @@ pub(crate) fn share_socket(one: &Url, other: &Url) -> bool {
 }
 
 /// Connections that are still open after a listener has stopped accepting.
-struct Open {
+struct OpenConnections {
     tasks: TaskTracker,
     /// Cancel this to force the connections closed.
-    cut: CancellationToken,
+    abort: CancellationToken,
 }
 
-impl Open {
-    /// Waits until the connections have ended. Closes those that remain after `drain`.
-    async fn end(self, drain: Duration) {
-        let Self { tasks, cut } = self;
+impl OpenConnections {
+    /// Waits until the connections have ended. Closes those that remain after `drain_timeout`.
+    async fn drain(self, drain_timeout: Duration) {
+        let Self { tasks, abort } = self;
         tasks.close();
-        if tokio::time::timeout(drain, tasks.wait()).await.is_err() {
-            cut.cancel();
+        if tokio::time::timeout(drain_timeout, tasks.wait()).await.is_err() {
+            abort.cancel();
             tasks.wait().await;
         }
     }
@@ -276,7 +276,7 @@ where
         // Write header names in Go's title case, because scripts match on them.
         builder
             .http1()
-            // hyper's timeout would also close idle keep-alive connections. `Opening` covers the first request.
+            // hyper's timeout would also close idle keep-alive connections. `FirstRequestTimeout` covers the first request.
             .header_read_timeout(None)
             .max_buf_size(HTTP1_BUFFER_BYTES)
             .title_case_headers(true);
@@ -287,25 +287,25 @@ where
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_header_list_size(HEADER_LIST_BYTES)
-            .max_pending_accept_reset_streams(CANCELLED_UNSEEN)
-            .max_local_error_reset_streams(ANSWERED_BY_RESET)
+            .max_pending_accept_reset_streams(MAX_PENDING_RESETS)
+            .max_local_error_reset_streams(MAX_ERROR_RESETS)
             .keep_alive_interval(options.keepalive_interval)
             .keep_alive_timeout(options.keepalive_timeout);
-        let io = TokioIo::new(Metered::new(Lingering::new(Opening::new(stream, OPENING_TIME)), meter.clone()));
+        let io = TokioIo::new(Metered::new(Lingering::new(FirstRequestTimeout::new(stream, FIRST_REQUEST_TIMEOUT)), meter.clone()));
         let service = service_fn(move |mut request: Request<hyper::body::Incoming>| {
             request.extensions_mut().extend(extensions.clone());
             service(request, &meter)
         });
         let connection = builder.serve_connection_with_upgrades(io, service);
         tokio::pin!(connection);
-        let ended = tokio::select! {
-            ended = connection.as_mut() => ended,
+        let result = tokio::select! {
+            result = connection.as_mut() => result,
             () = stop.cancelled() => {
                 connection.as_mut().graceful_shutdown();
                 connection.await
             }
         };
-        if let Err(error) = ended {
+        if let Err(error) = result {
             tracing::debug!(error = &*error, "a connection ended with an error");
         }
     }
@@ -322,7 +322,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::{Listener, share_socket};
-    use crate::testing::{DATA, HEADERS, PREFACE, RESET, SLOW, WATCH, connect, frames, options, release, request};
+    use crate::testing::{DATA, HEADERS, PREFACE, RESET, SLOW, WATCH, connect, read_frames, options, spawn_copy, request};
 
     /// If the dual-stack wildcard were bound first, it would take the IPv6 address's port.
     #[tokio::test]
@@ -339,11 +339,11 @@ mod tests {
     #[tokio::test]
     async fn watch_survives_mass_cancellation_on_same_connection() {
         const CALLS: usize = 1000;
-        let folder = tempfile::tempdir().unwrap();
-        let (from_server, mut to_server) = connect(folder.path()).await.into_split();
+        let dir = tempfile::tempdir().unwrap();
+        let (from_server, mut to_server) = connect(dir.path()).await.into_split();
         let (client, held) = tokio::io::duplex(1 << 20);
         let (mut from_client, to_client) = tokio::io::split(held);
-        release(from_server, to_client);
+        spawn_copy(from_server, to_client);
         let (mut sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(client)).await.unwrap();
         tokio::spawn(connection);
         let mut preface = [0; PREFACE.len()];
@@ -353,18 +353,18 @@ mod tests {
         let (events, watch) = request(WATCH);
         let watching = tokio::spawn(sender.send_request(watch));
         events.send(Ok(Frame::data("before".into()))).await.unwrap();
-        to_server.write_all(&frames(&mut from_client, DATA, 1).await).await.unwrap();
+        to_server.write_all(&read_frames(&mut from_client, DATA, 1).await).await.unwrap();
         let mut watched = watching.await.unwrap().unwrap().into_body();
         assert_eq!(watched.frame().await.unwrap().unwrap().into_data().unwrap(), "before");
 
         // Start and cancel the calls before the server has received any of them.
         let calls: Vec<_> = (0..CALLS).map(|_| sender.send_request(request(SLOW).1)).collect();
-        let mut cancelled = frames(&mut from_client, HEADERS, CALLS).await;
+        let mut cancelled = read_frames(&mut from_client, HEADERS, CALLS).await;
         drop(calls);
-        cancelled.extend(frames(&mut from_client, RESET, CALLS).await);
+        cancelled.extend(read_frames(&mut from_client, RESET, CALLS).await);
         to_server.write_all(&cancelled).await.unwrap();
 
-        release(from_client, to_server);
+        spawn_copy(from_client, to_server);
         events.send(Ok(Frame::data("after".into()))).await.unwrap();
         assert_eq!(watched.frame().await.unwrap().unwrap().into_data().unwrap(), "after");
     }

@@ -13,8 +13,8 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use super::Error;
 
 /// First byte of a TLS handshake. No HTTP request begins with it.
-const HANDSHAKE: u8 = 0x16;
-const FIRST_BYTE_TIME: Duration = Duration::from_secs(10);
+const TLS_HANDSHAKE_BYTE: u8 = 0x16;
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Byte stream of a connection: TCP, a Unix domain socket, or TLS over either.
 pub trait Io: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
@@ -63,7 +63,7 @@ impl Socket {
         };
         if url.is_socket() {
             let path = PathBuf::from(url.host());
-            if is_answered(&path).await {
+            if has_listener(&path).await {
                 return Err(failed(rustix::io::Errno::ADDRINUSE.into()));
             }
             // Remove a stale socket file, as etcd does.
@@ -96,7 +96,7 @@ impl Socket {
 
 /// Returns whether a process is listening on a Unix socket. The file's existence doesn't prove this, because a killed
 /// process leaves it behind.
-async fn is_answered(path: &Path) -> bool {
+async fn has_listener(path: &Path) -> bool {
     match UnixStream::connect(path).await {
         Ok(_) => true,
         // `WouldBlock` means that there is a listener whose backlog is full.
@@ -107,8 +107,8 @@ async fn is_answered(path: &Path) -> bool {
 /// Returns true if the connection begins with a TLS handshake. The first byte remains readable.
 pub async fn is_tls(stream: &TcpStream) -> bool {
     let mut first = [0];
-    let looked = tokio::time::timeout(FIRST_BYTE_TIME, stream.peek(&mut first)).await;
-    matches!(looked, Ok(Ok(1))) && first[0] == HANDSHAKE
+    let peeked = tokio::time::timeout(FIRST_BYTE_TIMEOUT, stream.peek(&mut first)).await;
+    matches!(peeked, Ok(Ok(1))) && first[0] == TLS_HANDSHAKE_BYTE
 }
 
 async fn resolve(url: &Url) -> Result<SocketAddr, Error> {
@@ -152,8 +152,8 @@ mod tests {
 
     #[tokio::test]
     async fn unix_socket_file_is_replaced_only_when_stale() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("member.sock");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("member.sock");
         let url = Url::parse(&format!("unix://{}", path.display())).unwrap();
         // Simulate the stale socket file of a killed process.
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());

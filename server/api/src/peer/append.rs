@@ -22,8 +22,8 @@ pub fn stream(raft: &Handle, requests: Streaming<peer::AppendRequest>) -> Respon
 /// Detects local data loss. The caller reports the last entry that this member acknowledged, or a term that it led. If
 /// the local Raft log is behind that, this member has lost data that counted towards a quorum, and the RPC is rejected.
 pub fn check_acknowledged(raft: &Handle, metadata: &MetadataMap) -> Result<(), Status> {
-    let said = metadata.get(ACKNOWLEDGED_HEADER).and_then(|value| Acknowledged::from_header(value.to_str().ok()?));
-    said.map_or(Ok(()), |said| raft.check_acknowledged(said).map_err(status))
+    let reported = metadata.get(ACKNOWLEDGED_HEADER).and_then(|value| Acknowledged::from_header(value.to_str().ok()?));
+    reported.map_or(Ok(()), |reported| raft.check_acknowledged(reported).map_err(status))
 }
 
 pub async fn once(raft: &Handle, request: peer::AppendRequest) -> Result<peer::AppendResponse, Status> {

@@ -20,7 +20,7 @@ impl Connection {
     }
 
     /// Identifies the member by the headers of a call, unless an earlier call has already identified it.
-    pub fn look_at(&self, headers: &HeaderMap, raft: &Handle) {
+    pub fn identify_peer(&self, headers: &HeaderMap, raft: &Handle) {
         if self.meter.get().is_none()
             && let Some(member_id) = identity::caller(headers, raft.identity())
             && raft.status().members.iter().any(|member| member.id == member_id)

@@ -15,7 +15,7 @@ pub fn routes(member: Member) -> Router {
 }
 
 async fn enabled(method: Method, State(member): State<Member>) -> Response {
-    if let Some(refusal) = admin::refuse_method(&method) {
+    if let Some(refusal) = admin::require_get(&method) {
         return refusal;
     }
     let response = match member.raft().read_barrier().await {

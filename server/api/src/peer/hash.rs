@@ -17,10 +17,10 @@ use super::members::with_cluster_id;
 use crate::client::Member;
 use crate::{admin, status};
 
-const REQUEST_BYTES: usize = 4 << 10;
+const MAX_REQUEST_BYTES: usize = 4 << 10;
 
 /// Computes the hash on a background thread, because it is slow.
-async fn hashed(store: &Store, revision: i64) -> Result<Result<HashKv, store::Error>, Status> {
+async fn compute_hash(store: &Store, revision: i64) -> Result<Result<HashKv, store::Error>, Status> {
     let store = store.clone();
     let hashed = background::run("hash", move || store.hash_kv(revision)).await;
     hashed.map_err(|error| Status::internal(error.to_string()))
@@ -36,9 +36,9 @@ pub async fn hash_kv(
         return Err(Status::unavailable(format!("entry {applied} is not applied here yet")));
     }
     let found = if of_compaction {
-        store.compaction_hashes().into_iter().find(|kept| kept.hash_revision == revision)
+        store.compaction_hashes().into_iter().find(|stored| stored.hash_revision == revision)
     } else {
-        match hashed(store, revision).await? {
+        match compute_hash(store, revision).await? {
             Ok(hash) => Some(hash),
             Err(store::Error::Refused(Refusal::Compacted | Refusal::FutureRevision)) => None,
             Err(error) => return Err(status::store(error)),
@@ -56,19 +56,19 @@ pub async fn hash_kv(
 }
 
 pub fn routes(member: Member) -> Router {
-    Router::new().route("/members/hashkv", any(answer)).with_state(member)
+    Router::new().route("/members/hashkv", any(handle)).with_state(member)
 }
 
 /// Request body: etcd's JSON for `HashKVRequest`.
 #[derive(Deserialize)]
-struct Asked {
+struct HashRequest {
     #[serde(default)]
     revision: i64,
 }
 
 /// Response body: etcd's JSON for `HashKVResponse` on this port. 64-bit integers are numbers here, not strings.
 #[derive(Serialize)]
-struct Answered {
+struct HashResponse {
     header: Header,
     hash: u32,
     compact_revision: i64,
@@ -80,32 +80,32 @@ struct Header {
     revision: i64,
 }
 
-async fn answer(method: Method, State(member): State<Member>, headers: HeaderMap, body: Body) -> Response {
-    if let Some(refusal) = admin::refuse_method(&method) {
+async fn handle(method: Method, State(member): State<Member>, headers: HeaderMap, body: Body) -> Response {
+    if let Some(refusal) = admin::require_get(&method) {
         return refusal;
     }
     let cluster_id = format!("{:x}", member.raft().identity().cluster_id);
-    if headers.get(CLUSTER_ID_HEADER).is_some_and(|given| given.as_bytes() != cluster_id.as_bytes()) {
+    if headers.get(CLUSTER_ID_HEADER).is_some_and(|value| value.as_bytes() != cluster_id.as_bytes()) {
         return admin::plain_error(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch");
     }
-    let Ok(body) = to_bytes(body, REQUEST_BYTES).await else {
+    let Ok(body) = to_bytes(body, MAX_REQUEST_BYTES).await else {
         return admin::plain_error(StatusCode::BAD_REQUEST, "error reading body");
     };
-    let Ok(Asked { revision }) = serde_json::from_slice(&body) else {
+    let Ok(HashRequest { revision }) = serde_json::from_slice(&body) else {
         return admin::plain_error(StatusCode::BAD_REQUEST, "error unmarshalling request");
     };
-    let response = match hashed(member.store(), revision).await {
+    let response = match compute_hash(member.store(), revision).await {
         Ok(Ok(HashKv { hash, compact_revision, hash_revision, revision })) => {
-            let answer = Answered { header: Header { revision }, hash, compact_revision, hash_revision };
-            axum::Json(answer).into_response()
+            let json = HashResponse { header: Header { revision }, hash, compact_revision, hash_revision };
+            axum::Json(json).into_response()
         }
-        Ok(Err(error)) => admin::plain_error(StatusCode::BAD_REQUEST, text(&status::store(error))),
+        Ok(Err(error)) => admin::plain_error(StatusCode::BAD_REQUEST, error_message(&status::store(error))),
         Err(failure) => admin::plain_error(StatusCode::INTERNAL_SERVER_ERROR, failure.message()),
     };
     with_cluster_id(response, &member)
 }
 
 /// Returns the error message without the `etcdserver: ` prefix, which etcd also omits on this port.
-fn text(status: &Status) -> &str {
+fn error_message(status: &Status) -> &str {
     status.message().strip_prefix("etcdserver: ").unwrap_or(status.message())
 }

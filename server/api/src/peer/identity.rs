@@ -9,15 +9,15 @@ use quorate_consensus::{CLUSTER_ID_HEADER, FROM_HEADER, Identity, NO_MEMBER, TO_
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
-static STRANGERS: Mutex<Option<Instant>> = Mutex::new(None);
-static OTHER_CLUSTERS: Mutex<Option<Instant>> = Mutex::new(None);
+static LAST_MEMBER_WARNING: Mutex<Option<Instant>> = Mutex::new(None);
+static LAST_CLUSTER_WARNING: Mutex<Option<Instant>> = Mutex::new(None);
 /// Rate limit for each kind of mismatch warning.
-const LOG_AGAIN: Duration = Duration::from_secs(10);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-fn log_now(last: &Mutex<Option<Instant>>) -> bool {
+fn should_warn(last: &Mutex<Option<Instant>>) -> bool {
     let now = Instant::now();
     let mut last = last.lock();
-    let due = last.is_none_or(|last| now.duration_since(last) >= LOG_AGAIN);
+    let due = last.is_none_or(|last| now.duration_since(last) >= WARNING_INTERVAL);
     if due {
         *last = Some(now);
     }
@@ -25,41 +25,41 @@ fn log_now(last: &Mutex<Option<Instant>>) -> bool {
 }
 
 /// Checks the headers of a call, and returns the id of the member that calls.
-pub fn check(metadata: &MetadataMap, own: Identity) -> Result<u64, Status> {
+pub fn check(metadata: &MetadataMap, local: Identity) -> Result<u64, Status> {
     let cluster_id = id(metadata, CLUSTER_ID_HEADER)?;
-    if cluster_id != own.cluster_id {
-        if log_now(&OTHER_CLUSTERS) {
+    if cluster_id != local.cluster_id {
+        if should_warn(&LAST_CLUSTER_WARNING) {
             tracing::warn!(
-                local_cluster_id = format!("{:x}", own.cluster_id),
+                local_cluster_id = format!("{:x}", local.cluster_id),
                 remote_cluster_id = format!("{cluster_id:x}"),
                 "request cluster ID mismatch"
             );
         }
         let mut refusal = Status::new(Code::FailedPrecondition, "etcdserver: cluster ID mismatch");
-        if let Ok(own) = format!("{:x}", own.cluster_id).parse() {
-            refusal.metadata_mut().insert(CLUSTER_ID_HEADER, own);
+        if let Ok(local) = format!("{:x}", local.cluster_id).parse() {
+            refusal.metadata_mut().insert(CLUSTER_ID_HEADER, local);
         }
         return Err(refusal);
     }
     let member_id = id(metadata, TO_HEADER)?;
-    if member_id != own.member_id {
+    if member_id != local.member_id {
         // Rate-limit the warning: the peer retries about ten times per second.
-        if member_id != NO_MEMBER && log_now(&STRANGERS) {
+        if member_id != NO_MEMBER && should_warn(&LAST_MEMBER_WARNING) {
             tracing::warn!(
-                local_member_id = format!("{:x}", own.member_id),
+                local_member_id = format!("{:x}", local.member_id),
                 wanted_member_id = format!("{member_id:x}"),
                 "rejected peer request addressed to a different member ID"
             );
         }
-        return Err(Status::new(Code::FailedPrecondition, format!("this is member {:x}", own.member_id)));
+        return Err(Status::new(Code::FailedPrecondition, format!("this is member {:x}", local.member_id)));
     }
     id(metadata, FROM_HEADER)
 }
 
 /// Returns the id of the member that the call claims to come from. Returns `None` for calls from other clusters.
-pub fn caller(headers: &HeaderMap, own: Identity) -> Option<u64> {
+pub fn caller(headers: &HeaderMap, local: Identity) -> Option<u64> {
     let id = |name| u64::from_str_radix(headers.get(name)?.to_str().ok()?, 16).ok();
-    (id(CLUSTER_ID_HEADER)? == own.cluster_id).then(|| id(FROM_HEADER)).flatten()
+    (id(CLUSTER_ID_HEADER)? == local.cluster_id).then(|| id(FROM_HEADER)).flatten()
 }
 
 fn id(metadata: &MetadataMap, name: &'static str) -> Result<u64, Status> {
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn peer_rpc_requires_matching_cluster_and_member_id() {
-        let own = Identity { cluster_id: 0xcafe, member_id: 7 };
+        let local = Identity { cluster_id: 0xcafe, member_id: 7 };
         let headers = |cluster: &str, to: &str| {
             let mut metadata = MetadataMap::new();
             metadata.insert(CLUSTER_ID_HEADER, cluster.parse().unwrap());
@@ -84,10 +84,10 @@ mod tests {
             metadata.insert(FROM_HEADER, "8".parse().unwrap());
             metadata
         };
-        assert!(check(&headers("cafe", "7"), own).is_ok());
-        assert_eq!(check(&headers("cafe", "8"), own).unwrap_err().code(), Code::FailedPrecondition);
-        assert_eq!(check(&headers("beef", "7"), own).unwrap_err().code(), Code::FailedPrecondition);
-        assert_eq!(check(&headers("zz", "7"), own).unwrap_err().code(), Code::InvalidArgument);
-        assert_eq!(check(&MetadataMap::new(), own).unwrap_err().code(), Code::InvalidArgument);
+        assert!(check(&headers("cafe", "7"), local).is_ok());
+        assert_eq!(check(&headers("cafe", "8"), local).unwrap_err().code(), Code::FailedPrecondition);
+        assert_eq!(check(&headers("beef", "7"), local).unwrap_err().code(), Code::FailedPrecondition);
+        assert_eq!(check(&headers("zz", "7"), local).unwrap_err().code(), Code::InvalidArgument);
+        assert_eq!(check(&MetadataMap::new(), local).unwrap_err().code(), Code::InvalidArgument);
     }
 }

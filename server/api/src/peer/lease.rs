@@ -20,7 +20,7 @@ pub async fn time_to_live(
     lessor: &Lessor,
     request: peer::LeaseTimeToLiveRequest,
 ) -> Result<peer::LeaseTimeToLiveResponse, Status> {
-    let questions = request.ids.into_iter().map(|id| lessor.remaining_s(id));
-    let remaining = try_join_all(questions).await.map_err(status::raft)?;
+    let lookups = request.ids.into_iter().map(|id| lessor.remaining_s(id));
+    let remaining = try_join_all(lookups).await.map_err(status::raft)?;
     Ok(peer::LeaseTimeToLiveResponse { remaining_ttls: remaining.into_iter().map(|ttl| ttl.unwrap_or(-1)).collect() })
 }

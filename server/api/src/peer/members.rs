@@ -12,7 +12,7 @@ use crate::client::{Member, members};
 
 /// Member in etcd's JSON format for this port. Ids are numbers, not strings.
 #[derive(Serialize)]
-struct Listed {
+struct MemberJson {
     id: u64,
     #[serde(rename = "peerURLs")]
     peer_urls: Vec<String>,
@@ -29,9 +29,9 @@ pub fn routes(member: Member) -> Router {
 }
 
 async fn list(State(member): State<Member>) -> Response {
-    let listed: Vec<Listed> = members(&member)
+    let listed: Vec<MemberJson> = members(&member)
         .into_iter()
-        .map(|member| Listed {
+        .map(|member| MemberJson {
             id: member.id,
             peer_urls: member.peer_ur_ls,
             is_learner: member.is_learner,

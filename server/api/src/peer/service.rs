@@ -44,7 +44,7 @@ impl Presence for Service {
 
 #[tonic::async_trait]
 impl Peer for Service {
-    type InstallSnapshotStream = snapshot::Answers;
+    type InstallSnapshotStream = snapshot::Responses;
     type AppendStream = Pin<Box<dyn Stream<Item = Result<peer::AppendResponse, Status>> + Send>>;
 
     async fn append(
@@ -85,7 +85,7 @@ impl Peer for Service {
     async fn install_snapshot(
         &self,
         request: Request<Streaming<peer::SnapshotChunk>>,
-    ) -> Result<Response<snapshot::Answers>, Status> {
+    ) -> Result<Response<snapshot::Responses>, Status> {
         let from = self.admit(request.metadata())?;
         snapshot::install(self.raft.clone(), from, &self.snapshot_dir, request.into_inner()).await.map(Response::new)
     }

@@ -54,10 +54,10 @@ impl Services {
         connection: &Connection,
     ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
         if request.uri().path().starts_with("/quorate.peer.Peer/") {
-            connection.look_at(request.headers(), &self.raft);
+            connection.identify_peer(request.headers(), &self.raft);
             self.peer.clone().call(request)
         } else if request.uri().path().starts_with("/quorate.peer.Presence/") {
-            connection.look_at(request.headers(), &self.raft);
+            connection.identify_peer(request.headers(), &self.raft);
             self.presence.clone().call(request)
         } else {
             admin::serve(self.http.clone(), request)

@@ -13,10 +13,10 @@ use tonic::{Status, Streaming};
 
 use super::forward::status;
 
-pub type Answers = Pin<Box<dyn Stream<Item = Result<peer::SnapshotAnswer, Status>> + Send>>;
+pub type Responses = Pin<Box<dyn Stream<Item = Result<peer::SnapshotAnswer, Status>> + Send>>;
 
 /// Interval of keepalive messages to the sender while a snapshot is received and installed.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(5);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Receives and installs a snapshot. The first response lists the files that this member already has, and the last
 /// confirms the installation. Keepalives are sent in between.
@@ -24,10 +24,10 @@ pub async fn install(
     raft: Handle,
     from: u64,
     dir: &Path,
-    pieces: Streaming<peer::SnapshotChunk>,
-) -> Result<Answers, Status> {
+    chunks: Streaming<peer::SnapshotChunk>,
+) -> Result<Responses, Status> {
     let transfer = raft.receiving_from(from);
-    let incoming = raft.begin_snapshot(pieces, dir).await.map_err(refused)?;
+    let incoming = raft.begin_snapshot(chunks, dir).await.map_err(log_failure)?;
     tracing::info!(
         local_member_id = format!("{:x}", raft.identity().member_id),
         remote_snapshot_sender_id = format!("{from:x}"),
@@ -37,24 +37,24 @@ pub async fn install(
     );
     let kept = Answer::Kept(peer::SnapshotKept { files: incoming.kept().to_vec() });
     let kept = stream::iter([Ok(peer::SnapshotAnswer { answer: Some(kept) })]);
-    let pause = if incoming.sender_hears_of_installing() { SIGN_OF_LIFE } else { Duration::MAX };
+    let keepalive = if incoming.sender_hears_of_installing() { KEEPALIVE_INTERVAL } else { Duration::MAX };
     let installed = Box::pin(async move {
-        let response = raft.install_snapshot(incoming).await.map_err(refused)?;
+        let response = raft.install_snapshot(incoming).await.map_err(log_failure)?;
         transfer.succeeded();
         Ok(Answer::Response(response))
     });
-    let answers = stream::unfold(Some(installed), move |installed| async move {
+    let responses = stream::unfold(Some(installed), move |installed| async move {
         let mut installed = installed?;
-        let (answer, rest) = match tokio::time::timeout(pause, &mut installed).await {
-            Ok(answer) => (answer, None),
+        let (response, rest) = match tokio::time::timeout(keepalive, &mut installed).await {
+            Ok(response) => (response, None),
             Err(_) => (Ok(Answer::Installing(peer::SnapshotInstalling {})), Some(installed)),
         };
-        Some((answer.map(|answer| peer::SnapshotAnswer { answer: Some(answer) }), rest))
+        Some((response.map(|response| peer::SnapshotAnswer { answer: Some(response) }), rest))
     });
-    Ok(Box::pin(stream::StreamExt::chain(kept, answers)))
+    Ok(Box::pin(stream::StreamExt::chain(kept, responses)))
 }
 
-fn refused(refusal: Refusal) -> Status {
+fn log_failure(refusal: Refusal) -> Status {
     tracing::warn!(
         error = &refusal as &dyn std::error::Error,
         note = "failed to receive database snapshot",

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use quorate_api::admin;
-use quorate_api::listener::{self, Endpoint, Listener, Secured};
+use quorate_api::listener::{self, Endpoint, Listener, ListenerTls};
 use quorate_config::{Url, url};
 use quorate_proto::served::etcdserverpb::kv_server::KvServer;
 use quorate_proto::served::etcdserverpb::watch_server::WatchServer;
@@ -68,7 +68,7 @@ pub async fn serve(arguments: Serve, own: &Path, stop: CancellationToken) -> Res
         keepalive_interval: Some(Duration::from_secs(30)),
         keepalive_timeout: Duration::from_secs(20),
         reuse_port: false,
-        drain: Duration::from_secs(1),
+        drain_timeout: Duration::from_secs(1),
     };
     let listeners = Listener::bind_all(std::slice::from_ref(&address), secured.as_ref(), &options).await?;
     let limits =
@@ -139,7 +139,7 @@ fn upstream(arguments: &Serve, own: &Path) -> Result<Upstream, Error> {
     Ok(Upstream::new(endpoints, is_secured, dial, settings)?)
 }
 
-fn secured(arguments: &Serve) -> Result<Option<Secured>, Error> {
+fn secured(arguments: &Serve) -> Result<Option<ListenerTls>, Error> {
     let (cert, key) = match (&arguments.cert_file, &arguments.key_file) {
         (Some(cert), Some(key)) => (cert.clone(), key.clone()),
         (None, None) => return Ok(None),
@@ -154,5 +154,5 @@ fn secured(arguments: &Serve) -> Result<Option<Secured>, Error> {
         allowed: AllowedNames::default(),
         protocol: Protocol::default(),
     })?;
-    Ok(Some(Secured { acceptor: Arc::new(acceptor), endpoint: Endpoint::Client, check_names: false }))
+    Ok(Some(ListenerTls { acceptor: Arc::new(acceptor), endpoint: Endpoint::Client, verify_san: false }))
 }

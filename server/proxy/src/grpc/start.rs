@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::listener::{self, Endpoint, Listener, Secured};
+use quorate_api::listener::{self, Endpoint, Listener, ListenerTls};
 use quorate_config::{TlsVersion, Url, url};
 use quorate_proto::served::etcdserverpb::cluster_server::ClusterServer;
 use quorate_proto::served::etcdserverpb::kv_server::KvServer;
@@ -60,7 +60,7 @@ pub enum Error {
 pub struct Options {
     pub listen: Vec<Url>,
     pub metrics: Vec<Url>,
-    pub secured: Option<Secured>,
+    pub secured: Option<ListenerTls>,
     pub listener: listener::Options,
     pub upstream: Upstream,
     pub namespace: Namespace,
@@ -169,7 +169,7 @@ async fn options(arguments: &GrpcProxy) -> Result<Options, Error> {
             keepalive_interval: Some(arguments.grpc_keepalive_interval).filter(|interval| !interval.is_zero()),
             keepalive_timeout: arguments.grpc_keepalive_timeout,
             reuse_port: false,
-            drain: DRAIN,
+            drain_timeout: DRAIN,
         },
         upstream: Upstream::new(&found, is_secured, tls.dial, settings)?,
         namespace: Namespace::new(&arguments.namespace),
@@ -250,7 +250,7 @@ fn connector(arguments: &GrpcProxy) -> Result<ToMembers, Error> {
     }
 }
 
-fn secured(arguments: &GrpcProxy) -> Result<Option<Secured>, Error> {
+fn secured(arguments: &GrpcProxy) -> Result<Option<ListenerTls>, Error> {
     let host = arguments.listen_addr.rsplit_once(':').map_or(arguments.listen_addr.as_str(), |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let (cert, key) = match (&arguments.cert_file, &arguments.key_file) {
@@ -283,5 +283,5 @@ fn secured(arguments: &GrpcProxy) -> Result<Option<Secured>, Error> {
         allowed: AllowedNames::default(),
         protocol: Protocol::new(of(min), max.map(of), &arguments.listen_cipher_suites)?,
     })?;
-    Ok(Some(Secured { acceptor: Arc::new(acceptor), endpoint: Endpoint::Client, check_names: false }))
+    Ok(Some(ListenerTls { acceptor: Arc::new(acceptor), endpoint: Endpoint::Client, verify_san: false }))
 }

@@ -297,7 +297,7 @@ mod tests {
     use http_body::Frame;
     use http_body_util::BodyExt;
     use hyper_util::rt::TokioIo;
-    use quorate_api::testing::{DATA, HEADERS, QUICK, WATCH, connect, frames, release, request};
+    use quorate_api::testing::{DATA, HEADERS, QUICK, WATCH, connect, read_frames, spawn_copy, request};
     use quorate_proto::served::etcdserverpb as pb;
     use quorate_tls::net::dial::Dialer;
     use tokio::io::AsyncWriteExt;
@@ -371,24 +371,24 @@ mod tests {
         let (mut from_member, to_member) = connect(folder.path()).await.into_split();
         let (proxy, held) = tokio::io::duplex(1 << 20);
         let (from_proxy, mut to_proxy) = tokio::io::split(held);
-        release(from_proxy, to_member);
+        spawn_copy(from_proxy, to_member);
         let (mut sender, connection) = client(&settings()).handshake(TokioIo::new(proxy)).await.unwrap();
         tokio::spawn(connection);
 
         let (events, watch) = request(WATCH);
         let watching = tokio::spawn(sender.send_request(watch));
         events.send(Ok(Frame::data("before".into()))).await.unwrap();
-        to_proxy.write_all(&frames(&mut from_member, DATA, 1).await).await.unwrap();
+        to_proxy.write_all(&read_frames(&mut from_member, DATA, 1).await).await.unwrap();
         let mut watched = watching.await.unwrap().unwrap().into_body();
         assert_eq!(watched.frame().await.unwrap().unwrap().into_data().unwrap(), "before");
 
         // The member has responded to these RPCs, but they are cancelled before the proxy reads the responses.
         let calls: Vec<_> = (0..CALLS).map(|_| sender.send_request(request(QUICK).1)).collect();
-        let answers = frames(&mut from_member, HEADERS, CALLS).await;
+        let answers = read_frames(&mut from_member, HEADERS, CALLS).await;
         drop(calls);
         to_proxy.write_all(&answers).await.unwrap();
 
-        release(from_member, to_proxy);
+        spawn_copy(from_member, to_proxy);
         events.send(Ok(Frame::data("after".into()))).await.unwrap();
         assert_eq!(watched.frame().await.unwrap().unwrap().into_data().unwrap(), "after");
     }

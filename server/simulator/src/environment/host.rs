@@ -55,7 +55,7 @@ pub fn listener_options() -> listener::Options {
         keepalive_interval: Some(PING),
         keepalive_timeout: PING,
         reuse_port: false,
-        drain: Duration::ZERO,
+        drain_timeout: Duration::ZERO,
     }
 }
 
@@ -100,7 +100,7 @@ impl recovery::Host for Host {
     }
 
     async fn answer_during<T>(&self, _: String, process_id: ProcessId, work: impl Future<Output = T>) -> T {
-        let answer = waiting::answer_peers(process_id);
+        let answer = waiting::peer_handler(process_id);
         let serve =
             |socket| listener::serve_connection(socket, listener_options(), answer.clone(), Arc::<Totals>::default());
         tokio::select! {

@@ -151,7 +151,7 @@ async fn serve_peers<T>(host: &Host, parts: &Parts, member: client::Member, metr
         probe: Arc::new(member.clone()),
         metrics,
         request_timeout: host.config.request_timeout(),
-        debugged: None,
+        debug_log: None,
     };
     let service = peer::Service { raft, store, lessor, snapshot_dir: MEMBER.into() };
     let services = peer::services(service, member, admin.version_router());

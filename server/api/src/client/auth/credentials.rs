@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request};
 
-use crate::listener::secured::CommonName;
+use crate::listener::tls::CommonName;
 
 /// Auth token and client certificate CN, not yet checked against the auth store. Either may be missing.
 #[derive(Debug, Clone, Default)]
@@ -15,7 +15,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    pub fn of(metadata: &MetadataMap, extensions: &Extensions) -> Self {
+    pub fn from_parts(metadata: &MetadataMap, extensions: &Extensions) -> Self {
         // HTTP clients send `authorization`. Some of them write `Bearer` before the token.
         let token = metadata.get("token").or_else(|| metadata.get("authorization"));
         // A token that isn't valid UTF-8 must be rejected, not treated as missing.
@@ -29,6 +29,6 @@ impl Credentials {
     /// Splits a request into its credentials and its message.
     pub fn split<T>(request: Request<T>) -> (Self, T) {
         let (metadata, extensions, message) = request.into_parts();
-        (Self::of(&metadata, &extensions), message)
+        (Self::from_parts(&metadata, &extensions), message)
     }
 }

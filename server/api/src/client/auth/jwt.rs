@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::es512;
 
 /// Default lifetime of a token; etcd's value.
-const TTL: Duration = Duration::from_secs(300);
+const DEFAULT_TTL: Duration = Duration::from_secs(300);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -42,7 +42,7 @@ pub enum Error {
 
 /// Claims of the tokens that this server issues.
 #[derive(Debug, Serialize)]
-struct Signed<'a> {
+struct IssuedClaims<'a> {
     username: &'a str,
     /// Auth revision at which the token was signed.
     revision: u64,
@@ -63,17 +63,17 @@ struct Claims {
 impl Claims {
     /// Returns true if the token is valid at `now`. `jsonwebtoken` would accept it for up to a second after its expiry. Like
     /// Go, this ignores fractions of a second in the claims.
-    fn is_in_force(&self, now: Duration) -> bool {
+    fn is_valid_at(&self, now: Duration) -> bool {
         let now = now.as_secs_f64();
-        self.exp.is_none_or(|end| now < end.floor()) && self.nbf.is_none_or(|begin| now >= begin.floor())
+        self.exp.is_none_or(|end| now < end.floor()) && self.nbf.is_none_or(|start| now >= start.floor())
     }
 }
 
 pub struct Jwt {
     method: Method,
     /// Key for signing; `None` on a member that only verifies tokens.
-    signing: Option<EncodingKey>,
-    checking: DecodingKey,
+    signing_key: Option<EncodingKey>,
+    verifying_key: DecodingKey,
     /// Settings for the checks that `jsonwebtoken` performs.
     validation: Validation,
     ttl: Duration,
@@ -101,7 +101,7 @@ impl Method {
 impl Jwt {
     /// Reads the keys. `options` contains the pairs after `jwt,` in `--auth-token`.
     pub fn new(options: &[(String, String)]) -> Result<Self, Error> {
-        let (mut method, mut private, mut public, mut ttl) = (None, None, None, TTL);
+        let (mut method, mut private, mut public, mut ttl) = (None, None, None, DEFAULT_TTL);
         for (key, value) in options {
             match key.as_str() {
                 "sign-method" => method = Some(value.as_str()),
@@ -113,8 +113,8 @@ impl Jwt {
         }
         let method = method.ok_or(Error::NoMethod)?;
         let keys =
-            Keys { method: Method::parse(method).ok_or_else(|| Error::Method(method.to_owned()))?, name: method };
-        let (signing, checking) = keys.read(private, public)?;
+            KeyLoader { method: Method::parse(method).ok_or_else(|| Error::Method(method.to_owned()))?, name: method };
+        let (signing_key, verifying_key) = keys.read(private, public)?;
         let mut validation = match keys.method {
             Method::Library(algorithm) => Validation::new(algorithm),
             Method::Es512 => Validation::default(),
@@ -123,15 +123,15 @@ impl Jwt {
         validation.set_required_spec_claims::<&str>(&[]);
         validation.validate_exp = false;
         validation.validate_aud = false;
-        let jwt = Self { method: keys.method, signing, checking, validation, ttl };
+        let jwt = Self { method: keys.method, signing_key, verifying_key, validation, ttl };
         jwt.check_pair()?;
         Ok(jwt)
     }
 
     /// Returns a signed token, or `None` if this member has no key for signing.
     pub fn sign(&self, user: &str, revision: u64) -> Option<String> {
-        let claims = Signed { username: user, revision, exp: (now() + self.ttl).as_secs() };
-        let key = self.signing.as_ref()?;
+        let claims = IssuedClaims { username: user, revision, exp: (now() + self.ttl).as_secs() };
+        let key = self.signing_key.as_ref()?;
         match self.method {
             Method::Library(algorithm) => jsonwebtoken::encode(&Header::new(algorithm), &claims, key).ok(),
             Method::Es512 => es512::encode(&claims, key),
@@ -141,10 +141,10 @@ impl Jwt {
     /// Returns the caller that the token names, if the signature is correct and the token is valid at this time.
     pub fn caller(&self, token: &str) -> Option<Caller> {
         let claims: Claims = match self.method {
-            Method::Library(_) => jsonwebtoken::decode(token, &self.checking, &self.validation).ok()?.claims,
-            Method::Es512 => es512::decode(token, &self.checking)?,
+            Method::Library(_) => jsonwebtoken::decode(token, &self.verifying_key, &self.validation).ok()?.claims,
+            Method::Es512 => es512::decode(token, &self.verifying_key)?,
         };
-        if !claims.is_in_force(now()) {
+        if !claims.is_valid_at(now()) {
             return None;
         }
         // Revision 0 means an unauthenticated caller, so clamp to 1. Auth can't be enabled at revision 1, so such a
@@ -165,48 +165,48 @@ fn now() -> Duration {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }
 
-struct Keys<'a> {
+struct KeyLoader<'a> {
     method: Method,
     name: &'a str,
 }
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-impl Keys<'_> {
+impl KeyLoader<'_> {
     fn read(&self, private: Option<&Path>, public: Option<&Path>) -> Result<(Option<EncodingKey>, DecodingKey), Error> {
-        let signing = private.map(|path| self.key(path, |pem| self.signing(pem))).transpose()?;
-        let checking = match (public, private, &signing) {
+        let signing_key = private.map(|path| self.key(path, |pem| self.signing_key(pem))).transpose()?;
+        let verifying_key = match (public, private, &signing_key) {
             // HMAC signs and verifies with the same secret.
             (_, Some(path), _) if self.method.family() == AlgorithmFamily::Hmac => {
                 self.key(path, |secret| Ok(DecodingKey::from_secret(secret)?))?
             }
-            (Some(path), ..) => self.key(path, |pem| self.checking(pem))?,
-            (None, Some(path), Some(signing)) => self.key(path, |_| self.public_half(signing))?,
+            (Some(path), ..) => self.key(path, |pem| self.verifying_key(pem))?,
+            (None, Some(path), Some(signing_key)) => self.key(path, |_| self.derive_public_key(signing_key))?,
             (None, ..) => return Err(Error::NoKey),
         };
-        Ok((signing, checking))
+        Ok((signing_key, verifying_key))
     }
 
-    fn key<T>(&self, path: &Path, parse: impl FnOnce(&[u8]) -> Result<T, Failure>) -> Result<T, Error> {
+    fn key<T>(&self, path: &Path, parse: impl FnOnce(&[u8]) -> Result<T, BoxError>) -> Result<T, Error> {
         let content = std::fs::read(path).map_err(|source| Error::File { path: path.to_owned(), source })?;
         let failed = |source| Error::Key { path: path.to_owned(), method: self.name.to_owned(), source };
         parse(&content).map_err(failed)
     }
 
-    fn signing(&self, pem: &[u8]) -> Result<EncodingKey, Failure> {
+    fn signing_key(&self, pem: &[u8]) -> Result<EncodingKey, BoxError> {
         Ok(match self.method.family() {
             AlgorithmFamily::Hmac => EncodingKey::from_secret(pem)?,
-            AlgorithmFamily::Rsa => EncodingKey::from_rsa_pem(readable(pem)?)?,
+            AlgorithmFamily::Rsa => EncodingKey::from_rsa_pem(check_private_key(pem)?)?,
             AlgorithmFamily::Ec => {
                 // `jsonwebtoken` can't read the format that openssl writes, with the header `BEGIN EC PRIVATE KEY`.
                 let key = EcdsaKeyPair::from_private_key_der(self.curve(), &quorate_tls::private_key(pem)?)?;
                 EncodingKey::from_ec_der(key.to_pkcs8v1()?.as_ref())
             }
-            AlgorithmFamily::Ed => EncodingKey::from_ed_pem(readable(pem)?)?,
+            AlgorithmFamily::Ed => EncodingKey::from_ed_pem(check_private_key(pem)?)?,
         })
     }
 
-    fn checking(&self, pem: &[u8]) -> Result<DecodingKey, Failure> {
+    fn verifying_key(&self, pem: &[u8]) -> Result<DecodingKey, BoxError> {
         Ok(match self.method.family() {
             AlgorithmFamily::Hmac => DecodingKey::from_secret(pem)?,
             AlgorithmFamily::Rsa => DecodingKey::from_rsa_pem(pem)?,
@@ -215,8 +215,8 @@ impl Keys<'_> {
         })
     }
 
-    fn public_half(&self, signing: &EncodingKey) -> Result<DecodingKey, Failure> {
-        let private = signing.as_bytes();
+    fn derive_public_key(&self, signing_key: &EncodingKey) -> Result<DecodingKey, BoxError> {
+        let private = signing_key.as_bytes();
         Ok(match self.method.family() {
             AlgorithmFamily::Ec => {
                 DecodingKey::from_ec_der(EcdsaKeyPair::from_pkcs8(self.curve(), private)?.public_key().as_ref())
@@ -242,7 +242,7 @@ impl Keys<'_> {
 
 /// Returns `pem` if it contains a valid private key. This gives better errors than `jsonwebtoken`, for example for an
 /// encrypted key.
-fn readable(pem: &[u8]) -> Result<&[u8], quorate_tls::InvalidPem> {
+fn check_private_key(pem: &[u8]) -> Result<&[u8], quorate_tls::InvalidPem> {
     quorate_tls::private_key(pem).map(|_| pem)
 }
 
@@ -257,21 +257,21 @@ mod tests {
         (key.to_owned(), value.to_owned())
     }
 
-    fn file(folder: &Path, name: &str, content: &str) -> String {
-        let path = folder.join(name);
+    fn file(dir: &Path, name: &str, content: &str) -> String {
+        let path = dir.join(name);
         std::fs::write(&path, content).unwrap();
         path.to_str().unwrap().to_owned()
     }
 
-    fn pair(folder: &Path, name: &str, algorithm: &'static rcgen::SignatureAlgorithm) -> (String, String) {
+    fn pair(dir: &Path, name: &str, algorithm: &'static rcgen::SignatureAlgorithm) -> (String, String) {
         let pair = rcgen::KeyPair::generate_for(algorithm).unwrap();
-        let private = file(folder, &format!("{name}.key"), &pair.serialize_pem());
-        (private, file(folder, &format!("{name}.pub"), &pair.public_key_pem()))
+        let private = file(dir, &format!("{name}.key"), &pair.serialize_pem());
+        (private, file(dir, &format!("{name}.pub"), &pair.public_key_pem()))
     }
 
     #[test]
     fn token_round_trips_with_rsa_ecdsa_and_eddsa() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let methods: [(&str, &'static rcgen::SignatureAlgorithm); 5] = [
             ("RS256", &rcgen::PKCS_RSA_SHA256),
             ("ES256", &rcgen::PKCS_ECDSA_P256_SHA256),
@@ -280,13 +280,13 @@ mod tests {
             ("EdDSA", &rcgen::PKCS_ED25519),
         ];
         for (method, algorithm) in methods {
-            let (private, public) = pair(folder.path(), method, algorithm);
-            let alone = Jwt::new(&[option("sign-method", method), option("priv-key", &private)]).unwrap();
-            let checker = Jwt::new(&[option("sign-method", method), option("pub-key", &public)]).unwrap();
-            let token = alone.sign("alice", 7).unwrap();
+            let (private, public) = pair(dir.path(), method, algorithm);
+            let signer = Jwt::new(&[option("sign-method", method), option("priv-key", &private)]).unwrap();
+            let verifier = Jwt::new(&[option("sign-method", method), option("pub-key", &public)]).unwrap();
+            let token = signer.sign("alice", 7).unwrap();
             let expected = Some(Caller { name: "alice".to_owned(), revision: 7 });
-            assert_eq!((alone.caller(&token), checker.caller(&token)), (expected.clone(), expected), "{method}");
-            assert_eq!(checker.sign("alice", 7), None, "{method}");
+            assert_eq!((signer.caller(&token), verifier.caller(&token)), (expected.clone(), expected), "{method}");
+            assert_eq!(verifier.sign("alice", 7), None, "{method}");
         }
     }
 
@@ -295,9 +295,9 @@ mod tests {
         let pair = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap();
         let der: EcPrivateKeyRfc5915Der<'_> = pair.private_key().as_der().unwrap();
         let text = base64::prelude::BASE64_STANDARD.encode(der.as_ref());
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let pem = format!("-----BEGIN EC PRIVATE KEY-----\n{text}\n-----END EC PRIVATE KEY-----\n");
-        let path = file(folder.path(), "key", &pem);
+        let path = file(dir.path(), "key", &pem);
         let jwt = Jwt::new(&[option("sign-method", "ES256"), option("priv-key", &path)]).unwrap();
         assert!(jwt.caller(&jwt.sign("alice", 7).unwrap()).is_some());
         let other = Jwt::new(&[option("sign-method", "ES384"), option("priv-key", &path)]).err().unwrap();
@@ -306,9 +306,9 @@ mod tests {
 
     #[test]
     fn encrypted_key_error_mentions_passphrase() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let pem = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
-        let path = file(folder.path(), "key", pem);
+        let path = file(dir.path(), "key", pem);
         for method in ["RS256", "ES256", "EdDSA"] {
             let error = Jwt::new(&[option("sign-method", method), option("priv-key", &path)]).err().unwrap();
             let reason = std::error::Error::source(&error).unwrap().to_string();
@@ -318,9 +318,9 @@ mod tests {
 
     #[test]
     fn wrongly_signed_and_malformed_tokens_are_rejected() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let secret = |name: &str, content: &str, ttl: &str| {
-            let path = file(folder.path(), name, content);
+            let path = file(dir.path(), name, content);
             Jwt::new(&[option("sign-method", "HS256"), option("priv-key", &path), option("ttl", ttl)]).unwrap()
         };
         let (ours, theirs) = (
@@ -341,35 +341,35 @@ mod tests {
 
     /// Asserts the auth revision that a token with these claims resolves to. `None` means that the token is rejected.
     #[track_caller]
-    fn check_foreign(claims: &str, expected: Option<u64>) {
-        let folder = tempfile::tempdir().unwrap();
-        let path = file(folder.path(), "secret", "a secret of some length, thirty-two bytes");
+    fn check_claims(claims: &str, expected: Option<u64>) {
+        let dir = tempfile::tempdir().unwrap();
+        let path = file(dir.path(), "secret", "a secret of some length, thirty-two bytes");
         let jwt = Jwt::new(&[option("sign-method", "HS256"), option("priv-key", &path)]).unwrap();
         let now = now().as_secs();
         let claims = claims.replace("PAST", &(now - 100).to_string()).replace("FUTURE", &(now + 100).to_string());
         let claims: serde_json::Value = serde_json::from_str(&claims).unwrap();
         let token =
-            jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, jwt.signing.as_ref().unwrap()).unwrap();
+            jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, jwt.signing_key.as_ref().unwrap()).unwrap();
         assert_eq!(jwt.caller(&token).map(|caller| caller.revision), expected, "{claims}");
     }
 
     #[test]
     fn third_party_tokens_are_validated_like_etcd() {
-        check_foreign(r#"{"username":"a","revision":3,"exp":FUTURE}"#, Some(3));
-        check_foreign(r#"{"username":"a","revision":3}"#, Some(3));
-        check_foreign(r#"{"username":"a","revision":3.5,"exp":FUTURE.5,"aud":"x","iss":"y"}"#, Some(3));
-        check_foreign(r#"{"username":"a","revision":3,"aud":["x","y"],"nbf":PAST}"#, Some(3));
-        check_foreign(r#"{"username":"a","revision":3,"exp":PAST}"#, None);
-        check_foreign(r#"{"username":"a","revision":3,"nbf":FUTURE}"#, None);
-        check_foreign(r#"{"username":"a"}"#, None);
-        check_foreign(r#"{"revision":3}"#, None);
+        check_claims(r#"{"username":"a","revision":3,"exp":FUTURE}"#, Some(3));
+        check_claims(r#"{"username":"a","revision":3}"#, Some(3));
+        check_claims(r#"{"username":"a","revision":3.5,"exp":FUTURE.5,"aud":"x","iss":"y"}"#, Some(3));
+        check_claims(r#"{"username":"a","revision":3,"aud":["x","y"],"nbf":PAST}"#, Some(3));
+        check_claims(r#"{"username":"a","revision":3,"exp":PAST}"#, None);
+        check_claims(r#"{"username":"a","revision":3,"nbf":FUTURE}"#, None);
+        check_claims(r#"{"username":"a"}"#, None);
+        check_claims(r#"{"revision":3}"#, None);
     }
 
     #[test]
     fn exp_and_nbf_are_enforced_without_leeway() {
         let at = |now, exp, nbf| {
             let claims = Claims { username: "a".to_owned(), revision: 3.0, exp, nbf };
-            claims.is_in_force(Duration::from_secs_f64(now))
+            claims.is_valid_at(Duration::from_secs_f64(now))
         };
         assert!(at(99.999, Some(100.0), None) && at(99.999, Some(100.9), None));
         assert!(!at(100.0, Some(100.0), None) && !at(100.0, Some(100.9), None));
@@ -378,15 +378,15 @@ mod tests {
 
     #[test]
     fn non_positive_auth_revision_is_clamped_to_one() {
-        check_foreign(r#"{"username":"a","revision":0}"#, Some(1));
-        check_foreign(r#"{"username":"a","revision":-1}"#, Some(1));
+        check_claims(r#"{"username":"a","revision":0}"#, Some(1));
+        check_claims(r#"{"username":"a","revision":-1}"#, Some(1));
     }
 
     #[test]
     fn invalid_jwt_options_give_specific_errors() {
-        let folder = tempfile::tempdir().unwrap();
-        let (private, _) = pair(folder.path(), "one", &rcgen::PKCS_ECDSA_P256_SHA256);
-        let (_, public) = pair(folder.path(), "other", &rcgen::PKCS_ECDSA_P256_SHA256);
+        let dir = tempfile::tempdir().unwrap();
+        let (private, _) = pair(dir.path(), "one", &rcgen::PKCS_ECDSA_P256_SHA256);
+        let (_, public) = pair(dir.path(), "other", &rcgen::PKCS_ECDSA_P256_SHA256);
         let es = option("sign-method", "ES256");
         for (options, part) in [
             (vec![], "sign-method is missing"),

@@ -24,7 +24,7 @@ impl Service {
     }
 
     /// Proposes a change of users, roles or permissions, and waits until it is applied.
-    async fn change(&self, credentials: &Credentials, request: pb::InternalRaftRequest) -> Result<Header, Status> {
+    async fn propose(&self, credentials: &Credentials, request: pb::InternalRaftRequest) -> Result<Header, Status> {
         self.member.propose(credentials, request).await?;
         Ok(self.header())
     }
@@ -54,9 +54,9 @@ impl Service {
 
     /// Hashes a password, so that the Raft log never contains plaintext. Hashing is expensive and delays
     /// logins, so the caller's permission is checked first.
-    async fn hashed(&self, credentials: &Credentials, password: String) -> Result<String, Status> {
+    async fn hash_password(&self, credentials: &Credentials, password: String) -> Result<String, Status> {
         self.read(credentials, |caller, registry| caller.may_administer(registry)).await?;
-        Ok(STANDARD.encode(self.member.authority().hash(password).await?))
+        Ok(STANDARD.encode(self.member.authenticator().hash(password).await?))
     }
 }
 
@@ -70,7 +70,7 @@ impl Auth for Service {
     ) -> Result<Response<pb::AuthEnableResponse>, Status> {
         let (credentials, request) = Credentials::split(request);
         let request = pb::InternalRaftRequest { auth_enable: Some(request), ..Default::default() };
-        let header = self.change(&credentials, request).await?;
+        let header = self.propose(&credentials, request).await?;
         Ok(Response::new(pb::AuthEnableResponse { header }))
     }
 
@@ -80,7 +80,7 @@ impl Auth for Service {
     ) -> Result<Response<pb::AuthDisableResponse>, Status> {
         let (credentials, request) = Credentials::split(request);
         let request = pb::InternalRaftRequest { auth_disable: Some(request), ..Default::default() };
-        let header = self.change(&credentials, request).await?;
+        let header = self.propose(&credentials, request).await?;
         Ok(Response::new(pb::AuthDisableResponse { header }))
     }
 
@@ -100,7 +100,7 @@ impl Auth for Service {
         request: Request<pb::AuthenticateRequest>,
     ) -> Result<Response<pb::AuthenticateResponse>, Status> {
         let member = &self.member;
-        let token = member.authority().authenticate(request.into_inner(), member.raft(), member.store()).await?;
+        let token = member.authenticator().authenticate(request.into_inner(), member.raft(), member.store()).await?;
         Ok(Response::new(pb::AuthenticateResponse { header: self.header(), token }))
     }
 
@@ -112,9 +112,9 @@ impl Auth for Service {
         self.check_name(&request.name)?;
         let has_password = !request.options.is_some_and(|options| options.no_password);
         let password = std::mem::take(&mut request.password);
-        request.hashed_password = if has_password { self.hashed(&credentials, password).await? } else { String::new() };
+        request.hashed_password = if has_password { self.hash_password(&credentials, password).await? } else { String::new() };
         let request = pb::InternalRaftRequest { auth_user_add: Some(request), ..Default::default() };
-        let header = self.change(&credentials, request).await?;
+        let header = self.propose(&credentials, request).await?;
         Ok(Response::new(pb::AuthUserAddResponse { header }))
     }
 
@@ -153,7 +153,7 @@ impl Auth for Service {
     ) -> Result<Response<pb::AuthUserDeleteResponse>, Status> {
         let (credentials, request) = Credentials::split(request);
         let request = pb::InternalRaftRequest { auth_user_delete: Some(request), ..Default::default() };
-        let header = self.change(&credentials, request).await?;
+        let header = self.propose(&credentials, request).await?;
         Ok(Response::new(pb::AuthUserDeleteResponse { header }))
     }
 
@@ -166,10 +166,10 @@ impl Auth for Service {
         // As in etcd, the given hash is kept if the password is empty. If the hash is empty as well, the user can't log in with
         // a password.
         if !password.is_empty() {
-            request.hashed_password = self.hashed(&credentials, password).await?;
+            request.hashed_password = self.hash_password(&credentials, password).await?;
         }
         let request = pb::InternalRaftRequest { auth_user_change_password: Some(request), ..Default::default() };
-        let header = self.change(&credentials, request).await?;
+        let header = self.propose(&credentials, request).await?;
         Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
     }
 
@@ -179,7 +179,7 @@ impl Auth for Service {
     ) -> Result<Response<pb::AuthUserGrantRoleResponse>, Status> {
         let (credentials, request) = Credentials::split(request);
         let request = pb::InternalRaftRequest { auth_user_grant_role: Some(request), ..Default::default() };
-        let header = self.change(&credentials, request).await?;
+        let header = self.propose(&credentials, request).await?;
         Ok(Response::new(pb::AuthUserGrantRoleResponse { header }))
     }
 
@@ -189,7 +189,7 @@ impl Auth for Service {
     ) -> Result<Response<pb::AuthUserRevokeRoleResponse>, Status> {
         let (credentials, request) = Credentials::split(request);
         let request = pb::InternalRaftRequest { auth_user_revoke_role: Some(request), ..Default::default() };
-        let header = self.change(&credentials, request).await?;
+        let header = self.propose(&credentials, request).await?;
         Ok(Response::new(pb::AuthUserRevokeRoleResponse { header }))
     }
 
@@ -200,7 +200,7 @@ impl Auth for Service {
         let (credentials, request) = Credentials::split(request);
         self.check_name(&request.name)?;
         let request = pb::InternalRaftRequest { auth_role_add: Some(request), ..Default::default() };
-        let header = self.change(&credentials, request).await?;
+        let header = self.propose(&credentials, request).await?;
         Ok(Response::new(pb::AuthRoleAddResponse { header }))
     }
 
@@ -211,10 +211,10 @@ impl Auth for Service {
         let (credentials, request) = Credentials::split(request);
         let read = self.read(&credentials, |caller, registry| {
             // Users may read the permissions of their own roles.
-            let has = |name: &str| registry.user(name).is_some_and(|user| user.roles.contains(&request.role));
-            caller.may_administer(registry).or_else(|refusal| has(&caller.name).then_some(()).ok_or(refusal))?;
+            let has_role = |name: &str| registry.user(name).is_some_and(|user| user.roles.contains(&request.role));
+            caller.may_administer(registry).or_else(|refusal| has_role(&caller.name).then_some(()).ok_or(refusal))?;
             let role = registry.role(&request.role).ok_or(Refusal::RoleNotFound)?;
-            Ok(if request.role == ROOT { vec![everything()] } else { role.key_permission.clone() })
+            Ok(if request.role == ROOT { vec![root_permission()] } else { role.key_permission.clone() })
         });
         let (header, perm) = read.await?;
         Ok(Response::new(pb::AuthRoleGetResponse { header, perm }))
@@ -239,7 +239,7 @@ impl Auth for Service {
     ) -> Result<Response<pb::AuthRoleDeleteResponse>, Status> {
         let (credentials, request) = Credentials::split(request);
         let request = pb::InternalRaftRequest { auth_role_delete: Some(request), ..Default::default() };
-        let header = self.change(&credentials, request).await?;
+        let header = self.propose(&credentials, request).await?;
         Ok(Response::new(pb::AuthRoleDeleteResponse { header }))
     }
 
@@ -249,7 +249,7 @@ impl Auth for Service {
     ) -> Result<Response<pb::AuthRoleGrantPermissionResponse>, Status> {
         let (credentials, request) = Credentials::split(request);
         let request = pb::InternalRaftRequest { auth_role_grant_permission: Some(request), ..Default::default() };
-        let header = self.change(&credentials, request).await?;
+        let header = self.propose(&credentials, request).await?;
         Ok(Response::new(pb::AuthRoleGrantPermissionResponse { header }))
     }
 
@@ -259,12 +259,12 @@ impl Auth for Service {
     ) -> Result<Response<pb::AuthRoleRevokePermissionResponse>, Status> {
         let (credentials, request) = Credentials::split(request);
         let request = pb::InternalRaftRequest { auth_role_revoke_permission: Some(request), ..Default::default() };
-        let header = self.change(&credentials, request).await?;
+        let header = self.propose(&credentials, request).await?;
         Ok(Response::new(pb::AuthRoleRevokePermissionResponse { header }))
     }
 }
 
 /// Returns the permission that is shown for the role `root`: access to all keys. The role has no stored permissions.
-fn everything() -> Permission {
+fn root_permission() -> Permission {
     Permission { perm_type: Type::Readwrite as i32, key: Default::default(), range_end: vec![0].into() }
 }

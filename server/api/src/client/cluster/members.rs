@@ -36,15 +36,15 @@ pub fn list(member: &Member) -> Vec<pb::Member> {
         .raft()
         .agreed_members()
         .into_iter()
-        .map(|known| {
-            let own = attributes.iter().find(|(id, _)| *id == known.id).map(|(_, own)| own.clone());
-            let own = own.unwrap_or_default();
+        .map(|peer| {
+            let attrs = attributes.iter().find(|(id, _)| *id == peer.id).map(|(_, attrs)| attrs.clone());
+            let attrs = attrs.unwrap_or_default();
             pb::Member {
-                id: known.id,
-                name: own.name,
-                peer_ur_ls: known.peer_urls,
-                client_ur_ls: own.client_urls,
-                is_learner: known.is_learner,
+                id: peer.id,
+                name: attrs.name,
+                peer_ur_ls: peer.peer_urls,
+                client_ur_ls: attrs.client_urls,
+                is_learner: peer.is_learner,
             }
         })
         .collect();
@@ -71,7 +71,7 @@ async fn new_id(member: &Member, urls: &[Url]) -> Result<u64, Error> {
     member.raft().read_barrier().await?;
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let is_used =
-        |id| member.store().is_removed_member(id) || member.raft().status().members.iter().any(|known| known.id == id);
+        |id| member.store().is_removed_member(id) || member.raft().status().members.iter().any(|peer| peer.id == id);
     let mut seconds = now.as_secs() as i64;
     loop {
         let id = identity::member_id(urls, "", Some(seconds));
@@ -107,8 +107,8 @@ pub async fn change(member: &Member, change: Change) -> Result<Vec<pb::Member>, 
 }
 
 /// Parses the URLs and sorts them, as etcd does.
-fn parse(texts: &[String]) -> Result<Vec<Url>, Error> {
-    let mut urls = texts.iter().map(|url| Url::parse(url)).collect::<Result<Vec<_>, _>>();
+fn parse(raw_urls: &[String]) -> Result<Vec<Url>, Error> {
+    let mut urls = raw_urls.iter().map(|url| Url::parse(url)).collect::<Result<Vec<_>, _>>();
     if let Ok(urls) = &mut urls {
         urls.sort();
     }

@@ -23,9 +23,9 @@ impl Service {
     }
 
     /// Returns the message of a request if the caller is an administrator.
-    async fn administered<T>(&self, request: Request<T>) -> Result<T, Status> {
+    async fn require_admin<T>(&self, request: Request<T>) -> Result<T, Status> {
         let (credentials, message) = Credentials::split(request);
-        self.member.permit(&credentials, Caller::may_administer).await?.confirm(&self.member)?;
+        self.member.authorize(&credentials, Caller::may_administer).await?.confirm(&self.member)?;
         Ok(message)
     }
 }
@@ -40,7 +40,7 @@ impl Cluster for Service {
         if request.linearizable {
             self.member.raft().read_barrier().await.map_err(status::raft)?;
         }
-        self.member.permit(&credentials, Caller::may_call).await?.confirm(&self.member)?;
+        self.member.authorize(&credentials, Caller::may_call).await?.confirm(&self.member)?;
         // As in etcd, headers of this service have no revision.
         let header = Some(self.member.header(0));
         Ok(Response::new(pb::MemberListResponse { header, members: members::list(&self.member) }))
@@ -50,7 +50,7 @@ impl Cluster for Service {
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
-        let request = self.administered(request).await?;
+        let request = self.require_admin(request).await?;
         let (member, members) = members::add(&self.member, &request.peer_ur_ls, request.is_learner).await?;
         let header = Some(self.member.header(0));
         Ok(Response::new(pb::MemberAddResponse { header, member: Some(member), members }))
@@ -60,7 +60,7 @@ impl Cluster for Service {
         &self,
         request: Request<pb::MemberRemoveRequest>,
     ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
-        let request = self.administered(request).await?;
+        let request = self.require_admin(request).await?;
         let members = members::change(&self.member, Change::Remove(request.id)).await?;
         let header = Some(self.member.header(0));
         Ok(Response::new(pb::MemberRemoveResponse { header, members }))
@@ -70,7 +70,7 @@ impl Cluster for Service {
         &self,
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
-        let request = self.administered(request).await?;
+        let request = self.require_admin(request).await?;
         let members = members::update(&self.member, request.id, &request.peer_ur_ls).await?;
         let header = Some(self.member.header(0));
         Ok(Response::new(pb::MemberUpdateResponse { header, members }))
@@ -80,7 +80,7 @@ impl Cluster for Service {
         &self,
         request: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
-        let request = self.administered(request).await?;
+        let request = self.require_admin(request).await?;
         let members = members::change(&self.member, Change::Promote(request.id)).await?;
         let header = Some(self.member.header(0));
         Ok(Response::new(pb::MemberPromoteResponse { header, members }))

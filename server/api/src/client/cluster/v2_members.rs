@@ -22,7 +22,7 @@ use crate::client::auth::Credentials;
 use crate::client::member::Member;
 
 #[derive(Serialize)]
-struct Shown {
+struct MemberJson {
     /// Member ID in hex.
     id: String,
     name: String,
@@ -32,7 +32,7 @@ struct Shown {
     client_urls: Vec<String>,
 }
 
-impl From<pb::Member> for Shown {
+impl From<pb::Member> for MemberJson {
     fn from(member: pb::Member) -> Self {
         Self {
             id: format!("{:x}", member.id),
@@ -44,8 +44,8 @@ impl From<pb::Member> for Shown {
 }
 
 #[derive(Serialize)]
-struct Collection {
-    members: Vec<Shown>,
+struct MemberList {
+    members: Vec<MemberJson>,
 }
 
 #[derive(Deserialize)]
@@ -55,7 +55,7 @@ struct NewMember {
 }
 
 #[derive(Serialize)]
-struct Message {
+struct ErrorBody {
     message: String,
 }
 
@@ -63,116 +63,116 @@ pub fn routes(member: Member) -> Router {
     Router::new()
         .route("/v2/members", get(list).post(add))
         .route("/v2/members/", get(list).post(add))
-        .route("/v2/members/{id}", put(update).delete(remove).get(one))
+        .route("/v2/members/{id}", put(update).delete(remove).get(get_leader))
         .route("/v2/machines", get(machines))
-        .layer(axum::middleware::from_fn_with_state(member.clone(), permit))
+        .layer(axum::middleware::from_fn_with_state(member.clone(), authorize))
         .with_state(member)
 }
 
 /// Checks the caller's permission. As over gRPC, all users may list the members, but only administrators may change them.
-async fn permit(State(member): State<Member>, request: axum::extract::Request, next: Next) -> Response {
+async fn authorize(State(member): State<Member>, request: axum::extract::Request, next: Next) -> Response {
     let metadata = MetadataMap::from_headers(request.headers().clone());
-    let credentials = Credentials::of(&metadata, request.extensions());
-    let may = if request.method() == Method::GET { Caller::may_call } else { Caller::may_administer };
-    match member.permit(&credentials, may).await.and_then(|permit| permit.confirm(&member)) {
+    let credentials = Credentials::from_parts(&metadata, request.extensions());
+    let authorize = if request.method() == Method::GET { Caller::may_call } else { Caller::may_administer };
+    match member.authorize(&credentials, authorize).await.and_then(|permit| permit.confirm(&member)) {
         Ok(()) => next.run(request).await,
-        Err(_) => refuse(&member, StatusCode::UNAUTHORIZED, "Insufficient credentials"),
+        Err(_) => error_response(&member, StatusCode::UNAUTHORIZED, "Insufficient credentials"),
     }
 }
 
 async fn list(State(member): State<Member>) -> Response {
-    let members = members::list(&member).into_iter().map(Shown::from).collect();
-    answer(&member, StatusCode::OK, Json(Collection { members }))
+    let members = members::list(&member).into_iter().map(MemberJson::from).collect();
+    respond(&member, StatusCode::OK, Json(MemberList { members }))
 }
 
 /// Returns the leader. This API can't return any other single member.
-async fn one(State(member): State<Member>, Path(name): Path<String>) -> Response {
+async fn get_leader(State(member): State<Member>, Path(name): Path<String>) -> Response {
     if name != "leader" {
-        return refuse(&member, StatusCode::NOT_FOUND, "Not found");
+        return error_response(&member, StatusCode::NOT_FOUND, "Not found");
     }
     let leader = member.raft().leader();
     match members::list(&member).into_iter().find(|member| member.id == leader) {
-        Some(leader) => answer(&member, StatusCode::OK, Json(Shown::from(leader))),
-        None => refuse(&member, StatusCode::SERVICE_UNAVAILABLE, "During election"),
+        Some(leader) => respond(&member, StatusCode::OK, Json(MemberJson::from(leader))),
+        None => error_response(&member, StatusCode::SERVICE_UNAVAILABLE, "During election"),
     }
 }
 
 async fn add(State(member): State<Member>, headers: HeaderMap, body: Bytes) -> Response {
-    let wanted = match wanted(&headers, &body) {
-        Ok(wanted) => wanted,
-        Err((code, message)) => return refuse(&member, code, &message),
+    let request = match parse_body(&headers, &body) {
+        Ok(request) => request,
+        Err((code, message)) => return error_response(&member, code, &message),
     };
-    match members::add(&member, &wanted.peer_urls, false).await {
-        Ok((added, _)) => answer(&member, StatusCode::CREATED, Json(Shown::from(added))),
-        Err(error) => failed(&member, "", error),
+    match members::add(&member, &request.peer_urls, false).await {
+        Ok((added, _)) => respond(&member, StatusCode::CREATED, Json(MemberJson::from(added))),
+        Err(error) => change_error(&member, "", error),
     }
 }
 
 async fn update(State(member): State<Member>, Path(id): Path<String>, headers: HeaderMap, body: Bytes) -> Response {
-    let Ok(number) = u64::from_str_radix(&id, 16) else { return no_such(&member, &id) };
-    let wanted = match wanted(&headers, &body) {
-        Ok(wanted) => wanted,
-        Err((code, message)) => return refuse(&member, code, &message),
+    let Ok(number) = u64::from_str_radix(&id, 16) else { return member_not_found(&member, &id) };
+    let request = match parse_body(&headers, &body) {
+        Ok(request) => request,
+        Err((code, message)) => return error_response(&member, code, &message),
     };
-    match members::update(&member, number, &wanted.peer_urls).await {
-        Ok(_) => answer(&member, StatusCode::NO_CONTENT, ()),
-        Err(error) => failed(&member, &id, error),
+    match members::update(&member, number, &request.peer_urls).await {
+        Ok(_) => respond(&member, StatusCode::NO_CONTENT, ()),
+        Err(error) => change_error(&member, &id, error),
     }
 }
 
 async fn remove(State(member): State<Member>, Path(id): Path<String>) -> Response {
-    let Ok(number) = u64::from_str_radix(&id, 16) else { return no_such(&member, &id) };
+    let Ok(number) = u64::from_str_radix(&id, 16) else { return member_not_found(&member, &id) };
     match members::change(&member, Change::Remove(number)).await {
-        Ok(_) => answer(&member, StatusCode::NO_CONTENT, ()),
-        Err(error) => failed(&member, &id, error),
+        Ok(_) => respond(&member, StatusCode::NO_CONTENT, ()),
+        Err(error) => change_error(&member, &id, error),
     }
 }
 
 /// Returns the client URLs of all members.
 async fn machines(State(member): State<Member>) -> Response {
     let urls: Vec<String> = members::list(&member).into_iter().flat_map(|member| member.client_ur_ls).collect();
-    answer(&member, StatusCode::OK, urls.join(", "))
+    respond(&member, StatusCode::OK, urls.join(", "))
 }
 
-fn wanted(headers: &HeaderMap, body: &[u8]) -> Result<NewMember, (StatusCode, String)> {
-    let kind = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+fn parse_body(headers: &HeaderMap, body: &[u8]) -> Result<NewMember, (StatusCode, String)> {
+    let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     // A parameter such as `charset=utf-8` may follow.
-    if kind.split(';').next().map(str::trim) != Some("application/json") {
-        let message = format!("Bad Content-Type {kind}, accept application/json");
+    if content_type.split(';').next().map(str::trim) != Some("application/json") {
+        let message = format!("Bad Content-Type {content_type}, accept application/json");
         return Err((StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
     }
     serde_json::from_slice(body).map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))
 }
 
-fn failed(member: &Member, id: &str, error: members::Error) -> Response {
+fn change_error(member: &Member, id: &str, error: members::Error) -> Response {
     let reason = if let members::Error::Raft(error) = &error { error.reason() } else { None };
     let status = Status::from(error);
     let (code, message) = match (reason, status.code()) {
         (Some(RefusalReason::IdExists), _) => (StatusCode::CONFLICT, "membership: ID exists"),
         (Some(RefusalReason::PeerUrlExists), _) => (StatusCode::CONFLICT, "membership: peerURL exists"),
         (_, Code::InvalidArgument) => (StatusCode::BAD_REQUEST, status.message()),
-        (_, Code::NotFound) => return no_such(member, id),
+        (_, Code::NotFound) => return member_not_found(member, id),
         _ => {
             tracing::warn!(%status, "membership change through /v2/members failed");
             (StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error")
         }
     };
-    refuse(member, code, message)
+    error_response(member, code, message)
 }
 
-fn no_such(member: &Member, id: &str) -> Response {
+fn member_not_found(member: &Member, id: &str) -> Response {
     let was_removed = u64::from_str_radix(id, 16).is_ok_and(|id| member.store().is_removed_member(id));
     match was_removed {
-        true => refuse(member, StatusCode::GONE, &format!("Member permanently removed: {id}")),
-        false => refuse(member, StatusCode::NOT_FOUND, &format!("No such member: {id}")),
+        true => error_response(member, StatusCode::GONE, &format!("Member permanently removed: {id}")),
+        false => error_response(member, StatusCode::NOT_FOUND, &format!("No such member: {id}")),
     }
 }
 
-fn refuse(member: &Member, code: StatusCode, message: &str) -> Response {
-    answer(member, code, Json(Message { message: message.to_owned() }))
+fn error_response(member: &Member, code: StatusCode, message: &str) -> Response {
+    respond(member, code, Json(ErrorBody { message: message.to_owned() }))
 }
 
-fn answer(member: &Member, code: StatusCode, body: impl IntoResponse) -> Response {
+fn respond(member: &Member, code: StatusCode, body: impl IntoResponse) -> Response {
     let cluster_id = format!("{:x}", member.raft().identity().cluster_id);
     ([(HeaderName::from_static(CLUSTER_ID_HEADER), cluster_id)], (code, body)).into_response()
 }

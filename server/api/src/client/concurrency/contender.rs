@@ -10,40 +10,40 @@ use quorate_proto::served::etcdserverpb::response_op::Response;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use super::caller::{Caller, deletion};
+use super::local_client::{LocalClient, watch_delete};
 use super::request;
 
 /// TTL in seconds of the lease granted to a caller that supplies none. It is never renewed. Same as etcd's default
 /// session TTL.
 const LEASE_TTL_S: i64 = 60;
 /// Largest number of attempts to put the key, in case other calls with the same lease put and delete it at the same time.
-const ATTEMPTS: usize = 3;
+const MAX_PUT_ATTEMPTS: usize = 3;
 /// Backoff between attempts to delete the contender's key.
-const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(1));
+const DELETE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(1));
 /// Largest number of attempts to delete the key. Without a leader, each lasts until the request times out, so this is enough for two
 /// hours.
-const DELETIONS: usize = 1000;
+const MAX_DELETE_ATTEMPTS: usize = 1000;
 
 /// The lease of a contender's key.
 #[derive(Clone, Copy)]
 pub(super) struct Lease {
     pub id: i64,
     /// Whether this RPC granted the lease because the caller supplied none. The caller only learns its ID on success.
-    is_made: bool,
+    is_owned: bool,
 }
 
 impl Lease {
-    pub(super) async fn of(caller: &Caller, given: i64) -> Result<Self, Status> {
-        Ok(match given {
-            0 => Self { id: caller.grant(LEASE_TTL_S).await?, is_made: true },
-            id => Self { id, is_made: false },
+    pub(super) async fn get_or_grant(client: &LocalClient, requested_id: i64) -> Result<Self, Status> {
+        Ok(match requested_id {
+            0 => Self { id: client.grant(LEASE_TTL_S).await?, is_owned: true },
+            id => Self { id, is_owned: false },
         })
     }
 
     /// Revokes the lease if this call has created it. If that fails, the lease expires by itself.
-    pub(super) async fn give_back(self, caller: &Caller) {
-        if self.is_made
-            && let Err(error) = caller.revoke(self.id).await
+    pub(super) async fn revoke_if_owned(self, client: &LocalClient) {
+        if self.is_owned
+            && let Err(error) = client.revoke(self.id).await
         {
             tracing::warn!(lease = format!("{:016x}", self.id), %error, "failed to revoke the lease of a failed lock or election request");
         }
@@ -51,84 +51,84 @@ impl Lease {
 }
 
 /// An acquired lock or a won election.
-pub(super) struct Won {
+pub(super) struct Acquired {
     pub key: Bytes,
     /// The key's create revision.
     pub revision: i64,
     pub lease: i64,
     /// Header of the response that confirmed the put of the key.
-    pub entered: Option<pb::ResponseHeader>,
+    pub put_header: Option<pb::ResponseHeader>,
     /// Header of the response that showed no older key.
-    pub seen: Option<pb::ResponseHeader>,
+    pub acquired_header: Option<pb::ResponseHeader>,
 }
 
 struct Contender {
-    caller: Caller,
+    client: LocalClient,
     prefix: Bytes,
     key: Bytes,
     lease: Lease,
     /// Create revision of the key. It determines the position in the queue.
     revision: i64,
     /// Revision at which this call put the key.
-    put_at: i64,
+    put_revision: i64,
 }
 
 /// Result of looking up the key directly ahead in the queue.
-struct Look {
+struct Predecessor {
     header: Option<pb::ResponseHeader>,
     older: Option<Bytes>,
 }
 
 /// Parameters of a contender.
-pub(super) struct Entry {
+pub(super) struct Params {
     pub name: Bytes,
     /// Lease of the caller; 0 if one must be created.
     pub lease: i64,
     pub value: Bytes,
     /// Error to return if the key is deleted while the caller waits, usually because the lease has expired.
-    pub lost: fn() -> Status,
+    pub lost_error: fn() -> Status,
 }
 
 /// Waits until the caller has won. If the call fails or the caller disconnects, the key is deleted.
-pub(super) async fn contend(caller: Caller, entry: Entry) -> Result<Won, Status> {
-    let gone = CancellationToken::new();
-    let _present = gone.clone().drop_guard();
+pub(super) async fn contend(client: LocalClient, params: Params) -> Result<Acquired, Status> {
+    let cancel = CancellationToken::new();
+    let _cancel_on_drop = cancel.clone().drop_guard();
     // Run this as a task, because the key must be deleted even after the caller has disconnected.
-    let call = tokio::spawn(run(caller, entry, gone));
+    let call = tokio::spawn(run(client, params, cancel));
     call.await.map_err(|error| Status::internal(format!("etcdserver: {error}")))?
 }
 
-async fn run(caller: Caller, entry: Entry, gone: CancellationToken) -> Result<Won, Status> {
-    let lease = Lease::of(&caller, entry.lease).await?;
-    let prefix = request::prefix(&entry.name);
+async fn run(client: LocalClient, params: Params, cancel: CancellationToken) -> Result<Acquired, Status> {
+    let lease = Lease::get_or_grant(&client, params.lease).await?;
+    let prefix = request::prefix(&params.name);
     let key = request::key(&prefix, lease.id);
     // Don't cancel this step: it would be unknown whether the key exists.
-    let entered = match enter(&caller, &prefix, &key, lease.id, &entry).await {
-        Ok(entered) => entered,
+    let enqueued = match enqueue(&client, &prefix, &key, lease.id, &params).await {
+        Ok(enqueued) => enqueued,
         Err(status) => {
-            lease.give_back(&caller).await;
+            lease.revoke_if_owned(&client).await;
             return Err(status);
         }
     };
-    let Entered { header, put_at, created, is_first } = entered;
-    let (revision, is_new) = (created.unwrap_or(put_at), created.is_none());
-    let won = Won { key: key.clone(), revision, lease: lease.id, entered: header, seen: header };
+    let Enqueued { header, put_revision, created, is_first } = enqueued;
+    let (revision, is_new) = (created.unwrap_or(put_revision), created.is_none());
+    let won = Acquired { key: key.clone(), revision, lease: lease.id, put_header: header, acquired_header: header };
     if is_first && !is_new {
         // The key had already won before this call. Return here, so that a failure of this call doesn't delete it.
         return Ok(won);
     }
-    let contender = Contender { caller, prefix, key, lease, revision, put_at };
-    let turn = async {
+    let contender = Contender { client, prefix, key, lease, revision, put_revision };
+    let acquire = async {
         if is_first {
             return Ok(won);
         }
-        let seen = contender.turn(entry.lost).await?;
-        Ok(Won { seen, ..won })
+        let acquired_header = contender.wait_until_first(params.lost_error).await?;
+        Ok(Acquired { acquired_header, ..won })
     };
     let outcome = tokio::select! {
         biased;
-        () = gone.cancelled() => Err(Status::cancelled("context canceled")),
-        outcome = turn => outcome,
+        () = cancel.cancelled() => Err(Status::cancelled("context canceled")),
+        outcome = acquire => outcome,
     };
     if outcome.is_err() {
         contender.withdraw().await;
@@ -137,10 +137,10 @@ async fn run(caller: Caller, entry: Entry, gone: CancellationToken) -> Result<Wo
 }
 
 /// Result of putting a key into the queue.
-struct Entered {
+struct Enqueued {
     header: Option<pb::ResponseHeader>,
     /// Revision at which this call put the key.
-    put_at: i64,
+    put_revision: i64,
     /// Create revision, if the key already existed.
     created: Option<i64>,
     /// Whether no other key is older.
@@ -149,53 +149,53 @@ struct Entered {
 
 /// Puts the contender's key. An existing key is rewritten to bump its mod revision, which stops an earlier RPC with the
 /// same key from deleting it on failure.
-async fn enter(caller: &Caller, prefix: &Bytes, key: &Bytes, lease: i64, entry: &Entry) -> Result<Entered, Status> {
+async fn enqueue(client: &LocalClient, prefix: &Bytes, key: &Bytes, lease: i64, params: &Params) -> Result<Enqueued, Status> {
     // The key may be deleted before the second transaction, and be put again before the next attempt.
-    for _ in 0..ATTEMPTS {
-        let mut txn = caller.txn(request::enter(prefix, key, entry.value.clone(), lease)).await?;
+    for _ in 0..MAX_PUT_ATTEMPTS {
+        let mut txn = client.txn(request::enqueue(prefix, key, params.value.clone(), lease)).await?;
         let created = match txn.succeeded {
             true => None,
-            false => first_pair(&txn, 0)?.map(|own| own.create_revision),
+            false => first_kv(&txn, 0)?.map(|own| own.create_revision),
         };
         if let Some(created) = created {
-            txn = caller.txn(request::enter_again(prefix, key, created, entry.value.clone(), lease)).await?;
+            txn = client.txn(request::enqueue_existing(prefix, key, created, params.value.clone(), lease)).await?;
         }
         if txn.succeeded {
-            let put_at = txn.header.map(|header| header.revision).unwrap_or_default();
-            let oldest = first_pair(&txn, 1)?.map(|oldest| oldest.create_revision);
-            let is_first = oldest.is_none_or(|oldest| oldest == created.unwrap_or(put_at));
-            return Ok(Entered { header: txn.header, put_at, created, is_first });
+            let put_revision = txn.header.map(|header| header.revision).unwrap_or_default();
+            let oldest = first_kv(&txn, 1)?.map(|oldest| oldest.create_revision);
+            let is_first = oldest.is_none_or(|oldest| oldest == created.unwrap_or(put_revision));
+            return Ok(Enqueued { header: txn.header, put_revision, created, is_first });
         }
     }
-    Err((entry.lost)())
+    Err((params.lost_error)())
 }
 
 impl Contender {
     /// Waits until there is no older key. Returns the header of the response that showed this.
-    async fn turn(&self, lost: fn() -> Status) -> Result<Option<pb::ResponseHeader>, Status> {
+    async fn wait_until_first(&self, lost_error: fn() -> Status) -> Result<Option<pb::ResponseHeader>, Status> {
         loop {
-            let Look { header, older } = self.find_older(lost).await?;
+            let Predecessor { header, older } = self.find_older(lost_error).await?;
             let Some(older) = older else { return Ok(header) };
             let next = header.map(|header| header.revision).unwrap_or_default() + 1;
-            let watched = [older, self.key.clone()].map(|key| deletion(key, next)).into();
+            let watched = [older, self.key.clone()].map(|key| watch_delete(key, next)).into();
             // The event is only a wakeup: the next lookup reads the current state.
-            self.caller.watch(watched).await?.next().await?;
+            self.client.watch(watched).await?.next().await?;
         }
     }
 
-    async fn find_older(&self, lost: fn() -> Status) -> Result<Look, Status> {
-        let look = self.caller.txn(request::find_older(&self.prefix, &self.key, self.revision)).await?;
-        if !look.succeeded {
-            return Err(lost());
+    async fn find_older(&self, lost_error: fn() -> Status) -> Result<Predecessor, Status> {
+        let response = self.client.txn(request::find_older(&self.prefix, &self.key, self.revision)).await?;
+        if !response.succeeded {
+            return Err(lost_error());
         }
-        Ok(Look { header: look.header, older: first_pair(&look, 0)?.map(|pair| pair.key) })
+        Ok(Predecessor { header: response.header, older: first_kv(&response, 0)?.map(|pair| pair.key) })
     }
 
     /// Deletes the key, unless a later RPC with the same lease has rewritten it. A failed delete is retried in the
     /// background: an orphaned key would eventually acquire the lock and hold it for as long as its lease is renewed.
     async fn withdraw(self) {
-        if self.lease.is_made {
-            return self.lease.give_back(&self.caller).await;
+        if self.lease.is_owned {
+            return self.lease.revoke_if_owned(&self.client).await;
         }
         let Err(error) = self.delete_key().await else { return };
         tracing::warn!(
@@ -204,8 +204,8 @@ impl Contender {
             "failed to delete the key of an aborted lock or election request"
         );
         tokio::spawn(async move {
-            let mut backoff = RETRY;
-            for _ in 1..DELETIONS {
+            let mut backoff = DELETE_BACKOFF;
+            for _ in 1..MAX_DELETE_ATTEMPTS {
                 backoff.wait().await;
                 if self.delete_key().await.is_ok() {
                     return;
@@ -216,13 +216,13 @@ impl Contender {
 
     /// Deletes the key with the permissions of `root`, because the caller's token may have expired while the caller waited.
     async fn delete_key(&self) -> Result<(), Status> {
-        self.caller.txn_as_root(request::withdraw(&self.key, self.put_at)).await
+        self.client.txn_as_root(request::withdraw(&self.key, self.put_revision)).await
     }
 }
 
-/// Returns the first key-value pair of the range response at index `at` in a transaction response.
-pub(super) fn first_pair(txn: &pb::TxnResponse, at: usize) -> Result<Option<KeyValue>, Status> {
-    let Some(Response::ResponseRange(range)) = txn.responses.get(at).and_then(|answer| answer.response.as_ref()) else {
+/// Returns the first key-value pair of the range response at index `index` in a transaction response.
+pub(super) fn first_kv(txn: &pb::TxnResponse, index: usize) -> Result<Option<KeyValue>, Status> {
+    let Some(Response::ResponseRange(range)) = txn.responses.get(index).and_then(|op| op.response.as_ref()) else {
         return Err(Status::internal("etcdserver: unexpected response type for the request"));
     };
     let pair = range.kvs.first().map(|pair| pair.decode()).transpose();

@@ -7,32 +7,32 @@ use quorate_proto::served::v3lockpb as pb;
 use quorate_proto::served::v3lockpb::lock_server::Lock;
 use tonic::{Request, Response, Status};
 
-use super::caller::{Caller, Inner};
-use super::contender::{Entry, contend};
+use super::local_client::{LocalClient, CoreServices};
+use super::contender::{Params, contend};
 use crate::status;
 
 pub struct Service {
-    inner: Arc<Inner>,
+    services: Arc<CoreServices>,
 }
 
 impl Service {
-    pub fn new(inner: Arc<Inner>) -> Self {
-        Self { inner }
+    pub fn new(services: Arc<CoreServices>) -> Self {
+        Self { services }
     }
 }
 
 #[tonic::async_trait]
 impl Lock for Service {
     async fn lock(&self, request: Request<pb::LockRequest>) -> Result<Response<pb::LockResponse>, Status> {
-        let (caller, pb::LockRequest { name, lease }) = Caller::of(&self.inner, request);
-        let entry = Entry { name, lease, value: Bytes::new(), lost: status::session_expired };
-        let won = contend(caller, entry).await.map_err(status::of_inner_call)?;
-        Ok(Response::new(pb::LockResponse { header: won.seen, key: won.key }))
+        let (client, pb::LockRequest { name, lease }) = LocalClient::from_request(&self.services, request);
+        let entry = Params { name, lease, value: Bytes::new(), lost_error: status::session_expired };
+        let won = contend(client, entry).await.map_err(status::erase_code)?;
+        Ok(Response::new(pb::LockResponse { header: won.acquired_header, key: won.key }))
     }
 
     async fn unlock(&self, request: Request<pb::UnlockRequest>) -> Result<Response<pb::UnlockResponse>, Status> {
-        let (caller, pb::UnlockRequest { key }) = Caller::of(&self.inner, request);
-        let deleted = caller.delete(key).await.map_err(status::of_inner_call)?;
+        let (client, pb::UnlockRequest { key }) = LocalClient::from_request(&self.services, request);
+        let deleted = client.delete(key).await.map_err(status::erase_code)?;
         Ok(Response::new(pb::UnlockResponse { header: deleted.header }))
     }
 }

@@ -4,15 +4,15 @@
 //! - [`lock`] and [`election`] are the gRPC services.
 //! - [`contender`] puts a key into the queue, and waits until it has won.
 //! - [`observe`] streams the leaders of an election.
-//! - [`request`] builds the requests to the store, and [`caller`] sends them with the credentials of the original caller.
+//! - [`request`] builds the requests to the store, and [`local_client`] sends them with the credentials of the original caller.
 
-mod caller;
+mod local_client;
 mod contender;
 mod election;
 mod lock;
 mod observe;
 mod request;
 
-pub use caller::Inner;
+pub use local_client::CoreServices;
 pub use election::Service as ElectionService;
 pub use lock::Service as LockService;

@@ -12,18 +12,18 @@ use quorate_proto::served::v3electionpb::LeaderResponse;
 use quorate_proto::{EncodedKeyValue, etcdserverpb as plain};
 use tonic::Status;
 
-use super::caller::{Caller, Seen, Watching, changes};
-use super::contender::first_pair;
+use super::local_client::{LocalClient, WatchUpdate, WatchStream, watch_key};
+use super::contender::first_kv;
 use super::request;
 use crate::status;
 
-pub(super) type Leaders = Pin<Box<dyn Stream<Item = Result<LeaderResponse, Status>> + Send>>;
+pub(super) type LeaderStream = Pin<Box<dyn Stream<Item = Result<LeaderResponse, Status>> + Send>>;
 
-pub(super) fn start(caller: Caller, name: &[u8]) -> Leaders {
+pub(super) fn start(client: LocalClient, name: &[u8]) -> LeaderStream {
     let observer = Observer {
-        caller,
+        client,
         prefix: request::prefix(name),
-        stage: Stage::Lost,
+        state: LeaderState::Unknown,
         last: (Bytes::new(), 0),
         pending: VecDeque::new(),
     };
@@ -32,27 +32,27 @@ pub(super) fn start(caller: Caller, name: &[u8]) -> Leaders {
         let mut observer = observer?;
         match observer.next().await {
             Ok(leader) => Some((Ok(leader), Some(observer))),
-            Err(status) => Some((Err(status::of_inner_call(status)), None)),
+            Err(status) => Some((Err(status::erase_code(status)), None)),
         }
     }))
 }
 
 struct Observer {
-    caller: Caller,
+    client: LocalClient,
     prefix: Bytes,
-    stage: Stage,
+    state: LeaderState,
     /// Key and mod revision of the last leader that was sent. After a compaction, the search may find the same one again.
     last: (Bytes, i64),
     /// Unsent leader updates from the last watch response.
     pending: VecDeque<LeaderResponse>,
 }
 
-enum Stage {
+enum LeaderState {
     /// The current leader must be looked up.
-    Lost,
+    Unknown,
     /// The election has no leader. The contender that puts the next key wins.
-    Vacant(Watching),
-    Led(Watching),
+    Vacant(WatchStream),
+    Elected(WatchStream),
 }
 
 impl Observer {
@@ -61,56 +61,56 @@ impl Observer {
             if let Some(leader) = self.pending.pop_front() {
                 return Ok(leader);
             }
-            match &mut self.stage {
-                Stage::Lost => self.find_leader().await?,
-                Stage::Vacant(watching) => match watching.next().await? {
-                    Seen::Events(response) => self.first_of(response).await?,
-                    Seen::Compacted => self.stage = Stage::Lost,
+            match &mut self.state {
+                LeaderState::Unknown => self.find_leader().await?,
+                LeaderState::Vacant(watch) => match watch.next().await? {
+                    WatchUpdate::Events(response) => self.on_candidate_events(response).await?,
+                    WatchUpdate::Compacted => self.state = LeaderState::Unknown,
                 },
-                Stage::Led(watching) => match watching.next().await? {
-                    Seen::Events(response) => self.changes_of(response),
-                    Seen::Compacted => self.stage = Stage::Lost,
+                LeaderState::Elected(watch) => match watch.next().await? {
+                    WatchUpdate::Events(response) => self.on_leader_events(response),
+                    WatchUpdate::Compacted => self.state = LeaderState::Unknown,
                 },
             }
         }
     }
 
     async fn find_leader(&mut self) -> Result<(), Status> {
-        let found = self.caller.txn(request::leader(&self.prefix)).await?;
+        let found = self.client.txn(request::leader(&self.prefix)).await?;
         let revision = found.header.map(|header| header.revision).unwrap_or_default();
-        match first_pair(&found, 0)? {
+        match first_kv(&found, 0)? {
             Some(leader) => self.follow(found.header, leader, revision + 1).await,
             None => {
                 let range_end = quorate_format::prefix_end(&self.prefix);
-                let candidates = plain::WatchCreateRequest { range_end, ..changes(self.prefix.clone(), revision + 1) };
-                self.stage = Stage::Vacant(self.caller.watch(vec![candidates]).await?);
+                let candidates = plain::WatchCreateRequest { range_end, ..watch_key(self.prefix.clone(), revision + 1) };
+                self.state = LeaderState::Vacant(self.client.watch(vec![candidates]).await?);
                 Ok(())
             }
         }
     }
 
-    async fn first_of(&mut self, response: plain::WatchResponse) -> Result<(), Status> {
+    async fn on_candidate_events(&mut self, response: plain::WatchResponse) -> Result<(), Status> {
         let header = response.header;
         let put = response.events.into_iter().find(|event| event.r#type() == EventType::Put);
         let Some(leader) = put.and_then(|event| event.kv) else { return Ok(()) };
         let revision = leader.mod_revision;
-        self.follow(header.map(|header| served(header, revision)), leader, revision + 1).await
+        self.follow(header.map(|header| convert_header(header, revision)), leader, revision + 1).await
     }
 
     /// Queues a response for `leader`, and watches its key from revision `next`.
     async fn follow(&mut self, header: Option<pb::ResponseHeader>, leader: KeyValue, next: i64) -> Result<(), Status> {
-        self.stage = Stage::Led(self.caller.watch(vec![changes(leader.key.clone(), next)]).await?);
+        self.state = LeaderState::Elected(self.client.watch(vec![watch_key(leader.key.clone(), next)]).await?);
         self.add(header, &leader);
         Ok(())
     }
 
-    fn changes_of(&mut self, response: plain::WatchResponse) {
-        let header = response.header.map(|header| served(header, header.revision));
+    fn on_leader_events(&mut self, response: plain::WatchResponse) {
+        let header = response.header.map(|header| convert_header(header, header.revision));
         for event in response.events {
             match event.r#type() {
                 EventType::Put => self.add(header, &event.kv.unwrap_or_default()),
                 EventType::Delete => {
-                    self.stage = Stage::Lost;
+                    self.state = LeaderState::Unknown;
                     return;
                 }
             }
@@ -126,7 +126,7 @@ impl Observer {
     }
 }
 
-fn served(header: plain::ResponseHeader, revision: i64) -> pb::ResponseHeader {
+fn convert_header(header: plain::ResponseHeader, revision: i64) -> pb::ResponseHeader {
     let plain::ResponseHeader { cluster_id, member_id, revision: _, raft_term } = header;
     pb::ResponseHeader { cluster_id, member_id, revision, raft_term }
 }

@@ -20,13 +20,13 @@ pub(super) fn key(prefix: &[u8], lease: i64) -> Bytes {
 
 /// Returns a transaction that puts a new key, and reads the oldest key. If the key already exists, the transaction fails and
 /// reads the existing key.
-pub(super) fn enter(prefix: &Bytes, key: &Bytes, value: Bytes, lease: i64) -> pb::TxnRequest {
+pub(super) fn enqueue(prefix: &Bytes, key: &Bytes, value: Bytes, lease: i64) -> pb::TxnRequest {
     let own = pb::RangeRequest { key: key.clone(), keys_only: true, ..Default::default() };
-    pb::TxnRequest { failure: ops([Request::RequestRange(own)]), ..enter_again(prefix, key, 0, value, lease) }
+    pb::TxnRequest { failure: ops([Request::RequestRange(own)]), ..enqueue_existing(prefix, key, 0, value, lease) }
 }
 
-/// Returns the transaction of [`enter`] for an existing key with this create revision. The key keeps its position in the queue.
-pub(super) fn enter_again(
+/// Returns the transaction of [`enqueue`] for an existing key with this create revision. The key keeps its position in the queue.
+pub(super) fn enqueue_existing(
     prefix: &Bytes,
     key: &Bytes,
     create_revision: i64,

@@ -55,11 +55,11 @@ pub fn delete_range(request: &pb::DeleteRangeRequest) -> Result<(), Status> {
 }
 
 pub fn txn(request: &pb::TxnRequest, max_ops: usize) -> Result<(), Status> {
-    content(request, max_ops, 1)?;
-    // Deletes may overlap. One execution path must not put a key twice, or both put and delete it. See `written` for
+    check_ops(request, max_ops, 1)?;
+    // Deletes may overlap. One execution path must not put a key twice, or both put and delete it. See `write_set` for
     // the exceptions.
-    written(&request.success)?;
-    written(&request.failure)?;
+    write_set(&request.success)?;
+    write_set(&request.failure)?;
     Ok(())
 }
 
@@ -69,15 +69,15 @@ const SHORT_TXN_OPS: usize = 4096;
 /// Returns true if validating with [`txn`] would block the async runtime for too long. Nested transactions can have
 /// hundreds of thousands of operations.
 pub fn is_long(request: &pb::TxnRequest) -> bool {
-    left_after(request, SHORT_TXN_OPS).is_none()
+    remaining_ops(request, SHORT_TXN_OPS).is_none()
 }
 
 /// Subtracts the number of operations and compares from `left`. Returns `None` if there are more.
-fn left_after(request: &pb::TxnRequest, left: usize) -> Option<usize> {
+fn remaining_ops(request: &pb::TxnRequest, left: usize) -> Option<usize> {
     let pb::TxnRequest { compare, success, failure } = request;
     let left = left.checked_sub(compare.len() + success.len() + failure.len())?;
     success.iter().chain(failure).try_fold(left, |left, op| match &op.request {
-        Some(Op::RequestTxn(nested)) => left_after(nested, left),
+        Some(Op::RequestTxn(nested)) => remaining_ops(nested, left),
         _ => Some(left),
     })
 }
@@ -86,7 +86,7 @@ fn left_after(request: &pb::TxnRequest, left: usize) -> Option<usize> {
 /// consists of two. The transaction must also be decodable from the Raft log, where it is nested more deeply than in the request.
 const MAX_TXN_DEPTH: usize = 40;
 
-fn content(request: &pb::TxnRequest, max_ops: usize, depth: usize) -> Result<(), Status> {
+fn check_ops(request: &pb::TxnRequest, max_ops: usize, depth: usize) -> Result<(), Status> {
     if depth > MAX_TXN_DEPTH {
         return Err(invalid(Invalid::TooManyOps));
     }
@@ -102,7 +102,7 @@ fn content(request: &pb::TxnRequest, max_ops: usize, depth: usize) -> Result<(),
             Some(Op::RequestRange(request)) => range(request)?,
             Some(Op::RequestPut(request)) => put(request)?,
             Some(Op::RequestDeleteRange(request)) => delete_range(request)?,
-            Some(Op::RequestTxn(request)) => content(request, max_ops - ops, depth + 1)?,
+            Some(Op::RequestTxn(request)) => check_ops(request, max_ops - ops, depth + 1)?,
             None => return Err(invalid(Invalid::EmptyOp)),
         }
     }
@@ -112,16 +112,16 @@ fn content(request: &pb::TxnRequest, max_ops: usize, depth: usize) -> Result<(),
 /// Keys that one execution path may put, and key ranges that it may delete. Nested transactions can contain very many of both, so
 /// comparing every key with every range would take too long.
 #[derive(Default)]
-struct Written {
+struct WriteSet {
     puts: BTreeSet<Bytes>,
-    deletes: Spans,
+    deletes: RangeSet,
 }
 
 /// Set of disjoint, non-adjacent key ranges, as a map from start to end.
 #[derive(Default)]
-struct Spans(BTreeMap<Bytes, Bytes>);
+struct RangeSet(BTreeMap<Bytes, Bytes>);
 
-impl Spans {
+impl RangeSet {
     fn add_request(&mut self, request: &pb::DeleteRangeRequest) {
         let end = match &request.range_end[..] {
             [] => {
@@ -143,7 +143,7 @@ impl Spans {
             return;
         }
         // Merge the ranges that overlap or touch the new one, beginning with the last.
-        while let Some((other, other_end)) = self.last_from(&end).filter(|(_, other_end)| **other_end >= start) {
+        while let Some((other, other_end)) = self.floor(&end).filter(|(_, other_end)| **other_end >= start) {
             let (other, other_end) = (other.clone(), other_end.clone());
             self.0.remove(&other);
             start = start.min(other);
@@ -153,18 +153,18 @@ impl Spans {
     }
 
     /// Returns the last range that starts at or before the key.
-    fn last_from(&self, key: &Bytes) -> Option<(&Bytes, &Bytes)> {
+    fn floor(&self, key: &Bytes) -> Option<(&Bytes, &Bytes)> {
         self.0.range::<Bytes, _>(..=key).next_back()
     }
 
-    fn contain(&self, key: &Bytes) -> bool {
-        self.last_from(key).is_some_and(|(_, end)| key < end)
+    fn contains(&self, key: &Bytes) -> bool {
+        self.floor(key).is_some_and(|(_, end)| key < end)
     }
 }
 
-impl Written {
+impl WriteSet {
     /// Adds the smaller set to the larger one. Otherwise, a key would be moved once for each enclosing transaction.
-    fn join(&mut self, mut other: Self) {
+    fn merge(&mut self, mut other: Self) {
         if self.puts.len() < other.puts.len() {
             std::mem::swap(&mut self.puts, &mut other.puts);
         }
@@ -178,8 +178,8 @@ impl Written {
     }
 }
 
-fn written(ops: &[pb::RequestOp]) -> Result<Written, Status> {
-    let mut all = Written::default();
+fn write_set(ops: &[pb::RequestOp]) -> Result<WriteSet, Status> {
+    let mut all = WriteSet::default();
     for op in ops {
         if let Some(Op::RequestDeleteRange(request)) = &op.request {
             all.deletes.add_request(request);
@@ -193,19 +193,19 @@ fn written(ops: &[pb::RequestOp]) -> Result<Written, Status> {
             }
             Some(Op::RequestTxn(request)) => {
                 // Only one of the two branches is executed, so both may write the same key.
-                let mut nested = written(&request.success)?;
-                nested.join(written(&request.failure)?);
+                let mut nested = write_set(&request.success)?;
+                nested.merge(write_set(&request.failure)?);
                 // As in etcd, a nested transaction may delete a key that an earlier one has put, but may not put a key that an
                 // earlier one has deleted.
-                if nested.puts.iter().any(|key| all.puts.contains(key) || all.deletes.contain(key)) {
+                if nested.puts.iter().any(|key| all.puts.contains(key) || all.deletes.contains(key)) {
                     return Err(invalid(Invalid::DuplicateKey));
                 }
-                all.join(nested);
+                all.merge(nested);
             }
             _ => {}
         }
     }
-    if own_puts.iter().any(|key| all.puts.contains(key) || all.deletes.contain(key)) {
+    if own_puts.iter().any(|key| all.puts.contains(key) || all.deletes.contains(key)) {
         return Err(invalid(Invalid::DuplicateKey));
     }
     all.puts.extend(own_puts);
@@ -298,8 +298,8 @@ mod tests {
     #[track_caller]
     fn check(success: Vec<pb::RequestOp>, refused: Option<&str>) {
         let request = pb::TxnRequest { compare: vec![], success, failure: vec![] };
-        let answer = txn(&request, 4).map_err(|status| status.message().to_owned());
-        assert_eq!(answer.err().as_deref(), refused);
+        let result = txn(&request, 4).map_err(|status| status.message().to_owned());
+        assert_eq!(result.err().as_deref(), refused);
     }
 
     const DUPLICATE: Option<&str> = Some("etcdserver: duplicate key given in txn request");
@@ -352,14 +352,14 @@ mod tests {
         // Test every combination of three ranges between a few keys.
         let spans: Vec<(u8, u8)> = (0..KEYS).flat_map(|start| (0..KEYS).map(move |end| (start, end))).collect();
         for number in 0..spans.len().pow(3) {
-            let three = [1, spans.len(), spans.len().pow(2)].map(|place| spans[number / place % spans.len()]);
-            let mut joined = Spans::default();
+            let three = [1, spans.len(), spans.len().pow(2)].map(|divisor| spans[number / divisor % spans.len()]);
+            let mut joined = RangeSet::default();
             for (start, end) in three {
                 joined.add(key(start), key(end));
             }
             for number in 0..KEYS {
                 let expected = three.iter().any(|(start, end)| number >= *start && number < *end);
-                assert_eq!(joined.contain(&key(number)), expected, "{number} in {three:?}");
+                assert_eq!(joined.contains(&key(number)), expected, "{number} in {three:?}");
             }
         }
     }

@@ -9,19 +9,19 @@ use tonic::Status;
 
 /// Concurrent long reads per CPU. Hundreds of them would starve the threads that handle Raft heartbeats, and trigger an
 /// election.
-const PER_PROCESSOR: usize = 8;
+const PERMITS_PER_CPU: usize = 8;
 
 /// Permits for long reads, granted in order of arrival.
-pub struct LongReads(Arc<Semaphore>);
+pub struct LongReadLimiter(Arc<Semaphore>);
 
-impl Default for LongReads {
+impl Default for LongReadLimiter {
     fn default() -> Self {
         let processors = thread::available_parallelism().map_or(1, usize::from);
-        Self(Arc::new(Semaphore::new(PER_PROCESSOR * processors)))
+        Self(Arc::new(Semaphore::new(PERMITS_PER_CPU * processors)))
     }
 }
 
-impl LongReads {
+impl LongReadLimiter {
     /// Waits for a permit, and runs the read on another thread. The read keeps the permit until it ends, even if the caller
     /// disconnects.
     pub async fn run<T: Send + 'static>(&self, read: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
@@ -47,21 +47,21 @@ mod tests {
     #[tokio::test]
     async fn read_concurrency_stays_limited_when_clients_cancel() {
         const PERMITS: usize = 3;
-        let reads = LongReads(Arc::new(Semaphore::new(PERMITS)));
-        let (running, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+        let reads = LongReadLimiter(Arc::new(Semaphore::new(PERMITS)));
+        let (running, peak) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
         let read = || {
-            let (running, most) = (running.clone(), most.clone());
+            let (running, peak) = (running.clone(), peak.clone());
             reads.run(move || {
-                most.fetch_max(running.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+                peak.fetch_max(running.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
                 thread::park_timeout(Duration::from_millis(5));
                 running.fetch_sub(1, Ordering::SeqCst);
             })
         };
         for _ in 0..2 {
-            let asked = join_all((0..20).map(|_| read()));
-            assert!(tokio::time::timeout(Duration::from_millis(1), asked).await.is_err());
+            let pending = join_all((0..20).map(|_| read()));
+            assert!(tokio::time::timeout(Duration::from_millis(1), pending).await.is_err());
         }
         assert!(join_all((0..20).map(|_| read())).await.into_iter().all(|read| read.is_ok()));
-        assert!(most.load(Ordering::SeqCst) <= PERMITS);
+        assert!(peak.load(Ordering::SeqCst) <= PERMITS);
     }
 }

@@ -5,7 +5,7 @@ pub(crate) mod large;
 pub(crate) mod long_reads;
 pub(crate) mod quota;
 pub(crate) mod range_stream;
-pub(crate) mod reads;
+pub(crate) mod read_timer;
 
 use std::pin::pin;
 
@@ -18,7 +18,7 @@ use quorate_store::apply;
 use quorate_store::auth::{Caller, Registry};
 use quorate_store::operation::Operation;
 use quorate_telemetry::traces;
-use reads::Reads;
+use read_timer::ReadTimer;
 use tonic::{Request, Response, Status};
 
 use super::auth::Credentials;
@@ -27,17 +27,17 @@ use crate::status;
 
 pub struct Service {
     member: Member,
-    reads: Reads,
+    reads: ReadTimer,
 }
 
 impl Service {
-    pub fn new(member: Member, reads: Reads) -> Self {
+    pub fn new(member: Member, reads: ReadTimer) -> Self {
         Self { member, reads }
     }
 
     /// Reads a range if the caller is permitted to. Unless the request is serializable, the result includes all acknowledged
     /// writes.
-    async fn permitted_range(
+    async fn authorized_range(
         &self,
         credentials: &Credentials,
         request: &pb::RangeRequest,
@@ -45,15 +45,15 @@ impl Service {
         if !request.serializable {
             self.member.raft().read_barrier().await.map_err(status::raft)?;
         }
-        let may = |caller: &Caller, registry: &Registry| caller.may_read(registry, &request.key, &request.range_end);
-        let permit = self.member.permit(credentials, may).await?;
-        let response = self.reads.in_store(pin!(self.read(request))).await?;
+        let authorize = |caller: &Caller, registry: &Registry| caller.may_read(registry, &request.key, &request.range_end);
+        let permit = self.member.authorize(credentials, authorize).await?;
+        let response = self.reads.time_store_read(pin!(self.read(request))).await?;
         permit.confirm(&self.member)?;
         Ok(response)
     }
 
     /// Executes a read-only transaction, with the same permission and consistency checks as a range.
-    async fn permitted_read_txn(
+    async fn authorized_read_txn(
         &self,
         credentials: &Credentials,
         request: pb::TxnRequest,
@@ -62,10 +62,10 @@ impl Service {
             self.member.raft().read_barrier().await.map_err(status::raft)?;
         }
         // A read-only transaction attaches no keys to leases, so the check doesn't need the keys of any lease.
-        let may = |caller: &Caller, registry: &Registry| caller.may_txn(registry, &request, &|_| Vec::new());
-        let permit = self.member.permit(credentials, may).await?;
+        let authorize = |caller: &Caller, registry: &Registry| caller.may_txn(registry, &request, &|_| Vec::new());
+        let permit = self.member.authorize(credentials, authorize).await?;
         let (store, is_long) = (self.member.store().clone(), self.has_long_range(&request));
-        let response = self.aside(is_long, move || store.read_txn(&request)).await?.map_err(status::store)?;
+        let response = self.spawn_read(is_long, move || store.read_txn(&request)).await?.map_err(status::store)?;
         permit.confirm(&self.member)?;
         Ok(response)
     }
@@ -73,20 +73,20 @@ impl Service {
     /// Executes a transaction for another service, and returns even a large response as a complete message.
     pub async fn execute(&self, request: Request<pb::TxnRequest>) -> Result<pb::TxnResponse, Status> {
         let (credentials, request) = Credentials::split(request);
-        let request = checked_txn(request, self.member.limits().max_txn_ops).await?;
-        let _span = traces::within("txn", || of_txn(&request));
+        let request = validate_txn(request, self.member.limits().max_txn_ops).await?;
+        let _span = traces::within("txn", || txn_attributes(&request));
         let mut response = if check::is_read_only(&request) {
-            let describe = reads::describe_txn(&request);
-            let read = pin!(self.permitted_read_txn(&credentials, request));
-            self.reads.timed(Operation::ReadonlyTxn, read, describe, reads::describe_read).await?
+            let describe = read_timer::describe_txn(&request);
+            let read = pin!(self.authorized_read_txn(&credentials, request));
+            self.reads.timed(Operation::ReadonlyTxn, read, describe, read_timer::describe_txn_response).await?
         } else {
             self.member.check_quota(quota::txn(&request)).await?;
             let request = Box::new(pb::InternalRaftRequest { txn: Some(request), ..Default::default() });
             let response = self.member.propose(&credentials, request).await?;
-            let apply::Response::Txn(response) = response else { return Err(mismatch()) };
+            let apply::Response::Txn(response) = response else { return Err(unexpected_response()) };
             response
         };
-        self.member.complete(&mut response.header);
+        self.member.fill_header(&mut response.header);
         Ok(response)
     }
 
@@ -103,11 +103,11 @@ impl Service {
             return response.map_err(status::store);
         }
         let (store, is_long, request) = (self.member.store().clone(), self.is_long(request), request.clone());
-        self.aside(is_long, move || store.range(&request)).await?.map_err(status::store)
+        self.spawn_read(is_long, move || store.range(&request)).await?.map_err(status::store)
     }
 
     /// Runs a read on a blocking thread, so that it doesn't stall client and peer traffic.
-    async fn aside<T: Send + 'static>(
+    async fn spawn_read<T: Send + 'static>(
         &self,
         is_long: bool,
         read: impl FnOnce() -> T + Send + 'static,
@@ -132,7 +132,7 @@ impl Service {
 
 /// Validates a transaction. A large one is validated on its own thread, so that it doesn't stall client and peer
 /// traffic.
-async fn checked_txn(request: pb::TxnRequest, max_ops: usize) -> Result<pb::TxnRequest, Status> {
+async fn validate_txn(request: pb::TxnRequest, max_ops: usize) -> Result<pb::TxnRequest, Status> {
     let is_long = check::is_long(&request);
     let check = move || check::txn(&request, max_ops).map(|()| request);
     if !is_long {
@@ -142,12 +142,12 @@ async fn checked_txn(request: pb::TxnRequest, max_ops: usize) -> Result<pb::TxnR
 }
 
 /// Returns the error for a response of the wrong type from the store, which is always a bug.
-fn mismatch() -> Status {
+fn unexpected_response() -> Status {
     Status::internal("etcdserver: unexpected response type for the request")
 }
 
 /// Returns etcd's attributes for the trace span, except the keys.
-fn of_range(request: &pb::RangeRequest) -> Vec<KeyValue> {
+fn range_attributes(request: &pb::RangeRequest) -> Vec<KeyValue> {
     vec![
         KeyValue::new("rev", request.revision),
         KeyValue::new("limit", request.limit),
@@ -156,7 +156,7 @@ fn of_range(request: &pb::RangeRequest) -> Vec<KeyValue> {
     ]
 }
 
-fn of_txn(request: &pb::TxnRequest) -> Vec<KeyValue> {
+fn txn_attributes(request: &pb::TxnRequest) -> Vec<KeyValue> {
     vec![
         KeyValue::new("compare_len", request.compare.len() as i64),
         KeyValue::new("success_len", request.success.len() as i64),
@@ -172,15 +172,15 @@ impl Kv for Service {
     async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
         let (credentials, request) = Credentials::split(request);
         check::range(&request)?;
-        let _span = traces::within("range", || of_range(&request));
+        let _span = traces::within("range", || range_attributes(&request));
         if !request.serializable && self.member.raft().is_learner() {
             return Err(status::not_for_learner());
         }
-        let ranged = pin!(self.permitted_range(&credentials, &request));
-        let describe = || reads::describe_range(&request);
-        let mut response = self.reads.timed(Operation::Range, ranged, describe, reads::describe_ranged).await?;
-        self.member.complete(&mut response.header);
-        large::answer(response).await
+        let ranged = pin!(self.authorized_range(&credentials, &request));
+        let describe = || read_timer::describe_range(&request);
+        let mut response = self.reads.timed(Operation::Range, ranged, describe, read_timer::describe_range_response).await?;
+        self.member.fill_header(&mut response.header);
+        large::respond(response).await
     }
 
     async fn range_stream(
@@ -189,12 +189,12 @@ impl Kv for Service {
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
         let (credentials, request) = Credentials::split(request);
         check::range_stream(&request)?;
-        let _span = traces::within("range_streaming", || of_range(&request));
+        let _span = traces::within("range_streaming", || range_attributes(&request));
         if !request.serializable {
             self.member.raft().read_barrier().await.map_err(status::raft)?;
         }
-        let may = |caller: &Caller, registry: &Registry| caller.may_read(registry, &request.key, &request.range_end);
-        let permit = self.member.permit(&credentials, may).await?;
+        let authorize = |caller: &Caller, registry: &Registry| caller.may_read(registry, &request.key, &request.range_end);
+        let permit = self.member.authorize(&credentials, authorize).await?;
         Ok(Response::new(range_stream::start(self.member.clone(), permit, request)))
     }
 
@@ -205,9 +205,9 @@ impl Kv for Service {
         self.member.check_quota(quota::put(&request)).await?;
         let request = Box::new(pb::InternalRaftRequest { put: Some(request), ..Default::default() });
         let response = self.member.propose(&credentials, request).await?;
-        let apply::Response::Put(mut response) = response else { return Err(mismatch()) };
-        self.member.complete(&mut response.header);
-        large::answer(response).await
+        let apply::Response::Put(mut response) = response else { return Err(unexpected_response()) };
+        self.member.fill_header(&mut response.header);
+        large::respond(response).await
     }
 
     async fn delete_range(
@@ -219,13 +219,13 @@ impl Kv for Service {
         let _span = traces::within("delete_range", Vec::new);
         let request = Box::new(pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() });
         let response = self.member.propose(&credentials, request).await?;
-        let apply::Response::DeleteRange(mut response) = response else { return Err(mismatch()) };
-        self.member.complete(&mut response.header);
-        large::answer(response).await
+        let apply::Response::DeleteRange(mut response) = response else { return Err(unexpected_response()) };
+        self.member.fill_header(&mut response.header);
+        large::respond(response).await
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
-        large::answer(self.execute(request).await?).await
+        large::respond(self.execute(request).await?).await
     }
 
     async fn compact(
@@ -238,11 +238,11 @@ impl Kv for Service {
         });
         let internal = pb::InternalRaftRequest { compaction: Some(request), ..Default::default() };
         let response = self.member.propose(&credentials, internal).await?;
-        let apply::Response::Compaction(mut response) = response else { return Err(mismatch()) };
+        let apply::Response::Compaction(mut response) = response else { return Err(unexpected_response()) };
         if request.physical {
             self.member.store().wait_compaction(request.revision).await.map_err(status::store)?;
         }
-        self.member.complete(&mut response.header);
+        self.member.fill_header(&mut response.header);
         // As in etcd, the header has the current revision, which may be newer than the compaction.
         if let Some(header) = &mut response.header {
             header.revision = self.member.store().revision();

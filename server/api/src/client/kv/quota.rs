@@ -10,27 +10,27 @@ pub const LEASE_BYTES: usize = 64;
 
 /// The reason why the database may not grow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lack {
+pub enum NoSpace {
     /// A majority of members have a full disk.
-    Disks,
+    DisksFull,
     /// The database would reach this quota in bytes.
     Quota(u64),
 }
 
 /// Returns why a request that adds `cost_bytes` doesn't fit, or `None` if it does. A zero-cost request always fits, so
 /// that deletes can free space.
-pub fn lack(cost_bytes: usize, disks_are_full: bool, size_bytes: u64, quota_bytes: Option<u64>) -> Option<Lack> {
+pub fn check(cost_bytes: usize, disks_are_full: bool, size_bytes: u64, quota_bytes: Option<u64>) -> Option<NoSpace> {
     if cost_bytes == 0 {
         return None;
     }
     if disks_are_full {
-        return Some(Lack::Disks);
+        return Some(NoSpace::DisksFull);
     }
-    quota_bytes.filter(|quota| size_bytes + cost_bytes as u64 >= *quota).map(Lack::Quota)
+    quota_bytes.filter(|quota| size_bytes + cost_bytes as u64 >= *quota).map(NoSpace::Quota)
 }
 
 /// Logs that the database has reached its quota, as etcd does.
-pub fn log_excess(size_bytes: u64, quota_bytes: u64, refusal: &Status) {
+pub fn log_exceeded(size_bytes: u64, quota_bytes: u64, refusal: &Status) {
     tracing::warn!(
         quota_size_bytes = quota_bytes,
         quota_size = format_size(quota_bytes),
@@ -71,13 +71,13 @@ mod tests {
     fn delete_only_txn_is_accepted_when_out_of_space() {
         let deletion = pb::request_op::Request::RequestDeleteRange(pb::DeleteRangeRequest::default());
         let deletes = pb::TxnRequest { success: vec![pb::RequestOp { request: Some(deletion) }], ..Default::default() };
-        assert_eq!(lack(txn(&deletes), true, 100, Some(100)), None);
-        assert_eq!(lack(txn(&deletes), false, 100, Some(100)), None);
+        assert_eq!(check(txn(&deletes), true, 100, Some(100)), None);
+        assert_eq!(check(txn(&deletes), false, 100, Some(100)), None);
     }
 
     #[test]
     fn exceeded_quota_is_logged_like_etcd() {
-        let lines = capture::lines(|| log_excess(2_000_000_000, 2_147_483_648, &status::no_space()));
+        let lines = capture::lines(|| log_exceeded(2_000_000_000, 2_147_483_648, &status::no_space()));
         assert_eq!(
             lines,
             [concat!(
@@ -91,9 +91,9 @@ mod tests {
 
     #[test]
     fn write_is_rejected_at_quota_or_when_disks_are_full() {
-        assert_eq!(lack(9, false, 90, Some(100)), None);
-        assert_eq!(lack(10, false, 90, Some(100)), Some(Lack::Quota(100)));
-        assert_eq!(lack(10, false, 90, None), None);
-        assert_eq!(lack(1, true, 0, None), Some(Lack::Disks));
+        assert_eq!(check(9, false, 90, Some(100)), None);
+        assert_eq!(check(10, false, 90, Some(100)), Some(NoSpace::Quota(100)));
+        assert_eq!(check(10, false, 90, None), None);
+        assert_eq!(check(1, true, 0, None), Some(NoSpace::DisksFull));
     }
 }

@@ -20,17 +20,17 @@ struct Cursor {
     member: Member,
     permit: Permit,
     /// Unread part of the range. The first chunk pins its revision.
-    rest: pb::RangeRequest,
+    remaining: pb::RangeRequest,
     /// Number of pairs that the caller's limit still allows; 0 without a limit.
     limit: i64,
     chunk_keys: i64,
     /// Count and header for the whole range. They come from the first chunk, and are sent with the last.
-    whole: Option<(i64, Option<pb::ResponseHeader>)>,
+    summary: Option<(i64, Option<pb::ResponseHeader>)>,
 }
 
 pub fn start(member: Member, permit: Permit, request: pb::RangeRequest) -> Chunks {
     let limit = request.limit;
-    let cursor = Cursor { member, permit, limit, rest: request, chunk_keys: FIRST_CHUNK_KEYS, whole: None };
+    let cursor = Cursor { member, permit, limit, remaining: request, chunk_keys: FIRST_CHUNK_KEYS, summary: None };
     Box::pin(futures::stream::unfold(Some(cursor), |cursor| async move {
         let cursor = cursor?;
         match cursor.next().await {
@@ -42,7 +42,7 @@ pub fn start(member: Member, permit: Permit, request: pb::RangeRequest) -> Chunk
 
 impl Cursor {
     async fn next(mut self) -> Result<(pb::RangeStreamResponse, Option<Self>), Status> {
-        let mut request = self.rest.clone();
+        let mut request = self.remaining.clone();
         request.limit = if self.limit > 0 { self.chunk_keys.min(self.limit) } else { self.chunk_keys };
         if request.count_only {
             request.limit = self.limit;
@@ -50,39 +50,39 @@ impl Cursor {
         let store = self.member.store().clone();
         let mut part = self.member.long_reads().run(move || store.range(&request)).await?.map_err(status::store)?;
         self.permit.confirm(&self.member)?;
-        if self.whole.is_none() {
+        if self.summary.is_none() {
             let revision = part.header.as_ref().map(|header| header.revision).unwrap_or_default();
-            if self.rest.revision <= 0 {
-                self.rest.revision = revision;
+            if self.remaining.revision <= 0 {
+                self.remaining.revision = revision;
             }
-            self.member.complete(&mut part.header);
-            self.whole = Some((part.count, part.header));
+            self.member.fill_header(&mut part.header);
+            self.summary = Some((part.count, part.header));
         }
         let kvs = std::mem::take(&mut part.kvs);
         let sent = kvs.len() as i64;
         if self.limit > 0 {
             self.limit -= sent;
         }
-        let limited = self.rest.limit > 0 && self.limit <= 0;
+        let limited = self.remaining.limit > 0 && self.limit <= 0;
         let last = !part.more || limited || sent == 0;
         if last {
-            let (count, header) = self.whole.take().unwrap_or_default();
-            let whole = pb::RangeResponse { header, kvs, more: part.more, count };
-            return Ok((pb::RangeStreamResponse { range_response: Some(whole) }, None));
+            let (count, header) = self.summary.take().unwrap_or_default();
+            let response = pb::RangeResponse { header, kvs, more: part.more, count };
+            return Ok((pb::RangeStreamResponse { range_response: Some(response) }, None));
         }
         let bytes: usize = kvs.iter().map(|kv| kv.as_bytes().len()).sum();
         let mean = (bytes as i64 / sent).max(1);
         self.chunk_keys = (self.member.limits().max_request_bytes as i64 / mean).clamp(1, MAX_CHUNK_KEYS);
         let last_key = kvs.last().map(|kv| kv.decode()).transpose();
         let last_key = last_key.map_err(|error| Status::internal(error.to_string()))?.map(|kv| kv.key);
-        self.rest.key = after(&last_key.unwrap_or_default());
+        self.remaining.key = successor(&last_key.unwrap_or_default());
         let part = pb::RangeResponse { kvs, ..Default::default() };
         Ok((pb::RangeStreamResponse { range_response: Some(part) }, Some(self)))
     }
 }
 
 /// Returns the immediate successor of a key.
-fn after(key: &Bytes) -> Bytes {
+fn successor(key: &Bytes) -> Bytes {
     let mut next = BytesMut::with_capacity(key.len() + 1);
     next.extend_from_slice(key);
     next.extend_from_slice(&[0]);

@@ -13,13 +13,13 @@ use crate::status::{self, DowngradeRefusal};
 
 /// Executes the request, and returns the cluster's version.
 pub async fn downgrade(member: &Member, request: &pb::DowngradeRequest) -> Result<String, Status> {
-    let known = match DowngradeAction::try_from(request.action) {
+    let current = match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Validate) => {
-            let target = target(&request.version)?;
+            let target = parse_target(&request.version)?;
             // As in etcd, this is the version from before the validation.
-            let known = cluster_version(member)?;
+            let current = cluster_version(member)?;
             validate(member, target).await?;
-            known
+            current
         }
         Ok(DowngradeAction::Enable) => {
             if let Err(refusal) = enable(member, &request.version).await {
@@ -37,16 +37,16 @@ pub async fn downgrade(member: &Member, request: &pb::DowngradeRequest) -> Resul
         }
         Err(_) => return Err(status::unknown_method()),
     };
-    Ok(known.short())
+    Ok(current.short())
 }
 
-fn target(text: &str) -> Result<Version, Status> {
+fn parse_target(text: &str) -> Result<Version, Status> {
     Version::parse(text).ok_or_else(|| status::downgrade(DowngradeRefusal::Format))
 }
 
 fn cluster_version(member: &Member) -> Result<Version, Status> {
-    let known = member.store().cluster_version();
-    known.as_deref().and_then(Version::parse).ok_or_else(|| status::downgrade(DowngradeRefusal::VersionUnknown))
+    let current = member.store().cluster_version();
+    current.as_deref().and_then(Version::parse).ok_or_else(|| status::downgrade(DowngradeRefusal::VersionUnknown))
 }
 
 async fn validate(member: &Member, target: Version) -> Result<(), Status> {
@@ -61,9 +61,9 @@ async fn validate(member: &Member, target: Version) -> Result<(), Status> {
 }
 
 async fn enable(member: &Member, version: &str) -> Result<(), Status> {
-    let target = target(version)?;
+    let target = parse_target(version)?;
     validate(member, target).await?;
-    set(member, membershippb::DowngradeInfoSetRequest { enabled: true, ver: target.to_string() }).await
+    propose(member, membershippb::DowngradeInfoSetRequest { enabled: true, ver: target.to_string() }).await
 }
 
 async fn cancel(member: &Member) -> Result<(), Status> {
@@ -71,10 +71,10 @@ async fn cancel(member: &Member) -> Result<(), Status> {
     if member.store().downgrade().is_none() {
         return Err(status::downgrade(DowngradeRefusal::NoneInFlight));
     }
-    set(member, membershippb::DowngradeInfoSetRequest { enabled: false, ver: String::new() }).await
+    propose(member, membershippb::DowngradeInfoSetRequest { enabled: false, ver: String::new() }).await
 }
 
-async fn set(member: &Member, request: membershippb::DowngradeInfoSetRequest) -> Result<(), Status> {
+async fn propose(member: &Member, request: membershippb::DowngradeInfoSetRequest) -> Result<(), Status> {
     let request = pb::InternalRaftRequest { downgrade_info_set: Some(request), ..Default::default() };
     member.raft().propose(request).await.map(drop).map_err(status::raft)
 }

@@ -16,33 +16,33 @@ use quorate_telemetry::metrics::Metrics;
 use tonic::{Request, Response, Status};
 
 use super::auth::Credentials;
-use super::health::Serving;
+use super::health::HealthState;
 use super::member::Member;
 use crate::status;
 
 pub struct Service {
     member: Member,
     /// Health state to set to `NOT_SERVING` during defragmentation. `None` unless `StopGRPCServiceOnDefrag` is enabled.
-    serving: Option<Serving>,
+    serving: Option<HealthState>,
     metrics: Arc<Metrics>,
 }
 
 impl Service {
-    pub fn new(member: Member, serving: Option<Serving>, metrics: Arc<Metrics>) -> Self {
+    pub fn new(member: Member, serving: Option<HealthState>, metrics: Arc<Metrics>) -> Self {
         Self { member, serving, metrics }
     }
 
     /// Returns the message of a request if the caller is an administrator.
-    async fn administered<T>(&self, request: Request<T>) -> Result<T, Status> {
+    async fn require_admin<T>(&self, request: Request<T>) -> Result<T, Status> {
         let (credentials, message) = Credentials::split(request);
-        self.member.permit(&credentials, Caller::may_administer).await?.confirm(&self.member)?;
+        self.member.authorize(&credentials, Caller::may_administer).await?.confirm(&self.member)?;
         Ok(message)
     }
 
     /// Returns the message of a request if the caller is authenticated.
-    async fn authenticated<T>(&self, request: Request<T>) -> Result<T, Status> {
+    async fn require_user<T>(&self, request: Request<T>) -> Result<T, Status> {
         let (credentials, message) = Credentials::split(request);
-        self.member.permit(&credentials, Caller::may_call).await?.confirm(&self.member)?;
+        self.member.authorize(&credentials, Caller::may_call).await?.confirm(&self.member)?;
         Ok(message)
     }
 
@@ -60,40 +60,40 @@ impl Service {
 }
 
 /// Returns the errors for `endpoint status`: no leader, pending promotion to voter, a full disk, and alarms.
-fn troubles(member: &Member, leader: u64) -> Vec<String> {
-    let mut troubles = Vec::new();
+fn status_errors(member: &Member, leader: u64) -> Vec<String> {
+    let mut errors = Vec::new();
     if leader == 0 {
-        troubles.push("etcdserver: no leader".to_owned());
+        errors.push("etcdserver: no leader".to_owned());
     }
     let own_id = member.raft().identity().member_id;
     if member.raft().waiting_voters().contains(&own_id) {
-        troubles.push(format!("memberID:{own_id} waits for its vote, and doesn't count for the quorum until then"));
+        errors.push(format!("memberID:{own_id} waits for its vote, and doesn't count for the quorum until then"));
     }
     if member.raft().has_full_disk() {
-        troubles.push(format!("memberID:{own_id} no space left on the disk"));
+        errors.push(format!("memberID:{own_id} no space left on the disk"));
     }
     for alarm in member.store().alarms() {
         let kind = pb::AlarmType::try_from(alarm.alarm).unwrap_or(pb::AlarmType::None);
-        troubles.push(format!("memberID:{} alarm:{} ", alarm.member_id, kind.as_str_name()));
+        errors.push(format!("memberID:{} alarm:{} ", alarm.member_id, kind.as_str_name()));
     }
-    troubles
+    errors
 }
 
 #[tonic::async_trait]
 impl Maintenance for Service {
-    type SnapshotStream = snapshot::Pieces;
+    type SnapshotStream = snapshot::ChunkStream;
 
     async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
-        let asks = request.get_ref().action == AlarmAction::Get as i32;
-        let request = if asks { self.authenticated(request).await? } else { self.administered(request).await? };
-        let mut response = if asks {
-            let wanted = request.alarm;
+        let is_get = request.get_ref().action == AlarmAction::Get as i32;
+        let request = if is_get { self.require_user(request).await? } else { self.require_admin(request).await? };
+        let mut response = if is_get {
+            let alarm_type = request.alarm;
             let alarms = self
                 .member
                 .store()
                 .alarms()
                 .into_iter()
-                .filter(|alarm| wanted == pb::AlarmType::None as i32 || alarm.alarm == wanted)
+                .filter(|alarm| alarm_type == pb::AlarmType::None as i32 || alarm.alarm == alarm_type)
                 .collect();
             let revision = self.member.store().revision();
             pb::AlarmResponse { header: Some(self.member.header(revision)), alarms }
@@ -105,12 +105,12 @@ impl Maintenance for Service {
             };
             response
         };
-        self.member.complete(&mut response.header);
+        self.member.fill_header(&mut response.header);
         Ok(Response::new(response))
     }
 
     async fn status(&self, request: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
-        self.authenticated(request).await?;
+        self.require_user(request).await?;
         let raft = self.member.raft().status();
         let size = self.member.store().size();
         let downgrade = self.member.store().downgrade();
@@ -124,7 +124,7 @@ impl Maintenance for Service {
             raft_index: self.member.raft().committed(),
             raft_term: raft.term,
             raft_applied_index: self.member.raft().applied(),
-            errors: troubles(&self.member, raft.leader),
+            errors: status_errors(&self.member, raft.leader),
             is_learner: raft.is_learner,
             storage_version: self.member.storage_version().unwrap_or_default(),
             db_size_quota: self.member.limits().quota_bytes.map_or(0, |quota| quota as i64),
@@ -139,9 +139,9 @@ impl Maintenance for Service {
         &self,
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
-        self.administered(request).await?;
+        self.require_admin(request).await?;
         tracing::info!("starting defragment");
-        let _rest = self.serving.as_ref().map(|serving| serving.rest("defrag is active"));
+        let _not_serving = self.serving.as_ref().map(|serving| serving.set_not_serving("defrag is active"));
         let defragmented = self.on_store(quorate_store::Store::defragment).await;
         defragmented.inspect_err(|status| tracing::warn!(error = status.message(), "failed to defragment"))?;
         tracing::info!("finished defragment");
@@ -149,14 +149,14 @@ impl Maintenance for Service {
     }
 
     async fn hash(&self, request: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
-        self.administered(request).await?;
+        self.require_admin(request).await?;
         let hash = self.on_store(quorate_store::Store::hash).await?;
         let header = self.member.header(self.member.store().revision());
         Ok(Response::new(pb::HashResponse { header: Some(header), hash }))
     }
 
     async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Result<Response<pb::HashKvResponse>, Status> {
-        let revision = self.administered(request).await?.revision;
+        let revision = self.require_admin(request).await?.revision;
         let hashed = self.on_store(move |store| store.hash_kv(revision)).await?;
         let header = self.member.header(hashed.revision);
         Ok(Response::new(pb::HashKvResponse {
@@ -168,7 +168,7 @@ impl Maintenance for Service {
     }
 
     async fn snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
-        self.administered(request).await?;
+        self.require_admin(request).await?;
         snapshot::start(&self.member, &self.metrics).await.map(Response::new)
     }
 
@@ -176,7 +176,7 @@ impl Maintenance for Service {
         &self,
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
-        let target = self.administered(request).await?.target_id;
+        let target = self.require_admin(request).await?.target_id;
         let raft = self.member.raft();
         raft.move_leader(target, raft.request_timeout()).await.map_err(status::raft)?;
         Ok(Response::new(pb::MoveLeaderResponse { header: None }))
@@ -186,7 +186,7 @@ impl Maintenance for Service {
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
-        let request = self.administered(request).await?;
+        let request = self.require_admin(request).await?;
         let version = downgrade::downgrade(&self.member, &request).await?;
         let header = self.member.header(self.member.store().revision());
         Ok(Response::new(pb::DowngradeResponse { header: Some(header), version }))

@@ -27,19 +27,19 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::client::member::Member;
-use crate::turns;
+use crate::coop;
 
-pub type Pieces = Pin<Box<dyn Stream<Item = Result<pb::SnapshotResponse, Status>> + Send>>;
+pub type ChunkStream = Pin<Box<dyn Stream<Item = Result<pb::SnapshotResponse, Status>> + Send>>;
 
 /// Size of a chunk; etcd's value.
-const PIECE_BYTES: usize = 32 << 10;
+const CHUNK_BYTES: usize = 32 << 10;
 /// Number of chunks to read ahead of the client.
-const PIECES_AHEAD: usize = 16;
+const READ_AHEAD_CHUNKS: usize = 16;
 /// Free space is rechecked each time this many bytes have been written.
-const CHECK_BYTES: usize = 16 << 20;
+const SPACE_CHECK_BYTES: usize = 16 << 20;
 
-pub async fn start(member: &Member, metrics: &Arc<Metrics>) -> Result<Pieces, Status> {
-    let begun = Instant::now();
+pub async fn start(member: &Member, metrics: &Arc<Metrics>) -> Result<ChunkStream, Status> {
+    let started = Instant::now();
     let exporting = member.clone();
     let version = member.storage_version().unwrap_or_default();
     let file = background::run("snapshot", move || export(&exporting))
@@ -49,17 +49,17 @@ pub async fn start(member: &Member, metrics: &Arc<Metrics>) -> Result<Pieces, St
             tracing::error!(error = &error as &dyn std::error::Error, "failed to write a database snapshot");
             Status::internal(format!("etcdserver: failed to write the snapshot: {error}"))
         })?;
-    let (pieces, stream) = tokio::sync::mpsc::channel(PIECES_AHEAD);
+    let (chunks, stream) = tokio::sync::mpsc::channel(READ_AHEAD_CHUNKS);
     let metrics = metrics.clone();
-    let sending = move || match send(file, version, &pieces) {
-        Ok(()) => metrics.disk.backend_snapshot_duration.observe(begun.elapsed().as_secs_f64()),
+    let sending = move || match send(file, version, &chunks) {
+        Ok(()) => metrics.disk.backend_snapshot_duration.observe(started.elapsed().as_secs_f64()),
         Err(error) => {
             // Ignore the error: the client may have disconnected.
-            let _ = pieces.blocking_send(Err(Status::internal(format!("failed to read the snapshot: {error}"))));
+            let _ = chunks.blocking_send(Err(Status::internal(format!("failed to read the snapshot: {error}"))));
         }
     };
     background::start("snapshot", sending).await.map_err(|error| Status::internal(error.to_string()))?;
-    Ok(Box::pin(turns::between(ReceiverStream::new(stream), PIECE_BYTES)))
+    Ok(Box::pin(coop::with_yields(ReceiverStream::new(stream), CHUNK_BYTES)))
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -71,64 +71,64 @@ enum ExportError {
     #[error("the database can't be written")]
     Database(#[from] bbolt::Error),
     #[error("not enough free disk space on the member")]
-    NoRoom,
+    NoSpace,
 }
 
 /// Monitors free space during an export. The file is as large as the database, and could otherwise leave no space for
 /// the WAL and the store.
-struct Room<F> {
+struct SpaceCheck<F> {
     /// Returns true if this many more bytes can be written before the disk counts as full.
-    has_room: F,
+    has_space: F,
     unchecked_bytes: usize,
 }
 
-impl<F: Fn(u64) -> bool> Room<F> {
-    fn new(has_room: F) -> Self {
-        Self { has_room, unchecked_bytes: 0 }
+impl<F: Fn(u64) -> bool> SpaceCheck<F> {
+    fn new(has_space: F) -> Self {
+        Self { has_space, unchecked_bytes: 0 }
     }
 
-    /// Accounts for `bytes`. Once [`CHECK_BYTES`] have accumulated, fails unless the same amount would fit again.
-    fn take(&mut self, bytes: usize) -> Result<(), ExportError> {
+    /// Accounts for `bytes`. Once [`SPACE_CHECK_BYTES`] have accumulated, fails unless the same amount would fit again.
+    fn consume(&mut self, bytes: usize) -> Result<(), ExportError> {
         self.unchecked_bytes += bytes;
-        if self.unchecked_bytes < CHECK_BYTES {
+        if self.unchecked_bytes < SPACE_CHECK_BYTES {
             return Ok(());
         }
         let counted = std::mem::take(&mut self.unchecked_bytes);
-        if (self.has_room)(counted as u64) { Ok(()) } else { Err(ExportError::NoRoom) }
+        if (self.has_space)(counted as u64) { Ok(()) } else { Err(ExportError::NoSpace) }
     }
 }
 
 /// Writes the store's buckets to a bbolt file. The file is unlinked at once, so its space is freed when it is closed.
 fn export(member: &Member) -> Result<File, ExportError> {
-    let mut room = Room::new(|bytes: u64| full_disk::has_room(member.snapshot_dir(), bytes));
+    let mut space = SpaceCheck::new(|bytes: u64| full_disk::has_room(member.snapshot_dir(), bytes));
     // The file will have about this size.
-    room.take(usize::try_from(member.store().size().in_use).unwrap_or_default())?;
+    space.consume(usize::try_from(member.store().size().in_use).unwrap_or_default())?;
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
     let path = member.snapshot_dir().join(format!("{OUTGOING}{}-{number}.db", std::process::id()));
     let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
     std::fs::remove_file(&path)?;
     let mut database = bbolt::RowWriter::create(file)?;
-    let (mut begun, mut slices) = (0, Slices::begin());
-    let written = member.store().export(describe, |bucket, key, value| -> Result<(), ExportError> {
+    let (mut next_bucket, mut slices) = (0, Slices::begin());
+    let written = member.store().export(member_rows, |bucket, key, value| -> Result<(), ExportError> {
         // Create empty buckets, too, because etcd's tools expect them.
-        while let Some(next) = Bucket::ALL.get(begun).filter(|next| **next <= bucket) {
+        while let Some(next) = Bucket::ALL.get(next_bucket).filter(|next| **next <= bucket) {
             database.begin(next.name())?;
-            begun += 1;
+            next_bucket += 1;
         }
         slices.part_done();
-        room.take(key.len() + value.len())?;
+        space.consume(key.len() + value.len())?;
         Ok(database.put(bucket.name(), key, value)?)
     });
     written?;
-    for bucket in &Bucket::ALL[begun..] {
+    for bucket in &Bucket::ALL[next_bucket..] {
         database.begin(bucket.name())?;
     }
     Ok(database.finish()?.0)
 }
 
 /// Converts the stored Raft membership to etcd's `members` bucket and `confState`.
-fn describe(exported: &Exported) -> MemberRows {
+fn member_rows(exported: &Exported) -> MemberRows {
     let members = exported.membership.as_ref().map(|(_, data)| consensus::members_of(data));
     let members = match members {
         Some(Ok(members)) => members,
@@ -145,17 +145,17 @@ fn describe(exported: &Exported) -> MemberRows {
     let mut rows: Vec<(Bytes, Bytes)> = members
         .iter()
         .map(|member| {
-            let own = exported.attributes.iter().find(|(id, _)| *id == member.id).map(|(_, own)| own.clone());
-            let own = own.unwrap_or_default();
+            let attrs = exported.attributes.iter().find(|(id, _)| *id == member.id).map(|(_, attrs)| attrs.clone());
+            let attrs = attrs.unwrap_or_default();
             let mut row = serde_json::json!({ "id": member.id, "peerURLs": member.peer_urls });
             if member.is_learner {
                 row["isLearner"] = true.into();
             }
-            if !own.name.is_empty() {
-                row["name"] = own.name.into();
+            if !attrs.name.is_empty() {
+                row["name"] = attrs.name.into();
             }
-            if !own.client_urls.is_empty() {
-                row["clientURLs"] = own.client_urls.into();
+            if !attrs.client_urls.is_empty() {
+                row["clientURLs"] = attrs.client_urls.into();
             }
             (Bytes::from(format!("{:x}", member.id)), Bytes::from(row.to_string()))
         })
@@ -167,27 +167,27 @@ fn describe(exported: &Exported) -> MemberRows {
 fn send(
     mut file: File,
     version: String,
-    pieces: &tokio::sync::mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
+    chunks: &tokio::sync::mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
 ) -> io::Result<()> {
-    let (begun, total_bytes) = (Instant::now(), file.metadata()?.len());
+    let (started, total_bytes) = (Instant::now(), file.metadata()?.len());
     let (size, storage_version) = (format_size(total_bytes), version.clone());
     tracing::info!(total_bytes, size, storage_version, "sending database snapshot to client");
     let mut remaining = total_bytes;
     file.rewind()?;
     let (mut hash, mut slices) = (Sha256::new(), Slices::begin());
     while remaining > 0 {
-        let mut blob = vec![0; PIECE_BYTES.min(remaining as usize)];
+        let mut blob = vec![0; CHUNK_BYTES.min(remaining as usize)];
         file.read_exact(&mut blob)?;
         hash.update(&blob);
         slices.part_done();
         remaining -= blob.len() as u64;
-        let piece = pb::SnapshotResponse {
+        let chunk = pb::SnapshotResponse {
             header: None,
             remaining_bytes: remaining,
             blob: Bytes::from(blob),
             version: version.clone(),
         };
-        if pieces.blocking_send(Ok(piece)).is_err() {
+        if chunks.blocking_send(Ok(chunk)).is_err() {
             tracing::warn!(remaining, "client disconnected during snapshot transfer");
             return Ok(());
         }
@@ -199,11 +199,11 @@ fn send(
         version,
     };
     // A send error only means that the client has disconnected. It will report the missing hash itself.
-    let _ = pieces.blocking_send(Ok(digest));
+    let _ = chunks.blocking_send(Ok(digest));
     tracing::info!(
         total_bytes,
         size,
-        took = ?begun.elapsed(),
+        took = ?started.elapsed(),
         storage_version,
         "successfully sent database snapshot to client"
     );
@@ -223,8 +223,8 @@ mod tests {
     fn snapshot_transfer_is_logged_like_etcd() {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(b"rows").unwrap();
-        let (pieces, _stream) = tokio::sync::mpsc::channel(2);
-        let lines = capture::lines(|| send(file, "3.7.0".to_owned(), &pieces).unwrap());
+        let (chunks, _stream) = tokio::sync::mpsc::channel(2);
+        let lines = capture::lines(|| send(file, "3.7.0".to_owned(), &chunks).unwrap());
         let size = r#""total-bytes":4,"size":"4 B","#;
         assert_eq!(
             lines[0],
@@ -238,14 +238,14 @@ mod tests {
 
     #[test]
     fn snapshot_export_aborts_before_disk_is_full() {
-        let with_free = |free_bytes: u64| Room::new(move |bytes: u64| bytes <= free_bytes);
-        assert!(with_free(0).take(1000).is_ok(), "a small file needs no check");
-        assert!(with_free(30 << 20).take(20 << 20).is_ok());
-        assert!(matches!(with_free(30 << 20).take(40 << 20), Err(ExportError::NoRoom)));
+        let with_free = |free_bytes: u64| SpaceCheck::new(move |bytes: u64| bytes <= free_bytes);
+        assert!(with_free(0).consume(1000).is_ok(), "a small file needs no check");
+        assert!(with_free(30 << 20).consume(20 << 20).is_ok());
+        assert!(matches!(with_free(30 << 20).consume(40 << 20), Err(ExportError::NoSpace)));
 
         let free_bytes = Cell::new(100 << 20);
-        let mut room = Room::new(|bytes: u64| bytes <= free_bytes.get());
-        while room.take(1 << 20).is_ok() {
+        let mut space = SpaceCheck::new(|bytes: u64| bytes <= free_bytes.get());
+        while space.consume(1 << 20).is_ok() {
             free_bytes.set(free_bytes.get() - (1 << 20));
         }
         assert!(free_bytes.get() > 0);

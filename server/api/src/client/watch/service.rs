@@ -14,26 +14,26 @@ use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Response, Status, Streaming};
 
-use super::ending;
-use super::pace::Pace;
+use super::termination;
+use super::send_timer::SendTimer;
 use super::session::Session;
 
 /// Function that creates the header of a message for a revision. It adds the current cluster id, member id and term.
-pub type Header = Arc<dyn Fn(i64) -> pb::ResponseHeader + Send + Sync>;
+pub type HeaderFn = Arc<dyn Fn(i64) -> pb::ResponseHeader + Send + Sync>;
 
 /// Metadata and extensions of the request that has opened a stream. They contain the caller's credentials.
 #[derive(Debug)]
-pub struct Caller {
+pub struct StreamContext {
     pub metadata: MetadataMap,
     pub extensions: Extensions,
 }
 
 /// Permission check for watchers. It is called once for each watcher that is created.
 #[tonic::async_trait]
-pub trait Access: Send + Sync + 'static {
+pub trait Authorizer: Send + Sync + 'static {
     /// Checks whether the caller may watch a range. `key` and `range_end` come from the request, but an empty key is replaced
     /// by a zero byte. The client receives the error as the watcher's cancel reason, and the stream stays open.
-    async fn check(&self, caller: &Caller, key: &[u8], range_end: &[u8]) -> Result<(), Status>;
+    async fn check(&self, caller: &StreamContext, key: &[u8], range_end: &[u8]) -> Result<(), Status>;
 }
 
 #[derive(Debug, Clone)]
@@ -62,8 +62,8 @@ impl Default for Options {
 pub(super) struct Shared {
     pub(super) hub: Hub,
     pub(super) history: Arc<dyn History>,
-    pub(super) header: Header,
-    pub(super) access: Arc<dyn Access>,
+    pub(super) header: HeaderFn,
+    pub(super) authorizer: Arc<dyn Authorizer>,
     pub(super) options: Options,
     has_leader: watch::Receiver<bool>,
     shutdown: CancellationToken,
@@ -81,51 +81,51 @@ impl Service {
     pub fn new(
         hub: Hub,
         history: Arc<dyn History>,
-        header: Header,
-        access: Arc<dyn Access>,
+        header: HeaderFn,
+        authorizer: Arc<dyn Authorizer>,
         has_leader: watch::Receiver<bool>,
         shutdown: CancellationToken,
         options: Options,
     ) -> Self {
-        let shared = Shared { hub, history, header, access, options, has_leader, shutdown };
+        let shared = Shared { hub, history, header, authorizer, options, has_leader, shutdown };
         Self { shared: Arc::new(shared), metrics: None }
     }
 
     /// Enables the send latency metrics.
-    pub fn timed(self, metrics: Arc<Metrics>) -> Self {
+    pub fn with_metrics(self, metrics: Arc<Metrics>) -> Self {
         Self { metrics: Some(metrics), ..self }
     }
 }
 
-type Replies = Pin<Box<dyn Stream<Item = Result<pb::WatchResponse, Status>> + Send>>;
+type ResponseStream = Pin<Box<dyn Stream<Item = Result<pb::WatchResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl Watch for Service {
-    type WatchStream = Replies;
+    type WatchStream = ResponseStream;
 
-    async fn watch(&self, request: Request<Streaming<pb::WatchRequest>>) -> Result<Response<Replies>, Status> {
+    async fn watch(&self, request: Request<Streaming<pb::WatchRequest>>) -> Result<Response<ResponseStream>, Status> {
         let shared = Arc::clone(&self.shared);
         if shared.shutdown.is_cancelled() {
-            return Err(ending::stopped());
+            return Err(termination::stopped());
         }
         let (metadata, extensions, requests) = request.into_parts();
         let needs_leader = metadata.get("hasleader").is_some_and(|value| value == "true");
         if needs_leader && !*shared.has_leader.borrow() {
-            return Err(ending::no_leader());
+            return Err(termination::no_leader());
         }
-        let end = ending::ending(
+        let end = termination::wait(
             shared.shutdown.clone(),
             needs_leader.then(|| shared.has_leader.clone()),
             shared.options.no_leader_timeout,
         );
         let cursor = Cursor::new(&shared.hub, Arc::clone(&shared.history));
-        let pace = Pace::new(self.metrics.clone());
-        let session = Session::new(shared, Caller { metadata, extensions }, cursor, requests, Box::pin(end), pace);
+        let send_timer = SendTimer::new(self.metrics.clone());
+        let session = Session::new(shared, StreamContext { metadata, extensions }, cursor, requests, Box::pin(end), send_timer);
         // The connection polls the session directly, without a queue, so a slow client exerts backpressure.
-        let replies = stream::unfold(Box::new(session), |mut session| async move {
-            session.next().await.map(|reply| (reply, session))
+        let responses = stream::unfold(Box::new(session), |mut session| async move {
+            session.next().await.map(|response| (response, session))
         });
-        Ok(Response::new(Box::pin(replies)))
+        Ok(Response::new(Box::pin(responses)))
     }
 }
 
@@ -143,37 +143,37 @@ mod tests {
     use tonic::Code;
 
     use crate::client::watch::Options;
-    use crate::client::watch::test_member::{Member, everything, mod_revisions, one, revision};
+    use crate::client::watch::test_member::{TestMember, all_keys, mod_revisions, single_key, revision};
 
     #[tokio::test]
     async fn watch_without_start_revision_gets_only_new_events() {
-        let member = Member::usual().await;
+        let member = TestMember::with_defaults().await;
         member.put("a", "1");
-        let mut watching = member.watch().await;
-        let created = watching.create(one("a")).await;
+        let mut stream = member.watch().await;
+        let created = stream.create(single_key("a")).await;
         assert_eq!((created.watch_id, revision(&created), created.canceled), (0, 2, false));
         member.put("b", "1");
         member.put("a", "2");
-        let reply = watching.next().await;
-        assert_eq!(mod_revisions(&reply), [4]);
+        let response = stream.next().await;
+        assert_eq!(mod_revisions(&response), [4]);
         assert_eq!(
-            reply.header,
+            response.header,
             Some(client::ResponseHeader { cluster_id: 11, member_id: 22, revision: 4, raft_term: 2 })
         );
-        assert_eq!(reply.events[0].r#type(), EventType::Put);
-        assert_eq!(reply.events[0].prev_kv, None);
+        assert_eq!(response.events[0].r#type(), EventType::Put);
+        assert_eq!(response.events[0].prev_kv, None);
     }
 
     #[tokio::test]
     async fn delete_event_has_key_revision_and_requested_prev_kv() {
-        let member = Member::usual().await;
-        let mut watching = member.watch().await;
-        watching.create(client::WatchCreateRequest { prev_kv: true, ..everything() }).await;
+        let member = TestMember::with_defaults().await;
+        let mut stream = member.watch().await;
+        stream.create(client::WatchCreateRequest { prev_kv: true, ..all_keys() }).await;
         member.put("a", "1");
         member.write(&[("a", None)]);
         let mut events = Vec::new();
         while events.len() < 2 {
-            events.extend(watching.next().await.events);
+            events.extend(stream.next().await.events);
         }
         assert_eq!(events[0].prev_kv, None);
         let (kv, prev) = (events[1].kv.clone().unwrap(), events[1].prev_kv.clone().unwrap());
@@ -184,18 +184,18 @@ mod tests {
 
     #[tokio::test]
     async fn watch_starts_at_past_current_or_future_revision() {
-        let member = Member::usual().await;
+        let member = TestMember::with_defaults().await;
         for value in ["1", "2", "3"] {
             member.put("a", value);
         }
         let mut past = member.watch().await;
-        past.create(client::WatchCreateRequest { start_revision: 3, ..one("a") }).await;
+        past.create(client::WatchCreateRequest { start_revision: 3, ..single_key("a") }).await;
         let caught_up = past.next().await;
         assert_eq!((mod_revisions(&caught_up), revision(&caught_up)), (vec![3, 4], 4));
         let mut present = member.watch().await;
-        present.create(client::WatchCreateRequest { start_revision: 4, ..one("a") }).await;
+        present.create(client::WatchCreateRequest { start_revision: 4, ..single_key("a") }).await;
         let mut future = member.watch().await;
-        let created = future.create(client::WatchCreateRequest { start_revision: 6, ..one("a") }).await;
+        let created = future.create(client::WatchCreateRequest { start_revision: 6, ..single_key("a") }).await;
         assert_eq!(revision(&created), 4);
         for value in ["4", "5", "6"] {
             member.put("a", value);
@@ -207,111 +207,111 @@ mod tests {
 
     #[tokio::test]
     async fn auto_assigned_watch_ids_skip_client_chosen_ids() {
-        let member = Member::usual().await;
-        let mut watching = member.watch().await;
-        assert_eq!(watching.create(client::WatchCreateRequest { watch_id: 1, ..one("a") }).await.watch_id, 1);
-        assert_eq!(watching.create(one("a")).await.watch_id, 0);
-        assert_eq!(watching.create(one("a")).await.watch_id, 2);
-        let refused = watching.create(client::WatchCreateRequest { watch_id: 2, ..one("a") }).await;
+        let member = TestMember::with_defaults().await;
+        let mut stream = member.watch().await;
+        assert_eq!(stream.create(client::WatchCreateRequest { watch_id: 1, ..single_key("a") }).await.watch_id, 1);
+        assert_eq!(stream.create(single_key("a")).await.watch_id, 0);
+        assert_eq!(stream.create(single_key("a")).await.watch_id, 2);
+        let refused = stream.create(client::WatchCreateRequest { watch_id: 2, ..single_key("a") }).await;
         assert_eq!((refused.watch_id, refused.canceled), (-1, true));
         assert_eq!(refused.cancel_reason, "mvcc: duplicate watch ID provided on the WatchStream");
         member.put("a", "1");
         let mut ids = BTreeSet::new();
         while ids.len() < 3 {
-            assert!(ids.insert(watching.next().await.watch_id));
+            assert!(ids.insert(stream.next().await.watch_id));
         }
         assert_eq!(ids, BTreeSet::from([0, 1, 2]));
     }
 
     #[tokio::test]
     async fn invalid_watch_is_canceled_without_closing_stream() {
-        let member = Member::usual().await;
+        let member = TestMember::with_defaults().await;
         member.put("a", "1");
-        let mut watching = member.watch().await;
+        let mut stream = member.watch().await;
         let cases = [
             (
-                client::WatchCreateRequest { start_revision: -1, ..one("a") },
+                client::WatchCreateRequest { start_revision: -1, ..single_key("a") },
                 "etcdserver: mvcc: required revision has been compacted",
             ),
-            (client::WatchCreateRequest { range_end: b"a"[..].into(), ..one("b") }, "mvcc: watcher range is empty"),
-            (client::WatchCreateRequest { range_end: b"b"[..].into(), ..one("b") }, "mvcc: watcher range is empty"),
-            (one("secret/1"), "rpc error: code = PermissionDenied desc = etcdserver: permission denied"),
+            (client::WatchCreateRequest { range_end: b"a"[..].into(), ..single_key("b") }, "mvcc: watcher range is empty"),
+            (client::WatchCreateRequest { range_end: b"b"[..].into(), ..single_key("b") }, "mvcc: watcher range is empty"),
+            (single_key("secret/1"), "rpc error: code = PermissionDenied desc = etcdserver: permission denied"),
         ];
         for (create, reason) in cases {
-            let reply = watching.create(create).await;
-            assert_eq!((reply.watch_id, reply.canceled, revision(&reply)), (-1, true, 2));
-            assert_eq!(reply.cancel_reason, reason);
+            let response = stream.create(create).await;
+            assert_eq!((response.watch_id, response.canceled, revision(&response)), (-1, true, 2));
+            assert_eq!(response.cancel_reason, reason);
         }
-        assert!(!watching.create(one("a")).await.canceled);
+        assert!(!stream.create(single_key("a")).await.canceled);
         assert_eq!(member.hub.counters().watchers(), 1);
     }
 
     #[tokio::test]
     async fn watcher_limits_apply_per_stream_and_per_member() {
         let options = store::Options { max_watchers_per_stream: 2, max_watchers: 3, ..Default::default() };
-        let member = Member::start(options, Options::default()).await;
+        let member = TestMember::start(options, Options::default()).await;
         let (mut one_stream, mut other) = (member.watch().await, member.watch().await);
-        one_stream.create(one("a")).await;
-        one_stream.create(one("a")).await;
-        assert!(one_stream.create(one("a")).await.cancel_reason.contains("this stream (limit 2)"));
-        other.create(one("a")).await;
-        assert!(other.create(one("a")).await.cancel_reason.contains("this member (limit 3)"));
+        one_stream.create(single_key("a")).await;
+        one_stream.create(single_key("a")).await;
+        assert!(one_stream.create(single_key("a")).await.cancel_reason.contains("this stream (limit 2)"));
+        other.create(single_key("a")).await;
+        assert!(other.create(single_key("a")).await.cancel_reason.contains("this member (limit 3)"));
         other.cancel(0).await;
         assert!(other.next().await.canceled);
-        assert!(!other.create(one("a")).await.canceled);
+        assert!(!other.create(single_key("a")).await.canceled);
     }
 
     #[tokio::test]
     async fn watch_at_compacted_revision_is_created_then_canceled() {
-        let member = Member::usual().await;
+        let member = TestMember::with_defaults().await;
         for value in ["1", "2", "3", "4"] {
             member.put("a", value);
         }
         member.store.compact(4);
-        let mut watching = member.watch().await;
-        let created = watching.create(client::WatchCreateRequest { start_revision: 3, ..one("a") }).await;
+        let mut stream = member.watch().await;
+        let created = stream.create(client::WatchCreateRequest { start_revision: 3, ..single_key("a") }).await;
         assert!(!created.canceled);
-        let canceled = watching.next().await;
+        let canceled = stream.next().await;
         assert_eq!((canceled.watch_id, canceled.canceled, canceled.created), (0, true, false));
         assert_eq!((canceled.compact_revision, revision(&canceled), &canceled.cancel_reason[..]), (4, 0, ""));
-        watching.create(client::WatchCreateRequest { start_revision: 4, prev_kv: true, ..one("a") }).await;
-        let reply = watching.next().await;
-        assert_eq!(mod_revisions(&reply), [4, 5]);
-        assert_eq!(reply.events[0].prev_kv, None, "revision 3 was compacted");
-        assert_eq!(reply.events[1].prev_kv.as_ref().unwrap().mod_revision, 4);
+        stream.create(client::WatchCreateRequest { start_revision: 4, prev_kv: true, ..single_key("a") }).await;
+        let response = stream.next().await;
+        assert_eq!(mod_revisions(&response), [4, 5]);
+        assert_eq!(response.events[0].prev_kv, None, "revision 3 was compacted");
+        assert_eq!(response.events[1].prev_kv.as_ref().unwrap().mod_revision, 4);
     }
 
     #[tokio::test]
     async fn cancel_is_acknowledged_once_and_stops_events() {
-        let member = Member::usual().await;
-        let mut watching = member.watch().await;
-        watching.create(one("a")).await;
-        watching.create(one("b")).await;
-        watching.cancel(7).await;
-        watching.cancel(0).await;
-        let reply = watching.next().await;
-        assert_eq!((reply.watch_id, reply.canceled, reply.created, &reply.cancel_reason[..]), (0, true, false, ""));
-        watching.cancel(0).await;
+        let member = TestMember::with_defaults().await;
+        let mut stream = member.watch().await;
+        stream.create(single_key("a")).await;
+        stream.create(single_key("b")).await;
+        stream.cancel(7).await;
+        stream.cancel(0).await;
+        let response = stream.next().await;
+        assert_eq!((response.watch_id, response.canceled, response.created, &response.cancel_reason[..]), (0, true, false, ""));
+        stream.cancel(0).await;
         member.put("a", "1");
         member.put("b", "1");
-        let reply = watching.next().await;
-        assert_eq!((reply.watch_id, mod_revisions(&reply)), (1, vec![3]));
+        let response = stream.next().await;
+        assert_eq!((response.watch_id, mod_revisions(&response)), (1, vec![3]));
     }
 
     #[tokio::test]
     async fn noput_and_nodelete_filters_drop_events() {
-        let member = Member::usual().await;
-        let mut watching = member.watch().await;
-        watching.create(client::WatchCreateRequest { filters: vec![FilterType::Noput.into()], ..everything() }).await;
-        watching
-            .create(client::WatchCreateRequest { filters: vec![FilterType::Nodelete.into()], ..everything() })
+        let member = TestMember::with_defaults().await;
+        let mut stream = member.watch().await;
+        stream.create(client::WatchCreateRequest { filters: vec![FilterType::Noput.into()], ..all_keys() }).await;
+        stream
+            .create(client::WatchCreateRequest { filters: vec![FilterType::Nodelete.into()], ..all_keys() })
             .await;
         member.put("a", "1");
         member.write(&[("a", None)]);
         let mut seen = Vec::new();
         while seen.len() < 2 {
-            let reply = watching.next().await;
-            seen.push((reply.watch_id, mod_revisions(&reply)));
+            let response = stream.next().await;
+            seen.push((response.watch_id, mod_revisions(&response)));
         }
         seen.sort();
         assert_eq!(seen, [(0, vec![3]), (1, vec![2])]);
@@ -320,141 +320,141 @@ mod tests {
     #[tokio::test]
     async fn revision_is_split_only_when_fragment_is_set() {
         let options = Options { max_request_bytes: 0, ..Options::default() };
-        let member = Member::start(store::Options::default(), options).await;
-        let mut watching = member.watch().await;
-        watching.create(everything()).await;
+        let member = TestMember::start(store::Options::default(), options).await;
+        let mut stream = member.watch().await;
+        stream.create(all_keys()).await;
         let mut fragmented = member.watch().await;
-        fragmented.create(client::WatchCreateRequest { fragment: true, ..everything() }).await;
+        fragmented.create(client::WatchCreateRequest { fragment: true, ..all_keys() }).await;
         let value = "v".repeat(200 << 10);
         let keys: Vec<String> = (0..7).map(|number| format!("k{number}")).collect();
         member.write(&keys.iter().map(|key| (&key[..], Some(&value[..]))).collect::<Vec<_>>());
-        let whole = watching.next().await;
+        let whole = stream.next().await;
         assert_eq!((whole.events.len(), whole.fragment), (7, false));
-        let mut pieces = vec![fragmented.next().await];
-        while pieces.last().unwrap().fragment {
-            pieces.push(fragmented.next().await);
+        let mut fragments = vec![fragmented.next().await];
+        while fragments.last().unwrap().fragment {
+            fragments.push(fragmented.next().await);
         }
-        assert_eq!(pieces.iter().map(|piece| piece.events.len()).collect::<Vec<_>>(), [2, 2, 2, 1]);
-        assert!(pieces.iter().all(|piece| revision(piece) == 2 && piece.watch_id == 0));
+        assert_eq!(fragments.iter().map(|fragment| fragment.events.len()).collect::<Vec<_>>(), [2, 2, 2, 1]);
+        assert!(fragments.iter().all(|fragment| revision(fragment) == 2 && fragment.watch_id == 0));
     }
 
     #[tokio::test]
     async fn progress_response_follows_all_earlier_events() {
-        let member = Member::usual().await;
-        let mut watching = member.watch().await;
-        watching.ask_progress().await;
-        watching.create(one("a")).await;
+        let member = TestMember::with_defaults().await;
+        let mut stream = member.watch().await;
+        stream.request_progress().await;
+        stream.create(single_key("a")).await;
         member.put("a", "1");
         member.put("b", "1");
-        watching.ask_progress().await;
-        assert_eq!(watching.revisions(2).await, [2]);
-        let reply = watching.next().await;
-        assert_eq!((reply.watch_id, revision(&reply), reply.events.len()), (-1, 3, 0));
-        assert!(!reply.created && !reply.canceled);
+        stream.request_progress().await;
+        assert_eq!(stream.revisions(2).await, [2]);
+        let response = stream.next().await;
+        assert_eq!((response.watch_id, revision(&response), response.events.len()), (-1, 3, 0));
+        assert!(!response.created && !response.canceled);
     }
 
     #[tokio::test]
     async fn progress_waits_until_all_readable_revisions_are_published() {
-        let member = Member::usual().await;
-        let mut watching = member.watch().await;
-        watching.create(one("a")).await;
+        let member = TestMember::with_defaults().await;
+        let mut stream = member.watch().await;
+        stream.create(single_key("a")).await;
         let unpublished = member.store.write(&[(b"a", Some(b"1"))]).unwrap();
-        watching.ask_progress().await;
-        watching.cancel(99).await;
-        let early = tokio::time::timeout(Duration::from_millis(50), watching.replies.message()).await;
+        stream.request_progress().await;
+        stream.cancel(99).await;
+        let early = tokio::time::timeout(Duration::from_millis(50), stream.responses.message()).await;
         assert!(early.is_err(), "nothing may be sent before revision 2 was published");
         member.hub.publish(vec![unpublished]);
-        assert_eq!(watching.revisions(2).await, [2]);
-        let reply = watching.next().await;
-        assert_eq!((reply.watch_id, revision(&reply)), (-1, 2));
+        assert_eq!(stream.revisions(2).await, [2]);
+        let response = stream.next().await;
+        assert_eq!((response.watch_id, revision(&response)), (-1, 2));
     }
 
     #[tokio::test]
     async fn progress_request_is_dropped_with_future_revision_watcher() {
-        let member = Member::usual().await;
-        let mut watching = member.watch().await;
-        watching.create(one("a")).await;
-        watching.create(client::WatchCreateRequest { start_revision: 3, ..one("b") }).await;
-        watching.ask_progress().await;
-        watching.cancel(0).await;
-        assert!(watching.next().await.canceled, "the progress request must be dropped");
+        let member = TestMember::with_defaults().await;
+        let mut stream = member.watch().await;
+        stream.create(single_key("a")).await;
+        stream.create(client::WatchCreateRequest { start_revision: 3, ..single_key("b") }).await;
+        stream.request_progress().await;
+        stream.cancel(0).await;
+        assert!(stream.next().await.canceled, "the progress request must be dropped");
         member.put("x", "1");
         member.put("x", "2");
-        watching.ask_progress().await;
-        let reply = watching.next().await;
-        assert_eq!((reply.watch_id, revision(&reply)), (-1, 3));
+        stream.request_progress().await;
+        let response = stream.next().await;
+        assert_eq!((response.watch_id, revision(&response)), (-1, 3));
     }
 
     #[tokio::test(start_paused = true)]
     async fn idle_watcher_gets_periodic_progress_notifications() {
         let options = Options { progress_interval: Duration::from_millis(100), ..Options::default() };
-        let member = Member::start(store::Options::default(), options).await;
-        let mut watching = member.watch().await;
-        watching.create(one("a")).await;
-        watching.create(client::WatchCreateRequest { progress_notify: true, ..one("a") }).await;
+        let member = TestMember::start(store::Options::default(), options).await;
+        let mut stream = member.watch().await;
+        stream.create(single_key("a")).await;
+        stream.create(client::WatchCreateRequest { progress_notify: true, ..single_key("a") }).await;
         member.put("b", "1");
-        let begun = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         for intervals in 1..=2 {
-            let reply = watching.next().await;
-            assert_eq!(begun.elapsed().as_millis() / 100, intervals);
-            assert_eq!((reply.watch_id, revision(&reply), reply.events.len()), (1, 2, 0));
+            let response = stream.next().await;
+            assert_eq!(started.elapsed().as_millis() / 100, intervals);
+            assert_eq!((response.watch_id, revision(&response), response.events.len()), (1, 2, 0));
         }
     }
 
     #[tokio::test]
     async fn slow_watcher_gets_all_events_after_ring_buffer_overflows() {
         let options = store::Options { ring_bytes: 100_000, ..Default::default() };
-        let member = Member::start(options, Options::default()).await;
-        let mut watching = member.watch().await;
-        watching.create(everything()).await;
+        let member = TestMember::start(options, Options::default()).await;
+        let mut stream = member.watch().await;
+        stream.create(all_keys()).await;
         let value = "v".repeat(10_000);
         for number in 0..300 {
             member.put(&format!("k{}", number % 10), &value);
             tokio::task::yield_now().await;
         }
         assert!(member.hub.ring_bytes() <= 100_000);
-        assert_eq!(watching.revisions(301).await, (2..=301).collect::<Vec<_>>());
+        assert_eq!(stream.revisions(301).await, (2..=301).collect::<Vec<_>>());
         assert_eq!(member.hub.counters().pending_events(), 0);
     }
 
     #[tokio::test]
     async fn half_closed_stream_keeps_its_watchers() {
-        let member = Member::usual().await;
-        let mut watching = member.watch().await;
-        watching.create(one("a")).await;
-        watching.requests = None;
+        let member = TestMember::with_defaults().await;
+        let mut stream = member.watch().await;
+        stream.create(single_key("a")).await;
+        stream.requests = None;
         member.put("a", "1");
-        assert_eq!(watching.revisions(2).await, [2]);
+        assert_eq!(stream.revisions(2).await, [2]);
     }
 
     #[tokio::test]
     async fn half_closed_stream_without_watchers_ends() {
-        let member = Member::usual().await;
-        let mut watching = member.watch().await;
-        watching.requests = None;
-        assert_eq!(watching.message().await.unwrap(), None);
+        let member = TestMember::with_defaults().await;
+        let mut stream = member.watch().await;
+        stream.requests = None;
+        assert_eq!(stream.message().await.unwrap(), None);
     }
 
     #[tokio::test]
     async fn client_disconnect_removes_its_watchers() {
-        let member = Member::usual().await;
-        let mut watching = member.watch().await;
-        watching.create(one("a")).await;
-        watching.create(everything()).await;
+        let member = TestMember::with_defaults().await;
+        let mut stream = member.watch().await;
+        stream.create(single_key("a")).await;
+        stream.create(all_keys()).await;
         assert_eq!((member.hub.counters().watchers(), member.hub.counters().streams()), (2, 1));
-        drop(watching);
-        member.until("the stream is gone", |counters| counters.streams() == 0).await;
+        drop(stream);
+        member.wait_until("the stream is gone", |counters| counters.streams() == 0).await;
         assert_eq!(member.hub.counters().watchers(), 0);
         member.put("a", "1");
     }
 
     #[tokio::test]
     async fn watch_streams_close_on_shutdown() {
-        let member = Member::usual().await;
-        let mut watching = member.watch().await;
-        watching.create(one("a")).await;
+        let member = TestMember::with_defaults().await;
+        let mut stream = member.watch().await;
+        stream.create(single_key("a")).await;
         member.shutdown.cancel();
-        let status = watching.message().await.unwrap_err();
+        let status = stream.message().await.unwrap_err();
         assert_eq!((status.code(), status.message()), (Code::Unavailable, "etcdserver: server stopped"));
         let refused = member.open(false).await.err().unwrap();
         assert_eq!(refused.message(), "etcdserver: server stopped");
@@ -463,29 +463,29 @@ mod tests {
     #[tokio::test]
     async fn require_leader_stream_fails_without_leader() {
         let options = Options { no_leader_timeout: Duration::from_millis(50), ..Options::default() };
-        let member = Member::start(store::Options::default(), options).await;
-        let mut watching = member.open(true).await.unwrap();
-        watching.create(one("a")).await;
-        let mut indifferent = member.watch().await;
-        indifferent.create(one("a")).await;
+        let member = TestMember::start(store::Options::default(), options).await;
+        let mut stream = member.open(true).await.unwrap();
+        stream.create(single_key("a")).await;
+        let mut plain_stream = member.watch().await;
+        plain_stream.create(single_key("a")).await;
         member.has_leader.send_replace(false);
-        let status = watching.message().await.unwrap_err();
+        let status = stream.message().await.unwrap_err();
         assert_eq!((status.code(), status.message()), (Code::Unavailable, "etcdserver: no leader"));
         assert_eq!(member.open(true).await.err().unwrap().message(), "etcdserver: no leader");
         member.put("a", "1");
-        assert_eq!(indifferent.revisions(2).await, [2]);
+        assert_eq!(plain_stream.revisions(2).await, [2]);
     }
 
     #[tokio::test]
     async fn watch_treats_empty_key_as_smallest_key() {
-        let member = Member::usual().await;
-        let mut watching = member.watch().await;
-        watching
+        let member = TestMember::with_defaults().await;
+        let mut stream = member.watch().await;
+        stream
             .create(client::WatchCreateRequest { key: Bytes::new(), range_end: b"b"[..].into(), ..Default::default() })
             .await;
         member.put("a", "1");
         member.put("b", "1");
         member.put("a", "2");
-        assert_eq!(watching.revisions(4).await, [2, 4]);
+        assert_eq!(stream.revisions(4).await, [2, 4]);
     }
 }

@@ -15,10 +15,10 @@ use quorate_store::watch::{Batch, Cursor, Filters, Interest, Range, Refusal};
 use tokio::time::{Instant, Sleep};
 use tonic::{Status, Streaming};
 
-use super::pace::Pace;
+use super::send_timer::SendTimer;
 use super::service::Shared;
-use super::{Caller, reply};
-use crate::client::unreadable;
+use super::{StreamContext, responses};
+use crate::client::decode_error;
 
 /// gRPC overhead allowed on top of `--max-request-bytes`, as in etcd.
 const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
@@ -26,22 +26,22 @@ const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Session {
     shared: Arc<Shared>,
-    caller: Caller,
+    caller: StreamContext,
     cursor: Cursor,
     /// `None` once the client has half-closed the stream. Its watchers stay active.
     requests: Option<Streaming<pb::WatchRequest>>,
     /// Responses waiting to be sent. Only refilled when empty, so it holds the output of at most one cursor step.
-    replies: VecDeque<pb::WatchResponse>,
+    responses: VecDeque<pb::WatchResponse>,
     /// Revision of a progress request. The response is sent after all events up to this revision.
     progress_target: Option<i64>,
     /// Timer for periodic progress messages; present if a watcher has requested them.
-    tick: Option<Tick>,
+    progress_timer: Option<ProgressTimer>,
     end: Pin<Box<dyn Future<Output = Status> + Send>>,
     ended: bool,
-    pace: Pace,
+    send_timer: SendTimer,
 }
 
-struct Tick {
+struct ProgressTimer {
     interval: Duration,
     sleep: Pin<Box<Sleep>>,
 }
@@ -49,23 +49,23 @@ struct Tick {
 impl Session {
     pub(super) fn new(
         shared: Arc<Shared>,
-        caller: Caller,
+        caller: StreamContext,
         cursor: Cursor,
         requests: Streaming<pb::WatchRequest>,
         end: Pin<Box<dyn Future<Output = Status> + Send>>,
-        pace: Pace,
+        send_timer: SendTimer,
     ) -> Self {
         Self {
             shared,
             caller,
             cursor,
             requests: Some(requests),
-            replies: VecDeque::new(),
+            responses: VecDeque::new(),
             progress_target: None,
-            tick: None,
+            progress_timer: None,
             end,
             ended: false,
-            pace,
+            send_timer,
         }
     }
 
@@ -74,26 +74,26 @@ impl Session {
         if self.ended {
             return None;
         }
-        self.pace.end();
-        let reply = self.reply().await.transpose();
-        if let Some(Ok(reply)) = &reply {
-            self.pace.begin(reply);
+        self.send_timer.stop();
+        let response = self.next_response().await.transpose();
+        if let Some(Ok(response)) = &response {
+            self.send_timer.start(response);
         }
-        self.ended = !matches!(reply, Some(Ok(_)));
-        reply
+        self.ended = !matches!(response, Some(Ok(_)));
+        response
     }
 
-    async fn reply(&mut self) -> Result<Option<pb::WatchResponse>, Status> {
+    async fn next_response(&mut self) -> Result<Option<pb::WatchResponse>, Status> {
         loop {
-            if let Some(reply) = self.replies.pop_front() {
-                self.cursor.hub().counters().add_pending_events(-(reply.events.len() as i64));
-                return Ok(Some(reply));
+            if let Some(response) = self.responses.pop_front() {
+                self.cursor.hub().counters().add_pending_events(-(response.events.len() as i64));
+                return Ok(Some(response));
             }
-            if self.answer_progress() || self.send_due_progress() {
+            if self.send_requested_progress() || self.send_due_progress() {
                 continue;
             }
             if self.cursor.has_work() {
-                self.work().await?;
+                self.step().await?;
             } else if self.requests.is_none() && self.cursor.is_empty() {
                 return Ok(None);
             } else {
@@ -103,7 +103,7 @@ impl Session {
     }
 
     /// Advances the cursor by one step. Before that, it handles a request if one has arrived.
-    async fn work(&mut self) -> Result<(), Status> {
+    async fn step(&mut self) -> Result<(), Status> {
         if self.progress_target.is_none()
             && let Some(request) = next_request(&mut self.requests).now_or_never()
         {
@@ -122,7 +122,7 @@ impl Session {
             Status::unavailable(format!("etcdserver: {error}"))
         })?;
         self.queue(batches);
-        if self.replies.is_empty() {
+        if self.responses.is_empty() {
             tokio::task::yield_now().await;
         }
         Ok(())
@@ -142,8 +142,8 @@ impl Session {
             request = next_request(&mut self.requests), if self.progress_target.is_none() => self.handle(request?).await,
             () = self.cursor.woken() => {}
             () = async {
-                match &mut self.tick {
-                    Some(tick) => tick.sleep.as_mut().await,
+                match &mut self.progress_timer {
+                    Some(timer) => timer.sleep.as_mut().await,
                     None => std::future::pending().await,
                 }
             } => {}
@@ -154,10 +154,10 @@ impl Session {
     fn queue(&mut self, batches: Vec<Batch>) {
         let limit_bytes = self.shared.options.max_request_bytes + MESSAGE_OVERHEAD_BYTES;
         for batch in batches {
-            let replies = reply::batch(&self.shared.header, batch, limit_bytes);
-            let events: usize = replies.iter().map(|reply| reply.events.len()).sum();
+            let responses = responses::batch(&self.shared.header, batch, limit_bytes);
+            let events: usize = responses.iter().map(|response| response.events.len()).sum();
             self.cursor.hub().counters().add_pending_events(events as i64);
-            self.replies.extend(replies);
+            self.responses.extend(responses);
         }
     }
 
@@ -171,7 +171,7 @@ impl Session {
             Some(RequestUnion::CancelRequest(cancel)) => {
                 if self.cursor.cancel(cancel.watch_id) {
                     let revision = self.cursor.hub().revision();
-                    self.replies.push_back(reply::canceled(&self.shared.header, cancel.watch_id, revision));
+                    self.responses.push_back(responses::canceled(&self.shared.header, cancel.watch_id, revision));
                 }
             }
             // Use the newest revision that the store can return. A client may have read it, and wait for progress to reach it.
@@ -183,35 +183,35 @@ impl Session {
     }
 
     async fn create(&mut self, create: pb::WatchCreateRequest) {
-        let reply = match self.admit(create).await {
+        let response = match self.validate(create).await {
             Ok((watch_id, interest)) => {
-                if interest.progress_notify && self.tick.is_none() {
-                    self.tick = Some(Tick::new(self.shared.options.progress_interval));
+                if interest.progress_notify && self.progress_timer.is_none() {
+                    self.progress_timer = Some(ProgressTimer::new(self.shared.options.progress_interval));
                 }
                 match self.cursor.watch(watch_id, interest) {
-                    Ok(created) => reply::created(&self.shared.header, created.watch_id, created.revision),
-                    Err(refusal) => self.refusal(&refusal),
+                    Ok(created) => responses::created(&self.shared.header, created.watch_id, created.revision),
+                    Err(refusal) => self.reject(&refusal),
                 }
             }
-            Err(reason) => reply::refused(&self.shared.header, self.cursor.hub().revision(), reason),
+            Err(reason) => responses::refused(&self.shared.header, self.cursor.hub().revision(), reason),
         };
-        self.replies.push_back(reply);
+        self.responses.push_back(response);
     }
 
-    fn refusal(&self, refusal: &Refusal) -> pb::WatchResponse {
+    fn reject(&self, refusal: &Refusal) -> pb::WatchResponse {
         if *refusal != Refusal::DuplicateId {
             tracing::warn!(%refusal, "refusing a watcher");
         }
-        reply::refused(&self.shared.header, self.cursor.hub().revision(), refusal.to_string())
+        responses::refused(&self.shared.header, self.cursor.hub().revision(), refusal.to_string())
     }
 
     /// Checks a request in etcd's order. The error is the cancel reason for the watcher.
-    async fn admit(&mut self, create: pb::WatchCreateRequest) -> Result<(i64, Interest), String> {
+    async fn validate(&mut self, create: pb::WatchCreateRequest) -> Result<(i64, Interest), String> {
         if create.start_revision < 0 {
             return Err("etcdserver: mvcc: required revision has been compacted".to_owned());
         }
         let key = if create.key.is_empty() { Bytes::from_static(&[0]) } else { create.key };
-        let allowed = self.shared.access.check(&self.caller, &key, &create.range_end).await;
+        let allowed = self.shared.authorizer.check(&self.caller, &key, &create.range_end).await;
         allowed.map_err(|status| go_status::describe(&status))?;
         let Some(range) = Range::from_request(key, create.range_end) else {
             return Err("mvcc: watcher range is empty".to_owned());
@@ -230,33 +230,33 @@ impl Session {
 
     /// Responds to a progress request after all events up to its revision were sent. The request is dropped without a response if the
     /// stream has no watchers, or if one of them lags or starts in the future.
-    fn answer_progress(&mut self) -> bool {
+    fn send_requested_progress(&mut self) -> bool {
         let Some(target) = self.progress_target else { return false };
         if self.cursor.position() < target {
             return false;
         }
         self.progress_target = None;
         let Some(revision) = self.cursor.progress() else { return false };
-        self.replies.push_back(reply::progress(&self.shared.header, reply::NO_WATCHER, revision));
+        self.responses.push_back(responses::progress(&self.shared.header, responses::NO_WATCHER, revision));
         true
     }
 
     /// Sends periodic progress messages if they are due.
     fn send_due_progress(&mut self) -> bool {
-        let Some(tick) = &mut self.tick else { return false };
+        let Some(timer) = &mut self.progress_timer else { return false };
         let now = Instant::now();
-        if now < tick.sleep.deadline() {
+        if now < timer.sleep.deadline() {
             return false;
         }
-        tick.sleep.as_mut().reset(now + tick.interval);
+        timer.sleep.as_mut().reset(now + timer.interval);
         let due = self.cursor.tick();
         let revision = self.cursor.position();
-        self.replies.extend(due.into_iter().map(|id| reply::progress(&self.shared.header, id, revision)));
-        !self.replies.is_empty()
+        self.responses.extend(due.into_iter().map(|id| responses::progress(&self.shared.header, id, revision)));
+        !self.responses.is_empty()
     }
 }
 
-impl Tick {
+impl ProgressTimer {
     fn new(interval: Duration) -> Self {
         let interval = interval.max(MIN_PROGRESS_INTERVAL);
         // Add jitter, so that the streams of a restarted client aren't all notified at the same time.
@@ -267,14 +267,14 @@ impl Tick {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        let pending: usize = self.replies.iter().map(|reply| reply.events.len()).sum();
+        let pending: usize = self.responses.iter().map(|response| response.events.len()).sum();
         self.cursor.hub().counters().add_pending_events(-(pending as i64));
     }
 }
 
 async fn next_request(requests: &mut Option<Streaming<pb::WatchRequest>>) -> Result<Option<pb::WatchRequest>, Status> {
     match requests {
-        Some(requests) => requests.message().await.map_err(unreadable::request),
+        Some(requests) => requests.message().await.map_err(decode_error::map_status),
         None => std::future::pending().await,
     }
 }

@@ -16,14 +16,14 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Request, Status, Streaming};
 
-use super::{Access, Caller, Options, Service};
+use super::{Authorizer, StreamContext, Options, Service};
 
 /// Access rule that refuses to watch keys that begin with `secret`.
 struct NoSecrets;
 
 #[tonic::async_trait]
-impl Access for NoSecrets {
-    async fn check(&self, _: &Caller, key: &[u8], _: &[u8]) -> Result<(), Status> {
+impl Authorizer for NoSecrets {
+    async fn check(&self, _: &StreamContext, key: &[u8], _: &[u8]) -> Result<(), Status> {
         if key.starts_with(b"secret") {
             Err(Status::permission_denied("etcdserver: permission denied"))
         } else {
@@ -32,7 +32,7 @@ impl Access for NoSecrets {
     }
 }
 
-pub(super) struct Member {
+pub(super) struct TestMember {
     pub(super) store: Arc<MemoryHistory>,
     pub(super) hub: Hub,
     pub(super) has_leader: watch::Sender<bool>,
@@ -40,7 +40,7 @@ pub(super) struct Member {
     channel: Channel,
 }
 
-impl Member {
+impl TestMember {
     pub(super) async fn start(hub_options: store::Options, options: Options) -> Self {
         let store = Arc::new(MemoryHistory::default());
         let hub = Hub::new(hub_options, 1);
@@ -56,19 +56,19 @@ impl Member {
             shutdown.clone(),
             options,
         );
-        let (near, far) = tokio::io::duplex(1 << 16);
-        let connections = tokio_stream::iter([Ok::<_, std::io::Error>(far)]);
+        let (client_io, server_io) = tokio::io::duplex(1 << 16);
+        let connections = tokio_stream::iter([Ok::<_, std::io::Error>(server_io)]);
         tokio::spawn(Server::builder().add_service(WatchServer::new(service)).serve_with_incoming(connections));
-        let mut near = Some(near);
+        let mut client_io = Some(client_io);
         let connect = tower::service_fn(move |_| {
-            let near = near.take();
-            async move { near.map(TokioIo::new).ok_or_else(|| std::io::Error::other("one connection only")) }
+            let client_io = client_io.take();
+            async move { client_io.map(TokioIo::new).ok_or_else(|| std::io::Error::other("one connection only")) }
         });
         let channel = Endpoint::from_static("http://member").connect_with_connector(connect).await.unwrap();
         Self { store, hub, has_leader, shutdown, channel }
     }
 
-    pub(super) async fn usual() -> Self {
+    pub(super) async fn with_defaults() -> Self {
         Self::start(store::Options::default(), Options::default()).await
     }
 
@@ -81,21 +81,21 @@ impl Member {
         self.write(&[(key, Some(value))]);
     }
 
-    pub(super) async fn open(&self, needs_leader: bool) -> Result<Watching, Status> {
+    pub(super) async fn open(&self, needs_leader: bool) -> Result<TestStream, Status> {
         let (requests, receiver) = mpsc::channel(16);
         let mut request = Request::new(ReceiverStream::new(receiver));
         if needs_leader {
             request.metadata_mut().insert("hasleader", "true".parse().unwrap());
         }
-        let replies = WatchClient::new(self.channel.clone()).watch(request).await?.into_inner();
-        Ok(Watching { requests: Some(requests), replies })
+        let responses = WatchClient::new(self.channel.clone()).watch(request).await?.into_inner();
+        Ok(TestStream { requests: Some(requests), responses })
     }
 
-    pub(super) async fn watch(&self) -> Watching {
+    pub(super) async fn watch(&self) -> TestStream {
         self.open(false).await.unwrap()
     }
 
-    pub(super) async fn until(&self, what: &str, condition: impl Fn(&store::Counters) -> bool) {
+    pub(super) async fn wait_until(&self, what: &str, condition: impl Fn(&store::Counters) -> bool) {
         for _ in 0..1000 {
             if condition(self.hub.counters()) {
                 return;
@@ -106,12 +106,12 @@ impl Member {
     }
 }
 
-pub(super) struct Watching {
+pub(super) struct TestStream {
     pub(super) requests: Option<mpsc::Sender<client::WatchRequest>>,
-    pub(super) replies: Streaming<client::WatchResponse>,
+    pub(super) responses: Streaming<client::WatchResponse>,
 }
 
-impl Watching {
+impl TestStream {
     pub(super) async fn send(&self, request: RequestUnion) {
         let request = client::WatchRequest { request_union: Some(request) };
         self.requests.as_ref().unwrap().send(request).await.unwrap();
@@ -119,21 +119,21 @@ impl Watching {
 
     pub(super) async fn create(&mut self, create: client::WatchCreateRequest) -> client::WatchResponse {
         self.send(RequestUnion::CreateRequest(create)).await;
-        let reply = self.next().await;
-        assert!(reply.created && reply.events.is_empty());
-        reply
+        let response = self.next().await;
+        assert!(response.created && response.events.is_empty());
+        response
     }
 
     pub(super) async fn cancel(&self, watch_id: i64) {
         self.send(RequestUnion::CancelRequest(client::WatchCancelRequest { watch_id })).await;
     }
 
-    pub(super) async fn ask_progress(&self) {
+    pub(super) async fn request_progress(&self) {
         self.send(RequestUnion::ProgressRequest(client::WatchProgressRequest {})).await;
     }
 
     pub(super) async fn message(&mut self) -> Result<Option<client::WatchResponse>, Status> {
-        let message = tokio::time::timeout(Duration::from_secs(20), self.replies.message()).await;
+        let message = tokio::time::timeout(Duration::from_secs(20), self.responses.message()).await;
         message.expect("a message in time")
     }
 
@@ -150,18 +150,18 @@ impl Watching {
     }
 }
 
-pub(super) fn revision(reply: &client::WatchResponse) -> i64 {
-    reply.header.as_ref().unwrap().revision
+pub(super) fn revision(response: &client::WatchResponse) -> i64 {
+    response.header.as_ref().unwrap().revision
 }
 
-pub(super) fn mod_revisions(reply: &client::WatchResponse) -> Vec<i64> {
-    reply.events.iter().map(|event| event.kv.as_ref().unwrap().mod_revision).collect()
+pub(super) fn mod_revisions(response: &client::WatchResponse) -> Vec<i64> {
+    response.events.iter().map(|event| event.kv.as_ref().unwrap().mod_revision).collect()
 }
 
-pub(super) fn one(key: &'static str) -> client::WatchCreateRequest {
+pub(super) fn single_key(key: &'static str) -> client::WatchCreateRequest {
     client::WatchCreateRequest { key: key.into(), ..Default::default() }
 }
 
-pub(super) fn everything() -> client::WatchCreateRequest {
+pub(super) fn all_keys() -> client::WatchCreateRequest {
     client::WatchCreateRequest { key: b"\0"[..].into(), range_end: b"\0"[..].into(), ..Default::default() }
 }

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures::{Stream, stream};
-use quorate_api::client::watch::pieces;
+use quorate_api::client::watch::into_fragments;
 use quorate_api::status;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::watch_request::RequestUnion;
@@ -226,7 +226,7 @@ impl Session {
                 }
                 let whole = pb::WatchResponse { events, ..self.message(id) };
                 match fragment {
-                    true => self.replies.extend(pieces(whole, FRAGMENT_BYTES)),
+                    true => self.replies.extend(into_fragments(whole, FRAGMENT_BYTES)),
                     false => self.replies.push_back(whole),
                 }
             }

@@ -15,11 +15,11 @@ use http::HeaderMap;
 use http_body::{Body, Frame};
 use quorate_machine::threads;
 pub use reader::Reader;
-use sections::{Reply, Sections};
+use sections::{KvResponse, Sections};
 use tokio::runtime::Handle;
 use tonic::{Response, Status};
 
-use crate::turns;
+use crate::coop;
 
 /// Responses with more key-value data than this are encoded frame by frame.
 const LARGE_BYTES: usize = 256 << 10;
@@ -28,40 +28,40 @@ const FRAME_BYTES: usize = 64 << 10;
 /// Size of the header before a gRPC message: one byte for compression, and four for the length.
 const GRPC_HEADER_BYTES: usize = 5;
 /// Largest message that Go's clients accept by default. etcd's servers don't send larger ones, either.
-const MESSAGE_LIMIT_BYTES: usize = i32::MAX as usize;
+const MAX_MESSAGE_BYTES: usize = i32::MAX as usize;
 /// Responses with more key-value pairs than this are sized and dropped on a blocking thread, because both are slow.
 const MANY_PAIRS: usize = 10_000;
 
-/// Wraps a message in a tonic response. A large message is moved into the extensions for [`unfold`], leaving an empty
+/// Wraps a message in a tonic response. A large message is moved into the extensions for [`stream_body`], leaving an empty
 /// placeholder.
-pub async fn answer<R: Reply>(reply: R) -> Result<Response<R>, Status> {
-    if reply.pairs() <= MANY_PAIRS {
-        return prepare(reply);
+pub async fn respond<R: KvResponse>(response: R) -> Result<Response<R>, Status> {
+    if response.pairs() <= MANY_PAIRS {
+        return prepare(response);
     }
-    threads::spawn_blocking(|| prepare(reply)).await.map_err(|error| Status::internal(error.to_string()))?
+    threads::spawn_blocking(|| prepare(response)).await.map_err(|error| Status::internal(error.to_string()))?
 }
 
-fn prepare<R: Reply>(reply: R) -> Result<Response<R>, Status> {
-    if reply.pair_bytes() <= LARGE_BYTES {
-        return Ok(Response::new(reply));
+fn prepare<R: KvResponse>(response: R) -> Result<Response<R>, Status> {
+    if response.pair_bytes() <= LARGE_BYTES {
+        return Ok(Response::new(response));
     }
-    let sections = reply.into_sections();
+    let sections = response.into_sections();
     let bytes = sections.bytes();
-    if bytes > MESSAGE_LIMIT_BYTES {
+    if bytes > MAX_MESSAGE_BYTES {
         return Err(Status::resource_exhausted(format!(
-            "grpc: trying to send message larger than max ({bytes} vs. {MESSAGE_LIMIT_BYTES})"
+            "grpc: trying to send message larger than max ({bytes} vs. {MAX_MESSAGE_BYTES})"
         )));
     }
-    let mut answer = Response::new(R::default());
-    answer.extensions_mut().insert(Large(sections));
-    Ok(answer)
+    let mut response = Response::new(R::default());
+    response.extensions_mut().insert(LargeMessage(sections));
+    Ok(response)
 }
 
 /// If the extensions hold a large message, replaces the body with one that encodes it incrementally.
-pub fn unfold(response: http::Response<tonic::body::Body>) -> http::Response<tonic::body::Body> {
+pub fn stream_body(response: http::Response<tonic::body::Body>) -> http::Response<tonic::body::Body> {
     let (mut head, body) = response.into_parts();
-    let body = match head.extensions.remove::<Large>() {
-        Some(Large(sections)) => tonic::body::Body::new(Frames::new(sections)),
+    let body = match head.extensions.remove::<LargeMessage>() {
+        Some(LargeMessage(sections)) => tonic::body::Body::new(Frames::new(sections)),
         None => body,
     };
     http::Response::from_parts(head, body)
@@ -70,19 +70,19 @@ pub fn unfold(response: http::Response<tonic::body::Body>) -> http::Response<ton
 /// Request extension that marks an in-process caller, which takes a large message directly from the response
 /// extensions.
 #[derive(Clone)]
-pub struct Inside;
+pub struct InProcess;
 
 /// Response extension that holds a large message. tonic requires extensions to be `Clone`, but the server never clones
 /// it.
 #[derive(Clone)]
-pub struct Large(Sections);
+pub struct LargeMessage(Sections);
 
-impl Large {
+impl LargeMessage {
     pub fn bytes(&self) -> usize {
         self.0.bytes()
     }
 
-    pub fn read(self) -> Reader {
+    pub fn into_reader(self) -> Reader {
         Reader::new(self.0)
     }
 }
@@ -92,7 +92,7 @@ struct Frames {
     next: BytesMut,
     sections: Sections,
     /// Whether to yield to other tasks before the next frame.
-    others_wait: bool,
+    should_yield: bool,
     ended: bool,
 }
 
@@ -101,7 +101,7 @@ impl Frames {
         let mut next = BytesMut::with_capacity(GRPC_HEADER_BYTES + FRAME_BYTES);
         next.put_u8(0);
         next.put_u32(sections.bytes() as u32);
-        Self { next, sections, others_wait: false, ended: false }
+        Self { next, sections, should_yield: false, ended: false }
     }
 }
 
@@ -113,10 +113,10 @@ impl Body for Frames {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Self::Data>, Self::Error>>> {
-        if std::mem::take(&mut self.others_wait) {
-            return turns::give(cx);
+        if std::mem::take(&mut self.should_yield) {
+            return coop::poll_yield(cx);
         }
-        self.others_wait = true;
+        self.should_yield = true;
         let mut frame = std::mem::take(&mut self.next);
         self.sections.encode(&mut frame, FRAME_BYTES);
         if !frame.is_empty() {
@@ -170,9 +170,9 @@ mod tests {
         pb::RangeResponse { header: header(), kvs, more: true, count: 1 << 40 }
     }
 
-    async fn check<R: Reply + PartialEq + std::fmt::Debug>(whole: R) {
-        let large = answer(whole.clone()).await.unwrap().extensions_mut().remove::<Large>().unwrap();
-        assert_eq!(R::decode(large.clone().read()).unwrap(), whole);
+    async fn check<R: KvResponse + PartialEq + std::fmt::Debug>(original: R) {
+        let large = respond(original.clone()).await.unwrap().extensions_mut().remove::<LargeMessage>().unwrap();
+        assert_eq!(R::decode(large.clone().into_reader()).unwrap(), original);
         let mut frames = Frames::new(large.0);
         let (mut count, mut message, mut trailers) = (0, BytesMut::new(), HeaderMap::new());
         while let Some(frame) = frames.frame().await {
@@ -186,7 +186,7 @@ mod tests {
         }
         assert!(count > 1);
         assert_eq!(message[..5], [[0].as_slice(), &((message.len() - 5) as u32).to_be_bytes()].concat());
-        assert_eq!(R::decode(message.freeze().slice(5..)).unwrap(), whole);
+        assert_eq!(R::decode(message.freeze().slice(5..)).unwrap(), original);
         assert_eq!(trailers["grpc-status"], "0");
     }
 
@@ -223,6 +223,6 @@ mod tests {
     #[tokio::test]
     async fn small_response_is_passed_through() {
         let small = range(pairs(10, 100));
-        assert_eq!(answer(small.clone()).await.unwrap().into_inner(), small);
+        assert_eq!(respond(small.clone()).await.unwrap().into_inner(), small);
     }
 }

@@ -12,21 +12,21 @@ use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::response_op::Response as Op;
 
 /// Response message that may contain many or large key-value pairs.
-pub trait Reply: Message + Clone + Default + 'static {
-    /// Calls `look` with each list of key-value pairs in the message.
-    fn show(&self, look: &mut dyn FnMut(&[EncodedKeyValue]));
+pub trait KvResponse: Message + Clone + Default + 'static {
+    /// Calls `visit` with each list of key-value pairs in the message.
+    fn visit_kvs(&self, visit: &mut dyn FnMut(&[EncodedKeyValue]));
 
     fn into_sections(self) -> Sections;
 
     fn pairs(&self) -> usize {
         let mut count = 0;
-        self.show(&mut |pairs| count += pairs.len());
+        self.visit_kvs(&mut |pairs| count += pairs.len());
         count
     }
 
     fn pair_bytes(&self) -> usize {
         let mut bytes = 0;
-        self.show(&mut |pairs| bytes += pairs.iter().map(|pair| pair.as_bytes().len()).sum::<usize>());
+        self.visit_kvs(&mut |pairs| bytes += pairs.iter().map(|pair| pair.as_bytes().len()).sum::<usize>());
         bytes
     }
 }
@@ -46,7 +46,7 @@ enum Section {
 }
 
 impl Sections {
-    fn of(message: &impl Message) -> Self {
+    fn from_message(message: &impl Message) -> Self {
         Self::encoded(message.encode_to_vec())
     }
 
@@ -64,10 +64,10 @@ impl Sections {
         let mut start = Vec::new();
         encode_key(tag, WireType::LengthDelimited, &mut start);
         encode_varint(self.bytes as u64, &mut start);
-        Self::encoded(start).and(self)
+        Self::encoded(start).chain(self)
     }
 
-    fn and(mut self, other: Self) -> Self {
+    fn chain(mut self, other: Self) -> Self {
         self.bytes += other.bytes;
         for section in other.sections {
             match (self.sections.back_mut(), section) {
@@ -123,47 +123,47 @@ fn field_bytes(tag: u32, pair: &EncodedKeyValue) -> usize {
 
 // Protobuf allows any order of fields. The pairs come after all other fields.
 
-impl Reply for pb::RangeResponse {
-    fn show(&self, look: &mut dyn FnMut(&[EncodedKeyValue])) {
-        look(&self.kvs);
+impl KvResponse for pb::RangeResponse {
+    fn visit_kvs(&self, visit: &mut dyn FnMut(&[EncodedKeyValue])) {
+        visit(&self.kvs);
     }
 
     fn into_sections(mut self) -> Sections {
         let pairs = std::mem::take(&mut self.kvs);
-        Sections::of(&self).and(Sections::fields(2, pairs))
+        Sections::from_message(&self).chain(Sections::fields(2, pairs))
     }
 }
 
-impl Reply for pb::PutResponse {
-    fn show(&self, look: &mut dyn FnMut(&[EncodedKeyValue])) {
-        look(self.prev_kv.as_slice());
+impl KvResponse for pb::PutResponse {
+    fn visit_kvs(&self, visit: &mut dyn FnMut(&[EncodedKeyValue])) {
+        visit(self.prev_kv.as_slice());
     }
 
     fn into_sections(mut self) -> Sections {
         let pair = self.prev_kv.take();
-        Sections::of(&self).and(Sections::fields(2, pair.into_iter().collect()))
+        Sections::from_message(&self).chain(Sections::fields(2, pair.into_iter().collect()))
     }
 }
 
-impl Reply for pb::DeleteRangeResponse {
-    fn show(&self, look: &mut dyn FnMut(&[EncodedKeyValue])) {
-        look(&self.prev_kvs);
+impl KvResponse for pb::DeleteRangeResponse {
+    fn visit_kvs(&self, visit: &mut dyn FnMut(&[EncodedKeyValue])) {
+        visit(&self.prev_kvs);
     }
 
     fn into_sections(mut self) -> Sections {
         let pairs = std::mem::take(&mut self.prev_kvs);
-        Sections::of(&self).and(Sections::fields(3, pairs))
+        Sections::from_message(&self).chain(Sections::fields(3, pairs))
     }
 }
 
-impl Reply for pb::TxnResponse {
-    fn show(&self, look: &mut dyn FnMut(&[EncodedKeyValue])) {
+impl KvResponse for pb::TxnResponse {
+    fn visit_kvs(&self, visit: &mut dyn FnMut(&[EncodedKeyValue])) {
         for operation in &self.responses {
             match &operation.response {
-                Some(Op::ResponseRange(reply)) => reply.show(look),
-                Some(Op::ResponsePut(reply)) => reply.show(look),
-                Some(Op::ResponseDeleteRange(reply)) => reply.show(look),
-                Some(Op::ResponseTxn(reply)) => reply.show(look),
+                Some(Op::ResponseRange(response)) => response.visit_kvs(visit),
+                Some(Op::ResponsePut(response)) => response.visit_kvs(visit),
+                Some(Op::ResponseDeleteRange(response)) => response.visit_kvs(visit),
+                Some(Op::ResponseTxn(response)) => response.visit_kvs(visit),
                 None => {}
             }
         }
@@ -171,15 +171,15 @@ impl Reply for pb::TxnResponse {
 
     fn into_sections(mut self) -> Sections {
         let operations = std::mem::take(&mut self.responses);
-        operations.into_iter().fold(Sections::of(&self), |before, operation| {
+        operations.into_iter().fold(Sections::from_message(&self), |before, operation| {
             let operation = match operation.response {
-                Some(Op::ResponseRange(reply)) => reply.into_sections().into_field(1),
-                Some(Op::ResponsePut(reply)) => reply.into_sections().into_field(2),
-                Some(Op::ResponseDeleteRange(reply)) => reply.into_sections().into_field(3),
-                Some(Op::ResponseTxn(reply)) => reply.into_sections().into_field(4),
+                Some(Op::ResponseRange(response)) => response.into_sections().into_field(1),
+                Some(Op::ResponsePut(response)) => response.into_sections().into_field(2),
+                Some(Op::ResponseDeleteRange(response)) => response.into_sections().into_field(3),
+                Some(Op::ResponseTxn(response)) => response.into_sections().into_field(4),
                 None => Sections::default(),
             };
-            before.and(operation.into_field(3))
+            before.chain(operation.into_field(3))
         })
     }
 }

@@ -13,19 +13,19 @@ use quorate_telemetry::metrics::Metrics;
 use tonic::Status;
 
 /// Keys are truncated to this length in log lines.
-const SHOWN_KEY_BYTES: usize = 256;
+const MAX_LOGGED_KEY_BYTES: usize = 256;
 
 /// Records read latency and logs slow reads. Cheap to clone.
 #[derive(Clone)]
-pub struct Reads {
+pub struct ReadTimer {
     metrics: Arc<Metrics>,
     /// Reads that take longer are logged.
-    slow: Duration,
+    slow_threshold: Duration,
 }
 
-impl Reads {
-    pub fn new(metrics: Arc<Metrics>, slow: Duration) -> Self {
-        Self { metrics, slow }
+impl ReadTimer {
+    pub fn new(metrics: Arc<Metrics>, slow_threshold: Duration) -> Self {
+        Self { metrics, slow_threshold }
     }
 
     /// Times a read end to end. The two closures are only called if it is slow, to format the request and response for
@@ -37,21 +37,21 @@ impl Reads {
         operation: Operation,
         read: Pin<&mut impl Future<Output = Result<T, Status>>>,
         describe: impl FnOnce() -> String,
-        describe_answer: impl FnOnce(&T) -> String,
+        describe_response: impl FnOnce(&T) -> String,
     ) -> Result<T, Status> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let outcome = read.await;
-        let took = begun.elapsed();
+        let took = started.elapsed();
         self.metrics.server.request_duration.observe(operation, outcome.is_ok(), took);
-        if took > self.slow {
+        if took > self.slow_threshold {
             self.metrics.server.slow_apply.inc();
             let prefix = if operation == Operation::Range { "read-only range " } else { "read-only txn " };
             tracing::warn!(
                 took = ?took,
-                "expected-duration" = ?self.slow,
+                "expected-duration" = ?self.slow_threshold,
                 prefix,
                 request = describe(),
-                response = outcome.as_ref().map_or_else(|_| String::new(), describe_answer),
+                response = outcome.as_ref().map_or_else(|_| String::new(), describe_response),
                 error = outcome.as_ref().err().map(Status::message),
                 "apply request took too long"
             );
@@ -60,19 +60,19 @@ impl Reads {
     }
 
     /// Times only the store access of a range request.
-    pub async fn in_store<T>(&self, read: Pin<&mut impl Future<Output = Result<T, Status>>>) -> Result<T, Status> {
-        let begun = Instant::now();
+    pub async fn time_store_read<T>(&self, read: Pin<&mut impl Future<Output = Result<T, Status>>>) -> Result<T, Status> {
+        let started = Instant::now();
         let outcome = read.await;
-        self.metrics.server.range_duration.observe(Operation::Range, outcome.is_ok(), begun.elapsed());
+        self.metrics.server.range_duration.observe(Operation::Range, outcome.is_ok(), started.elapsed());
         outcome
     }
 }
 
 /// Describes a range for a log line.
 pub fn describe_range(request: &pb::RangeRequest) -> String {
-    let mut text = format!("key:{}", shown(&request.key));
+    let mut text = format!("key:{}", format_key(&request.key));
     if !request.range_end.is_empty() {
-        let _ = write!(text, " range_end:{}", shown(&request.range_end));
+        let _ = write!(text, " range_end:{}", format_key(&request.range_end));
     }
     for (name, number) in [("limit", request.limit), ("revision", request.revision)] {
         if number != 0 {
@@ -94,12 +94,12 @@ pub fn describe_txn(request: &pb::TxnRequest) -> impl FnOnce() -> String + use<>
 }
 
 /// Describes the response to a range for a log line.
-pub fn describe_ranged(response: &pb::RangeResponse) -> String {
+pub fn describe_range_response(response: &pb::RangeResponse) -> String {
     format!("range_response_count:{} size:{}", response.kvs.len(), response.encoded_len())
 }
 
 /// Describes the response to a read-only transaction for a log line.
-pub fn describe_read(response: &pb::TxnResponse) -> String {
+pub fn describe_txn_response(response: &pb::TxnResponse) -> String {
     let counts = response.responses.iter().filter_map(|op| match &op.response {
         Some(Response::ResponseRange(range)) => Some(format!("range_response_count:{}", range.kvs.len())),
         _ => None,
@@ -107,10 +107,10 @@ pub fn describe_read(response: &pb::TxnResponse) -> String {
     format!("responses:<{}> size:{}", counts.collect::<Vec<_>>().join(" "), response.encoded_len())
 }
 
-fn shown(key: &[u8]) -> String {
-    let shown = &key[..key.len().min(SHOWN_KEY_BYTES)];
-    let cut = if shown.len() < key.len() { "..." } else { "" };
-    format!("\"{}{cut}\"", shown.escape_ascii())
+fn format_key(key: &[u8]) -> String {
+    let prefix = &key[..key.len().min(MAX_LOGGED_KEY_BYTES)];
+    let ellipsis = if prefix.len() < key.len() { "..." } else { "" };
+    format!("\"{}{ellipsis}\"", prefix.escape_ascii())
 }
 
 #[cfg(test)]
@@ -137,18 +137,18 @@ mod tests {
     #[test]
     fn responses_are_logged_by_count_and_size_like_etcd() {
         let range = pb::RangeResponse { kvs: vec![EncodedKeyValue::default(); 2], count: 2, ..Default::default() };
-        assert_eq!(describe_ranged(&range), "range_response_count:2 size:6");
+        assert_eq!(describe_range_response(&range), "range_response_count:2 size:6");
         let responses = vec![pb::ResponseOp { response: Some(Response::ResponseRange(range)) }; 2];
-        let answer = pb::TxnResponse { responses, ..Default::default() };
-        assert_eq!(describe_read(&answer), "responses:<range_response_count:2 range_response_count:2> size:20");
+        let response = pb::TxnResponse { responses, ..Default::default() };
+        assert_eq!(describe_txn_response(&response), "responses:<range_response_count:2 range_response_count:2> size:20");
     }
 
     #[tokio::test]
     async fn slow_read_is_logged_like_etcd() {
         let capture = Capture::begin();
-        let reads = Reads::new(Arc::new(Metrics::new(false)), Duration::ZERO);
+        let reads = ReadTimer::new(Arc::new(Metrics::new(false)), Duration::ZERO);
         let read = pin!(async { Ok(7) });
-        reads.timed(Operation::Range, read, || "key".to_owned(), |answer| format!("size:{answer}")).await.unwrap();
+        reads.timed(Operation::Range, read, || "key".to_owned(), |response| format!("size:{response}")).await.unwrap();
         let refused = pin!(async { Err::<(), _>(Status::internal("no")) });
         reads.timed(Operation::ReadonlyTxn, refused, String::new, |_| String::new()).await.unwrap_err();
         let lines = capture.lines();

@@ -14,34 +14,34 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 /// Tracks an in-flight RPC. Unknown methods have no metrics.
-pub struct Counted {
+pub struct RpcTracker {
     rpc: Option<Arc<Rpc>>,
     started: Instant,
     /// Unary calls that take longer are logged.
-    slow: Duration,
+    slow_threshold: Duration,
     /// `None` if the call isn't traced.
     span: Option<Call>,
 }
 
-impl Counted {
-    pub fn start(rpc: Option<&Arc<Rpc>>, slow: Duration, span: Option<Call>) -> Self {
+impl RpcTracker {
+    pub fn start(rpc: Option<&Arc<Rpc>>, slow_threshold: Duration, span: Option<Call>) -> Self {
         if let Some(rpc) = rpc {
             rpc.started.inc();
             rpc.msg_received.inc();
         }
-        Self { rpc: rpc.cloned(), started: Instant::now(), slow, span }
+        Self { rpc: rpc.cloned(), started: Instant::now(), slow_threshold, span }
     }
 
     /// Records that the call has ended with this code.
-    pub fn handled(&self, code: Code) {
+    pub fn finish(&self, code: Code) {
         if let Some(rpc) = &self.rpc {
             if code == Code::Ok {
                 rpc.msg_sent.inc();
             }
             let took = self.started.elapsed();
             rpc.handled(code as i32, took);
-            if took > self.slow && !rpc.streams {
-                warn_of_slow(rpc, took, code);
+            if took > self.slow_threshold && !rpc.streams {
+                log_slow_request(rpc, took, code);
             }
         }
         if let Some(span) = &self.span {
@@ -50,19 +50,19 @@ impl Counted {
     }
 
     /// Handles the response headers. A unary RPC is recorded as finished now, a streaming RPC when its body ends.
-    pub fn answered(self, response: Response<Body>) -> Response<Body> {
+    pub fn on_response(self, response: Response<Body>) -> Response<Body> {
         // A failed call has its status in the headers. A stream that has started has its status in the trailers.
         let failed = status(response.headers());
         if failed.is_none() && self.rpc.as_ref().is_some_and(|rpc| rpc.streams) {
-            return response.map(|body| Body::new(Streamed { body, call: Some(self) }));
+            return response.map(|body| Body::new(TrackedBody { body, call: Some(self) }));
         }
-        self.handled(failed.unwrap_or(Code::Ok));
+        self.finish(failed.unwrap_or(Code::Ok));
         response
     }
 }
 
 /// Logs a slow call like etcd, but without the request.
-fn warn_of_slow(rpc: &Rpc, took: Duration, code: Code) {
+fn log_slow_request(rpc: &Rpc, took: Duration, code: Code) {
     let started = jiff::Timestamp::now().saturating_sub(took).unwrap_or_default();
     tracing::warn!(
         "start time" = %started,
@@ -79,12 +79,12 @@ fn status(headers: &HeaderMap) -> Option<Code> {
 
 /// Response body of a streaming RPC. Records the status in the trailers, or `Cancelled` if the client disconnects
 /// first.
-struct Streamed {
+struct TrackedBody {
     body: Body,
-    call: Option<Counted>,
+    call: Option<RpcTracker>,
 }
 
-impl http_body::Body for Streamed {
+impl http_body::Body for TrackedBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -94,7 +94,7 @@ impl http_body::Body for Streamed {
             && let Some(trailers) = frame.trailers_ref()
             && let Some(call) = self.call.take()
         {
-            call.handled(status(trailers).unwrap_or(Code::Ok));
+            call.finish(status(trailers).unwrap_or(Code::Ok));
         }
         frame
     }
@@ -108,10 +108,10 @@ impl http_body::Body for Streamed {
     }
 }
 
-impl Drop for Streamed {
+impl Drop for TrackedBody {
     fn drop(&mut self) {
         if let Some(call) = self.call.take() {
-            call.handled(Code::Cancelled);
+            call.finish(Code::Cancelled);
         }
     }
 }
@@ -137,8 +137,8 @@ mod tests {
     fn stream_counts_as_cancelled_when_client_disconnects() {
         let metrics = Metrics::new(false);
         let open = http_body_util::StreamBody::new(futures::stream::pending::<Result<Frame<Bytes>, Status>>());
-        let counted = Counted::start(metrics.rpcs.get(WATCH), Duration::MAX, None);
-        let response = counted.answered(Response::new(Body::new(open)));
+        let tracker = RpcTracker::start(metrics.rpcs.get(WATCH), Duration::MAX, None);
+        let response = tracker.on_response(Response::new(Body::new(open)));
         assert!(!handled(&metrics, "OK") && !handled(&metrics, "Canceled"));
         drop(response);
         assert!(handled(&metrics, "Canceled"));
@@ -151,8 +151,8 @@ mod tests {
         Status::unavailable("gone").add_header(&mut trailers).unwrap();
         let body = http_body_util::Empty::<Bytes>::new().with_trailers(std::future::ready(Some(Ok(trailers))));
         let response = Response::new(Body::new(body));
-        let answered = Counted::start(metrics.rpcs.get(WATCH), Duration::MAX, None).answered(response);
-        answered.into_body().collect().await.unwrap();
+        let tracked = RpcTracker::start(metrics.rpcs.get(WATCH), Duration::MAX, None).on_response(response);
+        tracked.into_body().collect().await.unwrap();
         assert!(handled(&metrics, "Unavailable") && !handled(&metrics, "Canceled"));
     }
 }

@@ -13,17 +13,17 @@ use tokio::time::Sleep;
 
 /// Stream whose reads time out unless the client sends an empty line in time. Both HTTP/1.1 request headers and the
 /// HTTP/2 preface end with one.
-pub(crate) struct Opening<S> {
+pub(crate) struct FirstRequestTimeout<S> {
     stream: S,
     /// `None` once the empty line has arrived.
-    time_left: Option<Pin<Box<Sleep>>>,
+    timer: Option<Pin<Box<Sleep>>>,
     /// Whether the client has sent nothing since the last end of a line.
     is_at_line_start: bool,
 }
 
-impl<S> Opening<S> {
-    pub(crate) fn new(stream: S, limit: Duration) -> Self {
-        Self { stream, time_left: Some(Box::pin(tokio::time::sleep(limit))), is_at_line_start: false }
+impl<S> FirstRequestTimeout<S> {
+    pub(crate) fn new(stream: S, timeout: Duration) -> Self {
+        Self { stream, timer: Some(Box::pin(tokio::time::sleep(timeout))), is_at_line_start: false }
     }
 
     /// Returns true if these bytes complete an empty line.
@@ -39,22 +39,22 @@ impl<S> Opening<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Opening<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for FirstRequestTimeout<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buf);
-        let Some(time_left) = &mut self.time_left else { return read };
+        let Some(timer) = &mut self.timer else { return read };
         if read.is_pending() {
-            return time_left.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()));
+            return timer.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()));
         }
         if self.complete_empty_line(&buf.filled()[before..]) {
-            self.time_left = None;
+            self.timer = None;
         }
         read
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Opening<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for FirstRequestTimeout<S> {
     quorate_tls::forward_writes!(stream);
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -68,17 +68,17 @@ mod tests {
 
     use super::*;
 
-    const LIMIT: Duration = Duration::from_millis(50);
+    const TIMEOUT: Duration = Duration::from_millis(50);
 
     /// Returns true if the connection times out after the client sends `sent` and goes idle.
-    async fn ends(sent: &str) -> bool {
+    async fn times_out(sent: &str) -> bool {
         let (mut client, server) = tokio::io::duplex(1 << 10);
-        let mut server = Opening::new(server, LIMIT);
+        let mut server = FirstRequestTimeout::new(server, TIMEOUT);
         client.write_all(sent.as_bytes()).await.unwrap();
         let mut received = vec![0; sent.len()];
         server.read_exact(&mut received).await.unwrap();
         assert_eq!(received, sent.as_bytes());
-        match tokio::time::timeout(3 * LIMIT, server.read_u8()).await {
+        match tokio::time::timeout(3 * TIMEOUT, server.read_u8()).await {
             Ok(read) => read.unwrap_err().kind() == io::ErrorKind::TimedOut,
             Err(_) => false,
         }
@@ -87,14 +87,14 @@ mod tests {
     #[tokio::test]
     async fn connection_times_out_without_complete_request() {
         for sent in ["", "GET", "GET / HTTP/1.1\r\n", "GET / HTTP/1.1\r\nHost: a\r\n"] {
-            assert!(ends(sent).await, "{sent:?}");
+            assert!(times_out(sent).await, "{sent:?}");
         }
     }
 
     #[tokio::test]
     async fn connection_may_idle_after_first_request() {
         for sent in ["GET / HTTP/1.1\r\nHost: a\r\n\r\n", "GET / HTTP/1.1\n\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"] {
-            assert!(!ends(sent).await, "{sent:?}");
+            assert!(!times_out(sent).await, "{sent:?}");
         }
     }
 }

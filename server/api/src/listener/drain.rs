@@ -11,19 +11,19 @@ use bytes::{Buf, Bytes};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 
-const MOST_BYTES: usize = 256 << 10;
-const MOST_TIME: Duration = Duration::from_secs(5);
+const MAX_DRAIN_BYTES: usize = 256 << 10;
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Body of a request. If it is dropped before its end, the rest is read in the background.
-pub struct Read<B: Body<Data = Bytes> + Send + Unpin + 'static>(Option<B>);
+pub struct DrainOnDrop<B: Body<Data = Bytes> + Send + Unpin + 'static>(Option<B>);
 
-impl<B: Body<Data = Bytes> + Send + Unpin> Read<B> {
+impl<B: Body<Data = Bytes> + Send + Unpin> DrainOnDrop<B> {
     pub fn new(body: B) -> Self {
         Self(Some(body))
     }
 }
 
-impl<B: Body<Data = Bytes> + Send + Unpin> Body for Read<B> {
+impl<B: Body<Data = Bytes> + Send + Unpin> Body for DrainOnDrop<B> {
     type Data = Bytes;
     type Error = B::Error;
 
@@ -45,13 +45,13 @@ impl<B: Body<Data = Bytes> + Send + Unpin> Body for Read<B> {
     }
 }
 
-impl<B: Body<Data = Bytes> + Send + Unpin> Drop for Read<B> {
+impl<B: Body<Data = Bytes> + Send + Unpin> Drop for DrainOnDrop<B> {
     fn drop(&mut self) {
         let Some(mut body) = self.0.take().filter(|body| !body.is_end_stream()) else { return };
         // Without a runtime, the connection is gone too, so there is nothing to drain.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        runtime.spawn(tokio::time::timeout(MOST_TIME, async move {
-            let mut left = MOST_BYTES;
+        runtime.spawn(tokio::time::timeout(DRAIN_TIMEOUT, async move {
+            let mut left = MAX_DRAIN_BYTES;
             while let Some(Ok(frame)) = body.frame().await {
                 let bytes = frame.data_ref().map_or(0, Buf::remaining);
                 match left.checked_sub(bytes) {
@@ -71,35 +71,35 @@ mod tests {
     use super::*;
 
     /// Returns how many chunks of 64 KiB are read from a body whose reader drops it after `first` chunks.
-    async fn taken(first: usize, pieces: usize) -> usize {
+    async fn chunks_consumed(first: usize, chunks: usize) -> usize {
         let (sender, receiver) = mpsc::channel(1);
         let stream = tokio_stream::wrappers::ReceiverStream::new(receiver);
-        let frames = stream.map(|piece: Bytes| Ok::<_, std::convert::Infallible>(Frame::data(piece)));
-        let mut body = Read::new(http_body_util::StreamBody::new(frames));
+        let frames = stream.map(|chunk: Bytes| Ok::<_, std::convert::Infallible>(Frame::data(chunk)));
+        let mut body = DrainOnDrop::new(http_body_util::StreamBody::new(frames));
         let reader = async move {
             for _ in 0..first {
                 body.frame().await.unwrap().unwrap();
             }
         };
         let writer = async move {
-            let mut taken = 0;
+            let mut consumed = 0;
             // The count includes one chunk that the channel buffers, even if it is never read.
-            while taken < pieces && sender.send(Bytes::from(vec![0; 64 << 10])).await.is_ok() {
-                taken += 1;
+            while consumed < chunks && sender.send(Bytes::from(vec![0; 64 << 10])).await.is_ok() {
+                consumed += 1;
             }
-            taken
+            consumed
         };
         tokio::join!(reader, writer).1
     }
 
     #[tokio::test]
     async fn dropped_request_body_is_drained() {
-        assert_eq!(taken(0, 4).await, 4);
-        assert_eq!(taken(2, 4).await, 4);
+        assert_eq!(chunks_consumed(0, 4).await, 4);
+        assert_eq!(chunks_consumed(2, 4).await, 4);
     }
 
     #[tokio::test]
     async fn draining_stops_at_byte_limit() {
-        assert!(taken(0, 1000).await < 10);
+        assert!(chunks_consumed(0, 1000).await < 10);
     }
 }

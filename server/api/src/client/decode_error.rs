@@ -8,25 +8,25 @@ use tonic::{Code, Status};
 use crate::status::{Invalid, invalid};
 
 /// Maps the status of a trailers-only response, which is how tonic rejects an undecodable unary request.
-pub fn response(response: Response<Body>) -> Response<Body> {
+pub fn map_response(response: Response<Body>) -> Response<Body> {
     let refused = Status::from_header_map(response.headers());
     // For a truncated message, etcd's gRPC library returns the decoder's error with the code `Unknown`.
-    match refused.and_then(|status| as_etcd(&status, Code::Unknown)) {
+    match refused.and_then(|status| to_etcd_status(&status, Code::Unknown)) {
         Some(status) => status.into_http(),
         None => response,
     }
 }
 
 /// Converts the error that ends a stream because the next request can't be decoded.
-pub fn request(status: Status) -> Status {
-    as_etcd(&status, Code::Internal).unwrap_or(status)
+pub fn map_status(status: Status) -> Status {
+    to_etcd_status(&status, Code::Internal).unwrap_or(status)
 }
 
-/// Returns etcd's status for a decoding error, or `None` for any other status. `too_short` is the code for a truncated message.
-fn as_etcd(status: &Status, too_short: Code) -> Option<Status> {
+/// Returns etcd's status for a decoding error, or `None` for any other status. `truncated_code` is the code for a truncated message.
+fn to_etcd_status(status: &Status, truncated_code: Code) -> Option<Status> {
     let text = status.message();
     if text == "Unexpected EOF decoding stream." {
-        return Some(Status::new(too_short, "unexpected EOF"));
+        return Some(Status::new(truncated_code, "unexpected EOF"));
     }
     // The transactions are nested too deeply for the decoder. etcd can decode them, but refuses them because of the number of
     // operations.

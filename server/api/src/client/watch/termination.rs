@@ -16,7 +16,7 @@ pub(super) fn no_leader() -> Status {
 
 /// Waits until the stream must close, and returns its final status. `has_leader` is `Some` if the client requires a
 /// leader.
-pub(super) async fn ending(
+pub(super) async fn wait(
     shutdown: CancellationToken,
     has_leader: Option<watch::Receiver<bool>>,
     no_leader_timeout: Duration,
@@ -41,8 +41,8 @@ async fn leader_lost(mut has_leader: watch::Receiver<bool>, timeout: Duration) {
             // The sender was dropped because the member is stopping. `shutdown` ends the stream.
             return std::future::pending().await;
         }
-        let back = async { has_leader.wait_for(|has_leader| *has_leader).await.is_ok() };
-        match tokio::time::timeout(timeout, back).await {
+        let regained = async { has_leader.wait_for(|has_leader| *has_leader).await.is_ok() };
+        match tokio::time::timeout(timeout, regained).await {
             Err(_elapsed) => return,
             Ok(true) => {}
             Ok(false) => return std::future::pending().await,
@@ -62,7 +62,7 @@ mod tests {
     #[tokio::test]
     async fn require_leader_stream_closes_after_no_leader_timeout() {
         let (leader, has_leader) = watch::channel(true);
-        let mut end = Box::pin(ending(CancellationToken::new(), Some(has_leader), TIMEOUT));
+        let mut end = Box::pin(wait(CancellationToken::new(), Some(has_leader), TIMEOUT));
         assert!(timeout(TIMEOUT * 2, &mut end).await.is_err());
         leader.send_replace(false);
         assert!(poll!(&mut end).is_pending());
@@ -77,7 +77,7 @@ mod tests {
     #[tokio::test]
     async fn stream_without_require_leader_closes_only_on_shutdown() {
         let shutdown = CancellationToken::new();
-        let mut end = Box::pin(ending(shutdown.clone(), None, TIMEOUT));
+        let mut end = Box::pin(wait(shutdown.clone(), None, TIMEOUT));
         assert!(timeout(TIMEOUT * 2, &mut end).await.is_err());
         shutdown.cancel();
         assert_eq!(end.await.message(), stopped().message());

@@ -28,7 +28,7 @@ pub async fn check(names: &SubjectAltNames, remote: IpAddr) -> Result<(), String
         }
     }
     match quorate_dns::reverse_lookup(remote).await {
-        Ok(found) if found.iter().any(|found| names.dns.iter().any(|name| is_covered(found, name))) => return Ok(()),
+        Ok(found) if found.iter().any(|found| names.dns.iter().any(|name| matches_san(found, name))) => return Ok(()),
         Ok(_) => {}
         Err(error) => failures.push(error.to_string()),
     }
@@ -40,7 +40,7 @@ pub async fn check(names: &SubjectAltNames, remote: IpAddr) -> Result<(), String
 }
 
 /// Returns true if a reverse DNS name matches a DNS SAN. As in etcd, a wildcard matches any number of labels here.
-fn is_covered(found: &str, name: &str) -> bool {
+fn matches_san(found: &str, name: &str) -> bool {
     let (found, name) = (found.trim_end_matches('.').to_ascii_lowercase(), name.to_ascii_lowercase());
     match name.strip_prefix('*') {
         Some(suffix) if suffix.starts_with('.') => found.len() > suffix.len() && found.ends_with(suffix),
@@ -76,7 +76,7 @@ mod tests {
             ("a.example.com.", "*.example.com"),
             ("a.b.example.com", "*.example.com"),
         ] {
-            assert!(is_covered(found, name), "{found} {name}");
+            assert!(matches_san(found, name), "{found} {name}");
         }
         for (found, name) in [
             ("example.com", "*.example.com"),
@@ -84,7 +84,7 @@ mod tests {
             ("m1.example.com", "example.com"),
             ("a", "*"),
         ] {
-            assert!(!is_covered(found, name), "{found} {name}");
+            assert!(!matches_san(found, name), "{found} {name}");
         }
     }
 }

@@ -7,32 +7,32 @@ use quorate_proto::served::mvccpb::Event;
 use quorate_proto::served::mvccpb::event::EventType;
 use quorate_store::watch::{Batch, Delivery, Kind};
 
-use super::Header;
+use super::HeaderFn;
 
 /// Watcher id in messages that don't belong to an existing watcher.
 pub(super) const NO_WATCHER: i64 = -1;
 
 /// Returns a progress notification for one watcher or for the whole stream.
-pub(super) fn progress(header: &Header, watch_id: i64, revision: i64) -> pb::WatchResponse {
+pub(super) fn progress(header: &HeaderFn, watch_id: i64, revision: i64) -> pb::WatchResponse {
     pb::WatchResponse { header: Some(header(revision)), watch_id, ..Default::default() }
 }
 
-pub(super) fn created(header: &Header, watch_id: i64, revision: i64) -> pb::WatchResponse {
+pub(super) fn created(header: &HeaderFn, watch_id: i64, revision: i64) -> pb::WatchResponse {
     pb::WatchResponse { created: true, ..progress(header, watch_id, revision) }
 }
 
 /// Returns the message for a watcher that was refused.
-pub(super) fn refused(header: &Header, revision: i64, reason: String) -> pb::WatchResponse {
+pub(super) fn refused(header: &HeaderFn, revision: i64, reason: String) -> pb::WatchResponse {
     pb::WatchResponse { canceled: true, cancel_reason: reason, ..created(header, NO_WATCHER, revision) }
 }
 
-pub(super) fn canceled(header: &Header, watch_id: i64, revision: i64) -> pb::WatchResponse {
+pub(super) fn canceled(header: &HeaderFn, watch_id: i64, revision: i64) -> pb::WatchResponse {
     pb::WatchResponse { canceled: true, ..progress(header, watch_id, revision) }
 }
 
 /// Returns the messages for a batch. There is only one, unless the watcher accepts fragments and the batch reaches
 /// `limit_bytes`.
-pub(super) fn batch(header: &Header, batch: Batch, limit_bytes: usize) -> Vec<pb::WatchResponse> {
+pub(super) fn batch(header: &HeaderFn, batch: Batch, limit_bytes: usize) -> Vec<pb::WatchResponse> {
     match batch {
         // etcd's clients expect revision 0 here, and no reason.
         Batch::Compacted { watch_id, compact_revision } => {
@@ -40,8 +40,8 @@ pub(super) fn batch(header: &Header, batch: Batch, limit_bytes: usize) -> Vec<pb
         }
         Batch::Events { watch_id, revision, fragment, events } => {
             let events = events.iter().map(event).collect();
-            let whole = pb::WatchResponse { events, ..progress(header, watch_id, revision) };
-            if fragment { pieces(whole, limit_bytes) } else { vec![whole] }
+            let response = pb::WatchResponse { events, ..progress(header, watch_id, revision) };
+            if fragment { into_fragments(response, limit_bytes) } else { vec![response] }
         }
     }
 }
@@ -61,27 +61,27 @@ fn event(delivery: &Delivery) -> Event {
 
 /// Splits a message into fragments of less than `limit_bytes`. Each fragment has at least one event, and all fragments except the last
 /// have `fragment` set.
-pub fn pieces(whole: pb::WatchResponse, limit_bytes: usize) -> Vec<pb::WatchResponse> {
-    if whole.events.len() < 2 || whole.encoded_len() < limit_bytes {
-        return vec![whole];
+pub fn into_fragments(response: pb::WatchResponse, limit_bytes: usize) -> Vec<pb::WatchResponse> {
+    if response.events.len() < 2 || response.encoded_len() < limit_bytes {
+        return vec![response];
     }
-    let head = pb::WatchResponse { events: Vec::new(), fragment: true, ..whole.clone() };
+    let head = pb::WatchResponse { events: Vec::new(), fragment: true, ..response.clone() };
     let head_bytes = head.encoded_len();
-    let mut pieces = Vec::new();
-    let mut piece = head.clone();
-    let mut piece_bytes = head_bytes;
-    for event in whole.events {
+    let mut fragments = Vec::new();
+    let mut current = head.clone();
+    let mut current_bytes = head_bytes;
+    for event in response.events {
         let event_bytes = field_bytes(event.encoded_len());
-        if !piece.events.is_empty() && piece_bytes + event_bytes >= limit_bytes {
-            pieces.push(std::mem::replace(&mut piece, head.clone()));
-            piece_bytes = head_bytes;
+        if !current.events.is_empty() && current_bytes + event_bytes >= limit_bytes {
+            fragments.push(std::mem::replace(&mut current, head.clone()));
+            current_bytes = head_bytes;
         }
-        piece.events.push(event);
-        piece_bytes += event_bytes;
+        current.events.push(event);
+        current_bytes += event_bytes;
     }
-    piece.fragment = false;
-    pieces.push(piece);
-    pieces
+    current.fragment = false;
+    fragments.push(current);
+    fragments
 }
 
 /// Returns the size of an event in the field `events`: a tag of one byte, the length, and the event itself.
@@ -106,30 +106,30 @@ mod tests {
 
     #[test]
     fn fragments_fit_limit_and_all_but_last_are_flagged() {
-        let whole = message(&[100, 300, 300, 5, 5, 290, 300]);
-        let pieces = pieces(whole.clone(), 650);
-        assert!(pieces.len() > 1);
-        for piece in &pieces {
-            assert!(piece.encoded_len() < 650);
-            assert_eq!((piece.header, piece.watch_id), (whole.header, 3));
+        let response = message(&[100, 300, 300, 5, 5, 290, 300]);
+        let fragments = into_fragments(response.clone(), 650);
+        assert!(fragments.len() > 1);
+        for current in &fragments {
+            assert!(current.encoded_len() < 650);
+            assert_eq!((current.header, current.watch_id), (response.header, 3));
         }
-        let flags: Vec<bool> = pieces.iter().map(|piece| piece.fragment).collect();
+        let flags: Vec<bool> = fragments.iter().map(|current| current.fragment).collect();
         assert!(flags[..flags.len() - 1].iter().all(|flag| *flag));
         assert!(!flags[flags.len() - 1]);
-        let events: Vec<_> = pieces.into_iter().flat_map(|piece| piece.events).collect();
-        assert_eq!(events, whole.events);
+        let events: Vec<_> = fragments.into_iter().flat_map(|current| current.events).collect();
+        assert_eq!(events, response.events);
     }
 
     #[test]
     fn oversized_event_gets_its_own_fragment() {
         let lengths: Vec<usize> =
-            pieces(message(&[900, 10, 900]), 100).iter().map(|piece| piece.events.len()).collect();
+            into_fragments(message(&[900, 10, 900]), 100).iter().map(|current| current.events.len()).collect();
         assert_eq!(lengths, [1, 1, 1]);
     }
 
     #[test]
     fn small_or_single_event_response_is_not_fragmented() {
-        assert_eq!(pieces(message(&[10, 10]), 650).len(), 1);
-        assert_eq!(pieces(message(&[1000]), 650).len(), 1);
+        assert_eq!(into_fragments(message(&[10, 10]), 650).len(), 1);
+        assert_eq!(into_fragments(message(&[1000]), 650).len(), 1);
     }
 }

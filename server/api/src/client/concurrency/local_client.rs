@@ -19,7 +19,7 @@ use tonic::{Extensions, Request, Status, Streaming};
 use crate::client::{kv, lease, watch};
 
 /// Services on which locks and elections are based.
-pub struct Inner {
+pub struct CoreServices {
     pub kv: kv::Service,
     pub lease: lease::Service,
     pub watch: watch::Service,
@@ -27,16 +27,16 @@ pub struct Inner {
 
 /// In-process client that acts with the original caller's credentials.
 #[derive(Clone)]
-pub(super) struct Caller {
-    inner: Arc<Inner>,
+pub(super) struct LocalClient {
+    services: Arc<CoreServices>,
     metadata: MetadataMap,
     extensions: Extensions,
 }
 
-impl Caller {
-    pub(super) fn of<T>(inner: &Arc<Inner>, request: Request<T>) -> (Self, T) {
+impl LocalClient {
+    pub(super) fn from_request<T>(services: &Arc<CoreServices>, request: Request<T>) -> (Self, T) {
         let (metadata, extensions, message) = request.into_parts();
-        (Self { inner: inner.clone(), metadata, extensions }, message)
+        (Self { services: services.clone(), metadata, extensions }, message)
     }
 
     fn request<T>(&self, message: T) -> Request<T> {
@@ -45,76 +45,76 @@ impl Caller {
 
     /// Executes a transaction. Use this for single reads, too: the KV service's `range` may return a large response in the extensions instead of the message.
     pub(super) async fn txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
-        self.inner.kv.execute(self.request(request)).await
+        self.services.kv.execute(self.request(request)).await
     }
 
     /// Executes a cleanup transaction as `root`, because the caller may have lost its permissions.
     pub(super) async fn txn_as_root(&self, request: pb::TxnRequest) -> Result<(), Status> {
-        self.inner.kv.execute_as_root(request).await
+        self.services.kv.execute_as_root(request).await
     }
 
     pub(super) async fn delete(&self, key: Bytes) -> Result<pb::DeleteRangeResponse, Status> {
         let request = pb::DeleteRangeRequest { key, ..Default::default() };
-        Ok(self.inner.kv.delete_range(self.request(request)).await?.into_inner())
+        Ok(self.services.kv.delete_range(self.request(request)).await?.into_inner())
     }
 
     pub(super) async fn grant(&self, ttl: i64) -> Result<i64, Status> {
         let request = pb::LeaseGrantRequest { ttl, id: 0 };
-        Ok(self.inner.lease.lease_grant(self.request(request)).await?.into_inner().id)
+        Ok(self.services.lease.lease_grant(self.request(request)).await?.into_inner().id)
     }
 
     pub(super) async fn revoke(&self, id: i64) -> Result<(), Status> {
-        self.inner.lease.lease_revoke(self.request(pb::LeaseRevokeRequest { id })).await?;
+        self.services.lease.lease_revoke(self.request(pb::LeaseRevokeRequest { id })).await?;
         Ok(())
     }
 
     /// Watches keys or ranges on a single stream.
-    pub(super) async fn watch(&self, creates: Vec<plain::WatchCreateRequest>) -> Result<Watching, Status> {
+    pub(super) async fn watch(&self, creates: Vec<plain::WatchCreateRequest>) -> Result<WatchStream, Status> {
         let creates = creates
             .into_iter()
             .map(|create| plain::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
         // Keep the request stream open. If it ended, the watch would end after the last watcher is cancelled.
         let requests = stream::iter(creates).chain(stream::pending());
-        let server = WatchServer::new(self.inner.watch.clone());
+        let server = WatchServer::new(self.services.watch.clone());
         let mut client = WatchClient::new(server).max_decoding_message_size(usize::MAX);
-        Ok(Watching { responses: client.watch(self.request(requests)).await?.into_inner() })
+        Ok(WatchStream { responses: client.watch(self.request(requests)).await?.into_inner() })
     }
 }
 
 /// Returns a request to watch for the deletion of a key.
-pub(super) fn deletion(key: Bytes, start_revision: i64) -> plain::WatchCreateRequest {
-    plain::WatchCreateRequest { filters: vec![FilterType::Noput.into()], ..changes(key, start_revision) }
+pub(super) fn watch_delete(key: Bytes, start_revision: i64) -> plain::WatchCreateRequest {
+    plain::WatchCreateRequest { filters: vec![FilterType::Noput.into()], ..watch_key(key, start_revision) }
 }
 
 /// Returns a request to watch for all changes of a key.
-pub(super) fn changes(key: Bytes, start_revision: i64) -> plain::WatchCreateRequest {
+pub(super) fn watch_key(key: Bytes, start_revision: i64) -> plain::WatchCreateRequest {
     plain::WatchCreateRequest { key, start_revision, ..Default::default() }
 }
 
 /// Open watch stream. Dropping it cancels the watch.
-pub(super) struct Watching {
+pub(super) struct WatchStream {
     responses: Streaming<plain::WatchResponse>,
 }
 
-pub(super) enum Seen {
+pub(super) enum WatchUpdate {
     Events(plain::WatchResponse),
     /// The start revision has been compacted, so the events after it are unknown.
     Compacted,
 }
 
-impl Watching {
-    pub(super) async fn next(&mut self) -> Result<Seen, Status> {
+impl WatchStream {
+    pub(super) async fn next(&mut self) -> Result<WatchUpdate, Status> {
         loop {
             let response = self.responses.message().await?;
             let response = response.ok_or_else(|| Status::unavailable("etcdserver: the watch has ended"))?;
             if response.compact_revision != 0 {
-                return Ok(Seen::Compacted);
+                return Ok(WatchUpdate::Compacted);
             }
             if response.canceled {
                 return Err(Status::failed_precondition(response.cancel_reason));
             }
             if !response.events.is_empty() {
-                return Ok(Seen::Events(response));
+                return Ok(WatchUpdate::Events(response));
             }
         }
     }

@@ -17,14 +17,14 @@ use crate::status;
 /// Number of letters before the dot in a simple token; etcd's value.
 const TOKEN_LETTERS: usize = 16;
 /// Maximum number of password checks per login. The check is retried if the auth revision changed while it ran.
-const ATTEMPTS: usize = 8;
+const MAX_LOGIN_ATTEMPTS: usize = 8;
 /// Interval between scans for expired simple tokens, as in etcd.
-const SWEEP: Duration = Duration::from_secs(1);
+const TOKEN_EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// Whether a caller without a token is identified by its client certificate.
-    pub by_certificate: bool,
+    pub client_cert_auth: bool,
     /// bcrypt cost, from 4 to 31.
     pub bcrypt_cost: u32,
     pub token: AuthToken,
@@ -33,9 +33,9 @@ pub struct Settings {
 }
 
 impl Settings {
-    pub fn of(config: &Config) -> Self {
+    pub fn from_config(config: &Config) -> Self {
         Self {
-            by_certificate: config.client_tls.client_cert_auth,
+            client_cert_auth: config.client_tls.client_cert_auth,
             bcrypt_cost: config.bcrypt_cost,
             token: config.auth_token.clone(),
             token_ttl: config.auth_token_ttl,
@@ -44,17 +44,17 @@ impl Settings {
 }
 
 /// Authenticates callers by token, password or client certificate.
-pub struct Authority {
+pub struct Authenticator {
     passwords: Passwords,
     /// Keys for JSON Web Tokens. `None` if simple tokens are used, which the store keeps.
     jwt: Option<Jwt>,
-    by_certificate: bool,
+    client_cert_auth: bool,
     token_ttl: Duration,
     /// Origin of the monotonic clock that expires simple tokens.
     started: Instant,
 }
 
-impl Authority {
+impl Authenticator {
     pub fn new(settings: &Settings) -> Result<Self, jwt::Error> {
         Ok(Self {
             passwords: Passwords::new(settings.bcrypt_cost),
@@ -62,15 +62,15 @@ impl Authority {
                 AuthToken::Simple => None,
                 AuthToken::Jwt(options) => Some(Jwt::new(options)?),
             },
-            by_certificate: settings.by_certificate,
+            client_cert_auth: settings.client_cert_auth,
             token_ttl: settings.token_ttl,
             started: Instant::now(),
         })
     }
 
     /// Returns true if callers are authenticated by the CN of their client certificate.
-    pub fn takes_certificates(&self, store: &Store) -> bool {
-        self.by_certificate && store.auth().enabled()
+    pub fn uses_cert_auth(&self, store: &Store) -> bool {
+        self.client_cert_auth && store.auth().enabled()
     }
 
     /// Identifies the caller. The result is anonymous if the call has no credentials, or if authentication is disabled.
@@ -88,7 +88,7 @@ impl Authority {
             let caller = match &self.jwt {
                 Some(jwt) => jwt.caller(token),
                 None => self
-                    .user_of(token, raft, store)
+                    .token_user(token, raft, store)
                     .await?
                     .map(|name| Caller { name, revision: store.auth().revision() }),
             };
@@ -98,16 +98,16 @@ impl Authority {
             });
         }
         match &credentials.common_name {
-            Some(name) if self.by_certificate => Ok(Caller { name: name.to_string(), revision: registry.revision() }),
+            Some(name) if self.client_cert_auth => Ok(Caller { name: name.to_string(), revision: registry.revision() }),
             Some(_) | None => Ok(Caller::default()),
         }
     }
 
-    async fn user_of(&self, token: &str, raft: &consensus::Handle, store: &Store) -> Result<Option<String>, Status> {
+    async fn token_user(&self, token: &str, raft: &consensus::Handle, store: &Store) -> Result<Option<String>, Status> {
         let find = || store.tokens().user(token, self.now_ms());
         let found = find();
-        let given_later = Tokens::index(token).is_some_and(|index| index > store.applied().index);
-        if found.is_some() || !given_later {
+        let is_unapplied = Tokens::index(token).is_some_and(|index| index > store.applied().index);
+        if found.is_some() || !is_unapplied {
             return Ok(found);
         }
         // The token is newer than this member's applied state. Wait until the member has caught up.
@@ -123,10 +123,10 @@ impl Authority {
         store: &Store,
     ) -> Result<String, Status> {
         let pb::AuthenticateRequest { name, password } = request;
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_LOGIN_ATTEMPTS {
             raft.read_barrier().await.map_err(status::raft)?;
             let registry = store.auth();
-            self.check(&name, &password, &registry).await?;
+            self.check_password(&name, &password, &registry).await?;
             if let Some(jwt) = &self.jwt {
                 return jwt.sign(&name, registry.revision()).ok_or_else(status::verify_only);
             }
@@ -147,7 +147,7 @@ impl Authority {
         Err(status::auth(Refusal::OldRevision))
     }
 
-    async fn check(&self, name: &str, password: &str, registry: &Registry) -> Result<(), Status> {
+    async fn check_password(&self, name: &str, password: &str, registry: &Registry) -> Result<(), Status> {
         if !registry.enabled() {
             return Err(status::auth(Refusal::NotEnabled));
         }
@@ -169,10 +169,10 @@ impl Authority {
     }
 
     /// Removes idle tokens at regular intervals. Never returns.
-    pub async fn sweep(&self, store: &Store) {
-        let mut looks = tokio::time::interval(SWEEP);
+    pub async fn expire_tokens(&self, store: &Store) {
+        let mut ticker = tokio::time::interval(TOKEN_EXPIRY_INTERVAL);
         loop {
-            looks.tick().await;
+            ticker.tick().await;
             if !store.tokens().is_empty() {
                 store.tokens().expire(self.now_ms(), self.token_ttl.as_millis() as u64);
             }

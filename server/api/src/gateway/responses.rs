@@ -6,7 +6,7 @@ use prost_reflect::DynamicMessage;
 use serde::Serialize;
 use tonic::{Code, Status};
 
-use super::json::Written;
+use super::json::AsJson;
 
 /// Line of a streaming response: a message, or the error that ends the stream.
 pub struct Line {
@@ -17,17 +17,17 @@ pub struct Line {
 #[derive(Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Envelope<'a> {
-    Result(Written<'a>),
-    Error(Failure<'a>),
+    Result(AsJson<'a>),
+    Error(ErrorBody<'a>),
 }
 
 #[derive(Serialize)]
-struct Failure<'a> {
+struct ErrorBody<'a> {
     code: i32,
     message: &'a str,
 }
 
-impl<'a> Failure<'a> {
+impl<'a> ErrorBody<'a> {
     fn new(status: &'a Status) -> Self {
         Self { code: status.code() as i32, message: status.message() }
     }
@@ -35,51 +35,51 @@ impl<'a> Failure<'a> {
 
 impl Line {
     pub fn result(message: &DynamicMessage) -> Self {
-        match serde_json::to_vec(&Envelope::Result(Written(message))) {
-            Ok(text) => Self::ended(text, Code::Ok),
-            Err(error) => Self::error(&not_written(&error)),
+        match serde_json::to_vec(&Envelope::Result(AsJson(message))) {
+            Ok(text) => Self::with_newline(text, Code::Ok),
+            Err(error) => Self::error(&serialize_error(&error)),
         }
     }
 
     pub fn error(status: &Status) -> Self {
-        Self::ended(text(&Envelope::Error(Failure::new(status))), status.code())
+        Self::with_newline(to_json(&Envelope::Error(ErrorBody::new(status))), status.code())
     }
 
-    fn ended(mut text: Vec<u8>, code: Code) -> Self {
+    fn with_newline(mut text: Vec<u8>, code: Code) -> Self {
         text.push(b'\n');
         Self { text: text.into(), code }
     }
 }
 
 pub fn message(message: &DynamicMessage) -> Result<Bytes, Status> {
-    serde_json::to_vec(&Written(message)).map(Bytes::from).map_err(|error| not_written(&error))
+    serde_json::to_vec(&AsJson(message)).map(Bytes::from).map_err(|error| serialize_error(&error))
 }
 
-pub fn not_written(error: &dyn std::error::Error) -> Status {
+pub fn serialize_error(error: &dyn std::error::Error) -> Status {
     Status::internal(format!("failed to serialize the response as JSON: {error}"))
 }
 
-pub fn failure(status: &Status) -> Bytes {
-    text(&Failure::new(status)).into()
+pub fn error_body(status: &Status) -> Bytes {
+    to_json(&ErrorBody::new(status)).into()
 }
 
 /// Serializes a value of numbers and strings, which can't fail.
-fn text(value: &impl Serialize) -> Vec<u8> {
+fn to_json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_default()
 }
 
 /// Returns the response to a call that has failed.
-pub fn refused(status: &Status) -> Response<axum::body::Body> {
+pub fn error_response(status: &Status) -> Response<axum::body::Body> {
     let mut headers = HeaderMap::new();
     if status.code() == Code::Unauthenticated
         && let Ok(reason) = HeaderValue::from_str(status.message())
     {
         headers.insert(header::WWW_AUTHENTICATE, reason);
     }
-    answer(http_code(status.code()), headers, failure(status))
+    json_response(http_code(status.code()), headers, error_body(status))
 }
 
-pub fn answer(code: StatusCode, headers: HeaderMap, body: impl Into<axum::body::Body>) -> Response<axum::body::Body> {
+pub fn json_response(code: StatusCode, headers: HeaderMap, body: impl Into<axum::body::Body>) -> Response<axum::body::Body> {
     let mut response = Response::new(body.into());
     *response.status_mut() = code;
     *response.headers_mut() = headers;
@@ -113,14 +113,14 @@ mod tests {
     fn error_body_has_grpc_code_and_message() {
         let status = Status::not_found("etcdserver: requested lease not found");
         let text = r#"{"code":5,"message":"etcdserver: requested lease not found"}"#;
-        assert_eq!(failure(&status), text);
+        assert_eq!(error_body(&status), text);
         assert_eq!(Line::error(&status).text, format!("{{\"error\":{text}}}\n"));
-        assert_eq!(refused(&status).status(), StatusCode::NOT_FOUND);
+        assert_eq!(error_response(&status).status(), StatusCode::NOT_FOUND);
     }
 
     #[test]
     fn unauthenticated_error_sets_www_authenticate() {
-        let refused = refused(&Status::unauthenticated("etcdserver: invalid auth token"));
+        let refused = error_response(&Status::unauthenticated("etcdserver: invalid auth token"));
         assert_eq!(refused.headers()[header::WWW_AUTHENTICATE], "etcdserver: invalid auth token");
     }
 }

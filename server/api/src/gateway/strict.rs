@@ -14,15 +14,15 @@ const TWO_TO_THE_63: f64 = 9_223_372_036_854_775_808.0;
 /// Checks the whole object. Unknown fields must be valid JSON in UTF-8, too.
 pub fn check(kind: &MessageDescriptor, object: &[u8]) -> Result<(), serde_json::Error> {
     let mut text = serde_json::Deserializer::from_slice(object);
-    Form(Some(Kind::Message(kind.clone()))).deserialize(&mut text)
+    Validator(Some(Kind::Message(kind.clone()))).deserialize(&mut text)
 }
 
 /// Expected type of a value or of a list's items; `None` for an unknown field. Values of the wrong type are left to the
 /// deserializer.
 #[derive(Clone)]
-struct Form(Option<Kind>);
+struct Validator(Option<Kind>);
 
-impl<'de> DeserializeSeed<'de> for Form {
+impl<'de> DeserializeSeed<'de> for Validator {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, value: D) -> Result<(), D::Error> {
@@ -30,7 +30,7 @@ impl<'de> DeserializeSeed<'de> for Form {
     }
 }
 
-impl<'de> Visitor<'de> for Form {
+impl<'de> Visitor<'de> for Validator {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -50,7 +50,7 @@ impl<'de> Visitor<'de> for Form {
             if field.as_ref().is_some_and(|field| !seen.insert(field.number())) {
                 return Err(A::Error::custom(format_args!("duplicate field {name:?}")));
             }
-            object.next_value_seed(Form(field.map(|field| field.kind())))?;
+            object.next_value_seed(Validator(field.map(|field| field.kind())))?;
         }
         Ok(())
     }
@@ -62,7 +62,7 @@ impl<'de> Visitor<'de> for Form {
 
     fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
         match self.0 {
-            Some(kind) if is_integer(&kind) && !is_plain(text) => {
+            Some(kind) if is_integer(&kind) && !is_canonical(text) => {
                 Err(E::custom(format_args!("invalid value {text:?} for a number")))
             }
             _ => Ok(()),
@@ -84,12 +84,12 @@ impl<'de> Visitor<'de> for Form {
     /// Refuses numbers that are outside the range of the field. Integers of more than 64 bits also arrive here as floats, and
     /// rounding may have moved them to the edge of the range.
     fn visit_f64<E: Error>(self, number: f64) -> Result<(), E> {
-        let is_within = match self.0 {
+        let in_range = match self.0 {
             Some(Kind::Int64 | Kind::Sint64 | Kind::Sfixed64) => number.abs() < TWO_TO_THE_63,
             Some(Kind::Uint64 | Kind::Fixed64) => number < 2.0 * TWO_TO_THE_63,
             _ => true,
         };
-        if is_within { Ok(()) } else { Err(E::custom(format_args!("number too large: {number}"))) }
+        if in_range { Ok(()) } else { Err(E::custom(format_args!("number too large: {number}"))) }
     }
 
     fn visit_unit<E>(self) -> Result<(), E> {
@@ -107,7 +107,7 @@ fn is_integer(kind: &Kind) -> bool {
 }
 
 /// Returns false for integer spellings that JSON forbids, such as `+7` and `007`.
-fn is_plain(text: &str) -> bool {
+fn is_canonical(text: &str) -> bool {
     let digits = text.strip_prefix('-').unwrap_or(text);
     !digits.starts_with('+') && (digits == "0" || !digits.starts_with('0'))
 }
@@ -118,7 +118,7 @@ mod tests {
 
     use super::*;
 
-    fn refused(kind: &str, object: &[u8]) -> Option<String> {
+    fn error_for(kind: &str, object: &[u8]) -> Option<String> {
         let pool = DescriptorPool::decode(quorate_proto::DESCRIPTORS).unwrap();
         check(&pool.get_message_by_name(kind).unwrap(), object).err().map(|error| error.to_string())
     }
@@ -130,24 +130,24 @@ mod tests {
             (r#"{"rangeEnd":"YQ==","range_end":"Yg=="}"#, "range_end"),
             (r#"{"key":null,"key":"YQ=="}"#, "key"),
         ] {
-            let text = refused("etcdserverpb.RangeRequest", object.as_bytes()).unwrap();
+            let text = error_for("etcdserverpb.RangeRequest", object.as_bytes()).unwrap();
             assert!(text.starts_with(&format!("duplicate field {refused_name:?}")), "{text}");
         }
         let nested = br#"{"success":[{"request_put":{"key":"YQ==","lease":1,"lease":2}}]}"#;
-        assert!(refused("etcdserverpb.TxnRequest", nested).unwrap().starts_with("duplicate field \"lease\""));
+        assert!(error_for("etcdserverpb.TxnRequest", nested).unwrap().starts_with("duplicate field \"lease\""));
         let siblings = br#"{"success":[{"request_put":{"key":"YQ=="}},{"request_put":{"key":"YQ=="}}]}"#;
-        assert_eq!(refused("etcdserverpb.TxnRequest", siblings), None);
+        assert_eq!(error_for("etcdserverpb.TxnRequest", siblings), None);
     }
 
     #[test]
     fn quoted_integers_must_follow_json_syntax() {
         for text in ["007", "+7", "00", "-01", "-+1"] {
             let object = format!(r#"{{"limit":"{text}"}}"#);
-            assert!(refused("etcdserverpb.RangeRequest", object.as_bytes()).is_some(), "{text}");
+            assert!(error_for("etcdserverpb.RangeRequest", object.as_bytes()).is_some(), "{text}");
         }
         for text in ["0", "-0", "7", "-70"] {
             let object = format!(r#"{{"limit":"{text}","key":"00","sort_order":"01"}}"#);
-            assert_eq!(refused("etcdserverpb.RangeRequest", object.as_bytes()), None, "{text}");
+            assert_eq!(error_for("etcdserverpb.RangeRequest", object.as_bytes()), None, "{text}");
         }
     }
 
@@ -156,23 +156,23 @@ mod tests {
         // 9223372036854775808 arrives as an unsigned integer, which the deserializer refuses.
         for number in ["-9223372036854775809", "18446744073709551616", "1e19"] {
             let object = format!(r#"{{"limit":{number}}}"#);
-            assert!(refused("etcdserverpb.RangeRequest", object.as_bytes()).is_some(), "{number}");
+            assert!(error_for("etcdserverpb.RangeRequest", object.as_bytes()).is_some(), "{number}");
         }
         let too_large = br#"{"memberID":18446744073709551616}"#;
-        assert!(refused("etcdserverpb.AlarmRequest", too_large).is_some());
+        assert!(error_for("etcdserverpb.AlarmRequest", too_large).is_some());
         for number in ["-9223372036854775808", "9223372036854775807", "1e2", "7.0"] {
             let object = format!(r#"{{"limit":{number}}}"#);
-            assert_eq!(refused("etcdserverpb.RangeRequest", object.as_bytes()), None, "{number}");
+            assert_eq!(error_for("etcdserverpb.RangeRequest", object.as_bytes()), None, "{number}");
         }
-        assert_eq!(refused("etcdserverpb.AlarmRequest", br#"{"memberID":18446744073709551615}"#), None);
+        assert_eq!(error_for("etcdserverpb.AlarmRequest", br#"{"memberID":18446744073709551615}"#), None);
     }
 
     #[test]
     fn unknown_fields_must_be_valid_json_too() {
         for object in [&b"{\"later\":\"\xff\"}"[..], br#"{"later":["\ud83d"]}"#, br#"{"later":{"a":nil}}"#] {
-            assert!(refused("etcdserverpb.RangeRequest", object).is_some(), "{}", object.escape_ascii());
+            assert!(error_for("etcdserverpb.RangeRequest", object).is_some(), "{}", object.escape_ascii());
         }
         let unknown = r#"{"later":{"a":[1,2.5,-3,true,null,"é"],"a":{}}}"#;
-        assert_eq!(refused("etcdserverpb.RangeRequest", unknown.as_bytes()), None);
+        assert_eq!(error_for("etcdserverpb.RangeRequest", unknown.as_bytes()), None);
     }
 }

@@ -7,7 +7,7 @@ use http::Extensions;
 use quorate_tls::peer::SubjectAltNames;
 use quorate_tls::server::{Acceptor, HandshakeError, TlsStream};
 
-use super::names;
+use super::san;
 use super::socket::Io;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,24 +17,24 @@ pub enum Endpoint {
 }
 
 #[derive(Clone)]
-pub struct Secured {
+pub struct ListenerTls {
     pub acceptor: Arc<Acceptor>,
     pub endpoint: Endpoint,
     /// Whether the client certificate's SANs must match the remote address.
-    pub check_names: bool,
+    pub verify_san: bool,
 }
 
-impl Secured {
+impl ListenerTls {
     /// Performs the TLS handshake. Returns the connection and the extensions for its requests: [`OverTls`], and [`CommonName`] if the
     /// client has presented a certificate. Returns `None` if the connection was refused.
     pub async fn accept(&self, stream: Box<dyn Io>, remote: Option<SocketAddr>) -> Option<(Box<dyn Io>, Extensions)> {
         match self.acceptor.accept(stream).await {
             Ok(stream) => {
-                let names = Shown::by(&stream);
-                if let (true, Some(remote)) = (self.check_names, remote)
-                    && let Err(reason) = names::check(&names.names, remote.ip()).await
+                let names = HandshakeNames::from_stream(&stream);
+                if let (true, Some(remote)) = (self.verify_san, remote)
+                    && let Err(reason) = san::check(&names.names, remote.ip()).await
                 {
-                    self.refused(Some(remote), &names, &reason);
+                    self.log_rejected(Some(remote), &names, &reason);
                     return None;
                 }
                 let mut extensions = Extensions::new();
@@ -46,15 +46,15 @@ impl Secured {
                 Some((Box::new(stream), extensions))
             }
             Err(HandshakeError { server_name, error }) => {
-                self.refused(remote, &Shown { server_name, names: SubjectAltNames::default() }, &error);
+                self.log_rejected(remote, &HandshakeNames { server_name, names: SubjectAltNames::default() }, &error);
                 None
             }
         }
     }
 
-    fn refused(&self, remote: Option<SocketAddr>, shown: &Shown, error: &dyn std::fmt::Display) {
+    fn log_rejected(&self, remote: Option<SocketAddr>, handshake: &HandshakeNames, error: &dyn std::fmt::Display) {
         let remote = remote.map_or_else(|| "@".to_owned(), |remote| remote.to_string());
-        let Shown { server_name, names: SubjectAltNames { dns, ips } } = shown;
+        let HandshakeNames { server_name, names: SubjectAltNames { dns, ips } } = handshake;
         macro_rules! warn {
             ($message:literal) => {
                 tracing::warn!(
@@ -83,13 +83,13 @@ pub struct OverTls;
 pub struct CommonName(pub Arc<str>);
 
 /// SNI server name and client certificate SANs from a handshake.
-struct Shown {
+struct HandshakeNames {
     server_name: String,
     names: SubjectAltNames,
 }
 
-impl Shown {
-    fn by(stream: &TlsStream<Box<dyn Io>>) -> Self {
+impl HandshakeNames {
+    fn from_stream(stream: &TlsStream<Box<dyn Io>>) -> Self {
         let (_, session) = stream.get_ref();
         Self {
             server_name: session.server_name().unwrap_or_default().to_owned(),

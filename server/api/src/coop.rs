@@ -11,22 +11,22 @@ use futures::{Stream, StreamExt};
 use tokio::task::yield_now;
 
 /// Bytes that a thread writes in about 0.1 ms.
-const TURN_BYTES: usize = 256 << 10;
+const YIELD_BYTES: usize = 256 << 10;
 
-/// Wraps a stream so that it yields to the runtime every `TURN_BYTES`. `piece_bytes` is the approximate size of an
+/// Wraps a stream so that it yields to the runtime every `YIELD_BYTES`. `chunk_bytes` is the approximate size of an
 /// item.
-pub fn between<T>(pieces: impl Stream<Item = T>, piece_bytes: usize) -> impl Stream<Item = T> {
-    let in_a_row = (TURN_BYTES / piece_bytes).max(1);
-    pieces.enumerate().then(move |(at, piece)| async move {
-        if at % in_a_row == in_a_row - 1 {
+pub fn with_yields<T>(chunks: impl Stream<Item = T>, chunk_bytes: usize) -> impl Stream<Item = T> {
+    let batch = (YIELD_BYTES / chunk_bytes).max(1);
+    chunks.enumerate().then(move |(at, chunk)| async move {
+        if at % batch == batch - 1 {
             yield_now().await;
         }
-        piece
+        chunk
     })
 }
 
 /// Yields from a `poll` function: returns `Poll::Pending`, and wakes the task after others have run.
-pub fn give<T>(cx: &mut Context<'_>) -> Poll<T> {
+pub fn poll_yield<T>(cx: &mut Context<'_>) -> Poll<T> {
     let _ = pin!(yield_now()).poll(cx);
     Poll::Pending
 }
@@ -50,7 +50,7 @@ mod tests {
                 yield_now().await;
             }
         });
-        let got: Vec<usize> = between(stream::iter(0..100), TURN_BYTES / 4).collect().await;
+        let got: Vec<usize> = with_yields(stream::iter(0..100), YIELD_BYTES / 4).collect().await;
         assert_eq!(got, (0..100).collect::<Vec<_>>());
         assert!(turns.load(Ordering::Relaxed) >= 25);
     }

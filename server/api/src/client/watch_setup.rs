@@ -10,24 +10,24 @@ use tonic::Status;
 
 use super::auth::Credentials;
 use super::member::Member;
-use super::watch::{Access, Caller, Options, Service};
+use super::watch::{Authorizer, StreamContext, Options, Service};
 
 /// Checks read permission on the key range when a watcher is created.
-struct Readers(Member);
+struct ReadAuthorizer(Member);
 
 #[tonic::async_trait]
-impl Access for Readers {
-    async fn check(&self, caller: &Caller, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
-        let credentials = Credentials::of(&caller.metadata, &caller.extensions);
+impl Authorizer for ReadAuthorizer {
+    async fn check(&self, caller: &StreamContext, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
+        let credentials = Credentials::from_parts(&caller.metadata, &caller.extensions);
         let key = Bytes::copy_from_slice(key);
-        let may = |caller: &auth::Caller, registry: &auth::Registry| caller.may_read(registry, &key, range_end);
-        self.0.permit(&credentials, may).await?.confirm(&self.0)
+        let authorize = |caller: &auth::Caller, registry: &auth::Registry| caller.may_read(registry, &key, range_end);
+        self.0.authorize(&credentials, authorize).await?.confirm(&self.0)
     }
 }
 
 /// Creates the service. `stop` ends all streams.
 pub fn watch_service(config: &Config, member: &Member, stop: CancellationToken) -> Service {
-    let (has_leader, knows) = tokio::sync::watch::channel(member.raft().leader() != 0);
+    let (has_leader, has_leader_rx) = tokio::sync::watch::channel(member.raft().leader() != 0);
     let mut changes = member.raft().changes();
     let stopped = stop.clone();
     tokio::spawn(async move {
@@ -50,8 +50,8 @@ pub fn watch_service(config: &Config, member: &Member, stop: CancellationToken) 
         member.store().watch().clone(),
         Arc::new(member.store().clone()),
         Arc::new(move |revision| header.header(revision)),
-        Arc::new(Readers(member.clone())),
-        knows,
+        Arc::new(ReadAuthorizer(member.clone())),
+        has_leader_rx,
         stop,
         options,
     )
