@@ -34,8 +34,8 @@ fn main() -> ExitCode {
         // Can't fail: this is the only place that sets it.
         let _ = config::COMMIT.set(commit);
     }
-    let sources = Sources::of_process();
-    let threads = config::threads(&sources.variables, std::thread::available_parallelism().map_or(1, usize::from));
+    let sources = Sources::from_process();
+    let threads = config::threads(&sources.env, std::thread::available_parallelism().map_or(1, usize::from));
     match subcommand::read(&sources.args) {
         Some(Ok(command)) => exit_now(run_subcommand(command, threads)),
         // clap prints help to standard output, and errors to standard error.

@@ -17,7 +17,7 @@ pub async fn serves_peer_urls(config: &Config, peer_urls: &[Url], listens_at: im
 
 /// Returns whether this process listens at `url`. Also true if the host name doesn't resolve.
 pub async fn listens_at(url: &Url, listening: &[Url]) -> bool {
-    if url.is_socket() {
+    if url.is_unix() {
         return listening.contains(url);
     }
     let Ok(addresses) = tokio::net::lookup_host((url.host(), url.port())).await else { return true };

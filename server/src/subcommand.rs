@@ -124,7 +124,7 @@ fn embedded_member_config(data_dir: &Path, socket: &Path) -> Result<Config, Box<
             "--auto-compaction-mode=periodic".to_owned(),
             "--auto-compaction-retention=1h".to_owned(),
         ],
-        variables: Vec::new(),
+        env: Vec::new(),
         read_file: Box::new(|path| std::fs::read(path)),
         default_host: Box::new(|| None),
         exists: Box::new(|path| path.exists()),

@@ -35,7 +35,7 @@ fn read(args: &[&str], variables: Vec<(&str, &str)>, file: &str) -> Option<Confi
     let file = file.to_owned();
     let sources = Sources {
         args: args.iter().map(|arg| (*arg).to_owned()).collect(),
-        variables: variables.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        env: variables.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         read_file: Box::new(move |_| Ok(file.clone().into_bytes())),
         default_host: Box::new(|| Some(IpAddr::from([10, 1, 2, 3]))),
         exists: Box::new(|_| false),

@@ -95,7 +95,7 @@ fn texts(texts: &[&str]) -> Seeds {
 fn sources() -> Seeds {
     let help = Command::read(&Sources {
         args: vec!["--help".to_owned()],
-        variables: Vec::new(),
+        env: Vec::new(),
         read_file: Box::new(|_| Err(std::io::ErrorKind::NotFound.into())),
         default_host: Box::new(|| None),
         exists: Box::new(|_| false),

@@ -8,8 +8,8 @@ use quorate_format::secret;
 
 use super::flag::help;
 use super::resolved::Config;
-use super::source::args::{self, Stop};
-use super::source::given::Given;
+use super::source::args::{self, EarlyExit};
+use super::source::flag_values::FlagValues;
 use super::source::{env, file};
 use super::{Error, Notice, resolve};
 
@@ -38,11 +38,11 @@ pub struct Output {
 /// Function that returns the content of the file at a path.
 pub type ReadFile = dyn Fn(&str) -> std::io::Result<Vec<u8>>;
 
-/// Inputs of the configuration. [`Sources::of_process`] takes them from the running process; tests provide their own.
+/// Inputs of the configuration. [`Sources::from_process`] takes them from the running process; tests provide their own.
 pub struct Sources {
     /// Command-line arguments, excluding `argv[0]`.
     pub args: Vec<String>,
-    pub variables: Vec<(String, String)>,
+    pub env: Vec<(String, String)>,
     pub read_file: Box<ReadFile>,
     /// Returns the local address that the machine's default route uses.
     pub default_host: Box<dyn Fn() -> Option<IpAddr>>,
@@ -51,11 +51,11 @@ pub struct Sources {
 }
 
 impl Sources {
-    pub fn of_process() -> Self {
+    pub fn from_process() -> Self {
         let lossy = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
         Self {
             args: std::env::args_os().skip(1).map(lossy).collect(),
-            variables: std::env::vars_os().map(|(key, value)| (lossy(key), lossy(value))).collect(),
+            env: std::env::vars_os().map(|(key, value)| (lossy(key), lossy(value))).collect(),
             read_file: Box::new(|path| std::fs::read(path)),
             default_host: Box::new(default_host),
             exists: Box::new(|path| path.exists()),
@@ -68,12 +68,12 @@ impl Command {
     pub fn read(sources: &Sources) -> Self {
         let (given, positional) = match args::parse(&sources.args) {
             Ok(parsed) => parsed,
-            Err(Stop::Help) => {
+            Err(EarlyExit::Help) => {
                 let stderr = help::USAGE.to_owned();
                 return Self::Print(Output { stdout: help::flags(), stderr, status: 0 });
             }
-            Err(Stop::Usage(complaint)) => {
-                let stderr = format!("{}\n{}", secret::urls(&complaint), help::USAGE);
+            Err(EarlyExit::Usage(message)) => {
+                let stderr = format!("{}\n{}", secret::urls(&message), help::USAGE);
                 return Self::Print(Output { stderr, status: 2, ..Output::default() });
             }
         };
@@ -91,29 +91,29 @@ impl Command {
     }
 }
 
-fn serve(sources: &Sources, mut given: Given, notices: &mut Vec<Notice>) -> Result<Config, Error> {
+fn serve(sources: &Sources, mut given: FlagValues, notices: &mut Vec<Notice>) -> Result<Config, Error> {
     let path = match given.get("config-file") {
         Some(super::flag::value::Value::Text(path)) if !path.is_empty() => Some(path.clone()),
         _ => {
-            let variable = sources.variables.iter().find(|(key, value)| key == "ETCD_CONFIG_FILE" && !value.is_empty());
+            let variable = sources.env.iter().find(|(key, value)| key == "ETCD_CONFIG_FILE" && !value.is_empty());
             variable.map(|(_, value)| value.clone())
         }
     };
     let Some(path) = path else {
-        env::merge(&mut given, &sources.variables, notices)?;
-        return settle(sources, &mut given, notices);
+        env::merge(&mut given, &sources.env, notices)?;
+        return finish(sources, &mut given, notices);
     };
     let content = (sources.read_file)(&path).map_err(|source| Error::FileRead { path: path.clone(), source })?;
     given = file::read(&path, &content, notices)?;
     notices.push(Notice::FileLoaded { path: path.clone() });
-    settle(sources, &mut given, notices).map_err(|error| match error.flag().and_then(|flag| given.lines.get(flag)) {
+    finish(sources, &mut given, notices).map_err(|error| match error.flag().and_then(|flag| given.lines.get(flag)) {
         Some(line) => error.in_file(&path, *line),
         None => error,
     })
 }
 
-fn settle(sources: &Sources, given: &mut Given, notices: &mut Vec<Notice>) -> Result<Config, Error> {
-    given.settle(notices)?;
+fn finish(sources: &Sources, given: &mut FlagValues, notices: &mut Vec<Notice>) -> Result<Config, Error> {
+    given.normalize(notices)?;
     resolve::resolve(given, sources, notices)
 }
 
@@ -134,12 +134,12 @@ pub(crate) mod tests {
     use crate::*;
 
     /// Reads the configuration as the process would, with these arguments, variables and files.
-    pub(crate) fn read(args: &[&str], variables: &[(&str, &str)], files: &[(&str, &str)]) -> Command {
+    pub(crate) fn read(args: &[&str], env: &[(&str, &str)], files: &[(&str, &str)]) -> Command {
         let pair = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
         let files: Vec<(String, String)> = files.iter().map(pair).collect();
         Command::read(&Sources {
             args: args.iter().map(|arg| (*arg).to_owned()).collect(),
-            variables: variables.iter().map(pair).collect(),
+            env: env.iter().map(pair).collect(),
             read_file: Box::new(move |path| {
                 let found = files.iter().find(|(name, _)| name == path).map(|(_, text)| text.clone().into_bytes());
                 found.ok_or_else(|| std::io::Error::from(std::io::ErrorKind::NotFound))
@@ -156,7 +156,7 @@ pub(crate) mod tests {
         }
     }
 
-    pub(crate) fn refusal(command: Command) -> String {
+    pub(crate) fn error_line(command: Command) -> String {
         match command {
             Command::Refuse { error, .. } => error.line(),
             other => panic!("{other:?}"),
@@ -207,7 +207,7 @@ pub(crate) mod tests {
 
     #[test]
     fn positional_argument_is_rejected() {
-        assert_eq!(refusal(read(&["--name", "a", "b"], &[], &[])), r#""b" is not a valid flag"#);
+        assert_eq!(error_line(read(&["--name", "a", "b"], &[], &[])), r#""b" is not a valid flag"#);
     }
 
     #[test]
@@ -247,7 +247,7 @@ pub(crate) mod tests {
     #[test]
     fn invalid_env_var_error_names_variable() {
         assert_eq!(
-            refusal(read(&[], &[("ETCD_HEARTBEAT_INTERVAL", "x")], &[])),
+            error_line(read(&[], &[("ETCD_HEARTBEAT_INTERVAL", "x")], &[])),
             r#"invalid value "x" for ETCD_HEARTBEAT_INTERVAL: parse error"#
         );
     }
@@ -272,11 +272,11 @@ discovery-fallback: proxy
 feature-gates: InitialCorruptCheck=true
 client-transport-security: {cert-file: , client-cert-auth: false}
 ";
-        for (args, variables) in [
+        for (args, env) in [
             (["--name", "flagged", "--config-file", "f.yml"].as_slice(), [].as_slice()),
             (&["--name", "flagged"], &[("ETCD_CONFIG_FILE", "f.yml"), ("ETCD_NAME", "environed")]),
         ] {
-            let (config, notices) = serve(read(args, variables, &[("f.yml", file)]));
+            let (config, notices) = serve(read(args, env, &[("f.yml", file)]));
             assert_eq!(config.name, "filed");
             assert_eq!(config.wal_path().to_str(), Some("/var/lib/etcd/member/wal"));
             assert_eq!(config.watch_progress_notify_interval.as_secs(), 5);
@@ -324,9 +324,9 @@ client-transport-security: {cert-file: , client-cert-auth: false}
                 "both --discovery-token and --discovery-endpoints must be set",
             ),
         ] {
-            assert_eq!(refusal(read(&["--config-file=f"], &[], &[("f", file)])), message);
+            assert_eq!(error_line(read(&["--config-file=f"], &[], &[("f", file)])), message);
         }
-        assert!(refusal(read(&["--config-file=none"], &[], &[])).starts_with("cannot read --config-file none: "));
+        assert!(error_line(read(&["--config-file=none"], &[], &[])).starts_with("cannot read --config-file none: "));
     }
 
     #[test]
@@ -371,7 +371,7 @@ client-transport-security: {cert-file: , client-cert-auth: false}
             assert!(notices.contains(&notice), "{notice:?}");
         }
         assert_eq!(
-            refusal(read(&["--proxy=on"], &[], &[])),
+            error_line(read(&["--proxy=on"], &[], &[])),
             "--proxy is not supported by this server yet (the v2 proxy); please unset it"
         );
     }
@@ -386,7 +386,7 @@ client-transport-security: {cert-file: , client-cert-auth: false}
         for wrong in ["localhost", "http://localhost:4317"] {
             let address = format!("--distributed-tracing-address={wrong}");
             assert_eq!(
-                refusal(read(&["--enable-distributed-tracing", &address], &[], &[])),
+                error_line(read(&["--enable-distributed-tracing", &address], &[], &[])),
                 format!("--distributed-tracing-address must be HOST:PORT, without a scheme (set to {wrong:?})")
             );
         }

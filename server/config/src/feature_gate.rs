@@ -53,7 +53,7 @@ impl Gate {
     }
 
     /// Returns why the gate has no effect in this server, or `None` if it has an effect.
-    pub fn no_effect(self) -> Option<&'static str> {
+    pub fn no_effect_reason(self) -> Option<&'static str> {
         match self {
             Self::CompactHashCheck
             | Self::InitialCorruptCheck
@@ -110,7 +110,7 @@ impl FeatureGates {
     /// Parses `A=true,B=false`. `AllAlpha` and `AllBeta` set the gates of that stage that aren't listed explicitly.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let mut gates = Self::default();
-        let mut named = [false; Gate::ALL.len()];
+        let mut explicit = [false; Gate::ALL.len()];
         let mut stages = Vec::new();
         for item in text.split(',').filter(|item| !item.is_empty()) {
             let (name, value) = match item.split_once('=') {
@@ -128,13 +128,13 @@ impl FeatureGates {
                         .find(|gate| gate.name() == name)
                         .ok_or_else(|| Error::Unknown(name.to_owned()))?;
                     gates.set(gate, on);
-                    named[gate as usize] = true;
+                    explicit[gate as usize] = true;
                 }
             }
         }
         for (stage, on) in stages {
             for gate in Gate::ALL {
-                if gate.stage() == stage && !named[gate as usize] {
+                if gate.stage() == stage && !explicit[gate as usize] {
                     gates.set(gate, on);
                 }
             }
@@ -153,28 +153,28 @@ impl Default for FeatureGates {
 mod tests {
     use super::*;
 
-    fn on(text: &str) -> Vec<&'static str> {
+    fn enabled_gates(text: &str) -> Vec<&'static str> {
         let gates = FeatureGates::parse(text).unwrap();
         Gate::ALL.into_iter().filter(|gate| gates.enabled(*gate)).map(Gate::name).collect()
     }
 
     #[test]
     fn feature_gate_defaults_match_etcd() {
-        assert_eq!(on(""), ["FastLeaseKeepAlive", "TxnModeWriteWithSharedBuffer"]);
+        assert_eq!(enabled_gates(""), ["FastLeaseKeepAlive", "TxnModeWriteWithSharedBuffer"]);
     }
 
     #[test]
     fn feature_gates_are_set_by_name() {
         assert_eq!(
-            on("InitialCorruptCheck=true, FastLeaseKeepAlive = 0"),
+            enabled_gates("InitialCorruptCheck=true, FastLeaseKeepAlive = 0"),
             ["InitialCorruptCheck", "TxnModeWriteWithSharedBuffer"]
         );
     }
 
     #[test]
     fn all_alpha_and_all_beta_do_not_override_explicit_gates() {
-        assert_eq!(on("AllBeta=false"), Vec::<&str>::new());
-        assert_eq!(on("AllAlpha=true,LeaseCheckpoint=false,AllBeta=false").len(), 6);
+        assert_eq!(enabled_gates("AllBeta=false"), Vec::<&str>::new());
+        assert_eq!(enabled_gates("AllAlpha=true,LeaseCheckpoint=false,AllBeta=false").len(), 6);
     }
 
     #[test]

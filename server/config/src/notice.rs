@@ -61,7 +61,7 @@ pub enum Notice {
         path: String,
     },
     /// Existing data was found in the directory that etcd derives from a numeric `name`, such as `1.1.etcd` for `1.10`.
-    TypedDataDir {
+    CoercedDataDir {
         path: String,
         default: String,
     },
@@ -162,7 +162,7 @@ impl Notice {
             Self::DefaultDataDir { path } => {
                 tracing::warn!("data-dir" = path, "'data-dir' was empty; using default")
             }
-            Self::TypedDataDir { path, default } => tracing::warn!(
+            Self::CoercedDataDir { path, default } => tracing::warn!(
                 "data-dir" = path,
                 "default-data-dir" = default,
                 "'data-dir' was empty; using the directory with this member's data, which is named after 'name' as a number. Rename it to the \

@@ -8,7 +8,7 @@ use super::feature_gate::{FeatureGates, Gate};
 use super::flag::table;
 use super::flag::value::{self, Value};
 use super::resolved::{Config, InitialClusterState, OnDataLoss};
-use super::source::given::Given;
+use super::source::flag_values::FlagValues;
 use super::url::{self, Url};
 use super::{Error, Notice, Sources, sections};
 
@@ -27,8 +27,8 @@ const MIN_RAFT_TIMEOUT: Duration = Duration::from_secs(5);
 const DEFAULT_INITIAL_CLUSTER: &str = "default=http://localhost:2380";
 
 /// Typed access to flag values, falling back to the defaults in the flag table.
-pub(super) struct Reader<'a> {
-    pub given: &'a Given,
+pub(super) struct FlagReader<'a> {
+    pub given: &'a FlagValues,
     pub notices: &'a mut Vec<Notice>,
 }
 
@@ -43,7 +43,7 @@ macro_rules! getter {
     };
 }
 
-impl Reader<'_> {
+impl FlagReader<'_> {
     /// Returns the value of a flag, or its default. An empty string or URL list counts as not set.
     fn value(&self, name: &'static str) -> Result<Value, Error> {
         let given = self.given.get(name).filter(|value| match value {
@@ -54,7 +54,7 @@ impl Reader<'_> {
         if let Some(value) = given {
             return Ok(value.clone());
         }
-        table::find(name).and_then(|flag| flag.read(flag.default).ok()).ok_or(Error::Undefined(name))
+        table::find(name).and_then(|flag| flag.parse(flag.default).ok()).ok_or(Error::Undefined(name))
     }
 
     getter!(bool, Bool, bool);
@@ -93,11 +93,11 @@ impl Reader<'_> {
         Ok(Some(self.text(name)?).filter(|text| !text.is_empty()))
     }
 
-    fn at_least(&mut self, flag: &'static str, floor: Duration, given: Duration) -> Duration {
-        if given >= floor {
-            return given;
+    fn at_least(&mut self, flag: &'static str, floor: Duration, value: Duration) -> Duration {
+        if value >= floor {
+            return value;
         }
-        self.replaced(flag, format!("{given:?}"), format!("{floor:?}"));
+        self.replaced(flag, format!("{value:?}"), format!("{floor:?}"));
         floor
     }
 
@@ -117,17 +117,17 @@ impl Reader<'_> {
     }
 }
 
-/// Builds the [`Config`]. Call `Given::settle` first. `sources` provides the default host and file existence checks.
+/// Builds the [`Config`]. Call `FlagValues::normalize` first. `sources` provides the default host and file existence checks.
 #[allow(clippy::too_many_lines, reason = "most of it is one table of all settings")]
-pub fn resolve(given: &Given, sources: &Sources, notices: &mut Vec<Notice>) -> Result<Config, Error> {
-    let mut r = Reader { given, notices };
+pub fn resolve(given: &FlagValues, sources: &Sources, notices: &mut Vec<Notice>) -> Result<Config, Error> {
+    let mut r = FlagReader { given, notices };
     let log = sections::log(&mut r)?;
     let addresses = Addresses::read(&r)?;
     addresses.check(&mut r)?;
     let discovery = sections::discovery(&r)?;
     let discovery_srv = r.nonempty("discovery-srv")?;
     check_bootstrap(&r, discovery.is_some(), discovery_srv.is_some())?;
-    let (heartbeat_interval, election_timeout) = raft_times(&r)?;
+    let (heartbeat_interval, election_timeout) = raft_timing(&r)?;
 
     let name = read_name(&mut r)?;
     let data_dir = read_data_dir(&mut r, &name, &*sources.exists)?;
@@ -227,7 +227,7 @@ struct Addresses {
 }
 
 impl Addresses {
-    fn read(r: &Reader) -> Result<Self, Error> {
+    fn read(r: &FlagReader) -> Result<Self, Error> {
         Ok(Self {
             listen_peer: r.urls("listen-peer-urls")?,
             listen_client: r.urls("listen-client-urls")?,
@@ -238,7 +238,7 @@ impl Addresses {
         })
     }
 
-    fn check(&self, r: &mut Reader) -> Result<(), Error> {
+    fn check(&self, r: &mut FlagReader) -> Result<(), Error> {
         let Self { listen_peer, listen_client, listen_http, listen_metrics, advertise_peer, advertise_client } = self;
         for url in [listen_peer, listen_client, listen_http, listen_metrics].into_iter().flatten() {
             url.check_bind().map_err(Error::Bind)?;
@@ -263,7 +263,7 @@ impl Addresses {
     }
 }
 
-fn check_bootstrap(r: &Reader, discovery: bool, srv: bool) -> Result<(), Error> {
+fn check_bootstrap(r: &FlagReader, discovery: bool, srv: bool) -> Result<(), Error> {
     let list = r.nonempty("initial-cluster")?.is_some();
     if [list, discovery, srv].into_iter().filter(|set| *set).count() > 1 {
         return Err(match r.nonempty("discovery")? {
@@ -274,12 +274,12 @@ fn check_bootstrap(r: &Reader, discovery: bool, srv: bool) -> Result<(), Error> 
     Ok(())
 }
 
-fn initial_cluster(r: &Reader, discovered: bool) -> Result<String, Error> {
+fn initial_cluster(r: &FlagReader, discovered: bool) -> Result<String, Error> {
     let default = if discovered { "" } else { DEFAULT_INITIAL_CLUSTER };
     Ok(r.nonempty("initial-cluster")?.unwrap_or_else(|| default.to_owned()))
 }
 
-fn raft_times(r: &Reader) -> Result<(Duration, Duration), Error> {
+fn raft_timing(r: &FlagReader) -> Result<(Duration, Duration), Error> {
     let heartbeat_ms = r.uint("heartbeat-interval")?;
     let election_ms = r.uint("election-timeout")?;
     for (flag, ms) in [("heartbeat-interval", heartbeat_ms), ("election-timeout", election_ms)] {
@@ -296,7 +296,7 @@ fn raft_times(r: &Reader) -> Result<(Duration, Duration), Error> {
     Ok((Duration::from_millis(heartbeat_ms), Duration::from_millis(election_ms)))
 }
 
-fn read_name(r: &mut Reader) -> Result<String, Error> {
+fn read_name(r: &mut FlagReader) -> Result<String, Error> {
     let name = r.text("name")?;
     if name == "default" {
         r.notices.push(Notice::DefaultName { name: name.clone() });
@@ -304,13 +304,13 @@ fn read_name(r: &mut Reader) -> Result<String, Error> {
     Ok(name)
 }
 
-fn read_data_dir(r: &mut Reader, name: &str, exists: &dyn Fn(&Path) -> bool) -> Result<PathBuf, Error> {
+fn read_data_dir(r: &mut FlagReader, name: &str, exists: &dyn Fn(&Path) -> bool) -> Result<PathBuf, Error> {
     if let Some(path) = r.path("data-dir")? {
         return Ok(path);
     }
     let path = format!("{name}.etcd");
-    if let Some(used) = typed_data_dir(r.given, &path, exists) {
-        r.notices.push(Notice::TypedDataDir { path: used.clone(), default: path });
+    if let Some(used) = coerced_data_dir(r.given, &path, exists) {
+        r.notices.push(Notice::CoercedDataDir { path: used.clone(), default: path });
         return Ok(PathBuf::from(used));
     }
     r.notices.push(Notice::DefaultDataDir { path: path.clone() });
@@ -320,14 +320,14 @@ fn read_data_dir(r: &mut Reader, name: &str, exists: &dyn Fn(&Path) -> bool) -> 
 /// Returns etcd's default data directory for a `name` that YAML coerces to a number, such as `1.1.etcd` for `1.10`.
 /// Without this, an existing member would start without its data. Applies only if that directory has a WAL or a store,
 /// and `default` doesn't exist.
-fn typed_data_dir(given: &Given, default: &str, exists: &dyn Fn(&Path) -> bool) -> Option<String> {
-    let path = format!("{}.etcd", given.typed_name.as_ref()?);
+fn coerced_data_dir(given: &FlagValues, default: &str, exists: &dyn Fn(&Path) -> bool) -> Option<String> {
+    let path = format!("{}.etcd", given.coerced_name.as_ref()?);
     let member = Path::new(&path).join("member");
     let has_data = ["wal", "store", "snap/db"].iter().any(|part| exists(&member.join(part)));
     (has_data && !exists(Path::new(default))).then_some(path)
 }
 
-fn read_compact_hash_check_time(r: &Reader) -> Result<Duration, Error> {
+fn read_compact_hash_check_time(r: &FlagReader) -> Result<Duration, Error> {
     let nanoseconds = r.nanoseconds("compact-hash-check-time")?;
     value::to_duration(nanoseconds).filter(|time| !time.is_zero()).ok_or_else(|| Error::NotPositive {
         flag: "compact-hash-check-time",
@@ -335,7 +335,7 @@ fn read_compact_hash_check_time(r: &Reader) -> Result<Duration, Error> {
     })
 }
 
-fn read_max_learners(r: &Reader) -> Result<usize, Error> {
+fn read_max_learners(r: &FlagReader) -> Result<usize, Error> {
     let learners = r.int("max-learners")?;
     if learners < 1 {
         return Err(Error::NotPositive { flag: "max-learners", value: learners.to_string() });
@@ -343,7 +343,7 @@ fn read_max_learners(r: &Reader) -> Result<usize, Error> {
     Ok(usize::try_from(learners).unwrap_or(usize::MAX))
 }
 
-fn read_max_request_bytes(r: &mut Reader) -> Result<usize, Error> {
+fn read_max_request_bytes(r: &mut FlagReader) -> Result<usize, Error> {
     let bytes = r.uint("max-request-bytes")?;
     if bytes > RECOMMENDED_REQUEST_BYTES {
         r.notices.push(Notice::LargeRequests { bytes, recommended: RECOMMENDED_REQUEST_BYTES });
@@ -352,7 +352,7 @@ fn read_max_request_bytes(r: &mut Reader) -> Result<usize, Error> {
 }
 
 /// Returns the number of rows that compaction removes at a time. 0 means the default.
-fn read_compaction_batch_limit(r: &Reader) -> Result<usize, Error> {
+fn read_compaction_batch_limit(r: &FlagReader) -> Result<usize, Error> {
     let rows = r.int("compaction-batch-limit")?;
     match usize::try_from(rows) {
         Ok(0) => Ok(1000),
@@ -361,7 +361,7 @@ fn read_compaction_batch_limit(r: &Reader) -> Result<usize, Error> {
     }
 }
 
-fn quota(r: &mut Reader) -> Result<Option<u64>, Error> {
+fn quota(r: &mut FlagReader) -> Result<Option<u64>, Error> {
     let bytes = r.int("quota-backend-bytes")?;
     Ok(match u64::try_from(bytes) {
         Err(_) => {
@@ -378,7 +378,7 @@ fn quota(r: &mut Reader) -> Result<Option<u64>, Error> {
     })
 }
 
-fn gates(r: &mut Reader) -> Result<FeatureGates, Error> {
+fn gates(r: &mut FlagReader) -> Result<FeatureGates, Error> {
     let text = r.text("feature-gates")?;
     let mut gates = FeatureGates::parse(&text)?;
     for (gate, on) in &r.given.gates {
@@ -391,7 +391,7 @@ fn gates(r: &mut Reader) -> Result<FeatureGates, Error> {
         return Err(Error::CheckpointPersist);
     }
     for gate in Gate::ALL.into_iter().filter(|gate| gates.enabled(*gate) != gate.default()) {
-        if let Some(reason) = gate.no_effect() {
+        if let Some(reason) = gate.no_effect_reason() {
             r.notices.push(Notice::NoEffect { flag: format!("feature-gates={}", gate.name()), reason });
         }
     }
@@ -402,12 +402,12 @@ fn gates(r: &mut Reader) -> Result<FeatureGates, Error> {
 /// other machines can't reach `localhost`. Also replaces the default initial cluster by `<name>=<url>` if the member's
 /// name isn't `default`.
 fn default_addresses(config: &mut Config, default_host: &dyn Fn() -> Option<IpAddr>, notices: &mut Vec<Notice>) {
-    let everywhere = |listen: &[Url], advertise: &[Url], default: &str| match (listen, advertise) {
+    let wildcard_port = |listen: &[Url], advertise: &[Url], default: &str| match (listen, advertise) {
         ([first, ..], [only]) if first.host() == "0.0.0.0" && only.as_str() == default => Some(first.port()),
         _ => None,
     };
-    let peer = everywhere(&config.listen_peer_urls, &config.advertise_peer_urls, "http://localhost:2380");
-    let client = everywhere(&config.listen_client_urls, &config.advertise_client_urls, "http://localhost:2379");
+    let peer = wildcard_port(&config.listen_peer_urls, &config.advertise_peer_urls, "http://localhost:2380");
+    let client = wildcard_port(&config.listen_client_urls, &config.advertise_client_urls, "http://localhost:2379");
     if (peer.is_some() || client.is_some())
         && let Some(host) = default_host()
     {
@@ -430,7 +430,7 @@ fn default_addresses(config: &mut Config, default_host: &dyn Fn() -> Option<IpAd
 mod tests {
     use std::time::Duration;
 
-    use crate::command::tests::{read, refusal, serve};
+    use crate::command::tests::{read, error_line, serve};
     use crate::*;
 
     fn config(args: &[&str]) -> Config {
@@ -546,7 +546,7 @@ mod tests {
             ),
             (&["--discovery-token=t"], "both --discovery-token and --discovery-endpoints must be set"),
         ] {
-            assert_eq!(refusal(read(args, &[], &[])), message);
+            assert_eq!(error_line(read(args, &[], &[])), message);
         }
     }
 
@@ -571,7 +571,7 @@ mod tests {
                 r#"--initial-advertise-peer-urls "http://:2380" must be "host:port" (unexpected empty host (http://:2380))"#,
             ),
         ] {
-            assert_eq!(refusal(read(args, &[], &[])), message);
+            assert_eq!(error_line(read(args, &[], &[])), message);
         }
         let args = ["--listen-client-urls=http://127.0.0.1:1", "--advertise-client-urls=http://example.com:1"];
         assert_eq!(url::join(&config(&args).advertise_client_urls), "http://example.com:1");
@@ -702,7 +702,7 @@ mod tests {
             ("yearly", "1", r#"unknown auto-compaction-mode "yearly""#),
         ] {
             let flags = [format!("--auto-compaction-mode={mode}"), format!("--auto-compaction-retention={retention}")];
-            assert_eq!(refusal(read(&[&flags[0], &flags[1]], &[], &[])), message);
+            assert_eq!(error_line(read(&[&flags[0], &flags[1]], &[], &[])), message);
         }
     }
 
@@ -734,19 +734,19 @@ mod tests {
 
     #[test]
     fn changing_no_op_feature_gate_warns() {
-        let told = |args: &[&str]| -> Vec<String> {
+        let reported = |args: &[&str]| -> Vec<String> {
             let flag = |notice| match notice {
                 Notice::NoEffect { flag, .. } => flag.strip_prefix("feature-gates=").map(str::to_owned),
                 _ => None,
             };
             notices(args).into_iter().filter_map(flag).collect()
         };
-        assert_eq!(told(&[]), Vec::<String>::new());
-        assert_eq!(told(&["--feature-gates=PriorityRequest=false,FastLeaseKeepAlive=true"]), Vec::<String>::new());
-        assert_eq!(told(&["--feature-gates=InitialCorruptCheck=true"]), Vec::<String>::new());
+        assert_eq!(reported(&[]), Vec::<String>::new());
+        assert_eq!(reported(&["--feature-gates=PriorityRequest=false,FastLeaseKeepAlive=true"]), Vec::<String>::new());
+        assert_eq!(reported(&["--feature-gates=InitialCorruptCheck=true"]), Vec::<String>::new());
         let alpha = ["LeaseCheckpoint", "LeaseCheckpointPersist", "PriorityRequest"];
-        assert_eq!(told(&["--feature-gates=AllAlpha=true"]), alpha);
-        assert_eq!(told(&["--feature-gates=AllBeta=false"]), ["FastLeaseKeepAlive", "TxnModeWriteWithSharedBuffer"]);
-        assert_eq!(told(&["--experimental-enable-lease-checkpoint=true"]), ["LeaseCheckpoint"]);
+        assert_eq!(reported(&["--feature-gates=AllAlpha=true"]), alpha);
+        assert_eq!(reported(&["--feature-gates=AllBeta=false"]), ["FastLeaseKeepAlive", "TxnModeWriteWithSharedBuffer"]);
+        assert_eq!(reported(&["--experimental-enable-lease-checkpoint=true"]), ["LeaseCheckpoint"]);
     }
 }

@@ -228,19 +228,19 @@ pub enum AuthToken {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Discovery {
     /// `--discovery`: a service with the v2 protocol.
-    Url(DiscoveryUrl),
+    Url(DiscoveryV2),
     /// `--discovery-endpoints`: keys in a running cluster, with the v3 protocol.
-    Keys(DiscoveryKeys),
+    Keys(DiscoveryV3),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DiscoveryUrl {
+pub struct DiscoveryV2 {
     /// URL that ends with the token. The whole URL also serves as the cluster token.
     pub url: String,
     /// `--discovery-proxy`: HTTP proxy for requests to the service.
     pub proxy: Option<String>,
     /// `--discovery-fallback=proxy`: a member that finds the cluster full becomes a proxy of it. Default false.
-    pub falls_back: bool,
+    pub fallback_to_proxy: bool,
     pub insecure_skip_tls_verify: bool,
     pub cert: Option<PathBuf>,
     pub key: Option<PathBuf>,
@@ -248,7 +248,7 @@ pub struct DiscoveryUrl {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DiscoveryKeys {
+pub struct DiscoveryV3 {
     pub endpoints: Vec<String>,
     /// Token of the new cluster in the discovery service. Also serves as the cluster token.
     pub token: String,
@@ -296,7 +296,7 @@ pub enum LogLevel {
 
 impl LogLevel {
     /// Parses etcd's name of a level, in upper or lower case.
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Some(match name.to_ascii_lowercase().as_str() {
             "debug" => Self::Debug,
             "info" => Self::Info,
@@ -375,7 +375,7 @@ impl Config {
 
     /// Returns whether the pprof and log level endpoints are served: with `--enable-pprof` or, as in etcd,
     /// `--log-level=debug`.
-    pub fn can_be_debugged(&self) -> bool {
+    pub fn debug_endpoints_enabled(&self) -> bool {
         self.enable_pprof || self.log.level == LogLevel::Debug
     }
 

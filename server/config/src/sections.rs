@@ -6,14 +6,14 @@ use std::time::Duration;
 use quorate_format::secret;
 
 use super::flag::value;
-use super::resolve::Reader;
+use super::resolve::FlagReader;
 use super::resolved::{
-    AuthToken, AutoCompaction, Discovery, DiscoveryKeys, DiscoveryUrl, Log, LogFormat, LogLevel, LogOutput,
+    AuthToken, AutoCompaction, Discovery, DiscoveryV3, DiscoveryV2, Log, LogFormat, LogLevel, LogOutput,
     LogRotation, Tls, TlsVersion, Tracing,
 };
 use super::{Error, url};
 
-pub(super) fn client_tls(r: &Reader) -> Result<Tls, Error> {
+pub(super) fn client_tls(r: &FlagReader) -> Result<Tls, Error> {
     let tls = Tls {
         cert_file: r.path("cert-file")?,
         key_file: r.path("key-file")?,
@@ -31,7 +31,7 @@ pub(super) fn client_tls(r: &Reader) -> Result<Tls, Error> {
     Ok(tls)
 }
 
-pub(super) fn peer_tls(r: &Reader) -> Result<Tls, Error> {
+pub(super) fn peer_tls(r: &FlagReader) -> Result<Tls, Error> {
     let tls = Tls {
         cert_file: r.path("peer-cert-file")?,
         key_file: r.path("peer-key-file")?,
@@ -56,7 +56,7 @@ fn check_allowed(tls: &Tls, prefix: &'static str) -> Result<(), Error> {
     Ok(())
 }
 
-pub(super) fn tls_versions(r: &Reader) -> Result<(TlsVersion, Option<TlsVersion>), Error> {
+pub(super) fn tls_versions(r: &FlagReader) -> Result<(TlsVersion, Option<TlsVersion>), Error> {
     let read = |flag: &'static str| {
         let text = r.text(flag)?;
         match text.as_str() {
@@ -77,20 +77,20 @@ pub(super) fn tls_versions(r: &Reader) -> Result<(TlsVersion, Option<TlsVersion>
     Ok((min, max))
 }
 
-pub(super) fn discovery(r: &Reader) -> Result<Option<Discovery>, Error> {
-    let by_url = discovery_url(r)?.map(Discovery::Url);
-    let by_keys = discovery_keys(r)?.map(Discovery::Keys);
-    match (by_url, by_keys) {
+pub(super) fn discovery(r: &FlagReader) -> Result<Option<Discovery>, Error> {
+    let v2 = discovery_v2(r)?.map(Discovery::Url);
+    let v3 = discovery_v3(r)?.map(Discovery::Keys);
+    match (v2, v3) {
         (Some(_), Some(_)) => Err(Error::ConflictingBootstrapUrl),
-        (by_url, by_keys) => Ok(by_url.or(by_keys)),
+        (v2, v3) => Ok(v2.or(v3)),
     }
 }
 
-fn discovery_url(r: &Reader) -> Result<Option<DiscoveryUrl>, Error> {
-    let falls_back = r.text("discovery-fallback")? == "proxy";
+fn discovery_v2(r: &FlagReader) -> Result<Option<DiscoveryV2>, Error> {
+    let fallback_to_proxy = r.text("discovery-fallback")? == "proxy";
     let proxy = r.nonempty("discovery-proxy")?;
     let Some(url) = r.nonempty("discovery")? else {
-        return match (falls_back, proxy) {
+        return match (fallback_to_proxy, proxy) {
             (true, _) => Err(Error::FallbackProxy),
             (_, Some(_)) => Err(Error::DiscoveryProxyAlone),
             _ => Ok(None),
@@ -116,10 +116,10 @@ fn discovery_url(r: &Reader) -> Result<Option<DiscoveryUrl>, Error> {
             return refused("discovery-proxy", proxy, "use a URL of the form http://HOST:PORT");
         }
     }
-    Ok(Some(DiscoveryUrl {
+    Ok(Some(DiscoveryV2 {
         url,
         proxy,
-        falls_back,
+        fallback_to_proxy,
         insecure_skip_tls_verify: r.bool("discovery-insecure-skip-tls-verify")?,
         cert: r.path("discovery-cert")?,
         key: r.path("discovery-key")?,
@@ -127,7 +127,7 @@ fn discovery_url(r: &Reader) -> Result<Option<DiscoveryUrl>, Error> {
     }))
 }
 
-fn discovery_keys(r: &Reader) -> Result<Option<DiscoveryKeys>, Error> {
+fn discovery_v3(r: &FlagReader) -> Result<Option<DiscoveryV3>, Error> {
     let endpoints = r.list("discovery-endpoints")?;
     let token = r.text("discovery-token")?;
     if token.is_empty() != endpoints.is_empty() {
@@ -139,7 +139,7 @@ fn discovery_keys(r: &Reader) -> Result<Option<DiscoveryKeys>, Error> {
     if endpoints.is_empty() {
         return Ok(None);
     }
-    Ok(Some(DiscoveryKeys {
+    Ok(Some(DiscoveryV3 {
         endpoints,
         token,
         dial_timeout: r.duration("discovery-dial-timeout")?,
@@ -157,7 +157,7 @@ fn discovery_keys(r: &Reader) -> Result<Option<DiscoveryKeys>, Error> {
 }
 
 /// Resolves automatic compaction. A bare number means hours or revisions, by the mode. Anything else must be a duration.
-pub(super) fn auto_compaction(r: &Reader) -> Result<AutoCompaction, Error> {
+pub(super) fn auto_compaction(r: &FlagReader) -> Result<AutoCompaction, Error> {
     let mode = r.text("auto-compaction-mode")?;
     let text = r.text("auto-compaction-retention")?;
     let refuse = |fix| Err(Error::CompactionRetention { value: text.clone(), fix });
@@ -180,7 +180,7 @@ pub(super) fn auto_compaction(r: &Reader) -> Result<AutoCompaction, Error> {
     }
 }
 
-pub(super) fn auth_token(r: &Reader) -> Result<AuthToken, Error> {
+pub(super) fn auth_token(r: &FlagReader) -> Result<AuthToken, Error> {
     let text = r.text("auth-token")?;
     let mut parts = text.split(',').map(str::trim);
     match parts.next() {
@@ -196,7 +196,7 @@ pub(super) fn auth_token(r: &Reader) -> Result<AuthToken, Error> {
 }
 
 /// Returns the bcrypt cost. As in etcd, an invalid cost is replaced by the default, not refused.
-pub(super) fn bcrypt_cost(r: &mut Reader) -> Result<u32, Error> {
+pub(super) fn bcrypt_cost(r: &mut FlagReader) -> Result<u32, Error> {
     match r.uint("bcrypt-cost")? {
         cost @ 4..=31 => Ok(cost as u32),
         cost => {
@@ -206,7 +206,7 @@ pub(super) fn bcrypt_cost(r: &mut Reader) -> Result<u32, Error> {
     }
 }
 
-pub(super) fn extensive_metrics(r: &Reader) -> Result<bool, Error> {
+pub(super) fn extensive_metrics(r: &FlagReader) -> Result<bool, Error> {
     let text = r.text("metrics")?;
     match text.as_str() {
         "basic" => Ok(false),
@@ -215,7 +215,7 @@ pub(super) fn extensive_metrics(r: &Reader) -> Result<bool, Error> {
     }
 }
 
-pub(super) fn tracing(r: &Reader) -> Result<Option<Tracing>, Error> {
+pub(super) fn tracing(r: &FlagReader) -> Result<Option<Tracing>, Error> {
     if !r.bool("enable-distributed-tracing")? {
         return Ok(None);
     }
@@ -234,7 +234,7 @@ pub(super) fn tracing(r: &Reader) -> Result<Option<Tracing>, Error> {
     }))
 }
 
-pub(super) fn log(r: &mut Reader) -> Result<Log, Error> {
+pub(super) fn log(r: &mut FlagReader) -> Result<Log, Error> {
     match r.text("logger")?.as_str() {
         "zap" => {}
         "capnslog" => return Err(Error::CapnsLog),
@@ -270,7 +270,7 @@ pub(super) fn log(r: &mut Reader) -> Result<Log, Error> {
     let level = r.text("log-level")?;
     let format = r.text("log-format")?;
     Ok(Log {
-        level: LogLevel::named(&level).ok_or(Error::LogLevel(level))?,
+        level: LogLevel::from_name(&level).ok_or(Error::LogLevel(level))?,
         format: match format.as_str() {
             "json" => LogFormat::Json,
             "console" => LogFormat::Console,

@@ -43,7 +43,7 @@ pub enum Error {
     EmptyHost(String),
 }
 
-pub fn texts(urls: &[Url]) -> Vec<String> {
+pub fn to_strings(urls: &[Url]) -> Vec<String> {
     urls.iter().map(ToString::to_string).collect()
 }
 
@@ -89,8 +89,8 @@ impl Url {
     }
 
     /// Parses several URLs. The result is sorted and deduplicated.
-    pub fn parse_all<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Vec<Self>, Error> {
-        let mut urls = texts.into_iter().map(Self::parse).collect::<Result<Vec<_>, _>>()?;
+    pub fn parse_all<'a>(inputs: impl IntoIterator<Item = &'a str>) -> Result<Vec<Self>, Error> {
+        let mut urls = inputs.into_iter().map(Self::parse).collect::<Result<Vec<_>, _>>()?;
         if urls.is_empty() {
             return Err(Error::Empty);
         }
@@ -118,14 +118,14 @@ impl Url {
         self.port
     }
 
-    pub fn is_socket(&self) -> bool {
+    pub fn is_unix(&self) -> bool {
         matches!(self.scheme, Scheme::Unix | Scheme::Unixs)
     }
 
     /// Returns whether the host is a wildcard: `0.0.0.0`, `::` or empty.
     pub fn is_wildcard(&self) -> bool {
         let is_any_ip = || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
-        !self.is_socket() && (self.host.is_empty() || is_any_ip())
+        !self.is_unix() && (self.host.is_empty() || is_any_ip())
     }
 
     pub fn is_tls(&self) -> bool {
@@ -134,7 +134,7 @@ impl Url {
 
     /// Returns `host:port` as `connect` and `bind` accept it, with IPv6 in brackets. For Unix sockets, returns the path.
     pub fn address(&self) -> String {
-        if self.is_socket() {
+        if self.is_unix() {
             self.host.clone()
         } else if self.host.contains(':') {
             format!("[{}]:{}", self.host, self.port)
@@ -146,7 +146,7 @@ impl Url {
     /// Checks that the server can listen on this address. Accepts only IPs and `localhost`, because any other name
     /// could resolve to any address.
     pub fn check_bind(&self) -> Result<(), Error> {
-        if self.is_socket() || self.host == "localhost" || self.host.parse::<IpAddr>().is_ok() {
+        if self.is_unix() || self.host == "localhost" || self.host.parse::<IpAddr>().is_ok() {
             return Ok(());
         }
         Err(Error::Bind(self.text.clone()))

@@ -1,6 +1,6 @@
 //! Determines a member's ID and initial cluster on its first start.
 
-use quorate_config::url::texts;
+use quorate_config::url::to_strings;
 use quorate_config::{Config, Discovery, InitialClusterState, Url};
 use quorate_consensus as consensus;
 use quorate_store::Store;
@@ -58,7 +58,7 @@ pub async fn identify(config: &Config, dial: &Dialer) -> Result<BootstrapInfo, E
     Ok(BootstrapInfo {
         member_id: cluster.own,
         cluster_id: cluster.cluster_id,
-        initial_members: Some(cluster.members.into_iter().map(|member| (member.id, texts(&member.peer_urls))).collect()),
+        initial_members: Some(cluster.members.into_iter().map(|member| (member.id, to_strings(&member.peer_urls))).collect()),
         joined: None,
     })
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_backoff::Backoff;
-use quorate_config::url::texts;
+use quorate_config::url::to_strings;
 use quorate_config::{Config, Url};
 use quorate_tls::net::dial::Dialer;
 use tokio::time::Instant;
@@ -61,7 +61,7 @@ async fn try_join(
     for MemberList { cluster_id, members, .. } in responses {
         match own_id(own_urls, named, &members).await {
             Ok(member_id) => {
-                let joined = Some(texts(others));
+                let joined = Some(to_strings(others));
                 return Ok(BootstrapInfo { member_id, cluster_id, initial_members: None, joined });
             }
             Err(error) => last_error = error,

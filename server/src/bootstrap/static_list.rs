@@ -143,7 +143,7 @@ pub async fn same_hosts(advertised: &[Url], listed: &[Url]) -> Result<(), String
 
 /// Replaces the URL's host by its IP address, preferring IPv4. Returns `localhost` and sockets unchanged.
 async fn resolve(url: &Url, deadline: tokio::time::Instant) -> Result<Url, String> {
-    if url.is_socket() || url.host() == "localhost" {
+    if url.is_unix() || url.host() == "localhost" {
         return Ok(url.clone());
     }
     loop {

@@ -1,6 +1,6 @@
 //! Startup and shutdown log lines, with etcd's messages and fields.
 
-use quorate_config::url::texts;
+use quorate_config::url::to_strings;
 use quorate_config::{self as config, API_VERSION, Config};
 use quorate_wal::{self as wal, Wal};
 use serde_json::Value;
@@ -33,11 +33,11 @@ pub(super) fn serving_peers(config: &Config, member_id: u64) {
     }
     tracing::info!(
         local_member_id = format!("{member_id:x}"),
-        initial_advertise_peer_urls = ?texts(&config.advertise_peer_urls),
-        listen_peer_urls = ?texts(&config.listen_peer_urls),
-        advertise_client_urls = ?texts(&config.advertise_client_urls),
-        listen_client_urls = ?texts(&config.listen_client_urls),
-        listen_metrics_urls = ?texts(&config.listen_metrics_urls),
+        initial_advertise_peer_urls = ?to_strings(&config.advertise_peer_urls),
+        listen_peer_urls = ?to_strings(&config.listen_peer_urls),
+        advertise_client_urls = ?to_strings(&config.advertise_client_urls),
+        listen_client_urls = ?to_strings(&config.listen_client_urls),
+        listen_metrics_urls = ?to_strings(&config.listen_metrics_urls),
         "now serving peer/client/metrics"
     );
 }
@@ -58,8 +58,8 @@ pub(super) fn shutdown(config: &Config, message: &str) {
     tracing::info!(
         name = config.name,
         data_dir = %config.data_dir.display(),
-        advertise_peer_urls = ?texts(&config.advertise_peer_urls),
-        advertise_client_urls = ?texts(&config.advertise_client_urls),
+        advertise_peer_urls = ?to_strings(&config.advertise_peer_urls),
+        advertise_client_urls = ?to_strings(&config.advertise_client_urls),
         "{message}"
     );
 }
@@ -186,7 +186,7 @@ mod tests {
         command_line::announce(args.iter().map(OsString::from));
         let command = Command::read(&Sources {
             args,
-            variables: env,
+            env,
             read_file: Box::new(move |_| Ok(file.clone().into_bytes())),
             default_host: Box::new(|| None),
             exists: Box::new(|_| false),

@@ -49,7 +49,7 @@ pub fn run(
     stop: CancellationToken,
 ) -> LocalBoxFuture<'static, Result<ExitReason, Error>> {
     Box::pin(async move {
-        let falls_back = matches!(&config.discovery, Some(Discovery::Url(discovery)) if discovery.falls_back);
+        let falls_back = matches!(&config.discovery, Some(Discovery::Url(discovery)) if discovery.fallback_to_proxy);
         if !falls_back {
             return super::run(config, metrics, log, stop).await;
         }

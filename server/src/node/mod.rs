@@ -23,7 +23,7 @@ pub use components::{client_member, raft_options, run_jobs};
 use quorate_api::listener::Listener;
 use quorate_api::waiting::Waiting;
 use quorate_api::{admin, client, gateway, peer};
-use quorate_config::url::texts;
+use quorate_config::url::to_strings;
 use quorate_config::{Config, Gate};
 use quorate_consensus as consensus;
 use quorate_jobs::{self as jobs, Lessor};
@@ -173,7 +173,7 @@ fn check_disks(config: &Config, data_dir: &DataFolder) -> Disks {
 /// Prepares to serve clients: publishes the member's name and client URLs, and runs the initial corruption check.
 async fn prepare_to_serve(config: &Config, raft: &consensus::Handle, store: &Store, is_restart: bool) {
     let identity = raft.identity();
-    let client_urls = texts(&config.advertise_client_urls);
+    let client_urls = to_strings(&config.advertise_client_urls);
     jobs::publish_attributes(raft, store, &config.name, client_urls.clone()).await;
     tracing::info!(
         local_member_id = format!("{:x}", identity.member_id),
@@ -248,7 +248,7 @@ impl RunningMember {
             probe: Arc::new(member.clone()),
             metrics: metrics.clone(),
             request_timeout: config.request_timeout(),
-            debug_log: config.can_be_debugged().then_some(log),
+            debug_log: config.debug_endpoints_enabled().then_some(log),
         };
         Self {
             watch: client::watch_service(config, &member, stop.clone()).with_metrics(metrics.clone()),

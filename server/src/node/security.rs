@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_api::listener::{Endpoint, ListenerTls};
-use quorate_config::url::texts;
+use quorate_config::url::to_strings;
 use quorate_config::{Config, Gate, Tls, TlsVersion, Url};
 use quorate_tls::net::dial::Dialer;
 use quorate_tls::protocol::Protocol;
@@ -171,7 +171,7 @@ fn peer_dialer(config: &Config, pair: Option<KeyPair>, protocol: Protocol) -> Re
         }
         // No advertised peer URL has a non-loopback IP, so the OS picks the source address.
         None if config.feature_gates.enabled(Gate::SetMemberLocalAddr) => tracing::warn!(
-            "advertise-peer-urls" = ?texts(&config.advertise_peer_urls),
+            "advertise-peer-urls" = ?to_strings(&config.advertise_peer_urls),
             note = "unable to set a member local address: no host of --initial-advertise-peer-urls is an address that is not a loopback",
             "unable to set a member local address due to lack of suitable local addresses"
         ),

@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_config::url::texts;
+use quorate_config::url::to_strings;
 use quorate_config::{
     AuthToken, AutoCompaction, Config, Discovery, Gate, InitialClusterState, Log, LogFormat, LogOutput, Tls,
     TlsVersion, Tracing,
@@ -85,12 +85,12 @@ fn limits(config: &Config) -> Settings {
 fn addresses(config: &Config) -> Settings {
     let local = local_address(config).map(|address| address.to_string()).unwrap_or_default();
     vec![
-        ("initial-advertise-peer-urls", texts(&config.advertise_peer_urls).into()),
-        ("listen-peer-urls", texts(&config.listen_peer_urls).into()),
-        ("advertise-client-urls", texts(&config.advertise_client_urls).into()),
-        ("listen-client-urls", texts(&config.listen_client_urls).into()),
-        ("listen-client-http-urls", texts(&config.listen_client_http_urls).into()),
-        ("listen-metrics-urls", texts(&config.listen_metrics_urls).into()),
+        ("initial-advertise-peer-urls", to_strings(&config.advertise_peer_urls).into()),
+        ("listen-peer-urls", to_strings(&config.listen_peer_urls).into()),
+        ("advertise-client-urls", to_strings(&config.advertise_client_urls).into()),
+        ("listen-client-urls", to_strings(&config.listen_client_urls).into()),
+        ("listen-client-http-urls", to_strings(&config.listen_client_http_urls).into()),
+        ("listen-metrics-urls", to_strings(&config.listen_metrics_urls).into()),
         ("local-address", local.into()),
         ("socket-reuse-port", config.socket_reuse_port.into()),
         ("cors", config.cors.clone().into()),
@@ -123,7 +123,7 @@ fn discovery(discovery: Option<&Discovery>) -> Settings {
         Some(Discovery::Url(url)) => vec![
             ("discovery-url", url.url.as_str().into()),
             ("discovery-proxy", url.proxy.as_deref().unwrap_or_default().into()),
-            ("discovery-fallback", if url.falls_back { "proxy" } else { "exit" }.into()),
+            ("discovery-fallback", if url.fallback_to_proxy { "proxy" } else { "exit" }.into()),
             ("discovery-insecure-skip-tls-verify", url.insecure_skip_tls_verify.into()),
             ("discovery-cert", path(url.cert.as_deref())),
             ("discovery-key", path(url.key.as_deref())),

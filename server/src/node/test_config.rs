@@ -13,7 +13,7 @@ pub(crate) fn config(args: &[&str]) -> Config {
 pub(super) fn read(args: &[&str]) -> Command {
     Command::read(&Sources {
         args: args.iter().map(|arg| (*arg).to_owned()).collect(),
-        variables: Vec::new(),
+        env: Vec::new(),
         read_file: Box::new(|path| std::fs::read(path)),
         default_host: Box::new(|| None),
         exists: Box::new(|_| false),

@@ -4,7 +4,7 @@
 //! and no peer is left to tell. So a write that seemed to fail may still take effect.
 
 use quorate_config::Url;
-use quorate_config::url::texts;
+use quorate_config::url::to_strings;
 use quorate_consensus as consensus;
 use quorate_format::position::Position;
 use quorate_member::identity::Identity;
@@ -40,7 +40,7 @@ impl<H: Host> Recovery<'_, H> {
             );
             return Ok(());
         }
-        force_new_cluster(wal, members, identity.member_id, texts(&self.config.advertise_peer_urls)).await?;
+        force_new_cluster(wal, members, identity.member_id, to_strings(&self.config.advertise_peer_urls)).await?;
         Ok(self.data_dir.mark_forced()?)
     }
 
@@ -78,7 +78,7 @@ impl<H: Host> Recovery<'_, H> {
         if !running.iter().any(|other| ListedMember::are_quorum(&other.members, &ids)) && !peers.has_quorum(&urls).await {
             return Ok(());
         }
-        let named = running.iter().map(|RunningPeer { id, urls, .. }| format!("{id:x} at {}", texts(urls).join(", ")));
+        let named = running.iter().map(|RunningPeer { id, urls, .. }| format!("{id:x} at {}", to_strings(urls).join(", ")));
         Err(Error::ClusterHasQuorum(named.collect::<Vec<_>>().join("; ")))
     }
 }

@@ -3,7 +3,7 @@
 use std::error::Error as _;
 
 use bytes::Bytes;
-use quorate_config::url::texts;
+use quorate_config::url::to_strings;
 use quorate_consensus as consensus;
 use quorate_format::position::Position;
 use quorate_machine::threads;
@@ -102,7 +102,7 @@ impl<H: Host> Recovery<'_, H> {
             self.data_dir.forget_loss()?;
             return Ok(None);
         }
-        let peer_urls = if peer_urls.is_empty() { texts(&static_list::other_peer_urls(self.config)) } else { peer_urls };
+        let peer_urls = if peer_urls.is_empty() { to_strings(&static_list::other_peer_urls(self.config)) } else { peer_urls };
         let surviving = SurvivingState { identity: Identity { cluster_id, member_id: former_id }, committed, last, peer_urls };
         let error = Error::Recorded(reason);
         Ok(Some(FaultReport { fault: Fault::Recorded, error, wal_is_complete: false, surviving: Some(surviving) }))
@@ -220,7 +220,7 @@ impl<H: Host> Recovery<'_, H> {
         let peer_urls = match recorded.or(others) {
             Some(peer_urls) if peer_urls.is_empty() => return Ok(None),
             Some(peer_urls) => peer_urls,
-            None => texts(&static_list::other_peer_urls(self.config)),
+            None => to_strings(&static_list::other_peer_urls(self.config)),
         };
         let in_log = wal.and_then(|wal| {
             let index = wal.state()?.commit;

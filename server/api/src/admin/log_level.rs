@@ -48,7 +48,7 @@ async fn parse_level(body: Body) -> Result<LogLevel, String> {
     let Level { level } = serde_json::from_slice(&body)
         .map_err(|error| format!("Invalid json body, not {{\"Level\":\"INFO\"}}: {error}"))?;
     let invalid_level = || format!("Level must be DEBUG, INFO, WARN, ERROR, PANIC or FATAL (set to {level:?})");
-    LogLevel::named(&level).ok_or_else(invalid_level)
+    LogLevel::from_name(&level).ok_or_else(invalid_level)
 }
 
 #[cfg(test)]

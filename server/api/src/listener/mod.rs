@@ -225,7 +225,7 @@ impl Listener {
 pub(crate) fn share_socket(one: &Url, other: &Url) -> bool {
     let are_same_wildcard = one.is_wildcard() && other.is_wildcard() && one.port() == other.port();
     // The path of a Unix socket may look like a host with its port.
-    !one.is_socket() && !other.is_socket() && (one.address() == other.address() || are_same_wildcard)
+    !one.is_unix() && !other.is_unix() && (one.address() == other.address() || are_same_wildcard)
 }
 
 /// Connections that are still open after a listener has stopped accepting.

@@ -61,7 +61,7 @@ impl Socket {
             io::ErrorKind::AddrInUse => Error::InUse { url: url.to_string(), source },
             _ => Error::Bind { url: url.to_string(), source },
         };
-        if url.is_socket() {
+        if url.is_unix() {
             let path = PathBuf::from(url.host());
             if has_listener(&path).await {
                 return Err(failed(rustix::io::Errno::ADDRINUSE.into()));

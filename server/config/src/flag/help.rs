@@ -59,7 +59,7 @@ pub fn flags() -> String {
     ] {
         let _ = write!(text, "\n{title}:\n");
         for flag in FLAGS.iter().filter(|flag| flag.group == group) {
-            let _ = write!(text, "  --{} '{}'\n    {}\n", flag.name, shown_default(flag), flag.help);
+            let _ = write!(text, "  --{} '{}'\n    {}\n", flag.name, display_default(flag), flag.help);
             if flag.name == "feature-gates" {
                 for gate in Gate::ALL {
                     let _ = writeln!(
@@ -79,7 +79,7 @@ pub fn flags() -> String {
     text
 }
 
-fn shown_default(flag: &Flag) -> String {
+fn display_default(flag: &Flag) -> String {
     match (flag.name, flag.kind) {
         ("data-dir", _) => "${name}.etcd".to_owned(),
         ("initial-cluster", _) => "default=http://localhost:2380".to_owned(),

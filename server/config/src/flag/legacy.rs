@@ -4,14 +4,14 @@ use super::table::Kind;
 use crate::feature_gate::Gate;
 
 #[derive(Debug)]
-pub struct Removed {
+pub struct RemovedFlag {
     pub name: &'static str,
     pub kind: Kind,
-    pub became: Became,
+    pub replacement: Replacement,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Became {
+pub enum Replacement {
     /// Renamed: this flag takes the value.
     Flag(&'static str),
     /// Replaced by a gate of `--feature-gates`.
@@ -19,33 +19,33 @@ pub enum Became {
     /// Replaced by `--log-level=debug` if the value is true.
     DebugLevel,
     /// Ignored, with a warning that gives this reason.
-    Nothing(&'static str),
+    Ignored(&'static str),
     /// `--proxy`, which is refused unless it is `off`.
     ProxyOff,
 }
 
-pub fn find(name: &str) -> Option<&'static Removed> {
+pub fn find(name: &str) -> Option<&'static RemovedFlag> {
     REMOVED.iter().find(|removed| removed.name == name)
 }
 
-const fn removed(name: &'static str, kind: Kind, became: Became) -> Removed {
-    Removed { name, kind, became }
+const fn removed(name: &'static str, kind: Kind, replacement: Replacement) -> RemovedFlag {
+    RemovedFlag { name, kind, replacement }
 }
 
-use Became::{DebugLevel, Flag, Nothing, ProxyOff};
+use Replacement::{DebugLevel, Flag, Ignored, ProxyOff};
 use Kind::{Bool, Duration, Int, List, Text, Uint};
 
 const NO_V2: &str = "the v2 store was removed in 3.6";
 
 #[rustfmt::skip]
-pub static REMOVED: &[Removed] = &[
-    removed("experimental-initial-corrupt-check", Bool, Became::Gate(Gate::InitialCorruptCheck)),
-    removed("experimental-compact-hash-check-enabled", Bool, Became::Gate(Gate::CompactHashCheck)),
-    removed("experimental-enable-lease-checkpoint", Bool, Became::Gate(Gate::LeaseCheckpoint)),
-    removed("experimental-enable-lease-checkpoint-persist", Bool, Became::Gate(Gate::LeaseCheckpointPersist)),
-    removed("experimental-stop-grpc-service-on-defrag", Bool, Became::Gate(Gate::StopGrpcServiceOnDefrag)),
-    removed("experimental-txn-mode-write-with-shared-buffer", Bool, Became::Gate(Gate::TxnModeWriteWithSharedBuffer)),
-    removed("experimental-set-member-localaddr", Bool, Became::Gate(Gate::SetMemberLocalAddr)),
+pub static REMOVED: &[RemovedFlag] = &[
+    removed("experimental-initial-corrupt-check", Bool, Replacement::Gate(Gate::InitialCorruptCheck)),
+    removed("experimental-compact-hash-check-enabled", Bool, Replacement::Gate(Gate::CompactHashCheck)),
+    removed("experimental-enable-lease-checkpoint", Bool, Replacement::Gate(Gate::LeaseCheckpoint)),
+    removed("experimental-enable-lease-checkpoint-persist", Bool, Replacement::Gate(Gate::LeaseCheckpointPersist)),
+    removed("experimental-stop-grpc-service-on-defrag", Bool, Replacement::Gate(Gate::StopGrpcServiceOnDefrag)),
+    removed("experimental-txn-mode-write-with-shared-buffer", Bool, Replacement::Gate(Gate::TxnModeWriteWithSharedBuffer)),
+    removed("experimental-set-member-localaddr", Bool, Replacement::Gate(Gate::SetMemberLocalAddr)),
     removed("experimental-corrupt-check-time", Duration, Flag("corrupt-check-time")),
     removed("experimental-compact-hash-check-time", Duration, Flag("compact-hash-check-time")),
     removed("experimental-compaction-batch-limit", Int, Flag("compaction-batch-limit")),
@@ -65,18 +65,18 @@ pub static REMOVED: &[Removed] = &[
     removed("experimental-distributed-tracing-service-name", Text, Flag("distributed-tracing-service-name")),
     removed("experimental-distributed-tracing-instance-id", Text, Flag("distributed-tracing-instance-id")),
     removed("experimental-distributed-tracing-sampling-rate", Int, Flag("distributed-tracing-sampling-rate")),
-    removed("experimental-wait-cluster-ready-timeout", Duration, Nothing("listeners open once the member has joined")),
-    removed("experimental-enable-v2v3", Text, Nothing(NO_V2)),
-    removed("enable-v2", Bool, Nothing(NO_V2)),
+    removed("experimental-wait-cluster-ready-timeout", Duration, Ignored("listeners open once the member has joined")),
+    removed("experimental-enable-v2v3", Text, Ignored(NO_V2)),
+    removed("enable-v2", Bool, Ignored(NO_V2)),
     removed("debug", Bool, DebugLevel),
     removed("log-output", List, Flag("log-outputs")),
-    removed("log-package-levels", Text, Nothing("per-package log levels were removed in 3.5; use --log-level")),
+    removed("log-package-levels", Text, Ignored("per-package log levels were removed in 3.5; use --log-level")),
     removed("proxy", Text, ProxyOff),
-    removed("proxy-failure-wait", Uint, Nothing("the v2 proxy was removed in 3.6")),
-    removed("proxy-refresh-interval", Uint, Nothing("the v2 proxy was removed in 3.6")),
-    removed("proxy-dial-timeout", Uint, Nothing("the v2 proxy was removed in 3.6")),
-    removed("proxy-write-timeout", Uint, Nothing("the v2 proxy was removed in 3.6")),
-    removed("proxy-read-timeout", Uint, Nothing("the v2 proxy was removed in 3.6")),
+    removed("proxy-failure-wait", Uint, Ignored("the v2 proxy was removed in 3.6")),
+    removed("proxy-refresh-interval", Uint, Ignored("the v2 proxy was removed in 3.6")),
+    removed("proxy-dial-timeout", Uint, Ignored("the v2 proxy was removed in 3.6")),
+    removed("proxy-write-timeout", Uint, Ignored("the v2 proxy was removed in 3.6")),
+    removed("proxy-read-timeout", Uint, Ignored("the v2 proxy was removed in 3.6")),
 ];
 
 #[cfg(test)]
@@ -88,7 +88,7 @@ mod tests {
     fn successor_flags_exist_and_have_same_type() {
         for removed in REMOVED {
             assert!(table::find(removed.name).is_none(), "{} is still there", removed.name);
-            if let Flag(successor) = removed.became {
+            if let Flag(successor) = removed.replacement {
                 assert_eq!(table::find(successor).map(|flag| flag.kind), Some(removed.kind), "{}", removed.name);
             }
         }

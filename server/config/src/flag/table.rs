@@ -69,13 +69,13 @@ pub enum Effect {
 }
 
 const BBOLT: Effect = Effect::None("it tunes bbolt, and the data is in RocksDB");
-const FSYNC_GROUPS: Effect = Effect::None("every batch of applied entries is one write");
-const ELECTIONS: Effect =
+const BACKEND_BATCH: Effect = Effect::None("every batch of applied entries is one write");
+const TICK_ADVANCE: Effect =
     Effect::None("a member that starts waits half an election timeout, and longer only for other voters");
-const ADDRESSES: Effect = Effect::None("listeners always have SO_REUSEADDR");
-const SEGMENTS: Effect = Effect::None("WAL segments are deleted as soon as their entries are no longer needed");
-const LOCKED: Effect = Effect::None("pages are not locked into memory");
-const SNAPSHOTS: Effect = Effect::Deprecated {
+const REUSE_ADDRESS: Effect = Effect::None("listeners always have SO_REUSEADDR");
+const MAX_WALS: Effect = Effect::None("WAL segments are deleted as soon as their entries are no longer needed");
+const MLOCK: Effect = Effect::None("pages are not locked into memory");
+const MAX_SNAPSHOTS: Effect = Effect::Deprecated {
     reason: "one snapshot is kept; deprecated since 3.6",
     warning: "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.",
 };
@@ -86,18 +86,18 @@ const V2_STORE: Effect = Effect::Deprecated {
 
 impl Flag {
     /// Parses a value from the command line or the environment. Error messages match Go's.
-    pub fn read(&self, text: &str) -> Result<Value, String> {
-        read(self.kind, text)
+    pub fn parse(&self, text: &str) -> Result<Value, String> {
+        parse(self.kind, text)
     }
 }
 
 /// Returns a flag's environment variable: `ETCD_` and the name in upper case with underscores.
-pub fn variable(name: &str) -> String {
+pub fn env_var(name: &str) -> String {
     format!("ETCD_{}", name.to_ascii_uppercase().replace('-', "_"))
 }
 
 /// Parses a value of the given kind. Error messages match Go's.
-pub fn read(kind: Kind, text: &str) -> Result<Value, String> {
+pub fn parse(kind: Kind, text: &str) -> Result<Value, String> {
     let brief = |error: value::Error| error.brief();
     Ok(match kind {
         Bool => Value::Bool(value::parse_bool(text).map_err(brief)?),
@@ -159,17 +159,17 @@ pub static FLAGS: &[Flag] = &[
     flag(Member, "snapshot-count", Uint, "10000", Used, "Number of applied entries after which a raft snapshot is taken."),
     flag(Member, "heartbeat-interval", Uint, "100", Used, "Raft heartbeat interval in milliseconds."),
     flag(Member, "election-timeout", Uint, "1000", Used, "Raft election timeout in milliseconds; at least 5 heartbeat intervals, at most 50000."),
-    flag(Member, "initial-election-tick-advance", Bool, "true", ELECTIONS, "Shorten the first election timeout after startup. Without effect."),
+    flag(Member, "initial-election-tick-advance", Bool, "true", TICK_ADVANCE, "Shorten the first election timeout after startup. Without effect."),
     flag(Member, "listen-peer-urls", Urls, "http://localhost:2380", Used, "URLs to listen on for peer traffic."),
     flag(Member, "listen-client-urls", Urls, "http://localhost:2379", Used, "URLs to listen on for client traffic: gRPC, and HTTP unless --listen-client-http-urls is set."),
     flag(Member, "listen-client-http-urls", Urls, "", Used, "URLs to listen on for client HTTP traffic. If set, --listen-client-urls serves only gRPC."),
-    flag(Member, "max-snapshots", Uint, "5", SNAPSHOTS, "Number of snapshot files to keep. Deprecated, without effect."),
-    flag(Member, "max-wals", Uint, "5", SEGMENTS, "Number of WAL files to keep. Without effect: the server keeps only the files it needs."),
-    flag(Member, "memory-mlock", Bool, "false", LOCKED, "Lock memory pages into RAM. Without effect."),
+    flag(Member, "max-snapshots", Uint, "5", MAX_SNAPSHOTS, "Number of snapshot files to keep. Deprecated, without effect."),
+    flag(Member, "max-wals", Uint, "5", MAX_WALS, "Number of WAL files to keep. Without effect: the server keeps only the files it needs."),
+    flag(Member, "memory-mlock", Bool, "false", MLOCK, "Lock memory pages into RAM. Without effect."),
     flag(Member, "quota-backend-bytes", Int, "0", Used, "Database size in bytes at which the NOSPACE alarm is raised and writes are rejected (0 means 2 GiB; negative disables the quota)."),
     flag(Member, "backend-bbolt-freelist-type", Text, "map", BBOLT, "bbolt freelist type. Without effect."),
-    flag(Member, "backend-batch-interval", Duration, "0s", FSYNC_GROUPS, "Maximum time between bbolt commits. Without effect."),
-    flag(Member, "backend-batch-limit", Int, "0", FSYNC_GROUPS, "Maximum number of operations per bbolt commit. Without effect."),
+    flag(Member, "backend-batch-interval", Duration, "0s", BACKEND_BATCH, "Maximum time between bbolt commits. Without effect."),
+    flag(Member, "backend-batch-limit", Int, "0", BACKEND_BATCH, "Maximum number of operations per bbolt commit. Without effect."),
     flag(Member, "max-txn-ops", Uint, "128", Used, "Maximum number of operations in a transaction."),
     flag(Member, "max-request-bytes", Uint, "1572864", Used, "Maximum size of a request in bytes."),
     flag(Member, "max-concurrent-streams", Uint32, "4294967295", Used, "Maximum number of concurrent streams per client connection."),
@@ -177,7 +177,7 @@ pub static FLAGS: &[Flag] = &[
     flag(Member, "grpc-keepalive-interval", Duration, "2h0m0s", Used, "Idle time after which the server sends a keepalive ping to a client (0 disables)."),
     flag(Member, "grpc-keepalive-timeout", Duration, "20s", Used, "Time to wait for a keepalive response before closing the connection (0 for the default)."),
     flag(Member, "socket-reuse-port", Bool, "false", Used, "Set SO_REUSEPORT on listeners."),
-    flag(Member, "socket-reuse-address", Bool, "false", ADDRESSES, "Set SO_REUSEADDR on listeners. Without effect: it is always set."),
+    flag(Member, "socket-reuse-address", Bool, "false", REUSE_ADDRESS, "Set SO_REUSEADDR on listeners. Without effect: it is always set."),
     flag(Member, "enable-grpc-gateway", Bool, "true", Used, "Serve the JSON gRPC gateway under /v3/."),
     flag(Member, "raft-read-timeout", Duration, "5s", Used, "Idle time after which a keepalive ping is sent on an inbound peer connection (at least 5s)."),
     flag(Member, "raft-write-timeout", Duration, "5s", Used, "Time to wait for a keepalive response before closing an inbound peer connection (at least 5s)."),
@@ -302,7 +302,7 @@ mod tests {
     #[test]
     fn every_flag_default_parses() {
         for flag in FLAGS {
-            assert!(flag.read(flag.default).is_ok(), "{}", flag.name);
+            assert!(flag.parse(flag.default).is_ok(), "{}", flag.name);
         }
     }
 

@@ -3,13 +3,13 @@
 
 use quorate_format::secret;
 
-use super::given::{Given, lookup};
+use super::flag_values::{FlagValues, lookup};
 use crate::flag::table::{self, Kind};
 use crate::flag::value::Value;
 
 /// Reason why parsing stopped early.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Stop {
+pub enum EarlyExit {
     /// `-h`, `-help` or `--help` was given.
     Help,
     /// Usage error, with Go's message.
@@ -17,8 +17,8 @@ pub enum Stop {
 }
 
 /// Parses the flags, and returns them with the first positional argument, if there is one.
-pub fn parse(args: &[String]) -> Result<(Given, Option<String>), Stop> {
-    let mut given = Given::default();
+pub fn parse(args: &[String]) -> Result<(FlagValues, Option<String>), EarlyExit> {
+    let mut given = FlagValues::default();
     let mut rest = args.iter();
     while let Some(arg) = rest.next() {
         let Some(body) = arg.strip_prefix('-').filter(|body| !body.is_empty()) else {
@@ -29,7 +29,7 @@ pub fn parse(args: &[String]) -> Result<(Given, Option<String>), Stop> {
         }
         let body = body.strip_prefix('-').unwrap_or(body);
         if body.is_empty() || body.starts_with(['-', '=']) {
-            return Err(Stop::Usage(format!("bad flag syntax: {}", secret::arguments([arg]).concat())));
+            return Err(EarlyExit::Usage(format!("bad flag syntax: {}", secret::arguments([arg]).concat())));
         }
         let (name, inline) = match body.split_once('=') {
             Some((name, value)) => (name, Some(value)),
@@ -37,21 +37,21 @@ pub fn parse(args: &[String]) -> Result<(Given, Option<String>), Stop> {
         };
         let Some((name, kind)) = lookup(name) else {
             return Err(match name {
-                "h" | "help" => Stop::Help,
-                _ => Stop::Usage(format!("flag provided but not defined: -{name}")),
+                "h" | "help" => EarlyExit::Help,
+                _ => EarlyExit::Usage(format!("flag provided but not defined: -{name}")),
             });
         };
         let value = match (inline, kind) {
             (None, Kind::Bool) => Value::Bool(true),
-            (Some(text), Kind::Bool) => table::read(kind, text)
-                .map_err(|reason| Stop::Usage(format!("invalid boolean value {text:?} for -{name}: {reason}")))?,
+            (Some(text), Kind::Bool) => table::parse(kind, text)
+                .map_err(|reason| EarlyExit::Usage(format!("invalid boolean value {text:?} for -{name}: {reason}")))?,
             (inline, _) => {
                 let text = match inline {
                     Some(text) => text,
-                    None => rest.next().ok_or_else(|| Stop::Usage(format!("flag needs an argument: -{name}")))?,
+                    None => rest.next().ok_or_else(|| EarlyExit::Usage(format!("flag needs an argument: -{name}")))?,
                 };
-                table::read(kind, text)
-                    .map_err(|reason| Stop::Usage(format!("invalid value {text:?} for flag -{name}: {reason}")))?
+                table::parse(kind, text)
+                    .map_err(|reason| EarlyExit::Usage(format!("invalid value {text:?} for flag -{name}: {reason}")))?
             }
         };
         given.insert(name, value);
@@ -63,7 +63,7 @@ pub fn parse(args: &[String]) -> Result<(Given, Option<String>), Stop> {
 mod tests {
     use super::*;
 
-    fn check(args: &[&str]) -> Result<(Given, Option<String>), Stop> {
+    fn check(args: &[&str]) -> Result<(FlagValues, Option<String>), EarlyExit> {
         parse(&args.iter().map(|arg| (*arg).to_owned()).collect::<Vec<_>>())
     }
 
@@ -125,9 +125,9 @@ mod tests {
                 r#"invalid value "localhost:1" for flag -listen-client-urls: URL scheme must be http, https, unix, or unixs: localhost:1"#,
             ),
         ] {
-            assert_eq!(check(args).unwrap_err(), Stop::Usage(message.to_owned()));
+            assert_eq!(check(args).unwrap_err(), EarlyExit::Usage(message.to_owned()));
         }
-        assert_eq!(check(&["-h"]).unwrap_err(), Stop::Help);
-        assert_eq!(check(&["--name", "x", "--help"]).unwrap_err(), Stop::Help);
+        assert_eq!(check(&["-h"]).unwrap_err(), EarlyExit::Help);
+        assert_eq!(check(&["--name", "x", "--help"]).unwrap_err(), EarlyExit::Help);
     }
 }

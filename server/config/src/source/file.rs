@@ -6,7 +6,7 @@
 
 use quorate_format::{secret, text_file};
 
-use super::given::{Given, lookup};
+use super::flag_values::{FlagValues, lookup};
 use super::yaml::{self, Entry, Node};
 use crate::Error;
 use crate::flag::table::{self, Kind};
@@ -14,7 +14,7 @@ use crate::flag::value::Value;
 use crate::notice::Notice;
 
 /// Flags that aren't top-level keys of the file. They are set by the maps below, or can't be set in the file.
-const NOT_KEYS: &[&str] = &[
+const NOT_TOP_LEVEL: &[&str] = &[
     "config-file",
     "version",
     "raft-read-timeout",
@@ -60,9 +60,9 @@ const DISCOVERY: &[(&str, &str)] = &[
 const SOCKET: &[(&str, &str)] = &[("reuse-port", "socket-reuse-port"), ("reuse-address", "socket-reuse-address")];
 
 /// Parses the file. Adds a notice for each ignored key.
-pub fn read(path: &str, bytes: &[u8], notices: &mut Vec<Notice>) -> Result<Given, Error> {
+pub fn read(path: &str, bytes: &[u8], notices: &mut Vec<Notice>) -> Result<FlagValues, Error> {
     let text = text_file::decode(bytes).map_err(|source| Error::FileText { path: path.to_owned(), source })?;
-    let hint = || yaml::find_mistake(&text).map(|mistake| format!(": {mistake}")).unwrap_or_default();
+    let hint = || yaml::syntax_hint(&text).map(|mistake| format!(": {mistake}")).unwrap_or_default();
     let entries = match yaml::parse(&text) {
         Ok(Node::Map(entries)) => entries,
         Ok(Node::Empty) => Vec::new(),
@@ -73,9 +73,9 @@ pub fn read(path: &str, bytes: &[u8], notices: &mut Vec<Notice>) -> Result<Given
         notices.push(Notice::FileEmpty { path: path.to_owned() });
     }
     notices.extend(yaml::find_lost_values(&text).map(|line| Notice::FileValueLost { line }));
-    let mut file = File { path, given: Given::default(), notices };
+    let mut file = FileReader { path, given: FlagValues::default(), notices };
     file.given.from_file = true;
-    file.given.typed_name = yaml::typed_name(&text);
+    file.given.coerced_name = yaml::coerced_name(&text);
     for entry in last_of_each(&entries) {
         file.read_entry(entry)?;
     }
@@ -90,16 +90,16 @@ fn last_of_each(entries: &[Entry]) -> impl Iterator<Item = &Entry> {
 }
 
 /// Maps a dotted key path within a section to its flag. An empty name means that the key doesn't apply to this section.
-type FlagOf = dyn Fn(&str) -> Option<&'static str>;
+type FlagLookup = dyn Fn(&str) -> Option<&'static str>;
 
 /// Collects the flag values of a configuration file.
-struct File<'a> {
+struct FileReader<'a> {
     path: &'a str,
-    given: Given,
+    given: FlagValues,
     notices: &'a mut Vec<Notice>,
 }
 
-impl File<'_> {
+impl FileReader<'_> {
     fn read_entry(&mut self, entry: &Entry) -> Result<(), Error> {
         let key = entry.key.to_ascii_lowercase();
         let key = key.as_str();
@@ -116,7 +116,7 @@ impl File<'_> {
             "socket-options" => {
                 self.read_map(key, "", entry, &|sub| SOCKET.iter().find(|row| row.0 == sub).map(|row| row.1))
             }
-            _ if is_plain_key(key) => self.insert(key, key, entry),
+            _ if is_top_level_key(key) => self.insert(key, key, entry),
             _ => {
                 self.notices.push(Notice::FileKeyIgnored { key: entry.key.clone() });
                 Ok(())
@@ -125,17 +125,17 @@ impl File<'_> {
     }
 
     /// Reads a map of flags. `key` is its whole path, and `prefix` the part of it that `flag_of` expects.
-    fn read_map(&mut self, key: &str, prefix: &str, entry: &Entry, flag_of: &FlagOf) -> Result<(), Error> {
+    fn read_map(&mut self, key: &str, prefix: &str, entry: &Entry, flag_of: &FlagLookup) -> Result<(), Error> {
         let entries = match &entry.value {
             Node::Map(entries) => entries,
             Node::Empty => return Ok(()),
             Node::Text(text) if text.trim().is_empty() => return Ok(()),
-            Node::Text(_) | Node::List(_) => return Err(self.refuse(key, entry, "must be a map".to_owned())),
+            Node::Text(_) | Node::List(_) => return Err(self.value_error(key, entry, "must be a map".to_owned())),
         };
         for entry in last_of_each(entries) {
-            let own = entry.key.to_ascii_lowercase();
-            let full = format!("{key}.{own}");
-            let path = if prefix.is_empty() { own } else { format!("{prefix}.{own}") };
+            let name = entry.key.to_ascii_lowercase();
+            let full = format!("{key}.{name}");
+            let path = if prefix.is_empty() { name } else { format!("{prefix}.{name}") };
             match (flag_of(&path), &entry.value) {
                 (Some(flag), _) if !flag.is_empty() => self.insert(flag, &full, entry)?,
                 (None, Node::Map(_)) => self.read_map(&full, &path, entry, flag_of)?,
@@ -147,22 +147,22 @@ impl File<'_> {
 
     fn insert(&mut self, flag: &str, key: &str, entry: &Entry) -> Result<(), Error> {
         let Some((name, kind)) = lookup(flag) else { return Ok(()) };
-        if let Some(value) = convert(name, kind, &entry.value).map_err(|reason| self.refuse(key, entry, reason))? {
+        if let Some(value) = convert(name, kind, &entry.value).map_err(|reason| self.value_error(key, entry, reason))? {
             self.given.insert(name, value);
             self.given.lines.insert(name, entry.line);
         }
         Ok(())
     }
 
-    fn refuse(&self, key: &str, entry: &Entry, reason: String) -> Error {
+    fn value_error(&self, key: &str, entry: &Entry, reason: String) -> Error {
         Error::FileValue { key: key.to_owned(), reason }.in_file(self.path, entry.line)
     }
 }
 
 /// Returns whether a flag's name is a top-level key of the file.
-fn is_plain_key(key: &str) -> bool {
+fn is_top_level_key(key: &str) -> bool {
     lookup(key).is_some()
-        && !NOT_KEYS.contains(&key)
+        && !NOT_TOP_LEVEL.contains(&key)
         && !TLS.iter().any(|(_, client, peer)| *client == key || *peer == key)
         && !DISCOVERY.iter().any(|(_, flag)| *flag == key)
         && !key.ends_with("-crl-file")
@@ -187,27 +187,27 @@ fn convert(flag: &str, kind: Kind, node: &Node) -> Result<Option<Value>, String>
     if trimmed.starts_with(TYPOGRAPHIC_QUOTES) && trimmed.ends_with(TYPOGRAPHIC_QUOTES) {
         return Err(format!("{:?} is in typographic quotes: use \" or '", secret::setting(flag, &text)));
     }
-    let (value, wanted) = match kind {
+    let (value, expected) = match kind {
         // Keep strings verbatim, even if they look like numbers.
         Kind::Text => return Ok(Some(Value::Text(text))),
-        Kind::List | Kind::Urls | Kind::UrlsOrAny | Kind::Gates => return table::read(kind, trimmed).map(Some),
-        Kind::Choice(choices) => (table::read(kind, trimmed).ok(), choices.join(" or ")),
+        Kind::List | Kind::Urls | Kind::UrlsOrAny | Kind::Gates => return table::parse(kind, trimmed).map(Some),
+        Kind::Choice(choices) => (table::parse(kind, trimmed).ok(), choices.join(" or ")),
         Kind::Bool => (boolean(trimmed), "true or false".to_owned()),
-        Kind::Int => (whole(kind, trimmed), "a whole number".to_owned()),
-        Kind::Uint => (whole(kind, trimmed), "a whole number of at least 0".to_owned()),
-        Kind::Uint32 => (whole(kind, trimmed), format!("a whole number from 0 to {}", u32::MAX)),
+        Kind::Int => (parse_integer(kind, trimmed), "a whole number".to_owned()),
+        Kind::Uint => (parse_integer(kind, trimmed), "a whole number of at least 0".to_owned()),
+        Kind::Uint32 => (parse_integer(kind, trimmed), format!("a whole number from 0 to {}", u32::MAX)),
         Kind::Duration => (duration(trimmed), "a duration such as 10m, or a number of nanoseconds".to_owned()),
     };
-    value.map(Some).ok_or_else(|| format!("{text:?} can't be used: write {wanted}"))
+    value.map(Some).ok_or_else(|| format!("{text:?} can't be used: write {expected}"))
 }
 
 /// Joins list items with commas, as on the command line.
 fn join(items: &[Node]) -> Result<String, String> {
-    let texts = items.iter().filter(|item| !matches!(item, Node::Empty)).map(|item| match item {
+    let strings = items.iter().filter(|item| !matches!(item, Node::Empty)).map(|item| match item {
         Node::Text(text) => Ok(text.as_str()),
         _ => Err("must be a list of strings".to_owned()),
     });
-    Ok(texts.collect::<Result<Vec<_>, _>>()?.join(","))
+    Ok(strings.collect::<Result<Vec<_>, _>>()?.join(","))
 }
 
 /// Parses a boolean in Go flag or YAML 1.1 syntax.
@@ -220,20 +220,20 @@ fn boolean(text: &str) -> Option<Value> {
 }
 
 /// Parses an integer. In YAML, it can also be written as `8e9` or `100.0`.
-fn whole(kind: Kind, text: &str) -> Option<Value> {
-    let parsed = table::read(kind, text).ok();
+fn parse_integer(kind: Kind, text: &str) -> Option<Value> {
+    let parsed = table::parse(kind, text).ok();
     parsed.or_else(|| {
         let number = text.replace('_', "").parse::<f64>().ok()?;
         let is_whole = number.is_finite() && number.fract() == 0.0;
-        is_whole.then(|| table::read(kind, &format!("{number:.0}")).ok()).flatten()
+        is_whole.then(|| table::parse(kind, &format!("{number:.0}")).ok()).flatten()
     })
 }
 
 /// Parses a duration. A bare number means nanoseconds, as in etcd.
 fn duration(text: &str) -> Option<Value> {
-    match whole(Kind::Int, text) {
+    match parse_integer(Kind::Int, text) {
         Some(Value::Int(nanoseconds)) => Some(Value::Duration(nanoseconds)),
-        _ => table::read(Kind::Duration, text).ok(),
+        _ => table::parse(Kind::Duration, text).ok(),
     }
 }
 
@@ -242,7 +242,7 @@ fn duration(text: &str) -> Option<Value> {
 mod tests {
     use std::path::Path;
 
-    use crate::command::tests::{read, refusal, serve};
+    use crate::command::tests::{read, error_line, serve};
     use crate::*;
 
     const SAMPLE: &str = "\
@@ -277,7 +277,7 @@ cipher-suites: [
         let file = file.to_vec();
         Command::read(&Sources {
             args: vec!["--config-file=f".to_owned()],
-            variables: Vec::new(),
+            env: Vec::new(),
             read_file: Box::new(move |_| Ok(file.clone())),
             default_host: Box::new(|| None),
             exists: Box::new(|_| false),
@@ -346,14 +346,14 @@ cipher-suites: [
             ),
         ] {
             let written = SAMPLE.replacen(from, to, 1);
-            let refusal = refusal(read_bytes(written.as_bytes()));
+            let refusal = error_line(read_bytes(written.as_bytes()));
             assert!(parts.iter().all(|part| refusal.contains(part)), "{refusal}");
         }
         let quoted = "discovery-config: {client: {auth: {password: \u{201c}hunter2\u{201d}}}}";
-        assert!(!refusal(read_bytes(quoted.as_bytes())).contains("hunter2"));
+        assert!(!error_line(read_bytes(quoted.as_bytes())).contains("hunter2"));
         let latin = [b"# r\xe9glages\n", SAMPLE.as_bytes()].concat();
         assert_eq!(
-            refusal(read_bytes(&latin)),
+            error_line(read_bytes(&latin)),
             "cannot read --config-file f: line 1 isn't UTF-8, but probably Windows-1252: save the file as UTF-8"
         );
     }
@@ -407,13 +407,13 @@ cipher-suites: [
         for (file, existing, data_dir, is_reported) in CASES {
             let (config, notices) = serve(Command::read(&Sources {
                 args: vec!["--config-file=f".to_owned()],
-                variables: Vec::new(),
+                env: Vec::new(),
                 read_file: Box::new(move |_| Ok(file.as_bytes().to_vec())),
                 default_host: Box::new(|| None),
                 exists: Box::new(move |path| existing.iter().any(|one| Path::new(one) == path)),
             }));
             assert_eq!(config.data_dir, Path::new(data_dir), "{file:?} {existing:?}");
-            let is_warning = |notice: &Notice| matches!(notice, Notice::TypedDataDir { .. });
+            let is_warning = |notice: &Notice| matches!(notice, Notice::CoercedDataDir { .. });
             assert_eq!(notices.iter().any(is_warning), is_reported, "{file:?} {existing:?}");
         }
     }

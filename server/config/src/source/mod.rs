@@ -3,5 +3,5 @@
 pub(crate) mod args;
 pub(crate) mod env;
 pub(crate) mod file;
-pub(crate) mod given;
+pub(crate) mod flag_values;
 pub(crate) mod yaml;

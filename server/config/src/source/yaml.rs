@@ -32,27 +32,27 @@ pub struct Entry {
 
 pub fn parse(text: &str) -> Result<Node, serde_norway::Error> {
     let shape = Shape::deserialize(serde_norway::Deserializer::from_str(text))?;
-    let seed = Seed { text, shape: &shape, line: &Cell::new(1) };
+    let seed = NodeSeed { text, shape: &shape, line: &Cell::new(1) };
     seed.deserialize(serde_norway::Deserializer::from_str(text))
 }
 
 /// Returns `name` as etcd would read it, if it is unquoted and YAML coerces it to a number or boolean: `1.1` for
 /// `1.10`.
-pub fn typed_name(text: &str) -> Option<String> {
+pub fn coerced_name(text: &str) -> Option<String> {
     #[derive(serde::Deserialize)]
     struct File<'a> {
         #[serde(borrow)]
         name: Option<&'a str>,
     }
     let name = serde_norway::from_str::<File<'_>>(text).ok()?.name?;
-    let begin = name.as_ptr().addr().checked_sub(text.as_ptr().addr())?;
-    let is_quoted = text.get(..begin)?.ends_with(['"', '\'']);
-    if is_quoted { None } else { typed(name) }
+    let offset = name.as_ptr().addr().checked_sub(text.as_ptr().addr())?;
+    let is_quoted = text.get(..offset)?.ends_with(['"', '\'']);
+    if is_quoted { None } else { coerce(name) }
 }
 
 /// Coerces an unquoted scalar as etcd does, following YAML 1.1: `on` is `true` and `010` is 8. Returns `None` for a
 /// plain string.
-fn typed(value: &str) -> Option<String> {
+fn coerce(value: &str) -> Option<String> {
     match value.to_ascii_lowercase().as_str() {
         "y" | "yes" | "true" | "on" => return Some("true".to_owned()),
         "n" | "no" | "false" | "off" => return Some("false".to_owned()),
@@ -60,7 +60,7 @@ fn typed(value: &str) -> Option<String> {
         _ => return None,
     }
     let plain = value.replace('_', "").to_ascii_lowercase();
-    let whole = match plain.as_bytes() {
+    let integer = match plain.as_bytes() {
         [b'0', b'x', ..] => u64::from_str_radix(&plain[2..], 16),
         [b'0', b'o', ..] => u64::from_str_radix(&plain[2..], 8),
         [b'0', b'b', ..] => u64::from_str_radix(&plain[2..], 2),
@@ -68,7 +68,7 @@ fn typed(value: &str) -> Option<String> {
         _ => plain.parse(),
     };
     let float = || plain.parse().ok().filter(|number: &f32| number.is_finite()).map(format_float);
-    whole.ok().map(|number| number.to_string()).or_else(float)
+    integer.ok().map(|number| number.to_string()).or_else(float)
 }
 
 /// Formats a float like Go's `%g`: `1`, `1.1`, `1.2e+06`.
@@ -82,7 +82,7 @@ fn format_float(number: f32) -> String {
 }
 
 /// Guesses why `text` isn't valid YAML. The hint names the line and the fix.
-pub fn find_mistake(text: &str) -> Option<String> {
+pub fn syntax_hint(text: &str) -> Option<String> {
     const NO_BREAK_SPACE: char = '\u{a0}';
     let is_json = text.trim_start().starts_with('{');
     (1..).zip(text.lines()).find_map(|(number, line)| {
@@ -125,16 +125,16 @@ fn value_of(line: &str) -> &str {
 
 /// Structure of a document, as found by the first pass.
 enum Shape {
-    Value,
+    Scalar,
     List(Vec<Shape>),
     /// The shapes of the values. Keys are always strings.
     Map(Vec<Shape>),
 }
 
 impl Shape {
-    fn parts(&self) -> &[Shape] {
+    fn children(&self) -> &[Shape] {
         match self {
-            Self::Value => &[],
+            Self::Scalar => &[],
             Self::List(parts) | Self::Map(parts) => parts,
         }
     }
@@ -167,11 +167,11 @@ impl<'de> Visitor<'de> for ShapeVisitor {
     }
 
     fn visit_none<E>(self) -> Result<Shape, E> {
-        Ok(Shape::Value)
+        Ok(Shape::Scalar)
     }
 
     fn visit_unit<E>(self) -> Result<Shape, E> {
-        Ok(Shape::Value)
+        Ok(Shape::Scalar)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Shape, A::Error> {
@@ -193,26 +193,26 @@ impl<'de> Visitor<'de> for ShapeVisitor {
 
 /// Second pass: deserializes a node whose shape is known.
 #[derive(Clone, Copy)]
-struct Seed<'a> {
+struct NodeSeed<'a> {
     text: &'a str,
     shape: &'a Shape,
     /// Line of the last key.
     line: &'a Cell<usize>,
 }
 
-impl<'de> DeserializeSeed<'de> for Seed<'_> {
+impl<'de> DeserializeSeed<'de> for NodeSeed<'_> {
     type Value = Node;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Node, D::Error> {
         match self.shape {
-            Shape::Value => deserializer.deserialize_option(self),
+            Shape::Scalar => deserializer.deserialize_option(self),
             Shape::List(_) => deserializer.deserialize_seq(self),
             Shape::Map(_) => deserializer.deserialize_map(self),
         }
     }
 }
 
-impl<'de> Visitor<'de> for Seed<'_> {
+impl<'de> Visitor<'de> for NodeSeed<'_> {
     type Value = Node;
 
     fn expecting(&self, f: &mut fmt::Formatter) -> fmt::Result {
@@ -229,7 +229,7 @@ impl<'de> Visitor<'de> for Seed<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Node, A::Error> {
         let mut nodes = Vec::new();
-        for shape in self.shape.parts() {
+        for shape in self.shape.children() {
             nodes.extend(items.next_element_seed(Self { shape, ..self })?);
         }
         Ok(Node::List(nodes))
@@ -237,11 +237,11 @@ impl<'de> Visitor<'de> for Seed<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Node, A::Error> {
         let mut read = Vec::new();
-        for shape in self.shape.parts() {
-            let Some(key) = entries.next_key_seed(Key(self))? else { break };
+        for shape in self.shape.children() {
+            let Some(key) = entries.next_key_seed(KeySeed(self))? else { break };
             let line = self.line.get();
             let value = entries.next_value_seed(Self { shape, ..self })?;
-            match merged(&key, value) {
+            match expand_merge_key(&key, value) {
                 Ok(others) => read.extend(others),
                 Err(value) => read.push(Entry { key, line, value }),
             }
@@ -252,7 +252,7 @@ impl<'de> Visitor<'de> for Seed<'_> {
 
 /// Expands a merge key (`<<`) into the entries of the maps that it refers to. As in etcd, they take the merge key's
 /// position. For any other key, returns the value in `Err`.
-fn merged(key: &str, value: Node) -> Result<Vec<Entry>, Node> {
+fn expand_merge_key(key: &str, value: Node) -> Result<Vec<Entry>, Node> {
     match value {
         Node::Map(others) if key == "<<" => Ok(others),
         Node::List(maps) if key == "<<" => {
@@ -265,9 +265,9 @@ fn merged(key: &str, value: Node) -> Result<Vec<Entry>, Node> {
 }
 
 /// Deserializes a key and records its line number.
-struct Key<'a>(Seed<'a>);
+struct KeySeed<'a>(NodeSeed<'a>);
 
-impl<'de> DeserializeSeed<'de> for Key<'_> {
+impl<'de> DeserializeSeed<'de> for KeySeed<'_> {
     type Value = String;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<String, D::Error> {
@@ -275,7 +275,7 @@ impl<'de> DeserializeSeed<'de> for Key<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Key<'_> {
+impl<'de> Visitor<'de> for KeySeed<'_> {
     type Value = String;
 
     fn expecting(&self, f: &mut fmt::Formatter) -> fmt::Result {
@@ -285,7 +285,7 @@ impl<'de> Visitor<'de> for Key<'_> {
     /// A borrowed key's address gives its line number. A key with escapes isn't borrowed, and inherits the previous
     /// key's line.
     fn visit_borrowed_str<E>(self, key: &'de str) -> Result<String, E> {
-        let Seed { text, line, .. } = self.0;
+        let NodeSeed { text, line, .. } = self.0;
         if let Some(offset) = key.as_ptr().addr().checked_sub(text.as_ptr().addr()) {
             line.set(line_at(text.as_bytes(), offset.min(text.len())));
         }
@@ -349,13 +349,13 @@ mod tests {
             ("on", "true"),
             ("No", "false"),
         ] {
-            assert_eq!(typed_name(&format!("a: 'b'\nname: {written} # c\n")).as_deref(), Some(name), "{written}");
-            assert_eq!(typed_name(&format!("{{\"name\": {written}}}")).as_deref(), Some(name), "{written}");
+            assert_eq!(coerced_name(&format!("a: 'b'\nname: {written} # c\n")).as_deref(), Some(name), "{written}");
+            assert_eq!(coerced_name(&format!("{{\"name\": {written}}}")).as_deref(), Some(name), "{written}");
         }
         for text in ["'010'", "\"1.0\"", "m1", "0-1", "_1", "2026-01-01", "5e1234", "1.0.1", "null", "[1]", ""] {
-            assert_eq!(typed_name(&format!("name: {text}\n")), None, "{text}");
+            assert_eq!(coerced_name(&format!("name: {text}\n")), None, "{text}");
         }
-        assert_eq!(typed_name("data-dir: 1.0"), None);
+        assert_eq!(coerced_name("data-dir: 1.0"), None);
     }
 
     #[test]
@@ -402,8 +402,8 @@ mod tests {
             ("name:m1\na: b", "line 1 needs a space after the colon"),
         ] {
             assert!(!matches!(parse(written), Ok(Node::Map(_))), "{written}");
-            assert_eq!(find_mistake(written).as_deref(), Some(mistake));
+            assert_eq!(syntax_hint(written).as_deref(), Some(mistake));
         }
-        assert_eq!(find_mistake("a: http://b:1\n- unix://c\n{"), None);
+        assert_eq!(syntax_hint("a: http://b:1\n- unix://c\n{"), None);
     }
 }

@@ -59,7 +59,7 @@ impl Flags {
         args.extend(ALWAYS.into_iter().chain(jobs).map(str::to_owned));
         let sources = Sources {
             args,
-            variables: Vec::new(),
+            env: Vec::new(),
             read_file: Box::new(|_| Err(std::io::ErrorKind::NotFound.into())),
             default_host: Box::new(|| None),
             exists: Box::new(|_| false),

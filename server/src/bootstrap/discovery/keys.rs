@@ -3,7 +3,7 @@
 //! All keys begin with `/_etcd/registry/TOKEN`. The user has stored the number of members at `_config/size`. Each member stores
 //! `name=url` at `members/ID`. The members that registered first form the cluster.
 
-use quorate_config::DiscoveryKeys;
+use quorate_config::DiscoveryV3;
 use quorate_format::secret;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
@@ -47,7 +47,7 @@ impl From<Status> for Error {
 
 /// Registers this member and waits for the others. Returns the members in `--initial-cluster` format. `own` is `name=url`
 /// of this member.
-pub async fn join(discovery: &DiscoveryKeys, member_id: u64, own: &str) -> Result<String, Error> {
+pub async fn join(discovery: &DiscoveryV3, member_id: u64, own: &str) -> Result<String, Error> {
     let channels = connect(discovery)?;
     let mut backoff = DiscoveryBackoff::default();
     loop {
@@ -62,7 +62,7 @@ pub async fn join(discovery: &DiscoveryKeys, member_id: u64, own: &str) -> Resul
 }
 
 struct Registry<'a> {
-    discovery: &'a DiscoveryKeys,
+    discovery: &'a DiscoveryV3,
     channel: Channel,
     prefix: String,
     own_key: String,
@@ -75,7 +75,7 @@ struct Registration {
 }
 
 impl<'a> Registry<'a> {
-    fn new(discovery: &'a DiscoveryKeys, channel: Channel, member_id: u64) -> Self {
+    fn new(discovery: &'a DiscoveryV3, channel: Channel, member_id: u64) -> Self {
         let prefix = format!("/_etcd/registry/{}", discovery.token);
         let own_key = format!("{prefix}/members/{member_id:x}");
         Self { discovery, channel, prefix, own_key }
@@ -171,7 +171,7 @@ impl<'a> Registry<'a> {
     }
 
     async fn log_in(&self) -> Result<Option<AsciiMetadataValue>, Error> {
-        let DiscoveryKeys { user, password, .. } = self.discovery;
+        let DiscoveryV3 { user, password, .. } = self.discovery;
         // As in etcdctl, the user name may contain the password after a colon.
         let (name, password) = match user.split_once(':') {
             Some((name, own)) if password.is_empty() => (name, own),
@@ -196,7 +196,7 @@ impl<'a> Registry<'a> {
 }
 
 /// Returns a channel for each endpoint. It connects on first use.
-fn connect(discovery: &DiscoveryKeys) -> Result<Vec<Channel>, Error> {
+fn connect(discovery: &DiscoveryV3) -> Result<Vec<Channel>, Error> {
     let pair = match (&discovery.cert, &discovery.key) {
         (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
         (None, None) => None,

@@ -10,7 +10,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
-use quorate_config::DiscoveryUrl;
+use quorate_config::DiscoveryV2;
 use quorate_tls::client::{Connector, Settings};
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
@@ -58,7 +58,7 @@ pub enum Error {
 
 /// Registers this member and waits for the others. Returns the members in `--initial-cluster` format. `own` is `name=url` of
 /// this member.
-pub async fn join(discovery: &DiscoveryUrl, member_id: u64, own: &str) -> Result<String, Error> {
+pub async fn join(discovery: &DiscoveryV2, member_id: u64, own: &str) -> Result<String, Error> {
     let service = Service::new(discovery)?;
     let id = format!("{member_id:x}");
     let mut backoff = DiscoveryBackoff::default();
@@ -84,7 +84,7 @@ struct Listing {
 }
 
 impl<'a> Service<'a> {
-    fn new(discovery: &'a DiscoveryUrl) -> Result<Self, Error> {
+    fn new(discovery: &'a DiscoveryV2) -> Result<Self, Error> {
         let pair = match (&discovery.cert, &discovery.key) {
             (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
             (None, None) => None,

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use quorate_config::Url;
-use quorate_config::url::texts;
+use quorate_config::url::to_strings;
 use quorate_consensus::{self as consensus, Change};
 use quorate_member::identity;
 use quorate_proto::served::etcdserverpb as pb;
@@ -60,7 +60,7 @@ pub async fn add(
 ) -> Result<(pb::Member, Vec<pb::Member>), Error> {
     let urls = parse(peer_urls)?;
     let id = new_id(member, &urls).await?;
-    let peer_urls = texts(&urls);
+    let peer_urls = to_strings(&urls);
     let all = change(member, Change::Add { id, peer_urls: peer_urls.clone(), learner: is_learner }).await?;
     Ok((pb::Member { id, peer_ur_ls: peer_urls, is_learner, ..Default::default() }, all))
 }
@@ -84,7 +84,7 @@ async fn new_id(member: &Member, urls: &[Url]) -> Result<u64, Error> {
 
 /// Changes the peer URLs of a member. Returns all members after the change.
 pub async fn update(member: &Member, id: u64, peer_urls: &[String]) -> Result<Vec<pb::Member>, Error> {
-    let peer_urls = texts(&parse(peer_urls)?);
+    let peer_urls = to_strings(&parse(peer_urls)?);
     change(member, Change::Update { id, peer_urls }).await
 }
 

@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 
 use crate::Error;
 use crate::feature_gate::Gate;
-use crate::flag::legacy::{self, Became};
+use crate::flag::legacy::{self, Replacement};
 use crate::flag::table::{self, Effect, Group, Kind};
 use crate::flag::value::Value;
 use crate::notice::Notice;
 
 #[derive(Debug, Default)]
-pub struct Given {
+pub struct FlagValues {
     values: BTreeMap<&'static str, Value>,
     /// Gates set by the removed `--experimental-...` flags. `--feature-gates` overrides them.
     pub gates: Vec<(Gate, bool)>,
     /// Whether the values come from a configuration file. etcd checks some rules only for flags and variables (see `resolve`).
     pub from_file: bool,
     /// The configuration file's `name` as etcd would read it, if YAML coerces it to a number or boolean.
-    pub typed_name: Option<String>,
+    pub coerced_name: Option<String>,
     /// Line of each value in the configuration file.
     pub lines: BTreeMap<&'static str, usize>,
 }
@@ -29,7 +29,7 @@ pub fn lookup(name: &str) -> Option<(&'static str, Kind)> {
         .or_else(|| legacy::find(name).map(|removed| (removed.name, removed.kind)))
 }
 
-impl Given {
+impl FlagValues {
     /// Sets a value. The last value wins, except that lists of feature gates are joined.
     pub fn insert(&mut self, name: &'static str, value: Value) {
         if name == "feature-gates"
@@ -51,11 +51,11 @@ impl Given {
     }
 
     /// Replaces removed flags by their successors, adds notices for flags without effect, and refuses unsupported flags.
-    pub fn settle(&mut self, notices: &mut Vec<Notice>) -> Result<(), Error> {
+    pub fn normalize(&mut self, notices: &mut Vec<Notice>) -> Result<(), Error> {
         for name in self.values.keys().copied().collect::<Vec<_>>() {
             if let Some(removed) = legacy::find(name) {
                 let Some(value) = self.values.remove(name) else { continue };
-                self.settle_removed(removed, value, notices)?;
+                self.migrate_removed(removed, value, notices)?;
             }
         }
         for (name, value) in &self.values {
@@ -65,7 +65,7 @@ impl Given {
             }
             // etcd warns about a deprecated flag even if it has its default.
             let is_deprecated = !self.from_file && matches!(flag.effect, Effect::Deprecated { .. });
-            if !is_deprecated && flag.read(flag.default).ok().as_ref() == Some(value) {
+            if !is_deprecated && flag.parse(flag.default).ok().as_ref() == Some(value) {
                 continue;
             }
             if let Effect::None(reason) | Effect::Deprecated { reason, .. } = flag.effect {
@@ -75,38 +75,38 @@ impl Given {
         Ok(())
     }
 
-    fn settle_removed(
+    fn migrate_removed(
         &mut self,
-        removed: &legacy::Removed,
+        removed: &legacy::RemovedFlag,
         value: Value,
         notices: &mut Vec<Notice>,
     ) -> Result<(), Error> {
         let flag = removed.name.to_owned();
-        match removed.became {
-            Became::Flag(successor) if self.contains(successor) => {
+        match removed.replacement {
+            Replacement::Flag(successor) if self.contains(successor) => {
                 notices.push(Notice::Shadowed { flag, successor: successor.to_owned() });
             }
-            Became::Flag(successor) => {
+            Replacement::Flag(successor) => {
                 self.insert(successor, value);
                 if let Some(line) = self.lines.get(removed.name).copied() {
                     self.lines.insert(successor, line);
                 }
                 notices.push(Notice::Renamed { flag, successor: successor.to_owned() });
             }
-            Became::Gate(gate) => {
+            Replacement::Gate(gate) => {
                 if let Value::Bool(on) = value {
                     self.gates.push((gate, on));
                 }
                 notices.push(Notice::Renamed { flag, successor: format!("feature-gates={}", gate.name()) });
             }
-            Became::DebugLevel => {
+            Replacement::DebugLevel => {
                 if value == Value::Bool(true) && !self.contains("log-level") {
                     self.insert("log-level", Value::Text("debug".to_owned()));
                 }
                 notices.push(Notice::Renamed { flag, successor: "log-level=debug".to_owned() });
             }
-            Became::Nothing(reason) => notices.push(Notice::NoEffect { flag, reason }),
-            Became::ProxyOff => {
+            Replacement::Ignored(reason) => notices.push(Notice::NoEffect { flag, reason }),
+            Replacement::ProxyOff => {
                 if value != Value::Text("off".to_owned()) {
                     return Err(Error::V2Proxy);
                 }
