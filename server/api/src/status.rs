@@ -180,7 +180,7 @@ fn change_refusal(refusal: ChangeRefusal) -> Status {
         }
         ChangeRefusal::Strict(StrictRefusal::Unhealthy) => return Status::unavailable("etcdserver: unhealthy cluster"),
         // Only a member that requests its own replacement gets these errors.
-        ChangeRefusal::Elsewhere => return Status::unavailable(refusal.to_string()),
+        ChangeRefusal::NotAtPeerUrls => return Status::unavailable(refusal.to_string()),
         ChangeRefusal::Running => return Status::already_exists("the member is running"),
         ChangeRefusal::CommittedMissing { .. } => return Status::data_loss(refusal.to_string()),
     };

@@ -18,15 +18,15 @@ use quorate_wal::Wal;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
-use super::election::other_logs::OtherLogs;
-use super::election::transfer::{Handover, Heir, choose_successor};
-use super::integrity::beats::Beats;
+use super::election::vote_gate::VoteGate;
+use super::election::transfer::{LeaderTransfer, Transferee, choose_successor};
+use super::integrity::heartbeat_state::HeartbeatState;
 use super::integrity::state::Integrity;
-use super::membership::reconfigure::{self, Members};
+use super::membership::reconfigure::{self, Reconfigurator};
 use super::membership::{convert, promotion};
 use super::observer::Observer;
 use super::request::propose::Proposals;
-use super::request::quorum::Questions;
+use super::request::quorum::ConfirmationLimiter;
 use super::request::read::Reads;
 use super::status::{Member, Status};
 use super::storage::state_machine::StateMachine;
@@ -83,7 +83,7 @@ pub enum Remedy {
     /// The next start repairs the data.
     Restart,
     /// An administrator has to decide.
-    Decision,
+    Manual,
 }
 
 /// Handle to Raft. Clones are cheap. It lives as long as the member runs.
@@ -95,7 +95,7 @@ pub(crate) struct Inner {
     pub core: Arc<Core>,
     pub proposals: Proposals,
     pub reads: Reads,
-    pub members: Arc<Members>,
+    pub members: Arc<Reconfigurator>,
     pub health: Health,
 }
 
@@ -107,10 +107,10 @@ pub(crate) struct Core {
     pub integrity: Arc<Integrity>,
     pub status: watch::Receiver<Status>,
     /// Time of the last RPC from a leader.
-    pub heard: Arc<parking_lot::Mutex<Instant>>,
-    pub other_logs: watch::Sender<OtherLogs>,
-    pub handover: parking_lot::Mutex<Option<Handover>>,
-    pub questions: Questions,
+    pub last_leader_contact: Arc<parking_lot::Mutex<Instant>>,
+    pub vote_gate: watch::Sender<VoteGate>,
+    pub leader_transfer: parking_lot::Mutex<Option<LeaderTransfer>>,
+    pub confirmations: ConfirmationLimiter,
     pub was_forced: bool,
     pub applied: watch::Receiver<Position>,
     pub store: Store,
@@ -122,15 +122,15 @@ pub(crate) struct Core {
 
 /// Fatal errors and disk-full state of this member.
 pub(crate) struct Health {
-    pub beats: Arc<Beats>,
+    pub heartbeats: Arc<HeartbeatState>,
     pub fatal: watch::Sender<Option<FatalReason>>,
     /// Whether the WAL or the store is stalled on a full disk.
-    pub is_stuck: watch::Sender<bool>,
+    pub is_stalled: watch::Sender<bool>,
 }
 
 impl Health {
-    pub fn new(beats: Arc<Beats>) -> Self {
-        Self { beats, fatal: watch::Sender::new(None), is_stuck: watch::Sender::new(false) }
+    pub fn new(heartbeats: Arc<HeartbeatState>) -> Self {
+        Self { heartbeats, fatal: watch::Sender::new(None), is_stalled: watch::Sender::new(false) }
     }
 }
 
@@ -143,20 +143,20 @@ impl Handle {
     /// Hot paths should pass a `Box`. A request has a field for every kind of request, and each nested future would hold a copy.
     pub async fn propose(&self, request: impl Into<Box<pb::InternalRaftRequest>>) -> Result<apply::Response, Error> {
         let _span = traces::within("propose", Vec::new);
-        let mut is_stuck = self.0.health.is_stuck.subscribe();
-        if *is_stuck.borrow() {
-            return Err(self.lack_of_space());
+        let mut is_stalled = self.0.health.is_stalled.subscribe();
+        if *is_stalled.borrow() {
+            return Err(self.disk_full_error());
         }
         tokio::select! {
             biased;
             outcome = self.0.proposals.propose(request.into()) => outcome,
             // The request may still take effect.
-            _ = is_stuck.wait_for(|is_stuck| *is_stuck) => Err(Error::DiskFull),
+            _ = is_stalled.wait_for(|is_stalled| *is_stalled) => Err(Error::DiskFull),
         }
     }
 
     /// Returns the disk-full error for a request that is known to have had no effect.
-    fn lack_of_space(&self) -> Error {
+    fn disk_full_error(&self) -> Error {
         if self.refuses_growth() { Error::MostDisksFull } else { Error::DiskFull }
     }
 
@@ -180,8 +180,8 @@ impl Handle {
             self.0.core.observer.read_barrier_failed(true);
         }
         match barrier.map_err(|_| Error::Timeout)? {
-            Err(Error::DiskFull) => Err(self.lack_of_space()),
-            answer => answer,
+            Err(Error::DiskFull) => Err(self.disk_full_error()),
+            result => result,
         }
     }
 
@@ -191,12 +191,12 @@ impl Handle {
 
     /// Returns the members as of the last applied entry. [`status`](Self::status) also has changes that aren't committed, and a new leader may
     /// discard those. Before a new cluster has applied anything, returns its first members.
-    pub fn agreed_members(&self) -> Vec<Member> {
+    pub fn applied_members(&self) -> Vec<Member> {
         let applied = self.0.core.store.membership().and_then(|(_, data)| convert::members(&data).ok());
         applied.unwrap_or_else(|| self.status().members)
     }
 
-    pub fn changes(&self) -> watch::Receiver<Status> {
+    pub fn watch_status(&self) -> watch::Receiver<Status> {
         self.0.core.status.clone()
     }
 
@@ -224,8 +224,8 @@ impl Handle {
     }
 
     /// Returns the members that were added as voters and haven't been promoted yet.
-    pub fn waiting_voters(&self) -> Vec<u64> {
-        promotion::waiting_voters(self.0.core.membership().membership()).collect()
+    pub fn pending_voters(&self) -> Vec<u64> {
+        promotion::pending_voters(self.0.core.membership().membership()).collect()
     }
 
     /// Returns the leader's member ID, or 0 if no leader is known.
@@ -268,7 +268,7 @@ impl Handle {
     }
 
     /// Returns the number of proposals in flight.
-    pub fn pending(&self) -> u64 {
+    pub fn pending_proposals(&self) -> u64 {
         self.0.proposals.counts.pending.load(Ordering::Relaxed)
     }
 
@@ -283,40 +283,40 @@ impl Handle {
     }
 
     /// Records whether this member's disk is full. The leader learns it from the next heartbeat.
-    pub fn note_full_disk(&self, is_full: bool) {
-        self.0.health.beats.note_full(is_full);
+    pub fn set_disk_full(&self, is_full: bool) {
+        self.0.health.heartbeats.set_disk_full(is_full);
     }
 
     /// Records whether the WAL or the store is stalled on a full disk. Requests that need them then fail fast, so that
     /// clients switch to other members.
-    pub fn note_stuck(&self, is_stuck: bool) {
-        self.0.health.is_stuck.send_replace(is_stuck);
+    pub fn set_stalled(&self, is_stalled: bool) {
+        self.0.health.is_stalled.send_replace(is_stalled);
     }
 
     pub fn has_full_disk(&self) -> bool {
-        self.0.health.beats.is_full(self.0.core.identity.member_id)
+        self.0.health.heartbeats.is_full(self.0.core.identity.member_id)
     }
 
     /// Returns whether writes that grow the data are refused, because most members' disks are full.
     pub fn refuses_growth(&self) -> bool {
-        self.0.health.beats.refuses_growth()
+        self.0.health.heartbeats.refuses_growth()
     }
 
     /// Returns a counter of store checksum mismatches found on this member or its followers.
-    pub fn differences(&self) -> watch::Receiver<u64> {
-        self.0.health.beats.differences()
+    pub fn checksum_mismatches(&self) -> watch::Receiver<u64> {
+        self.0.health.heartbeats.checksum_mismatches()
     }
 
     /// Flushes the store and purges all applied entries from the Raft log. Lagging followers then need a snapshot.
-    pub async fn shorten_log(&self) {
+    pub async fn purge_applied_log(&self) {
         let mut metrics = self.0.core.raft.metrics();
         let applied = metrics.borrow_watched().last_applied;
         let Some(last) = applied.as_ref().map(|last| last.index) else { return };
         // Fails only if Raft has shut down.
         let _ = self.0.core.raft.trigger().snapshot().await;
-        let taken =
+        let snapshot_done =
             async { while metrics.borrow_and_update().snapshot < applied && metrics.changed().await.is_ok() {} };
-        if tokio::time::timeout(self.0.core.request_timeout, taken).await.is_ok() {
+        if tokio::time::timeout(self.0.core.request_timeout, snapshot_done).await.is_ok() {
             let _ = self.0.core.raft.trigger().purge_log(last).await;
         }
     }
@@ -327,11 +327,11 @@ impl Handle {
         let metrics = metrics.borrow_watched();
         let voters: std::collections::BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
         let others = metrics.replication.as_ref()?.iter().filter(|(id, _)| **id != self.0.core.identity.member_id);
-        choose_successor(others.map(|(id, matched)| Heir {
+        choose_successor(others.map(|(id, matched)| Transferee {
             id: *id,
             is_voter: voters.contains(id),
-            answers: self.0.core.transport.answers(*id),
-            has_full_disk: self.0.health.beats.is_full(*id),
+            is_responsive: self.0.core.transport.is_responsive(*id),
+            has_full_disk: self.0.health.heartbeats.is_full(*id),
             matched: *matched,
         }))
     }

@@ -32,21 +32,21 @@ mod types;
 
 pub use handle::{Error, FatalReason, Handle, Remedy};
 pub use integrity::acknowledged::Acknowledged;
-pub use integrity::twin::runs_already;
+pub use integrity::duplicate::is_already_running;
 pub use membership::convert::{Error as MembershipError, entry as membership_entry, members as members_of};
-pub use membership::reconfigure::{Change, Refusal as ChangeRefusal, Replacement, Rules};
-pub use membership::rejoin::{Asking, CommittedLost, Refused};
+pub use membership::reconfigure::{Change, Refusal as ChangeRefusal, Replacement, ReconfigOptions};
+pub use membership::rejoin::{ReplacementClient, CommittedLost, ReplacementError};
 pub use membership::strict::Refusal as StrictRefusal;
-pub use observer::{Direction, Observer, Transfer, Unobserved};
+pub use observer::{Direction, Observer, SnapshotTransfer, NoopObserver};
 pub use quorate_member::identity::Identity;
 pub use request::quorum::is_quorum;
 pub use snapshot::receive::{
-    Error as SnapshotError, Incoming as IncomingSnapshot, is_incoming as is_incoming_snapshot, tidy as tidy_snapshots,
+    Error as SnapshotError, Incoming as IncomingSnapshot, is_incoming as is_incoming_snapshot, clean_up as tidy_snapshots,
 };
 pub use start::{Error as StartError, Options, start};
 pub use status::{Member, Status};
 pub use timing::Timing;
-pub use transport::peer::Refusal;
+pub use transport::peer::PeerError;
 pub use transport::wire::MAX_MESSAGE_BYTES;
 pub use transport::{
     ACKNOWLEDGED_HEADER, CLUSTER_ID_HEADER, FROM_HEADER, NO_MEMBER, PROCESS_HEADER, REASON_HEADER, REMOVED_HEADER,

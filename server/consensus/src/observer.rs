@@ -14,8 +14,8 @@ pub trait Observer: Send + Sync {
     fn round_trip(&self, member_id: u64, took: Duration);
     /// This leader got no response to a heartbeat.
     fn heartbeat_failed(&self);
-    /// A read index round failed and will be retried, or, if `gave_up` is true, a read timed out.
-    fn read_barrier_failed(&self, gave_up: bool);
+    /// A read index round failed and will be retried, or, if `timed_out` is true, a read timed out.
+    fn read_barrier_failed(&self, timed_out: bool);
     /// The leader promoted a learner, or refused to.
     fn promoted(&self, refusal: Option<&str>);
     /// An RPC to a peer failed.
@@ -27,17 +27,17 @@ pub trait Observer: Send + Sync {
     /// A batch of committed entries was written to the store. `last` is the index of its last entry.
     fn applied(&self, entries: usize, last: u64, took: Duration);
     /// A snapshot transfer to or from a peer started.
-    fn transfer_began(&self, member_id: u64, direction: Direction);
+    fn snapshot_transfer_started(&self, member_id: u64, direction: Direction);
     /// A snapshot transfer finished. `took` is `None` if it failed.
-    fn transfer_ended(&self, member_id: u64, direction: Direction, took: Option<Duration>);
-    /// Installation of a received snapshot started or, if `begins` is false, finished.
-    fn installing(&self, begins: bool);
+    fn snapshot_transfer_finished(&self, member_id: u64, direction: Direction, took: Option<Duration>);
+    /// Installation of a received snapshot started or, if `in_progress` is false, finished.
+    fn installing(&self, in_progress: bool);
 }
 
 /// Observer that ignores all measurements, for tests and simulations.
-pub struct Unobserved;
+pub struct NoopObserver;
 
-impl Observer for Unobserved {
+impl Observer for NoopObserver {
     fn meter(&self, _: u64) -> Arc<dyn Meter> {
         Arc::new(Totals::default())
     }
@@ -49,8 +49,8 @@ impl Observer for Unobserved {
     fn active(&self, _: u64, _: bool) {}
     fn proposed(&self, _: Operation, _: bool, _: Duration) {}
     fn applied(&self, _: usize, _: u64, _: Duration) {}
-    fn transfer_began(&self, _: u64, _: Direction) {}
-    fn transfer_ended(&self, _: u64, _: Direction, _: Option<Duration>) {}
+    fn snapshot_transfer_started(&self, _: u64, _: Direction) {}
+    fn snapshot_transfer_finished(&self, _: u64, _: Direction, _: Option<Duration>) {}
     fn installing(&self, _: bool) {}
 }
 
@@ -63,27 +63,27 @@ pub enum Direction {
 
 /// A snapshot transfer in progress. If it is dropped before [`succeeded`](Self::succeeded) is called, it counts as
 /// failed.
-pub struct Transfer {
+pub struct SnapshotTransfer {
     observer: Arc<dyn Observer>,
     member_id: u64,
     direction: Direction,
-    begun: Instant,
+    started: Instant,
     took: Option<Duration>,
 }
 
-impl Transfer {
-    pub(crate) fn begin(observer: Arc<dyn Observer>, member_id: u64, direction: Direction) -> Self {
-        observer.transfer_began(member_id, direction);
-        Self { observer, member_id, direction, begun: Instant::now(), took: None }
+impl SnapshotTransfer {
+    pub(crate) fn start(observer: Arc<dyn Observer>, member_id: u64, direction: Direction) -> Self {
+        observer.snapshot_transfer_started(member_id, direction);
+        Self { observer, member_id, direction, started: Instant::now(), took: None }
     }
 
     pub fn succeeded(mut self) {
-        self.took = Some(self.begun.elapsed());
+        self.took = Some(self.started.elapsed());
     }
 }
 
-impl Drop for Transfer {
+impl Drop for SnapshotTransfer {
     fn drop(&mut self) {
-        self.observer.transfer_ended(self.member_id, self.direction, self.took);
+        self.observer.snapshot_transfer_finished(self.member_id, self.direction, self.took);
     }
 }

@@ -14,22 +14,22 @@ use quorate_tls::net::dial::Dialer;
 use quorate_wal::Wal;
 use tokio::sync::watch;
 
-use super::election::contact::Contact;
-use super::election::other_logs::OtherLogs;
-use super::election::{candidacy, heartbeat};
+use super::election::check_quorum::CheckQuorum;
+use super::election::vote_gate::VoteGate;
+use super::election::{campaign, heartbeat};
 use super::handle::{Core, Handle, Health, Inner};
-use super::integrity::beats::Beats;
+use super::integrity::heartbeat_state::HeartbeatState;
 use super::integrity::state::Integrity;
 use super::membership::promotion;
-use super::membership::reconfigure::{Members, Rules};
+use super::membership::reconfigure::{Reconfigurator, ReconfigOptions};
 use super::observer::Observer;
 use super::request::propose::Proposals;
-use super::request::quorum::Questions;
+use super::request::quorum::ConfirmationLimiter;
 use super::request::read::{self, Reads};
-use super::snapshot::cadence;
+use super::snapshot::schedule;
 use super::status;
 use super::storage::log_store::LogStore;
-use super::storage::state_machine::{Forwarded, StateMachine};
+use super::storage::state_machine::{ForwardedProposals, StateMachine};
 use super::timing::Timing;
 use super::transport::Transport;
 use super::types::{self, Peer, TypeConfig};
@@ -49,11 +49,11 @@ pub struct Options {
     /// Directory for snapshots to send. It must be on the store's file system.
     pub snapshot_dir: PathBuf,
     /// Peer URLs of other members. A new member knows no others until it gets its first entries, and may be removed before that.
-    pub first_urls: Vec<String>,
+    pub seed_urls: Vec<String>,
     /// Connector to the other members.
     pub dial: Dialer,
     pub observer: Arc<dyn Observer>,
-    pub rules: Rules,
+    pub rules: ReconfigOptions,
     /// Whether this member has ever been started with `--force-new-cluster`.
     pub was_forced: bool,
 }
@@ -72,16 +72,16 @@ pub enum Error {
 
 pub async fn start(options: Options, wal: Wal, store: Store, writer: Writer) -> Result<Handle, Error> {
     let identity = options.identity;
-    let mut log = LogStore::new(wal.clone()).beside(store.clone());
-    let forwarded = Arc::new(Forwarded::default());
+    let mut log = LogStore::new(wal.clone()).with_store(store.clone());
+    let forwarded = Arc::new(ForwardedProposals::default());
     let replayed = replay(&options, &wal, &log, store.clone(), writer, forwarded.clone()).await;
     let machine = replayed.map_err(Error::Replay)?;
     let applied = machine.applied();
-    let led_before = step_down(&mut log, identity.member_id).await.map_err(Error::StepDown)?;
+    let was_leader = step_down(&mut log, identity.member_id).await.map_err(Error::StepDown)?;
 
     let last = wal.clone();
-    let beats = Arc::new(Beats::new(identity.member_id, store.clone(), move || last.last().index));
-    let integrity = Arc::new(Integrity::new(identity.member_id, wal.clone(), beats.clone()));
+    let heartbeats = Arc::new(HeartbeatState::new(identity.member_id, store.clone(), move || last.last().index));
+    let integrity = Arc::new(Integrity::new(identity.member_id, wal.clone(), heartbeats.clone()));
     let timing = Timing::new(options.heartbeat, options.election);
     let transport = Transport::new(identity, timing, options.dial.clone(), options.observer.clone())
         .with_integrity(integrity.clone());
@@ -91,20 +91,20 @@ pub async fn start(options: Options, wal: Wal, store: Store, writer: Writer) -> 
         .map_err(|error| Error::Start(error.to_string()))?;
     let others = other_voters(&raft, identity.member_id).await?;
     let leader_changes = Arc::default();
-    let heard = Arc::new(parking_lot::Mutex::new(Instant::now()));
-    let contact = Contact::new(identity.member_id, raft.metrics(), heard.clone(), options.election);
-    let status = status::follow(identity, raft.server_metrics(), contact, Arc::clone(&leader_changes));
-    transport.follow(status.clone());
+    let last_leader_contact = Arc::new(parking_lot::Mutex::new(Instant::now()));
+    let check_quorum = CheckQuorum::new(identity.member_id, raft.metrics(), last_leader_contact.clone(), options.election);
+    let status = status::spawn_tracker(identity, raft.server_metrics(), check_quorum, Arc::clone(&leader_changes));
+    transport.track_membership(status.clone());
     let core = Arc::new(Core {
         raft,
         identity,
         transport,
         integrity,
         status,
-        heard,
-        other_logs: watch::Sender::new(OtherLogs::new(Instant::now(), options.election, others.keys().copied())),
-        handover: parking_lot::Mutex::default(),
-        questions: Questions::default(),
+        last_leader_contact,
+        vote_gate: watch::Sender::new(VoteGate::new(Instant::now(), options.election, others.keys().copied())),
+        leader_transfer: parking_lot::Mutex::default(),
+        confirmations: ConfirmationLimiter::default(),
         was_forced: options.was_forced,
         applied,
         store,
@@ -113,36 +113,36 @@ pub async fn start(options: Options, wal: Wal, store: Store, writer: Writer) -> 
         // etcd's limit: five seconds for queueing, computation and disk, plus two election timeouts.
         request_timeout: Duration::from_secs(5) + 2 * options.election,
     });
-    let health = Health::new(beats);
-    let is_stuck = health.is_stuck.subscribe();
+    let health = Health::new(heartbeats);
+    let is_stalled = health.is_stalled.subscribe();
     let (reads, waiting_reads) = Reads::new();
     let inner = Arc::new(Inner {
         proposals: Proposals::start(&core, forwarded, options.max_request_bytes),
         reads,
-        members: Arc::new(Members::new(core.clone(), options.rules, leader_changes)),
+        members: Arc::new(Reconfigurator::new(core.clone(), options.rules, leader_changes)),
         health,
         core,
     });
-    read::serve(&inner.core, is_stuck.clone(), waiting_reads);
-    promotion::start(&inner.members, is_stuck, options.first_urls);
+    read::serve(&inner.core, is_stalled.clone(), waiting_reads);
+    promotion::start(&inner.members, is_stalled, options.seed_urls);
     check_reported_terms(&inner);
     let Options { election, pre_vote, .. } = options;
-    let timing = candidacy::Timing { heartbeat: options.heartbeat, election, pre_vote };
-    candidacy::start(Arc::downgrade(&inner.core), timing);
-    cadence::start(&inner.core, options.snapshot_count);
+    let timing = campaign::CampaignOptions { heartbeat: options.heartbeat, election, pre_vote };
+    campaign::start(Arc::downgrade(&inner.core), timing);
+    schedule::start(&inner.core, options.snapshot_count);
     heartbeat::start(&inner.core, options.heartbeat);
-    candidacy::ask_others(&inner.core, others, led_before, pre_vote);
+    campaign::query_peer_logs(&inner.core, others, was_leader, pre_vote);
     Ok(Handle(inner))
 }
 
 /// Returns the voters of the newest membership, without this member.
 async fn other_voters(raft: &Raft<TypeConfig, StateMachine>, own_id: u64) -> Result<BTreeMap<u64, Peer>, Error> {
-    let look = move |state: &openraft::RaftState<TypeConfig>| {
+    let read_state = move |state: &openraft::RaftState<TypeConfig>| {
         let members = state.membership_state.effective();
         let others = members.voter_ids().filter(|id| *id != own_id);
         others.filter_map(|id| Some((id, members.get_node(&id)?.clone()))).collect::<BTreeMap<u64, Peer>>()
     };
-    raft.with_raft_state(look).await.map_err(|error| Error::Start(error.to_string()))
+    raft.with_raft_state(read_state).await.map_err(|error| Error::Start(error.to_string()))
 }
 
 /// Returns the state machine after it has applied the entries that the log knows to be committed.
@@ -152,12 +152,12 @@ async fn replay(
     log: &LogStore,
     store: Store,
     mut writer: Writer,
-    forwarded: Arc<Forwarded>,
+    forwarded: Arc<ForwardedProposals>,
 ) -> io::Result<StateMachine> {
     let logged = wal.clone();
     writer.follow_log(move || logged.last_on_disk());
     let mut machine = StateMachine::new(store, writer, forwarded, options.snapshot_dir.clone())?;
-    machine.observe(options.observer.clone());
+    machine.set_observer(options.observer.clone());
     let commit = wal.state().map(|state| state.commit).unwrap_or_default();
     machine.replay(log, commit).await?;
     Ok(machine)
@@ -169,8 +169,8 @@ fn check_reported_terms(inner: &Arc<Inner>) {
     tokio::spawn(async move {
         while reported.changed().await.is_ok() {
             let Some(inner) = inner.upgrade() else { return };
-            let said = *reported.borrow_and_update();
-            if let Err(refusal) = Handle(inner).check_acknowledged(said) {
+            let acknowledged = *reported.borrow_and_update();
+            if let Err(refusal) = Handle(inner).check_acknowledged(acknowledged) {
                 tracing::error!(%refusal, "another member has a newer record of this member than its own data directory");
             }
         }
@@ -183,8 +183,8 @@ fn check_reported_terms(inner: &Arc<Inner>) {
 /// has on disk while its own disk doesn't. After a crash of all members, it would return with a shorter log and overwrite theirs. An
 /// election compares the logs first.
 async fn step_down(log: &mut LogStore, member_id: u64) -> io::Result<bool> {
-    let claimed = log.read_vote().await?.filter(|vote| types::elected(vote) == Some(member_id));
-    let Some(mut vote) = claimed else { return Ok(false) };
+    let leader_vote = log.read_vote().await?.filter(|vote| types::elected(vote) == Some(member_id));
+    let Some(mut vote) = leader_vote else { return Ok(false) };
     vote.committed = false;
     log.save_vote(&vote).await?;
     Ok(true)

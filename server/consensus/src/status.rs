@@ -11,8 +11,8 @@ use quorate_member::identity::Identity;
 use quorate_member::wakeups;
 use tokio::sync::watch;
 
-use super::election::contact::Contact;
-use super::membership::{announce, convert};
+use super::election::check_quorum::CheckQuorum;
+use super::membership::{logging, convert};
 use super::types::{self, TypeConfig};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -37,13 +37,13 @@ pub struct Member {
 }
 
 impl Status {
-    fn of(metrics: &RaftServerMetrics<TypeConfig>) -> Self {
+    fn from_metrics(metrics: &RaftServerMetrics<TypeConfig>) -> Self {
         let members = convert::list(metrics.membership_config.membership());
         // `current_leader` changes immediately, but `vote` only after an fsync. Don't pair the new leader with the old
         // term.
-        let is_of_vote = |leader: &u64| types::elected(&metrics.vote) == Some(*leader);
+        let matches_vote = |leader: &u64| types::elected(&metrics.vote) == Some(*leader);
         Self {
-            leader: metrics.current_leader.filter(is_of_vote).unwrap_or_default(),
+            leader: metrics.current_leader.filter(matches_vote).unwrap_or_default(),
             leader_since: None,
             term: types::term(metrics.vote.leader_id.term),
             is_learner: members.iter().any(|member| member.id == metrics.id && member.is_learner),
@@ -66,24 +66,24 @@ fn log_leader(own: u64, before: u64, now: &Status) {
 }
 
 /// Starts a task that updates the status from openraft's metrics, until Raft shuts down. Returns its receiver.
-pub fn follow(
+pub fn spawn_tracker(
     own: Identity,
     mut metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
-    contact: Contact,
+    check_quorum: CheckQuorum,
     leader_changes: Arc<AtomicU64>,
 ) -> watch::Receiver<Status> {
-    let status = watch::Sender::new(Status::of(&metrics.borrow_and_update()));
-    announce::known(own, &status.borrow().members);
+    let status = watch::Sender::new(Status::from_metrics(&metrics.borrow_and_update()));
+    logging::log_recovered(own, &status.borrow().members);
     let receiver = status.subscribe();
     tokio::spawn(async move {
         loop {
-            match tokio::time::timeout(wakeups::next(contact.pace()), metrics.changed()).await {
+            match tokio::time::timeout(wakeups::next(check_quorum.check_interval()), metrics.changed()).await {
                 // Recheck on timeout too: the leader may have become unresponsive.
                 Ok(Ok(())) | Err(_) => {}
                 Ok(Err(_)) => return,
             }
-            let mut now = Status::of(&metrics.borrow_and_update());
-            if now.leader != 0 && !contact.is_alive(now.leader) {
+            let mut now = Status::from_metrics(&metrics.borrow_and_update());
+            if now.leader != 0 && !check_quorum.is_alive(now.leader) {
                 now.leader = 0;
             }
             update(&status, now, own, &leader_changes);
@@ -111,7 +111,7 @@ fn update(status: &watch::Sender<Status>, mut now: Status, own: Identity, leader
     if before.leader != now.leader {
         log_leader(own.member_id, before.leader, &now);
     }
-    announce::changed(own, &before.members, &now.members);
+    logging::log_changes(own, &before.members, &now.members);
 }
 
 #[cfg(test)]
@@ -131,7 +131,7 @@ mod tests {
                 membership_config: Arc::default(),
                 committed_membership_config: Arc::default(),
             };
-            let status = Status::of(&metrics);
+            let status = Status::from_metrics(&metrics);
             assert_eq!((status.leader, status.term), (expected, 7), "{}", metrics.vote);
         }
     }

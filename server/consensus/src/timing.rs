@@ -11,18 +11,18 @@ pub struct Timing {
     /// Timeout for connecting to one peer URL, including the TLS handshake.
     pub connect: Duration,
     /// Timeout of single round-trip RPCs, such as vote requests. Equals the election timeout.
-    pub call: Duration,
+    pub rpc: Duration,
     /// Timeout of a request on a new connection. Equals etcd's peer dial timeout.
     pub fetch: Duration,
     /// How long an unresponsive peer keeps its connections and counts as active, since it may only be waiting for its
     /// disk.
-    pub silence: Duration,
+    pub inactivity: Duration,
     /// A snapshot transfer is aborted after this long without progress.
     pub snapshot_stall: Duration,
 }
 
 impl Timing {
-    pub fn of(config: &Config) -> Self {
+    pub fn from_config(config: &Config) -> Self {
         Self::new(config.heartbeat_interval, config.election_timeout)
     }
 
@@ -30,10 +30,10 @@ impl Timing {
         Self {
             heartbeat,
             connect: election,
-            call: election,
+            rpc: election,
             fetch: Duration::from_secs(1) + election,
             // etcd's five seconds, or more with a long election timeout.
-            silence: Duration::from_secs(5).max(2 * election),
+            inactivity: Duration::from_secs(5).max(2 * election),
             snapshot_stall: Duration::from_secs(60).max(10 * election),
         }
     }

@@ -67,8 +67,8 @@ async fn watch_space(
         if space != std::mem::replace(&mut before, space) && !restarts {
             space.log();
         }
-        raft.note_full_disk(is_full);
-        raft.note_stuck(space == Space::Nothing);
+        raft.set_disk_full(is_full);
+        raft.set_stalled(space == Space::Nothing);
         if restarts {
             let reason = "the disk was full and has space again: the store has to be reopened".to_owned();
             raft.declare_fatal(FatalReason { reason, remedy: Remedy::Restart });
@@ -165,7 +165,7 @@ async fn free(raft: &consensus::Handle, store: &Store, patience: &Patience) {
             continue;
         }
         if (is_full || lacks_segment) && !is_log_short {
-            raft.shorten_log().await;
+            raft.purge_applied_log().await;
             is_log_short = true;
         }
         if freed == compacted || store.wait_compaction(store.compact_revision()).await.is_err() {

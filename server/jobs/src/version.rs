@@ -19,7 +19,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(4);
 
 /// Raises the cluster version to what all members support, and lowers it to the target of a downgrade.
 pub async fn settle_cluster_version(raft: consensus::Handle, store: Store, dial: Dialer) {
-    let mut changes = raft.changes();
+    let mut changes = raft.watch_status();
     loop {
         changes.mark_unchanged();
         let known = Known::of(&store);

@@ -154,7 +154,7 @@ impl Cluster {
 
     /// Returns the member list of the most advanced member. Empty if no member is running.
     pub fn known_members(&self) -> Vec<Listed> {
-        self.most_advanced().map(|parts| parts.raft.agreed_members()).unwrap_or_default()
+        self.most_advanced().map(|parts| parts.raft.applied_members()).unwrap_or_default()
     }
 
     /// Returns the voters, as the most advanced member knows them.

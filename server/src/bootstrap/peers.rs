@@ -56,7 +56,7 @@ pub fn parse_urls<'a>(urls: impl IntoIterator<Item = &'a String>) -> Vec<Url> {
 
 impl<'a> PeerHttpClient<'a> {
     pub fn new(config: &Config, dial: &'a Dialer) -> Self {
-        Self { dial, timeout: Timing::of(config).fetch }
+        Self { dial, timeout: Timing::from_config(config).fetch }
     }
 
     /// Fetches the member list from all URLs concurrently, skipping unresponsive ones.

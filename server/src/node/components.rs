@@ -34,10 +34,10 @@ pub fn raft_options(
         purge_batch: 1024,
         max_request_bytes: config.max_request_bytes,
         snapshot_dir: config.member_path(),
-        first_urls: data_dir.peers().unwrap_or_default(),
+        seed_urls: data_dir.peers().unwrap_or_default(),
         dial,
         observer,
-        rules: consensus::Rules { strict: config.strict_reconfig_check, max_learners: config.max_learners },
+        rules: consensus::ReconfigOptions { strict: config.strict_reconfig_check, max_learners: config.max_learners },
         was_forced: data_dir.was_ever_forced(),
     }
 }
@@ -70,7 +70,7 @@ pub fn run_jobs<L: FnMut() -> io::Result<Look> + Send + 'static>(
     let space = jobs::watch_disks(raft.clone(), store.clone(), check_space, disk_full_gate.clone());
     let events = jobs::forget_old_events(store.clone());
     let rows = jobs::flush_when_quiet(raft.clone(), store.clone());
-    let peers = recovery::record_peers(raft.identity().member_id, raft.changes(), data_dir.clone());
+    let peers = recovery::record_peers(raft.identity().member_id, raft.watch_status(), data_dir.clone());
     let members = jobs::Members { raft, store };
     let corruption = jobs::compare_periodically(members.clone(), config.corrupt_check_time);
     let checksums = jobs::compare_where_sums_differ(members.clone());

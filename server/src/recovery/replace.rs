@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_backoff::Backoff;
 use quorate_config::Url;
-use quorate_consensus::{Asking, CommittedLost, Refused, Replacement};
+use quorate_consensus::{ReplacementClient, CommittedLost, ReplacementError, Replacement};
 use quorate_member::data_folder::Loss;
 use quorate_member::identity::Identity;
 use quorate_member::last_words;
@@ -115,16 +115,16 @@ impl<H: Host> Recovery<'_, H> {
     ) -> Result<RoundResult, Error> {
         let Loss { former_id, id, committed, .. } = *loss;
         let replacement = Replacement { former_id, id, committed, is_running: false, requester: None };
-        let client = Asking::new(process_id, replacement, self.timing(), self.dial.clone());
+        let client = ReplacementClient::new(process_id, replacement, self.timing(), self.dial.clone());
         let mut reasons = Vec::new();
         for (member_id, peer_urls) in members.into_iter().filter(|(other, _)| ![former_id, id].contains(other)) {
-            match client.ask(member_id, &peer_urls).await {
+            match client.send(member_id, &peer_urls).await {
                 Ok(()) => return Ok(RoundResult::Replaced),
-                Err(Refused::Removed) => return Ok(RoundResult::Removed),
-                Err(Refused::CommittedMissing(detail)) => {
+                Err(ReplacementError::Removed) => return Ok(RoundResult::Removed),
+                Err(ReplacementError::CommittedMissing(detail)) => {
                     return Err(Error::PeersLostData { lost: CommittedLost(committed.index), detail });
                 }
-                Err(Refused::Running) if waited > DUPLICATE_GRACE_ELECTIONS * self.config.election_timeout => {
+                Err(ReplacementError::Running) if waited > DUPLICATE_GRACE_ELECTIONS * self.config.election_timeout => {
                     let data_dir = self.config.data_dir.clone();
                     return Err(Error::DuplicateMember { member_id: former_id, data_dir, at: Vec::new() });
                 }

@@ -56,7 +56,7 @@ impl From<FatalReason> for ExitReason {
         match remedy {
             Remedy::Replacement => Self::Lost { reason, is_replaced: true },
             Remedy::Restart => Self::Lost { reason, is_replaced: false },
-            Remedy::Decision => Self::Failed(reason),
+            Remedy::Manual => Self::Failed(reason),
         }
     }
 }

@@ -209,7 +209,7 @@ impl<H: Host> Recovery<'_, H> {
                 at.push(url.to_string());
             }
         }
-        if at.is_empty() || !consensus::runs_already(identity, &at, self.timing(), self.dial.clone()).await {
+        if at.is_empty() || !consensus::is_already_running(identity, &at, self.timing(), self.dial.clone()).await {
             return Ok(());
         }
         Err(Error::DuplicateMember { member_id: identity.member_id, data_dir: self.config.data_dir.clone(), at })
@@ -221,7 +221,7 @@ impl<H: Host> Recovery<'_, H> {
     }
 
     pub(super) fn timing(&self) -> consensus::Timing {
-        consensus::Timing::of(self.config)
+        consensus::Timing::from_config(self.config)
     }
 }
 

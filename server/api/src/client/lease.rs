@@ -74,7 +74,7 @@ async fn run_on_leader(member: &Member, lessor: &Lessor, op: LeaseOp) -> Result<
                 }
             }
             if let Some((leader, client)) = member.raft().leader_client() {
-                let mut changes = member.raft().changes();
+                let mut changes = member.raft().watch_status();
                 tokio::select! {
                     result = forward(member, leader, client, op) => match result {
                         Ok(result) => return Ok(result),

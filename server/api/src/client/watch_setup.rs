@@ -28,7 +28,7 @@ impl Authorizer for ReadAuthorizer {
 /// Creates the service. `stop` ends all streams.
 pub fn watch_service(config: &Config, member: &Member, stop: CancellationToken) -> Service {
     let (has_leader, has_leader_rx) = tokio::sync::watch::channel(member.raft().leader() != 0);
-    let mut changes = member.raft().changes();
+    let mut changes = member.raft().watch_status();
     let stopped = stop.clone();
     tokio::spawn(async move {
         loop {

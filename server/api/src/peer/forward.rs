@@ -1,7 +1,7 @@
 //! Requests that other members forward to the leader for their clients: proposals, read indexes and membership changes.
 
 use quorate_consensus::{
-    self as consensus, ACKNOWLEDGED_HEADER, Handle, PROCESS_HEADER, REASON_HEADER, REMOVED_HEADER, Refusal,
+    self as consensus, ACKNOWLEDGED_HEADER, Handle, PROCESS_HEADER, REASON_HEADER, REMOVED_HEADER, PeerError,
     SnapshotError,
 };
 use quorate_proto::peer;
@@ -22,7 +22,7 @@ pub async fn change_member(raft: &Handle, request: Request<peer::MemberChange>) 
     let nonce = request.metadata().get(PROCESS_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
     match raft.change_member_for_peer(request.into_inner(), nonce).await {
         Ok(()) => Ok(peer::MemberChanged {}),
-        Err(Refusal::Raft(error)) => {
+        Err(PeerError::Raft(error)) => {
             let (reason, mut status) = (error.reason(), crate::status::raft(error));
             if let Some(reason) = reason {
                 status.metadata_mut().insert(REASON_HEADER, MetadataValue::from_static(reason.as_str_name()));
@@ -34,23 +34,23 @@ pub async fn change_member(raft: &Handle, request: Request<peer::MemberChange>) 
 }
 
 /// Converts the rejection of a peer RPC to a gRPC status.
-pub fn status(refusal: Refusal) -> Status {
+pub fn status(refusal: PeerError) -> Status {
     let code = match &refusal {
-        Refusal::Invalid(_) => Code::InvalidArgument,
-        Refusal::Stopped(_) | Refusal::Raft(consensus::Error::Stopped) => Code::Unavailable,
-        Refusal::Snapshot(SnapshotError::Damaged(_)) => Code::DataLoss,
-        Refusal::Snapshot(_) => Code::Aborted,
-        Refusal::Raft(consensus::Error::NotLeader) => Code::FailedPrecondition,
-        Refusal::DataLost(_) | Refusal::Removed | Refusal::Unknown | Refusal::TermForgotten(_) => {
+        PeerError::Invalid(_) => Code::InvalidArgument,
+        PeerError::Stopped(_) | PeerError::Raft(consensus::Error::Stopped) => Code::Unavailable,
+        PeerError::Snapshot(SnapshotError::Corrupt(_)) => Code::DataLoss,
+        PeerError::Snapshot(_) => Code::Aborted,
+        PeerError::Raft(consensus::Error::NotLeader) => Code::FailedPrecondition,
+        PeerError::DataLost(_) | PeerError::Removed | PeerError::Unknown | PeerError::TermForgotten(_) => {
             Code::FailedPrecondition
         }
-        Refusal::Raft(_) => Code::Unavailable,
+        PeerError::Raft(_) => Code::Unavailable,
     };
     let mut status = Status::new(code, quorate_member::last_words::chain(&refusal));
-    if let Refusal::Removed = refusal {
+    if let PeerError::Removed = refusal {
         status.metadata_mut().insert(REMOVED_HEADER, MetadataValue::from_static("true"));
     }
-    if let Refusal::TermForgotten(forgotten) = refusal
+    if let PeerError::TermForgotten(forgotten) = refusal
         && let Ok(value) = forgotten.to_header().parse()
     {
         status.metadata_mut().insert(ACKNOWLEDGED_HEADER, value);

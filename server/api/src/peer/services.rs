@@ -70,7 +70,7 @@ mod tests {
     use std::time::Duration;
 
     use axum::routing::post;
-    use quorate_consensus::{Identity, Timing, runs_already};
+    use quorate_consensus::{Identity, Timing, is_already_running};
     use tonic::{Code, Status};
 
     use super::*;
@@ -92,7 +92,7 @@ mod tests {
             let urls = [format!("http://{}", listener.local_addr().unwrap())];
             tokio::spawn(axum::serve(listener, member).into_future());
             let timing = Timing::new(Duration::from_secs(1), Duration::from_secs(30));
-            let found = runs_already(Identity { cluster_id: 1, member_id: 2 }, &urls, timing, Default::default()).await;
+            let found = is_already_running(Identity { cluster_id: 1, member_id: 2 }, &urls, timing, Default::default()).await;
             assert_eq!(found, runs, "{probe:?} {pre_vote:?}");
         }
     }

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use futures::{Stream, stream};
-use quorate_consensus::{Handle, Refusal};
+use quorate_consensus::{Handle, PeerError};
 use quorate_proto::peer::snapshot_answer::Answer;
 use quorate_proto::peer::{self};
 use tonic::{Status, Streaming};
@@ -27,17 +27,17 @@ pub async fn install(
     chunks: Streaming<peer::SnapshotChunk>,
 ) -> Result<Responses, Status> {
     let transfer = raft.receiving_from(from);
-    let incoming = raft.begin_snapshot(chunks, dir).await.map_err(log_failure)?;
+    let incoming = raft.accept_snapshot(chunks, dir).await.map_err(log_failure)?;
     tracing::info!(
         local_member_id = format!("{:x}", raft.identity().member_id),
         remote_snapshot_sender_id = format!("{from:x}"),
         incoming_snapshot_index = incoming.index(),
-        kept = incoming.kept().len(),
+        kept = incoming.reused_files().len(),
         "receiving database snapshot"
     );
-    let kept = Answer::Kept(peer::SnapshotKept { files: incoming.kept().to_vec() });
+    let kept = Answer::Kept(peer::SnapshotKept { files: incoming.reused_files().to_vec() });
     let kept = stream::iter([Ok(peer::SnapshotAnswer { answer: Some(kept) })]);
-    let keepalive = if incoming.sender_hears_of_installing() { KEEPALIVE_INTERVAL } else { Duration::MAX };
+    let keepalive = if incoming.sender_accepts_keepalives() { KEEPALIVE_INTERVAL } else { Duration::MAX };
     let installed = Box::pin(async move {
         let response = raft.install_snapshot(incoming).await.map_err(log_failure)?;
         transfer.succeeded();
@@ -54,7 +54,7 @@ pub async fn install(
     Ok(Box::pin(stream::StreamExt::chain(kept, responses)))
 }
 
-fn log_failure(refusal: Refusal) -> Status {
+fn log_failure(refusal: PeerError) -> Status {
     tracing::warn!(
         error = &refusal as &dyn std::error::Error,
         note = "failed to receive database snapshot",

@@ -31,6 +31,6 @@ pub async fn take_leadership(
     raft: &Handle,
     request: peer::TransferLeaderRequest,
 ) -> Result<peer::TransferLeaderResponse, Status> {
-    raft.take_leadership(request).await.map_err(status)?;
+    raft.handle_transfer_leader(request).await.map_err(status)?;
     Ok(peer::TransferLeaderResponse {})
 }

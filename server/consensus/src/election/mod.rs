@@ -1,8 +1,8 @@
 //! Leader election: campaigns, heartbeats, CheckQuorum and leadership transfer.
 
-pub(crate) mod candidacy;
-pub(crate) mod contact;
+pub(crate) mod campaign;
+pub(crate) mod check_quorum;
 pub(crate) mod heartbeat;
-pub(crate) mod other_logs;
-pub(crate) mod rules;
+pub(crate) mod vote_gate;
+pub(crate) mod policy;
 pub(crate) mod transfer;

@@ -11,31 +11,31 @@ use crate::types::{self, LogId, TypeConfig, Vote};
 
 /// A possible target of a leadership transfer.
 #[derive(Debug, Clone, Copy)]
-pub struct Heir {
+pub struct Transferee {
     pub id: u64,
     pub is_voter: bool,
-    pub answers: bool,
+    pub is_responsive: bool,
     pub has_full_disk: bool,
     /// The last entry known to be replicated to the member (Raft's match index).
     pub matched: Option<LogId>,
 }
 
 /// Chooses the reachable voter whose log has the most entries. Chooses one with a full disk only if all disks are full.
-pub fn choose_successor(heirs: impl IntoIterator<Item = Heir>) -> Option<u64> {
-    let able = heirs.into_iter().filter(|heir| heir.is_voter && heir.answers);
-    able.max_by_key(|heir| (!heir.has_full_disk, heir.matched)).map(|heir| heir.id)
+pub fn choose_successor(transferees: impl IntoIterator<Item = Transferee>) -> Option<u64> {
+    let eligible = transferees.into_iter().filter(|transferee| transferee.is_voter && transferee.is_responsive);
+    eligible.max_by_key(|transferee| (!transferee.has_full_disk, transferee.matched)).map(|transferee| transferee.id)
 }
 
 /// A leadership transfer that this member has started.
 #[derive(Debug, Clone, Copy)]
-pub struct Handover {
+pub struct LeaderTransfer {
     /// The leader's vote at the start. The transfer is over once the vote changes.
     pub vote: Vote,
     pub target: u64,
-    pub begun: Instant,
+    pub started: Instant,
 }
 
-impl Handover {
+impl LeaderTransfer {
     fn term(self) -> u64 {
         types::term(self.vote.leader_id.term)
     }
@@ -50,17 +50,17 @@ impl Handover {
 impl Core {
     /// Creates a leadership transfer. Records the first one of each term, so that the election loop can detect its
     /// failure.
-    async fn begin_handover(&self, target: u64) -> Result<Handover, Error> {
+    async fn start_leader_transfer(&self, target: u64) -> Result<LeaderTransfer, Error> {
         let (vote, _) = self.own_vote().await?;
         if types::elected(&vote) != Some(self.identity.member_id) {
             return Err(Error::NotLeader);
         }
-        let handover = Handover { vote, target, begun: Instant::now() };
-        let mut first = self.handover.lock();
+        let transfer = LeaderTransfer { vote, target, started: Instant::now() };
+        let mut first = self.leader_transfer.lock();
         if first.is_none_or(|first| first.vote != vote) {
-            *first = Some(handover);
+            *first = Some(transfer);
         }
-        Ok(handover)
+        Ok(transfer)
     }
 
     /// Steps down after a failed leadership transfer. Returns false if another member has started an election
@@ -68,8 +68,8 @@ impl Core {
     ///
     /// An openraft leader steps down only for a higher term, so this member votes for the target in the next term. The
     /// response is discarded: the target still has to request the vote, with an up-to-date log.
-    pub async fn resign(&self, handover: Handover) -> Result<bool, Error> {
-        let (Handover { vote, target, .. }, term) = (handover, handover.term());
+    pub async fn step_down(&self, transfer: LeaderTransfer) -> Result<bool, Error> {
+        let (LeaderTransfer { vote, target, .. }, term) = (transfer, transfer.term());
         tracing::warn!(
             transferee_member_id = format!("{target:x}"),
             "leadership transfer failed; stepping down to campaign again"
@@ -84,11 +84,11 @@ impl Core {
 }
 
 impl Handle {
-    /// Transfers leadership to a voter, and waits up to `limit` for it to become leader.
+    /// Transfers leadership to a voter, and waits up to `timeout` for it to become leader.
     ///
     /// Once a transfer starts, an openraft leader accepts no requests and sends no heartbeats. If the target is down or
     /// unreachable, the others elect a leader after an election timeout. If they can't, this member campaigns again.
-    pub async fn move_leader(&self, target: u64, limit: Duration) -> Result<(), Error> {
+    pub async fn move_leader(&self, target: u64, timeout: Duration) -> Result<(), Error> {
         let leader = self.leader();
         if leader != self.0.core.identity.member_id {
             return Err(Error::NotLeader);
@@ -101,7 +101,7 @@ impl Handle {
             return Err(Error::BadTransferee(target));
         }
         let mut changes = self.0.core.status.clone();
-        let handover = self.0.core.begin_handover(target).await?;
+        let transfer = self.0.core.start_leader_transfer(target).await?;
         let (old, new) = (format!("{leader:x}"), format!("{target:x}"));
         tracing::info!(
             local_member_id = old,
@@ -110,14 +110,14 @@ impl Handle {
             "leadership transfer starting"
         );
         self.0.core.raft.trigger().transfer_leader(target).await.map_err(|_| Error::Stopped)?;
-        let decided = changes.wait_for(|now| handover.outcome(now).is_some());
-        match tokio::time::timeout(limit, decided).await {
-            Ok(Ok(now)) if handover.outcome(&now) == Some(true) => {
+        let decided = changes.wait_for(|now| transfer.outcome(now).is_some());
+        match tokio::time::timeout(timeout, decided).await {
+            Ok(Ok(now)) if transfer.outcome(&now) == Some(true) => {
                 tracing::info!(
                     local_member_id = old,
                     old_leader_member_id = old,
                     new_leader_member_id = new,
-                    took = ?handover.begun.elapsed(),
+                    took = ?transfer.started.elapsed(),
                     "leadership transfer finished"
                 );
                 Ok(())

@@ -18,7 +18,7 @@ pub struct Acknowledged {
 }
 
 impl Acknowledged {
-    pub fn note(&mut self, term: u64, index: u64) {
+    pub fn record(&mut self, term: u64, index: u64) {
         if term > self.term {
             *self = Self { term, index };
         } else if term == self.term {
@@ -37,7 +37,7 @@ impl Acknowledged {
 
     /// Describes the data loss of a member with current `term` and last log index `last`. Returns `None` if none is
     /// evident.
-    pub fn loss(self, term: u64, last: u64) -> Option<String> {
+    pub fn describe_loss(self, term: u64, last: u64) -> Option<String> {
         let Self { term: remembered, index } = self;
         if term < remembered && index == 0 {
             Some(format!("this member has led term {remembered}, but its data directory has only term {term}"))
@@ -58,21 +58,21 @@ impl Acknowledged {
 pub struct Acknowledgements(Mutex<HashMap<u64, Acknowledged>>);
 
 impl Acknowledgements {
-    pub fn note(&self, member: u64, term: u64, index: u64) {
-        self.0.lock().entry(member).or_default().note(term, index);
+    pub fn record(&self, member: u64, term: u64, index: u64) {
+        self.0.lock().entry(member).or_default().record(term, index);
     }
 
-    pub fn of(&self, member: u64) -> Acknowledged {
+    pub fn get(&self, member: u64) -> Acknowledged {
         self.0.lock().get(&member).copied().unwrap_or_default()
     }
 }
 
 /// The highest term in which each peer is known to have been leader.
 #[derive(Debug, Default)]
-pub struct Led(Mutex<HashMap<u64, u64>>);
+pub struct LeaderTerms(Mutex<HashMap<u64, u64>>);
 
-impl Led {
-    pub fn note(&self, leader: u64, term: u64) {
+impl LeaderTerms {
+    pub fn record(&self, leader: u64, term: u64) {
         let mut led = self.0.lock();
         let newest = led.entry(leader).or_default();
         *newest = term.max(*newest);
@@ -96,9 +96,9 @@ mod tests {
     #[test]
     fn acknowledged_keeps_highest_index_of_highest_term() {
         let mut acknowledged = Acknowledged::default();
-        acknowledged.note(4, 10);
-        acknowledged.note(4, 8);
-        acknowledged.note(3, 50);
+        acknowledged.record(4, 10);
+        acknowledged.record(4, 8);
+        acknowledged.record(3, 50);
         assert_eq!(acknowledged, Acknowledged { term: 4, index: 10 });
         assert_eq!(Acknowledged::from_header(&acknowledged.to_header()), Some(acknowledged));
     }

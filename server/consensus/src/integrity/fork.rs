@@ -18,25 +18,25 @@ use crate::storage::log_store::LogStore;
 use crate::types::{self, Entry, Proposal};
 
 /// Returns the checksum of the entry at `position`, or `None` if it is missing or not a request.
-pub async fn sum_at(wal: &Wal, position: Position) -> Option<peer::EntrySum> {
+pub async fn checksum_at(wal: &Wal, position: Position) -> Option<peer::EntrySum> {
     let Position { term, index } = position;
     if wal.term_of(index) != Some(term) || index < wal.first_index() {
         return None;
     }
     // The WAL reports corruption itself. Any other error means that the entry was just purged.
-    let entry = LogStore::new(wal.clone()).read_aside(index, index + 1, usize::MAX).await.ok()?.pop()?;
+    let entry = LogStore::new(wal.clone()).read_async(index, index + 1, usize::MAX).await.ok()?.pop()?;
     match entry {
         Entry { log_id, payload: EntryPayload::Normal(Proposal(data)) } if types::position(&log_id) == position => {
-            Some(sum(term, index, &data))
+            Some(checksum(term, index, &data))
         }
         _ => None,
     }
 }
 
 /// Returns the checksum of the last entry, if that is in memory: a heartbeat must not wait for the disk.
-pub async fn last_sum(wal: &Wal) -> Option<peer::EntrySum> {
+pub async fn last_checksum(wal: &Wal) -> Option<peer::EntrySum> {
     let last = wal.last();
-    if wal.is_recent(last.index) { sum_at(wal, last).await } else { None }
+    if wal.is_recent(last.index) { checksum_at(wal, last).await } else { None }
 }
 
 /// Returns the append's term if this member has followed a different leader in that term. Raft would reject such
@@ -51,7 +51,7 @@ pub fn second_leader(state: HardState, own_id: u64, request: &peer::AppendReques
 pub async fn find(wal: &Wal, request: &peer::AppendRequest) -> Option<Position> {
     let theirs = last_shared(request, wal.last().index, |index| wal.term_of(index))?;
     let position = Position::new(theirs.term, theirs.index);
-    (sum_at(wal, position).await? != theirs).then_some(position)
+    (checksum_at(wal, position).await? != theirs).then_some(position)
 }
 
 /// Chooses the entry to compare: the last request at a position that both logs have. `last` and `term_of` describe the receiver's log.
@@ -64,14 +64,14 @@ fn last_shared(
     let known = &request.entries[..request.entries.partition_point(|entry| entry.index <= last)];
     let repeated = known.iter().rev().find_map(|entry| match &entry.payload {
         Some(Payload::Request(data)) if term_of(entry.index) == Some(entry.term) => {
-            Some(sum(entry.term, entry.index, data))
+            Some(checksum(entry.term, entry.index, data))
         }
         _ => None,
     });
     repeated.or(request.sum)
 }
 
-fn sum(term: u64, index: u64, data: &[u8]) -> peer::EntrySum {
+fn checksum(term: u64, index: u64, data: &[u8]) -> peer::EntrySum {
     peer::EntrySum { term, index, crc32c: crc32c::crc32c(data) }
 }
 
@@ -82,30 +82,30 @@ mod tests {
     use super::*;
 
     /// Creates a WAL with one entry of term 2 per payload.
-    async fn log(folder: &std::path::Path, texts: &[&'static str]) -> Wal {
-        let wal = Wal::create(folder, wal::Metadata { node_id: 1, cluster_id: 1 }, wal::Options::default()).unwrap();
-        let entry = |(index, text): (u64, &&'static str)| wal::Entry {
+    async fn create_wal(dir: &std::path::Path, payloads: &[&'static str]) -> Wal {
+        let wal = Wal::create(dir, wal::Metadata { node_id: 1, cluster_id: 1 }, wal::Options::default()).unwrap();
+        let entry = |(index, payload): (u64, &&'static str)| wal::Entry {
             kind: EntryKind::Normal,
             position: Position::new(2, index),
-            data: (*text).into(),
+            data: (*payload).into(),
         };
         let (done, appended) = receipt();
-        wal.append((1..).zip(texts).map(entry).collect(), done).await.unwrap();
+        wal.append((1..).zip(payloads).map(entry).collect(), done).await.unwrap();
         appended.await.unwrap();
         wal
     }
 
     #[tokio::test]
     async fn fork_is_detected_only_for_different_requests_at_same_position() {
-        let folder = tempfile::tempdir().unwrap();
-        let own = log(&folder.path().join("own"), &["a", "b", ""]).await;
-        let other = log(&folder.path().join("other"), &["a", "x", "y", "z"]).await;
+        let dir = tempfile::tempdir().unwrap();
+        let own = create_wal(&dir.path().join("own"), &["a", "b", ""]).await;
+        let other = create_wal(&dir.path().join("other"), &["a", "x", "y", "z"]).await;
         for (index, differs) in [(1, false), (2, true), (3, false), (4, false)] {
             let position = Position::new(2, index);
-            let request = peer::AppendRequest { sum: sum_at(&other, position).await, ..Default::default() };
+            let request = peer::AppendRequest { sum: checksum_at(&other, position).await, ..Default::default() };
             assert_eq!(find(&own, &request).await, differs.then_some(position), "{index}");
         }
-        let of_later_term = peer::AppendRequest { sum: Some(sum(3, 2, b"x")), ..Default::default() };
+        let of_later_term = peer::AppendRequest { sum: Some(checksum(3, 2, b"x")), ..Default::default() };
         assert_eq!(find(&own, &of_later_term).await, None, "Raft decides between different terms");
     }
 
@@ -123,15 +123,15 @@ mod tests {
 
     #[tokio::test]
     async fn resent_entries_are_checked_for_fork() {
-        let folder = tempfile::tempdir().unwrap();
-        let own = log(&folder.path().join("own"), &["a", "b"]).await;
-        let append = |texts: [&'static str; 3]| {
-            let entry = |(index, text): (u64, &'static str)| peer::LogEntry {
+        let dir = tempfile::tempdir().unwrap();
+        let own = create_wal(&dir.path().join("own"), &["a", "b"]).await;
+        let append = |payloads: [&'static str; 3]| {
+            let entry = |(index, payload): (u64, &'static str)| peer::LogEntry {
                 term: 2,
                 index,
-                payload: Some(Payload::Request(text.into())),
+                payload: Some(Payload::Request(payload.into())),
             };
-            peer::AppendRequest { entries: (1..).zip(texts).map(entry).collect(), ..Default::default() }
+            peer::AppendRequest { entries: (1..).zip(payloads).map(entry).collect(), ..Default::default() }
         };
         assert_eq!(find(&own, &append(["a", "b", "c"])).await, None);
         assert_eq!(find(&own, &append(["a", "x", "c"])).await, Some(Position::new(2, 2)));

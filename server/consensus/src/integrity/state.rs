@@ -5,35 +5,35 @@ use std::sync::Arc;
 use quorate_wal::Wal;
 use tokio::sync::watch;
 
-use super::acknowledged::{Acknowledged, Acknowledgements, Led};
-use super::beats::Beats;
+use super::acknowledged::{Acknowledged, Acknowledgements, LeaderTerms};
+use super::heartbeat_state::HeartbeatState;
 use crate::transport::{ACKNOWLEDGED_HEADER, REMOVED_HEADER};
 
 /// Safety state shared by the peer client and server. The default value is for a process that hasn't started Raft.
 #[derive(Default)]
 pub struct Integrity {
-    pub led: Led,
+    pub leader_terms: LeaderTerms,
     /// Shared, because openraft has several clients for one member.
     pub acknowledged: Acknowledgements,
     removed: watch::Sender<bool>,
     rejected_snapshots: watch::Sender<u64>,
     reported_term: watch::Sender<Acknowledged>,
-    beats: Option<Arc<Beats>>,
+    heartbeats: Option<Arc<HeartbeatState>>,
     wal: Option<Wal>,
 }
 
 impl Integrity {
     /// Seeds the last known leader from the WAL, so that it is denied votes if it has forgotten its term.
-    pub fn new(own_id: u64, wal: Wal, beats: Arc<Beats>) -> Self {
-        let led = Led::default();
+    pub fn new(own_id: u64, wal: Wal, heartbeats: Arc<HeartbeatState>) -> Self {
+        let leader_terms = LeaderTerms::default();
         if let Some(state) = wal.state().filter(|state| state.vote_committed && state.vote != own_id) {
-            led.note(state.vote, state.term);
+            leader_terms.record(state.vote, state.term);
         }
-        Self { led, beats: Some(beats), wal: Some(wal), ..Self::default() }
+        Self { leader_terms, heartbeats: Some(heartbeats), wal: Some(wal), ..Self::default() }
     }
 
-    pub fn beats(&self) -> Option<&Beats> {
-        self.beats.as_deref()
+    pub fn heartbeats(&self) -> Option<&HeartbeatState> {
+        self.heartbeats.as_deref()
     }
 
     pub fn wal(&self) -> Option<&Wal> {
@@ -42,9 +42,9 @@ impl Integrity {
 
     /// Checks a peer's error metadata for reports that this member was removed, or has forgotten a term it led. Removed
     /// IDs are never reused, so one peer's report is enough.
-    pub fn note_refusal(&self, status: &tonic::Status) {
+    pub fn on_rejection(&self, status: &tonic::Status) {
         if status.metadata().contains_key(REMOVED_HEADER) {
-            self.note_removal();
+            self.mark_removed();
         }
         let reported = status.metadata().get(ACKNOWLEDGED_HEADER).and_then(|value| value.to_str().ok());
         if let Some(reported) = reported.and_then(Acknowledged::from_header) {
@@ -52,11 +52,11 @@ impl Integrity {
         }
     }
 
-    pub fn note_removal(&self) {
+    pub fn mark_removed(&self) {
         self.removed.send_replace(true);
     }
 
-    pub fn note_rejected_snapshot(&self, target: u64, status: &tonic::Status) {
+    pub fn record_rejected_snapshot(&self, target: u64, status: &tonic::Status) {
         tracing::error!(
             remote_peer_id = format!("{target:x}"),
             reason = status.message(),

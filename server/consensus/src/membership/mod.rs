@@ -1,6 +1,6 @@
 //! Membership changes: validation, sequencing and Raft log encoding.
 
-pub(crate) mod announce;
+pub(crate) mod logging;
 pub(crate) mod convert;
 pub(crate) mod promotion;
 mod reason;

@@ -21,7 +21,7 @@ impl Error {
     }
 
     /// Reconstructs the leader's error from its gRPC status.
-    pub(super) fn from_refusal(mut status: Status) -> Self {
+    pub(super) fn from_leader_status(mut status: Status) -> Self {
         // Strip the header, because a status with an unknown reason is passed on to the client.
         let reason = match status.metadata_mut().remove(REASON_HEADER) {
             Some(name) => name.to_str().ok().and_then(RefusalReason::from_str_name),
@@ -59,7 +59,7 @@ mod tests {
         for reason in (0..).map_while(|number| RefusalReason::try_from(number).ok()) {
             let mut status = Status::failed_precondition("etcdserver: not leader");
             status.metadata_mut().insert(REASON_HEADER, reason.as_str_name().parse().unwrap());
-            assert_eq!(Error::from_refusal(status).reason().unwrap_or_default(), reason);
+            assert_eq!(Error::from_leader_status(status).reason().unwrap_or_default(), reason);
         }
     }
 }

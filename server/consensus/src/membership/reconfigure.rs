@@ -19,14 +19,14 @@ use quorate_format::position::Position;
 use quorate_member::process_id::ProcessId;
 use tonic::Status as GrpcStatus;
 
-use super::announce;
-use super::strict::{self, View};
+use super::logging;
+use super::strict::{self, ClusterHealth};
 use crate::handle::{Core, Error, Handle, Inner};
-use crate::transport::inquiry;
+use crate::transport::probe;
 use crate::types::{self, Peer, StoredMembership, TypeConfig};
 
 /// Backoff for polling: a leader may become ready, or be confirmed by a quorum, without a status notification.
-const RETRY: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(160));
+const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(160));
 /// Percentage of the leader's log that a learner must have before it may vote, as in etcd.
 const READY_PERCENT: u64 = 90;
 
@@ -79,7 +79,7 @@ pub enum Refusal {
     Running,
     /// The requester isn't the process at the member's peer URLs, so it may be running on a copy of the data directory.
     #[error("the process that requests the replacement doesn't respond at the member's peer URLs")]
-    Elsewhere,
+    NotAtPeerUrls,
     #[error("the leader lacks entries that the member knows to be committed: its log ends at entry {last}")]
     CommittedMissing { last: u64 },
     #[error(transparent)]
@@ -88,15 +88,15 @@ pub enum Refusal {
 
 /// The values of `--strict-reconfig-check` and `--max-learners`.
 #[derive(Debug, Clone, Copy)]
-pub struct Rules {
+pub struct ReconfigOptions {
     pub strict: bool,
     pub max_learners: usize,
 }
 
 /// Validates and proposes membership changes on the leader.
-pub(crate) struct Members {
+pub(crate) struct Reconfigurator {
     pub core: Arc<Core>,
-    rules: Rules,
+    rules: ReconfigOptions,
     /// Locked while the membership changes.
     pub reconfiguring: tokio::sync::Mutex<()>,
     /// Counts how often this member has seen a new leader.
@@ -105,18 +105,18 @@ pub(crate) struct Members {
 
 /// The leader's next action for a requested membership change.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum ChangeStep {
     /// The change has already been applied.
     Done,
     /// Transfer leadership, so that the next leader removes this member. A leader that removed itself would have to
     /// keep leading until the others learn of it.
-    HandOver,
+    TransferLeadership,
     Write(ChangeMembers<u64, Peer>),
 }
 
 /// The inputs from which the leader validates a membership change.
-pub struct Facts<'a> {
-    pub rules: Rules,
+pub struct ChangeContext<'a> {
+    pub rules: ReconfigOptions,
     pub membership: &'a StoredMembership,
     /// Whether a member with the new member's ID was removed.
     pub is_id_removed: bool,
@@ -124,7 +124,7 @@ pub struct Facts<'a> {
     /// confirmation.
     pub has_caught_up: bool,
     /// Whether the member to replace responds to heartbeats, or is the leader itself.
-    pub is_answering: bool,
+    pub is_responsive: bool,
     /// Whether the process that requests a replacement is the one serving the member's peer URLs.
     pub is_own_request: bool,
     /// Whether a quorum of the resulting voter set has just responded. Pending voters don't count.
@@ -133,41 +133,41 @@ pub struct Facts<'a> {
     pub has_committed: bool,
     /// Index of the last entry in this leader's log.
     pub last: u64,
-    pub view: View,
+    pub health: ClusterHealth,
 }
 
 impl Handle {
     /// Changes the membership, forwarding to the leader if needed. After an error other than a rejection, the outcome
     /// is unknown.
     pub async fn change_members(&self, change: Change) -> Result<(), Error> {
-        tokio::time::timeout(self.0.core.request_timeout, self.change_until_decided(change))
+        tokio::time::timeout(self.0.core.request_timeout, self.change_with_retries(change))
             .await
             .map_err(|_| Error::Timeout)?
     }
 
-    async fn change_until_decided(&self, change: Change) -> Result<(), Error> {
+    async fn change_with_retries(&self, change: Change) -> Result<(), Error> {
         let before = self.0.core.membership();
-        let (mut status, mut backoff, mut is_repeated) = (self.changes(), RETRY, false);
+        let (mut status, mut backoff, mut is_retry) = (self.watch_status(), POLL_BACKOFF, false);
         loop {
             status.mark_unchanged();
             let decided = match self.leader_client() {
-                None if self.is_leader() => self.change_members_here(change.clone()).await,
+                None if self.is_leader() => self.change_members_as_leader(change.clone()).await,
                 None => Err(Error::NotLeader),
                 Some((leader, mut client)) => {
                     match client.change_member(self.0.core.transport.change_request(leader, change.clone())).await {
                         Ok(_) => Ok(()),
-                        Err(status) => Err(leaders_error(status)),
+                        Err(status) => Err(forwarding_error(status)),
                     }
                 }
             };
             match decided {
                 Err(Error::NotLeader) => {}
-                Err(refusal) if is_repeated && change.is_already_applied(&refusal, &before) => return Ok(()),
+                Err(refusal) if is_retry && change.is_already_applied(&refusal, &before) => return Ok(()),
                 decided => return decided,
             }
             // A deposed leader may have entered joint consensus already, in which case the next leader completes the
             // change.
-            is_repeated = true;
+            is_retry = true;
             tokio::select! {
                 Ok(()) = status.changed() => backoff.reset(),
                 () = backoff.wait() => {}
@@ -176,10 +176,10 @@ impl Handle {
     }
 
     /// Changes the membership without forwarding. Fails unless this member is the leader.
-    pub(crate) async fn change_members_here(&self, change: Change) -> Result<(), Error> {
+    pub(crate) async fn change_members_as_leader(&self, change: Change) -> Result<(), Error> {
         let promotes = matches!(change, Change::Promote(_));
         // Boxed, because the nested futures would exceed the compiler's recursion limit.
-        let changed = Box::pin(self.carry_out(change)).await;
+        let changed = Box::pin(self.execute_change(change)).await;
         if promotes {
             let refusal = changed.as_ref().err().map(ToString::to_string);
             self.0.core.observer.promoted(refusal.as_deref());
@@ -187,32 +187,32 @@ impl Handle {
         changed
     }
 
-    async fn carry_out(&self, change: Change) -> Result<(), Error> {
+    async fn execute_change(&self, change: Change) -> Result<(), Error> {
         let Inner { core, members, health, .. } = &*self.0;
-        let _one_at_a_time = members.reconfiguring.lock().await;
+        let _guard = members.reconfiguring.lock().await;
         // A leader may not know the current members if another one has replaced it, or if it hasn't committed an entry in its term yet.
-        core.catch_up_as_leader(health.is_stuck.subscribe()).await?;
+        core.catch_up_as_leader(health.is_stalled.subscribe()).await?;
         members.finish_joint_change().await?;
         let membership = core.membership();
         match change.next_step(core.identity.member_id, &membership) {
-            Step::Done => Ok(()),
-            Step::HandOver => {
-                members.check_patiently(&change, &membership).await?;
+            ChangeStep::Done => Ok(()),
+            ChangeStep::TransferLeadership => {
+                members.validate(&change, &membership).await?;
                 let successor = self.successor().ok_or(Error::NotLeader)?;
                 self.move_leader(successor, core.request_timeout).await?;
                 Err(Error::NotLeader)
             }
-            Step::Write(step) => {
-                members.check_patiently(&change, &membership).await?;
-                members.write(step, &membership).await
+            ChangeStep::Write(step) => {
+                members.validate(&change, &membership).await?;
+                members.propose_change(step, &membership).await
             }
         }
     }
 }
 
 /// Converts the status of a forwarded membership change into the leader's rejection or a transport error.
-fn leaders_error(status: GrpcStatus) -> Error {
-    let Some(mut cause) = std::error::Error::source(&status) else { return Error::from_refusal(status) };
+fn forwarding_error(status: GrpcStatus) -> Error {
+    let Some(mut cause) = std::error::Error::source(&status) else { return Error::from_leader_status(status) };
     loop {
         let io = cause.downcast_ref::<std::io::Error>();
         if io.is_some_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused) {
@@ -228,13 +228,13 @@ fn leaders_error(status: GrpcStatus) -> Error {
 
 impl Change {
     /// Decides what the leader `own_id` has to do for this change.
-    pub fn next_step(&self, own_id: u64, membership: &StoredMembership) -> Step {
+    pub fn next_step(&self, own_id: u64, membership: &StoredMembership) -> ChangeStep {
         if self.is_done(membership) {
-            Step::Done
+            ChangeStep::Done
         } else if *self == Change::Remove(own_id) && membership.voter_ids().count() > 1 {
-            Step::HandOver
+            ChangeStep::TransferLeadership
         } else {
-            Step::Write(self.clone().on(membership))
+            ChangeStep::Write(self.clone().into_openraft(membership))
         }
     }
 
@@ -247,14 +247,14 @@ impl Change {
     /// Returns whether the rejection of a retry shows that an earlier attempt succeeded. `before` is the membership
     /// before the first attempt.
     fn is_already_applied(&self, refusal: &Error, before: &StoredMembership) -> bool {
-        let says = |reason: Refusal| matches!(refusal, Error::Change(refusal) if *refusal == reason);
+        let is_reason = |reason: Refusal| matches!(refusal, Error::Change(refusal) if *refusal == reason);
         let node = |id: &u64| before.membership().get_node(id);
         match self {
-            Change::Remove(id) => node(id).is_some() && says(Refusal::NotFound),
+            Change::Remove(id) => node(id).is_some() && is_reason(Refusal::NotFound),
             Change::Promote(id) => {
                 let was_learner =
                     node(id).is_some_and(|node| !node.wants_vote) && before.voter_ids().all(|voter| voter != *id);
-                was_learner && says(Refusal::NotLearner)
+                was_learner && is_reason(Refusal::NotLearner)
             }
             Change::Add { .. } | Change::Update { .. } | Change::Replace(_) => false,
         }
@@ -271,7 +271,7 @@ impl Change {
         is_changed.then_some(voters)
     }
 
-    fn on(self, membership: &StoredMembership) -> ChangeMembers<u64, Peer> {
+    fn into_openraft(self, membership: &StoredMembership) -> ChangeMembers<u64, Peer> {
         match self {
             Change::Add { id, peer_urls, learner } => {
                 ChangeMembers::AddNodes(BTreeMap::from([(id, Peer { peer_urls, wants_vote: !learner })]))
@@ -307,8 +307,8 @@ impl Core {
     }
 }
 
-impl Members {
-    pub fn new(core: Arc<Core>, rules: Rules, leader_changes: Arc<AtomicU64>) -> Self {
+impl Reconfigurator {
+    pub fn new(core: Arc<Core>, rules: ReconfigOptions, leader_changes: Arc<AtomicU64>) -> Self {
         Self { core, rules, reconfiguring: tokio::sync::Mutex::default(), leader_changes }
     }
 
@@ -318,14 +318,14 @@ impl Members {
         match membership.membership().get_joint_config().as_slice() {
             [_, .., target] => {
                 tracing::info!(voters = ?target, "completing an interrupted membership change");
-                self.write(ChangeMembers::ReplaceAllVoters(target.clone()), &membership).await
+                self.propose_change(ChangeMembers::ReplaceAllVoters(target.clone()), &membership).await
             }
             _ => Ok(()),
         }
     }
 
     /// Proposes a change. It fails if the membership isn't exactly `membership` any more.
-    pub(crate) async fn write(
+    pub(crate) async fn propose_change(
         &self,
         change: ChangeMembers<u64, Peer>,
         membership: &StoredMembership,
@@ -347,32 +347,32 @@ impl Members {
     }
 
     /// Validates a membership change. A new leader first waits until it has heard from enough members.
-    async fn check_patiently(&self, change: &Change, membership: &StoredMembership) -> Result<(), Refusal> {
-        let mut backoff = RETRY;
+    async fn validate(&self, change: &Change, membership: &StoredMembership) -> Result<(), Refusal> {
+        let mut backoff = POLL_BACKOFF;
         loop {
             let activity_changed = self.core.transport.activity_changed();
-            let checked = self.facts(change, membership).await.check(change);
+            let checked = self.context(change, membership).await.check(change);
             match checked {
-                Err(Refusal::Strict(strict::Refusal::Unhealthy)) if self.leads_newly() => {
+                Err(Refusal::Strict(strict::Refusal::Unhealthy)) if self.is_new_leader() => {
                     let _ = tokio::time::timeout(backoff.next_delay(), activity_changed).await;
                 }
                 checked => {
-                    return checked.inspect_err(|refusal| announce::refused(self.core.identity, change, *refusal));
+                    return checked.inspect_err(|refusal| logging::log_rejection(self.core.identity, change, *refusal));
                 }
             }
         }
     }
 
-    /// Returns whether this member replaced another leader less than [`strict::STEADY`] ago, too recently to judge peer
+    /// Returns whether this member replaced another leader less than [`strict::HEALTH_INTERVAL`] ago, too recently to judge peer
     /// health.
-    fn leads_newly(&self) -> bool {
+    fn is_new_leader(&self) -> bool {
         let leader_since = self.core.status.borrow().leader_since;
         let has_known_leaders = self.leader_changes.load(Ordering::Relaxed) > 1;
-        has_known_leaders && leader_since.is_some_and(|since| since.elapsed() < strict::STEADY)
+        has_known_leaders && leader_since.is_some_and(|since| since.elapsed() < strict::HEALTH_INTERVAL)
     }
 }
 
-impl Facts<'_> {
+impl ChangeContext<'_> {
     pub fn check(&self, change: &Change) -> Result<(), Refusal> {
         let check_strictly = || match self.rules.strict {
             true => self.check_strictly(change).map_err(Refusal::from),
@@ -392,7 +392,7 @@ impl Facts<'_> {
         let is_voter = |wanted: u64| membership.voter_ids().any(|voter| voter == wanted);
         let is_learner = |wanted: u64, node: &Peer| !is_voter(wanted) && !node.wants_vote;
         let taken = |urls: &[String], except: Option<u64>| {
-            let is_taken = |url: &String| urls.iter().any(|wanted| is_same(url, wanted));
+            let is_taken = |url: &String| urls.iter().any(|wanted| is_same_url(url, wanted));
             nodes().any(|(id, node)| Some(*id) != except && node.peer_urls.iter().any(is_taken))
         };
         match change {
@@ -436,12 +436,12 @@ impl Facts<'_> {
         }
         if is_running {
             // The other members must have a quorum without the former one.
-            self.view.check_remove_voter(former_id)?;
-        } else if self.is_answering {
+            self.health.check_remove_voter(former_id)?;
+        } else if self.is_responsive {
             return Err(Refusal::Running);
         }
         if !self.is_own_request {
-            return Err(Refusal::Elsewhere);
+            return Err(Refusal::NotAtPeerUrls);
         }
         // No administrator has asked for this change, so the check doesn't depend on `--strict-reconfig-check`.
         self.check_quorum()?;
@@ -449,13 +449,13 @@ impl Facts<'_> {
     }
 
     fn check_strictly(&self, change: &Change) -> Result<(), strict::Refusal> {
-        let view = &self.view;
+        let health = &self.health;
         match change {
-            Change::Add { learner: true, .. } => view.check_healthy(),
-            Change::Add { .. } => view.check_add_voter().and_then(|()| view.check_healthy()),
-            Change::Remove(id) if view.voters.contains(id) => view.check_remove_voter(*id).and(self.check_quorum()),
+            Change::Add { learner: true, .. } => health.check_healthy(),
+            Change::Add { .. } => health.check_add_voter().and_then(|()| health.check_healthy()),
+            Change::Remove(id) if health.voters.contains(id) => health.check_remove_voter(*id).and(self.check_quorum()),
             Change::Remove(_) | Change::Update { .. } => Ok(()),
-            Change::Promote(id) => view.check_promote(*id).and(self.check_quorum()),
+            Change::Promote(id) => health.check_promote(*id).and(self.check_quorum()),
             // A replacement needs no larger quorum than before, and removes a member that endangers the data.
             Change::Replace(_) => Ok(()),
         }
@@ -467,40 +467,40 @@ impl Facts<'_> {
     }
 }
 
-impl Members {
-    async fn facts<'a>(&self, change: &Change, membership: &'a StoredMembership) -> Facts<'a> {
-        let mut facts = Facts {
+impl Reconfigurator {
+    async fn context<'a>(&self, change: &Change, membership: &'a StoredMembership) -> ChangeContext<'a> {
+        let mut context = ChangeContext {
             rules: self.rules,
             membership,
             is_id_removed: false,
             has_caught_up: false,
-            is_answering: false,
+            is_responsive: false,
             is_own_request: false,
             keeps_quorum: false,
             has_committed: false,
             last: self.core.wal.last().index,
-            view: self.view(membership),
+            health: self.cluster_health(membership),
         };
         match change {
-            Change::Add { id, .. } => facts.is_id_removed = self.core.store.is_removed_member(*id),
+            Change::Add { id, .. } => context.is_id_removed = self.core.store.is_removed_member(*id),
             Change::Promote(id) => {
-                facts.has_caught_up = self.has_caught_up(*id)
-                    && (!self.rules.strict || inquiry::has_kept_entries(&self.core.transport, *id).await);
+                context.has_caught_up = self.has_caught_up(*id)
+                    && (!self.rules.strict || probe::has_acknowledged_entries(&self.core.transport, *id).await);
             }
             Change::Replace(Replacement { former_id, id, committed, requester, .. }) => {
-                facts.is_own_request = self.is_own_request(*former_id, *requester).await;
-                facts.is_id_removed = self.core.store.is_removed_member(*id);
-                facts.is_answering =
-                    *former_id == self.core.identity.member_id || self.core.transport.answers(*former_id);
-                facts.has_committed = self.has_committed(*committed);
+                context.is_own_request = self.is_own_request(*former_id, *requester).await;
+                context.is_id_removed = self.core.store.is_removed_member(*id);
+                context.is_responsive =
+                    *former_id == self.core.identity.member_id || self.core.transport.is_responsive(*former_id);
+                context.has_committed = self.has_committed(*committed);
             }
             Change::Remove(_) | Change::Update { .. } => {}
         }
         // Check the quorum last, so that the result is as fresh as possible.
         if self.rules.strict || matches!(change, Change::Replace(_)) {
-            facts.keeps_quorum = self.keeps_quorum(change, membership).await;
+            context.keeps_quorum = self.keeps_quorum(change, membership).await;
         }
-        facts
+        context
     }
 
     /// Returns whether a quorum of the voter set after `change` confirms this member's leadership.
@@ -528,14 +528,14 @@ impl Members {
         }
     }
 
-    fn view(&self, membership: &StoredMembership) -> View {
+    fn cluster_health(&self, membership: &StoredMembership) -> ClusterHealth {
         let started = self.core.store.member_attributes().into_iter().filter(|(_, own)| !own.name.is_empty());
-        let mut view = View::new(self.core.identity.member_id, membership, started.map(|(id, _)| id).collect());
-        let leads_newly = self.leads_newly();
+        let mut health = ClusterHealth::new(self.core.identity.member_id, membership, started.map(|(id, _)| id).collect());
+        let is_new_leader = self.is_new_leader();
         for (id, since) in self.core.transport.active_since() {
-            view.note_answering(id, since.elapsed(), leads_newly);
+            health.record_connected(id, since.elapsed(), is_new_leader);
         }
-        view
+        health
     }
 
     /// Returns whether a learner or pending voter has nearly all of the Raft log. Works only on the leader.
@@ -544,17 +544,17 @@ impl Members {
         let metrics = metrics.borrow_watched();
         let matched = metrics.replication.as_ref().and_then(|replication| replication.get(&id).copied().flatten());
         let (Some(matched), Some(last)) = (matched, metrics.last_log_index) else { return false };
-        has_nearly_all(matched.index, last)
+        is_learner_ready(matched.index, last)
     }
 }
 
 /// Compares peer URLs, ignoring the case of the host name. Data from etcd or older releases may have it in upper case.
-fn is_same(one: &str, other: &str) -> bool {
+fn is_same_url(one: &str, other: &str) -> bool {
     one == other || Url::parse(one).is_ok_and(|one| Url::parse(other).is_ok_and(|other| one == other))
 }
 
 /// Returns whether a learner with match index `matched` is ready for promotion. `last` is the leader's last index.
-pub fn has_nearly_all(matched: u64, last: u64) -> bool {
+pub fn is_learner_ready(matched: u64, last: u64) -> bool {
     matched.saturating_mul(100) >= last.saturating_mul(READY_PERCENT)
 }
 
@@ -571,7 +571,7 @@ mod tests {
             ("unix:///run/M1", "unix:///run/m1", false),
             ("http://m1", "http://m1", true),
         ] {
-            assert_eq!(is_same(one, other), expected, "{one} {other}");
+            assert_eq!(is_same_url(one, other), expected, "{one} {other}");
         }
     }
 
@@ -580,17 +580,17 @@ mod tests {
         let nodes = [1, 2, 3, 4].map(|id| (id, Peer { peer_urls: Vec::new(), wants_vote: id < 4 }));
         let members = Membership::new(vec![BTreeSet::from([1, 2, 3])], BTreeMap::from(nodes)).unwrap();
         let before = StoredMembership::new(None, members);
-        let leaders = |text: &str| leaders_error(GrpcStatus::unknown(text));
-        for (change, refusal, is_made) in [
+        let from_leader = |text: &str| forwarding_error(GrpcStatus::unknown(text));
+        for (change, refusal, is_applied) in [
             (Change::Remove(3), Error::Change(Refusal::NotFound), true),
-            (Change::Remove(4), leaders("etcdserver: member not found"), true),
+            (Change::Remove(4), from_leader("etcdserver: member not found"), true),
             (Change::Remove(3), Error::Change(Refusal::LastVoter), false),
             (Change::Remove(9), Error::Change(Refusal::NotFound), false),
             (Change::Promote(4), Error::Change(Refusal::NotLearner), true),
-            (Change::Promote(4), leaders("etcdserver: can only promote a learner member"), true),
+            (Change::Promote(4), from_leader("etcdserver: can only promote a learner member"), true),
             (Change::Promote(3), Error::Change(Refusal::NotLearner), false),
         ] {
-            assert_eq!(change.is_already_applied(&refusal, &before), is_made, "{change:?} {refusal}");
+            assert_eq!(change.is_already_applied(&refusal, &before), is_applied, "{change:?} {refusal}");
         }
     }
 }

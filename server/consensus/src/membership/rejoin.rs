@@ -8,13 +8,13 @@ use quorate_tls::net::dial::Dialer;
 use tonic::{Code, Status};
 
 use super::reconfigure::{Change, Replacement};
-use crate::observer::Unobserved;
+use crate::observer::NoopObserver;
 use crate::timing::Timing;
 use crate::transport::{Traffic, Transport};
 
 /// Why the cluster rejected a replacement request.
 #[derive(Debug, thiserror::Error)]
-pub enum Refused {
+pub enum ReplacementError {
     /// An administrator has removed the member.
     #[error("the member has been permanently removed from the cluster")]
     Removed,
@@ -24,7 +24,7 @@ pub enum Refused {
     #[error("{0}")]
     CommittedMissing(String),
     #[error("{0}")]
-    NotNow(String),
+    Retryable(String),
 }
 
 /// The other members have lost committed entries. Holds the highest index that this member knows to be committed.
@@ -36,40 +36,40 @@ pub enum Refused {
 pub struct CommittedLost(pub u64);
 
 /// Client for a replacement request. The caller tries each member in turn until it reaches the leader.
-pub struct Asking {
+pub struct ReplacementClient {
     transport: Transport,
     replacement: Replacement,
 }
 
-impl Asking {
+impl ReplacementClient {
     /// `process_id` must be served at the member's peer URLs during the request, because the leader verifies it.
     pub fn new(process_id: ProcessId, replacement: Replacement, timing: Timing, dial: Dialer) -> Self {
         let identity = Identity { cluster_id: process_id.cluster_id, member_id: replacement.former_id };
-        let transport = Transport::new(identity, timing, dial, Arc::new(Unobserved));
+        let transport = Transport::new(identity, timing, dial, Arc::new(NoopObserver));
         Self { transport: transport.with_process_id(process_id), replacement }
     }
 
     /// Sends the request to a member. After `Ok`, the new member belongs to the cluster.
-    pub async fn ask(&self, member_id: u64, peer_urls: &[String]) -> Result<(), Refused> {
-        let not_now = |reason: &dyn std::fmt::Display| Refused::NotNow(format!("{member_id:x}: {reason}"));
+    pub async fn send(&self, member_id: u64, peer_urls: &[String]) -> Result<(), ReplacementError> {
+        let retryable = |reason: &dyn std::fmt::Display| ReplacementError::Retryable(format!("{member_id:x}: {reason}"));
         let mut client =
-            self.transport.client_at(member_id, peer_urls, Traffic::Forward).map_err(|error| not_now(&error))?;
+            self.transport.client_at(member_id, peer_urls, Traffic::Forward).map_err(|error| retryable(&error))?;
         let request = self.transport.change_request(member_id, Change::Replace(self.replacement));
         // A quorum has to commit the change, so this waits as long as for a client's change.
-        let limit = 10 * self.transport.timing().call;
-        match tokio::time::timeout(limit, client.change_member(request)).await {
+        let timeout = 10 * self.transport.timing().rpc;
+        match tokio::time::timeout(timeout, client.change_member(request)).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(status)) => Err(refused(&status).unwrap_or_else(|| not_now(&status.message()))),
-            Err(_) => Err(not_now(&"the request timed out")),
+            Ok(Err(status)) => Err(permanent_error(&status).unwrap_or_else(|| retryable(&status.message()))),
+            Err(_) => Err(retryable(&"the request timed out")),
         }
     }
 }
 
-fn refused(status: &Status) -> Option<Refused> {
+fn permanent_error(status: &Status) -> Option<ReplacementError> {
     match status.code() {
-        Code::NotFound => Some(Refused::Removed),
-        Code::AlreadyExists => Some(Refused::Running),
-        Code::DataLoss => Some(Refused::CommittedMissing(status.message().to_owned())),
+        Code::NotFound => Some(ReplacementError::Removed),
+        Code::AlreadyExists => Some(ReplacementError::Running),
+        Code::DataLoss => Some(ReplacementError::CommittedMissing(status.message().to_owned())),
         _ => None,
     }
 }

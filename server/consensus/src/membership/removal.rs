@@ -6,54 +6,54 @@
 use std::time::{Duration, Instant};
 
 /// Minimum interval between probes while there is no leader contact.
-pub const ASK_AGAIN: Duration = Duration::from_secs(3);
+pub const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The member's state at one removal check.
 #[derive(Debug, Clone, Copy)]
-pub struct View {
+pub struct RemovalState {
     /// Whether this member has applied its own removal.
     pub is_removed: bool,
     /// Whether the Raft log has an entry that removes this member and isn't known to be committed.
     pub is_being_removed: bool,
-    pub leads: bool,
+    pub is_leader: bool,
     /// Time since the last RPC from a leader.
-    pub silence: Duration,
+    pub since_contact: Duration,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Action {
+pub enum RemovalAction {
     /// Exit permanently, because this member was removed.
-    Leave,
+    Exit,
     /// Probe the peers to learn whether this member was removed.
-    Ask,
+    Probe,
     Wait,
 }
 
 #[derive(Debug)]
-pub struct Removal {
+pub struct RemovalDetector {
     /// Time without leader contact before the first probe. Covers at least two missed heartbeats.
-    patience: Duration,
-    asked: Instant,
+    contact_timeout: Duration,
+    last_probe: Instant,
 }
 
-impl Removal {
+impl RemovalDetector {
     pub fn new(election: Duration, now: Instant) -> Self {
-        Self { patience: election / 2, asked: now }
+        Self { contact_timeout: election / 2, last_probe: now }
     }
 
-    pub fn decide(&mut self, view: View, now: Instant) -> Action {
+    pub fn decide(&mut self, view: RemovalState, now: Instant) -> RemovalAction {
         if view.is_removed {
-            return Action::Leave;
+            return RemovalAction::Exit;
         }
         if view.is_being_removed {
-            return Action::Ask;
+            return RemovalAction::Probe;
         }
-        let since_asked = now.duration_since(self.asked);
-        let is_time = since_asked > view.silence || since_asked >= ASK_AGAIN;
-        if view.leads || view.silence < self.patience || !is_time {
-            return Action::Wait;
+        let since_probe = now.duration_since(self.last_probe);
+        let is_due = since_probe > view.since_contact || since_probe >= PROBE_INTERVAL;
+        if view.is_leader || view.since_contact < self.contact_timeout || !is_due {
+            return RemovalAction::Wait;
         }
-        self.asked = now;
-        Action::Ask
+        self.last_probe = now;
+        RemovalAction::Probe
     }
 }

@@ -6,16 +6,16 @@ use std::time::Duration;
 use crate::types::StoredMembership;
 
 /// How long a member must have been connected to count as healthy.
-pub const STEADY: Duration = Duration::from_secs(5);
+pub const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The leader's view of cluster health. Pending voters count as voters.
 #[derive(Debug, Default)]
-pub struct View {
+pub struct ClusterHealth {
     pub voters: BTreeSet<u64>,
     /// Members that have started at least once.
     pub started: BTreeSet<u64>,
-    /// Members connected for at least [`STEADY`], or all connected members after a leader change. Includes this member.
-    pub steady: BTreeSet<u64>,
+    /// Members connected for at least [`HEALTH_INTERVAL`], or all connected members after a leader change. Includes this member.
+    pub healthy: BTreeSet<u64>,
     /// Members that are currently connected, including this one.
     pub connected: BTreeSet<u64>,
 }
@@ -32,7 +32,7 @@ fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-impl View {
+impl ClusterHealth {
     /// Creates a view in which only the leader `own_id` is connected.
     pub fn new(own_id: u64, membership: &StoredMembership, started: BTreeSet<u64>) -> Self {
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
@@ -40,17 +40,17 @@ impl View {
         Self {
             voters: voters.map(|(id, _)| *id).collect(),
             started,
-            steady: BTreeSet::from([own_id]),
+            healthy: BTreeSet::from([own_id]),
             connected: BTreeSet::from([own_id]),
         }
     }
 
     /// Records a connected member. Under a new leader, it counts as healthy regardless of how long it has been
     /// connected.
-    pub fn note_answering(&mut self, id: u64, answering: Duration, leads_newly: bool) {
+    pub fn record_connected(&mut self, id: u64, connected_for: Duration, is_new_leader: bool) {
         self.connected.insert(id);
-        if leads_newly || answering >= STEADY {
-            self.steady.insert(id);
+        if is_new_leader || connected_for >= HEALTH_INTERVAL {
+            self.healthy.insert(id);
         }
     }
 
@@ -60,7 +60,7 @@ impl View {
 
     /// Checks that enough members are healthy to add another one.
     pub fn check_healthy(&self) -> Result<(), Refusal> {
-        let healthy = self.voters.intersection(&self.steady).count();
+        let healthy = self.voters.intersection(&self.healthy).count();
         if self.voters.len() > 1 && healthy < quorum(self.voters.len() + 1) {
             return Err(Refusal::Unhealthy);
         }
@@ -88,15 +88,15 @@ impl View {
     }
 
     pub fn check_remove_voter(&self, id: u64) -> Result<(), Refusal> {
-        let left: BTreeSet<u64> = self.voters.iter().copied().filter(|voter| *voter != id).collect();
-        if left.intersection(&self.started).count() < quorum(left.len()) {
+        let remaining: BTreeSet<u64> = self.voters.iter().copied().filter(|voter| *voter != id).collect();
+        if remaining.intersection(&self.started).count() < quorum(remaining.len()) {
             return Err(Refusal::NotEnoughStarted);
         }
         // Removing an offline member can't break the active quorum.
         if !self.connected.contains(&id) {
             return Ok(());
         }
-        if left.intersection(&self.steady).count() < quorum(left.len()) {
+        if remaining.intersection(&self.healthy).count() < quorum(remaining.len()) {
             return Err(Refusal::Unhealthy);
         }
         Ok(())
@@ -110,7 +110,7 @@ mod tests {
     #[test]
     fn removing_only_started_member_is_rejected() {
         let own = BTreeSet::from([1]);
-        let view = View { voters: BTreeSet::from([1, 2]), started: own.clone(), steady: own.clone(), connected: own };
+        let view = ClusterHealth { voters: BTreeSet::from([1, 2]), started: own.clone(), healthy: own.clone(), connected: own };
         assert_eq!(view.check_remove_voter(1), Err(Refusal::NotEnoughStarted));
     }
 }

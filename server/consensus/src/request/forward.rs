@@ -10,18 +10,18 @@ use crate::status::Status;
 use crate::transport::{Traffic, Transport};
 
 /// Maximum number of queued proposals. A full queue applies backpressure.
-const QUEUE: usize = 16 << 10;
+const QUEUE_CAPACITY: usize = 16 << 10;
 /// Size limits of one batch.
-const BATCH: usize = 1024;
-const BATCH_BYTES: usize = 1 << 20;
+const MAX_BATCH_PROPOSALS: usize = 1024;
+const MAX_BATCH_BYTES: usize = 1 << 20;
 /// Maximum number of concurrent Propose RPCs. Each lasts until its proposals are applied.
-const CALLS: usize = 64;
+const MAX_RPCS_IN_FLIGHT: usize = 64;
 
 pub struct Forwarder {
-    queue: mpsc::Sender<Waiting>,
+    queue: mpsc::Sender<QueuedProposal>,
 }
 
-struct Waiting {
+struct QueuedProposal {
     leader: u64,
     data: Bytes,
     /// Dropped without a result if the RPC failed and the outcome is unknown.
@@ -31,7 +31,7 @@ struct Waiting {
 impl Forwarder {
     /// Spawns the forwarding task, which watches `status` for leader changes.
     pub fn start(transport: Transport, status: watch::Receiver<Status>) -> Self {
-        let (queue, waiting) = mpsc::channel(QUEUE);
+        let (queue, waiting) = mpsc::channel(QUEUE_CAPACITY);
         tokio::spawn(run(transport, status, waiting));
         Self { queue }
     }
@@ -39,15 +39,15 @@ impl Forwarder {
     /// Forwards one proposal. Returns `None` if the RPC failed, so that the outcome is unknown.
     pub async fn send(&self, leader: u64, data: Bytes) -> Option<ProposeOutcome> {
         let (decided, decision) = oneshot::channel();
-        if self.queue.send(Waiting { leader, data, decided }).await.is_err() {
+        if self.queue.send(QueuedProposal { leader, data, decided }).await.is_err() {
             return None;
         }
         decision.await.ok()
     }
 }
 
-async fn run(transport: Transport, status: watch::Receiver<Status>, mut waiting: mpsc::Receiver<Waiting>) {
-    let calls = Arc::new(Semaphore::new(CALLS));
+async fn run(transport: Transport, status: watch::Receiver<Status>, mut waiting: mpsc::Receiver<QueuedProposal>) {
+    let permits = Arc::new(Semaphore::new(MAX_RPCS_IN_FLIGHT));
     let mut held = None;
     loop {
         let Some(first) = (match held.take() {
@@ -56,11 +56,11 @@ async fn run(transport: Transport, status: watch::Receiver<Status>, mut waiting:
         }) else {
             return;
         };
-        let Ok(call) = calls.clone().acquire_owned().await else { return };
+        let Ok(permit) = permits.clone().acquire_owned().await else { return };
         let leader = first.leader;
         let mut bytes = first.data.len();
         let mut batch = vec![first];
-        while batch.len() < BATCH && bytes < BATCH_BYTES {
+        while batch.len() < MAX_BATCH_PROPOSALS && bytes < MAX_BATCH_BYTES {
             match waiting.try_recv() {
                 Ok(next) if next.leader == leader => {
                     bytes += next.data.len();
@@ -75,13 +75,13 @@ async fn run(transport: Transport, status: watch::Receiver<Status>, mut waiting:
         }
         let (transport, status) = (transport.clone(), status.clone());
         tokio::spawn(async move {
-            call_leader(&transport, status, leader, batch).await;
-            drop(call);
+            send_batch(&transport, status, leader, batch).await;
+            drop(permit);
         });
     }
 }
 
-async fn call_leader(transport: &Transport, mut status: watch::Receiver<Status>, leader: u64, batch: Vec<Waiting>) {
+async fn send_batch(transport: &Transport, mut status: watch::Receiver<Status>, leader: u64, batch: Vec<QueuedProposal>) {
     let (data, decided): (Vec<_>, Vec<_>) = batch.into_iter().map(|waiting| (waiting.data, waiting.decided)).unzip();
     let is_successor = |member: u64| member != 0 && member != leader;
     let is_replaced = is_successor(status.borrow().leader);
@@ -104,13 +104,13 @@ async fn call_leader(transport: &Transport, mut status: watch::Receiver<Status>,
     let overdue = async {
         // Fails only if Raft has shut down.
         let _ = status.wait_for(|status| is_successor(status.leader)).await;
-        tokio::time::sleep(transport.timing().call).await;
+        tokio::time::sleep(transport.timing().rpc).await;
     };
-    let answer = tokio::select! {
-        answer = client.propose(transport.request(leader, ProposeRequest { requests: data })) => answer,
+    let result = tokio::select! {
+        result = client.propose(transport.request(leader, ProposeRequest { requests: data })) => result,
         () = overdue => Err(tonic::Status::deadline_exceeded("the former leader does not respond")),
     };
-    match answer {
+    match result {
         Ok(response) => {
             let response = response.into_inner();
             for (decided, outcome) in decided.into_iter().zip(response.outcomes()) {

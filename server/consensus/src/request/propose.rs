@@ -23,15 +23,15 @@ use tokio::sync::oneshot;
 use super::forward::Forwarder;
 use super::id::RequestIds;
 use crate::handle::{Core, Error, Handle};
-use crate::storage::state_machine::Forwarded;
+use crate::storage::state_machine::ForwardedProposals;
 use crate::types::{self, Proposal, Reply, TypeConfig};
 
 /// Backpressure, as in etcd: new proposals are rejected while the applied index lags the commit index by more than
 /// this.
-const UNAPPLIED_LIMIT: u64 = 5000;
+const MAX_APPLY_LAG: u64 = 5000;
 
 /// Outcome of a request that was passed to openraft.
-pub(crate) enum Decision {
+pub(crate) enum AppendOutcome {
     Applied(Reply),
     /// The request never entered the log.
     NotLeader,
@@ -39,8 +39,8 @@ pub(crate) enum Decision {
     Unknown,
 }
 
-impl Decision {
-    fn of(result: ClientWriteResult<TypeConfig>) -> Self {
+impl AppendOutcome {
+    fn from_result(result: ClientWriteResult<TypeConfig>) -> Self {
         match result {
             Ok(response) => Self::Applied(response.data),
             Err(ClientWriteError::ForwardToLeader(_)) => Self::NotLeader,
@@ -68,7 +68,7 @@ impl Handle {
             header.username = ROOT.to_owned();
             header.auth_revision = registry.revision();
         }
-        let Prepared { operation, data, .. } = self.0.proposals.prepare(&mut request)?;
+        let EncodedRequest { operation, data, .. } = self.0.proposals.prepare(&mut request)?;
         self.0.proposals.timed(operation, pin!(self.0.proposals.append_in_term(term, data))).await
     }
 
@@ -81,7 +81,7 @@ impl Handle {
     }
 
     /// Waits until every entry now in the local Raft log has been applied, or overwritten by another leader.
-    pub async fn apply_log(&self) -> Result<(), Error> {
+    pub async fn wait_log_applied(&self) -> Result<(), Error> {
         let last = self.0.core.raft.metrics().borrow_watched().last_log_index.map_or(0, |index| index + 1);
         self.wait_applied(last).await
     }
@@ -100,22 +100,22 @@ impl Handle {
 /// Submits this member's proposals and tracks their outcomes.
 pub(crate) struct Proposals {
     core: Arc<Core>,
-    forwarded: Arc<Forwarded>,
+    forwarded: Arc<ForwardedProposals>,
     forwarder: Forwarder,
     request_ids: RequestIds,
-    pub counts: Counts,
+    pub counts: ProposalCounts,
     /// Maximum size of an encoded request.
     max_request_bytes: usize,
 }
 
 /// Counters of requests, for the metrics.
 #[derive(Default)]
-pub(crate) struct Counts {
+pub(crate) struct ProposalCounts {
     pub pending: AtomicU64,
     pub failed: AtomicU64,
 }
 
-impl Counts {
+impl ProposalCounts {
     pub fn pending_proposal(&self) -> PendingProposal<'_> {
         self.pending.fetch_add(1, Ordering::Relaxed);
         PendingProposal { counts: self, is_decided: false }
@@ -124,7 +124,7 @@ impl Counts {
 
 /// Guard that counts a proposal as pending. Dropping it without an outcome, as on a timeout, counts it as failed.
 pub(crate) struct PendingProposal<'a> {
-    counts: &'a Counts,
+    counts: &'a ProposalCounts,
     is_decided: bool,
 }
 
@@ -144,7 +144,7 @@ impl Drop for PendingProposal<'_> {
 }
 
 /// A request encoded for the Raft log.
-struct Prepared {
+struct EncodedRequest {
     id: u64,
     operation: Operation,
     data: Bytes,
@@ -152,35 +152,35 @@ struct Prepared {
 
 impl Proposals {
     /// Creates the proposer and spawns its forwarding task.
-    pub fn start(core: &Arc<Core>, forwarded: Arc<Forwarded>, max_request_bytes: usize) -> Self {
+    pub fn start(core: &Arc<Core>, forwarded: Arc<ForwardedProposals>, max_request_bytes: usize) -> Self {
         Self {
             core: core.clone(),
             forwarded,
             forwarder: Forwarder::start(core.transport.clone(), core.status.clone()),
             request_ids: RequestIds::new(core.identity.member_id),
-            counts: Counts::default(),
+            counts: ProposalCounts::default(),
             max_request_bytes,
         }
     }
 
     pub(crate) async fn propose(&self, mut request: Box<pb::InternalRaftRequest>) -> Result<apply::Response, Error> {
-        let Prepared { id, operation, data } = self.prepare(&mut request)?;
+        let EncodedRequest { id, operation, data } = self.prepare(&mut request)?;
         // Don't hold both the decoded and the encoded request while waiting.
         drop(request);
-        self.timed(operation, pin!(self.decide(id, data))).await
+        self.timed(operation, pin!(self.submit(id, data))).await
     }
 
     fn check_load(&self) -> Result<(), Error> {
         let metrics = self.core.raft.metrics();
         let committed = metrics.borrow_watched().local_committed;
         let committed = types::position_or_start(committed.as_ref()).index;
-        if committed > self.core.applied.borrow().index + UNAPPLIED_LIMIT {
+        if committed > self.core.applied.borrow().index + MAX_APPLY_LAG {
             return Err(Error::Overloaded);
         }
         Ok(())
     }
 
-    fn prepare(&self, request: &mut pb::InternalRaftRequest) -> Result<Prepared, Error> {
+    fn prepare(&self, request: &mut pb::InternalRaftRequest) -> Result<EncodedRequest, Error> {
         self.check_load()?;
         let id = self.request_ids.next();
         request.header.get_or_insert_default().id = id;
@@ -188,7 +188,7 @@ impl Proposals {
         if size > self.max_request_bytes {
             return Err(Error::TooLarge { size, limit: self.max_request_bytes });
         }
-        Ok(Prepared { id, operation: Operation::of(request), data: Bytes::from(request.encode_to_vec()) })
+        Ok(EncodedRequest { id, operation: Operation::of(request), data: Bytes::from(request.encode_to_vec()) })
     }
 
     /// Awaits a proposal under the request timeout, and records its latency. Borrows the future, because an async
@@ -198,7 +198,7 @@ impl Proposals {
         operation: Operation,
         decision: Pin<&mut impl Future<Output = Result<apply::Response, Error>>>,
     ) -> Result<apply::Response, Error> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let pending = self.counts.pending_proposal();
         let outcome = match tokio::time::timeout(self.core.request_timeout, decision).await {
             Ok(decided) => decided,
@@ -209,11 +209,11 @@ impl Proposals {
         if is_decided {
             pending.decided();
         }
-        self.core.observer.proposed(operation, is_decided, begun.elapsed());
+        self.core.observer.proposed(operation, is_decided, started.elapsed());
         outcome
     }
 
-    async fn decide(&self, id: u64, data: Bytes) -> Result<apply::Response, Error> {
+    async fn submit(&self, id: u64, data: Bytes) -> Result<apply::Response, Error> {
         let mut status = self.core.status.clone();
         loop {
             let (leader, term) = match status.wait_for(|status| status.leader != 0).await {
@@ -222,10 +222,10 @@ impl Proposals {
             };
             let outcome = if leader == self.core.identity.member_id {
                 match self.append(data.clone()).await? {
-                    Decision::Applied(Reply(Some(outcome))) => Some(outcome),
+                    AppendOutcome::Applied(Reply(Some(outcome))) => Some(outcome),
                     // A request is a normal entry, and applying one always returns an outcome.
-                    Decision::Applied(Reply(None)) | Decision::Unknown => return Err(Error::LeaderFailed),
-                    Decision::NotLeader => None,
+                    AppendOutcome::Applied(Reply(None)) | AppendOutcome::Unknown => return Err(Error::LeaderFailed),
+                    AppendOutcome::NotLeader => None,
                 }
             } else {
                 self.forward(leader, term, id, data.clone()).await?
@@ -234,16 +234,16 @@ impl Proposals {
                 Some(outcome) => return outcome.map_err(Error::Refused),
                 // The request was never appended, so it is safe to retry with the next leader, or the same one once it
                 // is ready.
-                None => self.pause(&mut status).await?,
+                None => self.wait_before_retry(&mut status).await?,
             }
         }
     }
 
     /// Appends a request to this member's log. Returns `NotLeader` if this member doesn't lead.
-    pub(crate) async fn append(&self, data: Bytes) -> Result<Decision, Error> {
+    pub(crate) async fn append(&self, data: Bytes) -> Result<AppendOutcome, Error> {
         let (responder, decided) = OneshotResponder::new_pair();
         self.core.raft.client_write_ff(Proposal(data), Some(responder)).await.map_err(|_: Fatal<_>| Error::Stopped)?;
-        Ok(Decision::of(decided.await.map_err(|_| Error::Stopped)?))
+        Ok(AppendOutcome::from_result(decided.await.map_err(|_| Error::Stopped)?))
     }
 
     /// Appends a request to this member's log if it leads in `term`.
@@ -252,22 +252,22 @@ impl Proposals {
         let leader = CommittedLeaderId::new(term.saturating_sub(1));
         let write = self.core.raft.write(Proposal(data)).with_leader(leader).responder(responder);
         write.await.map_err(|_: Fatal<_>| Error::Stopped)?;
-        match Decision::of(decided.await.map_err(|_| Error::Stopped)?) {
-            Decision::Applied(Reply(Some(outcome))) => outcome.map_err(Error::Refused),
-            Decision::Applied(Reply(None)) | Decision::Unknown => Err(Error::LeaderFailed),
-            Decision::NotLeader => Err(Error::NotLeader),
+        match AppendOutcome::from_result(decided.await.map_err(|_| Error::Stopped)?) {
+            AppendOutcome::Applied(Reply(Some(outcome))) => outcome.map_err(Error::Refused),
+            AppendOutcome::Applied(Reply(None)) | AppendOutcome::Unknown => Err(Error::LeaderFailed),
+            AppendOutcome::NotLeader => Err(Error::NotLeader),
         }
     }
 
     /// Forwards a request to the leader. Returns `None` if the leader didn't accept it.
     async fn forward(&self, leader: u64, term: u64, id: u64, data: Bytes) -> Result<Option<apply::Outcome>, Error> {
-        let mut applied = Registered::new(&self.forwarded, id);
-        let taken = self.forwarder.send(leader, data);
-        tokio::pin!(taken);
+        let mut applied = Registration::new(&self.forwarded, id);
+        let accepted = self.forwarder.send(leader, data);
+        tokio::pin!(accepted);
         tokio::select! {
             biased;
             outcome = &mut applied.outcome => outcome.map(Some).map_err(|_| Error::Stopped),
-            taken = &mut taken => match taken {
+            accepted = &mut taken => match accepted {
                 Some(peer_outcome) => match peer_outcome {
                     quorate_proto::peer::ProposeOutcome::NotLeader => Ok(None),
                     quorate_proto::peer::ProposeOutcome::Unknown => Err(Error::LeaderFailed),
@@ -298,27 +298,27 @@ impl Proposals {
     }
 
     /// Waits for a change of leader, but only briefly, because the same leader may be ready by then.
-    async fn pause(&self, status: &mut tokio::sync::watch::Receiver<crate::Status>) -> Result<(), Error> {
-        const AGAIN: std::time::Duration = std::time::Duration::from_millis(20);
+    async fn wait_before_retry(&self, status: &mut tokio::sync::watch::Receiver<crate::Status>) -> Result<(), Error> {
+        const RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
         status.mark_unchanged();
-        tokio::time::timeout(AGAIN, status.changed()).await.unwrap_or(Ok(())).map_err(|_| Error::Stopped)
+        tokio::time::timeout(RETRY_INTERVAL, status.changed()).await.unwrap_or(Ok(())).map_err(|_| Error::Stopped)
     }
 }
 
 /// Registration of a forwarded request. Dropping it removes the registration.
-struct Registered<'a> {
-    forwarded: &'a Forwarded,
+struct Registration<'a> {
+    forwarded: &'a ForwardedProposals,
     id: u64,
     outcome: oneshot::Receiver<apply::Outcome>,
 }
 
-impl<'a> Registered<'a> {
-    fn new(forwarded: &'a Forwarded, id: u64) -> Self {
+impl<'a> Registration<'a> {
+    fn new(forwarded: &'a ForwardedProposals, id: u64) -> Self {
         Self { forwarded, id, outcome: forwarded.register(id) }
     }
 }
 
-impl Drop for Registered<'_> {
+impl Drop for Registration<'_> {
     fn drop(&mut self) {
         self.forwarded.forget(self.id);
     }
@@ -330,12 +330,12 @@ mod tests {
 
     #[test]
     fn cancelled_proposal_counts_as_failed_not_pending() {
-        let counts = Counts::default();
+        let counts = ProposalCounts::default();
         let numbers = || (counts.pending.load(Ordering::Relaxed), counts.failed.load(Ordering::Relaxed));
-        let left = counts.pending_proposal();
+        let cancelled = counts.pending_proposal();
         let decided = counts.pending_proposal();
         assert_eq!(numbers(), (2, 0));
-        drop(left);
+        drop(cancelled);
         assert_eq!(numbers(), (1, 1));
         decided.decided();
         assert_eq!(numbers(), (0, 1));

@@ -21,18 +21,18 @@ use crate::types::{self, TypeConfig, Vote};
 
 /// Maximum number of leadership confirmations in flight to one peer. Each member requests one read index at a time, so
 /// only a slow peer reaches it.
-const QUESTIONS_IN_FLIGHT: usize = 16;
+const MAX_CONFIRMATIONS_IN_FLIGHT: usize = 16;
 
 /// Semaphores that limit the leadership confirmations in flight, by member ID.
 #[derive(Default)]
-pub struct Questions(Mutex<HashMap<u64, Arc<Semaphore>>>);
+pub struct ConfirmationLimiter(Mutex<HashMap<u64, Arc<Semaphore>>>);
 
-impl Questions {
+impl ConfirmationLimiter {
     /// Returns the semaphore of each of `members`, and drops the unused semaphores of all other members.
     fn permits(&self, members: &BTreeSet<u64>) -> Vec<(u64, Arc<Semaphore>)> {
         let mut known = self.0.lock();
         known.retain(|id, permits| members.contains(id) || Arc::strong_count(permits) > 1);
-        let new = || Arc::new(Semaphore::new(QUESTIONS_IN_FLIGHT));
+        let new = || Arc::new(Semaphore::new(MAX_CONFIRMATIONS_IN_FLIGHT));
         members.iter().map(|id| (*id, known.entry(*id).or_insert_with(new).clone())).collect()
     }
 }
@@ -46,13 +46,13 @@ impl Core {
     /// Confirms with a quorum that this member leads. Returns a position that covers every write that was acknowledged before this call. It
     /// has the term in which this member leads.
     pub(crate) async fn confirm_leadership(&self) -> Result<Position, Error> {
-        let look =
+        let read_state =
             |state: &openraft::RaftState<TypeConfig>| (*state.vote_ref(), state.membership_state.effective().clone());
         let applied = self.applied.borrow().index;
         // Safety doesn't rely on the leader lease. It only stops a leader from sending confirmations after it has lost
         // its quorum or started a leadership transfer.
         let (position, state) =
-            tokio::join!(self.read_position(ReadPolicy::LeaseRead), self.raft.with_raft_state(look));
+            tokio::join!(self.read_position(ReadPolicy::LeaseRead), self.raft.with_raft_state(read_state));
         let position = match position {
             // Only the responses to openraft's own heartbeats renew the lease.
             Err(Error::Timeout) => return self.read_position(ReadPolicy::ReadIndex).await,
@@ -83,18 +83,18 @@ impl Core {
             return true;
         }
         let others = voters.iter().flatten().copied().filter(|id| *id != self.identity.member_id).collect();
-        let ask = |(id, permits)| async move { self.is_followed_by(id, vote, permits).await.then_some(id) };
-        let mut answers: FuturesUnordered<_> = self.questions.permits(&others).into_iter().map(ask).collect();
+        let confirm = |(id, permits)| async move { self.is_followed_by(id, vote, permits).await.then_some(id) };
+        let mut responses: FuturesUnordered<_> = self.confirmations.permits(&others).into_iter().map(confirm).collect();
         let counted = async {
-            while let Some(answer) = answers.next().await {
-                following.extend(answer);
+            while let Some(response) = responses.next().await {
+                following.extend(response);
                 if is_quorum(&following, voters) {
                     return true;
                 }
             }
             false
         };
-        tokio::time::timeout(self.transport.timing().call, counted).await.unwrap_or(false)
+        tokio::time::timeout(self.transport.timing().rpc, counted).await.unwrap_or(false)
     }
 
     async fn is_followed_by(&self, target: u64, vote: Vote, permits: Arc<Semaphore>) -> bool {
@@ -102,12 +102,12 @@ impl Core {
         let Ok(mut client) = self.transport.client(target, Traffic::Heartbeat) else { return false };
         let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
         let request = self.transport.request(target, wire::append_request(heartbeat));
-        let limit = self.transport.timing().call;
+        let timeout = self.transport.timing().rpc;
         // Spawned, so that reaching a quorum doesn't cancel the RPC: HTTP/2 servers close connections with many stream
         // resets.
         let call = tokio::spawn(async move {
             let _permit = permit;
-            let response = tokio::time::timeout(limit, client.append_once(request)).await.ok()?.ok()?;
+            let response = tokio::time::timeout(timeout, client.append_once(request)).await.ok()?.ok()?;
             wire::append_response(response.into_inner()).ok()
         });
         matches!(call.await, Ok(Some(AppendEntriesResponse::Success)))
@@ -130,9 +130,9 @@ mod tests {
 
     #[test]
     fn semaphore_of_former_voter_is_kept_only_while_in_use() {
-        let questions = Questions::default();
-        let in_use = questions.permits(&BTreeSet::from([1, 2])).remove(0);
-        questions.permits(&BTreeSet::from([3]));
-        assert_eq!(questions.0.lock().keys().copied().collect::<BTreeSet<_>>(), BTreeSet::from([in_use.0, 3]));
+        let confirmations = ConfirmationLimiter::default();
+        let in_use = confirmations.permits(&BTreeSet::from([1, 2])).remove(0);
+        confirmations.permits(&BTreeSet::from([3]));
+        assert_eq!(confirmations.0.lock().keys().copied().collect::<BTreeSet<_>>(), BTreeSet::from([in_use.0, 3]));
     }
 }

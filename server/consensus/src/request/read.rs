@@ -12,26 +12,26 @@ use crate::status::Status;
 use crate::transport::Traffic;
 
 /// Maximum number of reads queued for the next read index round.
-const QUEUE: usize = 64 << 10;
+const QUEUE_CAPACITY: usize = 64 << 10;
 /// How long a round waits for a leader before it is retried, as in etcd. Slower failed rounds log a warning.
-const RETRY: Duration = Duration::from_millis(500);
+const READ_INDEX_RETRY_TIME: Duration = Duration::from_millis(500);
 
-type Answer = Result<(), Error>;
+type ReadResult = Result<(), Error>;
 
 pub struct Reads {
-    queue: mpsc::Sender<oneshot::Sender<Answer>>,
+    queue: mpsc::Sender<oneshot::Sender<ReadResult>>,
 }
 
-pub struct Waiting(mpsc::Receiver<oneshot::Sender<Answer>>);
+pub struct ReadQueue(mpsc::Receiver<oneshot::Sender<ReadResult>>);
 
 impl Reads {
-    pub fn new() -> (Self, Waiting) {
-        let (queue, waiting) = mpsc::channel(QUEUE);
-        (Self { queue }, Waiting(waiting))
+    pub fn new() -> (Self, ReadQueue) {
+        let (queue, waiting) = mpsc::channel(QUEUE_CAPACITY);
+        (Self { queue }, ReadQueue(waiting))
     }
 
     /// Waits for the next read index round. The caller must apply a timeout.
-    pub async fn barrier(&self) -> Answer {
+    pub async fn barrier(&self) -> ReadResult {
         let (done, confirmed) = oneshot::channel();
         self.queue.send(done).await.map_err(|_| Error::Stopped)?;
         confirmed.await.map_err(|_| Error::Stopped)?
@@ -40,15 +40,15 @@ impl Reads {
 
 /// Runs rounds until the last handle is dropped. Reads that arrive during a round share the next one. A round must
 /// begin after the read arrives, otherwise it could miss a write that was acknowledged in between.
-pub fn serve(core: &Arc<Core>, is_stuck: watch::Receiver<bool>, mut waiting: Waiting) {
+pub fn serve(core: &Arc<Core>, is_stalled: watch::Receiver<bool>, mut waiting: ReadQueue) {
     let core = Arc::downgrade(core);
     tokio::spawn(async move {
         let mut round = Vec::new();
-        while waiting.0.recv_many(&mut round, QUEUE).await > 0 {
+        while waiting.0.recv_many(&mut round, QUEUE_CAPACITY).await > 0 {
             let Some(core) = core.upgrade() else { return };
             let mut is_slow = false;
             loop {
-                round.retain(|read: &oneshot::Sender<Answer>| !read.is_closed());
+                round.retain(|read: &oneshot::Sender<ReadResult>| !read.is_closed());
                 if round.is_empty() {
                     if is_slow {
                         tracing::warn!(
@@ -58,18 +58,18 @@ pub fn serve(core: &Arc<Core>, is_stuck: watch::Receiver<bool>, mut waiting: Wai
                     }
                     break;
                 }
-                let begun = Instant::now();
-                let answer: fn() -> Answer = match confirm(&core, is_stuck.clone()).await {
+                let started = Instant::now();
+                let result: fn() -> ReadResult = match run_round(&core, is_stalled.clone()).await {
                     Ok(()) => || Ok(()),
                     // Fail fast, so that the client can try another member.
                     Err(Error::DiskFull) => || Err(Error::DiskFull),
                     Err(Error::Stopped) => return,
                     Err(error) => {
                         // A fast failure, such as "not leader", doesn't deserve a warning.
-                        if begun.elapsed() >= RETRY {
+                        if started.elapsed() >= READ_INDEX_RETRY_TIME {
                             is_slow = true;
                             tracing::warn!(
-                                "retry-timeout" = ?RETRY,
+                                "retry-timeout" = ?READ_INDEX_RETRY_TIME,
                                 %error,
                                 "waiting for ReadIndex response took too long, retrying"
                             );
@@ -88,7 +88,7 @@ pub fn serve(core: &Arc<Core>, is_stuck: watch::Receiver<bool>, mut waiting: Wai
                 };
                 for read in round.drain(..) {
                     // The reader may have stopped waiting.
-                    let _ = read.send(answer());
+                    let _ = read.send(result());
                 }
                 break;
             }
@@ -96,32 +96,32 @@ pub fn serve(core: &Arc<Core>, is_stuck: watch::Receiver<bool>, mut waiting: Wai
     });
 }
 
-async fn confirm(core: &Core, is_stuck: watch::Receiver<bool>) -> Answer {
+async fn run_round(core: &Core, is_stalled: watch::Receiver<bool>) -> ReadResult {
     let mut status = core.status.clone();
-    let (leader, term) = match tokio::time::timeout(RETRY, status.wait_for(|status| status.leader != 0)).await {
+    let (leader, term) = match tokio::time::timeout(READ_INDEX_RETRY_TIME, status.wait_for(|status| status.leader != 0)).await {
         Ok(Ok(status)) => (status.leader, status.term),
         Ok(Err(_)) => return Err(Error::Stopped),
         Err(_) => return Err(Error::NoLeader),
     };
     let index = tokio::select! {
         biased;
-        index = ask_for_index(core, leader) => index?,
+        index = request_read_index(core, leader) => index?,
         // Retry with the new leader instead of waiting for an unresponsive one.
         changed = status.wait_for(|status| (status.leader, status.term) != (leader, term)) => {
             return Err(changed.map_or(Error::Stopped, |_| Error::LeaderFailed));
         }
     };
-    wait_applied(index, term, core.applied.clone(), status, is_stuck).await
+    wait_applied(index, term, core.applied.clone(), status, is_stalled).await
 }
 
-async fn ask_for_index(core: &Core, leader: u64) -> Result<u64, Error> {
+async fn request_read_index(core: &Core, leader: u64) -> Result<u64, Error> {
     if leader == core.identity.member_id {
         return core.read_index().await;
     }
     let mut client = core.transport.client(leader, Traffic::Forward).map_err(|_| Error::NoLeader)?;
     let call = client.read_index(core.transport.request(leader, ReadIndexRequest {}));
     // One round trip to the leader, and one from there to a quorum.
-    match tokio::time::timeout(2 * core.transport.timing().call, call).await {
+    match tokio::time::timeout(2 * core.transport.timing().rpc, call).await {
         Ok(Ok(response)) => Ok(response.into_inner().index),
         Ok(Err(_)) | Err(_) => Err(Error::Timeout),
     }
@@ -136,13 +136,13 @@ async fn wait_applied(
     term: u64,
     mut applied: watch::Receiver<Position>,
     mut status: watch::Receiver<Status>,
-    mut is_stuck: watch::Receiver<bool>,
-) -> Answer {
+    mut is_stalled: watch::Receiver<bool>,
+) -> ReadResult {
     tokio::select! {
         biased;
         reached = applied.wait_for(|applied| applied.index >= index) => reached.map(drop).map_err(|_| Error::Stopped),
         ended = status.wait_for(|status| status.term != term) => Err(ended.map_or(Error::Stopped, |_| Error::LeaderFailed)),
-        _ = is_stuck.wait_for(|is_stuck| *is_stuck) => Err(Error::DiskFull),
+        _ = is_stalled.wait_for(|is_stalled| *is_stalled) => Err(Error::DiskFull),
     }
 }
 
@@ -155,10 +155,10 @@ impl Core {
 
     /// Confirms that this member leads, and waits until it has applied an entry of its own term. All entries of former leaders are then
     /// committed. Fails on other members.
-    pub(crate) async fn catch_up_as_leader(&self, is_stuck: watch::Receiver<bool>) -> Answer {
+    pub(crate) async fn catch_up_as_leader(&self, is_stalled: watch::Receiver<bool>) -> ReadResult {
         let term = self.status.borrow().term;
         let index = self.read_index().await?;
-        match wait_applied(index, term, self.applied.clone(), self.status.clone(), is_stuck).await {
+        match wait_applied(index, term, self.applied.clone(), self.status.clone(), is_stalled).await {
             Err(Error::LeaderFailed) => Err(Error::NotLeader),
             waited => waited,
         }
@@ -173,9 +173,9 @@ mod tests {
     async fn wait_for_read_index_fails_on_term_change_or_full_disk() {
         let applied = watch::Sender::new(Position::new(4, 100));
         let status = watch::Sender::new(Status { leader: 1, term: 5, ..Status::default() });
-        let is_stuck = watch::Sender::new(false);
+        let is_stalled = watch::Sender::new(false);
         let wait =
-            |index, term| wait_applied(index, term, applied.subscribe(), status.subscribe(), is_stuck.subscribe());
+            |index, term| wait_applied(index, term, applied.subscribe(), status.subscribe(), is_stalled.subscribe());
         assert!(wait(100, 5).await.is_ok());
         let waiting = wait(150, 5);
         tokio::pin!(waiting);
@@ -183,7 +183,7 @@ mod tests {
         status.send_modify(|status| (status.leader, status.term) = (2, 6));
         assert!(matches!(waiting.await, Err(Error::LeaderFailed)));
 
-        is_stuck.send_replace(true);
+        is_stalled.send_replace(true);
         assert!(wait(100, 6).await.is_ok());
         assert!(matches!(wait(101, 6).await, Err(Error::DiskFull)));
     }

@@ -19,13 +19,13 @@ use crate::storage::state_machine::stored_membership;
 use crate::types::{self, TypeConfig};
 
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
-pub type Snapshot = openraft::alias::SnapshotOf<TypeConfig, Folder>;
+pub type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotDir>;
 
 /// The files of a snapshot. Dropping the last clone removes the directory.
 #[derive(Clone, Debug)]
-pub struct Folder(Option<Arc<Owned>>);
+pub struct SnapshotDir(Option<Arc<OwnedDir>>);
 
-struct Owned {
+struct OwnedDir {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     source: u64,
@@ -33,16 +33,16 @@ struct Owned {
     prepared: Mutex<Option<Prepared>>,
 }
 
-impl Folder {
+impl SnapshotDir {
     /// Returns a snapshot without files. It only marks the store as flushed, so that the Raft log can be purged.
-    pub fn in_place() -> Self {
+    pub fn without_files() -> Self {
         Self(None)
     }
 
     /// Takes ownership of the snapshot directory `path`. `source` identifies the originating store: SST files with the
     /// same name and source are identical.
     pub fn owned(disk: Arc<dyn Disk>, path: PathBuf, source: u64) -> Self {
-        Self(Some(Arc::new(Owned { disk, path, source, prepared: Mutex::default() })))
+        Self(Some(Arc::new(OwnedDir { disk, path, source, prepared: Mutex::default() })))
     }
 
     /// Reads and checks a whole received snapshot, so that it can be installed.
@@ -62,7 +62,7 @@ impl Folder {
     }
 
     /// Returns the disk and the directory with the files. `None` without files.
-    pub fn place(&self) -> Option<(Arc<dyn Disk>, PathBuf)> {
+    pub fn location(&self) -> Option<(Arc<dyn Disk>, PathBuf)> {
         self.0.as_ref().map(|owned| (owned.disk.clone(), owned.path.clone()))
     }
 
@@ -71,13 +71,13 @@ impl Folder {
     }
 }
 
-impl fmt::Debug for Owned {
+impl fmt::Debug for OwnedDir {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("OwnedDir").field("path", &self.path).field("source", &self.source).finish_non_exhaustive()
     }
 }
 
-impl Drop for Owned {
+impl Drop for OwnedDir {
     fn drop(&mut self) {
         let (disk, path) = (self.disk.clone(), std::mem::take(&mut self.path));
         // Deleting gigabytes is slow, and must not block a runtime thread that serves heartbeats.
@@ -89,9 +89,9 @@ impl Drop for Owned {
 }
 
 /// Removes a directory. If this fails, the next start removes it.
-fn remove(disk: &dyn Disk, folder: &Path) {
-    if let Err(error) = disk.remove_dir_all(folder) {
-        tracing::warn!(path = %folder.display(), %error, "failed to remove a snapshot directory");
+fn remove(disk: &dyn Disk, dir: &Path) {
+    if let Err(error) = disk.remove_dir_all(dir) {
+        tracing::warn!(path = %dir.display(), %error, "failed to remove a snapshot directory");
     }
 }
 
@@ -110,8 +110,8 @@ impl Builder {
     /// Creates a RocksDB checkpoint to send to a follower.
     pub(crate) async fn checkpoint(&self) -> io::Result<Snapshot> {
         let store = self.store.clone();
-        let folder = checkpoint_folder(&self.dir);
-        let target = folder.clone();
+        let path = next_checkpoint_dir(&self.dir);
+        let target = path.clone();
         let copy = move || {
             let copied = store.checkpoint(&target).inspect_err(|error| {
                 store.damage().note(error);
@@ -125,12 +125,12 @@ impl Builder {
             last_membership: stored_membership(copy.membership)?,
         };
         *self.newest.lock() = Some(meta.clone());
-        Ok(Snapshot { meta, snapshot: Folder::owned(self.store.disk(), folder, copy.source) })
+        Ok(Snapshot { meta, snapshot: SnapshotDir::owned(self.store.disk(), path, copy.source) })
     }
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
-    type SnapshotData = Folder;
+    type SnapshotData = SnapshotDir;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let store = self.store.clone();
@@ -144,7 +144,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let meta =
             SnapshotMeta { last_log_id: types::log_id(flushed), last_membership: stored_membership(membership)? };
         *self.newest.lock() = Some(meta.clone());
-        Ok(Snapshot { meta, snapshot: Folder::in_place() })
+        Ok(Snapshot { meta, snapshot: SnapshotDir::without_files() })
     }
 }
 
@@ -156,7 +156,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
 }
 
 /// Returns a path that this process hasn't used. Each start removes the directories of earlier processes.
-fn checkpoint_folder(dir: &Path) -> PathBuf {
+fn next_checkpoint_dir(dir: &Path) -> PathBuf {
     use std::sync::atomic::{AtomicU64, Ordering};
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);

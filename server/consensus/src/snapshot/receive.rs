@@ -21,20 +21,20 @@ use quorate_store::{self as store, Store};
 use tokio::task::{JoinHandle, JoinSet};
 use tonic::Status;
 
-use super::checkpoint::{Folder, Snapshot, SnapshotMeta, blocking};
+use super::checkpoint::{SnapshotDir, Snapshot, SnapshotMeta, blocking};
 use crate::transport::wire;
 use crate::types::{StoredMembership, Vote};
 
 /// Name prefix of the staging directories of incoming snapshots.
-const INCOMING: &str = "incoming-";
+const INCOMING_PREFIX: &str = "incoming-";
 /// Directory with the SST files of an interrupted transfer, and the file in it that identifies their source store.
-const KEPT: &str = "incoming-kept";
-const SOURCE: &str = "source";
+const RESUME_DIR: &str = "incoming-kept";
+const SOURCE_FILE: &str = "source";
 /// How long the SST files of an interrupted transfer are kept for resuming it.
-const KEPT_TIME: Duration = Duration::from_secs(3600);
-const TABLE: &str = ".sst";
+const RESUME_TTL: Duration = Duration::from_secs(3600);
+const SST_SUFFIX: &str = ".sst";
 /// Suffix of incomplete files.
-const PART: &str = ".part";
+const PARTIAL_SUFFIX: &str = ".part";
 
 /// Bytes written between two fsyncs. A larger fsync would stall WAL fsyncs on the same disk.
 const SYNC_BYTES: u64 = 4 << 20;
@@ -55,7 +55,7 @@ pub enum Error {
     Sender(#[source] Status),
     /// The files were already corrupt on the sender, since every chunk matched its checksum.
     #[error("the snapshot's files are corrupt on the sender")]
-    Damaged(#[source] store::Error),
+    Corrupt(#[source] store::Error),
     #[error("failed to read the received snapshot")]
     Store(#[source] store::Error),
     #[error("failed to write the received snapshot")]
@@ -66,32 +66,32 @@ pub enum Error {
 
 /// An incoming snapshot whose header has been received.
 pub struct Incoming<S> {
-    pieces: S,
+    chunks: S,
     head: peer::SnapshotHead,
-    place: Place,
+    staging: StagingDir,
     /// Indexes of the files reused from an interrupted transfer, which the sender skips.
-    kept: Vec<u32>,
-    begun: Instant,
+    reused_files: Vec<u32>,
+    started: Instant,
 }
 
 /// Staging directory of an incoming snapshot. If dropped early, its complete SST files are kept for resuming.
-struct Place {
+struct StagingDir {
     disk: Arc<dyn Disk>,
-    dir: PathBuf,
-    folder: PathBuf,
+    parent: PathBuf,
+    path: PathBuf,
     is_complete: bool,
 }
 
-pub struct Received {
+pub struct ReceivedSnapshot {
     pub vote: Vote,
     pub snapshot: Snapshot,
 }
 
-impl Received {
+impl ReceivedSnapshot {
     /// Verifies every row before the snapshot reaches Raft, where a failed installation would be fatal.
     pub async fn check(&self, store: &Store) -> Result<(), Error> {
         self.snapshot.snapshot.prepare(store.clone()).await.map_err(|error| match error.is_loss() {
-            true => Error::Damaged(error),
+            true => Error::Corrupt(error),
             false => Error::Store(error),
         })
     }
@@ -99,32 +99,32 @@ impl Received {
 
 /// Reads the snapshot header and looks for reusable files of an interrupted transfer. `dir` is the parent of the
 /// staging directories, on the store's disk.
-pub async fn begin<S>(mut pieces: S, disk: Arc<dyn Disk>, dir: &Path) -> Result<Incoming<S>, Error>
+pub async fn start<S>(mut chunks: S, disk: Arc<dyn Disk>, dir: &Path) -> Result<Incoming<S>, Error>
 where
     S: Stream<Item = Result<peer::SnapshotChunk, Status>> + Unpin,
 {
-    let begun = Instant::now();
-    let head = match pieces.next().await.transpose().map_err(Error::Sender)? {
+    let started = Instant::now();
+    let head = match chunks.next().await.transpose().map_err(Error::Sender)? {
         Some(peer::SnapshotChunk { chunk: Some(Chunk::Head(head)) }) => head,
         _ => return Err(Error::NoHead),
     };
     check_names(&head.files)?;
     let dir = dir.to_owned();
-    let (head, place, kept) = blocking(move || {
-        let place = Place::claim(disk, &dir, head.source)?;
-        let kept = place.retain_complete(&head.files)?;
-        Ok((head, place, kept))
+    let (head, staging, reused) = blocking(move || {
+        let staging = StagingDir::create_or_resume(disk, &dir, head.source)?;
+        let reused = staging.retain_complete(&head.files)?;
+        Ok((head, staging, reused))
     })
     .await?;
-    Ok(Incoming { pieces, head, place, kept, begun })
+    Ok(Incoming { chunks, head, staging, reused_files: reused, started })
 }
 
 impl<S> Incoming<S>
 where
     S: Stream<Item = Result<peer::SnapshotChunk, Status>> + Unpin,
 {
-    pub fn kept(&self) -> &[u32] {
-        &self.kept
+    pub fn reused_files(&self) -> &[u32] {
+        &self.reused_files
     }
 
     /// Returns the index of the last log entry that the snapshot covers.
@@ -132,12 +132,12 @@ where
         self.head.last_log_id.as_ref().map_or(0, |last| last.index)
     }
 
-    pub fn sender_hears_of_installing(&self) -> bool {
+    pub fn sender_accepts_keepalives(&self) -> bool {
         self.head.hears_of_installing
     }
 
     /// Receives the remaining files.
-    pub async fn finish(mut self) -> Result<Received, Error> {
+    pub async fn finish(mut self) -> Result<ReceivedSnapshot, Error> {
         let index = self.index();
         let membership = wire::membership_from_wire(&self.head.membership)?;
         let meta = SnapshotMeta {
@@ -148,13 +148,13 @@ where
             ),
         };
         let vote = wire::vote_from_wire(self.head.vote.take())?;
-        let mut ends = Ends::default();
-        let written = self.write_all(&mut ends).await;
+        let mut syncs = PendingSyncs::default();
+        let written = self.write_all(&mut syncs).await;
         // Runs after an interruption too, to keep the complete files.
-        ends.all().await?;
+        syncs.join_all().await?;
         written?;
-        let (disk, path) = (self.place.disk.clone(), self.place.complete()?);
-        let folder = Folder::owned(disk.clone(), path.clone(), 0);
+        let (disk, path) = (self.staging.disk.clone(), self.staging.complete()?);
+        let snapshot_dir = SnapshotDir::owned(disk.clone(), path.clone(), 0);
         let complete = path.clone();
         blocking(move || disk.sync_dir(&complete)).await?;
         let bytes: u64 = self.head.files.iter().map(|file| file.size).sum();
@@ -162,21 +162,21 @@ where
             incoming_snapshot_index = index,
             incoming_snapshot_size_bytes = bytes,
             incoming_snapshot_size = format_size(bytes),
-            download_took = ?self.begun.elapsed(),
+            download_took = ?self.started.elapsed(),
             files = self.head.files.len(),
-            kept = self.kept.len(),
+            kept = self.reused_files.len(),
             path = %path.display(),
             note = "received a raft snapshot",
             "received and saved database snapshot"
         );
-        Ok(Received { vote, snapshot: Snapshot { meta, snapshot: folder } })
+        Ok(ReceivedSnapshot { vote, snapshot: Snapshot { meta, snapshot: snapshot_dir } })
     }
 
-    async fn write_all(&mut self, ends: &mut Ends) -> Result<(), Error> {
+    async fn write_all(&mut self, syncs: &mut PendingSyncs) -> Result<(), Error> {
         for (number, file) in (0..).zip(&self.head.files) {
-            if !self.kept.contains(&number) {
-                ends.make_room().await?;
-                write(&mut self.pieces, number, file, &self.place, ends).await?;
+            if !self.reused_files.contains(&number) {
+                syncs.throttle().await?;
+                write(&mut self.chunks, number, file, &self.staging, syncs).await?;
             }
         }
         Ok(())
@@ -184,34 +184,34 @@ where
 }
 
 async fn write(
-    pieces: &mut (impl Stream<Item = Result<peer::SnapshotChunk, Status>> + Unpin),
+    chunks: &mut (impl Stream<Item = Result<peer::SnapshotChunk, Status>> + Unpin),
     number: u32,
     file: &peer::SnapshotFile,
-    place: &Place,
-    ends: &mut Ends,
+    staging: &StagingDir,
+    syncs: &mut PendingSyncs,
 ) -> Result<(), Error> {
-    let part = place.folder.join(format!("{}{PART}", file.name));
-    let mut target = Target::create(place.disk.clone(), part.clone()).await?;
+    let part = staging.path.join(format!("{}{PARTIAL_SUFFIX}", file.name));
+    let mut target = FileWriter::create(staging.disk.clone(), part.clone()).await?;
     while target.offset < file.size {
         let offset = target.offset;
-        let piece = match pieces.next().await.transpose().map_err(Error::Sender)? {
-            Some(peer::SnapshotChunk { chunk: Some(Chunk::Data(piece)) }) => piece,
+        let chunk = match chunks.next().await.transpose().map_err(Error::Sender)? {
+            Some(peer::SnapshotChunk { chunk: Some(Chunk::Data(chunk)) }) => chunk,
             Some(_) => return Err(Error::Order { file: number, offset }),
             None => return Err(Error::Incomplete),
         };
-        let length = piece.data.len() as u64;
-        if piece.file != number || piece.offset != offset || length == 0 || length > file.size - offset {
-            return Err(Error::Order { file: piece.file, offset: piece.offset });
+        let length = chunk.data.len() as u64;
+        if chunk.file != number || chunk.offset != offset || length == 0 || length > file.size - offset {
+            return Err(Error::Order { file: chunk.file, offset: chunk.offset });
         }
-        if crc32c::crc32c(&piece.data) != piece.crc32c {
+        if crc32c::crc32c(&chunk.data) != chunk.crc32c {
             return Err(Error::Checksum { name: file.name.clone(), offset });
         }
-        target.write(piece.data).await?;
+        target.write(chunk.data).await?;
     }
-    settle(&mut target.writing).await?;
-    let (disk, whole) = (place.disk.clone(), place.folder.join(&file.name));
-    ends.add(target.offset - target.synced, async move {
-        settle(&mut target.syncing).await?;
+    join_task(&mut target.writing).await?;
+    let (disk, whole) = (staging.disk.clone(), staging.path.join(&file.name));
+    syncs.add(target.offset - target.synced, async move {
+        join_task(&mut target.syncing).await?;
         blocking(move || {
             target.file.sync_all()?;
             disk.rename(&part, &whole)
@@ -222,7 +222,7 @@ async fn write(
 }
 
 /// Pipelined file writer: writes and fsyncs run on blocking threads while the next chunks arrive.
-struct Target {
+struct FileWriter {
     file: Arc<dyn File>,
     /// End offset of the writes issued so far.
     offset: u64,
@@ -235,28 +235,28 @@ struct Target {
 /// A background write or fsync, if one is in flight.
 type Task = Option<JoinHandle<io::Result<()>>>;
 
-async fn settle(task: &mut Task) -> io::Result<()> {
+async fn join_task(task: &mut Task) -> io::Result<()> {
     match task.take() {
         Some(task) => task.await.map_err(io::Error::other)?,
         None => Ok(()),
     }
 }
 
-impl Target {
+impl FileWriter {
     async fn create(disk: Arc<dyn Disk>, path: PathBuf) -> io::Result<Self> {
         let file = blocking(move || disk.create(&path)).await?;
         Ok(Self { file, offset: 0, synced: 0, writing: None, syncing: None })
     }
 
-    async fn write(&mut self, piece: Bytes) -> io::Result<()> {
-        settle(&mut self.writing).await?;
+    async fn write(&mut self, chunk: Bytes) -> io::Result<()> {
+        join_task(&mut self.writing).await?;
         let (file, offset) = (self.file.clone(), self.offset);
-        self.offset += piece.len() as u64;
-        self.writing = Some(threads::spawn_blocking(move || file.write_all_at(&piece, offset)));
+        self.offset += chunk.len() as u64;
+        self.writing = Some(threads::spawn_blocking(move || file.write_all_at(&chunk, offset)));
         if self.offset - self.synced >= SYNC_BYTES {
             // Wait for the previous fsync, to bound the amount of unsynced data.
-            settle(&mut self.syncing).await?;
-            settle(&mut self.writing).await?;
+            join_task(&mut self.syncing).await?;
+            join_task(&mut self.writing).await?;
             let file = self.file.clone();
             self.syncing = Some(threads::spawn_blocking(move || file.sync_data()));
             self.synced = self.offset;
@@ -267,80 +267,80 @@ impl Target {
 
 /// The final fsync and rename of each written file. They run concurrently, because fsync is slow even for small files.
 #[derive(Default)]
-struct Ends {
+struct PendingSyncs {
     tasks: JoinSet<io::Result<()>>,
     bytes: u64,
 }
 
-impl Ends {
-    fn add(&mut self, bytes: u64, end: impl Future<Output = io::Result<()>> + Send + 'static) {
+impl PendingSyncs {
+    fn add(&mut self, bytes: u64, task: impl Future<Output = io::Result<()>> + Send + 'static) {
         self.bytes += bytes;
-        self.tasks.spawn(end);
+        self.tasks.spawn(task);
     }
 
     /// Applies backpressure: waits for the fsyncs if more than `SYNC_BYTES` are unsynced.
-    async fn make_room(&mut self) -> io::Result<()> {
-        if self.bytes > SYNC_BYTES { self.all().await } else { Ok(()) }
+    async fn throttle(&mut self) -> io::Result<()> {
+        if self.bytes > SYNC_BYTES { self.join_all().await } else { Ok(()) }
     }
 
-    async fn all(&mut self) -> io::Result<()> {
-        while let Some(end) = self.tasks.join_next().await {
-            end.map_err(io::Error::other)??;
+    async fn join_all(&mut self) -> io::Result<()> {
+        while let Some(task) = self.tasks.join_next().await {
+            task.map_err(io::Error::other)??;
         }
         self.bytes = 0;
         Ok(())
     }
 }
 
-impl Place {
+impl StagingDir {
     /// Creates a staging directory, or resumes the one of an interrupted transfer from the same source.
-    fn claim(disk: Arc<dyn Disk>, dir: &Path, source: u64) -> io::Result<Self> {
+    fn create_or_resume(disk: Arc<dyn Disk>, dir: &Path, source: u64) -> io::Result<Self> {
         // Startup clears all old staging directories, so a per-process counter gives unique names.
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let folder = dir.join(format!("{INCOMING}{number}"));
-        let (kept, source) = (dir.join(KEPT), source.to_string());
-        match disk.read(&kept.join(SOURCE)) {
-            Ok(known) if known == source.as_bytes() => disk.rename(&kept, &folder)?,
+        let staging_dir = dir.join(format!("{INCOMING_PREFIX}{number}"));
+        let (resume_dir, source) = (dir.join(RESUME_DIR), source.to_string());
+        match disk.read(&resume_dir.join(SOURCE_FILE)) {
+            Ok(known) if known == source.as_bytes() => disk.rename(&resume_dir, &staging_dir)?,
             _ => {
-                disk.remove_dir_all(&kept)?;
-                disk.create_dir(&folder)?;
-                disk.write(&folder.join(SOURCE), source.as_bytes())?;
+                disk.remove_dir_all(&resume_dir)?;
+                disk.create_dir(&staging_dir)?;
+                disk.write(&staging_dir.join(SOURCE_FILE), source.as_bytes())?;
             }
         }
-        Ok(Self { disk, dir: dir.to_owned(), folder, is_complete: false })
+        Ok(Self { disk, parent: dir.to_owned(), path: staging_dir, is_complete: false })
     }
 
     /// Returns the indexes of the SST files in `files` that are already complete. Deletes all other snapshot files.
     fn retain_complete(&self, files: &[peer::SnapshotFile]) -> io::Result<Vec<u32>> {
-        let mut kept = Vec::new();
-        for name in self.disk.list(&self.folder)? {
-            let path = self.folder.join(&name);
+        let mut reused = Vec::new();
+        for name in self.disk.list(&self.path)? {
+            let path = self.path.join(&name);
             let bytes = self.disk.open(&path)?.size()?;
-            let listed = |file: &&peer::SnapshotFile| name == file.name && file.size == bytes && is_table(&file.name);
+            let listed = |file: &&peer::SnapshotFile| name == file.name && file.size == bytes && is_sst(&file.name);
             match (0..).zip(files).find(|(_, file)| listed(file)) {
-                Some((number, _)) => kept.push(number),
-                None if name == SOURCE => {}
+                Some((number, _)) => reused.push(number),
+                None if name == SOURCE_FILE => {}
                 None => self.disk.remove_file(&path)?,
             }
         }
-        Ok(kept)
+        Ok(reused)
     }
 
     fn complete(&mut self) -> io::Result<PathBuf> {
-        self.disk.remove_file(&self.folder.join(SOURCE))?;
+        self.disk.remove_file(&self.path.join(SOURCE_FILE))?;
         self.is_complete = true;
-        Ok(self.folder.clone())
+        Ok(self.path.clone())
     }
 }
 
-impl Drop for Place {
+impl Drop for StagingDir {
     fn drop(&mut self) {
         if !self.is_complete
-            && let Err(error) = put_aside(&*self.disk, &self.dir, &self.folder)
+            && let Err(error) = keep_for_resume(&*self.disk, &self.parent, &self.path)
         {
             tracing::warn!(
-                path = %self.folder.display(),
+                path = %self.path.display(),
                 %error,
                 "failed to keep the complete files of an interrupted snapshot"
             );
@@ -350,7 +350,7 @@ impl Drop for Place {
 
 fn check_names(files: &[peer::SnapshotFile]) -> Result<(), Error> {
     let is_plain = |name: &str| {
-        !(matches!(name, "" | "." | ".." | SOURCE) || name.contains(['/', '\\', '\0']) || name.ends_with(PART))
+        !(matches!(name, "" | "." | ".." | SOURCE_FILE) || name.contains(['/', '\\', '\0']) || name.ends_with(PARTIAL_SUFFIX))
     };
     let mut names = BTreeSet::new();
     match files.iter().find(|file| !is_plain(&file.name) || !names.insert(&file.name)) {
@@ -359,38 +359,38 @@ fn check_names(files: &[peer::SnapshotFile]) -> Result<(), Error> {
     }
 }
 
-fn is_table(name: &str) -> bool {
-    name.ends_with(TABLE)
+fn is_sst(name: &str) -> bool {
+    name.ends_with(SST_SUFFIX)
 }
 
 /// Keeps a staging directory for resuming if it has complete SST files, and deletes it otherwise.
-fn put_aside(disk: &dyn Disk, dir: &Path, folder: &Path) -> io::Result<()> {
-    let names = disk.list(folder)?;
-    if !names.iter().any(|name| is_table(name)) || !names.iter().any(|name| name == SOURCE) {
-        return disk.remove_dir_all(folder);
+fn keep_for_resume(disk: &dyn Disk, dir: &Path, staging_dir: &Path) -> io::Result<()> {
+    let names = disk.list(staging_dir)?;
+    if !names.iter().any(|name| is_sst(name)) || !names.iter().any(|name| name == SOURCE_FILE) {
+        return disk.remove_dir_all(staging_dir);
     }
-    let kept = dir.join(KEPT);
-    disk.remove_dir_all(&kept)?;
-    disk.rename(folder, &kept)
+    let resume_dir = dir.join(RESUME_DIR);
+    disk.remove_dir_all(&resume_dir)?;
+    disk.rename(staging_dir, &resume_dir)
 }
 
 /// Returns whether `name` is the staging directory of an incoming snapshot.
 pub fn is_incoming(name: &str) -> bool {
-    name.starts_with(INCOMING) && name != KEPT
+    name.starts_with(INCOMING_PREFIX) && name != RESUME_DIR
 }
 
 /// Cleans up staging directories at startup, keeping recent SST files for resuming.
-pub fn tidy(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
-    let kept = dir.join(KEPT);
+pub fn clean_up(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+    let resume_dir = dir.join(RESUME_DIR);
     for name in disk.list(dir)? {
         if is_incoming(&name) {
-            put_aside(disk, dir, &dir.join(name))?;
-        } else if name == KEPT && disk.age(&kept)? > KEPT_TIME {
-            disk.remove_dir_all(&kept)?;
+            keep_for_resume(disk, dir, &dir.join(name))?;
+        } else if name == RESUME_DIR && disk.age(&resume_dir)? > RESUME_TTL {
+            disk.remove_dir_all(&resume_dir)?;
         }
     }
     // The SST files may have filled the disk, and the store needs free space to open.
-    if disk.has_room(dir, 0) { Ok(()) } else { disk.remove_dir_all(&kept) }
+    if disk.has_room(dir, 0) { Ok(()) } else { disk.remove_dir_all(&resume_dir) }
 }
 
 #[cfg(test)]
@@ -419,7 +419,7 @@ mod tests {
         peer::SnapshotChunk { chunk: Some(Chunk::Data(data)) }
     }
 
-    async fn transfer(dir: &Path, chunks: Vec<peer::SnapshotChunk>) -> (Vec<u32>, Result<Received, Error>) {
+    async fn transfer(dir: &Path, chunks: Vec<peer::SnapshotChunk>) -> (Vec<u32>, Result<ReceivedSnapshot, Error>) {
         transfer_to(Arc::new(RealDisk::default()), dir, chunks).await
     }
 
@@ -427,9 +427,9 @@ mod tests {
         disk: Arc<dyn Disk>,
         dir: &Path,
         chunks: Vec<peer::SnapshotChunk>,
-    ) -> (Vec<u32>, Result<Received, Error>) {
-        let incoming = begin(futures::stream::iter(chunks.into_iter().map(Ok)), disk, dir).await.unwrap();
-        (incoming.kept().to_vec(), incoming.finish().await)
+    ) -> (Vec<u32>, Result<ReceivedSnapshot, Error>) {
+        let incoming = start(futures::stream::iter(chunks.into_iter().map(Ok)), disk, dir).await.unwrap();
+        (incoming.reused_files().to_vec(), incoming.finish().await)
     }
 
     fn names(dir: &Path) -> Vec<String> {
@@ -439,21 +439,21 @@ mod tests {
     #[tokio::test]
     async fn interrupted_snapshot_transfer_resumes_with_missing_files() {
         let dir = tempfile::tempdir().unwrap();
-        let (kept, cut) = transfer(dir.path(), vec![head(7), data(0)]).await;
-        assert!(kept.is_empty() && matches!(cut, Err(Error::Incomplete)));
-        assert_eq!(names(dir.path()), [KEPT]);
+        let (reused, interrupted) = transfer(dir.path(), vec![head(7), data(0)]).await;
+        assert!(reused.is_empty() && matches!(interrupted, Err(Error::Incomplete)));
+        assert_eq!(names(dir.path()), [RESUME_DIR]);
         // Only complete SST files are reused.
-        tidy(&RealDisk::default(), dir.path()).unwrap();
+        clean_up(&RealDisk::default(), dir.path()).unwrap();
         let capture = Capture::begin();
-        let (kept, whole) = transfer(dir.path(), vec![head(7), data(1), data(2)]).await;
-        assert_eq!(kept, [0]);
+        let (reused, whole) = transfer(dir.path(), vec![head(7), data(1), data(2)]).await;
+        assert_eq!(reused, [0]);
         let line = r#"{"level":"info","msg":"received and saved database snapshot","incoming-snapshot-index":0,"#;
         assert!(capture.lines().iter().any(|logged| logged.starts_with(line)));
-        let folder = whole.unwrap().snapshot.snapshot;
-        let mut files = names(&folder.place().unwrap().1);
+        let staging_dir = whole.unwrap().snapshot.snapshot;
+        let mut files = names(&staging_dir.location().unwrap().1);
         files.sort();
         assert_eq!(files, ["000001.sst", "000002.sst", "CURRENT"]);
-        drop(folder);
+        drop(staging_dir);
         while !names(dir.path()).is_empty() {
             tokio::task::yield_now().await;
         }
@@ -462,10 +462,10 @@ mod tests {
     #[tokio::test]
     async fn sst_files_from_different_source_are_not_reused() {
         let dir = tempfile::tempdir().unwrap();
-        let (_, cut) = transfer(dir.path(), vec![head(7), data(0)]).await;
-        assert!(cut.is_err());
-        let (kept, whole) = transfer(dir.path(), vec![head(8), data(0), data(1), data(2)]).await;
-        assert!(kept.is_empty() && whole.is_ok());
+        let (_, interrupted) = transfer(dir.path(), vec![head(7), data(0)]).await;
+        assert!(interrupted.is_err());
+        let (reused, whole) = transfer(dir.path(), vec![head(8), data(0), data(1), data(2)]).await;
+        assert!(reused.is_empty() && whole.is_ok());
     }
 
     #[tokio::test]
@@ -485,39 +485,39 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let left = dir.path().join("incoming-1-2");
         fs::create_dir(&left).unwrap();
-        fs::write(left.join(SOURCE), "7").unwrap();
+        fs::write(left.join(SOURCE_FILE), "7").unwrap();
         fs::write(left.join("000001.sst"), CONTENT).unwrap();
         fs::write(left.join("000002.sst.part"), CONTENT).unwrap();
         fs::create_dir(dir.path().join("incoming-1-3")).unwrap();
-        tidy(&RealDisk::default(), dir.path()).unwrap();
-        assert_eq!(names(dir.path()), [KEPT]);
-        let (kept, whole) = transfer(dir.path(), vec![head(7), data(1), data(2)]).await;
-        assert!(kept == [0] && whole.is_ok());
+        clean_up(&RealDisk::default(), dir.path()).unwrap();
+        assert_eq!(names(dir.path()), [RESUME_DIR]);
+        let (reused, whole) = transfer(dir.path(), vec![head(7), data(1), data(2)]).await;
+        assert!(reused == [0] && whole.is_ok());
     }
 
     #[tokio::test]
     async fn startup_deletes_partial_snapshot_when_disk_is_full() {
         let (disk, dir) = (MemoryDisk::default(), Path::new("/member"));
         disk.create_dir(dir).unwrap();
-        let (_, cut) = transfer_to(Arc::new(disk.clone()), dir, vec![head(7), data(0)]).await;
-        assert!(cut.is_err());
-        tidy(&disk, dir).unwrap();
-        assert_eq!(disk.list(dir).unwrap(), [KEPT]);
+        let (_, interrupted) = transfer_to(Arc::new(disk.clone()), dir, vec![head(7), data(0)]).await;
+        assert!(interrupted.is_err());
+        clean_up(&disk, dir).unwrap();
+        assert_eq!(disk.list(dir).unwrap(), [RESUME_DIR]);
         disk.set_full(true);
-        tidy(&disk, dir).unwrap();
+        clean_up(&disk, dir).unwrap();
         assert!(disk.list(dir).unwrap().is_empty());
     }
 
     #[tokio::test]
     async fn unsafe_or_duplicate_snapshot_file_names_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
-        for name in ["../store", "..", "", "a/b", SOURCE, "CURRENT", "000001.sst.part"] {
+        for name in ["../store", "..", "", "a/b", SOURCE_FILE, "CURRENT", "000001.sst.part"] {
             let mut bad = head(7);
             if let Some(Chunk::Head(head)) = &mut bad.chunk {
                 head.files[0].name = name.to_owned();
             }
             let disk = Arc::new(RealDisk::default());
-            let refused = begin(futures::stream::iter([Ok(bad)]), disk, dir.path()).await;
+            let refused = start(futures::stream::iter([Ok(bad)]), disk, dir.path()).await;
             assert!(matches!(refused, Err(Error::Name(_))), "{name:?}");
         }
         assert!(names(dir.path()).is_empty());

@@ -29,9 +29,9 @@ use crate::types::{TypeConfig, Vote};
 type C = TypeConfig;
 
 /// Maximum file data per message.
-const PIECE_BYTES: usize = 512 << 10;
+const CHUNK_BYTES: usize = 512 << 10;
 /// Maximum number of chunks read from disk but not yet sent.
-const PIECES_AHEAD: usize = 4;
+const READ_AHEAD_CHUNKS: usize = 4;
 
 pub async fn send(
     transport: &Transport,
@@ -40,11 +40,11 @@ pub async fn send(
     vote: Vote,
     snapshot: Snapshot,
 ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
-    let (disk, folder) = snapshot
+    let (disk, dir) = snapshot
         .snapshot
-        .place()
+        .location()
         .ok_or_else(|| StreamingError::Network(NetworkError::from_string("the snapshot has no files")))?;
-    let files = list(&*disk, &folder).map_err(|error| StreamingError::Network(NetworkError::new(&error)))?;
+    let files = list(&*disk, &dir).map_err(|error| StreamingError::Network(NetworkError::new(&error)))?;
     let head = peer::SnapshotHead {
         vote: Some(wire::vote_to_wire(&vote)),
         last_log_id: snapshot.meta.last_log_id.as_ref().map(wire::log_id_to_wire),
@@ -57,37 +57,37 @@ pub async fn send(
     // Blocks Raft log purging during the transfer, and for a while after it succeeds. After a failure the entries
     // aren't needed, because the retry sends a newer snapshot. An offline member would otherwise block purging forever.
     let sending = transport.sending_snapshot();
-    let (begun, bytes) = (Instant::now(), files.iter().map(|file| file.size).sum::<u64>());
+    let (started, bytes) = (Instant::now(), files.iter().map(|file| file.size).sum::<u64>());
     let (from, to, size) = (format!("{:x}", transport.own_id()), format!("{target:x}"), format_size(bytes));
     tracing::info!(from, to, bytes, size, "sending merged snapshot");
     let stall = transport.timing().snapshot_stall;
-    let (pieces, stream) = mpsc::channel(PIECES_AHEAD);
+    let (chunks, stream) = mpsc::channel(READ_AHEAD_CHUNKS);
     let full = |_| StreamingError::Network(NetworkError::from_string("a new queue is full"));
-    pieces.try_send(peer::SnapshotChunk { chunk: Some(Chunk::Head(head)) }).map_err(full)?;
+    chunks.try_send(peer::SnapshotChunk { chunk: Some(Chunk::Head(head)) }).map_err(full)?;
     let request = transport.request(target, tokio_stream::wrappers::ReceiverStream::new(stream));
     let opening = async {
-        let mut answers = client.install_snapshot(request).await?.into_inner();
-        let kept = answers.message().await?;
-        Ok((kept, answers))
+        let mut responses = client.install_snapshot(request).await?.into_inner();
+        let reused = responses.message().await?;
+        Ok((reused, responses))
     };
     let opened = tokio::time::timeout(stall, opening).await.map_err(|_| stalled(stall))?;
-    let (kept, mut answers) = opened.map_err(failed)?;
-    let Some(peer::SnapshotAnswer { answer: Some(Answer::Kept(kept)) }) = kept else { return Err(no_answer()) };
-    let kept: BTreeSet<u32> = kept.files.into_iter().collect();
-    let missing = (0..).zip(files).filter(|(number, _)| !kept.contains(number)).collect();
+    let (reused, mut responses) = opened.map_err(streaming_error)?;
+    let Some(peer::SnapshotAnswer { answer: Some(Answer::Kept(reused)) }) = reused else { return Err(unexpected_response()) };
+    let reused: BTreeSet<u32> = reused.files.into_iter().collect();
+    let missing = (0..).zip(files).filter(|(number, _)| !reused.contains(number)).collect();
 
     let (progress, progressed) = watch::channel(());
-    let reading = Reading { disk, folder, missing, source: None, offset: 0, progress };
-    let reader = threads::feed(reading, pieces);
+    let reading = ChunkReader { disk, dir, missing, source: None, offset: 0, progress };
+    let reader = threads::feed(reading, chunks);
     let refused = |status: Status| {
         if status.code() == Code::DataLoss {
-            transport.integrity().note_rejected_snapshot(target, &status);
+            transport.integrity().record_rejected_snapshot(target, &status);
         }
-        failed(status)
+        streaming_error(status)
     };
-    let response = answer(&mut answers, progressed, stall, refused).await;
+    let response = final_response(&mut responses, progressed, stall, refused).await;
     // The directory must outlive the reader. Dropping the response stream cancels the RPC, which stops the reader.
-    drop(answers);
+    drop(responses);
     let read = reader.await;
     drop(snapshot);
     match read {
@@ -99,41 +99,41 @@ pub async fn send(
     let vote =
         wire::vote_from_wire(response?.vote).map_err(|error| StreamingError::Network(NetworkError::new(&error)))?;
     sending.succeeded();
-    tracing::info!(from, to, bytes, size, took = ?begun.elapsed(), "sent merged snapshot");
+    tracing::info!(from, to, bytes, size, took = ?started.elapsed(), "sent merged snapshot");
     Ok(SnapshotResponse::new(vote))
 }
 
 /// Waits for the receiver's final response. Times out only if no chunk is sent and no keepalive arrives for `stall`.
-async fn answer(
-    answers: &mut Streaming<peer::SnapshotAnswer>,
+async fn final_response(
+    responses: &mut Streaming<peer::SnapshotAnswer>,
     mut progressed: watch::Receiver<()>,
     stall: Duration,
     refused: impl Fn(Status) -> StreamingError<C>,
 ) -> Result<peer::SnapshotResponse, StreamingError<C>> {
     let mut is_sending = true;
     loop {
-        let sign_of_life = async {
+        let activity = async {
             tokio::select! {
                 // Cancel safe: a message is either returned whole or left in the stream.
-                message = answers.message() => Some(message),
+                message = responses.message() => Some(message),
                 moved = progressed.changed(), if is_sending => {
                     is_sending = moved.is_ok();
                     None
                 }
             }
         };
-        let Some(message) = tokio::time::timeout(stall, sign_of_life).await.map_err(|_| stalled(stall))? else {
+        let Some(message) = tokio::time::timeout(stall, activity).await.map_err(|_| stalled(stall))? else {
             continue;
         };
         match message.map_err(&refused)? {
             Some(peer::SnapshotAnswer { answer: Some(Answer::Response(response)) }) => return Ok(response),
             Some(peer::SnapshotAnswer { answer: Some(Answer::Installing(_)) }) => {}
-            _ => return Err(no_answer()),
+            _ => return Err(unexpected_response()),
         }
     }
 }
 
-fn failed(status: Status) -> StreamingError<C> {
+fn streaming_error(status: Status) -> StreamingError<C> {
     match status.code() {
         Code::Unavailable | Code::FailedPrecondition => {
             StreamingError::Unreachable(Unreachable::from_string(status.message()))
@@ -142,7 +142,7 @@ fn failed(status: Status) -> StreamingError<C> {
     }
 }
 
-fn no_answer() -> StreamingError<C> {
+fn unexpected_response() -> StreamingError<C> {
     StreamingError::Network(NetworkError::from_string("the receiver of the snapshot sent an unexpected response"))
 }
 
@@ -151,9 +151,9 @@ fn stalled(bound: Duration) -> StreamingError<C> {
 }
 
 /// Iterates over the chunks of the files that the receiver lacks.
-struct Reading {
+struct ChunkReader {
     disk: Arc<dyn Disk>,
-    folder: PathBuf,
+    dir: PathBuf,
     /// The files still to read, with their indexes in the header.
     missing: VecDeque<(u32, peer::SnapshotFile)>,
     /// The file at the front of `missing`, once opened.
@@ -163,7 +163,7 @@ struct Reading {
     progress: watch::Sender<()>,
 }
 
-impl Iterator for Reading {
+impl Iterator for ChunkReader {
     type Item = io::Result<peer::SnapshotChunk>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -178,14 +178,14 @@ impl Iterator for Reading {
     }
 }
 
-impl Reading {
+impl ChunkReader {
     fn read(&mut self, number: u32, file: &peer::SnapshotFile) -> io::Result<peer::SnapshotChunk> {
         let source = match self.source.take() {
             Some(source) => source,
-            None => self.disk.open(&self.folder.join(&file.name))?,
+            None => self.disk.open(&self.dir.join(&file.name))?,
         };
         let offset = self.offset;
-        let mut data = vec![0; PIECE_BYTES.min((file.size - offset) as usize)];
+        let mut data = vec![0; CHUNK_BYTES.min((file.size - offset) as usize)];
         source.read_exact_at(&mut data, offset)?;
         self.source = Some(source);
         self.offset += data.len() as u64;
@@ -196,13 +196,13 @@ impl Reading {
     }
 }
 
-fn list(disk: &dyn Disk, folder: &Path) -> io::Result<Vec<peer::SnapshotFile>> {
-    let mut names = disk.list(folder)?;
+fn list(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<peer::SnapshotFile>> {
+    let mut names = disk.list(dir)?;
     names.sort();
     names
         .into_iter()
         .map(|name| {
-            let size = disk.open(&folder.join(&name))?.size()?;
+            let size = disk.open(&dir.join(&name))?.size()?;
             Ok(peer::SnapshotFile { name, size })
         })
         .collect()

@@ -31,7 +31,7 @@ impl LogStore {
     }
 
     /// Lets debug builds assert that `store` has flushed an entry before it is purged.
-    pub fn beside(self, store: Store) -> Self {
+    pub fn with_store(self, store: Store) -> Self {
         Self { store: Some(store), ..self }
     }
 
@@ -43,7 +43,7 @@ impl LogStore {
     }
 
     /// Like [`read`](Self::read), but uses a blocking thread unless the entries are cached in memory.
-    pub async fn read_aside(&self, first: u64, end: u64, limit_bytes: usize) -> io::Result<Vec<Entry>> {
+    pub async fn read_async(&self, first: u64, end: u64, limit_bytes: usize) -> io::Result<Vec<Entry>> {
         if self.wal.is_recent(first) {
             return self.read(first, end, limit_bytes);
         }
@@ -68,7 +68,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Unbounded => u64::MAX,
         };
         // openraft may ask for a range that begins with purged entries. This isn't an error, so they are left out.
-        self.read_aside(first.max(self.wal.first_index()), end, usize::MAX).await
+        self.read_async(first.max(self.wal.first_index()), end, usize::MAX).await
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -77,7 +77,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let first = start + 1;
-        match self.read_aside(first, end + 1, APPEND_LIMIT_BYTES).await {
+        match self.read_async(first, end + 1, APPEND_LIMIT_BYTES).await {
             // A replication stream may outlive this member's leadership, and its entries may be purged meanwhile. An
             // error would be fatal to openraft. Given no entries, it notices the new leader and closes only the stream.
             Err(_) if first < self.wal.first_index() => Ok(Vec::new()),
@@ -109,14 +109,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         };
         // If this vote is already durable, only its committed flag changes. Losing the flag in a crash is safe, because
         // the member still can't vote for anyone else in this term. Not waiting saves one fsync per election.
-        let is_given = (before.term, before.vote) == (state.term, state.vote);
+        let is_same_vote = (before.term, before.vote) == (state.term, state.vote);
         debug_assert!(
-            state.term > before.term || is_given || vote.committed,
+            state.term > before.term || is_same_vote || vote.committed,
             "a member gives one vote in each term: {before:?}, then {state:?}"
         );
         let (done, saved) = receipt();
         self.wal.save_state(state, done).await.map_err(io::Error::other)?;
-        if is_given { Ok(()) } else { saved.await }
+        if is_same_vote { Ok(()) } else { saved.await }
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -217,14 +217,14 @@ mod tests {
     use tempfile::TempDir;
 
     use super::LogStore;
-    use crate::snapshot::checkpoint::{Builder, Folder, Snapshot, SnapshotMeta};
-    use crate::storage::state_machine::{Forwarded, StateMachine};
+    use crate::snapshot::checkpoint::{Builder, SnapshotDir, Snapshot, SnapshotMeta};
+    use crate::storage::state_machine::{ForwardedProposals, StateMachine};
     use crate::types::{Entry, LogId, StoredMembership, TypeConfig, Vote};
 
     #[tokio::test]
     async fn storage_passes_openraft_test_suite() {
         let capture = Capture::begin();
-        Suite::test_all(Real).await.unwrap();
+        Suite::test_all(RealStorage).await.unwrap();
         let lines = capture.lines();
         let line = r#"{"level":"info","msg":"applied snapshot","current-applied-index":"#;
         assert!(lines.iter().any(|logged| logged.starts_with(line)), "{lines:?}");
@@ -232,15 +232,15 @@ mod tests {
 
     #[tokio::test]
     async fn reading_purged_entries_for_replication_returns_empty() {
-        let (_dir, FromAnywhere { mut log, .. }, _machine) = Real.build().await.unwrap();
+        let (_dir, PaddedLog { mut log, .. }, _machine) = RealStorage.build().await.unwrap();
         log.purge(LogId::new(CommittedLeaderId::new(3), 350)).await.unwrap();
         assert!(log.limited_get_log_entries(251, 300).await.unwrap().is_empty());
     }
 
-    struct Real;
+    struct RealStorage;
 
-    impl StoreBuilder<TypeConfig, FromAnywhere, WithFiles, TempDir> for Real {
-        async fn build(&self) -> Result<(TempDir, FromAnywhere, WithFiles), StorageError<TypeConfig>> {
+    impl StoreBuilder<TypeConfig, PaddedLog, CheckpointingMachine, TempDir> for RealStorage {
+        async fn build(&self) -> Result<(TempDir, PaddedLog, CheckpointingMachine), StorageError<TypeConfig>> {
             let dir = tempfile::tempdir().unwrap();
             // Uses small segments. Otherwise, most of the time would go into reserving 64 MB for each of the suite's logs.
             let options = wal::Options { segment_bytes: 1 << 20, ..wal::Options::default() };
@@ -248,25 +248,25 @@ mod tests {
             let wal = Wal::create(&dir.path().join("wal"), metadata, options).unwrap();
             let (store, writer) = Store::open(&dir.path().join("store"), store::Options::default()).unwrap();
             let machine =
-                StateMachine::new(store, writer, Arc::new(Forwarded::default()), dir.path().to_owned()).unwrap();
-            Ok((dir, FromAnywhere { log: LogStore::new(wal), first: Arc::default() }, WithFiles(machine)))
+                StateMachine::new(store, writer, Arc::new(ForwardedProposals::default()), dir.path().to_owned()).unwrap();
+            Ok((dir, PaddedLog { log: LogStore::new(wal), first: Arc::default() }, CheckpointingMachine(machine)))
         }
     }
 
     /// A Raft log that can start at any index, padded with hidden blank entries.
     #[derive(Clone)]
-    struct FromAnywhere {
+    struct PaddedLog {
         log: LogStore,
         first: Arc<AtomicU64>,
     }
 
-    impl FromAnywhere {
+    impl PaddedLog {
         fn hides(&self, id: &LogId) -> bool {
             id.index < self.first.load(Ordering::Relaxed)
         }
     }
 
-    impl RaftLogReader<TypeConfig> for FromAnywhere {
+    impl RaftLogReader<TypeConfig> for PaddedLog {
         async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<Entry>>
         where
             RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -285,7 +285,7 @@ mod tests {
         }
     }
 
-    impl RaftLogStorage<TypeConfig> for FromAnywhere {
+    impl RaftLogStorage<TypeConfig> for PaddedLog {
         type LogReader = Self;
 
         async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
@@ -343,12 +343,12 @@ mod tests {
     }
 
     /// A state machine whose `build_snapshot` returns files.
-    struct WithFiles(StateMachine);
+    struct CheckpointingMachine(StateMachine);
 
     struct FileBuilder(Builder);
 
     impl RaftSnapshotBuilder<TypeConfig> for FileBuilder {
-        type SnapshotData = Folder;
+        type SnapshotData = SnapshotDir;
 
         async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
             self.0.build_snapshot().await?;
@@ -356,8 +356,8 @@ mod tests {
         }
     }
 
-    impl RaftStateMachine<TypeConfig> for WithFiles {
-        type SnapshotData = Folder;
+    impl RaftStateMachine<TypeConfig> for CheckpointingMachine {
+        type SnapshotData = SnapshotDir;
         type SnapshotBuilder = FileBuilder;
 
         async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -375,9 +375,9 @@ mod tests {
             FileBuilder(self.0.get_snapshot_builder().await)
         }
 
-        async fn install_snapshot(&mut self, meta: &SnapshotMeta, folder: Folder) -> io::Result<()> {
-            folder.prepare(self.0.store().clone()).await.map_err(io::Error::other)?;
-            self.0.install_snapshot(meta, folder).await
+        async fn install_snapshot(&mut self, meta: &SnapshotMeta, dir: SnapshotDir) -> io::Result<()> {
+            dir.prepare(self.0.store().clone()).await.map_err(io::Error::other)?;
+            self.0.install_snapshot(meta, dir).await
         }
 
         async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {

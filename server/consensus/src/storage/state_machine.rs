@@ -21,7 +21,7 @@ use tokio::sync::{oneshot, watch};
 use super::log_store::LogStore;
 use crate::membership::convert;
 use crate::observer::Observer;
-use crate::snapshot::checkpoint::{Builder, Folder, Snapshot, SnapshotMeta};
+use crate::snapshot::checkpoint::{Builder, SnapshotDir, Snapshot, SnapshotMeta};
 use crate::types::{self, Entry, LogId, Proposal, Reply, StoredMembership, TypeConfig};
 
 /// Maximum number of entries per apply batch. A batch is written to RocksDB, and published to watchers, as a unit.
@@ -30,12 +30,12 @@ const APPLY_BATCH_ENTRIES: usize = 4096;
 /// Requests that this member forwarded to the leader, by request ID. Each gets its outcome when this member applies its
 /// entry.
 #[derive(Default)]
-pub struct Forwarded {
+pub struct ForwardedProposals {
     waiting: Mutex<HashMap<u64, oneshot::Sender<apply::Outcome>>>,
     count: AtomicUsize,
 }
 
-impl Forwarded {
+impl ForwardedProposals {
     pub fn register(&self, id: u64) -> oneshot::Receiver<apply::Outcome> {
         let (outcome, receiver) = oneshot::channel();
         let mut waiting = self.waiting.lock();
@@ -69,7 +69,7 @@ pub struct StateMachine {
     applier: Keeper<Writer>,
     /// IDs of the cluster's members, as of the last decoded entry.
     members: BTreeSet<u64>,
-    forwarded: Arc<Forwarded>,
+    forwarded: Arc<ForwardedProposals>,
     applied: watch::Sender<Position>,
     snapshot_dir: PathBuf,
     /// Position and membership of the newest snapshot. `None` until one is taken or installed after the start.
@@ -78,14 +78,14 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    pub fn new(store: Store, writer: Writer, forwarded: Arc<Forwarded>, snapshot_dir: PathBuf) -> io::Result<Self> {
+    pub fn new(store: Store, writer: Writer, forwarded: Arc<ForwardedProposals>, snapshot_dir: PathBuf) -> io::Result<Self> {
         let applied = watch::Sender::new(store.applied());
         let members = members(&store)?;
         let applier = Keeper::start("apply", writer)?;
         Ok(Self { store, applier, members, forwarded, applied, snapshot_dir, snapshot: Arc::default(), observer: None })
     }
 
-    pub fn observe(&mut self, observer: Arc<dyn Observer>) {
+    pub fn set_observer(&mut self, observer: Arc<dyn Observer>) {
         self.observer = Some(observer);
     }
 
@@ -98,9 +98,9 @@ impl StateMachine {
         &self.store
     }
 
-    fn report_installing(&self, begins: bool) {
+    fn report_installing(&self, in_progress: bool) {
         if let Some(observer) = &self.observer {
-            observer.installing(begins);
+            observer.installing(in_progress);
         }
     }
 
@@ -174,7 +174,7 @@ pub(crate) fn stored_membership(stored: Option<(Position, bytes::Bytes)>) -> io:
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
-    type SnapshotData = Folder;
+    type SnapshotData = SnapshotDir;
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -190,10 +190,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let (entries, responders): (Vec<Entry>, Vec<_>) =
                 chunk.into_iter().collect::<io::Result<Vec<_>>>()?.into_iter().unzip();
             let Some(last) = entries.last().map(|entry| types::position(&entry.log_id)) else { continue };
-            let begun = Instant::now();
+            let started = Instant::now();
             let outcomes = self.write(entries).await?;
             if let Some(observer) = &self.observer {
-                observer.applied(outcomes.len(), last.index, begun.elapsed());
+                observer.applied(outcomes.len(), last.index, started.elapsed());
             }
             self.applied.send_replace(last);
             for (responder, (id, outcome)) in responders.into_iter().zip(outcomes) {
@@ -211,8 +211,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Builder::new(self.store.clone(), self.snapshot_dir.clone(), self.snapshot.clone())
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, folder: Folder) -> io::Result<()> {
-        let prepared = folder
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, dir: SnapshotDir) -> io::Result<()> {
+        let prepared = dir
             .take_prepared()
             .ok_or_else(|| io::Error::other("the received snapshot was not checked before its installation"))?;
         let (before, incoming) = (self.store.applied(), types::position_or_start(meta.last_log_id.as_ref()));
@@ -247,7 +247,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 "failed to copy the store for a member that needs a snapshot; trying again"
             );
             // An error would be fatal to openraft, whereas a snapshot without files fails only this transfer.
-            Snapshot { meta: newest, snapshot: Folder::in_place() }
+            Snapshot { meta: newest, snapshot: SnapshotDir::without_files() }
         })))
     }
 }

@@ -5,57 +5,57 @@ use std::time::{Duration, Instant};
 
 use openraft::ChangeMembers;
 
-use super::{Scene, duration, number, timed};
+use super::{Scenario, duration, number, timed};
 use crate::membership::promotion::{self, next_voter};
-use crate::membership::reconfigure::{Change, Facts, Rules, Step, has_nearly_all};
-use crate::membership::removal::{self, Removal};
+use crate::membership::reconfigure::{Change, ChangeContext, ReconfigOptions, ChangeStep, is_learner_ready};
+use crate::membership::removal::{self, RemovalDetector};
 use crate::membership::strict;
 use crate::request::quorum;
 use crate::types::{Membership, Peer, StoredMembership};
 
 const LEADER: u64 = 1;
-const ELECTION: Duration = Duration::from_secs(1);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of entries in the leader's log.
-const LAST: u64 = 100;
+const LAST_INDEX: u64 = 100;
 
 pub struct Changes {
-    begun: Instant,
+    start_time: Instant,
     now: Instant,
     voters: BTreeSet<u64>,
     nodes: BTreeMap<u64, Peer>,
     removed: BTreeSet<u64>,
     started: BTreeSet<u64>,
     /// Members connected to the leader, with the time they connected.
-    answering: BTreeMap<u64, Instant>,
+    connected: BTreeMap<u64, Instant>,
     /// Number of entries that each learner has.
     matched: BTreeMap<u64, u64>,
     /// Members without leader contact.
-    lonely: BTreeMap<u64, Lonely>,
+    isolated: BTreeMap<u64, IsolatedMember>,
 }
 
-struct Lonely {
-    removal: Removal,
+struct IsolatedMember {
+    removal: RemovalDetector,
     since: Instant,
     /// Whether the last entry from the leader was the member's removal.
     is_being_removed: bool,
 }
 
-impl Scene for Changes {
-    fn play(&mut self, command: &[&str]) -> Vec<String> {
+impl Scenario for Changes {
+    fn execute(&mut self, command: &[&str]) -> Vec<String> {
         match command {
-            ["after", time] => return self.pass(duration(time)),
+            ["after", time] => return self.advance(duration(time)),
             ["voters", ids @ ..] => {
                 *self = Self::new();
                 self.voters = ids.iter().map(|id| number(id)).collect();
                 self.nodes = self.voters.iter().map(|id| (*id, peer(*id, true))).collect();
                 self.started = self.voters.clone();
-                self.answering = self.voters.iter().map(|id| (*id, self.now)).collect();
+                self.connected = self.voters.iter().map(|id| (*id, self.now)).collect();
             }
             ["member", id, "starts"] => self.start(number(id)),
             ["member", id, "exits"] => {
-                self.answering.remove(&number(id));
+                self.connected.remove(&number(id));
             }
-            ["member", id, "loses", "leader", "contact"] => self.leave_alone(number(id), self.begun, false),
+            ["member", id, "loses", "leader", "contact"] => self.isolate(number(id), self.start_time, false),
             ["member", id, "has", entries, "of", "100", "entries"] => {
                 self.matched.insert(number(id), number(entries));
             }
@@ -79,30 +79,30 @@ impl Changes {
     pub fn new() -> Self {
         let now = Instant::now();
         Self {
-            begun: now,
+            start_time: now,
             now,
             voters: BTreeSet::new(),
             nodes: BTreeMap::new(),
             removed: BTreeSet::new(),
             started: BTreeSet::new(),
-            answering: BTreeMap::new(),
+            connected: BTreeMap::new(),
             matched: BTreeMap::new(),
-            lonely: BTreeMap::new(),
+            isolated: BTreeMap::new(),
         }
     }
 
     fn start(&mut self, id: u64) {
         if self.removed.contains(&id) {
-            return self.leave_alone(id, self.now, false);
+            return self.isolate(id, self.now, false);
         }
         self.started.insert(id);
-        self.answering.insert(id, self.now);
+        self.connected.insert(id, self.now);
     }
 
     /// Cuts a member off from the leader. `started` is the member's start time.
-    fn leave_alone(&mut self, id: u64, started: Instant, is_being_removed: bool) {
-        let lonely = Lonely { removal: Removal::new(ELECTION, started), since: self.now, is_being_removed };
-        self.lonely.insert(id, lonely);
+    fn isolate(&mut self, id: u64, started: Instant, is_being_removed: bool) {
+        let isolated = IsolatedMember { removal: RemovalDetector::new(ELECTION_TIMEOUT, started), since: self.now, is_being_removed };
+        self.isolated.insert(id, isolated);
     }
 
     fn membership(&self) -> StoredMembership {
@@ -111,39 +111,39 @@ impl Changes {
     }
 
     fn has_caught_up(&self, id: u64) -> bool {
-        self.matched.get(&id).is_some_and(|matched| has_nearly_all(*matched, LAST))
+        self.matched.get(&id).is_some_and(|matched| is_learner_ready(*matched, LAST_INDEX))
     }
 
     /// Submits a membership change for member `id` to the leader.
     fn change(&mut self, id: u64, change: &Change) -> Vec<String> {
         let membership = self.membership();
-        let mut view = strict::View::new(LEADER, &membership, self.started.clone());
-        for (id, since) in &self.answering {
-            view.note_answering(*id, self.now - *since, false);
+        let mut health = strict::ClusterHealth::new(LEADER, &membership, self.started.clone());
+        for (id, since) in &self.connected {
+            health.record_connected(*id, self.now - *since, false);
         }
-        let facts = Facts {
-            rules: Rules { strict: true, max_learners: 1 },
+        let facts = ChangeContext {
+            rules: ReconfigOptions { strict: true, max_learners: 1 },
             membership: &membership,
             is_id_removed: self.removed.contains(&id),
             has_caught_up: self.has_caught_up(id),
-            is_answering: self.answering.contains_key(&id),
+            is_responsive: self.connected.contains_key(&id),
             is_own_request: true,
             keeps_quorum: change.voters_after(&membership).is_none_or(|voters| {
-                quorum::is_quorum(&self.answering.keys().copied().chain([LEADER]).collect(), &[voters])
+                quorum::is_quorum(&self.connected.keys().copied().chain([LEADER]).collect(), &[voters])
             }),
             has_committed: true,
-            last: LAST,
-            view,
+            last: LAST_INDEX,
+            health,
         };
         if let Err(refusal) = facts.check(change) {
             return vec![format!("refused: {refusal}")];
         }
         match change.next_step(LEADER, &membership) {
-            Step::Done => Vec::new(),
-            Step::HandOver => {
+            ChangeStep::Done => Vec::new(),
+            ChangeStep::TransferLeadership => {
                 vec![format!("member {LEADER} transfers leadership, and the next leader removes it")]
             }
-            Step::Write(step) => self.write(step),
+            ChangeStep::Write(step) => self.write(step),
         }
     }
 
@@ -170,37 +170,37 @@ impl Changes {
         self.voters.remove(&id);
         self.nodes.remove(&id);
         self.removed.insert(id);
-        if self.answering.remove(&id).is_some() {
-            self.leave_alone(id, self.begun, true);
+        if self.connected.remove(&id).is_some() {
+            self.isolate(id, self.start_time, true);
         }
     }
 
-    fn pass(&mut self, time: Duration) -> Vec<String> {
-        let (begun, mut decisions) = (self.now, Vec::new());
-        while self.now < begun + time {
+    fn advance(&mut self, time: Duration) -> Vec<String> {
+        let (start_time, mut decisions) = (self.now, Vec::new());
+        while self.now < start_time + time {
             self.now += promotion::CHECK_INTERVAL;
-            decisions.extend(self.check().iter().map(|decision| timed(self.now - begun, decision)));
+            decisions.extend(self.check().iter().map(|decision| timed(self.now - start_time, decision)));
         }
         decisions
     }
 
     fn check(&mut self) -> Vec<String> {
         let membership = self.membership();
-        let is_ready = |id| self.has_caught_up(id) && self.answering.contains_key(&id);
+        let is_ready = |id| self.has_caught_up(id) && self.connected.contains_key(&id);
         let mut decisions = match next_voter(membership.membership(), is_ready) {
             Some(id) => self.write(ChangeMembers::AddVoterIds(BTreeSet::from([id]))),
             None => Vec::new(),
         };
-        self.lonely.retain(|id, lonely| {
-            let silence = self.now - lonely.since;
-            let is_being_removed = lonely.is_being_removed;
-            let view = removal::View { is_removed: false, is_being_removed, leads: false, silence };
-            let asks = lonely.removal.decide(view, self.now) == removal::Action::Ask;
-            if asks {
+        self.isolated.retain(|id, isolated| {
+            let since_contact = self.now - isolated.since;
+            let is_being_removed = isolated.is_being_removed;
+            let view = removal::RemovalState { is_removed: false, is_being_removed, is_leader: false, since_contact };
+            let probes = isolated.removal.decide(view, self.now) == removal::RemovalAction::Probe;
+            if probes {
                 decisions.push(format!("member {id} probes its peers to check for removal"));
             }
             // A removed member exits once its probe confirms the removal.
-            !(asks && self.removed.contains(id))
+            !(probes && self.removed.contains(id))
         });
         decisions
     }

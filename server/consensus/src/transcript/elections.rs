@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{Scene, duration, number, timed};
-use crate::election::rules::{Action, Candidacy, Place, Random, View};
+use super::{Scenario, duration, number, timed};
+use crate::election::policy::{ElectionAction, ElectionPolicy, VoterRank, Jitter, ElectionState};
 use crate::types::{self, Membership, StoredMembership, Vote};
 
 const HEARTBEAT: Duration = Duration::from_millis(100);
-const ELECTION: Duration = Duration::from_secs(1);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub struct Elections {
@@ -18,15 +18,15 @@ pub struct Elections {
 }
 
 struct Member {
-    candidacy: Candidacy,
+    policy: ElectionPolicy,
     process: Process,
-    is_cut_off: bool,
+    is_partitioned: bool,
     vote: Vote,
     /// Time when this member voted or last heard its leader.
-    heard: Duration,
-    next_look: Duration,
+    last_leader_contact: Duration,
+    next_tick: Duration,
     /// Time when this member began to transfer its leadership. It sends no heartbeats from then on.
-    handover: Option<Duration>,
+    transfer_started: Option<Duration>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,39 +34,39 @@ enum Process {
     Running,
     /// The process does nothing, but its port accepts connections.
     Paused,
-    Ended,
+    Exited,
 }
 
 /// Returns a member's fixed jitter: lowest for member 1, highest for member 3.
-fn draw(id: u64) -> Random {
+fn jitter(id: u64) -> Jitter {
     (id - 1) as f64 / 2.0
 }
 
-impl Scene for Elections {
-    fn play(&mut self, command: &[&str]) -> Vec<String> {
+impl Scenario for Elections {
+    fn execute(&mut self, command: &[&str]) -> Vec<String> {
         self.deliver_heartbeats();
         match command {
-            ["after", time] => return self.pass(duration(time)),
+            ["after", time] => return self.advance(duration(time)),
             ["voters", ids @ .., "start"] => self.start(ids),
             ["voters", ids @ .., "vote", "for", "member", candidate] => {
                 let vote = types::vote(self.term + 1, number(candidate), false).unwrap();
-                ids.iter().for_each(|id| self.give(number(id), vote));
+                ids.iter().for_each(|id| self.set_vote(number(id), vote));
             }
             ["member", winner, "wins"] => {
                 self.term += 1;
                 let vote = types::vote(self.term, number(winner), true).unwrap();
                 let ids: Vec<u64> = self.members.keys().copied().collect();
-                ids.into_iter().for_each(|id| self.give(id, vote));
+                ids.into_iter().for_each(|id| self.set_vote(id, vote));
             }
-            ["member", id, "transfers", "leadership"] => self.member(id).handover = Some(self.now),
+            ["member", id, "transfers", "leadership"] => self.member(id).transfer_started = Some(self.now),
             ["member", id, "pauses"] => self.member(id).process = Process::Paused,
             ["member", id, "resumes"] => {
                 let now = self.now;
                 let member = self.member(id);
-                (member.process, member.next_look) = (Process::Running, now);
+                (member.process, member.next_tick) = (Process::Running, now);
             }
-            ["member", id, "exits"] => self.member(id).process = Process::Ended,
-            ["member", id, "is", "partitioned"] => self.member(id).is_cut_off = true,
+            ["member", id, "exits"] => self.member(id).process = Process::Exited,
+            ["member", id, "is", "partitioned"] => self.member(id).is_partitioned = true,
             _ => panic!("unknown command: {command:?}"),
         }
         Vec::new()
@@ -77,13 +77,13 @@ impl Elections {
     fn start(&mut self, ids: &[&str]) {
         let start = |id: &&str| {
             let member = Member {
-                candidacy: Candidacy::new(HEARTBEAT, ELECTION, draw(number(id))),
+                policy: ElectionPolicy::new(HEARTBEAT, ELECTION_TIMEOUT, jitter(number(id))),
                 process: Process::Running,
-                is_cut_off: false,
+                is_partitioned: false,
                 vote: types::vote(1, 0, false).unwrap(),
-                heard: self.now,
-                next_look: self.now,
-                handover: None,
+                last_leader_contact: self.now,
+                next_tick: self.now,
+                transfer_started: None,
             };
             (number(id), member)
         };
@@ -95,10 +95,10 @@ impl Elections {
         self.members.get_mut(&number(id)).unwrap()
     }
 
-    fn give(&mut self, id: u64, vote: Vote) {
+    fn set_vote(&mut self, id: u64, vote: Vote) {
         let member = self.members.get_mut(&id).unwrap();
-        member.handover.take_if(|_| member.vote != vote);
-        (member.vote, member.heard) = (vote, self.now);
+        member.transfer_started.take_if(|_| member.vote != vote);
+        (member.vote, member.last_leader_contact) = (vote, self.now);
     }
 
     /// Returns the leader that this member follows.
@@ -109,51 +109,51 @@ impl Elections {
 
     fn deliver_heartbeats(&mut self) {
         let sends =
-            |leader: &Member| leader.process == Process::Running && leader.vote.committed && leader.handover.is_none();
-        let hears = |id: &u64| !self.members[id].is_cut_off && self.leader_of(*id).is_some_and(sends);
+            |leader: &Member| leader.process == Process::Running && leader.vote.committed && leader.transfer_started.is_none();
+        let hears = |id: &u64| !self.members[id].is_partitioned && self.leader_of(*id).is_some_and(sends);
         let hearing: Vec<u64> = self.members.keys().copied().filter(hears).collect();
         for id in hearing {
-            self.give(id, self.members[&id].vote);
+            self.set_vote(id, self.members[&id].vote);
         }
     }
 
-    fn pass(&mut self, time: Duration) -> Vec<String> {
-        let (begun, end) = (self.now, self.now + time);
+    fn advance(&mut self, time: Duration) -> Vec<String> {
+        let (started, end) = (self.now, self.now + time);
         let mut decisions = Vec::new();
-        while let Some((look, id)) = self.next_look().filter(|(look, _)| *look <= end) {
-            self.now = look;
+        while let Some((tick, id)) = self.next_tick().filter(|(tick, _)| *tick <= end) {
+            self.now = tick;
             self.deliver_heartbeats();
-            decisions.extend(self.check(id).iter().map(|decision| timed(look - begun, decision)));
+            decisions.extend(self.check(id).iter().map(|decision| timed(tick - started, decision)));
         }
         self.now = end;
         decisions
     }
 
-    fn next_look(&self) -> Option<(Duration, u64)> {
+    fn next_tick(&self) -> Option<(Duration, u64)> {
         let running = self.members.iter().filter(|(_, member)| member.process == Process::Running);
-        running.map(|(id, member)| (member.next_look, *id)).min()
+        running.map(|(id, member)| (member.next_tick, *id)).min()
     }
 
     fn check(&mut self, id: u64) -> Vec<String> {
         let voters: BTreeSet<u64> = self.members.keys().copied().collect();
         let members = StoredMembership::new(None, Membership::new_with_defaults(vec![voters], []));
-        let leader_has_ended = self.leader_of(id).is_some_and(|leader| leader.process == Process::Ended);
+        let is_leader_dead = self.leader_of(id).is_some_and(|leader| leader.process == Process::Exited);
         let member = self.members.get_mut(&id).unwrap();
-        let silence = self.now - member.heard;
-        let handover = member.handover.map(|begun| self.now - begun);
-        let view = View { own_id: id, vote: member.vote, silence, place: Place::of(id, &members), handover };
-        let has_ended = member.candidacy.suspect(&view).is_some() && leader_has_ended;
-        let Action { resigns, gives_up, stands, pause } = member.candidacy.decide(&view, has_ended, draw(id));
-        member.next_look = self.now + pause;
+        let since_contact = self.now - member.last_leader_contact;
+        let transfer_elapsed = member.transfer_started.map(|started| self.now - started);
+        let view = ElectionState { own_id: id, vote: member.vote, since_contact, voter_rank: VoterRank::new(id, &members), transfer_elapsed };
+        let leader_exited = member.policy.suspected_leader(&view).is_some() && is_leader_dead;
+        let ElectionAction { step_down, forget_leader, campaign, pause } = member.policy.decide(&view, leader_exited, jitter(id));
+        member.next_tick = self.now + pause;
         let leader = member.vote.leader_id.voted_for;
-        let gives_up =
-            gives_up.then(|| format!("member {id} stops following member {leader}, whose process has exited"));
-        let stands = stands.then(|| format!("member {id} campaigns"));
-        let resigns = resigns.then(|| {
+        let forget_leader =
+            forget_leader.then(|| format!("member {id} stops following member {leader}, whose process has exited"));
+        let campaign = campaign.then(|| format!("member {id} campaigns"));
+        let step_down = step_down.then(|| {
             self.term += 1;
-            self.give(id, types::vote(self.term, 0, false).unwrap());
+            self.set_vote(id, types::vote(self.term, 0, false).unwrap());
             format!("member {id} steps down")
         });
-        [resigns, gives_up, stands].into_iter().flatten().collect()
+        [step_down, forget_leader, campaign].into_iter().flatten().collect()
     }
 }

@@ -3,16 +3,16 @@
 //! An unindented line is a command, and the indented lines after it are the decisions that follow. `#` begins a comment. `make fix`
 //! regenerates the decisions. Each module here understands the commands of some transcripts, and passes them to the code that decides:
 //!
-//! - [`elections`] drives `election::policy`
+//! - [`elections`] drives `election::reclaim_policy`
 //! - [`changes`] drives `reconfigure`, `strict`, `promotion` and `removal`
-//! - [`handovers`] drives `transfer`
+//! - [`transfers`] drives `transfer`
 //! - [`snapshots`] drives `snapshot::schedule`
 //! - [`losses`] drives `acknowledged` and `heartbeat_state`
 //! - [`restarts`] drives `vote_gate`
 
 mod changes;
 mod elections;
-mod handovers;
+mod transfers;
 mod losses;
 mod restarts;
 mod snapshots;
@@ -21,31 +21,31 @@ use std::path::Path;
 use std::time::Duration;
 
 /// A model of one aspect of a cluster. Time advances and messages arrive only through transcript commands.
-trait Scene {
+trait Scenario {
     /// Executes a command, and returns the decisions that follow.
-    fn play(&mut self, command: &[&str]) -> Vec<String>;
+    fn execute(&mut self, command: &[&str]) -> Vec<String>;
 }
 
 #[test]
 fn decisions_match_golden_transcripts() {
-    let scenes: [(&str, Box<dyn Scene>); 10] = [
+    let scenarios: [(&str, Box<dyn Scenario>); 10] = [
         ("first_election", Box::new(elections::Elections::default())),
         ("dead_leader", Box::new(elections::Elections::default())),
         ("paused_leader", Box::new(elections::Elections::default())),
         ("resignation", Box::new(elections::Elections::default())),
         ("learner", Box::new(changes::Changes::new())),
         ("removed_member", Box::new(changes::Changes::new())),
-        ("failed_handover", Box::new(handovers::Handovers::default())),
+        ("failed_handover", Box::new(transfers::Transfers::default())),
         ("snapshots", Box::new(snapshots::Snapshots::new())),
         ("lost_data", Box::new(losses::Losses::default())),
         ("restart", Box::new(restarts::Restarts::new())),
     ];
-    let folder = Path::new("testdata");
-    assert_eq!(std::fs::read_dir(folder).unwrap().count(), scenes.len(), "a transcript isn't in this list");
-    for (name, mut scene) in scenes {
-        let file = folder.join(format!("{name}.txt"));
+    let dir = Path::new("testdata");
+    assert_eq!(std::fs::read_dir(dir).unwrap().count(), scenarios.len(), "a transcript isn't in this list");
+    for (name, mut scenario) in scenarios {
+        let file = dir.join(format!("{name}.txt"));
         let transcript = std::fs::read_to_string(&file).unwrap();
-        let now = replay(&transcript, &mut *scene);
+        let now = replay(&transcript, &mut *scenario);
         if std::env::var_os("QUORATE_WRITE_TRANSCRIPTS").is_some() {
             std::fs::write(&file, now).unwrap();
         } else {
@@ -55,13 +55,13 @@ fn decisions_match_golden_transcripts() {
 }
 
 /// Returns the transcript with the decisions that the code makes now.
-fn replay(transcript: &str, scene: &mut dyn Scene) -> String {
+fn replay(transcript: &str, scenario: &mut dyn Scenario) -> String {
     let mut lines = Vec::new();
     for line in transcript.lines().filter(|line| !line.starts_with(' ')) {
         lines.push(line.to_owned());
         if !line.is_empty() && !line.starts_with('#') {
             let command: Vec<&str> = line.split(' ').collect();
-            lines.extend(scene.play(&command).iter().map(|decision| format!("  {decision}")));
+            lines.extend(scenario.execute(&command).iter().map(|decision| format!("  {decision}")));
         }
     }
     lines.join("\n") + "\n"

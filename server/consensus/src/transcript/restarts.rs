@@ -4,32 +4,32 @@ use std::time::{Duration, Instant};
 
 use quorate_format::position::Position;
 
-use super::{Scene, duration, number};
-use crate::election::other_logs::OtherLogs;
+use super::{Scenario, duration, number};
+use crate::election::vote_gate::VoteGate;
 
-const ELECTION: Duration = Duration::from_secs(1);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct Restarts {
     now: Instant,
-    others: OtherLogs,
+    others: VoteGate,
 }
 
 impl Restarts {
     pub fn new() -> Self {
         let now = Instant::now();
-        Self { now, others: OtherLogs::new(now, ELECTION, []) }
+        Self { now, others: VoteGate::new(now, ELECTION_TIMEOUT, []) }
     }
 }
 
-impl Scene for Restarts {
-    fn play(&mut self, command: &[&str]) -> Vec<String> {
+impl Scenario for Restarts {
+    fn execute(&mut self, command: &[&str]) -> Vec<String> {
         match command {
             ["member", _, "starts", "with", "peers", others @ ..] => {
-                self.others = OtherLogs::new(self.now, ELECTION, others.iter().map(|id| number(id)));
+                self.others = VoteGate::new(self.now, ELECTION_TIMEOUT, others.iter().map(|id| number(id)));
             }
             ["after", time] => self.now += duration(time),
             ["member", id, "reports", "last", "index", last] => {
-                self.others.hear(number(id), Position::new(1, number(last)));
+                self.others.record(number(id), Position::new(1, number(last)));
             }
             ["member", _, "campaigns", "with", "last", "index", last] => {
                 let delay = self.others.delay(Position::new(1, number(last)), self.now);

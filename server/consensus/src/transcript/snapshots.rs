@@ -2,22 +2,22 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Scene, duration, number, timed};
-use crate::snapshot::cadence::{CHECK_INTERVAL, Cadence, Progress};
-use crate::transport::Sending;
+use super::{Scenario, duration, number, timed};
+use crate::snapshot::schedule::{CHECK_INTERVAL, SnapshotSchedule, Progress};
+use crate::transport::OutgoingSnapshots;
 
 pub struct Snapshots {
     now: Instant,
-    cadence: Cadence,
+    schedule: SnapshotSchedule,
     applied: u64,
     snapshot: u64,
-    sending: Sending,
+    sending: OutgoingSnapshots,
 }
 
-impl Scene for Snapshots {
-    fn play(&mut self, command: &[&str]) -> Vec<String> {
+impl Scenario for Snapshots {
+    fn execute(&mut self, command: &[&str]) -> Vec<String> {
         match command {
-            ["after", time] => return self.pass(duration(time)),
+            ["after", time] => return self.advance(duration(time)),
             ["member", "1", "applies", entries, "entries"] => self.applied += number(entries),
             ["member", "1", "sends", "a", "snapshot", "to", "member", _] => self.sending.count += 1,
             ["member", _, "has", "the", "snapshot"] => {
@@ -33,19 +33,19 @@ impl Scene for Snapshots {
 
 impl Snapshots {
     pub fn new() -> Self {
-        let cadence = Cadence::new(10_000);
-        Self { now: Instant::now(), cadence, applied: 0, snapshot: 0, sending: Sending::default() }
+        let schedule = SnapshotSchedule::new(10_000);
+        Self { now: Instant::now(), schedule, applied: 0, snapshot: 0, sending: OutgoingSnapshots::default() }
     }
 
-    fn pass(&mut self, time: Duration) -> Vec<String> {
-        let (begun, mut decisions) = (self.now, Vec::new());
-        while self.now < begun + time {
+    fn advance(&mut self, time: Duration) -> Vec<String> {
+        let (started, mut decisions) = (self.now, Vec::new());
+        while self.now < started + time {
             self.now += CHECK_INTERVAL;
             let is_log_needed = self.sending.needs_log(self.now);
-            if self.cadence.is_due(Progress { applied: self.applied, snapshot: self.snapshot, is_log_needed }) {
+            if self.schedule.is_due(Progress { applied: self.applied, snapshot: self.snapshot, is_log_needed }) {
                 self.snapshot = self.applied;
                 let decision = format!("member 1 takes a snapshot up to entry {}", self.snapshot);
-                decisions.push(timed(self.now - begun, &decision));
+                decisions.push(timed(self.now - started, &decision));
             }
         }
         decisions

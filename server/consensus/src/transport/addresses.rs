@@ -13,23 +13,23 @@ use quorate_tls::net::dial::{self, Dialer};
 use super::DEFAULT_PEER_PORT;
 
 /// Minimum interval between warnings about the same unreachable peer.
-const SILENCE: Duration = Duration::from_secs(30);
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Peer URLs by member ID, from the newest membership that this member knows.
 #[derive(Clone, Default)]
-pub struct Addresses(Arc<Mutex<HashMap<u64, Known>>>);
+pub struct Addresses(Arc<Mutex<HashMap<u64, PeerUrls>>>);
 
 #[derive(Default)]
-struct Known {
+struct PeerUrls {
     current: Vec<String>,
     /// The URLs before the last change. The member may be started there again.
     former: Vec<String>,
     /// When the peer was last logged as unreachable.
-    missed: Option<Instant>,
+    last_warning: Option<Instant>,
 }
 
 impl Addresses {
-    pub fn renew(&self, members: &HashMap<u64, &[String]>) {
+    pub fn update(&self, members: &HashMap<u64, &[String]>) {
         let mut known = self.0.lock();
         known.retain(|id, _| members.contains_key(id));
         for (id, urls) in members {
@@ -45,7 +45,7 @@ impl Addresses {
     }
 
     /// Returns the member's URLs, the most likely first. Returns no URL if the ID isn't a member's.
-    pub fn of(&self, member: u64) -> Vec<String> {
+    pub fn urls(&self, member: u64) -> Vec<String> {
         let known = self.0.lock();
         let Some(known) = known.get(&member) else { return Vec::new() };
         let former = known.former.iter().filter(|url| !known.current.contains(url));
@@ -53,14 +53,14 @@ impl Addresses {
     }
 
     /// Records the result of a connection attempt. Failures are logged with a rate limit.
-    fn note(&self, member: u64, outcome: Result<(), &io::Error>) {
+    fn record_attempt(&self, member: u64, outcome: Result<(), &io::Error>) {
         let mut known = self.0.lock();
         let Some(known) = known.get_mut(&member) else { return };
         match outcome {
-            Ok(()) => known.missed = None,
-            Err(_) if known.missed.is_some_and(|missed| missed.elapsed() < SILENCE) => {}
+            Ok(()) => known.last_warning = None,
+            Err(_) if known.last_warning.is_some_and(|last_warning| last_warning.elapsed() < WARNING_INTERVAL) => {}
             Err(error) => {
-                known.missed = Some(Instant::now());
+                known.last_warning = Some(Instant::now());
                 tracing::warn!("remote-peer-id" = format!("{member:x}"), %error, "prober detected unhealthy status");
             }
         }
@@ -69,20 +69,20 @@ impl Addresses {
 
 /// Connector to one member.
 #[derive(Clone)]
-pub struct Way {
+pub struct PeerConnector {
     pub target: u64,
     /// URLs to use until a membership contains the member.
-    pub given: Vec<String>,
+    pub fallback_urls: Vec<String>,
     pub addresses: Addresses,
     pub dial: Dialer,
     /// Connect timeout per URL.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
-impl Way {
+impl PeerConnector {
     pub fn urls(&self) -> Vec<String> {
-        let known = self.addresses.of(self.target);
-        if known.is_empty() { self.given.clone() } else { known }
+        let known = self.addresses.urls(self.target);
+        if known.is_empty() { self.fallback_urls.clone() } else { known }
     }
 
     /// Tries the peer's URLs in order, and returns the first connection that succeeds.
@@ -93,20 +93,20 @@ impl Way {
         for (at, url) in urls.iter().enumerate() {
             match self.connect_to(url).await {
                 Ok(stream) => {
-                    self.addresses.note(self.target, Ok(()));
+                    self.addresses.record_attempt(self.target, Ok(()));
                     return Ok(stream);
                 }
                 Err(error) if at == 0 => failure = io::Error::new(error.kind(), format!("{url}: {error}")),
                 Err(_) => {}
             }
         }
-        self.addresses.note(self.target, Err(&failure));
+        self.addresses.record_attempt(self.target, Err(&failure));
         Err(failure)
     }
 
     async fn connect_to(&self, url: &str) -> io::Result<dial::Stream> {
         let address = Address::parse(url, false)?.with_default_port(DEFAULT_PEER_PORT);
-        match tokio::time::timeout(self.patience, self.dial.connect(&address)).await {
+        match tokio::time::timeout(self.timeout, self.dial.connect(&address)).await {
             Ok(connected) => Ok(connected?),
             Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out")),
         }
@@ -119,8 +119,8 @@ mod tests {
 
     use super::*;
 
-    fn renew(addresses: &Addresses, urls: &[String]) {
-        addresses.renew(&HashMap::from([(1, urls)]));
+    fn update(addresses: &Addresses, urls: &[String]) {
+        addresses.update(&HashMap::from([(1, urls)]));
     }
 
     #[tokio::test]
@@ -133,23 +133,23 @@ mod tests {
         let ((former, former_url), (unused, url)) = (listener().await, listener().await);
         drop(unused);
         let addresses = Addresses::default();
-        let way = Way {
+        let peer_connector = PeerConnector {
             target: 1,
-            given: vec![former_url.clone()],
+            fallback_urls: vec![former_url.clone()],
             addresses: addresses.clone(),
             dial: Dialer::default(),
-            patience: Duration::from_secs(10),
+            timeout: Duration::from_secs(10),
         };
-        way.connect().await.unwrap();
-        renew(&addresses, std::slice::from_ref(&former_url));
-        renew(&addresses, std::slice::from_ref(&url));
-        assert_eq!(addresses.of(1), [url.clone(), former_url]);
-        way.connect().await.unwrap();
+        peer_connector.connect().await.unwrap();
+        update(&addresses, std::slice::from_ref(&former_url));
+        update(&addresses, std::slice::from_ref(&url));
+        assert_eq!(addresses.urls(1), [url.clone(), former_url]);
+        peer_connector.connect().await.unwrap();
 
         drop(former);
-        let refused = way.connect().await.err().unwrap();
+        let refused = peer_connector.connect().await.err().unwrap();
         assert!(refused.to_string().starts_with(&url), "{refused}");
         let _now = TcpListener::bind(url.trim_start_matches("http://")).await.unwrap();
-        way.connect().await.unwrap();
+        peer_connector.connect().await.unwrap();
     }
 }

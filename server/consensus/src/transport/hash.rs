@@ -9,11 +9,11 @@ use super::Traffic;
 use crate::handle::{FatalReason, Handle};
 
 /// Generous, because hashing a large MVCC history is slow. If the peer is down, the connection fails sooner.
-const LIMIT: Duration = Duration::from_secs(600);
+const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl Handle {
     /// Requests a hash of another member's key history.
-    pub async fn hash_kv_of(
+    pub async fn peer_hash_kv(
         &self,
         member_id: u64,
         request: peer::HashKvRequest,
@@ -24,9 +24,9 @@ impl Handle {
             .transport
             .client(member_id, Traffic::Forward)
             .map_err(|error| Status::unavailable(error.to_string()))?;
-        let answer = client.hash_kv(self.peer_request(member_id, request));
-        let answer = tokio::time::timeout(LIMIT, answer).await;
-        answer.map_err(|_| Status::deadline_exceeded("the hash request timed out"))?.map(tonic::Response::into_inner)
+        let response = client.hash_kv(self.peer_request(member_id, request));
+        let response = tokio::time::timeout(HASH_TIMEOUT, response).await;
+        response.map_err(|_| Status::deadline_exceeded("the hash request timed out"))?.map(tonic::Response::into_inner)
     }
 
     /// Waits until `index` is applied. Returns false after the request timeout.

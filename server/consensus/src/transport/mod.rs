@@ -3,7 +3,7 @@
 
 pub(crate) mod addresses;
 pub(crate) mod hash;
-pub(crate) mod inquiry;
+pub(crate) mod probe;
 pub(crate) mod network;
 pub(crate) mod peer;
 pub mod wire;
@@ -14,7 +14,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use addresses::{Addresses, Way};
+use addresses::{Addresses, PeerConnector};
 use hyper_util::rt::TokioIo;
 use openraft::errors::{RPCError, Unreachable};
 use parking_lot::Mutex;
@@ -33,7 +33,7 @@ use tower::Service;
 use super::integrity::acknowledged::Acknowledged;
 use super::integrity::state::Integrity;
 use super::membership::reconfigure::Change;
-use super::observer::{Direction, Observer, Transfer, Unobserved};
+use super::observer::{Direction, Observer, SnapshotTransfer, NoopObserver};
 use super::status::Status;
 use super::timing::Timing;
 use super::types::TypeConfig;
@@ -48,7 +48,7 @@ pub const NO_MEMBER: u64 = 0;
 
 /// How long entries are retained after a snapshot was sent, so that the follower can install it and catch up, as in
 /// etcd.
-const AFTER_SNAPSHOT: Duration = Duration::from_secs(30);
+const SNAPSHOT_RELEASE_DELAY: Duration = Duration::from_secs(30);
 
 pub const CLUSTER_ID_HEADER: &str = "x-etcd-cluster-id";
 pub const FROM_HEADER: &str = "x-server-from";
@@ -71,40 +71,40 @@ pub struct Transport {
     timing: Timing,
     channels: Arc<Mutex<HashMap<(u64, Traffic), Channel>>>,
     /// Peers that respond to heartbeats. The others are offline or were never contacted.
-    active: watch::Sender<HashMap<u64, Active>>,
+    active: watch::Sender<HashMap<u64, ActivePeer>>,
     addresses: Addresses,
     /// Peers whose address is served by a member of another cluster, with that cluster's ID.
     cluster_id_mismatches: Arc<Mutex<HashMap<u64, u64>>>,
-    sending: Arc<Mutex<Sending>>,
+    sending: Arc<Mutex<OutgoingSnapshots>>,
     integrity: Arc<Integrity>,
     dial: Dialer,
     observer: Arc<dyn Observer>,
 }
 
 #[derive(Clone, Copy)]
-struct Active {
+struct ActivePeer {
     since: Instant,
-    last_answer: Instant,
+    last_response: Instant,
     /// Latencies of the last two heartbeats.
     round_trips: [Duration; 2],
 }
 
 /// Snapshots that are being sent to other members.
 #[derive(Default)]
-pub(crate) struct Sending {
+pub(crate) struct OutgoingSnapshots {
     pub count: usize,
     pub last_success: Option<Instant>,
 }
 
-impl Sending {
+impl OutgoingSnapshots {
     /// Returns whether a member is receiving a snapshot or has recently received one. It then needs the log entries after that snapshot.
     pub fn needs_log(&self, now: Instant) -> bool {
-        self.count > 0 || self.last_success.is_some_and(|end| now.duration_since(end) < AFTER_SNAPSHOT)
+        self.count > 0 || self.last_success.is_some_and(|end| now.duration_since(end) < SNAPSHOT_RELEASE_DELAY)
     }
 }
 
 /// Guard that exists while a snapshot is sent.
-pub struct SendingSnapshot(Arc<Mutex<Sending>>);
+pub struct SendingSnapshot(Arc<Mutex<OutgoingSnapshots>>);
 
 impl SendingSnapshot {
     /// Records that the member has the whole snapshot.
@@ -171,8 +171,8 @@ impl Transport {
     }
 
     /// Starts recording metrics for a snapshot transfer.
-    pub fn transfer(&self, member_id: u64, direction: Direction) -> Transfer {
-        Transfer::begin(self.observer.clone(), member_id, direction)
+    pub fn start_snapshot_transfer(&self, member_id: u64, direction: Direction) -> SnapshotTransfer {
+        SnapshotTransfer::start(self.observer.clone(), member_id, direction)
     }
 
     /// Returns a client for `target`. It connects on first use, and again after a failure.
@@ -202,7 +202,7 @@ impl Transport {
 
     /// Returns an uncached channel to whichever member listens at `url`.
     pub fn channel_to_any(&self, url: &str) -> Result<Channel, Unreachable<C>> {
-        self.open_channel(NO_MEMBER, &[url.to_owned()], Unobserved.meter(NO_MEMBER))
+        self.open_channel(NO_MEMBER, &[url.to_owned()], NoopObserver.meter(NO_MEMBER))
     }
 
     fn open_channel(
@@ -211,14 +211,14 @@ impl Transport {
         peer_urls: &[String],
         meter: Arc<dyn Meter>,
     ) -> Result<Channel, Unreachable<C>> {
-        let way = Way {
+        let peer_connector = PeerConnector {
             target,
-            given: peer_urls.to_vec(),
+            fallback_urls: peer_urls.to_vec(),
             addresses: self.addresses.clone(),
             dial: self.dial.clone(),
-            patience: self.timing.connect,
+            timeout: self.timing.connect,
         };
-        let url = way.urls().into_iter().next();
+        let url = peer_connector.urls().into_iter().next();
         let url = url.ok_or_else(|| Unreachable::from_string(format!("member {target:x} has no peer URL")))?;
         let address = Address::parse(&url, false)
             .map_err(|error| Unreachable::from_string(format!("peer URL {url}: {error}")))?;
@@ -226,11 +226,11 @@ impl Transport {
         // the TCP reset after a ping reveals that the appends in flight are lost. Replication stalls until then.
         Ok(grpc::endpoint(&address)
             .http2_keep_alive_interval(self.timing.connect)
-            .keep_alive_timeout(self.timing.silence)
+            .keep_alive_timeout(self.timing.inactivity)
             .keep_alive_while_idle(true)
             .initial_stream_window_size(4 << 20)
             .initial_connection_window_size(16 << 20)
-            .connect_with_connector_lazy(connector(way, meter)))
+            .connect_with_connector_lazy(connector(peer_connector, meter)))
     }
 
     pub fn request<T>(&self, target: u64, message: T) -> tonic::Request<T> {
@@ -246,18 +246,18 @@ impl Transport {
     }
 
     /// Records the result of an RPC, and logs when the peer becomes active or inactive.
-    pub fn heard(&self, target: u64, reason: Option<&RPCError<C>>) {
+    pub fn record_rpc_result(&self, target: u64, reason: Option<&RPCError<C>>) {
         let peer_id = || format!("{target:x}");
         match reason {
             None => {
                 self.cluster_id_mismatches.lock().remove(&target);
-                if self.note_answer(target) {
+                if self.record_response(target) {
                     tracing::info!(peer_id = peer_id(), "peer became active");
                 }
             }
             Some(error) => {
                 self.observer.send_failed(target);
-                if self.note_failure(target, error) {
+                if self.record_failure(target, error) {
                     tracing::warn!(
                         peer_id = peer_id(),
                         %error,
@@ -269,36 +269,36 @@ impl Transport {
     }
 
     /// Records a response. Returns true if the peer was inactive before.
-    fn note_answer(&self, target: u64) -> bool {
+    fn record_response(&self, target: u64) -> bool {
         let now = Instant::now();
-        let mut was_away = false;
+        let mut was_inactive = false;
         // Notify waiters only when the peer becomes responsive, not on every heartbeat.
         self.active.send_if_modified(|active| match active.entry(target) {
             Entry::Occupied(mut entry) => {
-                now - std::mem::replace(&mut entry.get_mut().last_answer, now) >= self.timing.call
+                now - std::mem::replace(&mut entry.get_mut().last_response, now) >= self.timing.rpc
             }
             Entry::Vacant(entry) => {
-                entry.insert(Active { since: now, last_answer: now, round_trips: [Duration::ZERO; 2] });
+                entry.insert(ActivePeer { since: now, last_response: now, round_trips: [Duration::ZERO; 2] });
                 self.observer.active(target, true);
-                was_away = true;
+                was_inactive = true;
                 true
             }
         });
-        was_away
+        was_inactive
     }
 
     /// Records a failed RPC. Returns true if it made the peer inactive.
-    fn note_failure(&self, target: u64, error: &RPCError<C>) -> bool {
-        let is_away = |member: &Active| {
-            matches!(error, RPCError::Unreachable(_)) || member.last_answer.elapsed() >= self.timing.silence
+    fn record_failure(&self, target: u64, error: &RPCError<C>) -> bool {
+        let is_inactive = |member: &ActivePeer| {
+            matches!(error, RPCError::Unreachable(_)) || member.last_response.elapsed() >= self.timing.inactivity
         };
         self.active.send_if_modified(|active| {
-            let ends = active.get(&target).is_some_and(is_away);
-            if ends {
+            let became_inactive = active.get(&target).is_some_and(is_inactive);
+            if became_inactive {
                 active.remove(&target);
                 self.observer.active(target, false);
             }
-            ends
+            became_inactive
         })
     }
 
@@ -326,12 +326,12 @@ impl Transport {
     }
 
     /// Returns whether the peer responded to a heartbeat within the last election timeout.
-    pub fn answers(&self, id: u64) -> bool {
-        self.active.borrow().get(&id).is_some_and(|member| member.last_answer.elapsed() < self.timing.call)
+    pub fn is_responsive(&self, id: u64) -> bool {
+        self.active.borrow().get(&id).is_some_and(|member| member.last_response.elapsed() < self.timing.rpc)
     }
 
     /// Keeps the addresses of the members up to date.
-    pub fn follow(&self, mut status: watch::Receiver<Status>) {
+    pub fn track_membership(&self, mut status: watch::Receiver<Status>) {
         let transport = self.clone();
         tokio::spawn(async move {
             loop {
@@ -341,9 +341,9 @@ impl Transport {
                         status.members.iter().map(|member| (member.id, &*member.peer_urls)).collect();
                     transport.active.send_modify(|active| active.retain(|id, _| peer_urls.contains_key(id)));
                     transport.channels.lock().retain(|(id, _), _| peer_urls.contains_key(id));
-                    transport.addresses.renew(&peer_urls);
-                    if let Some(beats) = transport.integrity.beats() {
-                        beats.follow(&status);
+                    transport.addresses.update(&peer_urls);
+                    if let Some(heartbeats) = transport.integrity.heartbeats() {
+                        heartbeats.on_status(&status);
                     }
                 }
                 if status.changed().await.is_err() {
@@ -354,7 +354,7 @@ impl Transport {
     }
 
     /// Handles the metadata of a rejected RPC: a cluster ID mismatch, this member's removal, or its data loss.
-    pub fn handle_refusal(&self, from: u64, status: &tonic::Status) {
+    pub fn handle_rejection(&self, from: u64, status: &tonic::Status) {
         let cluster_id = status.metadata().get(CLUSTER_ID_HEADER).and_then(|value| value.to_str().ok());
         if let Some(cluster_id) = cluster_id.and_then(|value| u64::from_str_radix(value, 16).ok()) {
             let before = self.cluster_id_mismatches.lock().insert(from, cluster_id);
@@ -367,19 +367,19 @@ impl Transport {
                 );
             }
         }
-        self.integrity.note_refusal(status);
+        self.integrity.on_rejection(status);
     }
 
     /// Wraps a vote or pre-vote request. Adds the last term in which the receiver was leader, so that it can detect
     /// data loss.
-    pub fn candidates_request<T>(&self, target: u64, message: T) -> tonic::Request<T> {
-        self.reminding_request(target, message, self.integrity.led.newest(target))
+    pub fn vote_request<T>(&self, target: u64, message: T) -> tonic::Request<T> {
+        self.request_with_acknowledged(target, message, self.integrity.leader_terms.newest(target))
     }
 
     /// Creates the request that opens a stream of appends. It includes the last entry that the receiver has acknowledged, so that the
     /// receiver can detect if it has lost that.
-    pub fn appends_request<T>(&self, target: u64, appends: T) -> tonic::Request<T> {
-        self.reminding_request(target, appends, Some(self.integrity.acknowledged.of(target)))
+    pub fn append_stream_request<T>(&self, target: u64, appends: T) -> tonic::Request<T> {
+        self.request_with_acknowledged(target, appends, Some(self.integrity.acknowledged.get(target)))
     }
 
     /// Creates the request for a membership change. It names this process, so that the leader can check that a replacement is the member's
@@ -390,7 +390,7 @@ impl Transport {
         request
     }
 
-    fn reminding_request<T>(&self, target: u64, message: T, remembered: Option<Acknowledged>) -> tonic::Request<T> {
+    fn request_with_acknowledged<T>(&self, target: u64, message: T, remembered: Option<Acknowledged>) -> tonic::Request<T> {
         let mut request = self.request(target, message);
         if let Some(value) = remembered.and_then(|remembered| remembered.to_header().parse().ok()) {
             request.metadata_mut().insert(ACKNOWLEDGED_HEADER, value);
@@ -399,7 +399,7 @@ impl Transport {
     }
 
     /// Returns the foreign cluster ID if more than half of `members` report a cluster ID mismatch.
-    pub fn cluster_of_most(&self, members: &[u64]) -> Option<u64> {
+    pub fn majority_foreign_cluster(&self, members: &[u64]) -> Option<u64> {
         let cluster_id_mismatches = self.cluster_id_mismatches.lock();
         let foreign: Vec<u64> =
             members.iter().filter_map(|member| cluster_id_mismatches.get(member).copied()).collect();
@@ -407,7 +407,7 @@ impl Transport {
     }
 
     /// Records a heartbeat's round-trip time. `None` means that it failed.
-    pub fn beat(&self, target: u64, took: Option<Duration>) {
+    pub fn record_heartbeat(&self, target: u64, took: Option<Duration>) {
         match took {
             Some(took) => self.observer.round_trip(target, took),
             None => self.observer.heartbeat_failed(),
@@ -427,13 +427,13 @@ impl Transport {
     }
 
     /// Returns the IDs of the other members.
-    pub fn others(&self) -> Vec<u64> {
+    pub fn peer_ids(&self) -> Vec<u64> {
         self.addresses.members().into_iter().filter(|id| *id != self.identity.member_id).collect()
     }
 
     /// Returns the URLs where a member may be reached, the most likely first.
     pub fn urls(&self, target: u64) -> Vec<String> {
-        self.addresses.of(target)
+        self.addresses.urls(target)
     }
 
     pub fn timing(&self) -> Timing {
@@ -443,12 +443,12 @@ impl Transport {
 
 /// Returns a connector that counts the bytes of its connections.
 fn connector(
-    way: Way,
+    peer_connector: PeerConnector,
     meter: Arc<dyn Meter>,
 ) -> impl Service<Uri, Response = Connected, Error = io::Error, Future: Send> + Clone + Send + 'static {
     tower::service_fn(move |_: Uri| {
-        let (way, meter) = (way.clone(), meter.clone());
-        async move { Ok(TokioIo::new(Metered::new(way.connect().await?, meter))) }
+        let (peer_connector, meter) = (peer_connector.clone(), meter.clone());
+        async move { Ok(TokioIo::new(Metered::new(peer_connector.connect().await?, meter))) }
     })
 }
 

@@ -21,23 +21,23 @@ use tonic::transport::Channel;
 use super::{Traffic, Transport, wire};
 use crate::integrity::fork;
 use crate::observer::Direction;
-use crate::snapshot::checkpoint::{Folder, Snapshot};
+use crate::snapshot::checkpoint::{SnapshotDir, Snapshot};
 use crate::snapshot::send;
 use crate::types::{self, LogId, Peer, TypeConfig, Vote};
 
 type C = TypeConfig;
 
 /// Backoff for reopening an append stream. Short, because the quorum may depend on the follower.
-const REOPEN: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(100));
+const REOPEN_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(100));
 /// Maximum delay before a failed snapshot transfer is retried.
-const SNAPSHOT_PAUSE: Duration = Duration::from_secs(10);
+const MAX_SNAPSHOT_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Delay before a failed checkpoint is retried. Short, because the quorum may depend on the follower that needs it.
-const COPY_PAUSE: Duration = Duration::from_secs(1);
+const CHECKPOINT_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Pipelining window for a follower on a LAN. A larger window would only shrink the batches, since entries accumulate
 /// while the window is full.
 const APPENDS_IN_FLIGHT: usize = 4;
 /// Round-trip times up to this count as LAN latency. Busy members take this long on any network.
-const NEARBY: Duration = Duration::from_millis(10);
+const LAN_ROUND_TRIP: Duration = Duration::from_millis(10);
 /// Upper bound of the pipelining window at any latency.
 const APPENDS_IN_FLIGHT_MAX: usize = 512;
 
@@ -80,23 +80,23 @@ impl Network {
     }
 
     /// Awaits an RPC and passes any rejection to the transport, since it may report that this member was removed.
-    async fn known<T>(
+    async fn inspect_rejection<T>(
         &self,
         call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     ) -> Result<tonic::Response<T>, tonic::Status> {
-        call.await.inspect_err(|status| self.transport.handle_refusal(self.target, status))
+        call.await.inspect_err(|status| self.transport.handle_rejection(self.target, status))
     }
 
     /// Waits after a failed snapshot transfer until the follower is responsive. Each attempt needs a new checkpoint,
     /// which blocks the leader's applies.
     async fn pause_snapshots(&self) {
-        let answers = async {
-            while let (changed, false) = (self.transport.activity_changed(), self.transport.answers(self.target)) {
+        let responsive = async {
+            while let (changed, false) = (self.transport.activity_changed(), self.transport.is_responsive(self.target)) {
                 changed.await;
             }
         };
         // The timeout covers followers that fail heartbeats but could still accept a snapshot.
-        let _ = tokio::time::timeout(SNAPSHOT_PAUSE, answers).await;
+        let _ = tokio::time::timeout(MAX_SNAPSHOT_RETRY_DELAY, responsive).await;
     }
 }
 
@@ -125,24 +125,24 @@ fn rpc_error(status: tonic::Status) -> RPCError<C> {
     }
 }
 
-async fn within<T>(
-    bound: Duration,
+async fn with_timeout<T>(
+    timeout: Duration,
     call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 ) -> Result<T, RPCError<C>> {
-    match tokio::time::timeout(bound, call).await {
+    match tokio::time::timeout(timeout, call).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(rpc_error(status)),
-        Err(_) => Err(RPCError::Network(NetworkError::from_string(format!("no response within {bound:?}")))),
+        Err(_) => Err(RPCError::Network(NetworkError::from_string(format!("no response within {timeout:?}")))),
     }
 }
 
 /// An append in flight: the leader's term, the previous log ID and the last log ID.
 type InFlight = (u64, Option<LogId>, Option<LogId>);
 
-/// Returns how many append requests may be in flight on a link. One more for each millisecond beyond [`NEARBY`], so that no write waits
+/// Returns how many append requests may be in flight on a link. One more for each millisecond beyond [`LAN_ROUND_TRIP`], so that no write waits
 /// for the response to an earlier one.
 fn window(round_trip: Duration) -> usize {
-    APPENDS_IN_FLIGHT.saturating_add(round_trip.saturating_sub(NEARBY).as_millis() as usize).min(APPENDS_IN_FLIGHT_MAX)
+    APPENDS_IN_FLIGHT.saturating_add(round_trip.saturating_sub(LAN_ROUND_TRIP).as_millis() as usize).min(APPENDS_IN_FLIGHT_MAX)
 }
 
 /// Returns the request side of an append stream. Records each request in `sent` before it is sent.
@@ -159,7 +159,7 @@ where
         // Wait for a free slot in the window before pulling the next request, so that it batches as many entries as
         // possible.
         drop(sent.reserve_many(APPENDS_IN_FLIGHT_MAX + 1 - window(transport.round_trip(target))).await.ok()?);
-        let place = sent.clone().reserve_owned().await.ok()?;
+        let permit = sent.clone().reserve_owned().await.ok()?;
         let request = tokio::select! {
             biased;
             // The response stream is closed. Don't read more entries: they may have been purged.
@@ -168,27 +168,27 @@ where
         }?;
         let prev = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(prev);
-        place.send((request.vote.leader_id.term, prev, last));
+        permit.send((request.vote.leader_id.term, prev, last));
         // Skip the split brain checksum if this same stream delivered the previous entry.
         let sum = match (transport.integrity().wal(), prev.filter(|_| prev != last_sent)) {
-            (Some(log), Some(prev)) => fork::sum_at(log, types::position(&prev)).await,
+            (Some(log), Some(prev)) => fork::checksum_at(log, types::position(&prev)).await,
             _ => None,
         };
         Some((AppendRequest { sum, ..wire::append_request(request) }, (input, sent, transport, last)))
     })
 }
 
-/// Awaits a response, polling `is_harmful` every `pause`. Returns `None` once that is true.
-async fn answer_unless<T>(
-    answer: impl Future<Output = T>,
-    pause: Duration,
-    is_harmful: impl Fn() -> bool,
+/// Awaits a response, polling `should_abort` every `poll_interval`. Returns `None` once that is true.
+async fn await_unless<T>(
+    response: impl Future<Output = T>,
+    poll_interval: Duration,
+    should_abort: impl Fn() -> bool,
 ) -> Option<T> {
-    tokio::pin!(answer);
+    tokio::pin!(response);
     loop {
-        match tokio::time::timeout(pause, &mut answer).await {
-            Ok(answer) => return Some(answer),
-            Err(_) if is_harmful() => return None,
+        match tokio::time::timeout(poll_interval, &mut answer).await {
+            Ok(response) => return Some(response),
+            Err(_) if should_abort() => return None,
             Err(_) => {}
         }
     }
@@ -206,10 +206,10 @@ pub(crate) fn read_results(
         let (mut responses, mut in_flight, transport) = state?;
         // openraft doesn't purge entries in flight. A follower that stops acknowledging, because its disk is full or
         // hung, could therefore fill the leader's disk.
-        let is_full = || transport.integrity().beats().is_some_and(|beats| beats.is_full(transport.own_id()));
+        let is_full = || transport.integrity().heartbeats().is_some_and(|heartbeats| heartbeats.is_full(transport.own_id()));
         let needs_space = || !in_flight.is_empty() && is_full();
-        let patience = 10 * transport.timing().call;
-        let Some(response) = answer_unless(responses.message(), patience, needs_space).await else {
+        let poll_interval = 10 * transport.timing().rpc;
+        let Some(response) = await_unless(responses.message(), poll_interval, needs_space).await else {
             let reason = "the follower acknowledges nothing, and the leader must purge its WAL to free space";
             return Some((Err(RPCError::Network(NetworkError::from_string(reason))), None));
         };
@@ -221,7 +221,7 @@ pub(crate) fn read_results(
         let (term, prev, last) = in_flight.recv().await?;
         match wire::append_response(response) {
             Ok(AppendEntriesResponse::Success) => {
-                transport.integrity().acknowledged.note(
+                transport.integrity().acknowledged.record(
                     target,
                     types::term(term),
                     types::position_or_start(last.as_ref()).index,
@@ -245,7 +245,7 @@ pub(crate) fn read_results(
 }
 
 impl RaftNetworkV2<C> for Network {
-    type SnapshotData = Folder;
+    type SnapshotData = SnapshotDir;
 
     async fn append_entries(
         &mut self,
@@ -253,29 +253,29 @@ impl RaftNetworkV2<C> for Network {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
         let mut message = wire::append_request(rpc);
-        let beats = self.transport.integrity().beats().filter(|_| self.traffic == Traffic::Heartbeat);
-        message.beat = beats.map(|beats| beats.call(self.target));
+        let heartbeats = self.transport.integrity().heartbeats().filter(|_| self.traffic == Traffic::Heartbeat);
+        message.beat = heartbeats.map(|heartbeats| heartbeats.request_for(self.target));
         // A member that reconnects with a forked history must detect that before its response can depose this leader.
-        if let Some(log) = self.transport.integrity().wal().filter(|_| !self.transport.answers(self.target)) {
-            message.sum = fork::last_sum(log).await;
+        if let Some(log) = self.transport.integrity().wal().filter(|_| !self.transport.is_responsive(self.target)) {
+            message.sum = fork::last_checksum(log).await;
         }
         let request = self.transport.request(self.target, message);
-        let (begun, timing) = (Instant::now(), self.transport.timing());
+        let (started, timing) = (Instant::now(), self.transport.timing());
         let last = self.last_heartbeat.take();
-        let answered = within(option.hard_ttl(), self.known(self.client()?.append_once(request))).await;
+        let result = with_timeout(option.hard_ttl(), self.inspect_rejection(self.client()?.append_once(request))).await;
         // The next heartbeat waits for this response. Don't count that network delay as the leader being late.
-        self.last_heartbeat = Some(begun + begun.elapsed().saturating_sub(timing.heartbeat));
-        self.transport.heard(self.target, answered.as_ref().err());
+        self.last_heartbeat = Some(started + started.elapsed().saturating_sub(timing.heartbeat));
+        self.transport.record_rpc_result(self.target, result.as_ref().err());
         if self.traffic == Traffic::Heartbeat {
-            self.transport.beat(self.target, answered.is_ok().then(|| begun.elapsed()));
+            self.transport.record_heartbeat(self.target, result.is_ok().then(|| started.elapsed()));
             // Log after the RPC, so that slow log output doesn't delay a late heartbeat further.
             if let Some(last) = last {
-                log_if_late(self.target, begun - last, timing.heartbeat, timing.call);
+                log_if_late(self.target, started - last, timing.heartbeat, timing.rpc);
             }
         }
-        let response = answered?;
-        if let (Some(beats), Some(answer)) = (beats, &response.beat) {
-            beats.hear(self.target, answer);
+        let response = result?;
+        if let (Some(heartbeats), Some(report)) = (heartbeats, &response.beat) {
+            heartbeats.on_response(self.target, report);
         }
         wire::append_response(response).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
@@ -296,14 +296,14 @@ impl RaftNetworkV2<C> for Network {
             // openraft backs off between requests, but the stream opens before the first request, so back off here.
             match &mut self.reopen {
                 Some(backoff) => backoff.wait().await,
-                None => self.reopen = Some(REOPEN),
+                None => self.reopen = Some(REOPEN_BACKOFF),
             }
             let (sent, in_flight) = mpsc::channel(APPENDS_IN_FLIGHT_MAX);
             let requests = send_requests(input, sent, self.target, self.transport.clone());
-            let request = self.transport.appends_request(self.target, requests);
+            let request = self.transport.append_stream_request(self.target, requests);
             let mut client = self.client()?;
             // No timeout: the follower sends the response headers immediately, and the keepalive detects a hang.
-            let responses = self.known(client.append(request)).await.map_err(rpc_error)?.into_inner();
+            let responses = self.inspect_rejection(client.append(request)).await.map_err(rpc_error)?.into_inner();
             self.reopen = None;
             Ok(read_results(responses, in_flight, self.target, self.transport.clone()).boxed())
         }
@@ -311,16 +311,16 @@ impl RaftNetworkV2<C> for Network {
     }
 
     async fn vote(&mut self, rpc: VoteRequest<C>, _: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
-        let request = self.transport.candidates_request(self.target, wire::vote_request(rpc));
+        let request = self.transport.vote_request(self.target, wire::vote_request(rpc));
         let mut client = self.client()?;
-        let response = within(self.transport.timing().call, self.known(client.vote(request))).await?;
+        let response = with_timeout(self.transport.timing().rpc, self.inspect_rejection(client.vote(request))).await?;
         wire::vote_response(response).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 
     async fn pre_vote(&mut self, rpc: VoteRequest<C>, _: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
-        let request = self.transport.candidates_request(self.target, wire::vote_request(rpc));
+        let request = self.transport.vote_request(self.target, wire::vote_request(rpc));
         let mut client = self.client()?;
-        let response = within(self.transport.timing().call, self.known(client.pre_vote(request))).await?;
+        let response = with_timeout(self.transport.timing().rpc, self.inspect_rejection(client.pre_vote(request))).await?;
         wire::vote_response(response).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 
@@ -333,17 +333,17 @@ impl RaftNetworkV2<C> for Network {
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
         let client = self.client()?;
         let sending = async {
-            if snapshot.snapshot.place().is_none() {
+            if snapshot.snapshot.location().is_none() {
                 // openraft requests a new checkpoint as soon as this returns.
-                tokio::time::sleep(COPY_PAUSE).await;
+                tokio::time::sleep(CHECKPOINT_RETRY_DELAY).await;
                 return Err(StreamingError::Unreachable(Unreachable::from_string("the store could not be copied")));
             }
-            let transfer = self.transport.transfer(self.target, Direction::Send);
+            let transfer = self.transport.start_snapshot_transfer(self.target, Direction::Send);
             let last = types::position_or_start(snapshot.meta.last_log_id.as_ref());
             let sent = send::send(&self.transport, client, self.target, vote, snapshot).await;
             // openraft never sends these entries again, so the member must notice if it loses them.
             if sent.as_ref().is_ok_and(|response| response.vote == vote) {
-                self.transport.integrity().acknowledged.note(self.target, types::term(vote.leader_id.term), last.index);
+                self.transport.integrity().acknowledged.record(self.target, types::term(vote.leader_id.term), last.index);
             }
             if sent.is_ok() {
                 transfer.succeeded();
@@ -366,7 +366,7 @@ impl RaftNetworkV2<C> for Network {
     ) -> Result<TransferLeaderResponse<C>, RPCError<C>> {
         let expected = *req.from_leader();
         let request = self.transport.request(self.target, wire::transfer_request(&req));
-        match within(self.transport.timing().call, self.client()?.transfer_leader(request)).await {
+        match with_timeout(self.transport.timing().rpc, self.client()?.transfer_leader(request)).await {
             Ok(_) => Ok(Ok(())),
             Err(RPCError::Unreachable(reason)) => Err(RPCError::Unreachable(reason)),
             // The target has refused, because it lags or follows another vote. The caller waits for the outcome in any

@@ -15,14 +15,14 @@ use crate::integrity::acknowledged::Acknowledged;
 use crate::integrity::fork;
 use crate::membership::reconfigure::Change;
 use crate::membership::rejoin::CommittedLost;
-use crate::observer::{Direction, Transfer};
-use crate::request::propose::Decision;
+use crate::observer::{Direction, SnapshotTransfer};
+use crate::request::propose::AppendOutcome;
 use crate::snapshot::receive;
 use crate::types::{self, TypeConfig};
 
 /// Why an RPC from a peer failed.
 #[derive(Debug, thiserror::Error)]
-pub enum Refusal {
+pub enum PeerError {
     #[error("the message is not valid")]
     Invalid(#[from] wire::Error),
     #[error("raft has stopped on this member: {0}")]
@@ -42,23 +42,23 @@ pub enum Refusal {
     Raft(#[from] Error),
 }
 
-fn stopped(error: impl std::fmt::Display) -> Refusal {
-    Refusal::Stopped(error.to_string())
+fn stopped(error: impl std::fmt::Display) -> PeerError {
+    PeerError::Stopped(error.to_string())
 }
 
 impl Core {
     /// Records contact from a current or former leader, and its term.
-    fn note_call(&self, request: &peer::AppendRequest) {
-        *self.heard.lock() = Instant::now();
+    fn record_leader_contact(&self, request: &peer::AppendRequest) {
+        *self.last_leader_contact.lock() = Instant::now();
         if let Some(peer::Vote { term, node_id: Some(leader), .. }) = request.vote {
-            self.integrity.led.note(leader, term);
+            self.integrity.leader_terms.record(leader, term);
         }
     }
 
     /// Decodes a vote or pre-vote request, and records the sender's last log position.
     fn read_vote_request(&self, request: peer::VoteRequest) -> Result<VoteRequest<TypeConfig>, wire::Error> {
         let request = wire::vote_request_from_wire(request)?;
-        self.hear_log(request.vote.leader_id.voted_for, request.last_log_id.as_ref());
+        self.record_last_log(request.vote.leader_id.voted_for, request.last_log_id.as_ref());
         Ok(request)
     }
 }
@@ -68,7 +68,7 @@ impl Handle {
     pub fn append_stream(
         &self,
         requests: impl Stream<Item = peer::AppendRequest> + Send + 'static,
-    ) -> impl Stream<Item = Result<peer::AppendResponse, Refusal>> + Send + 'static {
+    ) -> impl Stream<Item = Result<peer::AppendResponse, PeerError>> + Send + 'static {
         // A rejected append closes the stream. Earlier appends still get their responses.
         let requests = futures::stream::unfold((requests.boxed(), self.clone()), |(mut requests, member)| async move {
             match member.read_append(requests.next().await?).await {
@@ -86,8 +86,8 @@ impl Handle {
     }
 
     /// Decodes an append. Stops this member if its history has forked from the leader's.
-    async fn read_append(&self, request: peer::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Refusal> {
-        self.0.core.note_call(&request);
+    async fn read_append(&self, request: peer::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, PeerError> {
+        self.0.core.record_leader_contact(&request);
         let Core { wal, identity, .. } = &*self.0.core;
         let forked = match fork::second_leader(wal.state().unwrap_or_default(), identity.member_id, &request) {
             Some(term) => Some(term),
@@ -103,36 +103,36 @@ impl Handle {
 
     /// Stops this member if it has lost entries that it acknowledged, or a term that it led. Otherwise it could vote for a leader without
     /// those entries.
-    pub fn check_acknowledged(&self, said: Acknowledged) -> Result<(), Refusal> {
+    pub fn check_acknowledged(&self, acknowledged: Acknowledged) -> Result<(), PeerError> {
         let Core { wal, store, .. } = &*self.0.core;
         let term = wal.state().map_or(0, |state| state.term);
         // While a snapshot is being installed, the store is ahead of the WAL.
-        let Some(loss) = said.loss(term, wal.last().index.max(store.applied().index)) else { return Ok(()) };
+        let Some(loss) = acknowledged.describe_loss(term, wal.last().index.max(store.applied().index)) else { return Ok(()) };
         let reason = format!("{loss}: the directory was replaced by an older one, or the disk has lost writes");
         self.declare_fatal(FatalReason { reason, remedy: Remedy::Replacement });
-        Err(Refusal::DataLost(loss))
+        Err(PeerError::DataLost(loss))
     }
 
     /// Serves a single append. Responds to a heartbeat as soon as Raft has accepted its sender as leader.
     ///
     /// openraft responds only once all earlier entries are durable, but a heartbeat only confirms leadership. Waiting
     /// for a slow disk would cost the leader its quorum.
-    pub async fn append_once(&self, request: peer::AppendRequest) -> Result<peer::AppendResponse, Refusal> {
+    pub async fn append_once(&self, request: peer::AppendRequest) -> Result<peer::AppendResponse, PeerError> {
         let beat = request.beat;
         let request = self.read_append(request).await?;
         let (leader, is_heartbeat) = (request.vote, request.entries.is_empty());
-        let answered = self.0.core.raft.append_entries(request);
+        let appended = self.0.core.raft.append_entries(request);
         // Raft handles this query after the append, because the biased `select!` below polls the append first.
         let follows = async {
-            let (answer, follows) = oneshot::channel();
-            let look = move |state: &openraft::RaftState<TypeConfig>| {
+            let (sender, follows) = oneshot::channel();
+            let read_state = move |state: &openraft::RaftState<TypeConfig>| {
                 // The receiver is gone if the append has already completed.
-                let _ = answer.send(*state.vote_ref() == leader);
+                let _ = sender.send(*state.vote_ref() == leader);
             };
-            self.0.core.raft.external_request(look).await.map_err(stopped)?;
+            self.0.core.raft.external_request(read_state).await.map_err(stopped)?;
             follows.await.map_err(stopped)
         };
-        tokio::pin!(answered, follows);
+        tokio::pin!(appended, follows);
         let response = tokio::select! {
             biased;
             response = &mut answered => response.map_err(stopped)?,
@@ -146,14 +146,14 @@ impl Handle {
         if beat.is_some_and(|beat| beat.lacks_committed) {
             self.declare_committed_lost();
         }
-        let beat = beat.map(|beat| self.0.health.beats.answer(&beat));
+        let beat = beat.map(|beat| self.0.health.heartbeats.on_request(&beat));
         Ok(peer::AppendResponse { beat, ..wire::append_response_to_wire(response) })
     }
 
     /// Stops this member and keeps its data. It may be the only complete copy, so data from other members must not replace it.
     fn declare_committed_lost(&self) {
         let reason = CommittedLost(self.0.core.store.applied().index).to_string();
-        self.declare_fatal(FatalReason { reason, remedy: Remedy::Decision });
+        self.declare_fatal(FatalReason { reason, remedy: Remedy::Manual });
     }
 
     /// Rejects RPCs from removed members.
@@ -161,9 +161,9 @@ impl Handle {
     /// Unknown callers are normally accepted: this member may be the last to learn of a new one, and its vote may be
     /// needed. After `--force-new-cluster`, however, they may belong to the old cluster, so they are rejected while
     /// this member is leader and thus knows the full membership.
-    pub fn check_member(&self, id: u64) -> Result<(), Refusal> {
+    pub fn check_member(&self, id: u64) -> Result<(), PeerError> {
         if self.0.core.store.is_removed_member(id) {
-            return Err(Refusal::Removed);
+            return Err(PeerError::Removed);
         }
         if !self.0.core.was_forced {
             return Ok(());
@@ -173,29 +173,29 @@ impl Handle {
         let status = self.0.core.status.borrow();
         let is_alone = matches!(&status.members[..], [only] if only.id == own_id);
         let is_unknown = status.members.iter().all(|member| member.id != id);
-        if is_unknown && (status.leader == own_id || is_alone) { Err(Refusal::Unknown) } else { Ok(()) }
+        if is_unknown && (status.leader == own_id || is_alone) { Err(PeerError::Unknown) } else { Ok(()) }
     }
 
     /// Rejects a candidate for `term` that was already leader in that term or a later one, and so has lost data.
-    pub fn check_term(&self, id: u64, term: u64) -> Result<(), Refusal> {
-        let forgotten = self.0.core.integrity.led.forgotten_by(id, term);
-        forgotten.map_or(Ok(()), |forgotten| Err(Refusal::TermForgotten(forgotten)))
+    pub fn check_term(&self, id: u64, term: u64) -> Result<(), PeerError> {
+        let forgotten = self.0.core.integrity.leader_terms.forgotten_by(id, term);
+        forgotten.map_or(Ok(()), |forgotten| Err(PeerError::TermForgotten(forgotten)))
     }
 
-    pub async fn vote(&self, request: peer::VoteRequest) -> Result<peer::VoteResponse, Refusal> {
+    pub async fn vote(&self, request: peer::VoteRequest) -> Result<peer::VoteResponse, PeerError> {
         let request = self.0.core.read_vote_request(request)?;
-        self.0.core.wait_for_other_logs(types::position_or_start(request.last_log_id.as_ref())).await;
+        self.0.core.wait_for_vote_gate(types::position_or_start(request.last_log_id.as_ref())).await;
         let response = self.0.core.raft.vote(request).await.map_err(stopped)?;
         Ok(wire::vote_response_to_wire(response))
     }
 
-    pub async fn pre_vote(&self, request: peer::VoteRequest) -> Result<peer::VoteResponse, Refusal> {
+    pub async fn pre_vote(&self, request: peer::VoteRequest) -> Result<peer::VoteResponse, PeerError> {
         let request = self.0.core.read_vote_request(request)?;
         let response = self.0.core.raft.pre_vote(request).await.map_err(stopped)?;
         Ok(wire::vote_response_to_wire(response))
     }
 
-    pub async fn take_leadership(&self, request: peer::TransferLeaderRequest) -> Result<(), Refusal> {
+    pub async fn handle_transfer_leader(&self, request: peer::TransferLeaderRequest) -> Result<(), PeerError> {
         let request = wire::transfer_request_from_wire(request)?;
         match self.0.core.raft.handle_transfer_leader(request).await.map_err(stopped)? {
             Ok(()) => Ok(()),
@@ -204,29 +204,29 @@ impl Handle {
     }
 
     /// Serves a peer's membership change request. `nonce` identifies the requesting process.
-    pub async fn change_member_for_peer(&self, message: peer::MemberChange, nonce: Option<u64>) -> Result<(), Refusal> {
+    pub async fn change_member_for_peer(&self, message: peer::MemberChange, nonce: Option<u64>) -> Result<(), PeerError> {
         let mut change = wire::member_change_from_wire(message)?;
         if let Change::Replace(replacement) = &mut change {
             replacement.requester = nonce;
         }
-        Ok(self.change_members_here(change).await?)
+        Ok(self.change_members_as_leader(change).await?)
     }
 
     /// Starts recording metrics for an incoming snapshot.
-    pub fn receiving_from(&self, member_id: u64) -> Transfer {
-        self.0.core.transport.transfer(member_id, Direction::Receive)
+    pub fn receiving_from(&self, member_id: u64) -> SnapshotTransfer {
+        self.0.core.transport.start_snapshot_transfer(member_id, Direction::Receive)
     }
 
     /// Reads a snapshot's header. `dir` is the parent of the staging directories.
-    pub async fn begin_snapshot<S>(&self, pieces: S, dir: &Path) -> Result<receive::Incoming<S>, Refusal>
+    pub async fn accept_snapshot<S>(&self, chunks: S, dir: &Path) -> Result<receive::Incoming<S>, PeerError>
     where
         S: Stream<Item = Result<peer::SnapshotChunk, tonic::Status>> + Unpin,
     {
-        Ok(receive::begin(pieces, self.0.core.store.disk(), dir).await?)
+        Ok(receive::start(chunks, self.0.core.store.disk(), dir).await?)
     }
 
     /// Receives the rest of a snapshot and installs it.
-    pub async fn install_snapshot<S>(&self, incoming: receive::Incoming<S>) -> Result<peer::SnapshotResponse, Refusal>
+    pub async fn install_snapshot<S>(&self, incoming: receive::Incoming<S>) -> Result<peer::SnapshotResponse, PeerError>
     where
         S: Stream<Item = Result<peer::SnapshotChunk, tonic::Status>> + Unpin,
     {
@@ -243,23 +243,23 @@ impl Handle {
     }
 
     /// Appends requests that another member has received from its clients.
-    pub async fn propose_for_peer(&self, request: peer::ProposeRequest) -> Result<peer::ProposeResponse, Refusal> {
+    pub async fn propose_for_peer(&self, request: peer::ProposeRequest) -> Result<peer::ProposeResponse, PeerError> {
         let decided =
             futures::future::join_all(request.requests.into_iter().map(|data| self.0.proposals.append(data))).await;
         let outcomes = decided
             .into_iter()
             .map(|decision| {
                 Ok(match decision? {
-                    Decision::Applied(_) => peer::ProposeOutcome::Applied,
-                    Decision::NotLeader => peer::ProposeOutcome::NotLeader,
-                    Decision::Unknown => peer::ProposeOutcome::Unknown,
+                    AppendOutcome::Applied(_) => peer::ProposeOutcome::Applied,
+                    AppendOutcome::NotLeader => peer::ProposeOutcome::NotLeader,
+                    AppendOutcome::Unknown => peer::ProposeOutcome::Unknown,
                 } as i32)
             })
             .collect::<Result<Vec<_>, Error>>()?;
         Ok(peer::ProposeResponse { outcomes })
     }
 
-    pub async fn read_index_for_peer(&self) -> Result<peer::ReadIndexResponse, Refusal> {
+    pub async fn read_index_for_peer(&self) -> Result<peer::ReadIndexResponse, PeerError> {
         Ok(peer::ReadIndexResponse { index: self.0.core.read_index().await? })
     }
 }
@@ -296,57 +296,57 @@ mod tests {
     use tonic::Streaming;
     use tonic_prost::ProstDecoder;
 
-    use super::Refusal;
-    use crate::integrity::beats::Beats;
+    use super::PeerError;
+    use crate::integrity::heartbeat_state::HeartbeatState;
     use crate::integrity::state::Integrity;
-    use crate::membership::reconfigure::{Change, Rules};
-    use crate::observer::Unobserved;
+    use crate::membership::reconfigure::{Change, ReconfigOptions};
+    use crate::observer::NoopObserver;
     use crate::request::forward::Forwarder;
-    use crate::snapshot::checkpoint::{Folder, Snapshot, SnapshotMeta};
+    use crate::snapshot::checkpoint::{SnapshotDir, Snapshot, SnapshotMeta};
     use crate::storage::log_store::LogStore;
     use crate::storage::state_machine::StateMachine;
     use crate::timing::Timing;
     use crate::transport::network::read_results;
-    use crate::transport::{Transport, inquiry, wire};
+    use crate::transport::{Transport, probe, wire};
     use crate::{Error, Handle, Identity, Member, Options, Status, membership_entry, start, types};
 
-    const LIMIT: Duration = Duration::from_secs(30);
-    const OWN: u64 = 1;
-    const ANOTHER: u64 = 2;
+    const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+    const OWN_ID: u64 = 1;
+    const PEER_ID: u64 = 2;
 
-    struct Place {
-        folder: TempDir,
+    struct Fixture {
+        dir: TempDir,
         /// Stands in for all peers. Accepts connections but never responds.
-        silent: TcpListener,
+        hung_peer: TcpListener,
     }
 
-    impl Place {
-        fn new() -> Place {
-            Place { folder: tempfile::tempdir().unwrap(), silent: TcpListener::bind("127.0.0.1:0").unwrap() }
+    impl Fixture {
+        fn new() -> Fixture {
+            Fixture { dir: tempfile::tempdir().unwrap(), hung_peer: TcpListener::bind("127.0.0.1:0").unwrap() }
         }
 
-        fn others_url(&self) -> String {
-            format!("http://{}", self.silent.local_addr().unwrap())
+        fn peer_url(&self) -> String {
+            format!("http://{}", self.hung_peer.local_addr().unwrap())
         }
 
         /// Returns an address that was free a moment ago.
         fn refusing_url() -> String {
-            Self::new().others_url()
+            Self::new().peer_url()
         }
 
         /// Creates a WAL with the initial membership.
-        fn create_log(&self, voters: &[u64]) -> Wal {
-            let voters = voters.iter().map(|id| (*id, vec![self.others_url()], false)).collect();
+        fn create_wal(&self, voters: &[u64]) -> Wal {
+            let voters = voters.iter().map(|id| (*id, vec![self.peer_url()], false)).collect();
             let data = membership_entry(voters).unwrap();
             let first = Entry { kind: EntryKind::ConfChangeV2, position: Position::new(1, 1), data };
-            let metadata = wal::Metadata { node_id: OWN, cluster_id: 1 };
-            Wal::create_with(&self.folder.path().join("wal"), metadata, &[first], wal::Options::default()).unwrap()
+            let metadata = wal::Metadata { node_id: OWN_ID, cluster_id: 1 };
+            Wal::create_with(&self.dir.path().join("wal"), metadata, &[first], wal::Options::default()).unwrap()
         }
 
         async fn start(&self, wal: Wal) -> Handle {
-            let (store, writer) = Store::open(&self.folder.path().join("store"), store::Options::default()).unwrap();
+            let (store, writer) = Store::open(&self.dir.path().join("store"), store::Options::default()).unwrap();
             let options = Options {
-                identity: Identity { cluster_id: 1, member_id: OWN },
+                identity: Identity { cluster_id: 1, member_id: OWN_ID },
                 heartbeat: Duration::from_millis(100),
                 election: Duration::from_secs(1),
                 pre_vote: true,
@@ -354,11 +354,11 @@ mod tests {
                 catchup_entries: 5000,
                 purge_batch: 1024,
                 max_request_bytes: 1 << 20,
-                snapshot_dir: self.folder.path().to_owned(),
-                first_urls: Vec::new(),
+                snapshot_dir: self.dir.path().to_owned(),
+                seed_urls: Vec::new(),
                 dial: Dialer::default(),
-                observer: Arc::new(Unobserved),
-                rules: Rules { strict: true, max_learners: 1 },
+                observer: Arc::new(NoopObserver),
+                rules: ReconfigOptions { strict: true, max_learners: 1 },
                 was_forced: false,
             };
             start(options, wal, store, writer).await.unwrap()
@@ -366,21 +366,21 @@ mod tests {
     }
 
     /// Creates a transport with the given RPC timeout.
-    fn transport(call: Duration) -> Transport {
-        let timing = Timing { call, ..Timing::new(LIMIT, LIMIT) };
-        Transport::new(Identity { cluster_id: 1, member_id: OWN }, timing, Dialer::default(), Arc::new(Unobserved))
+    fn transport(rpc: Duration) -> Transport {
+        let timing = Timing { rpc, ..Timing::new(TEST_TIMEOUT, TEST_TIMEOUT) };
+        Transport::new(Identity { cluster_id: 1, member_id: OWN_ID }, timing, Dialer::default(), Arc::new(NoopObserver))
     }
 
     #[tokio::test]
     async fn follower_with_hung_disk_responds_to_heartbeats() {
-        let place = Place::new();
-        let leader = peer::Vote { term: 5, node_id: Some(ANOTHER), committed: true };
-        let wal = place.create_log(&[OWN, ANOTHER, 3]);
+        let fixture = Fixture::new();
+        let leader = peer::Vote { term: 5, node_id: Some(PEER_ID), committed: true };
+        let wal = fixture.create_wal(&[OWN_ID, PEER_ID, 3]);
         LogStore::new(wal.clone()).save_vote(&wire::vote_from_wire(Some(leader)).unwrap()).await.unwrap();
         wal.close().await.unwrap();
         // The WAL writer is never run, which simulates a hung disk.
-        let (wal, _, _writer) = Wal::open_by_hand(&place.folder.path().join("wal"), wal::Options::default()).unwrap();
-        let member = place.start(wal).await;
+        let (wal, _, _writer) = Wal::open_by_hand(&fixture.dir.path().join("wal"), wal::Options::default()).unwrap();
+        let member = fixture.start(wal).await;
 
         let first = peer::LogId { term: 1, index: 1 };
         let blank = peer::LogEntry { term: 5, index: 2, payload: Some(peer::log_entry::Payload::Blank(true)) };
@@ -390,22 +390,22 @@ mod tests {
         tokio::pin!(appended);
         for _ in 0..3 {
             let heartbeat = peer::AppendRequest { vote: Some(leader), ..Default::default() };
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
-                answer = &mut appended => panic!("the entry is not on disk: {answer:?}"),
-                answer = tokio::time::timeout(LIMIT, member.append_once(heartbeat)) => answer.unwrap().unwrap(),
+                response = &mut appended => panic!("the entry is not on disk: {response:?}"),
+                response = tokio::time::timeout(TEST_TIMEOUT, member.append_once(heartbeat)) => response.unwrap().unwrap(),
             };
-            assert!(matches!(answer.result, Some(AppendResult::Accepted(_))), "{answer:?}");
+            assert!(matches!(response.result, Some(AppendResult::Accepted(_))), "{response:?}");
         }
     }
 
     #[tokio::test]
     async fn member_list_shows_change_only_after_commit() {
-        let place = Place::new();
-        let member = place.start(place.create_log(&[OWN, ANOTHER, 3])).await;
-        let vote = Some(peer::Vote { term: 5, node_id: Some(ANOTHER), committed: true });
+        let fixture = Fixture::new();
+        let member = fixture.start(fixture.create_wal(&[OWN_ID, PEER_ID, 3])).await;
+        let vote = Some(peer::Vote { term: 5, node_id: Some(PEER_ID), committed: true });
         let (first, second) = (Some(peer::LogId { term: 1, index: 1 }), Some(peer::LogId { term: 5, index: 2 }));
-        let without_third = membership_entry([OWN, ANOTHER].map(|id| (id, vec![place.others_url()], false)).into());
+        let without_third = membership_entry([OWN_ID, PEER_ID].map(|id| (id, vec![fixture.peer_url()], false)).into());
         let payload = Some(peer::log_entry::Payload::Membership(without_third.unwrap()));
         let entries = vec![peer::LogEntry { term: 5, index: 2, payload }];
         let applied =
@@ -414,13 +414,13 @@ mod tests {
         let append = peer::AppendRequest { vote, prev: first, entries, committed: first, ..Default::default() };
         member.append_once(append).await.unwrap();
         applied(1).await;
-        member.changes().wait_for(|status| status.members.len() == 2).await.unwrap();
-        assert_eq!(member.agreed_members().len(), 3);
+        member.watch_status().wait_for(|status| status.members.len() == 2).await.unwrap();
+        assert_eq!(member.applied_members().len(), 3);
 
         let commit = peer::AppendRequest { vote, prev: second, committed: second, ..Default::default() };
         member.append_once(commit).await.unwrap();
         applied(2).await;
-        assert_eq!(member.agreed_members().len(), 2);
+        assert_eq!(member.applied_members().len(), 2);
         member.shutdown().await;
     }
 
@@ -428,9 +428,9 @@ mod tests {
     #[tokio::test]
     async fn membership_change_succeeds_right_after_election() {
         for _ in 0..3 {
-            let place = Place::new();
-            let member = place.start(place.create_log(&[OWN])).await;
-            member.changes().wait_for(|status| status.leader == OWN).await.unwrap();
+            let fixture = Fixture::new();
+            let member = fixture.start(fixture.create_wal(&[OWN_ID])).await;
+            member.watch_status().wait_for(|status| status.leader == OWN_ID).await.unwrap();
             let change = Change::Add { id: 9, peer_urls: vec!["http://127.0.0.1:1".to_owned()], learner: true };
             member.change_members(change).await.unwrap();
             member.shutdown().await;
@@ -439,85 +439,85 @@ mod tests {
 
     #[tokio::test]
     async fn removed_peer_is_rejected_but_unknown_peer_is_accepted() {
-        const NEW: u64 = 9;
-        const UNHEARD_OF: u64 = 10;
-        let place = Place::new();
-        let member = place.start(place.create_log(&[OWN])).await;
+        const NEW_ID: u64 = 9;
+        const UNKNOWN_ID: u64 = 10;
+        let fixture = Fixture::new();
+        let member = fixture.start(fixture.create_wal(&[OWN_ID])).await;
         member
-            .change_members(Change::Add { id: NEW, peer_urls: vec!["http://127.0.0.1:1".to_owned()], learner: true })
+            .change_members(Change::Add { id: NEW_ID, peer_urls: vec!["http://127.0.0.1:1".to_owned()], learner: true })
             .await
             .unwrap();
-        member.check_member(NEW).unwrap();
-        member.change_members(Change::Remove(NEW)).await.unwrap();
-        assert!(matches!(member.check_member(NEW), Err(Refusal::Removed)));
-        member.check_member(UNHEARD_OF).unwrap();
+        member.check_member(NEW_ID).unwrap();
+        member.change_members(Change::Remove(NEW_ID)).await.unwrap();
+        assert!(matches!(member.check_member(NEW_ID), Err(PeerError::Removed)));
+        member.check_member(UNKNOWN_ID).unwrap();
         member.shutdown().await;
     }
 
     /// The candidate's data directory may have been rolled back to an older copy.
     #[tokio::test]
     async fn starting_member_delays_vote_for_candidate_with_older_log() {
-        let (place, begun) = (Place::new(), Instant::now());
-        let member = place.start(place.create_log(&[OWN, ANOTHER, 3])).await;
+        let (fixture, started) = (Fixture::new(), Instant::now());
+        let member = fixture.start(fixture.create_wal(&[OWN_ID, PEER_ID, 3])).await;
         let request = |id, last| peer::VoteRequest {
             vote: Some(peer::Vote { term: 5, node_id: Some(id), committed: false }),
             last_log_id: Some(peer::LogId { term: 1, index: last }),
             leadership_transfer: false,
         };
         assert!(member.pre_vote(request(3, 9)).await.unwrap().granted);
-        let answer = tokio::time::timeout(LIMIT, member.vote(request(ANOTHER, 1))).await.unwrap().unwrap();
-        assert!(answer.granted, "the other voter has had enough time");
-        let waited = begun.elapsed();
+        let response = tokio::time::timeout(TEST_TIMEOUT, member.vote(request(PEER_ID, 1))).await.unwrap().unwrap();
+        assert!(response.granted, "the other voter has had enough time");
+        let waited = started.elapsed();
         assert!(waited >= Duration::from_secs(2), "it has voted after {waited:?}");
         member.shutdown().await;
     }
 
     #[tokio::test]
     async fn leadership_transfer_to_unpromoted_voter_is_rejected() {
-        const NEW: u64 = 9;
-        let place = Place::new();
-        let member = place.start(place.create_log(&[OWN])).await;
+        const NEW_ID: u64 = 9;
+        let fixture = Fixture::new();
+        let member = fixture.start(fixture.create_wal(&[OWN_ID])).await;
         // The strict reconfig check requires started voters, and a member counts as started once it has published its
         // name.
         let named = membershippb::Attributes { name: "own".to_owned(), ..Default::default() };
-        let named = membershippb::ClusterMemberAttrSetRequest { member_id: OWN, member_attributes: Some(named) };
+        let named = membershippb::ClusterMemberAttrSetRequest { member_id: OWN_ID, member_attributes: Some(named) };
         let named = pb::InternalRaftRequest { cluster_member_attr_set: Some(named), ..Default::default() };
         member.propose(named.clone()).await.unwrap();
-        let peer_urls = vec![Place::refusing_url()];
-        member.change_members(Change::Add { id: NEW, peer_urls, learner: false }).await.unwrap();
-        let mut changes = member.changes();
+        let peer_urls = vec![Fixture::refusing_url()];
+        member.change_members(Change::Add { id: NEW_ID, peer_urls, learner: false }).await.unwrap();
+        let mut changes = member.watch_status();
         changes.wait_for(|status| status.members.len() == 2).await.unwrap();
 
-        let moved = member.move_leader(NEW, LIMIT).await;
-        assert!(matches!(moved, Err(Error::BadTransferee(NEW))), "{moved:?}");
+        let moved = member.move_leader(NEW_ID, TEST_TIMEOUT).await;
+        assert!(matches!(moved, Err(Error::BadTransferee(NEW_ID))), "{moved:?}");
         member.propose(named).await.unwrap();
         member.shutdown().await;
     }
 
     #[tokio::test]
     async fn proposal_forwarded_to_hung_leader_times_out_after_leader_change() {
-        let place = Place::new();
+        let fixture = Fixture::new();
         let transport = transport(Duration::from_millis(1));
-        let hanging = Member { id: ANOTHER, peer_urls: vec![place.others_url()], is_learner: false };
-        let status = watch::Sender::new(Status { leader: ANOTHER, members: vec![hanging], ..Status::default() });
-        transport.follow(status.subscribe());
-        while transport.urls(ANOTHER).is_empty() {
+        let hanging = Member { id: PEER_ID, peer_urls: vec![fixture.peer_url()], is_learner: false };
+        let status = watch::Sender::new(Status { leader: PEER_ID, members: vec![hanging], ..Status::default() });
+        transport.track_membership(status.subscribe());
+        while transport.urls(PEER_ID).is_empty() {
             tokio::task::yield_now().await;
         }
         let forwarder = Forwarder::start(transport, status.subscribe());
-        let sent = forwarder.send(ANOTHER, Bytes::new());
+        let sent = forwarder.send(PEER_ID, Bytes::new());
         tokio::pin!(sent);
-        let silent = place.silent.try_clone().unwrap();
-        let called = tokio::task::spawn_blocking(move || silent.accept().unwrap());
+        let hung_peer = fixture.hung_peer.try_clone().unwrap();
+        let called = tokio::task::spawn_blocking(move || hung_peer.accept().unwrap());
         let _connection = tokio::select! {
             outcome = &mut sent => panic!("the leader hangs: {outcome:?}"),
             connection = called => connection.unwrap(),
         };
 
         status.send_modify(|status| status.leader = 3);
-        assert_eq!(tokio::time::timeout(LIMIT, sent).await.unwrap(), None, "it may have the request");
+        assert_eq!(tokio::time::timeout(TEST_TIMEOUT, sent).await.unwrap(), None, "it may have the request");
         assert_eq!(
-            forwarder.send(ANOTHER, Bytes::new()).await,
+            forwarder.send(PEER_ID, Bytes::new()).await,
             Some(ProposeOutcome::NotLeader),
             "it never got this one"
         );
@@ -525,21 +525,21 @@ mod tests {
 
     #[tokio::test]
     async fn probe_reports_unreachable_peers() {
-        let transport = transport(LIMIT);
-        let member = |id| Member { id, peer_urls: vec![Place::refusing_url()], is_learner: false };
-        let status = watch::Sender::new(Status { members: vec![member(OWN), member(ANOTHER)], ..Status::default() });
-        transport.follow(status.subscribe());
-        while transport.urls(ANOTHER).is_empty() {
+        let transport = transport(TEST_TIMEOUT);
+        let member = |id| Member { id, peer_urls: vec![Fixture::refusing_url()], is_learner: false };
+        let status = watch::Sender::new(Status { members: vec![member(OWN_ID), member(PEER_ID)], ..Status::default() });
+        transport.track_membership(status.subscribe());
+        while transport.urls(PEER_ID).is_empty() {
             tokio::task::yield_now().await;
         }
-        assert_eq!(inquiry::ask_members(&transport).await, [ANOTHER]);
+        assert_eq!(probe::probe_members(&transport).await, [PEER_ID]);
     }
 
     #[tokio::test]
     async fn read_without_quorum_is_logged_like_etcd() {
-        let place = Place::new();
+        let fixture = Fixture::new();
         let capture = Capture::begin();
-        let member = place.start(place.create_log(&[OWN, ANOTHER])).await;
+        let member = fixture.start(fixture.create_wal(&[OWN_ID, PEER_ID])).await;
         let read = tokio::time::timeout(Duration::from_millis(700), member.read_barrier()).await;
         assert!(read.is_err(), "there is no leader");
         for text in [
@@ -551,17 +551,17 @@ mod tests {
                     tokio::time::sleep(Duration::from_millis(10)).await;
                 }
             };
-            tokio::time::timeout(LIMIT, logged).await.unwrap();
+            tokio::time::timeout(TEST_TIMEOUT, logged).await.unwrap();
         }
         member.shutdown().await;
     }
 
     #[test]
     fn peer_active_and_inactive_are_logged_like_etcd() {
-        let transport = transport(LIMIT);
+        let transport = transport(TEST_TIMEOUT);
         let lines = capture::lines(|| {
-            transport.heard(ANOTHER, None);
-            transport.heard(ANOTHER, Some(&RPCError::Unreachable(Unreachable::from_string("refused"))));
+            transport.record_rpc_result(PEER_ID, None);
+            transport.record_rpc_result(PEER_ID, Some(&RPCError::Unreachable(Unreachable::from_string("refused"))));
         });
         assert_eq!(lines[0], r#"{"level":"info","msg":"peer became active","peer-id":"2"}"#);
         let inactive =
@@ -572,13 +572,13 @@ mod tests {
     /// Slow log output must not block heartbeats to other peers.
     #[test]
     fn peer_activity_lock_is_not_held_while_logging() {
-        let transport = transport(LIMIT);
+        let transport = transport(TEST_TIMEOUT);
         let other = transport.clone();
         let lines = capture::during_lines(
-            move || _ = other.answers(ANOTHER),
+            move || _ = other.is_responsive(PEER_ID),
             || {
-                transport.heard(ANOTHER, None);
-                transport.heard(ANOTHER, Some(&RPCError::Unreachable(Unreachable::from_string("refused"))));
+                transport.record_rpc_result(PEER_ID, None);
+                transport.record_rpc_result(PEER_ID, Some(&RPCError::Unreachable(Unreachable::from_string("refused"))));
             },
         );
         assert_eq!(lines, 2);
@@ -586,7 +586,7 @@ mod tests {
 
     #[test]
     fn only_ongoing_or_successful_snapshot_send_blocks_log_purge() {
-        let transport = transport(LIMIT);
+        let transport = transport(TEST_TIMEOUT);
         let sending = transport.sending_snapshot();
         assert!(transport.needs_entries_after_snapshot());
         drop(sending);
@@ -597,45 +597,45 @@ mod tests {
 
     #[tokio::test]
     async fn snapshot_retry_waits_until_follower_responds() {
-        let folder = tempfile::tempdir().unwrap();
-        let copy = folder.path().join("copy");
+        let dir = tempfile::tempdir().unwrap();
+        let copy = dir.path().join("copy");
         std::fs::create_dir(&copy).unwrap();
-        let snapshot = Folder::owned(Arc::new(RealDisk::default()), copy, 0);
+        let snapshot = SnapshotDir::owned(Arc::new(RealDisk::default()), copy, 0);
         let snapshot = Snapshot { meta: SnapshotMeta::default(), snapshot };
-        let mut transport = transport(LIMIT);
-        let away = types::Peer { peer_urls: vec![Place::refusing_url()], wants_vote: false };
-        let mut network = transport.new_snapshot_client(ANOTHER, &away).await;
-        let leader = types::vote(2, OWN, true).unwrap();
+        let mut transport = transport(TEST_TIMEOUT);
+        let offline = types::Peer { peer_urls: vec![Fixture::refusing_url()], wants_vote: false };
+        let mut network = transport.new_snapshot_client(PEER_ID, &offline).await;
+        let leader = types::vote(2, OWN_ID, true).unwrap();
         let capture = Capture::begin();
 
         // openraft creates a new checkpoint as soon as this returns.
-        let sending = network.full_snapshot(leader, snapshot, std::future::pending(), RPCOption::new(LIMIT));
+        let sending = network.full_snapshot(leader, snapshot, std::future::pending(), RPCOption::new(TEST_TIMEOUT));
         tokio::pin!(sending);
         let sent = tokio::time::timeout(Duration::from_millis(300), &mut sending).await;
         assert!(sent.is_err(), "it has not waited for the member: {sent:?}");
         let line = r#"{"level":"info","msg":"sending merged snapshot","from":"1","to":"2","bytes":0,"size":"0 B"}"#;
         assert!(capture.lines().iter().any(|logged| logged == line), "{:?}", capture.lines());
-        transport.heard(ANOTHER, None);
-        assert!(tokio::time::timeout(LIMIT, sending).await.unwrap().is_err());
+        transport.record_rpc_result(PEER_ID, None);
+        assert!(tokio::time::timeout(TEST_TIMEOUT, sending).await.unwrap().is_err());
     }
 
     #[tokio::test]
     async fn failed_checkpoint_is_retried_after_delay() {
-        let folder = tempfile::tempdir().unwrap();
-        let no_folder = folder.path().join("file");
-        std::fs::write(&no_folder, "").unwrap();
-        let (store, writer) = Store::open(&folder.path().join("store"), store::Options::default()).unwrap();
-        let mut machine = StateMachine::new(store, writer, Arc::default(), no_folder).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let not_a_dir = dir.path().join("file");
+        std::fs::write(&not_a_dir, "").unwrap();
+        let (store, writer) = Store::open(&dir.path().join("store"), store::Options::default()).unwrap();
+        let mut machine = StateMachine::new(store, writer, Arc::default(), not_a_dir).unwrap();
         machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
         // An error here would be fatal to openraft.
         let snapshot = machine.get_current_snapshot().await.unwrap().unwrap();
 
-        let mut transport = transport(LIMIT);
-        transport.heard(ANOTHER, None);
-        let other = types::Peer { peer_urls: vec![Place::refusing_url()], wants_vote: false };
-        let mut network = transport.new_snapshot_client(ANOTHER, &other).await;
-        let leader = types::vote(2, OWN, true).unwrap();
-        let sending = network.full_snapshot(leader, snapshot, std::future::pending(), RPCOption::new(LIMIT));
+        let mut transport = transport(TEST_TIMEOUT);
+        transport.record_rpc_result(PEER_ID, None);
+        let other = types::Peer { peer_urls: vec![Fixture::refusing_url()], wants_vote: false };
+        let mut network = transport.new_snapshot_client(PEER_ID, &other).await;
+        let leader = types::vote(2, OWN_ID, true).unwrap();
+        let sending = network.full_snapshot(leader, snapshot, std::future::pending(), RPCOption::new(TEST_TIMEOUT));
         let sent = tokio::time::timeout(Duration::from_millis(300), sending).await;
         assert!(sent.is_err(), "the next copy is made at once: {sent:?}");
     }
@@ -643,20 +643,20 @@ mod tests {
     #[tokio::test]
     async fn leader_with_full_disk_aborts_stalled_append_stream() {
         let (store, _writer) = Store::open_on(Arc::new(Memory::default()), store::Options::default()).unwrap();
-        let beats = Arc::new(Beats::new(OWN, store, || 1));
-        let place = Place::new();
-        let integrity = Integrity::new(OWN, place.create_log(&[OWN]), beats.clone());
+        let heartbeats = Arc::new(HeartbeatState::new(OWN_ID, store, || 1));
+        let fixture = Fixture::new();
+        let integrity = Integrity::new(OWN_ID, fixture.create_wal(&[OWN_ID]), heartbeats.clone());
         let transport = transport(Duration::from_millis(1)).with_integrity(Arc::new(integrity));
-        let silence = StreamBody::new(futures::stream::pending::<Result<Frame<Bytes>, Infallible>>());
-        let answers = Streaming::new_response(ProstDecoder::default(), silence, StatusCode::OK, None, None);
+        let stalled_body = StreamBody::new(futures::stream::pending::<Result<Frame<Bytes>, Infallible>>());
+        let responses = Streaming::new_response(ProstDecoder::default(), stalled_body, StatusCode::OK, None, None);
         let (sent, in_flight) = mpsc::channel(1);
-        let results = read_results(answers, in_flight, ANOTHER, transport);
+        let results = read_results(responses, in_flight, PEER_ID, transport);
         tokio::pin!(results);
         sent.send((4, None, None)).await.unwrap();
-        let given_up = tokio::time::timeout(Duration::from_millis(100), results.next()).await;
-        assert!(given_up.is_err(), "there is space for the log");
-        beats.note_full(true);
-        assert!(matches!(tokio::time::timeout(LIMIT, results.next()).await.unwrap(), Some(Err(_))));
+        let aborted = tokio::time::timeout(Duration::from_millis(100), results.next()).await;
+        assert!(aborted.is_err(), "there is space for the log");
+        heartbeats.set_disk_full(true);
+        assert!(matches!(tokio::time::timeout(TEST_TIMEOUT, results.next()).await.unwrap(), Some(Err(_))));
         assert!(results.next().await.is_none() && sent.is_closed());
     }
 }

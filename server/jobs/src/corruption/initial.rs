@@ -92,7 +92,7 @@ pub(super) async fn act_on(members: &Members, comparison: &Comparison) {
         ),
         Verdict::NoMajority => (
             "no more than half of the members agree, so find out whose data is right, and replace the other members",
-            Remedy::Decision,
+            Remedy::Manual,
         ),
     };
     let reason = format!(

@@ -147,7 +147,7 @@ impl Members {
     }
 
     async fn ask(&self, members: &[u64], request: HashKvRequest) -> Vec<(u64, Result<HashKvResponse, Status>)> {
-        join_all(members.iter().map(async |member| (*member, self.raft.hash_kv_of(*member, request).await))).await
+        join_all(members.iter().map(async |member| (*member, self.raft.peer_hash_kv(*member, request).await))).await
     }
 
     /// Interprets the responses. Reads the committed revision only after all members have responded, so that an intact member can't be ahead

@@ -14,7 +14,7 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_s
 
 /// Runs for the member's lifetime. If its history differs from the majority's, the member exits and is replaced.
 pub async fn compare_where_sums_differ(members: Members) {
-    let mut differences = members.raft.differences();
+    let mut differences = members.raft.checksum_mismatches();
     while differences.changed().await.is_ok() {
         tracing::error!(
             local_member_id = format!("{:x}", members.own_id()),

@@ -49,7 +49,7 @@ struct Over;
 
 impl Leader {
     pub async fn run(self, mut requests: mpsc::Receiver<Request>) {
-        let mut status = self.raft.changes();
+        let mut status = self.raft.watch_status();
         loop {
             if status.borrow_and_update().leader != self.raft.identity().member_id {
                 tokio::select! {
@@ -81,7 +81,7 @@ impl Leader {
     async fn begin(&self) -> Result<Term<'_>, consensus::Error> {
         let term = self.raft.confirm_leadership().await?.term;
         // First apply any revocations that this member proposed before it temporarily lost its quorum.
-        self.raft.apply_log().await?;
+        self.raft.wait_log_applied().await?;
         let mut clock = Awake::new(Instant::now());
         let (leases, changes) = self.store.follow_leases();
         let deadlines = Deadlines::restore(&leases, clock.read(Instant::now()), self.extension);

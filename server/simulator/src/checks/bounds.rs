@@ -19,7 +19,7 @@ const PENDING: u64 = 10;
 
 /// Checks the limits that hold after every step, even while a fault blocks requests.
 pub fn check_load(cluster: &Cluster, id: Id, parts: &Parts) -> Result<(), String> {
-    let (tasks, pending) = (cluster.members.get(&id).map_or(0, Member::tasks), parts.raft.pending());
+    let (tasks, pending) = (cluster.members.get(&id).map_or(0, Member::tasks), parts.raft.pending_proposals());
     if tasks > BUSY_TASKS || pending > BUSY_PENDING {
         return Err(format!("it has {tasks} tasks and {pending} pending requests"));
     }
@@ -31,7 +31,7 @@ pub fn check_bounds(cluster: &Cluster, id: Id) -> Result<(), String> {
     let Some((member, parts)) = cluster.members.get(&id).and_then(|member| Some((member, member.parts()?))) else {
         return Ok(());
     };
-    let (tasks, connections, pending) = (member.tasks(), cluster.network.connections(id), parts.raft.pending());
+    let (tasks, connections, pending) = (member.tasks(), cluster.network.connections(id), parts.raft.pending_proposals());
     if tasks > TASKS || connections > CONNECTIONS * cluster.members.len() || pending > PENDING {
         return Err(format!(
             "member {id} is idle, but has {tasks} tasks, {connections} connections and {pending} pending requests"

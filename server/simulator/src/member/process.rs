@@ -108,7 +108,7 @@ async fn run_opened(
     progress: &RefCell<Progress>,
 ) -> Result<Ended, Ended> {
     let (Recovery { config, data_dir: folder, dial, host }, OpenedMember { identity, wal, store, writer, .. }) = (recovery, opened);
-    let options = node::raft_options(config, identity, folder, (*dial).clone(), Arc::new(consensus::Unobserved));
+    let options = node::raft_options(config, identity, folder, (*dial).clone(), Arc::new(consensus::NoopObserver));
     // Segments are small here, so even one purged entry may free one.
     let raft = consensus::start(consensus::Options { purge_batch: 1, ..options }, wal.clone(), store.clone(), writer);
     let raft = raft.await.map_err(failed)?;
@@ -134,7 +134,7 @@ async fn run_opened(
     progress.borrow_mut().is_ending = true;
     jobs.abort();
     supervisor.finish(&ended).await?;
-    let needs_decision = raft.fatal_reason().now_or_never().is_some_and(|fatal| fatal.remedy == Remedy::Decision);
+    let needs_decision = raft.fatal_reason().now_or_never().is_some_and(|fatal| fatal.remedy == Remedy::Manual);
     Ok(match ended {
         recovery::ExitReason::Removed => Ended::Removed,
         recovery::ExitReason::Lost { reason, is_replaced: true } => Ended::DataLost(reason),
@@ -156,6 +156,6 @@ async fn serve_peers<T>(host: &Host, parts: &Parts, member: client::Member, metr
     let service = peer::Service { raft, store, lessor, snapshot_dir: MEMBER.into() };
     let services = peer::services(service, member, admin.version_router());
     let answer = move |request, connection: &peer::Connection| services.serve(request, connection);
-    let meter = || Arc::new(peer::Connection::new(Arc::new(consensus::Unobserved)));
+    let meter = || Arc::new(peer::Connection::new(Arc::new(consensus::NoopObserver)));
     host.accept(|socket| listener::serve_connection(socket, host::listener_options(), answer.clone(), meter())).await
 }

@@ -34,7 +34,7 @@ pub fn list(member: &Member) -> Vec<pb::Member> {
     let attributes = member.store().member_attributes();
     let mut members: Vec<pb::Member> = member
         .raft()
-        .agreed_members()
+        .applied_members()
         .into_iter()
         .map(|peer| {
             let attrs = attributes.iter().find(|(id, _)| *id == peer.id).map(|(_, attrs)| attrs.clone());

@@ -66,7 +66,7 @@ fn status_errors(member: &Member, leader: u64) -> Vec<String> {
         errors.push("etcdserver: no leader".to_owned());
     }
     let own_id = member.raft().identity().member_id;
-    if member.raft().waiting_voters().contains(&own_id) {
+    if member.raft().pending_voters().contains(&own_id) {
         errors.push(format!("memberID:{own_id} waits for its vote, and doesn't count for the quorum until then"));
     }
     if member.raft().has_full_disk() {

@@ -5,25 +5,25 @@ use std::time::Instant;
 
 use quorate_format::position::Position;
 
-use super::{Scene, number};
-use crate::election::transfer::{Handover, Heir, choose_successor};
+use super::{Scenario, number};
+use crate::election::transfer::{LeaderTransfer, Transferee, choose_successor};
 use crate::{Status, types};
 
 #[derive(Default)]
-pub struct Handovers {
+pub struct Transfers {
     leader: u64,
     term: u64,
-    others: BTreeMap<u64, Heir>,
-    handover: Option<Handover>,
+    others: BTreeMap<u64, Transferee>,
+    transfer: Option<LeaderTransfer>,
 }
 
-impl Scene for Handovers {
-    fn play(&mut self, command: &[&str]) -> Vec<String> {
+impl Scenario for Transfers {
+    fn execute(&mut self, command: &[&str]) -> Vec<String> {
         let decision = match command {
             ["voters", "1", others @ ..] => {
-                let heir = |id| Heir { id, is_voter: true, answers: true, has_full_disk: false, matched: None };
-                self.others = others.iter().map(|id| (number(id), heir(number(id)))).collect();
-                (self.leader, self.term, self.handover) = (1, 1, None);
+                let transferee = |id| Transferee { id, is_voter: true, is_responsive: true, has_full_disk: false, matched: None };
+                self.others = others.iter().map(|id| (number(id), transferee(number(id)))).collect();
+                (self.leader, self.term, self.transfer) = (1, 1, None);
                 None
             }
             ["member", id, "has", entries, "entries"] => {
@@ -35,10 +35,10 @@ impl Scene for Handovers {
                 None
             }
             ["member", id, "exits"] => {
-                self.other(id).answers = false;
+                self.other(id).is_responsive = false;
                 None
             }
-            ["member", "1", "transfers", "leadership"] => Some(self.hand_over()),
+            ["member", "1", "transfers", "leadership"] => Some(self.transfer_leadership()),
             ["member", id, "wins"] => self.elect(number(id)),
             _ => panic!("unknown command: {command:?}"),
         };
@@ -46,25 +46,25 @@ impl Scene for Handovers {
     }
 }
 
-impl Handovers {
-    fn other(&mut self, id: &str) -> &mut Heir {
+impl Transfers {
+    fn other(&mut self, id: &str) -> &mut Transferee {
         self.others.get_mut(&number(id)).unwrap()
     }
 
-    fn hand_over(&mut self) -> String {
+    fn transfer_leadership(&mut self) -> String {
         let Some(target) = choose_successor(self.others.values().copied()) else {
             return "there is no transferee".to_owned();
         };
         let vote = types::vote(self.term, self.leader, true).unwrap();
-        self.handover = Some(Handover { vote, target, begun: Instant::now() });
+        self.transfer = Some(LeaderTransfer { vote, target, started: Instant::now() });
         format!("member {target} is the transferee")
     }
 
     fn elect(&mut self, winner: u64) -> Option<String> {
         (self.leader, self.term) = (winner, self.term + 1);
         let status = Status { leader: self.leader, term: self.term, ..Status::default() };
-        let has_succeeded = self.handover?.outcome(&status)?;
-        self.handover = None;
+        let has_succeeded = self.transfer?.outcome(&status)?;
+        self.transfer = None;
         Some(if has_succeeded { "the transfer has succeeded" } else { "the transfer has failed" }.to_owned())
     }
 }

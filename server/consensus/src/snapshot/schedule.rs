@@ -30,24 +30,24 @@ pub struct Progress {
 }
 
 #[derive(Debug)]
-pub struct Cadence {
+pub struct SnapshotSchedule {
     snapshot_count: u64,
     /// The applied index at the previous check.
-    looked_at: Option<u64>,
+    last_applied: Option<u64>,
 }
 
-impl Cadence {
+impl SnapshotSchedule {
     pub fn new(snapshot_count: u64) -> Self {
-        Self { snapshot_count, looked_at: None }
+        Self { snapshot_count, last_applied: None }
     }
 
     /// Returns whether to take a snapshot now. Expects one call in each [`CHECK_INTERVAL`] in which entries were applied.
     pub fn is_due(&mut self, progress: Progress) -> bool {
         let Progress { applied, snapshot, is_log_needed } = progress;
-        let is_busy = applied - self.looked_at.unwrap_or(applied) >= BUSY_ENTRIES;
-        self.looked_at = Some(applied);
-        let waiting = applied.saturating_sub(snapshot);
-        let is_enough = waiting >= self.snapshot_count && (!is_busy || waiting >= UNFLUSHED_ENTRIES);
+        let is_busy = applied - self.last_applied.unwrap_or(applied) >= BUSY_ENTRIES;
+        self.last_applied = Some(applied);
+        let unflushed = applied.saturating_sub(snapshot);
+        let is_enough = unflushed >= self.snapshot_count && (!is_busy || unflushed >= UNFLUSHED_ENTRIES);
         // A snapshot would purge the entries that the follower needs next.
         is_enough && !is_log_needed
     }
@@ -55,13 +55,13 @@ impl Cadence {
 
 /// Starts a task that takes snapshots until Raft shuts down.
 pub fn start(core: &Arc<Core>, snapshot_count: u64) {
-    let (mut applied, core, mut cadence) = (core.applied.clone(), Arc::downgrade(core), Cadence::new(snapshot_count));
+    let (mut applied, core, mut schedule) = (core.applied.clone(), Arc::downgrade(core), SnapshotSchedule::new(snapshot_count));
     tokio::spawn(async move {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let Some(core) = core.upgrade() else { return };
             let progress = progress(&core);
-            if cadence.is_due(progress) && core.raft.trigger().snapshot().await.is_err() {
+            if schedule.is_due(progress) && core.raft.trigger().snapshot().await.is_err() {
                 return;
             }
             drop(core);

@@ -7,7 +7,7 @@ use super::strict;
 use crate::status::Member;
 
 /// Logs the members recovered from the store at startup.
-pub fn known(own: Identity, members: &[Member]) {
+pub fn log_recovered(own: Identity, members: &[Member]) {
     for member in members {
         tracing::info!(
             cluster_id = format!("{:x}", own.cluster_id),
@@ -21,7 +21,7 @@ pub fn known(own: Identity, members: &[Member]) {
 }
 
 /// Logs how the members have changed.
-pub fn changed(own: Identity, before: &[Member], now: &[Member]) {
+pub fn log_changes(own: Identity, before: &[Member], now: &[Member]) {
     let (cluster_id, local_member_id) = (format!("{:x}", own.cluster_id), format!("{:x}", own.member_id));
     for member in now {
         let id = format!("{:x}", member.id);
@@ -64,7 +64,7 @@ pub fn changed(own: Identity, before: &[Member], now: &[Member]) {
 
 /// Logs a rejection by `--strict-reconfig-check` or for a lagging learner. Other rejections are only returned to the
 /// client.
-pub fn refused(own: Identity, change: &Change, refusal: Refusal) {
+pub fn log_rejection(own: Identity, change: &Change, refusal: Refusal) {
     let (request, added, removed) = match change {
         Change::Add { id, peer_urls, .. } => ("add", Some(format!("{id:x} {peer_urls:?}")), None),
         Change::Remove(id) => ("remove", None, Some(format!("{id:x}"))),
@@ -112,7 +112,7 @@ mod tests {
     fn membership_changes_are_logged_like_etcd() {
         let before = [member(1, "http://a", false), member(2, "http://b", true), member(3, "http://c", false)];
         let now = [member(1, "http://d", false), member(2, "http://b", false), member(4, "http://e", true)];
-        let lines = capture::lines(|| changed(OWN, &before, &now));
+        let lines = capture::lines(|| log_changes(OWN, &before, &now));
         let expected = [
             json!({
                 "msg": "updated member",
@@ -147,8 +147,8 @@ mod tests {
     fn rejected_membership_change_is_logged_like_etcd() {
         let removed = Change::Remove(0xab);
         let lines = capture::lines(|| {
-            refused(OWN, &removed, Refusal::Strict(strict::Refusal::NotEnoughStarted));
-            refused(OWN, &removed, Refusal::NotFound);
+            log_rejection(OWN, &removed, Refusal::Strict(strict::Refusal::NotEnoughStarted));
+            log_rejection(OWN, &removed, Refusal::NotFound);
         });
         assert_eq!(
             lines,

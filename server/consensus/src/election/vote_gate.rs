@@ -15,33 +15,33 @@ use quorate_format::position::Position;
 
 /// Tracks the other voters' last log positions after startup, to decide how long to withhold a vote.
 #[derive(Debug)]
-pub struct OtherLogs {
-    begun: Instant,
+pub struct VoteGate {
+    started: Instant,
     election: Duration,
     /// Voters that haven't reported their last log position yet.
-    silent: BTreeSet<u64>,
+    pending: BTreeSet<u64>,
     /// The highest last log position that another voter has reported.
     newest: Position,
 }
 
-impl OtherLogs {
-    /// `begun` is this member's start time, and `others` are the IDs of the other voters.
-    pub fn new(begun: Instant, election: Duration, others: impl IntoIterator<Item = u64>) -> Self {
-        Self { begun, election, silent: others.into_iter().collect(), newest: Position::default() }
+impl VoteGate {
+    /// `started` is this member's start time, and `others` are the IDs of the other voters.
+    pub fn new(started: Instant, election: Duration, others: impl IntoIterator<Item = u64>) -> Self {
+        Self { started, election, pending: others.into_iter().collect(), newest: Position::default() }
     }
 
-    pub fn begun(&self) -> Instant {
-        self.begun
+    pub fn started(&self) -> Instant {
+        self.started
     }
 
     /// Returns whether `voter` still has to be queried for its last log position.
-    pub fn lack(&self, voter: u64, now: Instant) -> bool {
-        self.silent.contains(&voter) && now.duration_since(self.begun) < 2 * self.election
+    pub fn needs_report(&self, voter: u64, now: Instant) -> bool {
+        self.pending.contains(&voter) && now.duration_since(self.started) < 2 * self.election
     }
 
     /// Records a voter's last log position. Returns whether this was its first report.
-    pub fn hear(&mut self, voter: u64, last: Position) -> bool {
-        let is_new = self.silent.remove(&voter);
+    pub fn record(&mut self, voter: u64, last: Position) -> bool {
+        let is_new = self.pending.remove(&voter);
         if is_new {
             self.newest = self.newest.max(last);
         }
@@ -53,12 +53,12 @@ impl OtherLogs {
         let wait = if last < self.newest {
             // The voter with the newer log may have started an election timeout later than this one.
             2 * self.election
-        } else if self.silent.is_empty() {
+        } else if self.pending.is_empty() {
             Duration::ZERO
         } else {
             self.election
         };
-        wait.saturating_sub(now.duration_since(self.begun))
+        wait.saturating_sub(now.duration_since(self.started))
     }
 }
 
@@ -69,18 +69,18 @@ mod tests {
     /// Member 4 is not a voter, so its log position is ignored.
     #[test]
     fn only_first_log_position_from_each_voter_counts() {
-        let (begun, second) = (Instant::now(), Duration::from_secs(1));
-        let mut others = OtherLogs::new(begun, second, [2, 3]);
-        assert!(!others.hear(4, Position::new(9, 9)) && others.hear(2, Position::new(1, 5)));
-        assert!(!others.hear(2, Position::new(9, 9)) && others.hear(3, Position::new(1, 4)));
-        assert_eq!(others.delay(Position::new(1, 5), begun), Duration::ZERO);
-        assert_eq!(others.delay(Position::new(1, 4), begun), 2 * second);
+        let (started, second) = (Instant::now(), Duration::from_secs(1));
+        let mut others = VoteGate::new(started, second, [2, 3]);
+        assert!(!others.record(4, Position::new(9, 9)) && others.record(2, Position::new(1, 5)));
+        assert!(!others.record(2, Position::new(9, 9)) && others.record(3, Position::new(1, 4)));
+        assert_eq!(others.delay(Position::new(1, 5), started), Duration::ZERO);
+        assert_eq!(others.delay(Position::new(1, 4), started), 2 * second);
     }
 
     #[test]
     fn sole_voter_has_no_startup_vote_delay() {
-        let begun = Instant::now();
-        let alone = OtherLogs::new(begun, Duration::from_secs(1), []);
-        assert_eq!(alone.delay(Position::default(), begun), Duration::ZERO);
+        let started = Instant::now();
+        let alone = VoteGate::new(started, Duration::from_secs(1), []);
+        assert_eq!(alone.delay(Position::default(), started), Duration::ZERO);
     }
 }

@@ -11,21 +11,21 @@ use tokio::sync::watch;
 use crate::status::Status;
 
 /// How long the leader keeps comparing checksums at the same index, so that followers have time to apply it.
-const ROUND: Duration = Duration::from_millis(250);
+const CHECKSUM_ROUND: Duration = Duration::from_millis(250);
 
-pub struct Beats {
+pub struct HeartbeatState {
     own_id: u64,
     store: Store,
     /// Returns the index of the last entry in this member's log.
-    last: Box<dyn Fn() -> u64 + Send + Sync>,
-    said: Mutex<Reports>,
+    last_index: Box<dyn Fn() -> u64 + Send + Sync>,
+    reports: Mutex<HeartbeatReports>,
     /// Counts store checksum mismatches on any member, including this one.
-    differences: watch::Sender<u64>,
+    checksum_mismatches: watch::Sender<u64>,
 }
 
 /// The members' latest heartbeat reports, and the decisions based on them. Pure logic without clock or store.
 #[derive(Default)]
-pub struct Reports {
+pub struct HeartbeatReports {
     own_id: u64,
     leader: u64,
     voters: Vec<u64>,
@@ -34,28 +34,28 @@ pub struct Reports {
     /// Whether the leader reported that most disks are full, so that writes that grow the store are rejected.
     leader_refuses_growth: bool,
     /// Start time of the current comparison round, and the leader's checksum for it.
-    asked: Option<(Instant, Sum)>,
+    checksum_round: Option<(Instant, Sum)>,
     /// Members whose store checksum differs from the leader's.
-    differing: HashSet<u64>,
+    mismatched: HashSet<u64>,
     /// Members that have applied entries after the end of the leader's log.
     ahead: HashSet<u64>,
 }
 
 /// Divergence that the leader has newly detected in a heartbeat response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Difference {
+pub struct Divergence {
     /// The member has applied entries that this leader lacks. So most members have lost committed entries.
     pub is_ahead: bool,
     /// The member's store checksum differs from the leader's.
     pub differs: bool,
 }
 
-impl Reports {
+impl HeartbeatReports {
     pub fn new(own_id: u64) -> Self {
         Self { own_id, ..Self::default() }
     }
 
-    fn note_full(&mut self, member: u64, is_full: bool) {
+    fn set_disk_full(&mut self, member: u64, is_full: bool) {
         if is_full {
             self.full.insert(member);
         } else {
@@ -63,7 +63,7 @@ impl Reports {
         }
     }
 
-    fn follow(&mut self, status: &Status) {
+    fn on_status(&mut self, status: &Status) {
         if self.leader != status.leader {
             // Earlier results compare with the previous leader's log, so they don't apply to this one's.
             let full = std::mem::take(&mut self.full);
@@ -82,122 +82,122 @@ impl Reports {
         full > 0 && (self.voters.len() - full) * 2 <= self.voters.len()
     }
 
-    /// Processes a follower's response. `last` is the last entry in this leader's log.
-    pub fn hear(&mut self, from: u64, answer: &peer::BeatAnswer, last: u64) -> Difference {
-        self.note_full(from, answer.disk_is_full);
+    /// Processes a follower's response. `last_index` is the last entry in this leader's log.
+    pub fn on_response(&mut self, from: u64, response: &peer::BeatAnswer, last_index: u64) -> Divergence {
+        self.set_disk_full(from, response.disk_is_full);
         // The sender follows this leader. The entries that it has applied are committed, and a leader has all entries that were committed
         // before its term.
-        let is_ahead = answer.applied > last && self.ahead.insert(from);
+        let is_ahead = response.applied > last_index && self.ahead.insert(from);
         // Ignore checksums from an earlier comparison round.
-        let differs = if let (Some(theirs), Some((_, own))) = (answer.sum.as_ref().map(from_wire), self.asked)
+        let differs = if let (Some(theirs), Some((_, own))) = (response.sum.as_ref().map(from_wire), self.checksum_round)
             && (theirs.index, theirs.lineage) == (own.index, own.lineage)
         {
-            self.note_difference(from, theirs != own)
+            self.record_mismatch(from, theirs != own)
         } else {
             false
         };
-        Difference { is_ahead, differs }
+        Divergence { is_ahead, differs }
     }
 
     /// Records the result of a checksum comparison. Returns whether it is a new mismatch.
-    fn note_difference(&mut self, member: u64, differs: bool) -> bool {
+    fn record_mismatch(&mut self, member: u64, differs: bool) -> bool {
         if !differs {
-            self.differing.remove(&member);
+            self.mismatched.remove(&member);
             return false;
         }
-        self.differing.insert(member)
+        self.mismatched.insert(member)
     }
 }
 
-impl Beats {
-    pub fn new(own_id: u64, store: Store, last: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
-        let said = Mutex::new(Reports::new(own_id));
-        Self { own_id, store, last: Box::new(last), said, differences: watch::Sender::new(0) }
+impl HeartbeatState {
+    pub fn new(own_id: u64, store: Store, last_index: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
+        let reports = Mutex::new(HeartbeatReports::new(own_id));
+        Self { own_id, store, last_index: Box::new(last_index), reports, checksum_mismatches: watch::Sender::new(0) }
     }
 
     /// Records whether this member's own disk is full.
-    pub fn note_full(&self, is_full: bool) {
-        self.said.lock().note_full(self.own_id, is_full);
+    pub fn set_disk_full(&self, is_full: bool) {
+        self.reports.lock().set_disk_full(self.own_id, is_full);
     }
 
     pub fn is_full(&self, member: u64) -> bool {
-        self.said.lock().full.contains(&member)
+        self.reports.lock().full.contains(&member)
     }
 
-    pub fn follow(&self, status: &Status) {
-        self.said.lock().follow(status);
+    pub fn on_status(&self, status: &Status) {
+        self.reports.lock().on_status(status);
     }
 
     /// Returns whether the cluster refuses writes that grow its data.
     pub fn refuses_growth(&self) -> bool {
-        self.said.lock().refuses_growth()
+        self.reports.lock().refuses_growth()
     }
 
     /// Builds the leader's heartbeat payload for the follower `target`.
-    pub fn call(&self, target: u64) -> peer::Beat {
-        let mut said = self.said.lock();
-        let is_over = |(since, _): &(Instant, Sum)| since.elapsed() > ROUND;
-        if said.asked.as_ref().is_none_or(is_over) {
+    pub fn request_for(&self, target: u64) -> peer::Beat {
+        let mut reports = self.reports.lock();
+        let is_over = |(since, _): &(Instant, Sum)| since.elapsed() > CHECKSUM_ROUND;
+        if reports.checksum_round.as_ref().is_none_or(is_over) {
             if self.store.sum().is_none() {
                 self.store.begin_sums(rand::random());
             }
-            said.asked = self.store.sum().map(|sum| (Instant::now(), sum));
+            reports.checksum_round = self.store.sum().map(|sum| (Instant::now(), sum));
         }
         peer::Beat {
-            refuses_growth: said.refuses_growth(),
-            sum: said.asked.map(|(_, sum)| to_wire(sum)),
-            differs: said.differing.contains(&target),
-            lacks_committed: said.ahead.contains(&target),
+            refuses_growth: reports.refuses_growth(),
+            sum: reports.checksum_round.map(|(_, sum)| to_wire(sum)),
+            differs: reports.mismatched.contains(&target),
+            lacks_committed: reports.ahead.contains(&target),
         }
     }
 
     /// Returns this follower's response to its leader's heartbeat.
-    pub fn answer(&self, call: &peer::Beat) -> peer::BeatAnswer {
-        let own = call.sum.as_ref().and_then(|sum| self.store.sum_beside(from_wire(sum)));
-        let mut said = self.said.lock();
-        said.leader_refuses_growth = call.refuses_growth;
-        if said.note_difference(self.own_id, call.differs) {
-            self.count_difference();
+    pub fn on_request(&self, request: &peer::Beat) -> peer::BeatAnswer {
+        let own = request.sum.as_ref().and_then(|sum| self.store.sum_beside(from_wire(sum)));
+        let mut reports = self.reports.lock();
+        reports.leader_refuses_growth = request.refuses_growth;
+        if reports.record_mismatch(self.own_id, request.differs) {
+            self.count_mismatch();
         }
         peer::BeatAnswer {
-            disk_is_full: said.full.contains(&self.own_id),
+            disk_is_full: reports.full.contains(&self.own_id),
             sum: own.map(to_wire),
             applied: self.store.applied().index,
         }
     }
 
-    pub fn hear(&self, from: u64, answer: &peer::BeatAnswer) {
-        let mut said = self.said.lock();
-        let last = (self.last)();
-        let Difference { is_ahead, differs } = said.hear(from, answer, last);
+    pub fn on_response(&self, from: u64, response: &peer::BeatAnswer) {
+        let mut reports = self.reports.lock();
+        let last_index = (self.last_index)();
+        let Divergence { is_ahead, differs } = reports.on_response(from, response, last_index);
         if is_ahead {
             tracing::error!(
                 remote_peer_id = format!("{from:x}"),
-                applied = answer.applied,
-                last,
+                applied = response.applied,
+                last = last_index,
                 "a member has applied entries that this leader lacks: most members have lost committed entries"
             );
         }
         if differs {
-            self.count_difference();
+            self.count_mismatch();
         }
     }
 
-    fn count_difference(&self) {
-        self.differences.send_modify(|differences| *differences += 1);
+    fn count_mismatch(&self) {
+        self.checksum_mismatches.send_modify(|checksum_mismatches| *checksum_mismatches += 1);
     }
 
-    pub fn differences(&self) -> watch::Receiver<u64> {
-        self.differences.subscribe()
+    pub fn checksum_mismatches(&self) -> watch::Receiver<u64> {
+        self.checksum_mismatches.subscribe()
     }
 }
 
-fn to_wire(Sum { index, lineage, sum }: Sum) -> peer::RowSum {
-    peer::RowSum { index, lineage, sum }
+fn to_wire(Sum { index, lineage, sum: value }: Sum) -> peer::RowSum {
+    peer::RowSum { index, lineage, sum: value }
 }
 
-fn from_wire(&peer::RowSum { index, lineage, sum }: &peer::RowSum) -> Sum {
-    Sum { index, lineage, sum }
+fn from_wire(&peer::RowSum { index, lineage, sum: value }: &peer::RowSum) -> Sum {
+    Sum { index, lineage, sum: value }
 }
 
 #[cfg(test)]
@@ -214,12 +214,12 @@ mod tests {
     const LEADER: u64 = 1;
 
     /// Creates member `id` of a cluster with `voters` voters and one learner.
-    fn member(id: u64, voters: u64) -> (Beats, Writer) {
+    fn member(id: u64, voters: u64) -> (HeartbeatState, Writer) {
         let (store, writer) = Store::open_on(Arc::new(Memory::default()), Options::default()).unwrap();
-        let beats = Beats::new(id, store, || 1);
+        let heartbeats = HeartbeatState::new(id, store, || 1);
         let member = |id| Member { id, peer_urls: Vec::new(), is_learner: id > voters };
-        beats.follow(&Status { leader: LEADER, members: (1..=voters + 1).map(member).collect(), ..Status::default() });
-        (beats, writer)
+        heartbeats.on_status(&Status { leader: LEADER, members: (1..=voters + 1).map(member).collect(), ..Status::default() });
+        (heartbeats, writer)
     }
 
     fn put(writer: &mut Writer, index: u64, value: &str) {
@@ -231,30 +231,30 @@ mod tests {
     }
 
     /// Sends one heartbeat and processes its response.
-    fn beat(leader: &Beats, follower: &Beats) {
-        leader.hear(follower.own_id, &follower.answer(&leader.call(follower.own_id)));
+    fn exchange_heartbeat(leader: &HeartbeatState, follower: &HeartbeatState) {
+        leader.on_response(follower.own_id, &follower.on_request(&leader.request_for(follower.own_id)));
     }
 
     #[test]
     fn all_members_reject_store_growth_when_no_quorum_has_disk_space() {
         let ((leader, _), (second, _), (third, _), (learner, _)) =
             (member(LEADER, 3), member(2, 3), member(3, 3), member(4, 3));
-        learner.note_full(true);
+        learner.set_disk_full(true);
         for (full, refuses) in
             [(vec![], false), (vec![&leader], false), (vec![&second, &third], true), (vec![&leader, &third], true)]
         {
             for member in [&leader, &second, &third] {
-                member.note_full(full.iter().any(|full| full.own_id == member.own_id));
+                member.set_disk_full(full.iter().any(|full| full.own_id == member.own_id));
             }
             for _ in 0..2 {
                 for follower in [&second, &third, &learner] {
-                    beat(&leader, follower);
+                    exchange_heartbeat(&leader, follower);
                 }
             }
             assert_eq!((leader.refuses_growth(), second.refuses_growth()), (refuses, refuses), "{}", full.len());
         }
         let (alone, _) = member(LEADER, 1);
-        alone.note_full(true);
+        alone.set_disk_full(true);
         assert!(alone.refuses_growth());
     }
 
@@ -262,13 +262,13 @@ mod tests {
     fn heartbeat_tells_follower_that_leader_lacks_committed_entries() {
         let ((leader, _), (follower, mut writer)) = (member(LEADER, 3), member(2, 3));
         put(&mut writer, 1, "a");
-        beat(&leader, &follower);
-        assert!(!leader.call(2).lacks_committed);
+        exchange_heartbeat(&leader, &follower);
+        assert!(!leader.request_for(2).lacks_committed);
         put(&mut writer, 2, "b");
-        beat(&leader, &follower);
-        assert!(leader.call(2).lacks_committed && !leader.call(3).lacks_committed);
-        leader.follow(&Status::default());
-        assert!(!leader.call(2).lacks_committed);
+        exchange_heartbeat(&leader, &follower);
+        assert!(leader.request_for(2).lacks_committed && !leader.request_for(3).lacks_committed);
+        leader.on_status(&Status::default());
+        assert!(!leader.request_for(2).lacks_committed);
     }
 
     #[test]
@@ -279,10 +279,10 @@ mod tests {
         put(&mut by_same, 1, "a");
         put(&mut by_other, 1, "b");
         for _ in 0..2 {
-            beat(&leader, &same);
-            beat(&leader, &other);
+            exchange_heartbeat(&leader, &same);
+            exchange_heartbeat(&leader, &other);
         }
-        let found = [&leader, &same, &other].map(|member| *member.differences().borrow());
+        let found = [&leader, &same, &other].map(|member| *member.checksum_mismatches().borrow());
         assert_eq!(found, [1, 0, 1]);
     }
 }

@@ -10,60 +10,60 @@ use tonic::{Code, Status};
 use super::{NO_MEMBER, REMOVED_HEADER, Traffic, Transport};
 
 /// Probes all peers and handles their rejections, such as "member removed". Returns the peers that don't respond.
-pub async fn ask_members(transport: &Transport) -> Vec<u64> {
-    let mut silent = Vec::new();
-    for target in transport.others() {
+pub async fn probe_members(transport: &Transport) -> Vec<u64> {
+    let mut unreachable = Vec::new();
+    for target in transport.peer_ids() {
         let Ok(channel) = transport.channel(target, &[], Traffic::Heartbeat) else { continue };
-        match probe(transport, target, channel).await {
+        match probe_peer(transport, target, channel).await {
             Some(Ok(())) => {}
             // A status sent by the peer has no error source, whereas a transport error has one.
             Some(Err(status)) if std::error::Error::source(&status).is_none() => {
-                transport.handle_refusal(target, &status)
+                transport.handle_rejection(target, &status)
             }
-            _ => silent.push(target),
+            _ => unreachable.push(target),
         }
     }
-    silent
+    unreachable
 }
 
 /// Probes `peer_urls` to learn whether this member was removed. For a member with an empty Raft log, which knows no
 /// peer IDs.
-pub async fn ask_at(transport: &Transport, peer_urls: &[String]) {
+pub async fn probe_urls(transport: &Transport, peer_urls: &[String]) {
     let channels = peer_urls.iter().filter_map(|url| transport.channel_to_any(url).ok());
-    let answers = futures::future::join_all(channels.map(|channel| probe(transport, NO_MEMBER, channel))).await;
-    if answers
+    let responses = futures::future::join_all(channels.map(|channel| probe_peer(transport, NO_MEMBER, channel))).await;
+    if responses
         .into_iter()
-        .filter_map(|answer| answer?.err())
+        .filter_map(|response| response?.err())
         .any(|status| status.metadata().contains_key(REMOVED_HEADER))
     {
-        transport.integrity().note_removal();
+        transport.integrity().mark_removed();
     }
 }
 
 /// Returns whether a peer is up and still has every entry it acknowledged. A peer that lost entries rejects the append
 /// stream.
-pub async fn has_kept_entries(transport: &Transport, target: u64) -> bool {
+pub async fn has_acknowledged_entries(transport: &Transport, target: u64) -> bool {
     let Ok(mut client) = transport.client(target, Traffic::Heartbeat) else { return false };
-    let call = client.append(transport.appends_request(target, futures::stream::empty()));
-    matches!(timeout(transport.timing().call, call).await, Ok(Ok(_)))
+    let call = client.append(transport.append_stream_request(target, futures::stream::empty()));
+    matches!(timeout(transport.timing().rpc, call).await, Ok(Ok(_)))
 }
 
 /// Checks that the process behind `channel` is member `target` and accepts this member's RPCs. Returns `None` on
 /// timeout.
-pub async fn probe(transport: &Transport, target: u64, channel: Channel) -> Option<Result<(), Status>> {
-    let (mut client, limit) = (PresenceClient::new(channel.clone()), transport.timing().call);
-    match timeout(limit, client.probe(transport.request(target, ProbeRequest {}))).await.ok()? {
+pub async fn probe_peer(transport: &Transport, target: u64, channel: Channel) -> Option<Result<(), Status>> {
+    let (mut client, rpc_timeout) = (PresenceClient::new(channel.clone()), transport.timing().rpc);
+    match timeout(rpc_timeout, client.probe(transport.request(target, ProbeRequest {}))).await.ok()? {
         // Release 90d04af5 lacks this service and returns a 404 page, which tonic reports as `Internal`.
         Err(status) if matches!(status.code(), Code::Unimplemented | Code::Internal) => {}
-        answer => return Some(answer.map(drop)),
+        response => return Some(response.map(drop)),
     }
     // Fall back to an empty pre-vote. Release 90d04af5 checks the headers first, so `InvalidArgument` means that they
     // passed.
-    match timeout(limit, PeerClient::new(channel).pre_vote(transport.request(target, VoteRequest::default())))
+    match timeout(rpc_timeout, PeerClient::new(channel).pre_vote(transport.request(target, VoteRequest::default())))
         .await
         .ok()?
     {
         Err(status) if status.code() == Code::InvalidArgument => Some(Ok(())),
-        answer => Some(answer.map(drop)),
+        response => Some(response.map(drop)),
     }
 }

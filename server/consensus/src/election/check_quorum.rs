@@ -16,32 +16,32 @@ use parking_lot::Mutex;
 use crate::types::TypeConfig;
 
 /// Judges the leader's liveness by its last RPC (on a follower) or its last quorum acknowledgement (on the leader).
-pub struct Contact {
-    own: u64,
+pub struct CheckQuorum {
+    own_id: u64,
     metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
     /// Time of the last RPC from a leader.
-    heard: Arc<Mutex<Instant>>,
+    last_leader_contact: Arc<Mutex<Instant>>,
     election: Duration,
 }
 
-impl Contact {
+impl CheckQuorum {
     pub fn new(
-        own: u64,
+        own_id: u64,
         metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
-        heard: Arc<Mutex<Instant>>,
+        last_leader_contact: Arc<Mutex<Instant>>,
         election: Duration,
     ) -> Self {
-        Self { own, metrics, heard, election }
+        Self { own_id, metrics, last_leader_contact, election }
     }
 
-    pub fn pace(&self) -> Duration {
+    pub fn check_interval(&self) -> Duration {
         self.election / 10
     }
 
     pub fn is_alive(&self, leader: u64) -> bool {
-        if leader != self.own {
+        if leader != self.own_id {
             // Busy CPUs delay heartbeats, so allow somewhat more than an election timeout.
-            return self.heard.lock().elapsed() < self.election * 3 / 2;
+            return self.last_leader_contact.lock().elapsed() < self.election * 3 / 2;
         }
         let metrics = self.metrics.borrow_watched();
         let is_alone = metrics.membership_config.voter_ids().count() == 1;

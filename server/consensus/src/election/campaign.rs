@@ -1,4 +1,4 @@
-//! The election loop: campaigns when [`Candidacy`] decides to, and fails over quickly from a dead leader.
+//! The election loop: campaigns when [`ElectionPolicy`] decides to, and fails over quickly from a dead leader.
 //!
 //! An unresponsive leader may only have a slow disk or a busy CPU, so followers wait a full election timeout. But if
 //! its peer port refuses connections, its process has exited. A follower that detects this drops the leader lease and
@@ -6,7 +6,7 @@
 //! other members still follow the leader and reject its vote requests.
 //!
 //! At startup, a member queries the other voters for their last log positions.
-//! [`OtherLogs`](super::other_logs::OtherLogs) decides how long it withholds its vote, even from itself. An RPC from a
+//! [`VoteGate`](super::vote_gate::VoteGate) decides how long it withholds its vote, even from itself. An RPC from a
 //! leader ends the wait, because a leader has all committed entries.
 
 use std::collections::BTreeMap;
@@ -23,29 +23,29 @@ use quorate_format::position::Position;
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
 
-use super::rules::{Action, Candidacy, Place, View};
+use super::policy::{ElectionAction, ElectionPolicy, VoterRank, ElectionState};
 use crate::handle::{Core, Error};
 use crate::transport::{DEFAULT_PEER_PORT, NO_MEMBER};
 use crate::types::{self, LogId, Peer, TypeConfig, Vote};
 
 /// Backoff between queries for a voter's last log position.
-const RETRY: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(50));
+const QUERY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(50));
 
 #[derive(Debug, Clone, Copy)]
-pub struct Timing {
+pub struct CampaignOptions {
     pub heartbeat: Duration,
     pub election: Duration,
     pub pre_vote: bool,
 }
 
 /// Spawns the election loop, which runs until Raft shuts down.
-pub fn start(core: Weak<Core>, timing: Timing) {
-    let Timing { heartbeat, election, pre_vote } = timing;
-    let mut candidacy = Candidacy::new(heartbeat, election, rand::random());
+pub fn start(core: Weak<Core>, timing: CampaignOptions) {
+    let CampaignOptions { heartbeat, election, pre_vote } = timing;
+    let mut policy = ElectionPolicy::new(heartbeat, election, rand::random());
     tokio::spawn(async move {
         loop {
             let Some(core) = core.upgrade() else { return };
-            let Ok(pause) = core.check(&mut candidacy, pre_vote).await else { return };
+            let Ok(pause) = core.tick_election(&mut policy, pre_vote).await else { return };
             drop(core);
             tokio::time::sleep(pause).await;
         }
@@ -54,13 +54,13 @@ pub fn start(core: Weak<Core>, timing: Timing) {
 
 /// Queries the other voters for their last log positions.
 ///
-/// A member that was leader before the restart (`led`) and still has the most up-to-date log campaigns as soon as all
+/// A member that was leader before the restart (`was_leader`) and still has the most up-to-date log campaigns as soon as all
 /// have responded. Waiting for an election timeout would only prolong the outage.
-pub fn ask_others(core: &Arc<Core>, others: BTreeMap<u64, Peer>, led: bool, pre_vote: bool) {
+pub fn query_peer_logs(core: &Arc<Core>, others: BTreeMap<u64, Peer>, was_leader: bool, pre_vote: bool) {
     let core = core.clone();
     tokio::spawn(async move {
-        futures::future::join_all(others.into_iter().map(|(id, peer)| core.ask_for_log(id, peer))).await;
-        if led && !core.hears_leader() && core.delay(core.wal.last()).is_zero() {
+        futures::future::join_all(others.into_iter().map(|(id, peer)| core.query_last_log(id, peer))).await;
+        if was_leader && !core.has_heard_from_leader() && core.vote_delay(core.wal.last()).is_zero() {
             // Fails only if Raft has shut down.
             let _ = core.raft.trigger().elect(pre_vote).await;
         }
@@ -69,49 +69,49 @@ pub fn ask_others(core: &Arc<Core>, others: BTreeMap<u64, Peer>, led: bool, pre_
 
 impl Core {
     /// Campaigns if an election is due. Returns the delay until the next tick.
-    async fn check(&self, candidacy: &mut Candidacy, pre_vote: bool) -> Result<Duration, Error> {
-        let (vote, silence) = self.own_vote().await?;
-        let transfer = self.handover.lock().filter(|transfer| transfer.vote == vote);
-        let handover = transfer.map(|transfer| transfer.begun.elapsed());
-        let view = View { own_id: self.identity.member_id, vote, silence, place: self.place(), handover };
-        let has_ended = match candidacy.suspect(&view) {
-            Some(leader) => self.has_ended(leader, candidacy.turn()).await,
+    async fn tick_election(&self, policy: &mut ElectionPolicy, pre_vote: bool) -> Result<Duration, Error> {
+        let (vote, since_contact) = self.own_vote().await?;
+        let transfer = self.leader_transfer.lock().filter(|transfer| transfer.vote == vote);
+        let transfer_elapsed = transfer.map(|transfer| transfer.started.elapsed());
+        let view = ElectionState { own_id: self.identity.member_id, vote, since_contact, voter_rank: self.voter_rank(), transfer_elapsed };
+        let leader_exited = match policy.suspected_leader(&view) {
+            Some(leader) => self.has_exited(leader, policy.slot()).await,
             None => false,
         };
-        let Action { resigns, gives_up, stands, pause } = candidacy.decide(&view, has_ended, rand::random());
-        if let Some(transfer) = transfer.filter(|_| resigns)
-            && !self.resign(transfer).await?
+        let ElectionAction { step_down, forget_leader, campaign, pause } = policy.decide(&view, leader_exited, rand::random());
+        if let Some(transfer) = transfer.filter(|_| step_down)
+            && !self.step_down(transfer).await?
         {
             return Ok(pause);
         }
-        if gives_up {
-            self.give_up(vote).await;
+        if forget_leader {
+            self.forget_leader(vote).await;
         }
-        if stands && self.delay(self.wal.last()).is_zero() {
-            self.stand(&vote, pre_vote).await?;
+        if campaign && self.vote_delay(self.wal.last()).is_zero() {
+            self.campaign(&vote, pre_vote).await?;
         }
         Ok(pause)
     }
 
     /// Returns this member's vote, and the time since it voted or last heard from its leader.
     pub async fn own_vote(&self) -> Result<(Vote, Duration), Error> {
-        let look = |state: &openraft::RaftState<TypeConfig>| {
+        let read_state = |state: &openraft::RaftState<TypeConfig>| {
             (*state.vote_ref(), state.vote_last_modified().map(|modified| modified.elapsed()).unwrap_or_default())
         };
-        self.raft.with_raft_state(look).await.map_err(|_| Error::Stopped)
+        self.raft.with_raft_state(read_state).await.map_err(|_| Error::Stopped)
     }
 
     /// Returns this member's rank among the voters, or `None` if it isn't a voter.
-    fn place(&self) -> Option<Place> {
+    fn voter_rank(&self) -> Option<VoterRank> {
         let own = self.identity.member_id;
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         // A voter that is being removed starts elections too, because its vote may be needed to commit its removal.
-        Place::of(own, &metrics.membership_config).or_else(|| Place::of(own, &metrics.committed_membership_config))
+        VoterRank::new(own, &metrics.membership_config).or_else(|| VoterRank::new(own, &metrics.committed_membership_config))
     }
 
     /// Drops the leader lease, so that this member can vote for another candidate immediately.
-    async fn give_up(&self, leader: Vote) {
+    async fn forget_leader(&self, leader: Vote) {
         tracing::info!(leader = format!("{:x}", leader.leader_id.voted_for), "the leader's process has exited");
         // A leadership transfer to a nonexistent member clears the lease and does nothing else.
         let request = TransferLeaderRequest::new(leader, NO_MEMBER, None);
@@ -120,7 +120,7 @@ impl Core {
         }
     }
 
-    async fn stand(&self, vote: &Vote, pre_vote: bool) -> Result<(), Error> {
+    async fn campaign(&self, vote: &Vote, pre_vote: bool) -> Result<(), Error> {
         let (own, term) = (self.identity.member_id, types::term(vote.leader_id.term));
         tracing::info!("{own:x} is starting a new election at term {term}");
         self.raft.trigger().elect(pre_vote).await.map_err(|_| Error::Stopped)
@@ -130,34 +130,34 @@ impl Core {
     ///
     /// The query is a pre-vote request: it has no side effects, and reveals if either member has forgotten a term it
     /// led.
-    async fn ask_for_log(&self, id: u64, peer: Peer) {
+    async fn query_last_log(&self, id: u64, peer: Peer) {
         let Ok((vote, _)) = self.own_vote().await else { return };
         let next = types::vote(types::term(vote.leader_id.term) + 1, self.identity.member_id, false).unwrap_or(vote);
         let request = VoteRequest::<TypeConfig>::new(next, types::log_id(self.wal.last()));
         let mut network = self.transport.clone().new_heartbeat_client(id, &peer).await;
-        let mut backoff = RETRY;
-        while self.lacks_log(id) {
-            match network.pre_vote(request.clone(), RPCOption::new(self.transport.timing().call)).await.ok() {
-                Some(answer) => self.hear_log(id, answer.last_log_id.as_ref()),
+        let mut backoff = QUERY_BACKOFF;
+        while self.needs_last_log(id) {
+            match network.pre_vote(request.clone(), RPCOption::new(self.transport.timing().rpc)).await.ok() {
+                Some(response) => self.record_last_log(id, response.last_log_id.as_ref()),
                 None => backoff.wait().await,
             }
         }
     }
 
-    fn lacks_log(&self, id: u64) -> bool {
-        !self.hears_leader() && self.other_logs.borrow().lack(id, Instant::now())
+    fn needs_last_log(&self, id: u64) -> bool {
+        !self.has_heard_from_leader() && self.vote_gate.borrow().needs_report(id, Instant::now())
     }
 
     /// Records the last entry in the log of another voter.
-    pub fn hear_log(&self, id: u64, last: Option<&LogId>) {
-        self.other_logs.send_if_modified(|others| others.hear(id, types::position_or_start(last)));
+    pub fn record_last_log(&self, id: u64, last: Option<&LogId>) {
+        self.vote_gate.send_if_modified(|others| others.record(id, types::position_or_start(last)));
     }
 
     /// Waits until this member may vote for a candidate whose log ends at `last`.
-    pub async fn wait_for_other_logs(&self, last: Position) {
-        let mut others = self.other_logs.subscribe();
+    pub async fn wait_for_vote_gate(&self, last: Position) {
+        let mut others = self.vote_gate.subscribe();
         loop {
-            let delay = self.delay(last);
+            let delay = self.vote_delay(last);
             if delay.is_zero() {
                 return;
             }
@@ -167,22 +167,22 @@ impl Core {
     }
 
     /// Returns how much longer to withhold the vote from a candidate whose log ends at `last`.
-    fn delay(&self, last: Position) -> Duration {
-        if self.hears_leader() { Duration::ZERO } else { self.other_logs.borrow().delay(last, Instant::now()) }
+    fn vote_delay(&self, last: Position) -> Duration {
+        if self.has_heard_from_leader() { Duration::ZERO } else { self.vote_gate.borrow().delay(last, Instant::now()) }
     }
 
     /// Returns whether this member has heard from any leader since startup.
-    fn hears_leader(&self) -> bool {
-        let heard = *self.heard.lock();
-        heard > self.other_logs.borrow().begun()
+    fn has_heard_from_leader(&self) -> bool {
+        let last_leader_contact = *self.last_leader_contact.lock();
+        last_leader_contact > self.vote_gate.borrow().started()
     }
 
     /// Returns whether all of the member's peer URLs refuse connections. A timeout doesn't count: the member may be
     /// alive.
-    async fn has_ended(&self, member: u64, patience: Duration) -> bool {
+    async fn has_exited(&self, member: u64, timeout: Duration) -> bool {
         let urls = self.transport.urls(member);
         for url in &urls {
-            if !refuses(self.transport.dial(), url, patience).await {
+            if !refuses_connections(self.transport.dial(), url, timeout).await {
                 return false;
             }
         }
@@ -191,10 +191,10 @@ impl Core {
 }
 
 /// Returns whether no process listens at a peer URL.
-async fn refuses(dial: &Dialer, url: &str, patience: Duration) -> bool {
+async fn refuses_connections(dial: &Dialer, url: &str, timeout: Duration) -> bool {
     let Ok(address) = Address::parse(url, false) else { return false };
     let address = address.with_default_port(DEFAULT_PEER_PORT);
-    let Ok(Err(error)) = tokio::time::timeout(patience, dial.probe(&address)).await else { return false };
+    let Ok(Err(error)) = tokio::time::timeout(timeout, dial.probe(&address)).await else { return false };
     match error.kind() {
         ErrorKind::ConnectionRefused => true,
         // A graceful shutdown deletes the Unix socket. After a kill, the file remains and refuses connections.
@@ -211,14 +211,14 @@ mod tests {
 
     #[tokio::test]
     async fn closed_port_and_unix_socket_count_as_refusing_connections() {
-        let folder = tempfile::tempdir().unwrap();
-        let socket = folder.path().join("localhost:2380");
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("localhost:2380");
         let (by_socket, by_port) =
             (UnixListener::bind(&socket).unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
         let urls = [format!("unix://{}", socket.display()), format!("http://{}", by_port.local_addr().unwrap())];
         let refuse = async || {
-            let patience = Duration::from_secs(10);
-            [refuses(&Dialer::default(), &urls[0], patience).await, refuses(&Dialer::default(), &urls[1], patience).await]
+            let timeout = Duration::from_secs(10);
+            [refuses_connections(&Dialer::default(), &urls[0], timeout).await, refuses_connections(&Dialer::default(), &urls[1], timeout).await]
         };
         assert_eq!(refuse().await, [false, false]);
         drop((by_socket, by_port));
