@@ -13,7 +13,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// Time between two compactions in revision mode, as in etcd.
 const REVISION_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// Number of times that the revision is recorded per interval in periodic mode, as in etcd.
-const SAMPLES: u32 = 10;
+const SAMPLES_PER_INTERVAL: u32 = 10;
 
 /// Runs auto-compaction in the given mode.
 pub async fn compact_periodically(raft: consensus::Handle, store: Store, mode: AutoCompaction) {
@@ -25,16 +25,16 @@ pub async fn compact_periodically(raft: consensus::Handle, store: Store, mode: A
 }
 
 async fn by_revision(raft: &consensus::Handle, store: &Store, retention: i64) {
-    let mut done = 0;
+    let mut compacted = 0;
     loop {
         tokio::time::sleep(REVISION_INTERVAL).await;
         let revision = store.revision() - retention;
         if revision > 0
-            && revision != done
+            && revision != compacted
             && raft.is_leader()
             && compact(raft, revision, AutoCompaction::Revision(retention)).await
         {
-            done = revision;
+            compacted = revision;
         }
     }
 }
@@ -43,44 +43,44 @@ async fn by_revision(raft: &consensus::Handle, store: &Store, retention: i64) {
 /// was current one `period` ago.
 async fn by_time(raft: &consensus::Handle, store: &Store, period: Duration) {
     let interval = period.min(HOUR);
-    let sample = interval / SAMPLES;
-    let kept = (period.as_nanos() / sample.as_nanos().max(1)) as usize + 1;
+    let sample = interval / SAMPLES_PER_INTERVAL;
+    let max_samples = (period.as_nanos() / sample.as_nanos().max(1)) as usize + 1;
     let mut revisions = VecDeque::new();
-    let mut done = 0;
-    let mut since = 0;
+    let mut compacted = 0;
+    let mut elapsed_samples = 0;
     loop {
         revisions.push_back(store.revision());
-        if revisions.len() > kept {
+        if revisions.len() > max_samples {
             revisions.pop_front();
         }
         tokio::time::sleep(sample).await;
-        since += 1;
-        if since < SAMPLES || revisions.len() < kept {
+        elapsed_samples += 1;
+        if elapsed_samples < SAMPLES_PER_INTERVAL || revisions.len() < max_samples {
             continue;
         }
         let Some(revision) = revisions.front().copied() else { continue };
-        if revision == done || !raft.is_leader() {
+        if revision == compacted || !raft.is_leader() {
             continue;
         }
         if compact(raft, revision, AutoCompaction::Periodic(period)).await {
-            done = revision;
-            since = 0;
+            compacted = revision;
+            elapsed_samples = 0;
         }
     }
 }
 
 /// Returns the log fields for a policy: the mode's name, the period and the number of retained revisions.
-fn told(kept: AutoCompaction) -> (&'static str, Option<String>, Option<i64>) {
-    match kept {
+fn log_fields(policy: AutoCompaction) -> (&'static str, Option<String>, Option<i64>) {
+    match policy {
         AutoCompaction::Revision(retention) => ("revision", None, Some(retention)),
         AutoCompaction::Periodic(period) => ("periodic", Some(format_duration(period)), None),
         AutoCompaction::Off => ("periodic", None, None),
     }
 }
 
-async fn compact(raft: &consensus::Handle, revision: i64, kept: AutoCompaction) -> bool {
-    let begun = Instant::now();
-    let (mode, compact_period, revision_compaction_retention) = told(kept);
+async fn compact(raft: &consensus::Handle, revision: i64, policy: AutoCompaction) -> bool {
+    let started = Instant::now();
+    let (mode, compact_period, revision_compaction_retention) = log_fields(policy);
     tracing::info!(revision, compact_period, revision_compaction_retention, "starting auto {mode} compaction");
     let request = pb::CompactionRequest { revision, physical: false };
     let request = pb::InternalRaftRequest { compaction: Some(request), ..Default::default() };
@@ -90,7 +90,7 @@ async fn compact(raft: &consensus::Handle, revision: i64, kept: AutoCompaction) 
                 revision,
                 compact_period,
                 revision_compaction_retention,
-                took = ?begun.elapsed(),
+                took = ?started.elapsed(),
                 "completed auto {mode} compaction"
             );
             true
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn auto_compaction_logs_mode_and_retention() {
-        assert_eq!(told(AutoCompaction::Periodic(HOUR)), ("periodic", Some("1h0m0s".to_owned()), None));
-        assert_eq!(told(AutoCompaction::Revision(7)), ("revision", None, Some(7)));
+        assert_eq!(log_fields(AutoCompaction::Periodic(HOUR)), ("periodic", Some("1h0m0s".to_owned()), None));
+        assert_eq!(log_fields(AutoCompaction::Revision(7)), ("revision", None, Some(7)));
     }
 }

@@ -12,93 +12,93 @@ use quorate_member::full_disk::{Disks, Look, Patience};
 use quorate_store::Store;
 
 /// Interval for polling free space and new compactions.
-const PACE: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Delay before retrying a failed leadership transfer. The leader accepts no requests during a transfer.
-const TRANSFER_PACE: Duration = Duration::from_secs(10);
+const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Minimum time between restarts while the disk is still nearly full.
-const RESTART_PACE: Duration = Duration::from_secs(3);
+const RESTART_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Waits during startup until there is enough free space to reopen a store that ran out of it.
 pub async fn wait_for_space(mut disks: Disks) {
-    let begun = Instant::now();
-    while !disks.look(|| 0).is_ok_and(|look| may_restart(look, begun)) {
-        tokio::time::sleep(PACE).await;
+    let started = Instant::now();
+    while !disks.look(|| 0).is_ok_and(|usage| may_restart(usage, started)) {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Returns whether to retry opening a store that ran out of space at `begun`.
-fn may_restart(look: Look, begun: Instant) -> bool {
-    !look.is_full || look.has_some && begun.elapsed() > RESTART_PACE
+/// Returns whether to retry opening a store that ran out of space at `started`.
+fn may_restart(usage: Look, started: Instant) -> bool {
+    !usage.is_full || usage.has_some && started.elapsed() > RESTART_INTERVAL
 }
 
-/// Monitors and reclaims disk space for the member's lifetime. `look` measures the free space.
+/// Monitors and reclaims disk space for the member's lifetime. `check_usage` measures the free space.
 pub async fn watch_disks(
     raft: consensus::Handle,
     store: Store,
-    look: impl FnMut() -> io::Result<Look> + Send + 'static,
-    patience: Patience,
+    check_usage: impl FnMut() -> io::Result<Look> + Send + 'static,
+    gate: Patience,
 ) {
-    tokio::join!(watch_space(&raft, look, &patience), free(&raft, &store, &patience));
+    tokio::join!(watch_space(&raft, check_usage, &gate), reclaim_space(&raft, &store, &gate));
 }
 
 async fn watch_space(
     raft: &consensus::Handle,
-    look: impl FnMut() -> io::Result<Look> + Send + 'static,
-    patience: &Patience,
+    usage: impl FnMut() -> io::Result<Look> + Send + 'static,
+    gate: &Patience,
 ) {
-    let (disks, begun) = (Arc::new(Mutex::new(look)), Instant::now());
+    let (disks, started) = (Arc::new(Mutex::new(usage)), Instant::now());
     let mut failed: Option<Instant> = None;
-    let mut before = Space::Enough;
+    let mut before = SpaceLevel::Enough;
     loop {
         let was_full = raft.has_full_disk();
-        let looked = disks.clone();
-        let look = match threads::spawn_blocking(move || (*looked.lock())()).await {
-            Ok(Ok(look)) => look,
+        let probe = disks.clone();
+        let usage = match threads::spawn_blocking(move || (*probe.lock())()).await {
+            Ok(Ok(usage)) => usage,
             Ok(Err(error)) => {
                 tracing::warn!(%error, "failed to read free disk space");
                 Look::failed(was_full)
             }
             Err(_) => return,
         };
-        let is_full = look.is_full || patience.has_short_log();
-        let space = Space::of(is_full, raft.refuses_growth(), patience);
-        let restarts = may_restart(look, begun) && patience.needs_restart();
+        let is_full = usage.is_full || gate.has_short_log();
+        let space = SpaceLevel::new(is_full, raft.refuses_growth(), gate);
+        let restarts = may_restart(usage, started) && gate.needs_restart();
         // Before a restart, only its reason is logged, because the user doesn't need to free any space.
         if space != std::mem::replace(&mut before, space) && !restarts {
             space.log();
         }
         raft.set_disk_full(is_full);
-        raft.set_stalled(space == Space::Nothing);
+        raft.set_stalled(space == SpaceLevel::Exhausted);
         if restarts {
             let reason = "the disk was full and has space again: the store has to be reopened".to_owned();
             raft.declare_fatal(FatalReason { reason, remedy: Remedy::Restart });
             return;
         }
-        let may_transfer = failed.is_none_or(|at| at.elapsed() > TRANSFER_PACE);
+        let may_transfer = failed.is_none_or(|at| at.elapsed() > TRANSFER_RETRY_INTERVAL);
         if is_full && may_transfer && raft.is_leader() && !raft.refuses_growth() {
-            failed = (!give_way(raft).await).then(Instant::now);
+            failed = (!transfer_leadership(raft).await).then(Instant::now);
         }
-        tokio::time::sleep(look.pause).await;
+        tokio::time::sleep(usage.pause).await;
     }
 }
 
 /// Which writes the remaining disk space allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Space {
+enum SpaceLevel {
     Enough,
     /// Only deletes and compactions are possible.
-    Little,
+    Low,
     /// The WAL accepts no entries, or the store can't apply any until a restart.
-    Nothing,
+    Exhausted,
 }
 
-impl Space {
+impl SpaceLevel {
     /// `refuses_growth` means that a majority of members have a full disk. Otherwise, the others can commit the entries
     /// that don't fit into this member's WAL.
-    fn of(is_full: bool, refuses_growth: bool, patience: &Patience) -> Self {
-        match patience.needs_restart() || patience.holds_up_log() && refuses_growth {
-            true => Self::Nothing,
-            false if is_full => Self::Little,
+    fn new(is_full: bool, refuses_growth: bool, gate: &Patience) -> Self {
+        match gate.needs_restart() || gate.holds_up_log() && refuses_growth {
+            true => Self::Exhausted,
+            false if is_full => Self::Low,
             false => Self::Enough,
         }
     }
@@ -106,10 +106,10 @@ impl Space {
     fn log(self) {
         match self {
             Self::Enough => tracing::info!("there is space on the disk of this member again"),
-            Self::Little => tracing::error!(
+            Self::Low => tracing::error!(
                 "no space left on the disk of this member: delete keys and compact, or make the disk larger; reads and deletes continue"
             ),
-            Self::Nothing => tracing::error!(
+            Self::Exhausted => tracing::error!(
                 "no space left on the disk of this member, not even for deletes and compactions: delete other files, or make the disk larger; \
                  only serializable reads continue"
             ),
@@ -119,7 +119,7 @@ impl Space {
 
 /// Transfers leadership away from this member. Only called if most other members have free space. Returns false if the
 /// transfer failed.
-async fn give_way(raft: &consensus::Handle) -> bool {
+async fn transfer_leadership(raft: &consensus::Handle) -> bool {
     let Some(successor) = raft.successor() else { return true };
     match raft.move_leader(successor, raft.request_timeout()).await {
         Ok(()) => {
@@ -135,38 +135,38 @@ async fn give_way(raft: &consensus::Handle) -> bool {
 
 /// Reclaims disk space by purging old Raft log entries, and by defragmenting at startup and after each compaction. Both
 /// flush the store, so they wait until there is space for a flush.
-async fn free(raft: &consensus::Handle, store: &Store, patience: &Patience) {
+async fn reclaim_space(raft: &consensus::Handle, store: &Store, gate: &Patience) {
     // Compact revision up to which space has been reclaimed. `None` if unknown since startup.
     let mut freed = None;
-    let (mut was_full, mut lacked_segment, mut is_log_short) = (false, false, false);
-    let mut lacked_room = false;
+    let (mut was_full, mut lacked_segment, mut is_log_purged) = (false, false, false);
+    let mut lacked_space = false;
     loop {
-        tokio::time::sleep(PACE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let compacted = Some(store.compact_revision());
-        let (is_full, lacks_segment) = (raft.has_full_disk(), patience.lacks_segment());
+        let (is_full, lacks_segment) = (raft.has_full_disk(), gate.lacks_segment());
         let is_worse = is_full && !was_full || lacks_segment && !lacked_segment;
         (was_full, lacked_segment) = (is_full, lacks_segment);
         if is_worse {
             // Skip one iteration. Another process may be consuming the last free bytes right now, so writes could fail.
-            is_log_short = false;
+            is_log_purged = false;
             continue;
         }
         if !is_full {
             freed = compacted;
         }
-        let lacks_room = is_full && lacks_room_to_flush(store).await;
-        if lacks_room && !lacked_room {
+        let lacks_space = is_full && lacks_space_to_flush(store).await;
+        if lacks_space && !lacked_space {
             tracing::warn!(
                 "no space to flush the store: deletes and compactions return no space until other files are deleted or the disk is larger"
             );
         }
-        lacked_room = lacks_room;
-        if lacks_room {
+        lacked_space = lacks_space;
+        if lacks_space {
             continue;
         }
-        if (is_full || lacks_segment) && !is_log_short {
+        if (is_full || lacks_segment) && !is_log_purged {
             raft.purge_applied_log().await;
-            is_log_short = true;
+            is_log_purged = true;
         }
         if freed == compacted || store.wait_compaction(store.compact_revision()).await.is_err() {
             continue;
@@ -182,7 +182,7 @@ async fn free(raft: &consensus::Handle, store: &Store, patience: &Patience) {
             }
             Err(error) => tracing::warn!(%error, "failed to run the thread that reclaims disk space"),
         }
-        is_log_short = false;
+        is_log_purged = false;
         if freed.is_some() && store.lacked_space() {
             let reason =
                 "the disk was too full to defragment the store: the store has to be reopened to try again".to_owned();
@@ -194,7 +194,7 @@ async fn free(raft: &consensus::Handle, store: &Store, patience: &Patience) {
 }
 
 /// Measures free space afresh, because the periodic check may be stale while another process fills the disk.
-async fn lacks_room_to_flush(store: &Store) -> bool {
+async fn lacks_space_to_flush(store: &Store) -> bool {
     // Empty memtables need no check. A simulated store always takes this path, so it never spawns a thread.
     if store.unflushed_bytes() == 0 {
         return false;
@@ -212,39 +212,39 @@ mod tests {
 
     #[tokio::test]
     async fn wait_for_space_returns_when_disk_has_free_space() {
-        let folder = tempfile::tempdir().unwrap();
-        let disks = Disks::new(folder.path(), folder.path(), folder.path(), folder.path().join("reserve"));
+        let dir = tempfile::tempdir().unwrap();
+        let disks = Disks::new(dir.path(), dir.path(), dir.path(), dir.path().join("reserve"));
         // Assumes that the test machine has free disk space.
         tokio::time::timeout(Duration::from_secs(30), wait_for_space(disks)).await.unwrap();
     }
 
     #[test]
     fn exhausted_disk_message_advises_deleting_files_not_keys() {
-        let lines = capture::lines(|| Space::Nothing.log()).join("\n");
+        let lines = capture::lines(|| SpaceLevel::Exhausted.log()).join("\n");
         assert!(lines.contains("delete other files") && !lines.contains("delete keys"), "{lines}");
     }
 
     #[test]
     fn space_is_exhausted_when_store_or_majority_of_wals_are_full() {
-        let patience = Patience::new();
-        let space = |is_full, refuses_growth| Space::of(is_full, refuses_growth, &patience);
+        let gate = Patience::new();
+        let space = |is_full, refuses_growth| SpaceLevel::new(is_full, refuses_growth, &gate);
         assert_eq!(
             [space(false, false), space(true, false), space(true, true)],
-            [Space::Enough, Space::Little, Space::Little]
+            [SpaceLevel::Enough, SpaceLevel::Low, SpaceLevel::Low]
         );
-        patience.hold_up_log(true);
-        assert_eq!([space(true, false), space(true, true)], [Space::Little, Space::Nothing]);
-        patience.hold_up_log(false);
-        patience.fail_until_restart();
-        assert_eq!(space(true, false), Space::Nothing);
+        gate.hold_up_log(true);
+        assert_eq!([space(true, false), space(true, true)], [SpaceLevel::Low, SpaceLevel::Exhausted]);
+        gate.hold_up_log(false);
+        gate.fail_until_restart();
+        assert_eq!(space(true, false), SpaceLevel::Exhausted);
     }
 
     #[test]
     fn restarts_are_rate_limited_while_disk_is_nearly_full() {
-        let look = |is_full, has_some| Look { is_full, has_some, pause: PACE };
+        let usage = |is_full, can_reopen_store| Look { is_full, has_some: can_reopen_store, pause: POLL_INTERVAL };
         let now = Instant::now();
-        let earlier = now.checked_sub(2 * RESTART_PACE).unwrap();
-        assert!(may_restart(look(false, true), now) && may_restart(look(true, true), earlier));
-        assert!(!may_restart(look(true, true), now) && !may_restart(look(true, false), earlier));
+        let earlier = now.checked_sub(2 * RESTART_INTERVAL).unwrap();
+        assert!(may_restart(usage(false, true), now) && may_restart(usage(true, true), earlier));
+        assert!(!may_restart(usage(true, true), now) && !may_restart(usage(true, false), earlier));
     }
 }

@@ -8,15 +8,15 @@ mod full_disk;
 mod lease;
 mod memory;
 mod publish;
-mod releases;
+mod server_versions;
 mod version;
 
 pub use compaction::compact_periodically;
 pub use corruption::{
-    Members, compare_before_serving, compare_compactions, compare_periodically, compare_where_sums_differ,
+    CorruptionChecker, initial_corruption_check, check_compact_hashes, periodic_corruption_check, check_on_checksum_mismatch,
 };
 pub use full_disk::{wait_for_space, watch_disks};
 pub use lease::Lessor;
-pub use memory::{flush_when_quiet, forget_old_events};
+pub use memory::{flush_when_idle, evict_old_events};
 pub use publish::publish_attributes;
-pub use version::{end_downgrade, settle_cluster_version};
+pub use version::{monitor_downgrade, monitor_cluster_version};

@@ -8,18 +8,18 @@ use quorate_store::Store;
 
 /// Events stay in memory for one to two of these intervals, unless newer ones need the space earlier. Watchers that lag more than that read
 /// the store.
-const EVENT_INTERVAL: Duration = Duration::from_secs(30);
+const EVICTION_INTERVAL: Duration = Duration::from_secs(30);
 /// Interval between checks of the memtable size.
-const ROW_INTERVAL: Duration = Duration::from_secs(2);
+const FLUSH_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The store counts as idle if its memtables grow by less than this between two checks.
-const QUIET_BYTES: u64 = 64 << 10;
+const IDLE_GROWTH_BYTES: u64 = 64 << 10;
 /// Minimum memtable size worth flushing to an SST file when idle.
-const FLUSH_BYTES: u64 = 2 << 20;
+const MIN_FLUSH_BYTES: u64 = 2 << 20;
 
 /// Periodically evicts old watch events from memory. Never returns.
-pub async fn forget_old_events(store: Store) {
+pub async fn evict_old_events(store: Store) {
     loop {
-        tokio::time::sleep(EVENT_INTERVAL).await;
+        tokio::time::sleep(EVICTION_INTERVAL).await;
         let hub = store.watch().clone();
         // Freeing many events takes milliseconds. The task only fails on a panic, which terminates the process.
         let _ = threads::spawn_blocking(move || hub.forget_old()).await;
@@ -28,24 +28,24 @@ pub async fn forget_old_events(store: Store) {
 
 /// Flushes the memtables when the store goes idle. RocksDB would otherwise keep them in memory until they are full.
 /// Never returns.
-pub async fn flush_when_quiet(raft: consensus::Handle, store: Store) {
+pub async fn flush_when_idle(raft: consensus::Handle, store: Store) {
     let mut before = 0;
     loop {
-        tokio::time::sleep(ROW_INTERVAL).await;
+        tokio::time::sleep(FLUSH_CHECK_INTERVAL).await;
         // A flush that runs out of space leaves the store read-only until it is reopened.
         if raft.has_full_disk() {
             continue;
         }
         let store = store.clone();
         // The task only fails on a panic, which terminates the process.
-        before = threads::spawn_blocking(move || flush_if_quiet(&store, before)).await.unwrap_or_default();
+        before = threads::spawn_blocking(move || flush_if_idle(&store, before)).await.unwrap_or_default();
     }
 }
 
 /// Flushes if the memtables have barely grown from `before` bytes. Returns the size to pass to the next check.
-fn flush_if_quiet(store: &Store, before: u64) -> u64 {
+fn flush_if_idle(store: &Store, before: u64) -> u64 {
     let now = store.unflushed_bytes();
-    if is_worth_a_flush(before, now)
+    if should_flush(before, now)
         && let Err(error) = store.flush()
     {
         tracing::debug!(%error, "failed to flush the store; its next write reports the reason");
@@ -53,9 +53,9 @@ fn flush_if_quiet(store: &Store, before: u64) -> u64 {
     now
 }
 
-fn is_worth_a_flush(before: u64, now: u64) -> bool {
+fn should_flush(before: u64, now: u64) -> bool {
     // A smaller size than before means that RocksDB has flushed a full memtable, so the store is busy.
-    now >= FLUSH_BYTES && (before..before + QUIET_BYTES).contains(&now)
+    now >= MIN_FLUSH_BYTES && (before..before + IDLE_GROWTH_BYTES).contains(&now)
 }
 
 #[cfg(test)]
@@ -65,10 +65,10 @@ mod tests {
     #[test]
     fn memtable_is_flushed_only_when_large_and_idle() {
         const MIB: u64 = 1 << 20;
-        assert!(is_worth_a_flush(9 * MIB, 9 * MIB));
-        assert!(is_worth_a_flush(9 * MIB, 9 * MIB + 5000), "some clients renew a lock all the time");
-        assert!(!is_worth_a_flush(8 * MIB, 9 * MIB), "it is busy");
-        assert!(!is_worth_a_flush(15 * MIB, 3 * MIB), "it is so busy that it has filled a memtable");
-        assert!(!is_worth_a_flush(MIB, MIB), "the SST file would be tiny");
+        assert!(should_flush(9 * MIB, 9 * MIB));
+        assert!(should_flush(9 * MIB, 9 * MIB + 5000), "some clients renew a lock all the time");
+        assert!(!should_flush(8 * MIB, 9 * MIB), "it is busy");
+        assert!(!should_flush(15 * MIB, 3 * MIB), "it is so busy that it has filled a memtable");
+        assert!(!should_flush(MIB, MIB), "the SST file would be tiny");
     }
 }

@@ -8,31 +8,31 @@ use quorate_proto::membershippb;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::Store;
 
-const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(100));
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(100));
 /// Retry interval while a full disk blocks writes. The member restarts once there is space.
-const STUCK_PAUSE: Duration = Duration::from_secs(5);
+const DISK_FULL_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Proposes the attributes until they are committed, which requires a quorum. Proposes nothing if the cluster already
 /// has them.
 pub async fn publish_attributes(raft: &consensus::Handle, store: &Store, name: &str, client_urls: Vec<String>) {
     let member_id = raft.identity().member_id;
-    let own = membershippb::Attributes { name: name.to_owned(), client_urls };
-    let mut backoff = RETRY;
+    let attrs = membershippb::Attributes { name: name.to_owned(), client_urls };
+    let mut backoff = RETRY_BACKOFF;
     loop {
         if raft.read_barrier().await.is_ok()
-            && store.member_attributes().iter().any(|(id, known)| *id == member_id && *known == own)
+            && store.member_attributes().iter().any(|(id, known)| *id == member_id && *known == attrs)
         {
             return;
         }
-        let request = membershippb::ClusterMemberAttrSetRequest { member_id, member_attributes: Some(own.clone()) };
+        let request = membershippb::ClusterMemberAttrSetRequest { member_id, member_attributes: Some(attrs.clone()) };
         let request = pb::InternalRaftRequest { cluster_member_attr_set: Some(request), ..Default::default() };
         match raft.propose(request).await {
             Ok(_) => return,
             Err(consensus::Error::Stopped) => return,
             Err(error) => {
                 tracing::warn!(%error, "failed to publish local member to cluster through raft");
-                let is_stuck = matches!(error, consensus::Error::DiskFull | consensus::Error::MostDisksFull);
-                tokio::time::sleep(if is_stuck { STUCK_PAUSE } else { backoff.next_delay() }).await;
+                let is_disk_full = matches!(error, consensus::Error::DiskFull | consensus::Error::MostDisksFull);
+                tokio::time::sleep(if is_disk_full { DISK_FULL_RETRY_INTERVAL } else { backoff.next_delay() }).await;
             }
         }
     }

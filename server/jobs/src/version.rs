@@ -9,25 +9,25 @@ use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::Store;
 use quorate_tls::net::dial::Dialer;
 
-use super::releases;
+use super::server_versions;
 
 /// Poll intervals: short while the cluster version may need to change, longer once only a downgrade could change it.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const SETTLED_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay before fetching the server versions again if the cluster version can't change yet, as in etcd.
-const ASK_AGAIN: Duration = Duration::from_secs(4);
+const RETRY_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Raises the cluster version to what all members support, and lowers it to the target of a downgrade.
-pub async fn settle_cluster_version(raft: consensus::Handle, store: Store, dial: Dialer) {
+pub async fn monitor_cluster_version(raft: consensus::Handle, store: Store, dial: Dialer) {
     let mut changes = raft.watch_status();
     loop {
         changes.mark_unchanged();
-        let known = Known::of(&store);
-        let is_open = known.is_open(Version::OWN);
-        let mut wait = if is_open { CHECK_INTERVAL } else { SETTLED_INTERVAL };
-        if raft.is_leader() && is_open {
-            let releases = releases::of_members(&raft, &dial).await;
-            match known.next(&releases) {
+        let state = VersionState::from_store(&store);
+        let may_change = state.may_change(Version::OWN);
+        let mut wait = if may_change { CHECK_INTERVAL } else { SETTLED_INTERVAL };
+        if raft.is_leader() && may_change {
+            let releases = server_versions::fetch_all(&raft, &dial).await;
+            match state.next(&releases) {
                 Some(version) => match propose(&raft, version).await {
                     Ok(()) => tracing::info!(
                         cluster_version = version.short(),
@@ -37,7 +37,7 @@ pub async fn settle_cluster_version(raft: consensus::Handle, store: Store, dial:
                     Err(consensus::Error::Stopped) => return,
                     Err(error) => tracing::debug!(%error, "the cluster version is not settled yet"),
                 },
-                None => wait = ASK_AGAIN,
+                None => wait = RETRY_INTERVAL,
             }
         }
         // Wake up on leader changes, so that a new leader sets the version before clients arrive.
@@ -48,13 +48,13 @@ pub async fn settle_cluster_version(raft: consensus::Handle, store: Store, dial:
 }
 
 /// Completes a downgrade once every member runs the target version. Checks at the given interval; `None` disables it.
-pub async fn end_downgrade(raft: consensus::Handle, store: Store, dial: Dialer, every: Option<Duration>) {
-    let Some(every) = every else { return };
+pub async fn monitor_downgrade(raft: consensus::Handle, store: Store, dial: Dialer, interval: Option<Duration>) {
+    let Some(interval) = interval else { return };
     loop {
-        tokio::time::sleep(every).await;
+        tokio::time::sleep(interval).await;
         // Skip querying the others while this member itself doesn't run the target version.
-        let Some(target) = Known::of(&store).downgrade.filter(|target| *target == Version::OWN) else { continue };
-        if !raft.is_leader() || releases::of_members(&raft, &dial).await.iter().any(|own| *own != Some(target)) {
+        let Some(target) = VersionState::from_store(&store).downgrade.filter(|target| *target == Version::OWN) else { continue };
+        if !raft.is_leader() || server_versions::fetch_all(&raft, &dial).await.iter().any(|own| *own != Some(target)) {
             continue;
         }
         tracing::info!(cluster_version = %target, "the cluster has been downgraded");
@@ -74,14 +74,14 @@ async fn propose(raft: &consensus::Handle, version: Version) -> Result<(), conse
 
 /// The committed cluster version and downgrade target.
 #[derive(Debug, Clone, Copy)]
-struct Known {
+struct VersionState {
     cluster: Option<Version>,
     /// The target of a downgrade in progress.
     downgrade: Option<Version>,
 }
 
-impl Known {
-    fn of(store: &Store) -> Self {
+impl VersionState {
+    fn from_store(store: &Store) -> Self {
         Self {
             cluster: store.cluster_version().as_deref().and_then(Version::parse),
             downgrade: store.downgrade().and_then(|downgrade| Version::parse(&downgrade.target_version)),
@@ -89,7 +89,7 @@ impl Known {
     }
 
     /// Returns whether the cluster version could change, depending on the other members' server versions.
-    fn is_open(self, own: Version) -> bool {
+    fn may_change(self, own: Version) -> bool {
         match (self.cluster, self.downgrade) {
             (None, _) => true,
             (Some(cluster), Some(target)) => cluster != target,
@@ -126,11 +126,11 @@ mod tests {
     /// Asserts the next cluster version. An empty string means unknown or none.
     #[track_caller]
     fn check(cluster: &str, downgrade: &str, releases: &[&str], expected: &str) {
-        let known = Known { cluster: version(cluster), downgrade: version(downgrade) };
+        let state = VersionState { cluster: version(cluster), downgrade: version(downgrade) };
         let releases: Vec<_> = releases.iter().map(|text| version(text)).collect();
-        assert_eq!(known.next(&releases), version(expected));
+        assert_eq!(state.next(&releases), version(expected));
         let own = releases.first().copied().flatten().unwrap();
-        assert!(expected.is_empty() || known.is_open(own), "the leader would skip this version change");
+        assert!(expected.is_empty() || state.may_change(own), "the leader would skip this version change");
     }
 
     #[test]

@@ -64,18 +64,18 @@ pub fn run_jobs<L: FnMut() -> io::Result<Look> + Send + 'static>(
     disk_full_gate: &Patience,
 ) -> impl Future<Output = ()> + Send + use<L> {
     let (raft, store) = (member.raft().clone(), member.store().clone());
-    let version = jobs::settle_cluster_version(raft.clone(), store.clone(), dial.clone());
-    let downgrade = jobs::end_downgrade(raft.clone(), store.clone(), dial.clone(), config.downgrade_check_time);
+    let version = jobs::monitor_cluster_version(raft.clone(), store.clone(), dial.clone());
+    let downgrade = jobs::monitor_downgrade(raft.clone(), store.clone(), dial.clone(), config.downgrade_check_time);
     let compaction = jobs::compact_periodically(raft.clone(), store.clone(), config.auto_compaction);
     let space = jobs::watch_disks(raft.clone(), store.clone(), check_space, disk_full_gate.clone());
-    let events = jobs::forget_old_events(store.clone());
-    let rows = jobs::flush_when_quiet(raft.clone(), store.clone());
+    let events = jobs::evict_old_events(store.clone());
+    let rows = jobs::flush_when_idle(raft.clone(), store.clone());
     let peers = recovery::record_peers(raft.identity().member_id, raft.watch_status(), data_dir.clone());
-    let members = jobs::Members { raft, store };
-    let corruption = jobs::compare_periodically(members.clone(), config.corrupt_check_time);
-    let checksums = jobs::compare_where_sums_differ(members.clone());
+    let members = jobs::CorruptionChecker { raft, store };
+    let corruption = jobs::periodic_corruption_check(members.clone(), config.corrupt_check_time);
+    let checksums = jobs::check_on_checksum_mismatch(members.clone());
     let checks_compactions = config.feature_gates.enabled(Gate::CompactHashCheck);
-    let compactions = jobs::compare_compactions(members, checks_compactions.then_some(config.compact_hash_check_time));
+    let compactions = jobs::check_compact_hashes(members, checks_compactions.then_some(config.compact_hash_check_time));
     let member = member.clone();
     async move {
         let tokens = member.authenticator().expire_tokens(member.store());

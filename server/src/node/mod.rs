@@ -138,7 +138,7 @@ async fn run_opened(
     };
     announce::shutdown(config, "closing etcd server");
     if matches!(outcome, ExitReason::Stopped) {
-        lessor.record_all(config.election_timeout).await;
+        lessor.checkpoint_all(config.election_timeout).await;
         transfer_leadership(&raft, config.election_timeout).await;
     }
     disk_full_gate.end();
@@ -183,7 +183,7 @@ async fn prepare_to_serve(config: &Config, raft: &consensus::Handle, store: &Sto
         "published local member to cluster through raft"
     );
     if is_restart && config.feature_gates.enabled(Gate::InitialCorruptCheck) {
-        jobs::compare_before_serving(&jobs::Members { raft: raft.clone(), store: store.clone() }).await;
+        jobs::initial_corruption_check(&jobs::CorruptionChecker { raft: raft.clone(), store: store.clone() }).await;
     }
 }
 

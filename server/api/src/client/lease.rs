@@ -66,7 +66,7 @@ async fn run_on_leader(member: &Member, lessor: &Lessor, op: LeaseOp) -> Result<
     let attempts = async {
         let mut backoff = RETRY_BACKOFF;
         loop {
-            if lessor.leads() {
+            if lessor.is_leader() {
                 match op.execute(lessor).await {
                     // This member has lost leadership. Retry with the next leader.
                     Err(consensus::Error::NotLeader) => {}

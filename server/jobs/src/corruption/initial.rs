@@ -6,87 +6,87 @@ use quorate_backoff::Backoff;
 use quorate_consensus::{FatalReason, Remedy};
 
 use super::comparison::Verdict;
-use super::members::{Comparison, Error, Members};
+use super::checker::{Comparison, Error, CorruptionChecker};
 
 /// Delay before retrying members that couldn't be compared.
-const RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(5));
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(5));
 
 /// Runs the initial corruption check, and returns once this member may serve clients. Never returns if its data
 /// differs, because the member then exits.
 ///
 /// Unreachable members are compared later in the background. etcd skips them.
-pub async fn compare_before_serving(members: &Members) {
-    tracing::info!(local_member_id = format!("{:x}", members.own_id()), "starting initial corruption check");
-    let rest = match compare(members).await {
-        Ok(rest) => rest,
+pub async fn initial_corruption_check(checker: &CorruptionChecker) {
+    tracing::info!(local_member_id = format!("{:x}", checker.local_id()), "starting initial corruption check");
+    let pending = match compare(checker).await {
+        Ok(pending) => pending,
         Err(error) => {
             tracing::warn!(error = &error as &dyn std::error::Error, "failed to compare the members' data");
-            members.others()
+            checker.peer_ids()
         }
     };
-    if rest.is_empty() {
-        log_passed(members);
+    if pending.is_empty() {
+        log_passed(checker);
     } else {
         tracing::warn!(
-            members = format!("{rest:x?}"),
+            members = format!("{pending:x?}"),
             "initial corruption checking found no corruption so far, but it could not compare with every member; it continues in the background"
         );
-        tokio::spawn(compare_rest(members.clone(), rest));
+        tokio::spawn(retry_skipped(checker.clone(), pending));
     }
 }
 
 /// Returns the members that couldn't be compared.
-async fn compare(members: &Members) -> Result<Vec<u64>, Error> {
-    let comparison = members.decide().await?;
-    comparison.log_not_compared();
-    act_on(members, &comparison).await;
-    Ok(comparison.not_compared.into_iter().map(|(member, _)| member).collect())
+async fn compare(checker: &CorruptionChecker) -> Result<Vec<u64>, Error> {
+    let comparison = checker.compare_until_majority().await?;
+    comparison.log_skipped();
+    handle_verdict(checker, &comparison).await;
+    Ok(comparison.skipped.into_iter().map(|(member, _)| member).collect())
 }
 
 /// Retries the skipped members until all have been compared.
-async fn compare_rest(members: Members, mut rest: Vec<u64>) {
-    let mut backoff = RETRY;
-    while !rest.is_empty() {
+async fn retry_skipped(checker: CorruptionChecker, mut pending: Vec<u64>) {
+    let mut backoff = RETRY_BACKOFF;
+    while !pending.is_empty() {
         backoff.wait().await;
-        let others = members.others();
-        rest.retain(|member| others.contains(member));
+        let others = checker.peer_ids();
+        pending.retain(|member| others.contains(member));
         // A comparison reads the whole history, so only start one if a pending member responds.
-        if rest.is_empty() || !members.answers(&rest).await {
+        if pending.is_empty() || !checker.any_responds(&pending).await {
             continue;
         }
-        match compare(&members).await {
-            Ok(left) => rest.retain(|member| left.contains(member)),
+        match compare(&checker).await {
+            Ok(left) => pending.retain(|member| left.contains(member)),
             Err(error) => {
                 tracing::warn!(error = &error as &dyn std::error::Error, "failed to compare the members' data");
             }
         }
     }
-    log_passed(&members);
+    log_passed(&checker);
 }
 
-fn log_passed(members: &Members) {
+fn log_passed(checker: &CorruptionChecker) {
     tracing::info!(
-        local_member_id = format!("{:x}", members.own_id()),
+        local_member_id = format!("{:x}", checker.local_id()),
         "initial corruption checking passed; no corruption"
     );
 }
 
 /// Stops this member if its data differs from the majority's, or if there is no majority. A member that agrees with the
 /// majority keeps running, unlike in etcd, where it exits on any mismatch.
-pub(super) async fn act_on(members: &Members, comparison: &Comparison) {
-    let own_id = members.own_id();
+pub(super) async fn handle_verdict(checker: &CorruptionChecker, comparison: &Comparison) {
+    let local_id = checker.local_id();
     let (advice, remedy) = match comparison.verdict() {
-        Verdict::Same => return,
-        Verdict::Differ(differing) if !differing.contains(&own_id) => {
+        Verdict::Consistent => return,
+        Verdict::Mismatch(differing) if !differing.contains(&local_id) => {
             tracing::error!(
-                revision = comparison.own.hash_revision,
-                members = comparison.told(),
+                revision = comparison.local.hash_revision,
+                members = comparison.summary(),
                 corrupted_member_ids = format!("{differing:x?}"),
                 "found hash mismatch: other members differ from the majority, which includes this member"
             );
             return;
         }
-        Verdict::Differ(_) => (
+        Verdict::Mismatch(_) => (
             "more than half of the members agree with each other, so this member has to be replaced",
             Remedy::Replacement,
         ),
@@ -96,11 +96,11 @@ pub(super) async fn act_on(members: &Members, comparison: &Comparison) {
         ),
     };
     let reason = format!(
-        "{own_id:x} found data inconsistency with peers at revision {} ({}): {advice}",
-        comparison.own.hash_revision,
-        comparison.told()
+        "{local_id:x} found data inconsistency with peers at revision {} ({}): {advice}",
+        comparison.local.hash_revision,
+        comparison.summary()
     );
-    members.raft.declare_fatal(FatalReason { reason, remedy });
+    checker.raft.declare_fatal(FatalReason { reason, remedy });
     // Never return: the task that waits on `fatal_reason` terminates the process.
     std::future::pending::<()>().await;
 }

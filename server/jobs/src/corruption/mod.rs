@@ -4,21 +4,21 @@
 //! There are four checks:
 //! - [`initial`]: on a restarted member, before it serves clients.
 //! - [`periodic`]: on the leader, every `--corrupt-check-time`.
-//! - [`sums`]: on any member that sees a checksum mismatch in heartbeats.
-//! - [`compactions`]: on the leader, every `--compact-hash-check-time`.
+//! - [`checksums`]: on any member that sees a checksum mismatch in heartbeats.
+//! - [`compact_hash`]: on the leader, every `--compact-hash-check-time`.
 //!
-//! [`members`] collects the hashes, and [`comparison`] decides which members differ. A mismatch raises the CORRUPT
+//! [`checker`] collects the hashes, and [`comparison`] decides which members differ. A mismatch raises the CORRUPT
 //! alarm or stops the corrupt member.
 
-mod compactions;
+mod compact_hash;
 mod comparison;
 mod initial;
-mod members;
+mod checker;
 mod periodic;
-mod sums;
+mod checksums;
 
-pub use compactions::compare_compactions;
-pub use initial::compare_before_serving;
-pub use members::Members;
-pub use periodic::compare_periodically;
-pub use sums::compare_where_sums_differ;
+pub use compact_hash::check_compact_hashes;
+pub use initial::initial_corruption_check;
+pub use checker::CorruptionChecker;
+pub use periodic::periodic_corruption_check;
+pub use checksums::check_on_checksum_mismatch;

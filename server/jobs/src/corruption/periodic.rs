@@ -2,25 +2,25 @@
 
 use std::time::Duration;
 
-use super::members::Members;
+use super::checker::CorruptionChecker;
 
 /// Runs the corruption check every `interval`. `None` disables it.
-pub async fn compare_periodically(members: Members, interval: Option<Duration>) {
+pub async fn periodic_corruption_check(checker: CorruptionChecker, interval: Option<Duration>) {
     let Some(interval) = interval else { return };
-    tracing::info!(local_member_id = format!("{:x}", members.own_id()), ?interval, "enabled corruption checking");
+    tracing::info!(local_member_id = format!("{:x}", checker.local_id()), ?interval, "enabled corruption checking");
     loop {
         tokio::time::sleep(interval).await;
-        if !members.raft.is_leader() {
+        if !checker.raft.is_leader() {
             continue;
         }
-        match members.compare_now().await {
+        match checker.compare_now().await {
             Ok(comparison) => {
-                comparison.log_not_compared();
+                comparison.log_skipped();
                 // If an alarm can't be raised, the next comparison tries again.
-                members.raise(&comparison).await;
+                checker.raise_alarms(&comparison).await;
                 tracing::info!(
-                    number_of_peers_checked = comparison.said.len() - 1,
-                    revision = comparison.own.hash_revision,
+                    number_of_peers_checked = comparison.reported.len() - 1,
+                    revision = comparison.local.hash_revision,
                     "finished peer corruption check"
                 );
             }

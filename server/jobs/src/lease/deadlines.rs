@@ -8,9 +8,9 @@ use quorate_store::lease::Change;
 
 /// Delay between a lease's expiry and its revocation. A client counts the TTL from when it receives the response, which
 /// is later than on the leader.
-pub const GRACE: Duration = Duration::from_millis(100);
+pub const GRACE_PERIOD: Duration = Duration::from_millis(100);
 /// Maximum interval between checkpoints of a lease's remaining TTL, as in etcd.
-const RECORD_INTERVAL: Duration = Duration::from_secs(300);
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The leader's lease deadlines. All times are readings of the same clock.
 #[derive(Debug, Clone, Default)]
@@ -19,36 +19,36 @@ pub struct Deadlines {
     /// Leases ordered by revocation time.
     revocations: BTreeSet<(Duration, i64)>,
     /// Leases ordered by next checkpoint time, except those being revoked.
-    records: BTreeSet<(Duration, i64)>,
+    checkpoints: BTreeSet<(Duration, i64)>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Lease {
     ttl_s: i64,
-    end: Duration,
+    expiry: Duration,
     /// The lease's key in `revocations`. `None` while a revocation is in flight.
     revocation: Option<Duration>,
-    /// The lease's key in `records`.
-    record: Duration,
+    /// The lease's key in `checkpoints`.
+    checkpoint: Duration,
     /// Whether the store has a checkpoint for the lease, or one is in flight.
-    is_recorded: bool,
+    has_checkpoint: bool,
     /// Whether a revocation was proposed and may take effect.
-    is_ending: bool,
+    is_revoking: bool,
 }
 
 /// Result of a renewal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Renewal {
     /// The lease doesn't exist.
-    Unknown,
+    NotFound,
     Renewed {
         ttl_s: i64,
     },
     /// The lease was renewed in memory, but its checkpoint must still be cleared. The next leader would otherwise
     /// restore the shorter TTL.
-    Recorded,
+    StaleCheckpoint,
     /// A revocation is in flight. Its result decides whether the lease still exists.
-    Ending,
+    Revoking,
 }
 
 fn seconds(seconds: i64) -> Duration {
@@ -57,8 +57,8 @@ fn seconds(seconds: i64) -> Duration {
 
 /// Returns the delay until a lease is checkpointed. A live client renews after about a third of the TTL. If it hasn't
 /// after two thirds, a new leader must not reset the lease to its full TTL.
-fn record_after(remaining: Duration) -> Duration {
-    (remaining * 2 / 3).min(RECORD_INTERVAL)
+fn checkpoint_delay(remaining: Duration) -> Duration {
+    (remaining * 2 / 3).min(CHECKPOINT_INTERVAL)
 }
 
 impl Deadlines {
@@ -66,9 +66,9 @@ impl Deadlines {
     pub fn restore(leases: &[LeaseView], now: Duration, extension: Duration) -> Self {
         let mut deadlines = Self::default();
         for lease in leases {
-            let is_recorded = lease.remaining_ttl > 0;
-            let left = seconds(if is_recorded { lease.remaining_ttl } else { lease.ttl }) + extension;
-            deadlines.put(lease.id, Lease::new(lease.ttl, now, left, is_recorded));
+            let has_checkpoint = lease.remaining_ttl > 0;
+            let left = seconds(if has_checkpoint { lease.remaining_ttl } else { lease.ttl }) + extension;
+            deadlines.insert(lease.id, Lease::new(lease.ttl, now, left, has_checkpoint));
         }
         deadlines
     }
@@ -80,13 +80,13 @@ impl Deadlines {
     /// Applies a lease grant, revocation or checkpoint from the store.
     pub fn apply(&mut self, change: Change, now: Duration) {
         match change {
-            Change::Granted { id, ttl } => self.put(id, Lease::new(ttl, now, seconds(ttl), false)),
+            Change::Granted { id, ttl } => self.insert(id, Lease::new(ttl, now, seconds(ttl), false)),
             Change::Revoked { id } => {
-                self.take(id);
+                self.remove(id);
             }
             Change::Recorded { id, remaining_ttl } => {
                 if let Some(lease) = self.leases.get_mut(&id) {
-                    lease.is_recorded = remaining_ttl > 0;
+                    lease.has_checkpoint = remaining_ttl > 0;
                 }
             }
         }
@@ -94,18 +94,18 @@ impl Deadlines {
 
     /// Resets a lease to its full TTL.
     pub fn renew(&mut self, id: i64, now: Duration) -> Renewal {
-        let Some(&lease) = self.leases.get(&id) else { return Renewal::Unknown };
-        if lease.is_ending {
-            return Renewal::Ending;
+        let Some(&lease) = self.leases.get(&id) else { return Renewal::NotFound };
+        if lease.is_revoking {
+            return Renewal::Revoking;
         }
-        let Lease { ttl_s, is_recorded, .. } = lease;
-        self.put(id, Lease::new(ttl_s, now, seconds(ttl_s), is_recorded));
-        if is_recorded { Renewal::Recorded } else { Renewal::Renewed { ttl_s } }
+        let Lease { ttl_s, has_checkpoint, .. } = lease;
+        self.insert(id, Lease::new(ttl_s, now, seconds(ttl_s), has_checkpoint));
+        if has_checkpoint { Renewal::StaleCheckpoint } else { Renewal::Renewed { ttl_s } }
     }
 
     /// Returns the remaining whole seconds, or `None` if the lease doesn't exist.
     pub fn remaining_s(&self, id: i64, now: Duration) -> Option<i64> {
-        let left = self.leases.get(&id)?.end.saturating_sub(now).as_secs();
+        let left = self.leases.get(&id)?.expiry.saturating_sub(now).as_secs();
         Some(i64::try_from(left).unwrap_or(i64::MAX))
     }
 
@@ -120,10 +120,10 @@ impl Deadlines {
         let due: Vec<i64> =
             self.revocations.iter().take_while(|(at, _)| *at <= now).take(limit).map(|(_, id)| *id).collect();
         for &id in &due {
-            if let Some(mut lease) = self.take(id) {
+            if let Some(mut lease) = self.remove(id) {
                 lease.revocation = None;
-                lease.is_ending = true;
-                self.put(id, lease);
+                lease.is_revoking = true;
+                self.insert(id, lease);
             }
         }
         due
@@ -131,82 +131,82 @@ impl Deadlines {
 
     /// Schedules the retry of a failed revocation for time `at`. The lease can be renewed until then, unless the failed
     /// revocation may still take effect.
-    pub fn revoke_again(&mut self, id: i64, at: Duration, may_take_effect: bool) {
-        if let Some(mut lease) = self.take(id) {
+    pub fn retry_revoke(&mut self, id: i64, at: Duration, may_take_effect: bool) {
+        if let Some(mut lease) = self.remove(id) {
             lease.revocation = Some(at);
-            lease.is_ending = may_take_effect;
-            self.put(id, lease);
+            lease.is_revoking = may_take_effect;
+            self.insert(id, lease);
         }
     }
 
     /// Returns when the next checkpoint is due.
-    pub fn next_record(&self) -> Option<Duration> {
-        self.records.first().map(|(at, _)| *at)
+    pub fn next_checkpoint(&self) -> Option<Duration> {
+        self.checkpoints.first().map(|(at, _)| *at)
     }
 
     /// Takes up to `limit` due checkpoints, as pairs of lease ID and remaining TTL in seconds.
-    pub fn record(&mut self, now: Duration, limit: usize) -> Vec<(i64, i64)> {
+    pub fn take_checkpoints(&mut self, now: Duration, limit: usize) -> Vec<(i64, i64)> {
         let due: Vec<i64> =
-            self.records.iter().take_while(|(at, _)| *at <= now).take(limit).map(|(_, id)| *id).collect();
-        let mut records = Vec::with_capacity(due.len());
+            self.checkpoints.iter().take_while(|(at, _)| *at <= now).take(limit).map(|(_, id)| *id).collect();
+        let mut checkpoints = Vec::with_capacity(due.len());
         for id in due {
-            if let Some(mut lease) = self.take(id) {
-                lease.record = now + RECORD_INTERVAL;
-                if let Some(remaining_s) = lease.to_record(now) {
-                    lease.is_recorded = true;
-                    records.push((id, remaining_s));
+            if let Some(mut lease) = self.remove(id) {
+                lease.checkpoint = now + CHECKPOINT_INTERVAL;
+                if let Some(remaining_s) = lease.checkpoint_ttl(now) {
+                    lease.has_checkpoint = true;
+                    checkpoints.push((id, remaining_s));
                 }
-                self.put(id, lease);
+                self.insert(id, lease);
             }
         }
-        records
+        checkpoints
     }
 
     /// Makes a checkpoint due for every lease below its full TTL, so that the next leader resumes from the remaining
     /// TTLs.
-    pub fn record_all(&mut self, now: Duration) {
-        let aged = |(id, lease): (&i64, &Lease)| lease.to_record(now).map(|_| *id);
+    pub fn checkpoint_all(&mut self, now: Duration) {
+        let aged = |(id, lease): (&i64, &Lease)| lease.checkpoint_ttl(now).map(|_| *id);
         for id in self.leases.iter().filter_map(aged).collect::<Vec<_>>() {
-            if let Some(lease) = self.take(id) {
-                self.put(id, Lease { record: now, ..lease });
+            if let Some(lease) = self.remove(id) {
+                self.insert(id, Lease { checkpoint: now, ..lease });
             }
         }
     }
 
-    fn put(&mut self, id: i64, lease: Lease) {
-        self.take(id);
+    fn insert(&mut self, id: i64, lease: Lease) {
+        self.remove(id);
         if let Some(at) = lease.revocation {
             self.revocations.insert((at, id));
         }
-        if !lease.is_ending {
-            self.records.insert((lease.record, id));
+        if !lease.is_revoking {
+            self.checkpoints.insert((lease.checkpoint, id));
         }
         self.leases.insert(id, lease);
     }
 
-    fn take(&mut self, id: i64) -> Option<Lease> {
+    fn remove(&mut self, id: i64) -> Option<Lease> {
         let lease = self.leases.remove(&id)?;
         if let Some(at) = lease.revocation {
             self.revocations.remove(&(at, id));
         }
-        self.records.remove(&(lease.record, id));
+        self.checkpoints.remove(&(lease.checkpoint, id));
         Some(lease)
     }
 }
 
 impl Lease {
-    fn new(ttl_s: i64, now: Duration, left: Duration, is_recorded: bool) -> Self {
-        let end = now + left;
-        let (revocation, record) = (Some(end + GRACE), now + record_after(left));
-        Self { ttl_s, end, revocation, record, is_recorded, is_ending: false }
+    fn new(ttl_s: i64, now: Duration, left: Duration, has_checkpoint: bool) -> Self {
+        let expiry = now + left;
+        let (revocation, checkpoint) = (Some(expiry + GRACE_PERIOD), now + checkpoint_delay(left));
+        Self { ttl_s, expiry, revocation, checkpoint, has_checkpoint, is_revoking: false }
     }
 
     /// Returns the remaining TTL to checkpoint in seconds, rounded up. `None` if the lease has its full TTL, has
     /// expired or is being revoked.
-    fn to_record(self, now: Duration) -> Option<i64> {
-        let left = self.end.checked_sub(now)?;
+    fn checkpoint_ttl(self, now: Duration) -> Option<i64> {
+        let left = self.expiry.checked_sub(now)?;
         let left_s = i64::try_from(left.as_secs()).ok()? + i64::from(left.subsec_nanos() > 0);
-        (!self.is_ending && (1..self.ttl_s).contains(&left_s)).then_some(left_s)
+        (!self.is_revoking && (1..self.ttl_s).contains(&left_s)).then_some(left_s)
     }
 }
 
@@ -219,7 +219,7 @@ mod tests {
     use quorate_store::LeaseView;
     use quorate_store::lease::Change;
 
-    use super::{Deadlines, GRACE, Renewal};
+    use super::{Deadlines, GRACE_PERIOD, Renewal};
 
     const ALL: usize = usize::MAX;
 
@@ -231,7 +231,7 @@ mod tests {
         Duration::from_millis(milliseconds)
     }
 
-    fn found(id: i64, ttl: i64, remaining_ttl: i64) -> LeaseView {
+    fn stored(id: i64, ttl: i64, remaining_ttl: i64) -> LeaseView {
         LeaseView { id, ttl, remaining_ttl, keys: Vec::new() }
     }
 
@@ -246,13 +246,13 @@ mod tests {
     #[test]
     fn lease_is_revoked_only_after_ttl_and_grace_period() {
         let mut deadlines = granted(&[(1, 2)]);
-        assert_eq!(deadlines.next_revocation(), Some(s(2) + GRACE));
+        assert_eq!(deadlines.next_revocation(), Some(s(2) + GRACE_PERIOD));
         assert!(deadlines.revoke(s(2), ALL).is_empty());
-        assert_eq!(deadlines.revoke(s(2) + GRACE, ALL), [1]);
+        assert_eq!(deadlines.revoke(s(2) + GRACE_PERIOD, ALL), [1]);
         assert_eq!((deadlines.revoke(s(9), ALL), deadlines.next_revocation()), (vec![], None), "the revocation is in flight");
-        assert_eq!(deadlines.renew(1, s(9)), Renewal::Ending);
+        assert_eq!(deadlines.renew(1, s(9)), Renewal::Revoking);
         deadlines.apply(Change::Revoked { id: 1 }, s(9));
-        assert_eq!(deadlines.renew(1, s(9)), Renewal::Unknown);
+        assert_eq!(deadlines.renew(1, s(9)), Renewal::NotFound);
         assert!(deadlines.is_empty());
     }
 
@@ -268,10 +268,10 @@ mod tests {
 
     #[test]
     fn failed_revocation_allows_renewal_only_if_it_had_no_effect() {
-        for (may_take_effect, renewal) in [(true, Renewal::Ending), (false, Renewal::Renewed { ttl_s: 2 })] {
+        for (may_take_effect, renewal) in [(true, Renewal::Revoking), (false, Renewal::Renewed { ttl_s: 2 })] {
             let mut deadlines = granted(&[(1, 2)]);
             assert_eq!(deadlines.revoke(s(3), ALL), [1]);
-            deadlines.revoke_again(1, s(4), may_take_effect);
+            deadlines.retry_revoke(1, s(4), may_take_effect);
             assert_eq!(deadlines.next_revocation(), Some(s(4)));
             assert_eq!(deadlines.clone().revoke(s(4), ALL), [1]);
             assert_eq!(deadlines.renew(1, s(3)), renewal);
@@ -287,41 +287,41 @@ mod tests {
 
     #[test]
     fn new_leader_extends_leases_by_election_timeout() {
-        let deadlines = Deadlines::restore(&[found(1, 10, 0), found(2, 10, 3)], s(5), s(1));
+        let deadlines = Deadlines::restore(&[stored(1, 10, 0), stored(2, 10, 3)], s(5), s(1));
         assert_eq!((deadlines.remaining_s(1, s(5)), deadlines.remaining_s(2, s(5))), (Some(11), Some(4)));
-        assert_eq!(deadlines.next_revocation(), Some(s(9) + GRACE));
+        assert_eq!(deadlines.next_revocation(), Some(s(9) + GRACE_PERIOD));
     }
 
     #[test]
     fn remaining_ttl_is_checkpointed_after_missed_renewals() {
         let mut deadlines = granted(&[(1, 60), (2, 3600)]);
         assert_eq!(deadlines.renew(1, s(20)), Renewal::Renewed { ttl_s: 60 });
-        assert_eq!(deadlines.next_record(), Some(s(60)));
-        assert_eq!(deadlines.record(s(59), ALL), []);
-        assert_eq!(deadlines.record(ms(60_500), ALL), [(1, 20)], "rounded up");
-        assert_eq!(deadlines.record(s(300), ALL), [(2, 3300)]);
-        assert_eq!(deadlines.record(s(600), ALL), [(2, 3000)]);
+        assert_eq!(deadlines.next_checkpoint(), Some(s(60)));
+        assert_eq!(deadlines.take_checkpoints(s(59), ALL), []);
+        assert_eq!(deadlines.take_checkpoints(ms(60_500), ALL), [(1, 20)], "rounded up");
+        assert_eq!(deadlines.take_checkpoints(s(300), ALL), [(2, 3300)]);
+        assert_eq!(deadlines.take_checkpoints(s(600), ALL), [(2, 3000)]);
     }
 
     #[test]
     fn renewal_reports_checkpoint_that_must_be_cleared() {
         let mut deadlines = granted(&[(1, 60)]);
-        assert_eq!(deadlines.record(s(40), ALL), [(1, 20)]);
-        assert_eq!(deadlines.renew(1, s(41)), Renewal::Recorded, "the checkpoint is in flight");
+        assert_eq!(deadlines.take_checkpoints(s(40), ALL), [(1, 20)]);
+        assert_eq!(deadlines.renew(1, s(41)), Renewal::StaleCheckpoint, "the checkpoint is in flight");
         deadlines.apply(Change::Recorded { id: 1, remaining_ttl: 20 }, s(41));
-        assert_eq!(deadlines.renew(1, s(41)), Renewal::Recorded);
+        assert_eq!(deadlines.renew(1, s(41)), Renewal::StaleCheckpoint);
         deadlines.apply(Change::Recorded { id: 1, remaining_ttl: 0 }, s(41));
         assert_eq!(deadlines.renew(1, s(41)), Renewal::Renewed { ttl_s: 60 });
-        let mut restored = Deadlines::restore(&[found(1, 60, 20)], s(0), s(1));
-        assert_eq!(restored.renew(1, s(0)), Renewal::Recorded);
+        let mut restored = Deadlines::restore(&[stored(1, 60, 20)], s(0), s(1));
+        assert_eq!(restored.renew(1, s(0)), Renewal::StaleCheckpoint);
     }
 
     #[test]
     fn stopping_leader_checkpoints_all_leases_below_full_ttl() {
         let mut deadlines = granted(&[(1, 60), (2, 5)]);
         deadlines.apply(Change::Granted { id: 3, ttl: 60 }, s(4));
-        deadlines.record_all(ms(4_500));
-        assert_eq!(deadlines.record(ms(4_500), ALL), [(1, 56), (2, 1)], "lease 3 still has its full TTL");
+        deadlines.checkpoint_all(ms(4_500));
+        assert_eq!(deadlines.take_checkpoints(ms(4_500), ALL), [(1, 56), (2, 1)], "lease 3 still has its full TTL");
     }
 
     #[derive(Debug, Clone)]
@@ -329,10 +329,10 @@ mod tests {
         Grant(i64, i64),
         Revoked(i64),
         Renew(i64),
-        Pass(Duration),
+        Advance(Duration),
         Revoke(usize),
         Fail(i64, bool),
-        Record(usize),
+        Checkpoint(usize),
     }
 
     fn steps() -> impl Strategy<Value = Vec<Step>> {
@@ -341,32 +341,32 @@ mod tests {
             (id.clone(), 1..5_i64).prop_map(|(id, ttl)| Step::Grant(id, ttl)),
             id.clone().prop_map(Step::Revoked),
             id.clone().prop_map(Step::Renew),
-            (0..1500_u64).prop_map(|passed| Step::Pass(ms(passed))),
+            (0..1500_u64).prop_map(|passed| Step::Advance(ms(passed))),
             (0..4_usize).prop_map(Step::Revoke),
             (id, any::<bool>()).prop_map(|(id, may_take_effect)| Step::Fail(id, may_take_effect)),
-            (0..4_usize).prop_map(Step::Record),
+            (0..4_usize).prop_map(Step::Checkpoint),
         ];
         prop::collection::vec(step, 0..120)
     }
 
     /// Reference model of a lease: its TTL, its last renewal, and whether a revocation may take effect.
-    struct Known {
+    struct ModelLease {
         ttl: i64,
         since: Duration,
-        is_ending: bool,
+        is_revoking: bool,
     }
 
     proptest! {
         #[test]
         fn no_lease_is_revoked_early_or_forgotten(steps in steps()) {
             let mut deadlines = Deadlines::default();
-            let mut model: HashMap<i64, Known> = HashMap::new();
+            let mut model: HashMap<i64, ModelLease> = HashMap::new();
             let mut now = s(0);
             for step in steps {
                 match step {
                     Step::Grant(id, ttl) => {
                         deadlines.apply(Change::Granted { id, ttl }, now);
-                        model.insert(id, Known { ttl, since: now, is_ending: false });
+                        model.insert(id, ModelLease { ttl, since: now, is_revoking: false });
                     }
                     Step::Revoked(id) => {
                         deadlines.apply(Change::Revoked { id }, now);
@@ -375,36 +375,36 @@ mod tests {
                     Step::Renew(id) => {
                         let renewal = deadlines.renew(id, now);
                         match model.get_mut(&id) {
-                            None => prop_assert_eq!(renewal, Renewal::Unknown),
-                            Some(known) if known.is_ending => prop_assert_eq!(renewal, Renewal::Ending),
-                            Some(known) => {
-                                let renewed = Renewal::Renewed { ttl_s: known.ttl };
-                                prop_assert!(renewal == Renewal::Recorded || renewal == renewed);
-                                known.since = now;
+                            None => prop_assert_eq!(renewal, Renewal::NotFound),
+                            Some(lease) if lease.is_revoking => prop_assert_eq!(renewal, Renewal::Revoking),
+                            Some(lease) => {
+                                let renewed = Renewal::Renewed { ttl_s: lease.ttl };
+                                prop_assert!(renewal == Renewal::StaleCheckpoint || renewal == renewed);
+                                lease.since = now;
                             }
                         }
                     }
-                    Step::Pass(passed) => now += passed,
+                    Step::Advance(passed) => now += passed,
                     Step::Revoke(limit) => {
                         let revoked = deadlines.revoke(now, limit);
                         prop_assert!(revoked.len() <= limit);
                         for id in &revoked {
-                            let known = model.get_mut(id).unwrap();
-                            prop_assert!(now >= known.since + s(known.ttl as u64) + GRACE);
-                            known.is_ending = true;
+                            let lease = model.get_mut(id).unwrap();
+                            prop_assert!(now >= lease.since + s(lease.ttl as u64) + GRACE_PERIOD);
+                            lease.is_revoking = true;
                         }
                     }
                     Step::Fail(id, may_take_effect) => {
-                        if let Some(known) = model.get_mut(&id).filter(|known| known.is_ending) {
-                            deadlines.revoke_again(id, now, may_take_effect);
-                            known.is_ending = may_take_effect;
+                        if let Some(lease) = model.get_mut(&id).filter(|lease| lease.is_revoking) {
+                            deadlines.retry_revoke(id, now, may_take_effect);
+                            lease.is_revoking = may_take_effect;
                         }
                     }
-                    Step::Record(limit) => {
-                        for (id, remaining) in deadlines.record(now, limit) {
-                            let known = &model[&id];
-                            prop_assert!(!known.is_ending && (1..known.ttl).contains(&remaining));
-                            prop_assert!(s(remaining as u64) >= (known.since + s(known.ttl as u64)).saturating_sub(now));
+                    Step::Checkpoint(limit) => {
+                        for (id, remaining) in deadlines.take_checkpoints(now, limit) {
+                            let lease = &model[&id];
+                            prop_assert!(!lease.is_revoking && (1..lease.ttl).contains(&remaining));
+                            prop_assert!(s(remaining as u64) >= (lease.since + s(lease.ttl as u64)).saturating_sub(now));
                         }
                     }
                 }
@@ -413,7 +413,7 @@ mod tests {
             let mut rest = deadlines.revoke(now + s(10), ALL);
             rest.sort_unstable();
             rest.dedup();
-            prop_assert!(model.iter().filter(|(_, known)| !known.is_ending).all(|(id, _)| rest.contains(id)));
+            prop_assert!(model.iter().filter(|(_, lease)| !lease.is_revoking).all(|(id, _)| rest.contains(id)));
             prop_assert!(rest.iter().all(|id| model.contains_key(id)));
         }
     }

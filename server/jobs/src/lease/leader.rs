@@ -15,27 +15,27 @@ use quorate_store::{Refusal, Store, apply};
 use quorate_telemetry::metrics::Metrics;
 use tokio::sync::{mpsc, watch};
 
-use super::awake::{Awake, PULSE};
+use super::clock::{LeaseClock, TICK_INTERVAL};
 use super::deadlines::{Deadlines, Renewal};
-use super::lessor::{Question, Request};
+use super::lessor::{LeaseOp, Request};
 
 /// Maximum number of requests waiting for leadership confirmation or for a checkpoint to be cleared. Further requests
 /// stay in the channel (backpressure).
-const WAITING: usize = 4096;
+const MAX_PENDING: usize = 4096;
 /// Maximum number of in-flight revocations. Each is a Raft log entry, so the limit keeps them from starving other
 /// writes.
-const REVOCATIONS: usize = 256;
+const MAX_REVOCATIONS: usize = 256;
 /// Maximum number of lease checkpoints per Raft log entry, as in etcd.
-const RECORDS_AN_ENTRY: usize = 1000;
+const MAX_CHECKPOINT_BATCH: usize = 1000;
 /// Maximum number of lease changes to apply in one batch.
-const CHANGES: usize = 1024;
+const MAX_CHANGE_BATCH: usize = 1024;
 /// Delay after a failed leadership confirmation.
-const AGAIN: Duration = Duration::from_millis(20);
-const REVOKE_AGAIN: Duration = Duration::from_millis(500);
+const CONFIRM_RETRY_INTERVAL: Duration = Duration::from_millis(20);
+const REVOKE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to sleep when there are no leases.
-const IDLE: Duration = Duration::from_secs(3600);
+const IDLE_INTERVAL: Duration = Duration::from_secs(3600);
 
-pub struct Leader {
+pub struct LeaseLoop {
     pub raft: consensus::Handle,
     pub store: Store,
     pub metrics: Arc<Metrics>,
@@ -43,11 +43,11 @@ pub struct Leader {
     pub extension: Duration,
 }
 
-/// Signals that the [`Term`] is over: this member lost leadership or must rebuild its lease state. Pending requests are
+/// Signals that the [`TermState`] is over: this member lost leadership or must rebuild its lease state. Pending requests are
 /// dropped, and their callers retry with the next leader.
-struct Over;
+struct TermEnded;
 
-impl Leader {
+impl LeaseLoop {
     pub async fn run(self, mut requests: mpsc::Receiver<Request>) {
         let mut status = self.raft.watch_status();
         loop {
@@ -59,9 +59,9 @@ impl Leader {
                 }
                 continue;
             }
-            match self.begin().await {
+            match self.start_term().await {
                 Ok(term) => {
-                    let Over = term.run(&mut requests, &mut status).await;
+                    let TermEnded = term.run(&mut requests, &mut status).await;
                     if requests.is_closed() && requests.is_empty() {
                         return;
                     }
@@ -72,101 +72,101 @@ impl Leader {
                         %error,
                         "not managing leases yet: leadership is not confirmed by a quorum"
                     );
-                    tokio::time::sleep(AGAIN).await;
+                    tokio::time::sleep(CONFIRM_RETRY_INTERVAL).await;
                 }
             }
         }
     }
 
-    async fn begin(&self) -> Result<Term<'_>, consensus::Error> {
+    async fn start_term(&self) -> Result<TermState<'_>, consensus::Error> {
         let term = self.raft.confirm_leadership().await?.term;
         // First apply any revocations that this member proposed before it temporarily lost its quorum.
         self.raft.wait_log_applied().await?;
-        let mut clock = Awake::new(Instant::now());
+        let mut clock = LeaseClock::new(Instant::now());
         let (leases, changes) = self.store.follow_leases();
         let deadlines = Deadlines::restore(&leases, clock.read(Instant::now()), self.extension);
-        Ok(Term {
+        Ok(TermState {
             leader: self,
             term,
             clock,
             deadlines,
             changes,
             waiting: Vec::new(),
-            recorded: Vec::new(),
-            leaving: None,
-            under_way: FuturesUnordered::new(),
+            awaiting_clear: Vec::new(),
+            checkpoint_request: None,
+            in_flight: FuturesUnordered::new(),
             is_confirming: false,
-            is_recording: false,
+            is_checkpointing: false,
             revocations: 0,
         })
     }
 }
 
 /// The leader's lease state for one Raft term.
-struct Term<'a> {
-    leader: &'a Leader,
+struct TermState<'a> {
+    leader: &'a LeaseLoop,
     term: u64,
-    clock: Awake,
+    clock: LeaseClock,
     deadlines: Deadlines,
     changes: mpsc::Receiver<Change>,
     /// Requests waiting for the next leadership confirmation.
     waiting: Vec<Request>,
     /// Renewals of checkpointed leases. They complete once the checkpoint is cleared.
-    recorded: Vec<Request>,
+    awaiting_clear: Vec<Request>,
     /// Pending request to checkpoint all leases before shutdown.
-    leaving: Option<Request>,
-    under_way: FuturesUnordered<BoxFuture<'static, Done>>,
+    checkpoint_request: Option<Request>,
+    in_flight: FuturesUnordered<BoxFuture<'static, Completion>>,
     /// Whether a leadership confirmation is in flight. Only one runs at a time; requests that arrive meanwhile are
     /// batched into the next.
     is_confirming: bool,
     /// Whether a checkpoint entry is in flight. Only one runs at a time, so that the entry that clears a checkpoint
     /// follows the entry that wrote it.
-    is_recording: bool,
+    is_checkpointing: bool,
     revocations: usize,
 }
 
 /// Result of a background operation.
-enum Done {
+enum Completion {
     /// Leadership confirmation for these requests and for any expired leases.
     Confirmed(Vec<Request>, Result<Position, consensus::Error>),
     Revoked(i64, Result<apply::Response, consensus::Error>),
     /// Checkpoint entry, which also clears the checkpoints of these renewals.
-    Recorded(Vec<Request>, Result<apply::Response, consensus::Error>),
+    Checkpointed(Vec<Request>, Result<apply::Response, consensus::Error>),
 }
 
-impl Term<'_> {
+impl TermState<'_> {
     async fn run(
         mut self,
         requests: &mut mpsc::Receiver<Request>,
         status: &mut watch::Receiver<consensus::Status>,
-    ) -> Over {
+    ) -> TermEnded {
         let mut arrived = Vec::new();
         let mut changed = Vec::new();
         loop {
             let now = self.now();
             self.confirm(now);
-            self.record(now);
-            let pause = self.pause(now);
-            let room = WAITING.saturating_sub(self.waiting.len() + self.recorded.len());
+            self.checkpoint(now);
+            let delay = self.next_wakeup(now);
+            let capacity = MAX_PENDING.saturating_sub(self.waiting.len() + self.awaiting_clear.len());
             let outcome = tokio::select! {
-                news = status.changed() => match news {
+                update = status.changed() => match update {
                     Ok(()) if status.borrow_and_update().leader == self.leader.raft.identity().member_id => Ok(()),
-                    _ => Err(Over),
+                    _ => Err(TermEnded),
                 },
-                count = self.changes.recv_many(&mut changed, CHANGES) => {
+                count = self.changes.recv_many(&mut changed, MAX_CHANGE_BATCH) => {
                     let now = self.now();
                     changed.drain(..).for_each(|change| self.deadlines.apply(change, now));
-                    if count == 0 { Err(Over) } else { Ok(()) }
+                    if count == 0 { Err(TermEnded) } else { Ok(()) }
                 }
-                count = requests.recv_many(&mut arrived, room), if room > 0 => {
-                    self.arrive(&mut arrived);
-                    if count == 0 { Err(Over) } else { Ok(()) }
+                count = requests.recv_many(&mut arrived, capacity), if capacity > 0 => {
+                    self.enqueue(&mut arrived);
+                    if count == 0 { Err(TermEnded) } else { Ok(()) }
                 }
-                Some(done) = self.under_way.next(), if !self.under_way.is_empty() => self.finish(done),
-                () = tokio::time::sleep(pause) => Ok(()),
+                Some(done) = self.in_flight.next(), if !self.in_flight.is_empty() => self.finish(done),
+                () = tokio::time::sleep(delay) => Ok(()),
             };
-            if let Err(over) = outcome {
-                return over;
+            if let Err(ended) = outcome {
+                return ended;
             }
         }
     }
@@ -176,25 +176,25 @@ impl Term<'_> {
     }
 
     /// Returns the time until something is due or the clock must be read again.
-    fn pause(&self, now: Duration) -> Duration {
+    fn next_wakeup(&self, now: Duration) -> Duration {
         if self.deadlines.is_empty() {
-            return IDLE;
+            return IDLE_INTERVAL;
         }
         let revocation = self.deadlines.next_revocation().filter(|_| self.may_revoke());
-        let record = self.deadlines.next_record().filter(|_| !self.is_recording);
-        let next = revocation.into_iter().chain(record).min();
-        let pulse = wakeups::next(PULSE);
-        next.map_or(pulse, |next| next.saturating_sub(now).min(pulse))
+        let checkpoint = self.deadlines.next_checkpoint().filter(|_| !self.is_checkpointing);
+        let next = revocation.into_iter().chain(checkpoint).min();
+        let tick = wakeups::next(TICK_INTERVAL);
+        next.map_or(tick, |next| next.saturating_sub(now).min(tick))
     }
 
     fn may_revoke(&self) -> bool {
-        !self.is_confirming && self.revocations < REVOCATIONS
+        !self.is_confirming && self.revocations < MAX_REVOCATIONS
     }
 
-    fn arrive(&mut self, arrived: &mut Vec<Request>) {
+    fn enqueue(&mut self, arrived: &mut Vec<Request>) {
         let now = self.now();
         for request in arrived.drain(..) {
-            if let Question::Renew(id) = request.question {
+            if let LeaseOp::Renew(id) = request.op {
                 // Renew immediately: the request arrived in time, however long the confirmation takes. The TTL is reset
                 // again when the response is sent.
                 self.deadlines.renew(id, now);
@@ -208,73 +208,73 @@ impl Term<'_> {
         if self.is_confirming {
             return;
         }
-        self.waiting.retain(|request| !request.answer.is_closed());
+        self.waiting.retain(|request| !request.response_tx.is_closed());
         let is_due = self.may_revoke() && self.deadlines.next_revocation().is_some_and(|at| at <= now);
         if self.waiting.is_empty() && !is_due {
             return;
         }
         self.is_confirming = true;
-        let (raft, asked) = (self.leader.raft.clone(), std::mem::take(&mut self.waiting));
-        self.under_way.push(Box::pin(async move {
+        let (raft, requests) = (self.leader.raft.clone(), std::mem::take(&mut self.waiting));
+        self.in_flight.push(Box::pin(async move {
             let confirmed = raft.confirm_leadership().await;
             if confirmed.is_err() {
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(CONFIRM_RETRY_INTERVAL).await;
             }
-            Done::Confirmed(asked, confirmed)
+            Completion::Confirmed(requests, confirmed)
         }));
     }
 
     /// Proposes a checkpoint entry if any checkpoints are due and no such entry is in flight.
-    fn record(&mut self, now: Duration) {
-        if self.is_recording {
+    fn checkpoint(&mut self, now: Duration) {
+        if self.is_checkpointing {
             return;
         }
-        let renewals: Vec<Request> = self.recorded.drain(..self.recorded.len().min(RECORDS_AN_ENTRY)).collect();
-        let records = self.deadlines.record(now, RECORDS_AN_ENTRY - renewals.len());
-        if renewals.is_empty() && records.is_empty() {
-            if self.deadlines.next_record().is_none_or(|at| at > now)
-                && let Some(request) = self.leaving.take()
+        let renewals: Vec<Request> = self.awaiting_clear.drain(..self.awaiting_clear.len().min(MAX_CHECKPOINT_BATCH)).collect();
+        let due = self.deadlines.take_checkpoints(now, MAX_CHECKPOINT_BATCH - renewals.len());
+        if renewals.is_empty() && due.is_empty() {
+            if self.deadlines.next_checkpoint().is_none_or(|at| at > now)
+                && let Some(request) = self.checkpoint_request.take()
             {
-                request.answer(Ok(None));
+                request.respond(Ok(None));
             }
             return;
         }
-        self.is_recording = true;
-        let removed = renewals.iter().filter_map(|request| match request.question {
-            Question::Renew(id) => Some((id, 0)),
-            Question::Remaining(_) | Question::RecordAll => None,
+        self.is_checkpointing = true;
+        let removed = renewals.iter().filter_map(|request| match request.op {
+            LeaseOp::Renew(id) => Some((id, 0)),
+            LeaseOp::TimeToLive(_) | LeaseOp::CheckpointAll => None,
         });
         // Clearing comes last, so that the renewal wins if a lease is in both lists.
-        let checkpoints = records.into_iter().chain(removed);
+        let checkpoints = due.into_iter().chain(removed);
         let checkpoints = checkpoints.map(|(id, remaining_ttl)| pb::LeaseCheckpoint { id, remaining_ttl }).collect();
         let request = pb::InternalRaftRequest {
             lease_checkpoint: Some(pb::LeaseCheckpointRequest { checkpoints }),
             ..Default::default()
         };
         let (raft, term) = (self.leader.raft.clone(), self.term);
-        self.under_way
-            .push(Box::pin(async move { Done::Recorded(renewals, raft.propose_in_term(term, request).await) }));
+        self.in_flight
+            .push(Box::pin(async move { Completion::Checkpointed(renewals, raft.propose_in_term(term, request).await) }));
     }
 
-    fn finish(&mut self, done: Done) -> Result<(), Over> {
+    fn finish(&mut self, done: Completion) -> Result<(), TermEnded> {
         match done {
-            Done::Confirmed(asked, confirmed) => {
+            Completion::Confirmed(requests, confirmed) => {
                 self.is_confirming = false;
-                self.confirmed(asked, confirmed)
+                self.on_confirmed(requests, confirmed)
             }
-            Done::Revoked(id, outcome) => {
+            Completion::Revoked(id, outcome) => {
                 self.revocations -= 1;
-                self.revoked(id, outcome);
+                self.on_revoked(id, outcome);
                 Ok(())
             }
-            Done::Recorded(renewals, outcome) => {
-                self.is_recording = false;
-                self.take_changes();
+            Completion::Checkpointed(renewals, outcome) => {
+                self.is_checkpointing = false;
+                self.apply_changes();
                 match outcome {
-                    Ok(_) => renewals.into_iter().for_each(|request| self.answer(request)),
+                    Ok(_) => renewals.into_iter().for_each(|request| self.serve(request)),
                     Err(error) => {
                         tracing::warn!(%error, "failed to checkpoint leases");
-                        renewals.into_iter().for_each(|request| request.answer(Err(same(&error))));
+                        renewals.into_iter().for_each(|request| request.respond(Err(clone_error(&error))));
                     }
                 }
                 Ok(())
@@ -282,25 +282,25 @@ impl Term<'_> {
         }
     }
 
-    fn confirmed(&mut self, asked: Vec<Request>, confirmed: Result<Position, consensus::Error>) -> Result<(), Over> {
+    fn on_confirmed(&mut self, requests: Vec<Request>, confirmed: Result<Position, consensus::Error>) -> Result<(), TermEnded> {
         match confirmed {
             Ok(position) if position.term == self.term => {
-                self.take_changes();
+                self.apply_changes();
                 // Serve renewals before revoking, so that renewals that queued up during a process pause still count.
-                asked.into_iter().for_each(|request| self.answer(request));
+                requests.into_iter().for_each(|request| self.serve(request));
                 self.revoke();
                 Ok(())
             }
             Err(consensus::Error::Timeout | consensus::Error::ApplyTooSlow) => {
-                self.waiting.extend(asked);
+                self.waiting.extend(requests);
                 Ok(())
             }
-            Ok(_) | Err(_) => Err(Over),
+            Ok(_) | Err(_) => Err(TermEnded),
         }
     }
 
     /// Applies all pending lease changes from the store.
-    fn take_changes(&mut self) {
+    fn apply_changes(&mut self) {
         let now = self.now();
         while let Ok(change) = self.changes.try_recv() {
             self.deadlines.apply(change, now);
@@ -308,38 +308,38 @@ impl Term<'_> {
     }
 
     /// Serves a request once a quorum has confirmed this member's leadership.
-    fn answer(&mut self, request: Request) {
+    fn serve(&mut self, request: Request) {
         let now = self.now();
-        match request.question {
-            Question::Remaining(id) => request.answer(Ok(self.deadlines.remaining_s(id, now))),
-            Question::RecordAll => {
-                self.deadlines.record_all(now);
-                self.leaving = Some(request);
+        match request.op {
+            LeaseOp::TimeToLive(id) => request.respond(Ok(self.deadlines.remaining_s(id, now))),
+            LeaseOp::CheckpointAll => {
+                self.deadlines.checkpoint_all(now);
+                self.checkpoint_request = Some(request);
             }
-            Question::Renew(id) => match self.deadlines.renew(id, now) {
-                Renewal::Unknown => request.answer(Ok(None)),
+            LeaseOp::Renew(id) => match self.deadlines.renew(id, now) {
+                Renewal::NotFound => request.respond(Ok(None)),
                 Renewal::Renewed { ttl_s } => {
                     self.leader.metrics.lease.renewed.inc();
-                    request.answer(Ok(Some(ttl_s)));
+                    request.respond(Ok(Some(ttl_s)));
                 }
-                Renewal::Recorded => self.recorded.push(request),
-                Renewal::Ending => self.waiting.push(request),
+                Renewal::StaleCheckpoint => self.awaiting_clear.push(request),
+                Renewal::Revoking => self.waiting.push(request),
             },
         }
     }
 
     fn revoke(&mut self) {
         let now = self.now();
-        for id in self.deadlines.revoke(now, REVOCATIONS - self.revocations) {
+        for id in self.deadlines.revoke(now, MAX_REVOCATIONS - self.revocations) {
             self.revocations += 1;
             let request =
                 pb::InternalRaftRequest { lease_revoke: Some(pb::LeaseRevokeRequest { id }), ..Default::default() };
             let (raft, term) = (self.leader.raft.clone(), self.term);
-            self.under_way.push(Box::pin(async move { Done::Revoked(id, raft.propose_in_term(term, request).await) }));
+            self.in_flight.push(Box::pin(async move { Completion::Revoked(id, raft.propose_in_term(term, request).await) }));
         }
     }
 
-    fn revoked(&mut self, id: i64, outcome: Result<apply::Response, consensus::Error>) {
+    fn on_revoked(&mut self, id: i64, outcome: Result<apply::Response, consensus::Error>) {
         let may_take_effect = match outcome {
             Ok(_) => {
                 self.leader.metrics.lease.expired.inc();
@@ -352,15 +352,15 @@ impl Term<'_> {
                 !has_no_effect(&error)
             }
         };
-        let at = self.now() + REVOKE_AGAIN;
-        self.deadlines.revoke_again(id, at, may_take_effect);
+        let at = self.now() + REVOKE_RETRY_INTERVAL;
+        self.deadlines.retry_revoke(id, at, may_take_effect);
     }
 }
 
 impl Request {
-    fn answer(self, answer: super::lessor::Answer) {
+    fn respond(self, response: super::lessor::LeaseResult) {
         // The caller may have stopped waiting.
-        let _ = self.answer.send(answer);
+        let _ = self.response_tx.send(response);
     }
 }
 
@@ -371,7 +371,7 @@ fn has_no_effect(error: &consensus::Error) -> bool {
 }
 
 /// Copies an error for each caller that waited on the same entry. Unlisted errors become `Timeout`.
-fn same(error: &consensus::Error) -> consensus::Error {
+fn clone_error(error: &consensus::Error) -> consensus::Error {
     match error {
         consensus::Error::NotLeader => consensus::Error::NotLeader,
         consensus::Error::LeaderFailed => consensus::Error::LeaderFailed,

@@ -3,29 +3,29 @@
 use std::time::Duration;
 
 use super::comparison::Verdict;
-use super::members::Members;
+use super::checker::CorruptionChecker;
 
 /// Runs the compaction hash check every `interval`. `None` disables it.
-pub async fn compare_compactions(members: Members, interval: Option<Duration>) {
+pub async fn check_compact_hashes(checker: CorruptionChecker, interval: Option<Duration>) {
     let Some(interval) = interval else { return };
-    tracing::info!(local_member_id = format!("{:x}", members.own_id()), ?interval, "enabled compaction hash checking");
+    tracing::info!(local_member_id = format!("{:x}", checker.local_id()), ?interval, "enabled compaction hash checking");
     let mut checked = 0;
     loop {
         tokio::time::sleep(interval).await;
-        if members.raft.is_leader() {
-            checked = compare(&members, checked).await;
+        if checker.raft.is_leader() {
+            checked = compare(&checker, checked).await;
         }
     }
 }
 
 /// Compares the newest compaction hash that all members have, which also covers the older ones. Returns the revision up
 /// to which compactions have been checked.
-async fn compare(members: &Members, checked: i64) -> i64 {
-    for kept in members.store.compaction_hashes() {
-        if kept.hash_revision <= checked {
+async fn compare(checker: &CorruptionChecker, checked: i64) -> i64 {
+    for stored in checker.store.compaction_hashes() {
+        if stored.hash_revision <= checked {
             break;
         }
-        let comparison = match members.compare_compaction(kept).await {
+        let comparison = match checker.compare_compaction(stored).await {
             Ok(comparison) => comparison,
             Err(error) => {
                 tracing::warn!(
@@ -35,19 +35,19 @@ async fn compare(members: &Members, checked: i64) -> i64 {
                 break;
             }
         };
-        comparison.log_not_compared();
+        comparison.log_skipped();
         let is_settled = match comparison.verdict() {
-            Verdict::Same => comparison.not_compared.is_empty(),
-            Verdict::Differ(_) | Verdict::NoMajority => members.raise(&comparison).await,
+            Verdict::Consistent => comparison.skipped.is_empty(),
+            Verdict::Mismatch(_) | Verdict::NoMajority => checker.raise_alarms(&comparison).await,
         };
         if is_settled {
             tracing::info!(
-                number_of_peers_checked = comparison.said.len() - 1,
-                revision = kept.hash_revision,
-                compact_revision = kept.compact_revision,
+                number_of_peers_checked = comparison.reported.len() - 1,
+                revision = stored.hash_revision,
+                compact_revision = stored.compact_revision,
                 "finished compaction hash check"
             );
-            return kept.hash_revision;
+            return stored.hash_revision;
         }
     }
     checked

@@ -9,34 +9,34 @@ use quorate_tls::net::dial::Dialer;
 use serde::Deserialize;
 
 #[derive(Deserialize)]
-struct Answer {
+struct VersionResponse {
     etcdserver: String,
 }
 
 /// Fetches all members' server versions concurrently, and lists this member's first. An unreachable member yields
 /// `None`.
-pub async fn of_members(raft: &consensus::Handle, dial: &Dialer) -> Vec<Option<Version>> {
+pub async fn fetch_all(raft: &consensus::Handle, dial: &Dialer) -> Vec<Option<Version>> {
     let own_id = raft.identity().member_id;
-    let (members, limit) = (raft.status().members, raft.fetch_timeout());
+    let (members, timeout) = (raft.status().members, raft.fetch_timeout());
     let others =
-        members.iter().filter(|member| member.id != own_id).map(|member| of_one(dial, &member.peer_urls, limit));
+        members.iter().filter(|member| member.id != own_id).map(|member| fetch_member(dial, &member.peer_urls, timeout));
     let mut releases = vec![Some(Version::OWN)];
     releases.extend(futures::future::join_all(others).await);
     releases
 }
 
 /// Tries a member's peer URLs in order, and returns the first version that it gets.
-async fn of_one(dial: &Dialer, peer_urls: &[String], limit: Duration) -> Option<Version> {
+async fn fetch_member(dial: &Dialer, peer_urls: &[String], timeout: Duration) -> Option<Version> {
     for url in peer_urls {
-        if let Some(release) = ask(dial, url, limit).await {
+        if let Some(release) = fetch_url(dial, url, timeout).await {
             return Some(release);
         }
     }
     None
 }
 
-async fn ask(dial: &Dialer, url: &str, limit: Duration) -> Option<Version> {
-    let response = fetch::get(dial, url, "/version", limit).await?;
-    let answer: Answer = serde_json::from_slice(response.body()).ok()?;
-    Version::parse(&answer.etcdserver)
+async fn fetch_url(dial: &Dialer, url: &str, timeout: Duration) -> Option<Version> {
+    let response = fetch::get(dial, url, "/version", timeout).await?;
+    let body: VersionResponse = serde_json::from_slice(response.body()).ok()?;
+    Version::parse(&body.etcdserver)
 }

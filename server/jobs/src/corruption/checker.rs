@@ -13,12 +13,12 @@ use quorate_proto::served::etcdserverpb::{self as pb};
 use quorate_store::{self as store, HashKv, Refusal, Store};
 use tonic::Status;
 
-use super::comparison::{self, Agreed, NotCompared, Said, Verdict};
+use super::comparison::{self, Committed, SkipReason, HashReport, Verdict};
 
 /// Maximum number of attempts per comparison. It restarts if it races with a compaction.
-const ATTEMPTS: usize = 3;
+const MAX_ATTEMPTS: usize = 3;
 /// Backoff while waiting for enough responses to form a majority.
-const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_millis(500));
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_millis(500));
 /// Member ID for an alarm when the corrupt member can't be identified, as in etcd.
 const ANY_MEMBER: u64 = 0;
 
@@ -34,55 +34,55 @@ pub enum Error {
 
 /// Compares this member's KV hash with its peers' hashes.
 #[derive(Clone)]
-pub struct Members {
+pub struct CorruptionChecker {
     pub raft: consensus::Handle,
     pub store: Store,
 }
 
 /// Result of one round of hash requests.
 pub struct Comparison {
-    pub own: HashKv,
+    pub local: HashKv,
     /// Reports from the members that could be compared, including this one.
-    pub said: Vec<(u64, Said)>,
-    pub not_compared: Vec<(u64, NotCompared)>,
+    pub reported: Vec<(u64, HashReport)>,
+    pub skipped: Vec<(u64, SkipReason)>,
 }
 
 impl Comparison {
     pub fn verdict(&self) -> Verdict {
-        comparison::compare_hashes(&self.said, self.said.len() + self.not_compared.len())
+        comparison::compare_hashes(&self.reported, self.reported.len() + self.skipped.len())
     }
 
     /// Formats all reports for a log line.
-    pub fn told(&self) -> String {
-        let each = self.said.iter().map(|(member, said)| format!("{member:x}: {said}"));
+    pub fn summary(&self) -> String {
+        let each = self.reported.iter().map(|(member, reported)| format!("{member:x}: {reported}"));
         each.collect::<Vec<_>>().join(", ")
     }
 
-    pub fn log_not_compared(&self) {
-        for (member, reason) in &self.not_compared {
+    pub fn log_skipped(&self) {
+        for (member, reason) in &self.skipped {
             tracing::warn!(
                 remote_peer_id = format!("{member:x}"),
-                revision = self.own.hash_revision,
-                compact_revision = self.own.compact_revision,
+                revision = self.local.hash_revision,
+                compact_revision = self.local.compact_revision,
                 %reason,
                 "nothing was compared with a member"
             );
         }
     }
 
-    fn was_passed_by_compaction(&self) -> bool {
-        self.not_compared.iter().any(|(_, reason)| !matches!(reason, NotCompared::NoAnswer(_)))
+    fn raced_with_compaction(&self) -> bool {
+        self.skipped.iter().any(|(_, reason)| !matches!(reason, SkipReason::NoResponse(_)))
     }
 }
 
-impl Members {
-    pub fn own_id(&self) -> u64 {
+impl CorruptionChecker {
+    pub fn local_id(&self) -> u64 {
         self.raft.identity().member_id
     }
 
-    pub fn others(&self) -> Vec<u64> {
+    pub fn peer_ids(&self) -> Vec<u64> {
         let members = self.raft.status().members.into_iter().map(|member| member.id);
-        members.filter(|id| *id != self.own_id()).collect()
+        members.filter(|id| *id != self.local_id()).collect()
     }
 
     /// Compares the whole history at the current revision.
@@ -90,32 +90,32 @@ impl Members {
         let mut attempt = 1;
         loop {
             self.raft.read_barrier().await?;
-            let (request, others) = (self.at_present(), self.others());
-            let (own, answers) = tokio::join!(self.own(request.revision), self.ask(&others, request));
-            let own = match own {
-                Err(Error::Store(store::Error::Refused(Refusal::Compacted))) if attempt < ATTEMPTS => {
+            let (request, others) = (self.current_request(), self.peer_ids());
+            let (local, responses) = tokio::join!(self.local_hash(request.revision), self.fetch_hashes(&others, request));
+            let local = match local {
+                Err(Error::Store(store::Error::Refused(Refusal::Compacted))) if attempt < MAX_ATTEMPTS => {
                     attempt += 1;
                     continue;
                 }
-                own => own?,
+                local => local?,
             };
-            let comparison = self.compare(own, answers).await?;
-            if attempt == ATTEMPTS || !comparison.was_passed_by_compaction() {
+            let comparison = self.compare(local, responses).await?;
+            if attempt == MAX_ATTEMPTS || !comparison.raced_with_compaction() {
                 return Ok(comparison);
             }
             attempt += 1;
         }
     }
 
-    /// Like [`Members::compare_now`], but retries up to the request timeout while there is no majority and some members
+    /// Like [`CorruptionChecker::compare_now`], but retries up to the request timeout while there is no majority and some members
     /// were skipped. Members that start together may respond a little late.
-    pub async fn decide(&self) -> Result<Comparison, Error> {
-        let late = Instant::now() + self.raft.request_timeout();
-        let mut backoff = RETRY;
+    pub async fn compare_until_majority(&self) -> Result<Comparison, Error> {
+        let deadline = Instant::now() + self.raft.request_timeout();
+        let mut backoff = RETRY_BACKOFF;
         loop {
             let comparison = self.compare_now().await?;
-            let is_decided = comparison.verdict() != Verdict::NoMajority || comparison.not_compared.is_empty();
-            if is_decided || Instant::now() > late {
+            let is_decided = comparison.verdict() != Verdict::NoMajority || comparison.skipped.is_empty();
+            if is_decided || Instant::now() > deadline {
                 return Ok(comparison);
             }
             backoff.wait().await;
@@ -123,30 +123,30 @@ impl Members {
     }
 
     /// Compares the hashes that all members have stored at a compaction.
-    pub async fn compare_compaction(&self, own: HashKv) -> Result<Comparison, Error> {
-        let request = HashKvRequest { revision: own.hash_revision, of_compaction: true, ..self.at_present() };
-        let answers = self.ask(&self.others(), request).await;
-        self.compare(own, answers).await
+    pub async fn compare_compaction(&self, local: HashKv) -> Result<Comparison, Error> {
+        let request = HashKvRequest { revision: local.hash_revision, of_compaction: true, ..self.current_request() };
+        let responses = self.fetch_hashes(&self.peer_ids(), request).await;
+        self.compare(local, responses).await
     }
 
     /// Returns whether any of these members responds to a hash request for the current revision.
-    pub async fn answers(&self, members: &[u64]) -> bool {
-        self.ask(members, self.at_present()).await.iter().any(|(_, answer)| answer.is_ok())
+    pub async fn any_responds(&self, members: &[u64]) -> bool {
+        self.fetch_hashes(members, self.current_request()).await.iter().any(|(_, response)| response.is_ok())
     }
 
     /// Builds a hash request for the current revision. The revision is read before the applied index, so that the index
     /// covers the entry that created the revision.
-    fn at_present(&self) -> HashKvRequest {
+    fn current_request(&self) -> HashKvRequest {
         let revision = self.store.revision();
         HashKvRequest { revision, applied: self.store.applied().index, of_compaction: false }
     }
 
-    async fn own(&self, revision: i64) -> Result<HashKv, Error> {
+    async fn local_hash(&self, revision: i64) -> Result<HashKv, Error> {
         let store = self.store.clone();
         Ok(background::run("hash", move || store.hash_kv(revision)).await??)
     }
 
-    async fn ask(&self, members: &[u64], request: HashKvRequest) -> Vec<(u64, Result<HashKvResponse, Status>)> {
+    async fn fetch_hashes(&self, members: &[u64], request: HashKvRequest) -> Vec<(u64, Result<HashKvResponse, Status>)> {
         join_all(members.iter().map(async |member| (*member, self.raft.peer_hash_kv(*member, request).await))).await
     }
 
@@ -154,48 +154,48 @@ impl Members {
     /// of it.
     async fn compare(
         &self,
-        own: HashKv,
-        answers: Vec<(u64, Result<HashKvResponse, Status>)>,
+        local: HashKv,
+        responses: Vec<(u64, Result<HashKvResponse, Status>)>,
     ) -> Result<Comparison, Error> {
         self.raft.read_barrier().await?;
-        let agreed = Agreed { revision: self.store.revision(), compact_revision: self.store.compact_revision() };
-        let mut said = vec![(self.own_id(), Said::Hash(own.hash))];
-        let mut not_compared = Vec::new();
-        for (member, answer) in answers {
-            let read = answer.map_err(|status| NotCompared::NoAnswer(status.message().to_owned()));
-            match read.and_then(|answer| comparison::read(&own, &answer, agreed)) {
-                Ok(what) => said.push((member, what)),
-                Err(reason) => not_compared.push((member, reason)),
+        let committed = Committed { revision: self.store.revision(), compact_revision: self.store.compact_revision() };
+        let mut reported = vec![(self.local_id(), HashReport::Hash(local.hash))];
+        let mut skipped = Vec::new();
+        for (member, response) in responses {
+            let read = response.map_err(|status| SkipReason::NoResponse(status.message().to_owned()));
+            match read.and_then(|response| comparison::classify(&local, &response, committed)) {
+                Ok(report) => reported.push((member, report)),
+                Err(reason) => skipped.push((member, reason)),
             }
         }
-        Ok(Comparison { own, said, not_compared })
+        Ok(Comparison { local, reported, skipped })
     }
 
     /// Raises the alarms that a comparison requires. Returns false if one couldn't be raised.
-    pub async fn raise(&self, comparison: &Comparison) -> bool {
+    pub async fn raise_alarms(&self, comparison: &Comparison) -> bool {
         let blamed = match comparison.verdict() {
-            Verdict::Same => return true,
-            Verdict::Differ(members) => members,
+            Verdict::Consistent => return true,
+            Verdict::Mismatch(members) => members,
             Verdict::NoMajority => vec![ANY_MEMBER],
         };
         let mut all = true;
         for member_id in blamed {
             tracing::error!(
                 corrupted_member_id = format!("{member_id:x}"),
-                revision = comparison.own.hash_revision,
-                compact_revision = comparison.own.compact_revision,
-                members = comparison.told(),
+                revision = comparison.local.hash_revision,
+                compact_revision = comparison.local.compact_revision,
+                members = comparison.summary(),
                 "found hash mismatch"
             );
             let alarm = pb::AlarmMember { member_id, alarm: pb::AlarmType::Corrupt as i32 };
             if !self.store.alarms().contains(&alarm) {
-                all &= self.alarm(alarm).await;
+                all &= self.propose_alarm(alarm).await;
             }
         }
         all
     }
 
-    async fn alarm(&self, alarm: pb::AlarmMember) -> bool {
+    async fn propose_alarm(&self, alarm: pb::AlarmMember) -> bool {
         let pb::AlarmMember { member_id, alarm } = alarm;
         let request = pb::AlarmRequest { action: AlarmAction::Activate as i32, member_id, alarm };
         let request = pb::InternalRaftRequest { alarm: Some(request), ..Default::default() };
@@ -217,10 +217,10 @@ mod tests {
 
     #[test]
     fn member_skipped_by_corruption_check_is_logged() {
-        let own = HashKv { hash: 1, compact_revision: -1, hash_revision: 5, revision: 5 };
-        let not_compared = vec![(0xab, NotCompared::NoAnswer("it is stopped".to_owned()))];
-        let comparison = Comparison { own, said: Vec::new(), not_compared };
-        let logged = capture::lines(|| comparison.log_not_compared()).concat();
+        let local = HashKv { hash: 1, compact_revision: -1, hash_revision: 5, revision: 5 };
+        let skipped = vec![(0xab, SkipReason::NoResponse("it is stopped".to_owned()))];
+        let comparison = Comparison { local, reported: Vec::new(), skipped };
+        let logged = capture::lines(|| comparison.log_skipped()).concat();
         // This message has been documented since the first release, so users search for it.
         assert!(logged.contains("nothing was compared with a member"), "{logged}");
     }

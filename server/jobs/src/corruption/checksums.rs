@@ -6,23 +6,23 @@ use std::time::Duration;
 use quorate_backoff::Backoff;
 
 use super::comparison::Verdict;
-use super::initial::act_on;
-use super::members::Members;
+use super::initial::handle_verdict;
+use super::checker::CorruptionChecker;
 
 /// Backoff before retrying a failed comparison.
-const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(1));
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(1));
 
 /// Runs for the member's lifetime. If its history differs from the majority's, the member exits and is replaced.
-pub async fn compare_where_sums_differ(members: Members) {
-    let mut differences = members.raft.checksum_mismatches();
+pub async fn check_on_checksum_mismatch(checker: CorruptionChecker) {
+    let mut differences = checker.raft.checksum_mismatches();
     while differences.changed().await.is_ok() {
         tracing::error!(
-            local_member_id = format!("{:x}", members.own_id()),
+            local_member_id = format!("{:x}", checker.local_id()),
             "members have written different data for the same log entries: comparing their data"
         );
-        let mut backoff = RETRY;
+        let mut backoff = RETRY_BACKOFF;
         let comparison = loop {
-            match members.decide().await {
+            match checker.compare_until_majority().await {
                 Ok(comparison) => break comparison,
                 Err(error) => {
                     tracing::warn!(error = &error as &dyn std::error::Error, "failed to compare the members' data")
@@ -31,16 +31,16 @@ pub async fn compare_where_sums_differ(members: Members) {
             backoff.wait().await;
         };
         match comparison.verdict() {
-            Verdict::Differ(_) => act_on(&members, &comparison).await,
+            Verdict::Mismatch(_) => handle_verdict(&checker, &comparison).await,
             // Only the leader raises alarms and resets the checksums.
-            _ if !members.raft.is_leader() => {}
+            _ if !checker.raft.is_leader() => {}
             Verdict::NoMajority => {
-                members.raise(&comparison).await;
+                checker.raise_alarms(&comparison).await;
             }
             // The data that differed has been overwritten or compacted.
-            Verdict::Same => {
-                tracing::info!(members = comparison.told(), "the data of all members is the same");
-                members.store.begin_sums(rand::random());
+            Verdict::Consistent => {
+                tracing::info!(members = comparison.summary(), "the data of all members is the same");
+                checker.store.begin_sums(rand::random());
             }
         }
     }
