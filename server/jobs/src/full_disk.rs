@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use quorate_consensus::{self as consensus, FatalReason, Remedy};
 use quorate_machine::{background, threads};
-use quorate_member::full_disk::{Disks, Look, Patience};
+use quorate_member::full_disk::{Disks, Look, DiskFullGate};
 use quorate_store::Store;
 
 /// Interval for polling free space and new compactions.
@@ -36,7 +36,7 @@ pub async fn watch_disks(
     raft: consensus::Handle,
     store: Store,
     check_usage: impl FnMut() -> io::Result<Look> + Send + 'static,
-    gate: Patience,
+    gate: DiskFullGate,
 ) {
     tokio::join!(watch_space(&raft, check_usage, &gate), reclaim_space(&raft, &store, &gate));
 }
@@ -44,7 +44,7 @@ pub async fn watch_disks(
 async fn watch_space(
     raft: &consensus::Handle,
     usage: impl FnMut() -> io::Result<Look> + Send + 'static,
-    gate: &Patience,
+    gate: &DiskFullGate,
 ) {
     let (disks, started) = (Arc::new(Mutex::new(usage)), Instant::now());
     let mut failed: Option<Instant> = None;
@@ -60,7 +60,7 @@ async fn watch_space(
             }
             Err(_) => return,
         };
-        let is_full = usage.is_full || gate.has_short_log();
+        let is_full = usage.is_full || gate.is_wal_almost_full();
         let space = SpaceLevel::new(is_full, raft.refuses_growth(), gate);
         let restarts = may_restart(usage, started) && gate.needs_restart();
         // Before a restart, only its reason is logged, because the user doesn't need to free any space.
@@ -95,8 +95,8 @@ enum SpaceLevel {
 impl SpaceLevel {
     /// `refuses_growth` means that a majority of members have a full disk. Otherwise, the others can commit the entries
     /// that don't fit into this member's WAL.
-    fn new(is_full: bool, refuses_growth: bool, gate: &Patience) -> Self {
-        match gate.needs_restart() || gate.holds_up_log() && refuses_growth {
+    fn new(is_full: bool, refuses_growth: bool, gate: &DiskFullGate) -> Self {
+        match gate.needs_restart() || gate.is_wal_blocked() && refuses_growth {
             true => Self::Exhausted,
             false if is_full => Self::Low,
             false => Self::Enough,
@@ -135,7 +135,7 @@ async fn transfer_leadership(raft: &consensus::Handle) -> bool {
 
 /// Reclaims disk space by purging old Raft log entries, and by defragmenting at startup and after each compaction. Both
 /// flush the store, so they wait until there is space for a flush.
-async fn reclaim_space(raft: &consensus::Handle, store: &Store, gate: &Patience) {
+async fn reclaim_space(raft: &consensus::Handle, store: &Store, gate: &DiskFullGate) {
     // Compact revision up to which space has been reclaimed. `None` if unknown since startup.
     let mut freed = None;
     let (mut was_full, mut lacked_segment, mut is_log_purged) = (false, false, false);
@@ -143,7 +143,7 @@ async fn reclaim_space(raft: &consensus::Handle, store: &Store, gate: &Patience)
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let compacted = Some(store.compact_revision());
-        let (is_full, lacks_segment) = (raft.has_full_disk(), gate.lacks_segment());
+        let (is_full, lacks_segment) = (raft.has_full_disk(), gate.lacks_next_segment());
         let is_worse = is_full && !was_full || lacks_segment && !lacked_segment;
         (was_full, lacked_segment) = (is_full, lacks_segment);
         if is_worse {
@@ -226,16 +226,16 @@ mod tests {
 
     #[test]
     fn space_is_exhausted_when_store_or_majority_of_wals_are_full() {
-        let gate = Patience::new();
+        let gate = DiskFullGate::new();
         let space = |is_full, refuses_growth| SpaceLevel::new(is_full, refuses_growth, &gate);
         assert_eq!(
             [space(false, false), space(true, false), space(true, true)],
             [SpaceLevel::Enough, SpaceLevel::Low, SpaceLevel::Low]
         );
-        gate.hold_up_log(true);
+        gate.set_wal_blocked(true);
         assert_eq!([space(true, false), space(true, true)], [SpaceLevel::Low, SpaceLevel::Exhausted]);
-        gate.hold_up_log(false);
-        gate.fail_until_restart();
+        gate.set_wal_blocked(false);
+        gate.request_restart();
         assert_eq!(space(true, false), SpaceLevel::Exhausted);
     }
 

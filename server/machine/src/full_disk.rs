@@ -13,94 +13,94 @@ use rustix::fs::statvfs;
 
 /// Upper bound on what one RocksDB compaction writes before it deletes its input files. The space of deleted rows can
 /// only be reclaimed while this much is free. The store derives RocksDB's limits from it.
-pub const REWRITE_BYTES: u64 = 128 << 20;
+pub const SST_COMPACTION_BYTES: u64 = 128 << 20;
 /// Maximum size of the store's unflushed memtables.
-const UNWRITTEN_BYTES: u64 = 48 << 20;
+const MEMTABLE_BYTES: u64 = 48 << 20;
 /// Allowance for what a member writes between two free-space checks.
 const BURST_BYTES: u64 = 16 << 20;
 /// Free space below which a disk counts as full.
-const NEEDED_BYTES: u64 = UNWRITTEN_BYTES + REWRITE_BYTES + BURST_BYTES;
+const MIN_FREE_BYTES: u64 = MEMTABLE_BYTES + SST_COMPACTION_BYTES + BURST_BYTES;
 /// Two WAL segments, the minimum that the WAL needs to operate.
-const LOG_BYTES: u64 = 2 * 64_000_000;
+const MIN_WAL_BYTES: u64 = 2 * 64_000_000;
 /// Size of the reserve (ballast) file, which the member frees when the disk is full.
 const RESERVED_BYTES: u64 = 32 << 20;
 
 /// Placeholder size for a file system that reports no size. Small enough that additions don't overflow.
 const UNKNOWN_BYTES: u64 = 1 << 60;
 
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Blocks writers while the disk is full, and tracks what they are waiting for. With the `Default` gate, writers fail
 /// instead. Clones share the same state.
 #[derive(Debug, Clone, Default)]
-pub struct Patience(Arc<Waiting>);
+pub struct DiskFullGate(Arc<GateState>);
 
 #[derive(Debug, Default)]
-struct Waiting {
-    is_allowed: Mutex<bool>,
-    ended: Condvar,
+struct GateState {
+    may_block: Mutex<bool>,
+    shutdown: Condvar,
     /// Whether the WAL is blocked waiting for free space.
-    holds_up_log: AtomicBool,
+    is_wal_blocked: AtomicBool,
     /// Whether there is no space to preallocate the next WAL segment.
-    lacks_segment: AtomicBool,
+    lacks_next_segment: AtomicBool,
     /// Whether the current WAL segment is almost full.
-    ends_segment: AtomicBool,
+    is_segment_almost_full: AtomicBool,
     needs_restart: AtomicBool,
     /// Whether writers wait for a restart. Otherwise they fail.
     awaits_restart: AtomicBool,
 }
 
-impl Patience {
+impl DiskFullGate {
     pub fn new() -> Self {
-        Self(Arc::new(Waiting { is_allowed: Mutex::new(true), ..Waiting::default() }))
+        Self(Arc::new(GateState { may_block: Mutex::new(true), ..GateState::default() }))
     }
 
     /// Wakes all blocked writers and makes them fail. Called on shutdown.
-    pub fn end(&self) {
-        *self.0.is_allowed.lock() = false;
-        self.0.ended.notify_all();
+    pub fn shut_down(&self) {
+        *self.0.may_block.lock() = false;
+        self.0.shutdown.notify_all();
     }
 
     /// Blocks for one retry interval. Returns false if the writer must fail instead of retrying.
     pub fn wait(&self) -> bool {
-        let mut is_allowed = self.0.is_allowed.lock();
-        if *is_allowed {
-            self.0.ended.wait_for(&mut is_allowed, AGAIN);
+        let mut may_block = self.0.may_block.lock();
+        if *may_block {
+            self.0.shutdown.wait_for(&mut may_block, RETRY_INTERVAL);
         }
-        *is_allowed
+        *may_block
     }
 
     /// Records whether the WAL is blocked waiting for free space. A blocked WAL accepts no entries.
-    pub fn hold_up_log(&self, waits: bool) {
-        self.0.holds_up_log.store(waits, Ordering::Relaxed);
+    pub fn set_wal_blocked(&self, is_blocked: bool) {
+        self.0.is_wal_blocked.store(is_blocked, Ordering::Relaxed);
     }
 
-    pub fn holds_up_log(&self) -> bool {
-        self.0.holds_up_log.load(Ordering::Relaxed)
+    pub fn is_wal_blocked(&self) -> bool {
+        self.0.is_wal_blocked.load(Ordering::Relaxed)
     }
 
     /// Records whether there is no space for the next WAL segment. The current segment accepts entries until it is
     /// full.
-    pub fn lack_segment(&self, lacks: bool) {
-        self.0.lacks_segment.store(lacks, Ordering::Relaxed);
+    pub fn set_lacks_next_segment(&self, lacks: bool) {
+        self.0.lacks_next_segment.store(lacks, Ordering::Relaxed);
     }
 
-    pub fn lacks_segment(&self) -> bool {
-        self.0.lacks_segment.load(Ordering::Relaxed)
+    pub fn lacks_next_segment(&self) -> bool {
+        self.0.lacks_next_segment.load(Ordering::Relaxed)
     }
 
     /// Records whether the current WAL segment is almost full.
-    pub fn end_segment(&self, ends: bool) {
-        self.0.ends_segment.store(ends, Ordering::Relaxed);
+    pub fn set_segment_almost_full(&self, is_almost_full: bool) {
+        self.0.is_segment_almost_full.store(is_almost_full, Ordering::Relaxed);
     }
 
     /// Returns whether the WAL's remaining capacity must be saved for deletes and compactions.
-    pub fn has_short_log(&self) -> bool {
-        self.lacks_segment() && self.0.ends_segment.load(Ordering::Relaxed)
+    pub fn is_wal_almost_full(&self) -> bool {
+        self.lacks_next_segment() && self.0.is_segment_almost_full.load(Ordering::Relaxed)
     }
 
     /// Requests a restart and blocks until shutdown, for writers that can't retry a failed write. The member restarts
-    /// once space is free. Doesn't block before [`expect_restarts`](Self::expect_restarts) is called.
+    /// once space is free. Doesn't block before [`enable_restarts`](Self::enable_restarts) is called.
     pub fn wait_for_restart(&self) {
         self.0.needs_restart.store(true, Ordering::Relaxed);
         while self.0.awaits_restart.load(Ordering::Relaxed) {
@@ -112,13 +112,13 @@ impl Patience {
 
     /// Enables blocking in [`wait_for_restart`](Self::wait_for_restart). Call it when the member's background jobs
     /// start, because only they perform the restart.
-    pub fn expect_restarts(&self) {
+    pub fn enable_restarts(&self) {
         self.0.awaits_restart.store(true, Ordering::Relaxed);
     }
 
     /// Requests a restart without blocking, for a writer that holds a lock. Also releases the writers that are waiting
     /// for the restart.
-    pub fn fail_until_restart(&self) {
+    pub fn request_restart(&self) {
         self.0.needs_restart.store(true, Ordering::Relaxed);
         self.0.awaits_restart.store(false, Ordering::Relaxed);
     }
@@ -139,26 +139,26 @@ pub fn is_cause_of(error: &(dyn Error + 'static)) -> bool {
 }
 
 /// Returns whether `bytes` more can be written before the disk counts as full.
-pub fn has_room(folder: &Path, bytes: u64) -> bool {
-    Space::of(folder).map_or(true, |space| !Space { free: space.free.saturating_sub(bytes), ..space }.is_full(false))
+pub fn has_free_space(dir: &Path, bytes: u64) -> bool {
+    DiskSpace::from_path(dir).map_or(true, |space| !DiskSpace { free: space.free.saturating_sub(bytes), ..space }.is_full(false))
 }
 
 /// Capacity and free space of a file system, in bytes.
 #[derive(Debug, Clone, Copy)]
-pub struct Space {
+pub struct DiskSpace {
     pub size: u64,
     pub free: u64,
 }
 
-impl Space {
-    pub fn of(folder: &Path) -> io::Result<Self> {
-        let disk = statvfs(folder)?;
+impl DiskSpace {
+    pub fn from_path(dir: &Path) -> io::Result<Self> {
+        let disk = statvfs(dir)?;
         // Root can also use the file system's reserved blocks.
         let free = if rustix::process::geteuid().is_root() { disk.f_bfree } else { disk.f_bavail };
-        Ok(Self::of_blocks(disk.f_blocks, free, disk.f_frsize))
+        Ok(Self::from_blocks(disk.f_blocks, free, disk.f_frsize))
     }
 
-    fn of_blocks(size: u64, free: u64, block_bytes: u64) -> Self {
+    fn from_blocks(size: u64, free: u64, block_bytes: u64) -> Self {
         match size.saturating_mul(block_bytes) {
             // The file system reports no size, as ramfs and some FUSE file systems do. Only a failed write shows that it is full.
             0 => Self { size: UNKNOWN_BYTES, free: UNKNOWN_BYTES },
@@ -169,9 +169,9 @@ impl Space {
     /// Returns the free space below which the disk counts as full. On a small disk, this is a little over half of the
     /// capacity left by the WAL, so that a RocksDB compaction can rewrite the other half, and at least a quarter of the
     /// disk.
-    pub fn needed(self) -> u64 {
-        let half = self.size.saturating_sub(LOG_BYTES) / 2;
-        (half + BURST_BYTES).max(self.size / 4).min(NEEDED_BYTES)
+    pub fn min_free(self) -> u64 {
+        let half = self.size.saturating_sub(MIN_WAL_BYTES) / 2;
+        (half + BURST_BYTES).max(self.size / 4).min(MIN_FREE_BYTES)
     }
 
     /// Returns the size of the reserve file.
@@ -181,14 +181,14 @@ impl Space {
 
     /// Returns whether the disk is large enough for a reserve file in addition to the WAL.
     pub fn fits_reserve(self) -> bool {
-        self.size > LOG_BYTES
+        self.size > MIN_WAL_BYTES
     }
 
     /// Returns whether the disk is full, with hysteresis against flapping: a full disk needs an eighth more free space
     /// to recover.
     pub fn is_full(self, was_full: bool) -> bool {
-        let needed = self.needed();
-        self.free < needed + if was_full { needed / 8 } else { 0 }
+        let min_free = self.min_free();
+        self.free < min_free + if was_full { min_free / 8 } else { 0 }
     }
 }
 
@@ -201,30 +201,30 @@ mod tests {
 
     #[test]
     fn wait_for_restart_blocks_only_once_restarts_are_enabled() {
-        let patience = Patience::new();
+        let gate = DiskFullGate::new();
         let write = || {
-            let (patience, (ended, end)) = (patience.clone(), mpsc::sync_channel(1));
+            let (gate, (ended, end)) = (gate.clone(), mpsc::sync_channel(1));
             thread::spawn(move || {
-                patience.wait_for_restart();
+                gate.wait_for_restart();
                 ended.send(())
             });
             end
         };
         write().recv_timeout(Duration::from_secs(30)).expect("startup must not block");
-        assert!(patience.needs_restart());
-        patience.expect_restarts();
+        assert!(gate.needs_restart());
+        gate.enable_restarts();
         let waiting = write();
-        assert!(waiting.recv_timeout(AGAIN * 2).is_err());
-        patience.end();
+        assert!(waiting.recv_timeout(RETRY_INTERVAL * 2).is_err());
+        gate.shut_down();
         waiting.recv_timeout(Duration::from_secs(30)).expect("shutdown must release the writer");
     }
 
     #[test]
     fn disk_full_threshold_has_hysteresis() {
-        let space = |free: u64| Space { size: 1 << 30, free: free << 20 };
-        let looks = [(193, false), (191, true), (215, true), (216, false), (193, false)];
+        let space = |free: u64| DiskSpace { size: 1 << 30, free: free << 20 };
+        let samples = [(193, false), (191, true), (215, true), (216, false), (193, false)];
         let mut is_full = false;
-        for (free, expected) in looks {
+        for (free, expected) in samples {
             is_full = space(free).is_full(is_full);
             assert_eq!(is_full, expected, "{free}");
         }
@@ -232,13 +232,13 @@ mod tests {
 
     #[test]
     fn file_system_reporting_no_size_is_never_full() {
-        assert!(!Space::of_blocks(0, 0, 4096).is_full(true) && !Space::of_blocks(100, 100, 0).is_full(true));
-        assert!(Space::of_blocks(1 << 20, 0, 4096).is_full(false));
+        assert!(!DiskSpace::from_blocks(0, 0, 4096).is_full(true) && !DiskSpace::from_blocks(100, 100, 0).is_full(true));
+        assert!(DiskSpace::from_blocks(1 << 20, 0, 4096).is_full(false));
     }
 
     #[test]
     fn disk_full_threshold_is_lower_on_small_disks() {
-        let needed = |size: u64| Space { size: size << 20, free: 0 }.needed() >> 20;
-        assert_eq!([100, 256, 400, 600, 10_000].map(needed), [25, 82, 154, 192, 192]);
+        let min_free = |size: u64| DiskSpace { size: size << 20, free: 0 }.min_free() >> 20;
+        assert_eq!([100, 256, 400, 600, 10_000].map(min_free), [25, 82, 154, 192, 192]);
     }
 }

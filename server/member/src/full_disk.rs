@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_machine::disk::RealDisk;
-pub use quorate_machine::full_disk::{Patience, Space, has_room, is_cause_of, is_out_of_space};
+pub use quorate_machine::full_disk::{DiskFullGate, DiskSpace, has_free_space, is_cause_of, is_out_of_space};
 use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::data_folder;
@@ -61,12 +61,12 @@ impl Disks {
     /// Checks free space. Creates the reserve if it fits, and releases it if the disk is full. `find_temporary` returns
     /// the size of the files that the store is about to delete.
     pub fn look(&mut self, find_temporary: impl FnOnce() -> u64) -> io::Result<Look> {
-        let (mut data, mut temporary_bytes) = (Space::of(&self.data)?, 0);
+        let (mut data, mut temporary_bytes) = (DiskSpace::from_path(&self.data)?, 0);
         // Temporary files matter only when free space is low.
-        if data.free < 2 * data.needed() {
+        if data.free < 2 * data.min_free() {
             temporary_bytes = find_temporary();
             // Measure again: the store may have deleted the temporary files meanwhile.
-            data = Space::of(&self.data)?;
+            data = DiskSpace::from_path(&self.data)?;
         }
         let Decision { mut is_full, reserve } = decide(data, temporary_bytes, self.has_reserve(data), self.is_full);
         match reserve {
@@ -90,18 +90,18 @@ impl Disks {
     /// Checks free space at startup, and releases the entire reserve if the store needs it to open.
     pub fn make_room_for_start(&mut self) -> io::Result<()> {
         self.look(|| 0)?;
-        let data = Space::of(&self.data)?;
+        let data = DiskSpace::from_path(&self.data)?;
         if data.free < data.reserved() / START_PART { self.shrink_reserve(data, 0) } else { Ok(()) }
     }
 
     /// Returns the space on the WAL's disk, or `None` if it shares the data disk or its directory doesn't exist yet.
-    fn log_disk(&self) -> Option<Space> {
+    fn log_disk(&self) -> Option<DiskSpace> {
         let device = |folder: &Path| std::fs::metadata(folder).ok().map(|folder| folder.dev());
-        if device(&self.log)? == device(&self.data)? { None } else { Space::of(&self.log).ok() }
+        if device(&self.log)? == device(&self.data)? { None } else { DiskSpace::from_path(&self.log).ok() }
     }
 
     /// Returns whether the reserve has its full size. An interrupted start may have left a smaller one.
-    fn has_reserve(&self, data: Space) -> bool {
+    fn has_reserve(&self, data: DiskSpace) -> bool {
         std::fs::metadata(&self.reserve).is_ok_and(|reserve| reserve.len() >= data.reserved())
     }
 
@@ -123,7 +123,7 @@ impl Disks {
     }
 
     /// Frees all but `kept_bytes` of the reserve.
-    fn shrink_reserve(&self, data: Space, kept_bytes: u64) -> io::Result<()> {
+    fn shrink_reserve(&self, data: DiskSpace, kept_bytes: u64) -> io::Result<()> {
         let file = match std::fs::File::options().write(true).open(&self.reserve) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             opened => opened?,
@@ -136,7 +136,7 @@ impl Disks {
     }
 
     /// Releases most of the reserve, and deletes any old data kept from a member replacement.
-    fn give_back(&self, data: Space) -> io::Result<()> {
+    fn give_back(&self, data: DiskSpace) -> io::Result<()> {
         self.shrink_reserve(data, data.reserved() / START_PART)?;
         if data_folder::remove_former(&RealDisk::default(), &self.root)? {
             tracing::warn!("the disk is full: deleted the old data that was kept when this member was replaced");
@@ -163,19 +163,19 @@ enum Reserve {
 /// reserve. Otherwise, writes before the next check could use the space that deletes and compactions need.
 ///
 /// Temporary files count as free space, because the headroom for compactions already covers them.
-fn decide(data: Space, temporary_bytes: u64, has_reserve: bool, was_full: bool) -> Decision {
+fn decide(data: DiskSpace, temporary_bytes: u64, has_reserve: bool, was_full: bool) -> Decision {
     if data.free < data.reserved() {
         return Decision { is_full: true, reserve: Reserve::Free };
     }
     let is_missing = data.fits_reserve() && !has_reserve;
     let missing_bytes = if is_missing { data.reserved() } else { 0 };
-    let is_full = Space { free: data.free + temporary_bytes - missing_bytes, ..data }.is_full(was_full);
+    let is_full = DiskSpace { free: data.free + temporary_bytes - missing_bytes, ..data }.is_full(was_full);
     Decision { is_full, reserve: if is_missing && !is_full { Reserve::Create } else { Reserve::Keep } }
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_machine::full_disk::REWRITE_BYTES;
+    use quorate_machine::full_disk::SST_COMPACTION_BYTES;
 
     use super::*;
 
@@ -200,7 +200,7 @@ mod tests {
     /// Simulates a disk that only one member writes to.
     #[derive(Debug)]
     struct Model {
-        space: Space,
+        space: DiskSpace,
         /// Size of the SST files that the running compaction has written so far.
         temporary_bytes: u64,
         has_reserve: bool,
@@ -209,7 +209,7 @@ mod tests {
 
     impl Model {
         fn new(size: u64) -> Self {
-            let space = Space { size, free: size - LOG_BYTES };
+            let space = DiskSpace { size, free: size - LOG_BYTES };
             Self { space, temporary_bytes: 0, has_reserve: false, is_full: false }
         }
 
@@ -237,7 +237,7 @@ mod tests {
         fn compact(&mut self) {
             let reserved = if self.has_reserve { self.space.reserved() } else { 0 };
             let tables = self.space.size - LOG_BYTES - reserved - self.space.free;
-            while self.temporary_bytes < tables.min(REWRITE_BYTES) {
+            while self.temporary_bytes < tables.min(SST_COMPACTION_BYTES) {
                 self.write(MIB);
                 self.temporary_bytes += MIB;
                 self.look();
@@ -262,20 +262,20 @@ mod tests {
                 while !disk.look() {
                     disk.space.free += MIB;
                 }
-                assert!(disk.has_reserve && disk.space.free >= disk.space.needed() * 9 / 8, "{disk:?}");
+                assert!(disk.has_reserve && disk.space.free >= disk.space.min_free() * 9 / 8, "{disk:?}");
             }
         }
     }
 
     #[test]
     fn disk_too_small_for_reserve_still_accepts_writes() {
-        let decision = decide(Space { size: 100 * MIB, free: 30 * MIB }, 0, false, false);
+        let decision = decide(DiskSpace { size: 100 * MIB, free: 30 * MIB }, 0, false, false);
         assert_eq!(decision, Decision { is_full: false, reserve: Reserve::Keep });
     }
 
     #[test]
     fn temporary_compaction_files_count_as_free_space() {
-        let is_full = |temporary| decide(Space { size: 1 << 30, free: 100 * MIB }, temporary, true, false).is_full;
+        let is_full = |temporary| decide(DiskSpace { size: 1 << 30, free: 100 * MIB }, temporary, true, false).is_full;
         assert!(is_full(0) && !is_full(100 * MIB));
     }
 }

@@ -9,7 +9,7 @@ use quorate_config::{Config, Gate};
 use quorate_consensus as consensus;
 use quorate_jobs as jobs;
 use quorate_member::data_folder::DataFolder;
-use quorate_member::full_disk::{Look, Patience};
+use quorate_member::full_disk::{Look, DiskFullGate};
 use quorate_member::identity::Identity;
 use quorate_store::Store;
 use quorate_tls::net::dial::Dialer;
@@ -61,7 +61,7 @@ pub fn run_jobs<L: FnMut() -> io::Result<Look> + Send + 'static>(
     data_dir: &DataFolder,
     dial: &Dialer,
     check_space: L,
-    disk_full_gate: &Patience,
+    disk_full_gate: &DiskFullGate,
 ) -> impl Future<Output = ()> + Send + use<L> {
     let (raft, store) = (member.raft().clone(), member.store().clone());
     let version = jobs::monitor_cluster_version(raft.clone(), store.clone(), dial.clone());

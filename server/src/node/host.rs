@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_api::waiting::Waiting;
 use quorate_config::{Config, Gate, Url};
 use quorate_machine::disk::RealDisk;
-use quorate_member::full_disk::Patience;
+use quorate_member::full_disk::DiskFullGate;
 use quorate_member::process_id::ProcessId;
 use quorate_store as store;
 use quorate_telemetry::metrics::Metrics;
@@ -18,7 +18,7 @@ use crate::{open_files, own_address, recovery};
 pub struct Host<'a> {
     pub config: &'a Config,
     pub metrics: &'a Arc<Metrics>,
-    pub disk_full_gate: &'a Patience,
+    pub disk_full_gate: &'a DiskFullGate,
     /// `None` after startup, once the member's services own the sockets.
     pub sockets: Option<&'a Sockets>,
 }
@@ -27,7 +27,7 @@ impl recovery::Host for Host<'_> {
     fn wal_options(&self) -> wal::Options {
         wal::Options {
             observer: Arc::new(WalObserver(self.metrics.clone())),
-            disk: Arc::new(RealDisk { skips_syncs: self.config.unsafe_no_fsync }),
+            disk: Arc::new(RealDisk { no_fsync: self.config.unsafe_no_fsync }),
             patience: self.disk_full_gate.clone(),
             ..wal::Options::default()
         }

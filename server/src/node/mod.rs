@@ -28,7 +28,7 @@ use quorate_config::{Config, Gate};
 use quorate_consensus as consensus;
 use quorate_jobs::{self as jobs, Lessor};
 use quorate_member::data_folder::DataFolder;
-use quorate_member::full_disk::{Disks, Patience};
+use quorate_member::full_disk::{Disks, DiskFullGate};
 use quorate_member::{last_words, notify};
 use quorate_store::Store;
 use quorate_telemetry as telemetry;
@@ -62,7 +62,7 @@ pub async fn run(
     announce::start(&config);
     // Must come before anything is written: on a full disk, this frees the reserved space.
     let disks = check_disks(&config, &data_dir);
-    let disk_full_gate = Patience::new();
+    let disk_full_gate = DiskFullGate::new();
     let gateway_routes = config.enable_grpc_gateway.then(gateway::Routes::load).transpose()?;
     let host = Host { config: &config, metrics: &metrics, disk_full_gate: &disk_full_gate, sockets: Some(&sockets) };
     let recovery = Recovery { config: &config, data_dir: &data_dir, dial: &security.peer_dialer, host: &host };
@@ -110,7 +110,7 @@ async fn run_opened(
         }
         started => started?,
     };
-    disk_full_gate.expect_restarts();
+    disk_full_gate.enable_restarts();
     let supervisor = Supervisor::new(recovery, raft.clone(), wal, store.clone())?;
     let lessor = Lessor::start(raft.clone(), store.clone(), metrics.clone(), config.election_timeout);
     let member = client_member(config, &raft, &store, data_dir)?;
@@ -141,7 +141,7 @@ async fn run_opened(
         lessor.checkpoint_all(config.election_timeout).await;
         transfer_leadership(&raft, config.election_timeout).await;
     }
-    disk_full_gate.end();
+    disk_full_gate.shut_down();
     jobs.cancel();
     running.stop().await;
     if let Some(traces) = traces {
@@ -334,7 +334,7 @@ impl RunningMember {
         data_dir: &DataFolder,
         dial: &Dialer,
         mut disks: Disks,
-        disk_full_gate: &Patience,
+        disk_full_gate: &DiskFullGate,
     ) -> CancellationToken {
         let (stop, store) = (CancellationToken::new(), self.member.store().clone());
         let check_space = move || disks.look(|| store.temporary_bytes());

@@ -159,7 +159,7 @@ impl<H: Host> Recovery<'_, H> {
         }
         let (disk, dir) = (self.data_dir.disk(), self.config.wal_path());
         let fault = match data_folder::contents(disk, &dir) {
-            _ if self.config.wal_dir.is_some() || disk.is_link(&dir) => Fault::WalVolumeMissing,
+            _ if self.config.wal_dir.is_some() || disk.is_symlink(&dir) => Fault::WalVolumeMissing,
             Ok(names) if !names.is_empty() || !disk.exists(&dir) => Fault::WalMissing,
             _ => Fault::WalEmpty,
         };

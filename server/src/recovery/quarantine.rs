@@ -19,7 +19,7 @@ pub fn move_aside(data_dir: &DataFolder, former_id: u64, wal_dir: &Path) -> io::
     }
     if !disk.exists(&unfinished) {
         data_folder::remove_former(disk, root)?;
-        if !disk.has_room(root, dir_size(disk, &store)? + dir_size(disk, wal_dir)?) {
+        if !disk.has_free_space(root, dir_size(disk, &store)? + dir_size(disk, wal_dir)?) {
             tracing::warn!(
                 path = %store.display(),
                 "not enough space to keep the old data of this member, which was replaced: deleting it"

@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate_consensus::{self as consensus, Change, FatalReason, Remedy, Replacement};
 use quorate_machine::{background, threads};
 use quorate_member::data_folder::Loss;
-use quorate_member::full_disk::Patience;
+use quorate_member::full_disk::DiskFullGate;
 use quorate_member::last_words;
 use quorate_store::Store;
 use quorate_wal::Wal;
@@ -93,7 +93,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
     }
 
     /// Waits until a component fails or the member is removed.
-    pub async fn wait_for_exit(&self, disk_full_gate: &Patience) -> ExitReason {
+    pub async fn wait_for_exit(&self, disk_full_gate: &DiskFullGate) -> ExitReason {
         let (raft, corruption, mut wal_failed) = (&self.raft, self.store.damage(), self.wal.failed());
         tokio::select! {
             // If store corruption made Raft fail, restart so that startup recovery can repair it.

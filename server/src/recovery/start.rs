@@ -234,7 +234,7 @@ mod tests {
 
     use quorate_format::position::Position;
     use quorate_member::data_folder::{DataFolder, Loss};
-    use quorate_member::full_disk::Patience;
+    use quorate_member::full_disk::DiskFullGate;
     use quorate_member::identity::Identity;
     use quorate_store::apply;
     use quorate_telemetry::metrics::Metrics;
@@ -262,7 +262,7 @@ mod tests {
         let data_path = format!("--data-dir={}", data_path.display());
         let config =
             test_config::config(&std::iter::once(data_path.as_str()).chain(flags.split(' ')).collect::<Vec<_>>());
-        let (metrics, disk_full_gate) = (Arc::new(Metrics::new(false)), Patience::new());
+        let (metrics, disk_full_gate) = (Arc::new(Metrics::new(false)), DiskFullGate::new());
         let host = Host { config: &config, metrics: &metrics, disk_full_gate: &disk_full_gate, sockets: None };
         let recovery = Recovery { config: &config, data_dir, dial: &Dialer::default(), host: &host };
         // On the heap, because a test with several starts would overflow its stack.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_machine::full_disk::Patience;
+use quorate_machine::full_disk::DiskFullGate;
 
 use super::backend::{Engine, RocksEngine};
 use super::integrity::damage::Damage;
@@ -25,7 +25,7 @@ pub struct Options {
     /// Whether to keep a hash of every compaction. Each hash reads the whole history once. Pending compactions then run one by one instead of being coalesced.
     pub compaction_hashes: bool,
     /// Whether writes wait for free space when the disk is full. By default they fail.
-    pub patience: Patience,
+    pub patience: DiskFullGate,
     /// Records the first corruption found in the store's files.
     pub damage: Damage,
     /// Limits on the resources that watchers use.
@@ -43,7 +43,7 @@ impl Default for Options {
             compaction_batch_rows: 1000,
             compaction_pause: Duration::from_millis(10),
             compaction_hashes: false,
-            patience: Patience::default(),
+            patience: DiskFullGate::default(),
             damage: Damage::default(),
             watch: watch::Options::default(),
             engine: Arc::new(RocksEngine),

@@ -111,7 +111,7 @@ impl Shared {
                 error = error as &dyn std::error::Error,
                 "no space for the store: the member restarts when disk space is freed"
             );
-            self.options.patience.fail_until_restart();
+            self.options.patience.request_restart();
         }
     }
 

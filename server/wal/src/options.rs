@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_machine::full_disk::Patience;
+use quorate_machine::full_disk::DiskFullGate;
 
 use super::disk::{Disk, RealDisk};
 
@@ -25,7 +25,7 @@ pub struct Options {
     /// The file system that holds the WAL.
     pub disk: Arc<dyn Disk>,
     /// Whether to wait for space when the disk is full. By default the WAL fails at once.
-    pub patience: Patience,
+    pub patience: DiskFullGate,
 }
 
 /// Memory that an entry takes besides its data: its slot, its share of an allocation, and the allocator's overhead. Because of it,
@@ -41,7 +41,7 @@ impl Default for Options {
             queue_commands: 4096,
             observer: Arc::new(Unobserved),
             disk: Arc::new(RealDisk::default()),
-            patience: Patience::default(),
+            patience: DiskFullGate::default(),
         }
     }
 }

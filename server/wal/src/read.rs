@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use quorate_format::wal::{self as format, Decoder, Record};
-use quorate_machine::background::Slices;
+use quorate_machine::background::YieldTimer;
 
 use super::catalog::Run;
 use super::disk::File;
@@ -67,13 +67,13 @@ pub(super) fn verify(shared: &Shared, start: u64, limit_bytes: usize) -> Result<
         (start, if start < end { state.catalog.runs(start, end) } else { None })
     };
     let mut budget = Budget { limit_bytes, taken_bytes: 0, full: false };
-    let (mut entries, mut slices) = (Vec::new(), Slices::begin());
+    let (mut entries, mut slices) = (Vec::new(), YieldTimer::start());
     for run in runs.unwrap_or_default() {
         read_run(&run, start, &mut budget, &mut entries)?;
         if budget.full {
             break;
         }
-        slices.part_done();
+        slices.maybe_yield();
     }
     Ok(entries.last().map(|entry| entry.position.index + 1))
 }

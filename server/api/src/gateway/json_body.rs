@@ -7,7 +7,7 @@ use std::pin::Pin;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use prost_reflect::DynamicMessage;
-use quorate_machine::background::{self, Slices};
+use quorate_machine::background::{self, YieldTimer};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -41,7 +41,7 @@ impl JsonBody {
         let bytes = message.bytes();
         let (sender, mut chunks) = mpsc::channel(1 + bytes * MAX_EXPANSION / CHUNK_BYTES);
         let write = move || {
-            let mut writer = Writer { buffer: Vec::new(), sender: sender.clone(), slices: Slices::begin() };
+            let mut writer = Writer { buffer: Vec::new(), sender: sender.clone(), slices: YieldTimer::start() };
             if let Err(status) = message.decode().and_then(|message| writer.write_message(&message)) {
                 // Ignore the error: the client may have disconnected.
                 let _ = sender.blocking_send(Err(status));
@@ -74,7 +74,7 @@ pub async fn line(message: Encoded) -> Line {
 struct Writer {
     buffer: Vec<u8>,
     sender: mpsc::Sender<Result<Bytes, Status>>,
-    slices: Slices,
+    slices: YieldTimer,
 }
 
 impl Writer {
@@ -94,7 +94,7 @@ impl Write for Writer {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.slices.part_done();
+        self.slices.maybe_yield();
         let chunk = std::mem::replace(&mut self.buffer, Vec::with_capacity(CHUNK_BYTES));
         self.sender.blocking_send(Ok(chunk.into())).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }

@@ -390,7 +390,7 @@ pub fn clean_up(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
         }
     }
     // The SST files may have filled the disk, and the store needs free space to open.
-    if disk.has_room(dir, 0) { Ok(()) } else { disk.remove_dir_all(&resume_dir) }
+    if disk.has_free_space(dir, 0) { Ok(()) } else { disk.remove_dir_all(&resume_dir) }
 }
 
 #[cfg(test)]

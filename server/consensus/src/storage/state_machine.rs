@@ -13,7 +13,7 @@ use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use prost::Message;
 use quorate_format::position::Position;
-use quorate_machine::threads::Keeper;
+use quorate_machine::threads::DedicatedThread;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::{Store, Writer, apply};
 use tokio::sync::{oneshot, watch};
@@ -66,7 +66,7 @@ impl ForwardedProposals {
 pub struct StateMachine {
     store: Store,
     /// The apply thread. A slow disk blocks only this thread, not the ones serving heartbeats and clients.
-    applier: Keeper<Writer>,
+    applier: DedicatedThread<Writer>,
     /// IDs of the cluster's members, as of the last decoded entry.
     members: BTreeSet<u64>,
     forwarded: Arc<ForwardedProposals>,
@@ -81,7 +81,7 @@ impl StateMachine {
     pub fn new(store: Store, writer: Writer, forwarded: Arc<ForwardedProposals>, snapshot_dir: PathBuf) -> io::Result<Self> {
         let applied = watch::Sender::new(store.applied());
         let members = members(&store)?;
-        let applier = Keeper::start("apply", writer)?;
+        let applier = DedicatedThread::start("apply", writer)?;
         Ok(Self { store, applier, members, forwarded, applied, snapshot_dir, snapshot: Arc::default(), observer: None })
     }
 

@@ -44,20 +44,20 @@ pub enum Operation {
 
 #[derive(Default)]
 struct State {
-    root: Folder,
+    root: Dir,
     fault: Option<Fault>,
     /// Number of operations until the simulated process is killed.
-    left: Option<u64>,
+    ops_until_kill: Option<u64>,
     is_full: bool,
-    survives_failed_sync: Option<Survives>,
+    survives_failed_sync: Option<SurvivalFn>,
     written_bytes: u64,
 }
 
 /// Function that decides for each unsynced sector, and for each changed directory, whether it reaches the disk.
-type Survives = Box<dyn FnMut() -> bool + Send>;
+type SurvivalFn = Box<dyn FnMut() -> bool + Send>;
 
 #[derive(Default, Clone)]
-struct Folder {
+struct Dir {
     names: BTreeMap<String, Node>,
     durable_names: BTreeMap<String, Node>,
     /// Whether the next sync has changes to write.
@@ -67,7 +67,7 @@ struct Folder {
 #[derive(Clone)]
 enum Node {
     File(Arc<MemoryFile>),
-    Folder(Arc<Mutex<Folder>>),
+    Dir(Arc<Mutex<Dir>>),
 }
 
 struct MemoryFile {
@@ -95,13 +95,13 @@ impl MemoryDisk {
 
     /// Simulates a kill of the process after `operations` more operations: all later ones fail without effect. Pass
     /// `None` to simulate the restart.
-    pub fn end_after(&self, operations: Option<u64>) {
-        self.state.lock().left = operations;
+    pub fn kill_after(&self, operations: Option<u64>) {
+        self.state.lock().ops_until_kill = operations;
     }
 
-    /// Returns whether the kill scheduled by [`end_after`](Self::end_after) has happened.
-    pub fn has_ended(&self) -> bool {
-        self.state.lock().left == Some(0)
+    /// Returns whether the kill scheduled by [`kill_after`](Self::kill_after) has happened.
+    pub fn is_killed(&self) -> bool {
+        self.state.lock().ops_until_kill == Some(0)
     }
 
     /// Sets whether the disk is full. Files on a full disk can be overwritten, renamed and removed, but not created or
@@ -112,9 +112,9 @@ impl MemoryDisk {
 
     /// Creates a hard link.
     pub fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.state.lock().begin(Operation::Create)?;
+        self.state.lock().start_operation(Operation::Create)?;
         let file = self.file(from)?;
-        self.in_folder_of(to, |folder, name| folder.insert(name, Node::File(file)))
+        self.with_parent_dir(to, |dir, name| dir.insert(name, Node::File(file)))
     }
 
     /// Sets which sectors reach the disk despite a failed fsync. By default, no sector does.
@@ -126,7 +126,7 @@ impl MemoryDisk {
     pub fn crash(&self, mut survives: impl FnMut() -> bool) -> Self {
         let after = Self::default();
         let root = self.state.lock().root.clone();
-        let root = root.crashed(&after.state, &mut survives);
+        let root = root.after_crash(&after.state, &mut survives);
         after.state.lock().root = root;
         after
     }
@@ -154,47 +154,47 @@ impl MemoryDisk {
     }
 
     fn file(&self, path: &Path) -> io::Result<Arc<MemoryFile>> {
-        match self.in_folder_of(path, |folder, name| folder.names.get(name).cloned())? {
+        match self.with_parent_dir(path, |dir, name| dir.names.get(name).cloned())? {
             Some(Node::File(file)) => Ok(file),
-            Some(Node::Folder(_)) | None => Err(io::ErrorKind::NotFound.into()),
+            Some(Node::Dir(_)) | None => Err(io::ErrorKind::NotFound.into()),
         }
     }
 
     /// Returns an error if there is no space for a new file or directory with this path.
-    fn check_new(&self, path: &Path) -> io::Result<()> {
-        let exists = self.in_folder_of(path, |folder, name| folder.names.contains_key(name))?;
+    fn check_space_to_create(&self, path: &Path) -> io::Result<()> {
+        let exists = self.with_parent_dir(path, |dir, name| dir.names.contains_key(name))?;
         self.state.lock().check_space(!exists)
     }
 
-    fn in_folder_of<T>(&self, path: &Path, act: impl FnOnce(&mut Folder, &str) -> T) -> io::Result<T> {
-        let mut parts = parts(path);
-        let name = parts.pop().ok_or(io::ErrorKind::InvalidInput)?;
-        self.in_folder(&parts, |folder| act(folder, &name))
+    fn with_parent_dir<T>(&self, path: &Path, act: impl FnOnce(&mut Dir, &str) -> T) -> io::Result<T> {
+        let mut components = components(path);
+        let name = components.pop().ok_or(io::ErrorKind::InvalidInput)?;
+        self.with_dir(&components, |dir| act(dir, &name))
     }
 
-    fn in_folder<T>(&self, parts: &[String], act: impl FnOnce(&mut Folder) -> T) -> io::Result<T> {
+    fn with_dir<T>(&self, components: &[String], act: impl FnOnce(&mut Dir) -> T) -> io::Result<T> {
         let mut state = self.state.lock();
-        let Some((first, rest)) = parts.split_first() else { return Ok(act(&mut state.root)) };
-        let mut folder = state.root.folder(first)?;
+        let Some((first, rest)) = components.split_first() else { return Ok(act(&mut state.root)) };
+        let mut dir = state.root.dir(first)?;
         for part in rest {
-            let inner = folder.lock().folder(part)?;
-            folder = inner;
+            let inner = dir.lock().dir(part)?;
+            dir = inner;
         }
-        let mut folder = folder.lock();
-        Ok(act(&mut folder))
+        let mut dir = dir.lock();
+        Ok(act(&mut dir))
     }
 }
 
 impl State {
     /// Counts an operation and applies injected faults. For operations that have no effect when they fail.
-    fn begin(&mut self, operation: Operation) -> io::Result<()> {
-        self.count()?;
+    fn start_operation(&mut self, operation: Operation) -> io::Result<()> {
+        self.count_operation()?;
         self.check(operation)
     }
 
     /// Counts an operation. Returns an error if the process was killed.
-    fn count(&mut self) -> io::Result<()> {
-        match &mut self.left {
+    fn count_operation(&mut self) -> io::Result<()> {
+        match &mut self.ops_until_kill {
             None => Ok(()),
             Some(0) => Err(io::Error::other("the process was killed")),
             Some(left) => {
@@ -225,25 +225,25 @@ impl State {
     }
 }
 
-impl Folder {
-    fn folder(&self, name: &str) -> io::Result<Arc<Mutex<Self>>> {
+impl Dir {
+    fn dir(&self, name: &str) -> io::Result<Arc<Mutex<Self>>> {
         match self.names.get(name) {
-            Some(Node::Folder(folder)) => Ok(folder.clone()),
+            Some(Node::Dir(dir)) => Ok(dir.clone()),
             Some(Node::File(_)) | None => Err(io::ErrorKind::NotFound.into()),
         }
     }
 
-    fn crashed(&self, disk: &Arc<Mutex<State>>, survives: &mut dyn FnMut() -> bool) -> Self {
+    fn after_crash(&self, disk: &Arc<Mutex<State>>, survives: &mut dyn FnMut() -> bool) -> Self {
         let found = if self.is_dirty && survives() { &self.names } else { &self.durable_names };
         let names: BTreeMap<String, Node> = found
             .iter()
             .map(|(name, node)| {
                 let node = match node {
                     Node::File(file) => {
-                        let content = Mutex::new(file.content.lock().crashed(survives));
+                        let content = Mutex::new(file.content.lock().after_crash(survives));
                         Node::File(Arc::new(MemoryFile { content, disk: disk.clone() }))
                     }
-                    Node::Folder(folder) => Node::Folder(Arc::new(Mutex::new(folder.lock().crashed(disk, survives)))),
+                    Node::Dir(dir) => Node::Dir(Arc::new(Mutex::new(dir.lock().after_crash(disk, survives)))),
                 };
                 (name.clone(), node)
             })
@@ -269,7 +269,7 @@ impl Folder {
 }
 
 impl Content {
-    fn crashed(&self, survives: &mut dyn FnMut() -> bool) -> Self {
+    fn after_crash(&self, survives: &mut dyn FnMut() -> bool) -> Self {
         let mut bytes = self.durable.clone();
         put_sectors(&mut bytes, &self.unsynced, survives);
         Self { durable: bytes.clone(), bytes, ..Content::default() }
@@ -279,17 +279,17 @@ impl Content {
 /// Simulates torn writes: each sector independently keeps a prefix of the writes to it, as if it had been written back
 /// at that moment.
 fn put_sectors(bytes: &mut Vec<u8>, writes: &[(usize, Vec<u8>)], survives: &mut dyn FnMut() -> bool) {
-    let mut waiting: BTreeMap<usize, Vec<(usize, &[u8])>> = BTreeMap::new();
+    let mut pending: BTreeMap<usize, Vec<(usize, &[u8])>> = BTreeMap::new();
     for (offset, written) in writes {
         let mut at = 0;
         while at < written.len() {
-            let place = offset + at;
-            let count = (SECTOR_BYTES - place % SECTOR_BYTES).min(written.len() - at);
-            let sector = waiting.entry(place / SECTOR_BYTES).or_default();
-            sector.push((place, &written[at..at + count]));
+            let position = offset + at;
+            let count = (SECTOR_BYTES - position % SECTOR_BYTES).min(written.len() - at);
+            let sector = pending.entry(position / SECTOR_BYTES).or_default();
+            sector.push((position, &written[at..at + count]));
             if survives() {
-                for (place, piece) in sector.drain(..) {
-                    put(bytes, place, piece);
+                for (position, piece) in sector.drain(..) {
+                    put(bytes, position, piece);
                 }
             }
             at += count;
@@ -307,17 +307,17 @@ fn put(bytes: &mut Vec<u8>, offset: usize, written: &[u8]) {
 
 /// Empties a removed directory. If a crash undoes the removal, the content may be lost nevertheless.
 fn empty(node: Node) {
-    if let Node::Folder(folder) = node {
+    if let Node::Dir(dir) = node {
         let names = {
-            let mut folder = folder.lock();
-            folder.is_dirty = true;
-            std::mem::take(&mut folder.names)
+            let mut dir = dir.lock();
+            dir.is_dirty = true;
+            std::mem::take(&mut dir.names)
         };
         names.into_values().for_each(empty);
     }
 }
 
-fn parts(path: &Path) -> Vec<String> {
+fn components(path: &Path) -> Vec<String> {
     path.components()
         .filter_map(|part| match part {
             Component::Normal(name) => Some(name.to_string_lossy().into_owned()),
@@ -328,10 +328,10 @@ fn parts(path: &Path) -> Vec<String> {
 
 impl Disk for MemoryDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        self.state.lock().begin(Operation::Create)?;
-        self.check_new(path)?;
+        self.state.lock().start_operation(Operation::Create)?;
+        self.check_space_to_create(path)?;
         let file = Arc::new(MemoryFile { content: Mutex::default(), disk: self.state.clone() });
-        self.in_folder_of(path, |folder, name| folder.insert(name, Node::File(file.clone())))?;
+        self.with_parent_dir(path, |dir, name| dir.insert(name, Node::File(file.clone())))?;
         Ok(file)
     }
 
@@ -340,65 +340,65 @@ impl Disk for MemoryDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.state.lock().begin(Operation::Rename)?;
-        let node = self.in_folder_of(from, |folder, name| folder.remove(name))?.ok_or(io::ErrorKind::NotFound)?;
-        self.in_folder_of(to, |folder, name| folder.insert(name, node))?;
+        self.state.lock().start_operation(Operation::Rename)?;
+        let node = self.with_parent_dir(from, |dir, name| dir.remove(name))?.ok_or(io::ErrorKind::NotFound)?;
+        self.with_parent_dir(to, |dir, name| dir.insert(name, node))?;
         Ok(())
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.state.lock().begin(Operation::Remove)?;
-        self.in_folder_of(path, |folder, name| folder.remove(name))?
+        self.state.lock().start_operation(Operation::Remove)?;
+        self.with_parent_dir(path, |dir, name| dir.remove(name))?
             .map(drop)
             .ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.state.lock().begin(Operation::Remove)?;
-        if let Some(removed) = self.in_folder_of(path, |folder, name| folder.remove(name))? {
+        self.state.lock().start_operation(Operation::Remove)?;
+        if let Some(removed) = self.with_parent_dir(path, |dir, name| dir.remove(name))? {
             empty(removed);
         }
         Ok(())
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.state.lock().begin(Operation::Create)?;
+        self.state.lock().start_operation(Operation::Create)?;
         let is_full = self.state.lock().is_full;
-        let mut above = Vec::new();
-        for part in parts(path) {
-            self.in_folder(&above, |folder| {
-                if folder.names.contains_key(&part) {
+        let mut ancestors = Vec::new();
+        for part in components(path) {
+            self.with_dir(&ancestors, |dir| {
+                if dir.names.contains_key(&part) {
                     return Ok(());
                 }
                 if is_full {
                     return Err(io::Error::from(io::ErrorKind::StorageFull));
                 }
-                folder.insert(&part, Node::Folder(Arc::default()));
+                dir.insert(&part, Node::Dir(Arc::default()));
                 Ok(())
             })??;
-            above.push(part);
+            ancestors.push(part);
         }
         Ok(())
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        self.in_folder(&parts(dir), |folder| folder.names.keys().cloned().collect())
+        self.with_dir(&components(dir), |dir| dir.names.keys().cloned().collect())
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let (result, is_written) = {
             let mut state = self.state.lock();
-            state.count()?;
+            state.count_operation()?;
             let result = state.check(Operation::SyncDir);
             let survives = state.survives_failed_sync.as_mut();
             let is_written = result.is_ok() || survives.is_some_and(|survives| survives());
             (result, is_written)
         };
-        self.in_folder(&parts(dir), |folder| folder.sync(is_written))?;
+        self.with_dir(&components(dir), |dir| dir.sync(is_written))?;
         result
     }
 
-    fn has_room(&self, _: &Path, _: u64) -> bool {
+    fn has_free_space(&self, _: &Path, _: u64) -> bool {
         !self.state.lock().is_full
     }
 }
@@ -423,7 +423,7 @@ impl File for MemoryFile {
         let mut content = self.content.lock();
         let result = {
             let mut disk = self.disk.lock();
-            disk.count()?;
+            disk.count_operation()?;
             disk.check_space(offset as usize + bytes.len() > content.bytes.len())?;
             disk.written_bytes += bytes.len() as u64;
             disk.check(Operation::Write)
@@ -446,7 +446,7 @@ impl File for MemoryFile {
         let size = content.bytes.len().max(size as usize);
         {
             let mut disk = self.disk.lock();
-            disk.begin(Operation::Allocate)?;
+            disk.start_operation(Operation::Allocate)?;
             disk.check_space(size > content.bytes.len())?;
         }
         content.bytes.resize(size, 0);
@@ -456,7 +456,7 @@ impl File for MemoryFile {
     fn sync_data(&self) -> io::Result<()> {
         let result = {
             let mut disk = self.disk.lock();
-            disk.count()?;
+            disk.count_operation()?;
             disk.check(Operation::Sync)
         };
         let mut content = self.content.lock();
@@ -494,12 +494,12 @@ mod tests {
     fn operations_after_kill_fail_without_effect() {
         let disk = disk();
         let file = disk.open(Path::new("/a/file")).unwrap();
-        disk.end_after(Some(1));
+        disk.kill_after(Some(1));
         file.write_all_at(b"new", 0).unwrap();
-        assert!(disk.has_ended());
+        assert!(disk.is_killed());
         assert!(file.sync_all().is_err() && file.write_all_at(b"bad", 0).is_err());
         assert!(disk.remove_dir_all(Path::new("/a")).is_err());
-        disk.end_after(None);
+        disk.kill_after(None);
         assert_eq!(disk.read(Path::new("/a/file")).unwrap(), b"new");
         file.sync_all().unwrap();
         assert_eq!(disk.crash(|| false).read(Path::new("/a/file")).unwrap(), b"new");

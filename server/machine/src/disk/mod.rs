@@ -38,7 +38,7 @@ pub trait Disk: Send + Sync + 'static {
         self.list(dir).is_ok_and(|names| names.iter().any(|found| name == found.as_str()))
     }
     /// Returns whether a path is a symbolic link, even a dangling one.
-    fn is_link(&self, _path: &Path) -> bool {
+    fn is_symlink(&self, _path: &Path) -> bool {
         false
     }
     /// Returns the time since the last modification, or zero if the disk doesn't track it.
@@ -51,7 +51,7 @@ pub trait Disk: Send + Sync + 'static {
         Ok(None)
     }
     /// Returns whether `bytes` more can be written before the disk counts as full.
-    fn has_room(&self, _dir: &Path, _bytes: u64) -> bool {
+    fn has_free_space(&self, _dir: &Path, _bytes: u64) -> bool {
         true
     }
     /// Reads a whole file.

@@ -17,7 +17,7 @@ use crate::full_disk;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealDisk {
     /// Turns fsync into a no-op. Written data then survives a process crash, but not a power loss.
-    pub skips_syncs: bool,
+    pub no_fsync: bool,
 }
 
 const FILE_MODE: u32 = 0o600;
@@ -27,12 +27,12 @@ impl Disk for RealDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         let file =
             fs::OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(FILE_MODE).open(path)?;
-        Ok(Arc::new(RealFile { file, skips_syncs: self.skips_syncs }))
+        Ok(Arc::new(RealFile { file, no_fsync: self.no_fsync }))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         let file = fs::OpenOptions::new().read(true).write(true).open(path)?;
-        Ok(Arc::new(RealFile { file, skips_syncs: self.skips_syncs }))
+        Ok(Arc::new(RealFile { file, no_fsync: self.no_fsync }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -51,7 +51,7 @@ impl Disk for RealDisk {
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        let is_missing = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.exists();
+        let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
         let missing = path.ancestors().skip(1).take_while(is_missing).count();
         fs::DirBuilder::new().recursive(true).mode(DIR_MODE).create(path)?;
         // Fsync the directory entries of newly created ancestors. The caller fsyncs the entry of `path` itself, but
@@ -67,7 +67,7 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        if self.skips_syncs {
+        if self.no_fsync {
             return Ok(());
         }
         fs::File::open(dir)?.sync_all()
@@ -77,7 +77,7 @@ impl Disk for RealDisk {
         path.exists()
     }
 
-    fn is_link(&self, path: &Path) -> bool {
+    fn is_symlink(&self, path: &Path) -> bool {
         path.is_symlink()
     }
 
@@ -91,23 +91,23 @@ impl Disk for RealDisk {
     }
 
     fn lock(&self, dir: &Path) -> io::Result<Option<fs::File>> {
-        let Ok(folder) = fs::File::open(dir) else { return Ok(None) };
-        match folder.try_lock() {
-            Ok(()) => Ok(Some(folder)),
+        let Ok(handle) = fs::File::open(dir) else { return Ok(None) };
+        match handle.try_lock() {
+            Ok(()) => Ok(Some(handle)),
             Err(fs::TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),
             // Some network file systems don't support `flock`.
             Err(fs::TryLockError::Error(_)) => Ok(None),
         }
     }
 
-    fn has_room(&self, dir: &Path, bytes: u64) -> bool {
-        full_disk::has_room(dir, bytes)
+    fn has_free_space(&self, dir: &Path, bytes: u64) -> bool {
+        full_disk::has_free_space(dir, bytes)
     }
 }
 
 struct RealFile {
     file: fs::File,
-    skips_syncs: bool,
+    no_fsync: bool,
 }
 
 impl File for RealFile {
@@ -136,10 +136,10 @@ impl File for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        if self.skips_syncs { Ok(()) } else { self.file.sync_data() }
+        if self.no_fsync { Ok(()) } else { self.file.sync_data() }
     }
 
     fn sync_all(&self) -> io::Result<()> {
-        if self.skips_syncs { Ok(()) } else { self.file.sync_all() }
+        if self.no_fsync { Ok(()) } else { self.file.sync_all() }
     }
 }

@@ -2,7 +2,7 @@
 
 use tokio::task::JoinHandle;
 
-use super::simulated::{is_simulated, take_time};
+use super::simulated::{is_simulated, simulate_latency};
 
 /// Like [`tokio::task::spawn_blocking`], but in simulation runs `work` as a task after a simulated delay.
 pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
@@ -10,7 +10,7 @@ pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
         return tokio::task::spawn_blocking(work);
     }
     tokio::spawn(async move {
-        take_time().await;
+        simulate_latency().await;
         work()
     })
 }
@@ -26,9 +26,9 @@ mod tests {
     #[tokio::test]
     async fn spawn_blocking_stays_on_current_thread_only_in_simulation() {
         let own = thread::current().id();
-        let place = || thread::current().id();
-        assert_ne!(spawn_blocking(place).await.unwrap(), own);
+        let thread_id = || thread::current().id();
+        assert_ne!(spawn_blocking(thread_id).await.unwrap(), own);
         simulate(|| Duration::from_millis(1));
-        assert_eq!(spawn_blocking(place).await.unwrap(), own);
+        assert_eq!(spawn_blocking(thread_id).await.unwrap(), own);
     }
 }

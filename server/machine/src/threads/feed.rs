@@ -3,7 +3,7 @@
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::simulated::{is_simulated, take_time};
+use super::simulated::{is_simulated, simulate_latency};
 
 /// Iterates `source` on a blocking thread and sends its items to `queue`. Stops at the first error, or when the
 /// receiver is dropped.
@@ -23,7 +23,7 @@ pub fn feed<T: Send + 'static, E: Send + 'static>(
     }
     tokio::spawn(async move {
         for item in source {
-            take_time().await;
+            simulate_latency().await;
             if queue.send(item?).await.is_err() {
                 break;
             }
@@ -41,17 +41,17 @@ mod tests {
 
     async fn check() {
         let (queue, mut items) = mpsc::channel(2);
-        let fed = feed([Ok(1), Ok(2), Ok(3), Err("end"), Ok(4)].into_iter(), queue);
+        let producer = feed([Ok(1), Ok(2), Ok(3), Err("end"), Ok(4)].into_iter(), queue);
         for expected in 1..=3 {
             assert_eq!(items.recv().await, Some(expected));
         }
-        assert_eq!((items.recv().await, fed.await.unwrap()), (None, Err("end")));
+        assert_eq!((items.recv().await, producer.await.unwrap()), (None, Err("end")));
 
         let (queue, mut items) = mpsc::channel(2);
-        let fed = feed((0..).map(Ok::<u64, ()>), queue);
+        let producer = feed((0..).map(Ok::<u64, ()>), queue);
         assert_eq!(items.recv().await, Some(0));
         drop(items);
-        assert_eq!(fed.await.unwrap(), Ok(()), "dropping the receiver must stop the iterator");
+        assert_eq!(producer.await.unwrap(), Ok(()), "dropping the receiver must stop the iterator");
     }
 
     #[tokio::test]

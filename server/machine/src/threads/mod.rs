@@ -2,7 +2,7 @@
 //!
 //! - [`spawn_blocking`] runs one closure.
 //! - [`feed()`] drains a blocking iterator into a channel.
-//! - [`Keeper`] owns a value and runs closures on it.
+//! - [`DedicatedThread`] owns a value and runs closures on it.
 //! - [`Worker`] runs a job in steps, with pauses in between.
 //!
 //! After [`simulate`], no threads are spawned. The work runs as tasks instead, so that the simulator controls all
@@ -10,14 +10,14 @@
 
 mod blocking;
 mod feed;
-mod keeper;
+mod dedicated;
 mod simulated;
 mod worker;
 
 pub use blocking::spawn_blocking;
 pub use feed::feed;
-pub use keeper::Keeper;
-pub use simulated::{Effort, simulate};
-pub use worker::{Next, Worker};
+pub use dedicated::DedicatedThread;
+pub use simulated::{LatencyFn, simulate};
+pub use worker::{NextStep, Worker};
 
 pub(crate) use simulated::is_simulated;

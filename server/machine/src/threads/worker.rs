@@ -9,11 +9,11 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 use tokio::task;
 
-use super::simulated::{is_simulated, take_time};
+use super::simulated::{is_simulated, simulate_latency};
 
 /// What the worker does after a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Next {
+pub enum NextStep {
     /// Run another step after this pause.
     Pause(Duration),
     /// Sleep until [`Worker::wake`] is called.
@@ -21,9 +21,9 @@ pub enum Next {
 }
 
 /// Handle for the thread. Dropping it waits for the current step.
-pub struct Worker(Place);
+pub struct Worker(Executor);
 
-enum Place {
+enum Executor {
     Thread {
         signal: Arc<Signal>,
         thread: Option<JoinHandle<()>>,
@@ -48,34 +48,34 @@ struct Requests {
 }
 
 impl Worker {
-    /// Starts the thread. After each [`wake`](Self::wake), it calls `step` until that returns [`Next::Wait`].
-    pub fn start(name: &'static str, step: impl FnMut() -> Next + Send + 'static) -> io::Result<Self> {
+    /// Starts the thread. After each [`wake`](Self::wake), it calls `step` until that returns [`NextStep::Wait`].
+    pub fn start(name: &'static str, step: impl FnMut() -> NextStep + Send + 'static) -> io::Result<Self> {
         if is_simulated() {
             let woken = Arc::new(Notify::new());
-            let task = tokio::spawn(work_between_tasks(woken.clone(), step));
-            return Ok(Self(Place::Task { woken, task }));
+            let task = tokio::spawn(run_task(woken.clone(), step));
+            return Ok(Self(Executor::Task { woken, task }));
         }
         let signal = Arc::new(Signal::default());
-        let wanted = signal.clone();
-        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || work(&wanted, step))?;
-        Ok(Self(Place::Thread { signal, thread: Some(thread) }))
+        let thread_signal = signal.clone();
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || run_thread(&thread_signal, step))?;
+        Ok(Self(Executor::Thread { signal, thread: Some(thread) }))
     }
 
     /// Notifies the thread that there may be work.
     pub fn wake(&self) {
         match &self.0 {
-            Place::Thread { signal, .. } => {
+            Executor::Thread { signal, .. } => {
                 signal.state.lock().work = true;
                 signal.changed.notify_one();
             }
-            Place::Task { woken, .. } => woken.notify_one(),
+            Executor::Task { woken, .. } => woken.notify_one(),
         }
     }
 
     /// Stops the thread. After this call, there are no more steps.
     pub fn stop(&mut self) {
         match &mut self.0 {
-            Place::Thread { signal, thread } => {
+            Executor::Thread { signal, thread } => {
                 signal.state.lock().stop = true;
                 signal.changed.notify_one();
                 if let Some(thread) = thread.take() {
@@ -83,7 +83,7 @@ impl Worker {
                     let _ = thread.join();
                 }
             }
-            Place::Task { task, .. } => task.abort(),
+            Executor::Task { task, .. } => task.abort(),
         }
     }
 }
@@ -97,23 +97,23 @@ impl Drop for Worker {
 impl Signal {
     /// Waits for work. Returns false if the thread must stop.
     fn wait_for_work(&self) -> bool {
-        let mut wanted = self.state.lock();
-        self.changed.wait_while(&mut wanted, |wanted| !wanted.work && !wanted.stop);
-        wanted.work = false;
-        !wanted.stop
+        let mut requests = self.state.lock();
+        self.changed.wait_while(&mut requests, |requests| !requests.work && !requests.stop);
+        requests.work = false;
+        !requests.stop
     }
 
     /// Waits for the duration `pause`. Returns false if the thread must stop.
     fn pause(&self, pause: Duration) -> bool {
-        let mut wanted = self.state.lock();
-        self.changed.wait_while_for(&mut wanted, |wanted| !wanted.stop, pause);
-        !wanted.stop
+        let mut requests = self.state.lock();
+        self.changed.wait_while_for(&mut requests, |requests| !requests.stop, pause);
+        !requests.stop
     }
 }
 
-fn work(signal: &Signal, mut step: impl FnMut() -> Next) {
+fn run_thread(signal: &Signal, mut step: impl FnMut() -> NextStep) {
     while signal.wait_for_work() {
-        while let Next::Pause(pause) = step() {
+        while let NextStep::Pause(pause) = step() {
             if !signal.pause(pause) {
                 return;
             }
@@ -121,14 +121,14 @@ fn work(signal: &Signal, mut step: impl FnMut() -> Next) {
     }
 }
 
-async fn work_between_tasks(woken: Arc<Notify>, mut step: impl FnMut() -> Next) {
+async fn run_task(woken: Arc<Notify>, mut step: impl FnMut() -> NextStep) {
     loop {
         woken.notified().await;
         loop {
-            take_time().await;
+            simulate_latency().await;
             match step() {
-                Next::Pause(pause) => tokio::time::sleep(pause).await,
-                Next::Wait => break,
+                NextStep::Pause(pause) => tokio::time::sleep(pause).await,
+                NextStep::Wait => break,
             }
         }
     }
@@ -147,7 +147,7 @@ mod tests {
         let worker = Worker::start("steps", move || {
             number += 1;
             let _ = done.send(number);
-            if number % 3 == 0 { Next::Wait } else { Next::Pause(Duration::from_micros(1)) }
+            if number % 3 == 0 { NextStep::Wait } else { NextStep::Pause(Duration::from_micros(1)) }
         });
         let worker = worker.unwrap();
         for first in [1, 4] {

@@ -374,7 +374,7 @@ mod tests {
             let (store, mut writer) = open_at(&disk, "/member/store", OLD);
             open_at(&disk, "/member/leader", NEW).0.checkpoint(Path::new(COPY)).unwrap();
             let prepared = store.prepare(Path::new(COPY)).unwrap();
-            disk.end_after(Some(operations));
+            disk.kill_after(Some(operations));
             let is_installed = writer.replace_with(prepared).is_ok();
             drop((store, writer));
             let mut random = Random::new(operations);
@@ -390,7 +390,7 @@ mod tests {
         for operations in 0..200 {
             let disk = new_disk();
             let (store, mut writer) = open(&disk, "/member/store");
-            disk.end_after(Some(operations));
+            disk.kill_after(Some(operations));
             let mut flushed = 0;
             // Enough flushes to trigger a compaction of the SST files.
             for index in 1..=2 * TABLES as u64 {

@@ -241,7 +241,7 @@ impl Disk {
     pub fn heal(&mut self) {
         self.files.set_fault(None);
         self.databases.fail_next_copy(false);
-        self.files.end_after(None);
+        self.files.kill_after(None);
         self.set_space(Space::Enough);
         self.set_pace(Self::HEALTHY);
         self.healed.get_or_insert(kernel::now());
@@ -344,19 +344,19 @@ impl Disk {
 
     /// Sets a crash point: after this many more operations, the disk rejects all others.
     pub fn cut_off_after(&self, operations: u64) {
-        self.files.end_after(Some(operations));
+        self.files.kill_after(Some(operations));
     }
 
     /// Returns whether the crash point was reached. The caller must then crash the process.
     pub fn is_cut_off(&self) -> bool {
-        self.files.has_ended()
+        self.files.is_killed()
     }
 
     /// Drops the queued writes of a killed process. Completed writes survive in the page cache, even without an fsync.
     pub fn end_process(&mut self) {
         self.writer.take();
         self.done = None;
-        self.files.end_after(None);
+        self.files.kill_after(None);
     }
 
     /// Performs only part of the queued WAL writes, to simulate a power loss between any two disk operations.

@@ -12,7 +12,7 @@ use quorate_api::{admin, client, listener, peer};
 use quorate_consensus::{self as consensus, Remedy};
 use quorate_jobs::{self as jobs, Lessor};
 use quorate_member::data_folder::DataFolder;
-use quorate_member::full_disk::{Look, Patience};
+use quorate_member::full_disk::{Look, DiskFullGate};
 use quorate_member::last_words;
 use quorate_server::node;
 use quorate_server::recovery::{self, OpenedMember, Recovery, StartOutcome, Supervisor};
@@ -117,9 +117,9 @@ async fn run_opened(
     let lessor = Lessor::start(raft.clone(), store.clone(), metrics.clone(), config.election_timeout);
     let member = node::client_member(config, &raft, &store, folder).map_err(failed)?;
     let parts = Parts { raft: raft.clone(), log: wal, store, lessor };
-    let (disk, patience) = (host.databases.disk(), Patience::default());
+    let (disk, patience) = (host.databases.disk(), DiskFullGate::default());
     let look = move || {
-        let has_some = disk.has_room(Path::new(MEMBER), 0);
+        let has_some = disk.has_free_space(Path::new(MEMBER), 0);
         Ok(Look { is_full: hardware::current().is_disk_full, has_some, pause: CHECK_INTERVAL })
     };
     let jobs = tokio::spawn(node::run_jobs(config, &member, folder, dial, look, &patience));

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{Bytes, BytesMut};
-use quorate_machine::background::Slices;
+use quorate_machine::background::YieldTimer;
 use quorate_machine::disk::{Disk, RealDisk};
-use quorate_machine::full_disk::{Patience, REWRITE_BYTES, Space};
+use quorate_machine::full_disk::{DiskFullGate, SST_COMPACTION_BYTES, DiskSpace};
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::properties::PropName;
 use rocksdb::{
@@ -44,7 +44,7 @@ const GROWING_TABLE: usize = 0;
 const STEPS: u32 = 16;
 /// Number of rows in one multi-get.
 const LOOKUP_ROWS: usize = 512;
-/// Number of rows that are read between two calls of [`Slices::part_done`], which lets other threads run.
+/// Number of rows that are read between two calls of [`YieldTimer::maybe_yield`], which lets other threads run.
 const UNTIMED_ROWS: usize = 64;
 /// Maximum size of a buffer for copies of rows, unless a single row is larger.
 const COPY_BYTES: usize = 64 << 10;
@@ -89,7 +89,7 @@ pub struct Rocks {
     /// A random ID, chosen each time that the database is opened. While it is open, RocksDB never reuses the name of an SST file.
     source: u64,
     damage: Damage,
-    patience: Patience,
+    patience: DiskFullGate,
 }
 
 struct Discard {
@@ -123,7 +123,7 @@ impl Rocks {
         // The database may be another member's snapshot, so don't report its corruption as this store's.
         let damage = Damage::default();
         let db = DB::open_cf_descriptors_read_only(&database, folder, families, false).map_err(refusal)?;
-        Ok(Self::new(db, folder, damage, Patience::default()))
+        Ok(Self::new(db, folder, damage, DiskFullGate::default()))
     }
 
     /// Returns the row `meta::APPLIED`, which exists as soon as the store has applied an entry.
@@ -131,7 +131,7 @@ impl Rocks {
         self.get(Family::Meta, meta::APPLIED.as_bytes())
     }
 
-    fn new(db: DB, folder: &Path, damage: Damage, patience: Patience) -> Self {
+    fn new(db: DB, folder: &Path, damage: Damage, patience: DiskFullGate) -> Self {
         let mut write = WriteOptions::default();
         write.disable_wal(true);
         Self {
@@ -209,11 +209,11 @@ impl Rocks {
         options.fill_cache(keys.len() <= CACHED_ROWS);
         let mut rows = vec![None; keys.len()];
         let wanted = order.into_iter().map(|at| (at as usize, keys[at as usize].as_bytes()));
-        let (mut copies, mut slices) = (Copies::room_for(keys.len()), Slices::begin());
+        let (mut copies, mut slices) = (Copies::room_for(keys.len()), YieldTimer::start());
         let each = |at: usize, row: &[u8]| {
             rows[at] = Some(copies.of(row));
             if at.is_multiple_of(UNTIMED_ROWS) {
-                slices.part_done();
+                slices.maybe_yield();
             }
         };
         if is_scattered(keys) {
@@ -446,7 +446,7 @@ impl Backend for Rocks {
 
     fn has_room_to_flush(&self) -> bool {
         let needed = self.unflushed_bytes() + FLUSH_OVERHEAD_BYTES;
-        Space::of(&self.discard.folder).map_or(true, |space| space.free >= needed)
+        DiskSpace::from_path(&self.discard.folder).map_or(true, |space| space.free >= needed)
     }
 
     fn compact(&self) -> Result<(), Error> {
@@ -538,9 +538,9 @@ fn family_settings(family: Family, options: &Options, cache: &Cache) -> rocksdb:
     settings.set_soft_pending_compaction_bytes_limit(0);
     // A compaction deletes its input files only when it finishes. These limits keep its output small enough to fit even
     // when the disk counts as full. The base level is as large as the four L0 files that trigger a compaction.
-    settings.set_max_bytes_for_level_base(REWRITE_BYTES / 2);
-    settings.set_max_compaction_bytes(REWRITE_BYTES / 2);
-    settings.set_target_file_size_base(REWRITE_BYTES / 4);
+    settings.set_max_bytes_for_level_base(SST_COMPACTION_BYTES / 2);
+    settings.set_max_compaction_bytes(SST_COMPACTION_BYTES / 2);
+    settings.set_target_file_size_base(SST_COMPACTION_BYTES / 4);
     settings.set_arena_block_size(MEMTABLE_BLOCK_BYTES);
     settings.set_write_buffer_size(match family {
         Family::Key => options.write_buffer_bytes,
@@ -566,7 +566,7 @@ mod tests {
         let is_of_settings = |path: &PathBuf| path.file_name().unwrap().to_string_lossy().starts_with("OPTIONS-");
         let settings = fs::read_to_string(files.filter(is_of_settings).max().unwrap()).unwrap();
         for limit in ["max_compaction_bytes", "max_bytes_for_level_base"] {
-            let line = format!("{limit}={}\n", REWRITE_BYTES / 2);
+            let line = format!("{limit}={}\n", SST_COMPACTION_BYTES / 2);
             assert_eq!(settings.matches(&line).count(), Family::ALL.len(), "{limit}: {settings}");
         }
     }

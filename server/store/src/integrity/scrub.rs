@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_machine::background::Slices;
+use quorate_machine::background::YieldTimer;
 
 use crate::Store;
 use crate::backend::{Backend, Family};
@@ -54,7 +54,7 @@ impl Store {
     }
 
     fn has_spare_space(&self, folder: &Path) -> bool {
-        self.disk().has_room(folder.parent().unwrap_or(folder), SPARE_BYTES)
+        self.disk().has_free_space(folder.parent().unwrap_or(folder), SPARE_BYTES)
     }
 }
 
@@ -65,7 +65,7 @@ impl Scrub {
         if !self.store.has_spare_space(&self.folder) {
             return Ok(false);
         }
-        let (mut left_bytes, mut slices) = (limit_bytes, Slices::begin());
+        let (mut left_bytes, mut slices) = (limit_bytes, YieldTimer::start());
         while let Some(family) = Family::ALL.get(self.families_done) {
             let mut next = None;
             let read = self.copy.scan(*family, &self.from, None, &mut |key, value| {
@@ -74,7 +74,7 @@ impl Scrub {
                     return ControlFlow::Break(());
                 }
                 left_bytes = left_bytes.saturating_sub(key.len() + value.len());
-                slices.part_done();
+                slices.maybe_yield();
                 ControlFlow::Continue(())
             });
             read.inspect_err(|error| self.store.damage().note(error))?;

@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use quorate_format::go_size::format_size;
-use quorate_machine::threads::{Next, Worker};
+use quorate_machine::threads::{NextStep, Worker};
 
 use super::{
     hash,
@@ -57,21 +57,21 @@ struct Removal {
 }
 
 impl Removal {
-    fn step(&mut self) -> Next {
+    fn step(&mut self) -> NextStep {
         self.try_step().unwrap_or_else(|error| {
             // The rows stay until the next compaction or start, which removes them too.
             tracing::error!(%error, source = ?std::error::Error::source(&error), "cannot remove compacted rows");
             self.shared.options.damage.note(&error);
-            Next::Wait
+            NextStep::Wait
         })
     }
 
-    fn try_step(&mut self) -> Result<Next, Error> {
+    fn try_step(&mut self) -> Result<NextStep, Error> {
         let (mut job, begun) = match self.under_way.take() {
             Some(under_way) => under_way,
             None => match self.begin()? {
                 Some(job) => (job, Instant::now()),
-                None => return Ok(Next::Wait),
+                None => return Ok(NextStep::Wait),
             },
         };
         if !job.step(&self.shared)? {
@@ -79,7 +79,7 @@ impl Removal {
             // Spread the batch's pause over its steps. Without a pause after each step, this thread would reacquire the
             // locks and starve clients.
             let steps = self.shared.options.compaction_batch_rows.div_ceil(STEP_ROWS).max(1);
-            return Ok(Next::Pause(self.shared.options.compaction_pause / u32::try_from(steps).unwrap_or(u32::MAX)));
+            return Ok(NextStep::Pause(self.shared.options.compaction_pause / u32::try_from(steps).unwrap_or(u32::MAX)));
         }
         self.shared.notify(|observer| observer.compacted(begun.elapsed()));
         let size = self.shared.size();
@@ -94,7 +94,7 @@ impl Removal {
             "finished scheduled compaction"
         );
         // Another compaction may be waiting.
-        Ok(Next::Pause(Duration::ZERO))
+        Ok(NextStep::Pause(Duration::ZERO))
     }
 
     fn begin(&self) -> Result<Option<Job>, Error> {

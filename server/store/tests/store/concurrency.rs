@@ -6,7 +6,7 @@ use std::{
 };
 
 use pb::response_op::Response as OpResponse;
-use quorate_machine::full_disk::Patience;
+use quorate_machine::full_disk::DiskFullGate;
 
 use super::*;
 
@@ -112,8 +112,8 @@ fn reads_succeed_during_snapshot_install() {
 
 #[test]
 fn reads_succeed_after_write_hits_full_disk() {
-    let (disk, patience) = (Memory::default(), Patience::new());
-    patience.expect_restarts();
+    let (disk, patience) = (Memory::default(), DiskFullGate::new());
+    patience.enable_restarts();
     let options = Options { patience: patience.clone(), ..options() };
     let mut subject = Subject::of(Store::open_on(Arc::new(disk.clone()), options).unwrap());
     subject.put("key", "before");

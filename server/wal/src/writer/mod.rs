@@ -223,7 +223,7 @@ impl Writer {
         self.write()?;
         // If there is no space for the next segment, the last quarter of this one is reserved for deletes and
         // compactions.
-        self.options.patience.end_segment(self.active.offset > self.options.segment_bytes / 4 * 3);
+        self.options.patience.set_segment_almost_full(self.active.offset > self.options.segment_bytes / 4 * 3);
         self.sync()
     }
 
@@ -361,13 +361,13 @@ impl Writer {
         loop {
             match self.spare.take() {
                 Err(failure) if failure.is_out_of_space() && patience.wait() => {
-                    if !patience.holds_up_log() {
+                    if !patience.is_wal_blocked() {
                         tracing::error!(error = %failure, "no space for the WAL: writes are paused until disk space is freed");
-                        patience.hold_up_log(true);
+                        patience.set_wal_blocked(true);
                     }
                 }
                 taken => {
-                    patience.hold_up_log(false);
+                    patience.set_wal_blocked(false);
                     return taken;
                 }
             }

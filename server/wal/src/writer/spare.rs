@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 use std::{io, thread};
 
-use quorate_machine::full_disk::Patience;
+use quorate_machine::full_disk::DiskFullGate;
 
 use super::segment::Blank;
 use crate::disk::Disk;
@@ -30,13 +30,13 @@ pub(crate) struct Spare {
 struct Maker {
     disk: Arc<dyn Disk>,
     /// Records whether there is space for the next segment.
-    patience: Patience,
+    patience: DiskFullGate,
     dir: PathBuf,
     segment_bytes: u64,
 }
 
 impl Spare {
-    pub(crate) fn new(disk: Arc<dyn Disk>, patience: Patience, dir: PathBuf, segment_bytes: u64) -> Self {
+    pub(crate) fn new(disk: Arc<dyn Disk>, patience: DiskFullGate, dir: PathBuf, segment_bytes: u64) -> Self {
         Self { maker: Maker { disk, patience, dir, segment_bytes }, requests: None, blanks: None }
     }
 
@@ -79,7 +79,7 @@ impl Spare {
         loop {
             match blanks.recv_timeout(BRIEF) {
                 Ok(prepared) => return Some(prepared),
-                Err(RecvTimeoutError::Timeout) if !self.maker.patience.lacks_segment() => {}
+                Err(RecvTimeoutError::Timeout) if !self.maker.patience.lacks_next_segment() => {}
                 Err(_) => return None,
             }
         }
@@ -105,17 +105,17 @@ impl Maker {
     /// needed yet. Returns `None` if the WAL is closed first.
     fn make_ahead(&self, stem: &str, asked: &Receiver<()>) -> Option<Result<Blank, Failure>> {
         loop {
-            let made = match self.disk.has_room(&self.dir, self.segment_bytes) {
+            let made = match self.disk.has_free_space(&self.dir, self.segment_bytes) {
                 true => self.make(stem),
                 false => Err(Failure::new("prepare a WAL segment in", &self.dir, io::ErrorKind::StorageFull.into())),
             };
             let lack = made.as_ref().err().filter(|failure| failure.is_out_of_space());
             if let Some(failure) = lack
-                && !self.patience.lacks_segment()
+                && !self.patience.lacks_next_segment()
             {
                 tracing::warn!(error = %failure, "no space for the next WAL segment; the current one isn't full yet");
             }
-            self.patience.lack_segment(lack.is_some());
+            self.patience.set_lacks_next_segment(lack.is_some());
             if lack.is_none() {
                 return Some(made);
             }
@@ -143,14 +143,14 @@ mod tests {
 
     #[test]
     fn preallocation_resumes_when_space_is_freed() {
-        let (disk, patience) = (MemoryDisk::default(), Patience::default());
+        let (disk, patience) = (MemoryDisk::default(), DiskFullGate::default());
         let dir = Path::new("/wal");
         disk.create_dir(dir).unwrap();
         disk.set_full(true);
         let mut spare = Spare::new(Arc::new(disk.clone()), patience.clone(), dir.to_owned(), 1024);
         spare.start();
         let wait_until = |lacks| {
-            while patience.lacks_segment() != lacks {
+            while patience.lacks_next_segment() != lacks {
                 thread::yield_now();
             }
         };

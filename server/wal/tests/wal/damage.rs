@@ -380,9 +380,9 @@ fn interrupted_salvage_is_atomic_and_can_be_retried() {
     let mut interrupted = 0;
     for operations in 0..40 {
         let disk = damaged.crash(|| true);
-        disk.end_after(Some(operations));
+        disk.kill_after(Some(operations));
         interrupted += u64::from(Wal::salvage(&dir(), METADATA, at(1, 8), &options(&disk, SEGMENT_BYTES, 0)).is_err());
-        disk.end_after(None);
+        disk.kill_after(None);
         for disk in [disk.crash(|| false), disk.crash(|| true), disk] {
             if let Ok(log) = Log::open(&disk, SEGMENT_BYTES, 0) {
                 assert_eq!(log.all(), entries[8..], "after {operations} operations");

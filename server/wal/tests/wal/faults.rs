@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use quorate_machine::full_disk::Patience;
+use quorate_machine::full_disk::DiskFullGate;
 
 use super::*;
 use quorate_machine::disk::{Fault, Operation};
@@ -91,7 +91,7 @@ fn full_disk_is_reported_and_does_not_prevent_reopen() {
 
 #[test]
 fn wal_reports_blocked_until_space_is_freed() {
-    let (disk, patience) = (new_disk(1024), Patience::new());
+    let (disk, patience) = (new_disk(1024), DiskFullGate::new());
     let options = Options { patience: patience.clone(), ..options(&disk, 1024, 0) };
     let (wal, _, mut writer) = Wal::open_by_hand(&dir(), options).unwrap();
     disk.set_full(true);
@@ -100,32 +100,32 @@ fn wal_reports_blocked_until_space_is_freed() {
     block_on(wal.append(entries, drop)).unwrap();
     std::thread::scope(|scope| {
         let written = scope.spawn(|| writer.step());
-        while !patience.holds_up_log() {
+        while !patience.is_wal_blocked() {
             assert!(!written.is_finished());
             std::thread::yield_now();
         }
         disk.set_full(false);
         assert_eq!(written.join().unwrap(), Step::Wrote);
     });
-    assert!(!patience.holds_up_log());
+    assert!(!patience.is_wal_blocked());
 }
 
 #[test]
 fn wal_reports_almost_full_when_next_segment_has_no_space() {
-    let (disk, patience) = (new_disk(1024), Patience::default());
+    let (disk, patience) = (new_disk(1024), DiskFullGate::default());
     let options = Options { patience: patience.clone(), ..options(&disk, 1024, 0) };
     let (wal, _, mut writer) = Wal::open_by_hand(&dir(), options).unwrap();
     let mut append = |index, bytes| {
         block_on(wal.append(vec![entry(1, index, &"v".repeat(bytes))], drop)).unwrap();
         assert_eq!(writer.step(), Step::Wrote);
     };
-    patience.lack_segment(true);
+    patience.set_lacks_next_segment(true);
     append(1, 100);
-    assert!(!patience.has_short_log());
+    assert!(!patience.is_wal_almost_full());
     append(2, 560);
-    assert!(patience.has_short_log());
-    patience.lack_segment(false);
-    assert!(!patience.has_short_log());
+    assert!(patience.is_wal_almost_full());
+    patience.set_lacks_next_segment(false);
+    assert!(!patience.is_wal_almost_full());
 }
 
 #[test]

@@ -154,7 +154,7 @@ async fn run<T: Send + 'static>(
         return threads::spawn_blocking(task).await.map_err(|error| Status::internal(error.to_string()));
     }
     let result = background::run("password", move || {
-        background::be_interruptible();
+        background::set_preemptible();
         task()
     });
     result.await.map_err(|error| Status::internal(error.to_string()))

@@ -16,7 +16,7 @@ use futures::Stream;
 use quorate_consensus as consensus;
 use quorate_format::bbolt;
 use quorate_format::go_size::format_size;
-use quorate_machine::background::{self, Slices};
+use quorate_machine::background::{self, YieldTimer};
 use quorate_member::data_folder::OUTGOING;
 use quorate_member::full_disk;
 use quorate_proto::served::etcdserverpb as pb;
@@ -100,7 +100,7 @@ impl<F: Fn(u64) -> bool> SpaceCheck<F> {
 
 /// Writes the store's buckets to a bbolt file. The file is unlinked at once, so its space is freed when it is closed.
 fn export(member: &Member) -> Result<File, ExportError> {
-    let mut space = SpaceCheck::new(|bytes: u64| full_disk::has_room(member.snapshot_dir(), bytes));
+    let mut space = SpaceCheck::new(|bytes: u64| full_disk::has_free_space(member.snapshot_dir(), bytes));
     // The file will have about this size.
     space.consume(usize::try_from(member.store().size().in_use).unwrap_or_default())?;
     static NEXT: AtomicU64 = AtomicU64::new(0);
@@ -109,14 +109,14 @@ fn export(member: &Member) -> Result<File, ExportError> {
     let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
     std::fs::remove_file(&path)?;
     let mut database = bbolt::RowWriter::create(file)?;
-    let (mut next_bucket, mut slices) = (0, Slices::begin());
+    let (mut next_bucket, mut slices) = (0, YieldTimer::start());
     let written = member.store().export(member_rows, |bucket, key, value| -> Result<(), ExportError> {
         // Create empty buckets, too, because etcd's tools expect them.
         while let Some(next) = Bucket::ALL.get(next_bucket).filter(|next| **next <= bucket) {
             database.begin(next.name())?;
             next_bucket += 1;
         }
-        slices.part_done();
+        slices.maybe_yield();
         space.consume(key.len() + value.len())?;
         Ok(database.put(bucket.name(), key, value)?)
     });
@@ -174,12 +174,12 @@ fn send(
     tracing::info!(total_bytes, size, storage_version, "sending database snapshot to client");
     let mut remaining = total_bytes;
     file.rewind()?;
-    let (mut hash, mut slices) = (Sha256::new(), Slices::begin());
+    let (mut hash, mut slices) = (Sha256::new(), YieldTimer::start());
     while remaining > 0 {
         let mut blob = vec![0; CHUNK_BYTES.min(remaining as usize)];
         file.read_exact(&mut blob)?;
         hash.update(&blob);
-        slices.part_done();
+        slices.maybe_yield();
         remaining -= blob.len() as u64;
         let chunk = pb::SnapshotResponse {
             header: None,

@@ -1,7 +1,7 @@
 //! Reads a large response within this process. The response is encoded as it is read, and the parts that were read are freed.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quorate_machine::background::Slices;
+use quorate_machine::background::YieldTimer;
 
 use super::FRAME_BYTES;
 use super::sections::Sections;
@@ -12,13 +12,13 @@ pub struct Reader {
     /// Part of the response after `frame`.
     sections: Sections,
     unread: usize,
-    slices: Slices,
+    slices: YieldTimer,
 }
 
 impl Reader {
     pub fn new(sections: Sections) -> Self {
         let unread = sections.bytes();
-        let mut reader = Self { frame: Bytes::new(), sections, unread, slices: Slices::begin() };
+        let mut reader = Self { frame: Bytes::new(), sections, unread, slices: YieldTimer::start() };
         reader.fill();
         reader
     }
@@ -28,7 +28,7 @@ impl Reader {
             let mut next = BytesMut::new();
             self.sections.encode(&mut next, FRAME_BYTES);
             self.frame = next.freeze();
-            self.slices.part_done();
+            self.slices.maybe_yield();
         }
     }
 }

@@ -7,17 +7,17 @@ use std::thread::{self, JoinHandle};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::simulated::{is_simulated, take_time};
+use super::simulated::{is_simulated, simulate_latency};
 
 type Work<T> = Box<dyn FnOnce(&mut T) + Send>;
 
 /// Handle to a thread that owns a `T`. Dropping it waits for the running closure, then drops the value.
-pub struct Keeper<T>(Place<T>);
+pub struct DedicatedThread<T>(Executor<T>);
 
-enum Place<T> {
+enum Executor<T> {
     Thread(Thread<T>),
     /// In simulation, closures run on the calling task. The mutex is never contended.
-    Here(Mutex<T>),
+    Inline(Mutex<T>),
 }
 
 struct Thread<T> {
@@ -27,18 +27,18 @@ struct Thread<T> {
     thread: Option<JoinHandle<()>>,
 }
 
-impl<T: Send + 'static> Keeper<T> {
+impl<T: Send + 'static> DedicatedThread<T> {
     pub fn start(name: &'static str, value: T) -> io::Result<Self> {
-        let place =
-            if is_simulated() { Place::Here(Mutex::new(value)) } else { Place::Thread(Thread::start(name, value)?) };
-        Ok(Self(place))
+        let executor =
+            if is_simulated() { Executor::Inline(Mutex::new(value)) } else { Executor::Thread(Thread::start(name, value)?) };
+        Ok(Self(executor))
     }
 
     pub async fn run<R: Send + 'static>(&mut self, work: impl FnOnce(&mut T) -> R + Send + 'static) -> io::Result<R> {
         match &mut self.0 {
-            Place::Thread(thread) => thread.run(work).await,
-            Place::Here(value) => {
-                take_time().await;
+            Executor::Thread(thread) => thread.run(work).await,
+            Executor::Inline(value) => {
+                simulate_latency().await;
                 Ok(work(value.get_mut()))
             }
         }
@@ -63,9 +63,9 @@ impl<T: Send + 'static> Thread<T> {
             let _ = result.send(work(value));
         };
         let name = self.name;
-        let ended = || io::Error::other(format!("the thread {name} has exited"));
-        self.work.as_ref().and_then(|sender| sender.try_send(Box::new(work)).ok()).ok_or_else(ended)?;
-        done.await.map_err(|_| ended())
+        let exited = || io::Error::other(format!("the thread {name} has exited"));
+        self.work.as_ref().and_then(|sender| sender.try_send(Box::new(work)).ok()).ok_or_else(exited)?;
+        done.await.map_err(|_| exited())
     }
 }
 
@@ -85,12 +85,12 @@ mod tests {
 
     #[tokio::test]
     async fn closures_run_in_order_and_panic_returns_error() {
-        let mut keeper = Keeper::start("kept", Vec::new()).unwrap();
+        let mut dedicated = DedicatedThread::start("kept", Vec::new()).unwrap();
         for number in 0..3 {
-            keeper.run(move |numbers| numbers.push(number)).await.unwrap();
+            dedicated.run(move |numbers| numbers.push(number)).await.unwrap();
         }
-        assert_eq!(keeper.run(|numbers| numbers.clone()).await.unwrap(), [0, 1, 2]);
-        assert!(keeper.run::<()>(|_| panic!("on purpose")).await.is_err());
-        assert!(keeper.run(|numbers| numbers.len()).await.is_err());
+        assert_eq!(dedicated.run(|numbers| numbers.clone()).await.unwrap(), [0, 1, 2]);
+        assert!(dedicated.run::<()>(|_| panic!("on purpose")).await.is_err());
+        assert!(dedicated.run(|numbers| numbers.len()).await.is_err());
     }
 }
