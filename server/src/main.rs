@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use quorate_config::{self as config, Command, Config, Error as ConfigError, Gate, Log, Notice, Output, Sources};
 use quorate_format::exit::Reason;
-use quorate_member::last_words;
+use quorate_member::termination_log;
 use quorate_server::subcommand::{self, EtcdCommand};
 use quorate_server::{memory, node, open_files};
 use quorate_store::backend::MEMTABLE_BLOCK_BYTES;
@@ -79,7 +79,7 @@ fn report_config_error(notices: &[Notice], error: &ConfigError) -> ExitCode {
         ConfigError::EnvConflict { .. } => error.log(),
         _ => tracing::warn!(target: LOG_TARGET, error = error as &dyn std::error::Error, "failed to verify flags"),
     }
-    report_exit(&format!("failed to verify flags: {}", last_words::chain(error)));
+    report_exit(&format!("failed to verify flags: {}", termination_log::chain(error)));
     ExitCode::FAILURE
 }
 
@@ -118,7 +118,7 @@ fn serve(config: Config, notices: &[Notice], threads: usize) -> i32 {
     let log = match telemetry::init(&config.log) {
         Ok(log) => log,
         Err(error) => {
-            let reason = last_words::chain(&error);
+            let reason = termination_log::chain(&error);
             eprintln!("{reason}");
             report_exit(&reason);
             return FAILURE;
@@ -163,7 +163,7 @@ fn serve(config: Config, notices: &[Notice], threads: usize) -> i32 {
             tracing::error!(target: LOG_TARGET, error = error.as_ref(), fatal = true, "failed to start the member");
             let is_lost = error.downcast_ref().is_some_and(node::Error::is_loss);
             let reason = if is_lost { Reason::DataLost } else { Reason::Other };
-            report_exit_reason(reason, &format!("failed to start the member: {}", last_words::chain(error.as_ref())));
+            report_exit_reason(reason, &format!("failed to start the member: {}", termination_log::chain(error.as_ref())));
             FAILURE
         }
     }
@@ -187,7 +187,7 @@ fn report_exit(message: &str) {
 }
 
 fn report_exit_reason(reason: Reason, message: &str) {
-    if let Err(error) = last_words::leave(last_words::TERMINATION_LOG.as_ref(), &reason.before(message)) {
+    if let Err(error) = termination_log::write(termination_log::TERMINATION_LOG.as_ref(), &reason.before(message)) {
         tracing::warn!(target: LOG_TARGET, %error, "failed to write the container's termination log");
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use quorate_consensus::{self as consensus, FatalReason, Remedy};
 use quorate_machine::{background, threads};
-use quorate_member::full_disk::{Disks, Look, DiskFullGate};
+use quorate_member::full_disk::{DiskMonitor, DiskStatus, DiskFullGate};
 use quorate_store::Store;
 
 /// Interval for polling free space and new compactions.
@@ -19,23 +19,23 @@ const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const RESTART_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Waits during startup until there is enough free space to reopen a store that ran out of it.
-pub async fn wait_for_space(mut disks: Disks) {
+pub async fn wait_for_space(mut disks: DiskMonitor) {
     let started = Instant::now();
-    while !disks.look(|| 0).is_ok_and(|usage| may_restart(usage, started)) {
+    while !disks.check(|| 0).is_ok_and(|usage| may_restart(usage, started)) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns whether to retry opening a store that ran out of space at `started`.
-fn may_restart(usage: Look, started: Instant) -> bool {
-    !usage.is_full || usage.has_some && started.elapsed() > RESTART_INTERVAL
+fn may_restart(usage: DiskStatus, started: Instant) -> bool {
+    !usage.is_full || usage.can_reopen_store && started.elapsed() > RESTART_INTERVAL
 }
 
 /// Monitors and reclaims disk space for the member's lifetime. `check_usage` measures the free space.
 pub async fn watch_disks(
     raft: consensus::Handle,
     store: Store,
-    check_usage: impl FnMut() -> io::Result<Look> + Send + 'static,
+    check_usage: impl FnMut() -> io::Result<DiskStatus> + Send + 'static,
     gate: DiskFullGate,
 ) {
     tokio::join!(watch_space(&raft, check_usage, &gate), reclaim_space(&raft, &store, &gate));
@@ -43,7 +43,7 @@ pub async fn watch_disks(
 
 async fn watch_space(
     raft: &consensus::Handle,
-    usage: impl FnMut() -> io::Result<Look> + Send + 'static,
+    usage: impl FnMut() -> io::Result<DiskStatus> + Send + 'static,
     gate: &DiskFullGate,
 ) {
     let (disks, started) = (Arc::new(Mutex::new(usage)), Instant::now());
@@ -56,7 +56,7 @@ async fn watch_space(
             Ok(Ok(usage)) => usage,
             Ok(Err(error)) => {
                 tracing::warn!(%error, "failed to read free disk space");
-                Look::failed(was_full)
+                DiskStatus::failed(was_full)
             }
             Err(_) => return,
         };
@@ -78,7 +78,7 @@ async fn watch_space(
         if is_full && may_transfer && raft.is_leader() && !raft.refuses_growth() {
             failed = (!transfer_leadership(raft).await).then(Instant::now);
         }
-        tokio::time::sleep(usage.pause).await;
+        tokio::time::sleep(usage.next_check).await;
     }
 }
 
@@ -213,7 +213,7 @@ mod tests {
     #[tokio::test]
     async fn wait_for_space_returns_when_disk_has_free_space() {
         let dir = tempfile::tempdir().unwrap();
-        let disks = Disks::new(dir.path(), dir.path(), dir.path(), dir.path().join("reserve"));
+        let disks = DiskMonitor::new(dir.path(), dir.path(), dir.path(), dir.path().join("reserve"));
         // Assumes that the test machine has free disk space.
         tokio::time::timeout(Duration::from_secs(30), wait_for_space(disks)).await.unwrap();
     }
@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn restarts_are_rate_limited_while_disk_is_nearly_full() {
-        let usage = |is_full, can_reopen_store| Look { is_full, has_some: can_reopen_store, pause: POLL_INTERVAL };
+        let usage = |is_full, can_reopen_store| DiskStatus { is_full, can_reopen_store, next_check: POLL_INTERVAL };
         let now = Instant::now();
         let earlier = now.checked_sub(2 * RESTART_INTERVAL).unwrap();
         assert!(may_restart(usage(false, true), now) && may_restart(usage(true, true), earlier));

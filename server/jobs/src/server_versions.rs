@@ -20,7 +20,7 @@ pub async fn fetch_all(raft: &consensus::Handle, dial: &Dialer) -> Vec<Option<Ve
     let (members, timeout) = (raft.status().members, raft.fetch_timeout());
     let others =
         members.iter().filter(|member| member.id != own_id).map(|member| fetch_member(dial, &member.peer_urls, timeout));
-    let mut releases = vec![Some(Version::OWN)];
+    let mut releases = vec![Some(Version::CURRENT)];
     releases.extend(futures::future::join_all(others).await);
     releases
 }

@@ -23,7 +23,7 @@ pub async fn monitor_cluster_version(raft: consensus::Handle, store: Store, dial
     loop {
         changes.mark_unchanged();
         let state = VersionState::from_store(&store);
-        let may_change = state.may_change(Version::OWN);
+        let may_change = state.may_change(Version::CURRENT);
         let mut wait = if may_change { CHECK_INTERVAL } else { SETTLED_INTERVAL };
         if raft.is_leader() && may_change {
             let releases = server_versions::fetch_all(&raft, &dial).await;
@@ -53,7 +53,7 @@ pub async fn monitor_downgrade(raft: consensus::Handle, store: Store, dial: Dial
     loop {
         tokio::time::sleep(interval).await;
         // Skip querying the others while this member itself doesn't run the target version.
-        let Some(target) = VersionState::from_store(&store).downgrade.filter(|target| *target == Version::OWN) else { continue };
+        let Some(target) = VersionState::from_store(&store).downgrade.filter(|target| *target == Version::CURRENT) else { continue };
         if !raft.is_leader() || server_versions::fetch_all(&raft, &dial).await.iter().any(|own| *own != Some(target)) {
             continue;
         }

@@ -10,12 +10,12 @@ use quorate_tls::net::dial::Dialer;
 
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// Returns the response from a peer URL, which may be that of a Unix socket. Returns `None` if there is no response within `limit`.
-pub async fn get(dial: &Dialer, url: &str, path: &'static str, limit: Duration) -> Option<Response<Bytes>> {
-    tokio::time::timeout(limit, ask(dial, url, path)).await.ok().flatten()
+/// Returns the response from a peer URL, which may be that of a Unix socket. Returns `None` if there is no response within `timeout`.
+pub async fn get(dial: &Dialer, url: &str, path: &'static str, timeout: Duration) -> Option<Response<Bytes>> {
+    tokio::time::timeout(timeout, send_get(dial, url, path)).await.ok().flatten()
 }
 
-async fn ask(dial: &Dialer, url: &str, path: &'static str) -> Option<Response<Bytes>> {
+async fn send_get(dial: &Dialer, url: &str, path: &'static str) -> Option<Response<Bytes>> {
     let address = Address::parse(url, false).ok()?;
     let (head, body) = dial.get(&address, path).await.ok()?.into_parts();
     let body = Limited::new(body, BODY_BYTES_MAX).collect().await.ok()?;
@@ -29,32 +29,32 @@ mod tests {
 
     use super::*;
 
-    const LIMIT: Duration = Duration::from_secs(30);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
     /// Serves one request, echoing its request line as the body.
-    async fn answer(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
+    async fn echo_request_line(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
         let mut request = Vec::new();
         while !request.ends_with(b"\r\n\r\n") {
             request.push(stream.read_u8().await.unwrap());
         }
         let line = String::from_utf8(request).unwrap().lines().next().unwrap().to_owned();
-        let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{line}", line.len());
-        stream.write_all(answer.as_bytes()).await.unwrap();
+        let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{line}", line.len());
+        stream.write_all(response.as_bytes()).await.unwrap();
     }
 
     #[tokio::test]
     async fn get_works_over_tcp_and_unix_socket() {
-        let folder = tempfile::tempdir().unwrap();
-        let socket = folder.path().join("localhost:2380");
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("localhost:2380");
         let (by_socket, by_port) =
             (UnixListener::bind(&socket).unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
         let (socket, port) = (format!("unix://{}", socket.display()), by_port.local_addr().unwrap());
-        tokio::spawn(async move { answer(by_socket.accept().await.unwrap().0).await });
-        tokio::spawn(async move { answer(by_port.accept().await.unwrap().0).await });
+        tokio::spawn(async move { echo_request_line(by_socket.accept().await.unwrap().0).await });
+        tokio::spawn(async move { echo_request_line(by_port.accept().await.unwrap().0).await });
         for url in [socket, format!("http://{port}")] {
-            let answer = get(&Dialer::default(), &url, "/members", LIMIT).await.unwrap();
-            assert_eq!(answer.into_body(), "GET /members HTTP/1.1", "{url}");
+            let response = get(&Dialer::default(), &url, "/members", TEST_TIMEOUT).await.unwrap();
+            assert_eq!(response.into_body(), "GET /members HTTP/1.1", "{url}");
         }
-        assert!(get(&Dialer::default(), "unix:/nowhere", "/members", LIMIT).await.is_none());
+        assert!(get(&Dialer::default(), "unix:/nowhere", "/members", TEST_TIMEOUT).await.is_none());
     }
 }

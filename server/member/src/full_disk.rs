@@ -12,24 +12,24 @@ use quorate_machine::disk::RealDisk;
 pub use quorate_machine::full_disk::{DiskFullGate, DiskSpace, has_free_space, is_cause_of, is_out_of_space};
 use rustix::fs::{FallocateFlags, fallocate};
 
-use crate::data_folder;
+use crate::data_dir;
 
 /// A running member holds back the reserve size divided by this, so that it can restart even if another process uses up
 /// the rest.
-const START_PART: u64 = 5;
+const STARTUP_RESERVE_DIVISOR: u64 = 5;
 
-const PACE: Duration = Duration::from_millis(250);
-/// Check interval below `NEAR_BYTES` of free space, which a fast disk could fill within the normal interval.
-const PACE_WHEN_NEAR: Duration = Duration::from_millis(10);
-const NEAR_BYTES: u64 = 1 << 30;
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Check interval below `LOW_SPACE_BYTES` of free space, which a fast disk could fill within the normal interval.
+const LOW_SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+const LOW_SPACE_BYTES: u64 = 1 << 30;
 
 /// Monitors free space on the data and WAL disks, and manages the reserve file.
 #[derive(Debug)]
-pub struct Disks {
+pub struct DiskMonitor {
     /// The data directory.
     root: PathBuf,
     data: PathBuf,
-    log: PathBuf,
+    wal: PathBuf,
     /// The reserve file, which is truncated when the disk is full.
     reserve: PathBuf,
     is_full: bool,
@@ -37,30 +37,30 @@ pub struct Disks {
 
 /// The result of one free space check.
 #[derive(Debug, Clone, Copy)]
-pub struct Look {
+pub struct DiskStatus {
     pub is_full: bool,
     /// Whether there is enough free space to reopen a store that ran out of it.
-    pub has_some: bool,
+    pub can_reopen_store: bool,
     /// Time until the next check.
-    pub pause: Duration,
+    pub next_check: Duration,
 }
 
-impl Look {
+impl DiskStatus {
     /// Returns the result for a disk that can't be checked.
     pub fn failed(was_full: bool) -> Self {
-        Self { is_full: was_full, has_some: false, pause: PACE }
+        Self { is_full: was_full, can_reopen_store: false, next_check: CHECK_INTERVAL }
     }
 }
 
-impl Disks {
-    /// `log` is the WAL directory, which may be on a dedicated disk.
-    pub fn new(root: &Path, data: &Path, log: &Path, reserve: PathBuf) -> Self {
-        Self { root: root.to_owned(), data: data.to_owned(), log: log.to_owned(), reserve, is_full: false }
+impl DiskMonitor {
+    /// `wal` is the WAL directory, which may be on a dedicated disk.
+    pub fn new(root: &Path, data: &Path, wal: &Path, reserve: PathBuf) -> Self {
+        Self { root: root.to_owned(), data: data.to_owned(), wal: wal.to_owned(), reserve, is_full: false }
     }
 
     /// Checks free space. Creates the reserve if it fits, and releases it if the disk is full. `find_temporary` returns
     /// the size of the files that the store is about to delete.
-    pub fn look(&mut self, find_temporary: impl FnOnce() -> u64) -> io::Result<Look> {
+    pub fn check(&mut self, find_temporary: impl FnOnce() -> u64) -> io::Result<DiskStatus> {
         let (mut data, mut temporary_bytes) = (DiskSpace::from_path(&self.data)?, 0);
         // Temporary files matter only when free space is low.
         if data.free < 2 * data.min_free() {
@@ -68,36 +68,36 @@ impl Disks {
             // Measure again: the store may have deleted the temporary files meanwhile.
             data = DiskSpace::from_path(&self.data)?;
         }
-        let Decision { mut is_full, reserve } = decide(data, temporary_bytes, self.has_reserve(data), self.is_full);
+        let SpaceDecision { mut is_full, reserve } = decide(data, temporary_bytes, self.has_reserve(data), self.is_full);
         match reserve {
-            Reserve::Keep => {}
+            ReserveAction::Keep => {}
             // Another process may have used the space since it was measured.
-            Reserve::Create => is_full = !self.set_aside(data.reserved())?,
-            Reserve::Free => self.give_back(data)?,
+            ReserveAction::Create => is_full = !self.create_reserve(data.reserved())?,
+            ReserveAction::Free => self.release_space(data)?,
         }
-        let log = self.log_disk();
-        self.is_full = is_full || log.is_some_and(|log| log.is_full(self.is_full));
+        let wal = self.wal_disk();
+        self.is_full = is_full || wal.is_some_and(|wal| wal.is_full(self.is_full));
         // While the reserve exists, frequent checks are needed: it must be freed before the store fails to write.
         let may_change = !self.is_full || self.has_reserve(data);
-        let is_near = may_change && data.free.min(log.map_or(u64::MAX, |log| log.free)) < NEAR_BYTES;
-        Ok(Look {
+        let is_low = may_change && data.free.min(wal.map_or(u64::MAX, |wal| wal.free)) < LOW_SPACE_BYTES;
+        Ok(DiskStatus {
             is_full: self.is_full,
-            has_some: data.free > data.reserved() / 2,
-            pause: if is_near { PACE_WHEN_NEAR } else { PACE },
+            can_reopen_store: data.free > data.reserved() / 2,
+            next_check: if is_low { LOW_SPACE_CHECK_INTERVAL } else { CHECK_INTERVAL },
         })
     }
 
     /// Checks free space at startup, and releases the entire reserve if the store needs it to open.
-    pub fn make_room_for_start(&mut self) -> io::Result<()> {
-        self.look(|| 0)?;
+    pub fn free_space_for_startup(&mut self) -> io::Result<()> {
+        self.check(|| 0)?;
         let data = DiskSpace::from_path(&self.data)?;
-        if data.free < data.reserved() / START_PART { self.shrink_reserve(data, 0) } else { Ok(()) }
+        if data.free < data.reserved() / STARTUP_RESERVE_DIVISOR { self.shrink_reserve(data, 0) } else { Ok(()) }
     }
 
     /// Returns the space on the WAL's disk, or `None` if it shares the data disk or its directory doesn't exist yet.
-    fn log_disk(&self) -> Option<DiskSpace> {
-        let device = |folder: &Path| std::fs::metadata(folder).ok().map(|folder| folder.dev());
-        if device(&self.log)? == device(&self.data)? { None } else { DiskSpace::from_path(&self.log).ok() }
+    fn wal_disk(&self) -> Option<DiskSpace> {
+        let device = |dir: &Path| std::fs::metadata(dir).ok().map(|dir| dir.dev());
+        if device(&self.wal)? == device(&self.data)? { None } else { DiskSpace::from_path(&self.wal).ok() }
     }
 
     /// Returns whether the reserve has its full size. An interrupted start may have left a smaller one.
@@ -106,7 +106,7 @@ impl Disks {
     }
 
     /// Creates the reserve. Returns false if there is no space for it.
-    fn set_aside(&self, bytes: u64) -> io::Result<bool> {
+    fn create_reserve(&self, bytes: u64) -> io::Result<bool> {
         let file = std::fs::File::create(&self.reserve)?;
         let reserved = match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
             // Some file systems don't support `fallocate`.
@@ -136,9 +136,9 @@ impl Disks {
     }
 
     /// Releases most of the reserve, and deletes any old data kept from a member replacement.
-    fn give_back(&self, data: DiskSpace) -> io::Result<()> {
-        self.shrink_reserve(data, data.reserved() / START_PART)?;
-        if data_folder::remove_former(&RealDisk::default(), &self.root)? {
+    fn release_space(&self, data: DiskSpace) -> io::Result<()> {
+        self.shrink_reserve(data, data.reserved() / STARTUP_RESERVE_DIVISOR)?;
+        if data_dir::remove_former(&RealDisk::default(), &self.root)? {
             tracing::warn!("the disk is full: deleted the old data that was kept when this member was replaced");
         }
         Ok(())
@@ -147,13 +147,13 @@ impl Disks {
 
 /// Whether the data disk counts as full, and what to do with the reserve file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Decision {
+struct SpaceDecision {
     is_full: bool,
-    reserve: Reserve,
+    reserve: ReserveAction,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Reserve {
+enum ReserveAction {
     Keep,
     Create,
     Free,
@@ -163,14 +163,14 @@ enum Reserve {
 /// reserve. Otherwise, writes before the next check could use the space that deletes and compactions need.
 ///
 /// Temporary files count as free space, because the headroom for compactions already covers them.
-fn decide(data: DiskSpace, temporary_bytes: u64, has_reserve: bool, was_full: bool) -> Decision {
+fn decide(data: DiskSpace, temporary_bytes: u64, has_reserve: bool, was_full: bool) -> SpaceDecision {
     if data.free < data.reserved() {
-        return Decision { is_full: true, reserve: Reserve::Free };
+        return SpaceDecision { is_full: true, reserve: ReserveAction::Free };
     }
     let is_missing = data.fits_reserve() && !has_reserve;
     let missing_bytes = if is_missing { data.reserved() } else { 0 };
     let is_full = DiskSpace { free: data.free + temporary_bytes - missing_bytes, ..data }.is_full(was_full);
-    Decision { is_full, reserve: if is_missing && !is_full { Reserve::Create } else { Reserve::Keep } }
+    SpaceDecision { is_full, reserve: if is_missing && !is_full { ReserveAction::Create } else { ReserveAction::Keep } }
 }
 
 #[cfg(test)]
@@ -181,25 +181,25 @@ mod tests {
 
     #[test]
     fn reserve_file_is_created_when_disk_has_free_space() {
-        let folder = tempfile::tempdir().unwrap();
-        let reserve = folder.path().join("reserve");
-        let mut disks = Disks::new(folder.path(), folder.path(), &folder.path().join("wal"), reserve.clone());
-        assert!(!disks.look(|| 0).unwrap().is_full, "tests need some free space");
+        let dir = tempfile::tempdir().unwrap();
+        let reserve = dir.path().join("reserve");
+        let mut disks = DiskMonitor::new(dir.path(), dir.path(), &dir.path().join("wal"), reserve.clone());
+        assert!(!disks.check(|| 0).unwrap().is_full, "tests need some free space");
         assert!(reserve.exists());
         std::fs::write(&reserve, "").unwrap();
-        assert!(!disks.look(|| 0).unwrap().is_full);
+        assert!(!disks.check(|| 0).unwrap().is_full);
         assert!(reserve.metadata().unwrap().len() > 0, "an unfinished reserve is completed");
     }
 
     const MIB: u64 = 1 << 20;
     /// Size of the SST file from one memtable flush. Two more flushes may follow.
-    const TABLE_BYTES: u64 = 16 * MIB;
+    const SST_BYTES: u64 = 16 * MIB;
     /// Total size of the WAL segments.
-    const LOG_BYTES: u64 = 128_000_000;
+    const WAL_BYTES: u64 = 128_000_000;
 
     /// Simulates a disk that only one member writes to.
     #[derive(Debug)]
-    struct Model {
+    struct DiskModel {
         space: DiskSpace,
         /// Size of the SST files that the running compaction has written so far.
         temporary_bytes: u64,
@@ -207,23 +207,23 @@ mod tests {
         is_full: bool,
     }
 
-    impl Model {
+    impl DiskModel {
         fn new(size: u64) -> Self {
-            let space = DiskSpace { size, free: size - LOG_BYTES };
+            let space = DiskSpace { size, free: size - WAL_BYTES };
             Self { space, temporary_bytes: 0, has_reserve: false, is_full: false }
         }
 
         /// Runs a free space check, and returns whether puts are accepted.
-        fn look(&mut self) -> bool {
-            let Decision { is_full, reserve } =
+        fn check(&mut self) -> bool {
+            let SpaceDecision { is_full, reserve } =
                 decide(self.space, self.temporary_bytes, self.has_reserve, self.is_full);
             let reserved = self.space.reserved();
             match reserve {
-                Reserve::Create => self.space.free -= reserved,
-                Reserve::Free if self.has_reserve => self.space.free += reserved,
-                Reserve::Free | Reserve::Keep => {}
+                ReserveAction::Create => self.space.free -= reserved,
+                ReserveAction::Free if self.has_reserve => self.space.free += reserved,
+                ReserveAction::Free | ReserveAction::Keep => {}
             }
-            self.has_reserve = reserve == Reserve::Create || self.has_reserve && reserve == Reserve::Keep;
+            self.has_reserve = reserve == ReserveAction::Create || self.has_reserve && reserve == ReserveAction::Keep;
             self.is_full = is_full;
             !is_full
         }
@@ -236,11 +236,11 @@ mod tests {
         /// Simulates one RocksDB compaction: writes new SST files, then deletes the old ones.
         fn compact(&mut self) {
             let reserved = if self.has_reserve { self.space.reserved() } else { 0 };
-            let tables = self.space.size - LOG_BYTES - reserved - self.space.free;
-            while self.temporary_bytes < tables.min(SST_COMPACTION_BYTES) {
+            let sst_bytes = self.space.size - WAL_BYTES - reserved - self.space.free;
+            while self.temporary_bytes < sst_bytes.min(SST_COMPACTION_BYTES) {
                 self.write(MIB);
                 self.temporary_bytes += MIB;
-                self.look();
+                self.check();
             }
             self.space.free += std::mem::take(&mut self.temporary_bytes);
         }
@@ -249,17 +249,17 @@ mod tests {
     #[test]
     fn flush_and_compaction_have_space_each_time_disk_fills() {
         for size in [256, 400, 512, 1024, 100 * 1024] {
-            let mut disk = Model::new(size * MIB);
+            let mut disk = DiskModel::new(size * MIB);
             for _ in 0..10 {
-                while disk.look() {
+                while disk.check() {
                     assert!(disk.has_reserve, "{disk:?}");
-                    disk.write(TABLE_BYTES);
+                    disk.write(SST_BYTES);
                 }
-                disk.write(2 * TABLE_BYTES);
+                disk.write(2 * SST_BYTES);
                 disk.compact();
-                assert!(!disk.look(), "{disk:?}");
+                assert!(!disk.check(), "{disk:?}");
                 // Simulate deletes that free space gradually.
-                while !disk.look() {
+                while !disk.check() {
                     disk.space.free += MIB;
                 }
                 assert!(disk.has_reserve && disk.space.free >= disk.space.min_free() * 9 / 8, "{disk:?}");
@@ -270,7 +270,7 @@ mod tests {
     #[test]
     fn disk_too_small_for_reserve_still_accepts_writes() {
         let decision = decide(DiskSpace { size: 100 * MIB, free: 30 * MIB }, 0, false, false);
-        assert_eq!(decision, Decision { is_full: false, reserve: Reserve::Keep });
+        assert_eq!(decision, SpaceDecision { is_full: false, reserve: ReserveAction::Keep });
     }
 
     #[test]

@@ -26,8 +26,8 @@ impl ProcessId {
     }
 
     /// Fetches the IDs of the processes that serve `peer_urls`.
-    pub async fn at(dial: &Dialer, peer_urls: &[String], limit: Duration) -> Vec<Self> {
-        let answers = futures::future::join_all(peer_urls.iter().map(|url| fetch::get(dial, url, PATH, limit))).await;
-        answers.into_iter().flatten().filter_map(|answer| serde_json::from_slice(answer.body()).ok()).collect()
+    pub async fn fetch_all(dial: &Dialer, peer_urls: &[String], timeout: Duration) -> Vec<Self> {
+        let responses = futures::future::join_all(peer_urls.iter().map(|url| fetch::get(dial, url, PATH, timeout))).await;
+        responses.into_iter().flatten().filter_map(|response| serde_json::from_slice(response.body()).ok()).collect()
     }
 }

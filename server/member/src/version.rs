@@ -10,14 +10,14 @@ pub struct Version {
 
 impl Version {
     /// Version of the API that this server implements.
-    pub const OWN: Self = Self { major: 3, minor: 7 };
+    pub const CURRENT: Self = Self { major: 3, minor: 7 };
 
     /// Parses `X.Y.Z` or `X.Y` by etcd's rules. Ignores the patch number, and a suffix that begins with `-` or `+`.
     pub fn parse(text: &str) -> Option<Self> {
-        Self::of_release(text).or_else(|| Self::of_release(&format!("{text}.0")))
+        Self::parse_semver(text).or_else(|| Self::parse_semver(&format!("{text}.0")))
     }
 
-    fn of_release(text: &str) -> Option<Self> {
+    fn parse_semver(text: &str) -> Option<Self> {
         let (text, metadata) = text.split_once('+').unwrap_or((text, ""));
         let (text, stage) = text.split_once('-').unwrap_or((text, ""));
         let is_label = |label: &str| label.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.'));
@@ -81,6 +81,6 @@ mod tests {
 
     #[test]
     fn current_version_matches_api_version() {
-        assert_eq!(Version::parse(quorate_config::API_VERSION), Some(Version::OWN));
+        assert_eq!(Version::parse(quorate_config::API_VERSION), Some(Version::CURRENT));
     }
 }

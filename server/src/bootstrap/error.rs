@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use quorate_consensus as consensus;
 use quorate_format::{bbolt, wal as wal_format};
-use quorate_member::data_folder;
+use quorate_member::data_dir;
 use quorate_store as store;
 use quorate_wal as wal;
 
@@ -41,7 +41,7 @@ pub enum Error {
     #[error("error validating peerURLs of --initial-cluster ({list}): {reason}")]
     ListDiffers { list: String, reason: String },
     #[error(transparent)]
-    DataDir(#[from] data_folder::Error),
+    DataDir(#[from] data_dir::Error),
     #[error("cannot import the data directory of etcd: {}", path.display())]
     Import { path: PathBuf, source: io::Error },
     #[error("cannot import the data directory of etcd: another process uses {}; stop etcd first", .0.display())]

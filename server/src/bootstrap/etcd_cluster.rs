@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_backoff::Backoff;
 use quorate_config::{Config, Url};
 use quorate_format::bbolt;
-use quorate_member::data_folder;
+use quorate_member::data_dir;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
 use quorate_store::Bucket;
@@ -32,7 +32,7 @@ pub struct EtcdCluster {
 
 /// Returns an error if the data directory is etcd's, and another member of its cluster runs etcd. Changes nothing.
 pub async fn reject_mixed_cluster(config: &Config, dial: &Dialer) -> Result<(), Error> {
-    let Some(database) = data_folder::database_to_import(&config.data_dir) else { return Ok(()) };
+    let Some(database) = data_dir::database_to_import(&config.data_dir) else { return Ok(()) };
     // An unreadable WAL or database is reported later, by the import.
     let Some(owner) = Wal::owner(&config.wal_path(), &wal::Options::default()) else { return Ok(()) };
     let identity = Identity { cluster_id: owner.cluster_id, member_id: owner.node_id };
@@ -108,7 +108,7 @@ impl EtcdCluster {
         if parse_urls(&member.peer_urls).iter().any(|url| running.contains(url)) {
             return true;
         }
-        let found = ProcessId::at(peers.dial, &member.peer_urls, peers.timeout).await;
+        let found = ProcessId::fetch_all(peers.dial, &member.peer_urls, peers.timeout).await;
         found.iter().any(|process| process.cluster_id == self.identity.cluster_id)
     }
 }

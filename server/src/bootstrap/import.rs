@@ -17,7 +17,7 @@ use quorate_consensus as consensus;
 use quorate_format::bbolt;
 use quorate_format::position::Position;
 use quorate_format::wal::{Decoder, EntryType, Record, SegmentName};
-use quorate_member::data_folder::DataFolder;
+use quorate_member::data_dir::DataDir;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
 use quorate_store::{self as store, Bucket};
@@ -47,21 +47,21 @@ pub struct Import<'a> {
 impl<'a> Import<'a> {
     /// Copies `member/snap/db` to a new store, unless there is one already. Fails if a new database has appeared next
     /// to a store in use: the administrator may have rolled back to etcd meanwhile.
-    pub fn prepare(data_dir: &'a DataFolder, wal_dir: &Path, options: &wal::Options) -> Result<Option<Self>, Error> {
+    pub fn prepare(data_dir: &'a DataDir, wal_dir: &Path, options: &wal::Options) -> Result<Option<Self>, Error> {
         let database = data_dir.etcd_database();
         if !database.exists() {
             // An earlier import may have crashed just before deleting its marker.
-            data_dir.forget_import()?;
+            data_dir.clear_import_marker()?;
             return Ok(None);
         }
         let _lock = lock(&database)?;
         let marker = ImportMarker::new(data_dir, &database)?;
-        if data_dir.has_begun() && is_blank(&database) {
+        if data_dir.is_initialized() && is_blank(&database) {
             tracing::warn!(database = %database.display(), "etcd was started on this data directory and left an empty database: moving it aside");
             return rename(&database, &with_suffix(&database, EMPTY_DB_SUFFIX)).map(|()| None);
         }
         if data_dir.store().exists() {
-            if data_dir.has_begun() && marker.read().is_none() {
+            if data_dir.is_initialized() && marker.read().is_none() {
                 return Err(Error::NewDatabase { database, store: data_dir.store() });
             }
             return finish(data_dir, &database).map(|()| None);
@@ -132,16 +132,16 @@ impl Drop for Import<'_> {
     }
 }
 
-fn new_store(data_dir: &DataFolder) -> PathBuf {
+fn new_store(data_dir: &DataDir) -> PathBuf {
     with_suffix(&data_dir.store(), "importing")
 }
 
 /// Cleans up after a committed import: moves etcd's database aside, and deletes the marker.
-fn finish(data_dir: &DataFolder, database: &Path) -> Result<(), Error> {
+fn finish(data_dir: &DataDir, database: &Path) -> Result<(), Error> {
     // Under its original name, the database would look as if etcd had run again since the import.
     rename(database, &with_suffix(database, PUT_ASIDE))?;
     // Delete the marker last: until the rename, it identifies the database as already imported.
-    Ok(data_dir.forget_import()?)
+    Ok(data_dir.clear_import_marker()?)
 }
 
 /// Returns whether a database has neither members nor keys. etcd leaves such a file when it fails to start on a Quorate
@@ -198,19 +198,19 @@ fn remove_dir(path: &Path) -> Result<(), Error> {
 
 /// Marker file of an import in progress. It preserves the summary of etcd's WAL, which may have been moved already.
 struct ImportMarker<'a> {
-    data_dir: &'a DataFolder,
+    data_dir: &'a DataDir,
     /// Size and mtime of the database. If they change, etcd has run again, and the marker is stale.
     database: (u64, i64, i64),
 }
 
 impl<'a> ImportMarker<'a> {
-    fn new(data_dir: &'a DataFolder, database: &Path) -> Result<Self, Error> {
+    fn new(data_dir: &'a DataDir, database: &Path) -> Result<Self, Error> {
         let metadata = fs::metadata(database).map_err(failed(database))?;
         Ok(Self { data_dir, database: (metadata.len(), metadata.mtime(), metadata.mtime_nsec()) })
     }
 
     fn read(&self) -> Option<WalSummary> {
-        let text = self.data_dir.import_note()?;
+        let text = self.data_dir.import_marker()?;
         let numbers: Vec<u64> = text.split_whitespace().map_while(|number| number.parse().ok()).collect();
         let [node_id, cluster_id, last_request] = numbers[..] else { return None };
         let summary = WalSummary { metadata: wal::Metadata { node_id, cluster_id }, last_request };
@@ -218,7 +218,7 @@ impl<'a> ImportMarker<'a> {
     }
 
     fn write(&self, summary: WalSummary) -> Result<(), Error> {
-        Ok(self.data_dir.note_import(&self.encode(summary))?)
+        Ok(self.data_dir.write_import_marker(&self.encode(summary))?)
     }
 
     fn encode(&self, summary: WalSummary) -> String {
@@ -326,7 +326,7 @@ mod tests {
 
     use super::*;
 
-    fn import(data_dir: &DataFolder, wal_dir: &Path, options: &wal::Options) -> Result<(), Error> {
+    fn import(data_dir: &DataDir, wal_dir: &Path, options: &wal::Options) -> Result<(), Error> {
         Import::prepare(data_dir, wal_dir, options)?.map_or(Ok(()), Import::complete)
     }
 
@@ -335,10 +335,10 @@ mod tests {
     }
 
     /// Creates the same layout as `etcdutl snapshot restore --wal-dir`.
-    fn restore(data_path: &Path, wal_dir: &Path, member_id: u64) -> DataFolder {
+    fn restore(data_path: &Path, wal_dir: &Path, member_id: u64) -> DataDir {
         let metadata = wal::Metadata { node_id: member_id, cluster_id: 7 };
         block_on(Wal::create(wal_dir, metadata, options()).unwrap().close()).unwrap();
-        let data_dir = DataFolder::open(data_path).unwrap();
+        let data_dir = DataDir::open(data_path).unwrap();
         let mut rows = RowWriter::create(File::create(data_dir.etcd_database()).unwrap()).unwrap();
         let member = format!(r#"{{"id":{member_id},"peerURLs":["http://127.0.0.1:2380"]}}"#);
         rows.put("members", format!("{member_id:x}").as_bytes(), member.as_bytes()).unwrap();
@@ -350,7 +350,7 @@ mod tests {
     }
 
     /// Runs the import, and returns the member ID in the new WAL.
-    fn imported(data_dir: &DataFolder, wal_dir: &Path) -> u64 {
+    fn imported(data_dir: &DataDir, wal_dir: &Path) -> u64 {
         import(data_dir, wal_dir, &options()).unwrap();
         assert!(data_dir.store().exists() && !data_dir.etcd_database().exists());
         let (wal, recovered) = Wal::open(wal_dir, options()).unwrap();
@@ -392,7 +392,7 @@ mod tests {
         let (data_path, wal_dir) = (dir.path().join("data"), dir.path().join("wal"));
         let data_dir = restore(&data_path, &wal_dir, 1);
         imported(&data_dir, &wal_dir);
-        data_dir.mark_begun(Identity { cluster_id: 7, member_id: 1 }).unwrap();
+        data_dir.mark_initialized(Identity { cluster_id: 7, member_id: 1 }).unwrap();
         drop(data_dir);
 
         // Simulate a rollback to etcd, followed by a second migration.
@@ -410,7 +410,7 @@ mod tests {
         let wal_dir = dir.path().join("wal");
         let data_dir = restore(&dir.path().join("data"), &wal_dir, 1);
         imported(&data_dir, &wal_dir);
-        data_dir.mark_begun(Identity { cluster_id: 7, member_id: 1 }).unwrap();
+        data_dir.mark_initialized(Identity { cluster_id: 7, member_id: 1 }).unwrap();
         for has_pages in [false, true] {
             let file = File::create(data_dir.etcd_database()).unwrap();
             if has_pages {
@@ -484,7 +484,7 @@ mod tests {
             }
             if step > 6 {
                 // The store of an earlier import was used, and then deleted.
-                data_dir.mark_begun(Identity { cluster_id: 7, member_id: 1 }).unwrap();
+                data_dir.mark_initialized(Identity { cluster_id: 7, member_id: 1 }).unwrap();
             }
             assert_eq!(imported(&data_dir, &wal_dir), 1, "{step}");
             assert_eq!(fs::read_dir(&backup_dir).unwrap().count(), usize::from(step > 0), "{step}");

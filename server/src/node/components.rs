@@ -8,8 +8,8 @@ use quorate_api::client::auth::{self, Authenticator};
 use quorate_config::{Config, Gate};
 use quorate_consensus as consensus;
 use quorate_jobs as jobs;
-use quorate_member::data_folder::DataFolder;
-use quorate_member::full_disk::{Look, DiskFullGate};
+use quorate_member::data_dir::DataDir;
+use quorate_member::full_disk::{DiskStatus, DiskFullGate};
 use quorate_member::identity::Identity;
 use quorate_store::Store;
 use quorate_tls::net::dial::Dialer;
@@ -19,7 +19,7 @@ use crate::recovery;
 pub fn raft_options(
     config: &Config,
     identity: Identity,
-    data_dir: &DataFolder,
+    data_dir: &DataDir,
     dial: Dialer,
     observer: Arc<dyn consensus::Observer>,
 ) -> consensus::Options {
@@ -47,7 +47,7 @@ pub fn client_member(
     config: &Config,
     raft: &consensus::Handle,
     store: &Store,
-    data_dir: &DataFolder,
+    data_dir: &DataDir,
 ) -> Result<client::Member, auth::Error> {
     let authenticator = Authenticator::new(&auth::Settings::from_config(config))?;
     let limits = client::Limits::from_config(config);
@@ -55,10 +55,10 @@ pub fn client_member(
 }
 
 /// Returns a future that runs all background jobs of a member. `check_space` checks the free space.
-pub fn run_jobs<L: FnMut() -> io::Result<Look> + Send + 'static>(
+pub fn run_jobs<L: FnMut() -> io::Result<DiskStatus> + Send + 'static>(
     config: &Config,
     member: &client::Member,
-    data_dir: &DataFolder,
+    data_dir: &DataDir,
     dial: &Dialer,
     check_space: L,
     disk_full_gate: &DiskFullGate,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use quorate_api::client::auth;
 use quorate_api::{gateway, listener};
 use quorate_consensus as consensus;
-use quorate_member::data_folder;
+use quorate_member::data_dir;
 use quorate_proxy::grpc;
 use quorate_telemetry::traces;
 
@@ -15,7 +15,7 @@ use crate::{bootstrap, recovery};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    DataDir(#[from] data_folder::Error),
+    DataDir(#[from] data_dir::Error),
     #[error(transparent)]
     Bootstrap(#[from] bootstrap::Error),
     #[error(transparent)]
@@ -58,7 +58,7 @@ mod tests {
     const ERRORS: [(&str, &str); 14] = [
         ("auth::Error", include_str!("../../api/src/client/auth/jwt.rs")),
         ("bootstrap::Error", include_str!("../bootstrap/error.rs")),
-        ("data_folder::Error", include_str!("../../member/src/data_folder.rs")),
+        ("data_folder::Error", include_str!("../../member/src/data_dir.rs")),
         ("discovery::keys::Error", include_str!("../bootstrap/discovery/keys.rs")),
         ("discovery::url::Error", include_str!("../bootstrap/discovery/url.rs")),
         ("listener::Error", include_str!("../../api/src/listener/mod.rs")),

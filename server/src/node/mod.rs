@@ -27,9 +27,9 @@ use quorate_config::url::to_strings;
 use quorate_config::{Config, Gate};
 use quorate_consensus as consensus;
 use quorate_jobs::{self as jobs, Lessor};
-use quorate_member::data_folder::DataFolder;
-use quorate_member::full_disk::{Disks, DiskFullGate};
-use quorate_member::{last_words, notify};
+use quorate_member::data_dir::DataDir;
+use quorate_member::full_disk::{DiskMonitor, DiskFullGate};
+use quorate_member::{termination_log, notify};
 use quorate_store::Store;
 use quorate_telemetry as telemetry;
 use quorate_telemetry::metrics::Metrics;
@@ -58,7 +58,7 @@ pub async fn run(
     // Binds the sockets before it creates the data directory. Scripts take an existing directory as a sign that the member has
     // run.
     let sockets = Sockets::bind(&config, &security).await?;
-    let data_dir = DataFolder::open(&config.data_dir)?;
+    let data_dir = DataDir::open(&config.data_dir)?;
     announce::start(&config);
     // Must come before anything is written: on a full disk, this frees the reserved space.
     let disks = check_disks(&config, &data_dir);
@@ -78,7 +78,7 @@ pub async fn run(
 /// Resources acquired before the WAL and the store are opened.
 struct StartupResources {
     sockets: Sockets,
-    disks: Disks,
+    disks: DiskMonitor,
     /// `None` if the JSON gateway is disabled.
     gateway_routes: Option<gateway::Routes>,
 }
@@ -153,8 +153,8 @@ async fn run_opened(
 }
 
 /// After WAL replay has failed on a full disk, waits for enough free space to restart.
-async fn wait_for_space(error: &consensus::StartError, disks: Disks, stop: &CancellationToken) -> ExitReason {
-    let reason = last_words::chain(error);
+async fn wait_for_space(error: &consensus::StartError, disks: DiskMonitor, stop: &CancellationToken) -> ExitReason {
+    let reason = termination_log::chain(error);
     tracing::error!(reason, "no space left on the disk of this member to start: waiting for some; nothing is lost");
     match stop.run_until_cancelled(jobs::wait_for_space(disks)).await {
         Some(()) => ExitReason::Lost { reason, is_replaced: false },
@@ -162,9 +162,9 @@ async fn wait_for_space(error: &consensus::StartError, disks: Disks, stop: &Canc
     }
 }
 
-fn check_disks(config: &Config, data_dir: &DataFolder) -> Disks {
-    let mut disks = Disks::new(&config.data_dir, data_dir.member(), &config.wal_path(), data_dir.reserve());
-    if let Err(error) = disks.make_room_for_start() {
+fn check_disks(config: &Config, data_dir: &DataDir) -> DiskMonitor {
+    let mut disks = DiskMonitor::new(&config.data_dir, data_dir.member(), &config.wal_path(), data_dir.reserve());
+    if let Err(error) = disks.free_space_for_startup() {
         tracing::warn!(%error, "can't find out how much space the disk has");
     }
     disks
@@ -267,7 +267,7 @@ impl RunningMember {
         }
     }
 
-    fn serve_peers(&self, listeners: Vec<Listener>, data_dir: &DataFolder) {
+    fn serve_peers(&self, listeners: Vec<Listener>, data_dir: &DataDir) {
         let service = peer::Service {
             raft: self.member.raft().clone(),
             store: self.member.store().clone(),
@@ -331,13 +331,13 @@ impl RunningMember {
     fn start_jobs(
         &self,
         config: &Config,
-        data_dir: &DataFolder,
+        data_dir: &DataDir,
         dial: &Dialer,
-        mut disks: Disks,
+        mut disks: DiskMonitor,
         disk_full_gate: &DiskFullGate,
     ) -> CancellationToken {
         let (stop, store) = (CancellationToken::new(), self.member.store().clone());
-        let check_space = move || disks.look(|| store.temporary_bytes());
+        let check_space = move || disks.check(|| store.temporary_bytes());
         let jobs = run_jobs(config, &self.member, data_dir, dial, check_space, disk_full_gate);
         self.tasks.spawn(stop.clone().run_until_cancelled_owned(jobs));
         stop

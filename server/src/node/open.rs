@@ -42,7 +42,7 @@ pub async fn open(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Resul
 async fn bootstrap_member(recovery: &Recovery<'_, Host<'_>>) -> Result<OpenedMember, Error> {
     let info = bootstrap::identify(recovery.config, recovery.dial).await?;
     if let Some(others) = &info.joined {
-        recovery.data_dir.note_peers(others);
+        recovery.data_dir.record_peers(others);
     }
     let opened = recovery.create(info.identity(), bootstrap::first_entry(&info)?.as_slice()).await?;
     tracing::info!(

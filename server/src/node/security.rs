@@ -197,7 +197,7 @@ fn allowed(tls: &Tls) -> AllowedNames {
 
 #[cfg(test)]
 mod tests {
-    use quorate_member::last_words;
+    use quorate_member::termination_log;
     use quorate_telemetry::capture;
 
     use super::super::test_config::config;
@@ -239,7 +239,7 @@ mod tests {
             ),
         ] {
             let Err(error) = Security::load(&config(&flags)) else { panic!("{flags:?}") };
-            let message = last_words::chain(&error);
+            let message = termination_log::chain(&error);
             assert!(message.starts_with(expected), "{message}");
         }
     }

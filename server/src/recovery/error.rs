@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use quorate_consensus as consensus;
-use quorate_member::{data_folder, full_disk};
+use quorate_member::{data_dir, full_disk};
 use quorate_store as store;
 use quorate_wal as wal;
 
@@ -13,7 +13,7 @@ use crate::bootstrap;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    DataDir(#[from] data_folder::Error),
+    DataDir(#[from] data_dir::Error),
     #[error(transparent)]
     Bootstrap(#[from] bootstrap::Error),
     #[error("the log of this member can't be used")]

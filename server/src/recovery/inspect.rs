@@ -7,9 +7,9 @@ use quorate_config::url::to_strings;
 use quorate_consensus as consensus;
 use quorate_format::position::Position;
 use quorate_machine::threads;
-use quorate_member::data_folder::{self, Loss};
+use quorate_member::data_dir::{self, Loss};
 use quorate_member::identity::Identity;
-use quorate_member::last_words;
+use quorate_member::termination_log;
 use quorate_store::{self as store, Store, Writer};
 use quorate_wal::{self as wal, EntryKind, Readable, Wal};
 
@@ -59,7 +59,7 @@ pub struct SurvivingState {
 impl FaultReport {
     /// Describes the fault, without the repair advice.
     pub fn reason(&self) -> String {
-        self.error.source().map_or_else(|| self.error.to_string(), last_words::chain)
+        self.error.source().map_or_else(|| self.error.to_string(), termination_log::chain)
     }
 
     pub fn peer_presence(&self) -> PeerPresence {
@@ -95,11 +95,11 @@ impl<H: Host> Recovery<'_, H> {
     pub(super) fn recorded_loss(&self) -> Result<Option<FaultReport>, Error> {
         let Some(loss) = self.data_dir.loss()? else { return Ok(None) };
         let Loss { reason, cluster_id, former_id, id, is_readable, is_final, committed, last, peer_urls } = loss;
-        self.data_dir.note_successor(former_id, id)?;
+        self.data_dir.record_successor(former_id, id)?;
         // Release 90d04af5 also recorded startup faults, which may be transient. Drop such a record and inspect again,
         // unless a WAL salvage has hidden the fault.
         if !is_final && !is_readable && !Wal::was_salvaged(&self.config.wal_path(), &self.host.wal_options()) {
-            self.data_dir.forget_loss()?;
+            self.data_dir.clear_loss()?;
             return Ok(None);
         }
         let peer_urls = if peer_urls.is_empty() { to_strings(&static_list::other_peer_urls(self.config)) } else { peer_urls };
@@ -120,7 +120,7 @@ impl<H: Host> Recovery<'_, H> {
                 if self.data_dir.identity()?.is_none()
                     && let Some(owner) = Wal::owner(&dir, &options)
                 {
-                    self.data_dir.mark_begun(Identity { cluster_id: owner.cluster_id, member_id: owner.node_id })?;
+                    self.data_dir.mark_initialized(Identity { cluster_id: owner.cluster_id, member_id: owner.node_id })?;
                 }
                 let fault = if error.is_loss() { Fault::WalCorrupt } else { Fault::WalUnreadable };
                 let store = self.open_store().await.ok();
@@ -131,7 +131,7 @@ impl<H: Host> Recovery<'_, H> {
             Err(error) => return Err(error.into()),
         };
         let identity = Identity { cluster_id: recovered.metadata.cluster_id, member_id: recovered.metadata.node_id };
-        self.data_dir.mark_begun(identity)?;
+        self.data_dir.mark_initialized(identity)?;
         let (store, writer) = match self.open_store().await {
             Ok(opened) => opened,
             Err(error) if error.is_loss() => {
@@ -154,11 +154,11 @@ impl<H: Host> Recovery<'_, H> {
     async fn inspect_without_wal(&self) -> Result<Inspection, Error> {
         // Bootstrap creates the WAL first. So a store or identity file without a WAL either belongs to another member,
         // or means that this member has lost its votes and acknowledged entries.
-        if !self.data_dir.has_store() && !self.data_dir.has_begun() {
+        if !self.data_dir.has_store() && !self.data_dir.is_initialized() {
             return Ok(Inspection::Empty);
         }
         let (disk, dir) = (self.data_dir.disk(), self.config.wal_path());
-        let fault = match data_folder::contents(disk, &dir) {
+        let fault = match data_dir::contents(disk, &dir) {
             _ if self.config.wal_dir.is_some() || disk.is_symlink(&dir) => Fault::WalVolumeMissing,
             Ok(names) if !names.is_empty() || !disk.exists(&dir) => Fault::WalMissing,
             _ => Fault::WalEmpty,

@@ -33,7 +33,7 @@ use std::path::Path;
 pub use error::Error;
 pub use peers::record_peers;
 use quorate_config::{Config, Url};
-use quorate_member::data_folder::DataFolder;
+use quorate_member::data_dir::DataDir;
 use quorate_member::process_id::ProcessId;
 use quorate_store as store;
 use quorate_tls::net::dial::Dialer;
@@ -41,7 +41,7 @@ use quorate_wal::{self as wal, Wal};
 pub use running::{ExitReason, Supervisor};
 pub use start::{OpenedMember, StartOutcome};
 
-/// The environment that recovery runs in, apart from the disk ([`DataFolder`]) and the network ([`Dialer`]).
+/// The environment that recovery runs in, apart from the disk ([`DataDir`]) and the network ([`Dialer`]).
 pub trait Host {
     fn wal_options(&self) -> wal::Options;
 
@@ -72,7 +72,7 @@ pub trait Host {
 /// The context shared by all recovery steps.
 pub struct Recovery<'a, H> {
     pub config: &'a Config,
-    pub data_dir: &'a DataFolder,
+    pub data_dir: &'a DataDir,
     pub dial: &'a Dialer,
     pub host: &'a H,
 }

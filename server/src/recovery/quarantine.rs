@@ -5,20 +5,20 @@ use std::io;
 use std::path::Path;
 
 use quorate_machine::disk::Disk;
-use quorate_member::data_folder::{self, DataFolder, FORMER};
+use quorate_member::data_dir::{self, DataDir, FORMER_PREFIX};
 
 /// Moves the store and WAL files into quarantine, if there is enough free space. Idempotent, and resumes after a crash.
 ///
 /// The directories themselves stay: each may be a mount point or a symlink, or have an unwritable parent.
-pub fn move_aside(data_dir: &DataFolder, former_id: u64, wal_dir: &Path) -> io::Result<()> {
+pub fn move_aside(data_dir: &DataDir, former_id: u64, wal_dir: &Path) -> io::Result<()> {
     let (disk, root, store) = (data_dir.disk(), data_dir.root(), data_dir.store());
-    let former = root.join(format!("{FORMER}{former_id:x}"));
+    let former = root.join(format!("{FORMER_PREFIX}{former_id:x}"));
     let unfinished = former.with_extension("part");
     if disk.exists(&former) {
         return Ok(());
     }
     if !disk.exists(&unfinished) {
-        data_folder::remove_former(disk, root)?;
+        data_dir::remove_former(disk, root)?;
         if !disk.has_free_space(root, dir_size(disk, &store)? + dir_size(disk, wal_dir)?) {
             tracing::warn!(
                 path = %store.display(),
@@ -48,7 +48,7 @@ pub fn move_aside(data_dir: &DataFolder, former_id: u64, wal_dir: &Path) -> io::
 
 fn move_files(disk: &dyn Disk, from: &Path, to: &Path, is_wanted: impl Fn(&str) -> bool) -> io::Result<()> {
     disk.create_dir(to)?;
-    for name in data_folder::contents(disk, from)?.into_iter().filter(|name| is_wanted(name)) {
+    for name in data_dir::contents(disk, from)?.into_iter().filter(|name| is_wanted(name)) {
         disk.rename(&from.join(&name), &to.join(&name))?;
     }
     disk.sync_dir(to)
@@ -58,7 +58,7 @@ fn move_files(disk: &dyn Disk, from: &Path, to: &Path, is_wanted: impl Fn(&str) 
 fn dir_size(disk: &dyn Disk, dir: &Path) -> io::Result<u64> {
     let (mut dirs, mut bytes) = (vec![dir.to_owned()], 0);
     while let Some(dir) = dirs.pop() {
-        for path in data_folder::contents(disk, &dir)?.into_iter().map(|name| dir.join(name)) {
+        for path in data_dir::contents(disk, &dir)?.into_iter().map(|name| dir.join(name)) {
             match disk.list(&path) {
                 Ok(_) => dirs.push(path),
                 // Count a file that can't be opened as empty. It can still be moved.
@@ -87,7 +87,7 @@ mod tests {
     #[test]
     fn old_data_is_kept_until_next_replacement() {
         let dir = tempfile::tempdir().unwrap();
-        let (data_dir, wal_dir) = (DataFolder::open(dir.path()).unwrap(), dir.path().join("member/wal"));
+        let (data_dir, wal_dir) = (DataDir::open(dir.path()).unwrap(), dir.path().join("member/wal"));
         for (former_id, name) in [(10, "former-a"), (11, "former-b")] {
             fill(&data_dir.store(), name);
             fill(&wal_dir, name);
@@ -98,7 +98,7 @@ mod tests {
             assert_eq!([read_quarantined(dir.path(), name, "store"), read_quarantined(dir.path(), name, "wal")], [name; 2]);
         }
         assert!(!dir.path().join("former-a").exists());
-        let remove = || data_folder::remove_former(data_dir.disk(), dir.path()).unwrap();
+        let remove = || data_dir::remove_former(data_dir.disk(), dir.path()).unwrap();
         assert!(remove() && !remove());
     }
 
@@ -106,7 +106,7 @@ mod tests {
     fn quarantine_resumes_after_crash() {
         for moved in 0..3 {
             let dir = tempfile::tempdir().unwrap();
-            let (data_dir, wal_dir) = (DataFolder::open(dir.path()).unwrap(), dir.path().join("member/wal"));
+            let (data_dir, wal_dir) = (DataDir::open(dir.path()).unwrap(), dir.path().join("member/wal"));
             let unfinished = dir.path().join("former-a.part/member");
             fs::create_dir_all(&unfinished).unwrap();
             for (at, (original, name)) in [(data_dir.store(), "store"), (wal_dir.clone(), "wal")].into_iter().enumerate() {
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn quarantine_keeps_wal_symlink() {
         let dir = tempfile::tempdir().unwrap();
-        let data_dir = DataFolder::open(&dir.path().join("data")).unwrap();
+        let data_dir = DataDir::open(&dir.path().join("data")).unwrap();
         let (volume, link) = (dir.path().join("volume"), data_dir.member().join("wal"));
         fill(&volume, "old");
         std::os::unix::fs::symlink(&volume, &link).unwrap();

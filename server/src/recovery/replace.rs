@@ -9,9 +9,9 @@ use std::time::Duration;
 use quorate_backoff::Backoff;
 use quorate_config::Url;
 use quorate_consensus::{ReplacementClient, CommittedLost, ReplacementError, Replacement};
-use quorate_member::data_folder::Loss;
+use quorate_member::data_dir::Loss;
 use quorate_member::identity::Identity;
-use quorate_member::last_words;
+use quorate_member::termination_log;
 use quorate_member::process_id::ProcessId;
 use quorate_wal::Wal;
 use tokio::time::Instant;
@@ -68,7 +68,7 @@ impl<H: Host> Recovery<'_, H> {
         let member_id = surviving.identity.member_id;
         if let Some(at) = members.get(&member_id)
             && !self.serves_peer_urls(at).await
-            && !ProcessId::at(self.dial, at, self.timing().fetch).await.contains(&attempts.process_id)
+            && !ProcessId::fetch_all(self.dial, at, self.timing().fetch).await.contains(&attempts.process_id)
         {
             return Err(Error::CorruptCopy {
                 member_id,
@@ -89,7 +89,7 @@ impl<H: Host> Recovery<'_, H> {
                 RoundResult::Removed => return Ok(ReplacementOutcome::Removed),
                 RoundResult::NotYet(reasons) => reasons,
             },
-            Err(error) => last_words::chain(&error),
+            Err(error) => termination_log::chain(&error),
         };
         if attempts.last_warning.is_none_or(|last_warning| last_warning.elapsed() > WARNING_INTERVAL) {
             attempts.last_warning = Some(Instant::now());
@@ -151,7 +151,7 @@ impl<H: Host> Recovery<'_, H> {
     /// Reinitializes the data directory for the new, empty member.
     pub(super) async fn reinitialize(&self, loss: &Loss) -> Result<OpenedMember, Error> {
         // After a crash, this record makes the next start repeat the steps below.
-        self.data_dir.note_loss(loss)?;
+        self.data_dir.record_loss(loss)?;
         let dir = self.config.wal_path();
         if let Err(error) = quarantine::move_aside(self.data_dir, loss.former_id, &dir) {
             tracing::warn!(%error, "cannot keep the old data of this member, which was replaced");
@@ -159,7 +159,7 @@ impl<H: Host> Recovery<'_, H> {
         self.data_dir.clear_store()?;
         Wal::remove(&dir, &self.host.wal_options())?;
         let opened = self.create(Identity { cluster_id: loss.cluster_id, member_id: loss.id }, &[]).await?;
-        self.data_dir.forget_loss()?;
+        self.data_dir.clear_loss()?;
         tracing::info!(
             local_member_id = format!("{:x}", loss.id),
             "this member was replaced by a new one, to which the others send all data"

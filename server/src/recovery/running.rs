@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use quorate_consensus::{self as consensus, Change, FatalReason, Remedy, Replacement};
 use quorate_machine::{background, threads};
-use quorate_member::data_folder::Loss;
+use quorate_member::data_dir::Loss;
 use quorate_member::full_disk::DiskFullGate;
-use quorate_member::last_words;
+use quorate_member::termination_log;
 use quorate_store::Store;
 use quorate_wal::Wal;
 use tokio::time::Instant;
@@ -84,7 +84,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
         let read = wal.clone();
         let verify_wal: VerifyWal = Arc::new(move |first, bytes| match read.verify(first, bytes) {
             Err(error) if error.is_loss() || error.is_unreadable() => {
-                Err(WalFault { first, reason: last_words::chain(&error), is_transient: !error.is_loss() })
+                Err(WalFault { first, reason: termination_log::chain(&error), is_transient: !error.is_loss() })
             }
             // Other errors don't indicate a WAL fault.
             found => Ok(found.unwrap_or_default()),
@@ -104,7 +104,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
                 None => ExitReason::Failed(reason),
             },
             Ok(failure) = wal_failed.wait_for(Option::is_some) => {
-                ExitReason::Failed(failure.as_ref().map(|failure| last_words::chain(failure)).unwrap_or_default())
+                ExitReason::Failed(failure.as_ref().map(|failure| termination_log::chain(failure)).unwrap_or_default())
             }
             fatal = raft.fatal_reason() => fatal.into(),
             exit = self.watch_data() => exit,
@@ -135,7 +135,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
                 }
                 let successor = self.recovery.successor(identity.member_id)?;
                 let loss = SurvivingState { identity, committed, last, peer_urls }.to_loss(reason.clone(), successor);
-                self.recovery.data_dir.note_loss(&Loss { is_readable: true, ..loss })?;
+                self.recovery.data_dir.record_loss(&Loss { is_readable: true, ..loss })?;
             }
             ExitReason::Lost { is_replaced: false, .. } | ExitReason::Stopped | ExitReason::Failed(_) => {}
         }
@@ -155,7 +155,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
 
     /// Handles WAL and store faults as they are detected. Returns when the member must stop.
     async fn watch_data(&self) -> ExitReason {
-        let copy = self.recovery.data_dir.copy_of_store().with_extension("scrub");
+        let copy = self.recovery.data_dir.temp_checkpoint_path().with_extension("scrub");
         let check = || scrub(&self.store, &copy, &self.verify_wal);
         let (mut rejected, mut wal_scrub) = (self.raft.rejected_snapshots(), std::pin::pin!(check()));
         let (mut is_wal_corrupt, mut serves_corrupt_store) = (false, false);
@@ -241,7 +241,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
         let corruption = self.store.damage();
         while corruption.may_pass() {
             let reason = corruption.found().unwrap_or_default();
-            match verify(&self.store, &self.recovery.data_dir.copy_of_store()).await {
+            match verify(&self.store, &self.recovery.data_dir.temp_checkpoint_path()).await {
                 Some(Err(fault)) => return Ok((fault, reason)),
                 // Permanent corruption was recorded during the verification.
                 Some(Ok(())) if !corruption.may_pass() => {}
@@ -261,7 +261,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
 
     /// Verifies the whole store after a peer rejected a snapshot of it. The store itself records any corruption found.
     async fn verify_store(&self) {
-        if verify(&self.store, &self.recovery.data_dir.copy_of_store()).await == Some(Ok(())) {
+        if verify(&self.store, &self.recovery.data_dir.temp_checkpoint_path()).await == Some(Ok(())) {
             tracing::info!(
                 "the store of this member is readable, so the snapshot that another member could not read was corrupted in transit"
             );
@@ -272,8 +272,8 @@ impl<'a, H: Host> Supervisor<'a, H> {
         let Recovery { data_dir, config, .. } = self.recovery;
         let (raft, former_id) = (&self.raft, self.raft.identity().member_id);
         // Replacement is irreversible, so first check that the new member could write its data.
-        data_dir.check_writable(&config.wal_path()).map_err(|error| last_words::chain(&error))?;
-        let id = self.recovery.successor(former_id).map_err(|error| last_words::chain(&error))?;
+        data_dir.check_writable(&config.wal_path()).map_err(|error| termination_log::chain(&error))?;
+        let id = self.recovery.successor(former_id).map_err(|error| termination_log::chain(&error))?;
         self.replacement_requested.set(true);
         let request = async {
             if raft.is_leader() {

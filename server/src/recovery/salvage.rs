@@ -21,7 +21,7 @@ impl<H: Host> Recovery<'_, H> {
         if let Some(surviving) = &report.surviving {
             self.ensure_not_listed_by_peers(surviving).await?;
             // Record the loss first: after a crash, the member must not rejoin the old cluster with a salvaged WAL.
-            self.data_dir.note_loss(&surviving.to_loss(report.reason(), self.successor(surviving.identity.member_id)?))?;
+            self.data_dir.record_loss(&surviving.to_loss(report.reason(), self.successor(surviving.identity.member_id)?))?;
         }
         let (start, owner) = (store.applied(), wal::Metadata { node_id: member_id, cluster_id });
         match Wal::salvage(&self.config.wal_path(), owner, start, &self.host.wal_options()) {

@@ -55,9 +55,9 @@ impl<H: Host> Recovery<'_, H> {
                 return Ok(StartOutcome::Removed);
             }
             // Rearm `--force-new-cluster` now, so that it works next time even if this start fails.
-            self.data_dir.forget_forced()?;
+            self.data_dir.clear_forced()?;
         }
-        self.data_dir.tidy(consensus::tidy_snapshots)?;
+        self.data_dir.clean_up(consensus::tidy_snapshots)?;
         let started = Instant::now();
         let (report, action) = match self.repair_locally(started).await? {
             RepairOutcome::Ready(start) => return Ok(start),
@@ -76,7 +76,7 @@ impl<H: Host> Recovery<'_, H> {
         // Once the WAL exists, the data directory counts as initialized.
         Wal::write_new(&dir, metadata, first, &self.host.wal_options())?;
         let (wal, _) = self.host.open_wal(&dir)?;
-        self.data_dir.mark_begun(identity)?;
+        self.data_dir.mark_initialized(identity)?;
         let (store, writer) = self.open_store().await?;
         Ok(OpenedMember { identity, wal, store, writer, is_restart: false })
     }
@@ -149,7 +149,7 @@ impl<H: Host> Recovery<'_, H> {
                 RecoveryAction::SalvageWal => self.salvage(&report).await?,
                 RecoveryAction::Stop(StopReason::Fault) | RecoveryAction::Serve => return Err(report.error),
                 RecoveryAction::Stop(StopReason::PeersUnknown) => {
-                    return Err(Error::PeersUnknown(quorate_member::last_words::chain(&report.error)));
+                    return Err(Error::PeersUnknown(quorate_member::termination_log::chain(&report.error)));
                 }
                 RecoveryAction::Stop(StopReason::Policy) => return Err(Error::Policy(report.reason())),
             }
@@ -233,7 +233,7 @@ mod tests {
     use std::time::Duration;
 
     use quorate_format::position::Position;
-    use quorate_member::data_folder::{DataFolder, Loss};
+    use quorate_member::data_dir::{DataDir, Loss};
     use quorate_member::full_disk::DiskFullGate;
     use quorate_member::identity::Identity;
     use quorate_store::apply;
@@ -254,7 +254,7 @@ mod tests {
 
     /// Runs `work` with a `Recovery` configured by the space-separated `flags`.
     async fn with_recovery<T>(
-        data_dir: &DataFolder,
+        data_dir: &DataDir,
         data_path: &Path,
         flags: &str,
         work: impl AsyncFnOnce(&Recovery<'_, Host<'_>>) -> T,
@@ -269,11 +269,11 @@ mod tests {
         tokio::time::timeout(Duration::from_secs(60), Box::pin(work(&recovery))).await.expect("the start ends")
     }
 
-    async fn start(data_dir: &DataFolder, data_path: &Path, flags: &str) -> OpenedMember {
+    async fn start(data_dir: &DataDir, data_path: &Path, flags: &str) -> OpenedMember {
         try_start(data_dir, data_path, flags).await.unwrap()
     }
 
-    async fn try_start(data_dir: &DataFolder, data_path: &Path, flags: &str) -> Result<OpenedMember, Error> {
+    async fn try_start(data_dir: &DataDir, data_path: &Path, flags: &str) -> Result<OpenedMember, Error> {
         with_recovery(data_dir, data_path, flags, async |recovery| match recovery.start().await? {
             StartOutcome::Member(opened) => Ok(*opened),
             StartOutcome::Empty => {
@@ -286,7 +286,7 @@ mod tests {
     }
 
     /// Inspects a faulty data directory, and returns its surviving state.
-    async fn surviving_state(data_dir: &DataFolder, data_path: &Path) -> SurvivingState {
+    async fn surviving_state(data_dir: &DataDir, data_path: &Path) -> SurvivingState {
         match with_recovery(data_dir, data_path, NO_FORCE, async |recovery| recovery.inspect().await.unwrap()).await {
             Inspection::Faulty(report) => report.surviving.unwrap(),
             Inspection::Empty | Inspection::Intact(_) => panic!("the data has a fault"),
@@ -305,7 +305,7 @@ mod tests {
     }
 
     /// Starts a new member and stops it after its store has applied `last`.
-    async fn run_through(last: Position, data_dir: &DataFolder, data_path: &Path, flags: &str) -> Identity {
+    async fn run_through(last: Position, data_dir: &DataDir, data_path: &Path, flags: &str) -> Identity {
         let OpenedMember { wal, store, mut writer, identity, .. } = start(data_dir, data_path, flags).await;
         writer.apply(vec![apply::Entry { position: last, payload: apply::Payload::Blank }]).unwrap();
         store.flush().unwrap();
@@ -319,7 +319,7 @@ mod tests {
         for (is_truncated, reason) in cases {
             let break_wal = if is_truncated { truncate_segments } else { remove_wal };
             let dir = tempfile::tempdir().unwrap();
-            let data_dir = DataFolder::open(dir.path()).unwrap();
+            let data_dir = DataDir::open(dir.path()).unwrap();
             let (last, wal_dir) = (Position::new(3, 300), dir.path().join("member/wal"));
             let identity = run_through(last, &data_dir, dir.path(), NO_FORCE).await;
             break_wal(&wal_dir);
@@ -359,7 +359,7 @@ mod tests {
     #[tokio::test]
     async fn force_new_cluster_without_wal_fails_while_peer_lists_member() {
         let dir = tempfile::tempdir().unwrap();
-        let data_dir = DataFolder::open(dir.path()).unwrap();
+        let data_dir = DataDir::open(dir.path()).unwrap();
         let socket = dir.path().join("other");
         let cluster = format!("--initial-cluster=default=http://localhost:2380,other=unix://{}", socket.display());
         let identity = run_through(Position::new(1, 5), &data_dir, dir.path(), &cluster).await;
@@ -386,7 +386,7 @@ mod tests {
     #[tokio::test]
     async fn force_new_cluster_fails_while_peers_have_quorum() {
         let dir = tempfile::tempdir().unwrap();
-        let data_dir = DataFolder::open(dir.path()).unwrap();
+        let data_dir = DataDir::open(dir.path()).unwrap();
         let socket = dir.path().join("other");
         let cluster = format!("--initial-cluster=default=http://localhost:2380,other=unix://{}", socket.display());
         let OpenedMember { wal, store, writer, identity, .. } = start(&data_dir, dir.path(), &cluster).await;
@@ -403,7 +403,7 @@ mod tests {
     #[tokio::test]
     async fn force_new_cluster_recovers_member_id_from_corrupt_legacy_wal() {
         let dir = tempfile::tempdir().unwrap();
-        let data_dir = DataFolder::open(dir.path()).unwrap();
+        let data_dir = DataDir::open(dir.path()).unwrap();
         let identity = run_through(Position::new(1, 5), &data_dir, dir.path(), NO_FORCE).await;
         truncate_segments(&dir.path().join("member/wal"));
         std::fs::write(dir.path().join("member/begun"), "").unwrap();
@@ -413,7 +413,7 @@ mod tests {
     #[tokio::test]
     async fn force_new_cluster_overrides_pending_replacement() {
         let dir = tempfile::tempdir().unwrap();
-        let data_dir = DataFolder::open(dir.path()).unwrap();
+        let data_dir = DataDir::open(dir.path()).unwrap();
         let OpenedMember { wal, store, writer, identity, .. } = start(&data_dir, dir.path(), NO_FORCE).await;
         wal.close().await.unwrap();
         drop((store, writer));
@@ -428,13 +428,13 @@ mod tests {
             last: Position::default(),
             peer_urls: Vec::new(),
         };
-        data_dir.note_loss(&loss).unwrap();
+        data_dir.record_loss(&loss).unwrap();
         let refused = try_start(&data_dir, dir.path(), NO_FORCE).await.err().unwrap().to_string();
         assert!(refused.contains("--initial-cluster"), "{refused}");
         // The second round simulates a crash before the `forced` marker was written.
         for _ in 0..2 {
-            data_dir.forget_forced().unwrap();
-            data_dir.note_loss(&loss).unwrap();
+            data_dir.clear_forced().unwrap();
+            data_dir.record_loss(&loss).unwrap();
             let forced = start(&data_dir, dir.path(), FORCE).await;
             assert_eq!((forced.identity.member_id, forced.is_restart), (identity.member_id, true));
             assert_eq!(data_dir.loss().unwrap(), None);
@@ -445,7 +445,7 @@ mod tests {
     #[tokio::test]
     async fn store_with_io_errors_is_rebuilt_from_wal() {
         let dir = tempfile::tempdir().unwrap();
-        let data_dir = DataFolder::open(dir.path()).unwrap();
+        let data_dir = DataDir::open(dir.path()).unwrap();
         let flag = NO_FORCE;
         let OpenedMember { wal, store, writer, .. } = start(&data_dir, dir.path(), flag).await;
         wal.close().await.unwrap();
@@ -461,12 +461,12 @@ mod tests {
     #[tokio::test]
     async fn member_with_lost_wal_finds_peers_without_initial_cluster() {
         let dir = tempfile::tempdir().unwrap();
-        let (data_dir, wal_dir) = (DataFolder::open(dir.path()).unwrap(), dir.path().join("member/wal"));
+        let (data_dir, wal_dir) = (DataDir::open(dir.path()).unwrap(), dir.path().join("member/wal"));
         let other = format!("unix://{}/other", dir.path().display());
         let list = format!("--initial-cluster=default=http://localhost:2380,other={other}");
         let OpenedMember { wal, .. } = start(&data_dir, dir.path(), &list).await;
         // Record the peers, as a running member would.
-        data_dir.note_peers(std::slice::from_ref(&other));
+        data_dir.record_peers(std::slice::from_ref(&other));
         let (last, (done, written)) = (Position::new(1, 2), wal::receipt());
         let entry = wal::Entry { kind: wal::EntryKind::Normal, position: last, data: Default::default() };
         wal.append(vec![entry], done).await.unwrap();
@@ -487,7 +487,7 @@ mod tests {
     #[tokio::test]
     async fn forced_member_with_truncated_wal_does_not_wait_for_old_peers() {
         let dir = tempfile::tempdir().unwrap();
-        let data_dir = DataFolder::open(dir.path()).unwrap();
+        let data_dir = DataDir::open(dir.path()).unwrap();
         let other = format!("unix://{}/other", dir.path().display());
         let list = format!("--initial-cluster=default=http://localhost:2380,other={other}");
         let OpenedMember { wal, .. } = start(&data_dir, dir.path(), &list).await;
@@ -502,7 +502,7 @@ mod tests {
     async fn member_that_lost_wal_and_ids_does_not_bootstrap_as_new() {
         for last in [Position::default(), Position::new(3, 300)] {
             let dir = tempfile::tempdir().unwrap();
-            let (data_dir, flag) = (DataFolder::open(dir.path()).unwrap(), NO_FORCE);
+            let (data_dir, flag) = (DataDir::open(dir.path()).unwrap(), NO_FORCE);
             let OpenedMember { wal, identity, .. } = start(&data_dir, dir.path(), flag).await;
             wal.close().await.unwrap();
             if last.index > 0 {
@@ -530,7 +530,7 @@ mod tests {
     #[tokio::test]
     async fn member_awaiting_replacement_starts_when_wal_reappears() {
         let dir = tempfile::tempdir().unwrap();
-        let (data_dir, list) = (DataFolder::open(dir.path()).unwrap(), cluster_with_offline_peer(dir.path()));
+        let (data_dir, list) = (DataDir::open(dir.path()).unwrap(), cluster_with_offline_peer(dir.path()));
         let identity = run_through(Position::new(1, 1), &data_dir, dir.path(), &list).await;
         let [wal_dir, elsewhere] = ["member/wal", "elsewhere"].map(|name| dir.path().join(name));
         std::fs::rename(&wal_dir, &elsewhere).unwrap();
@@ -547,7 +547,7 @@ mod tests {
     #[tokio::test]
     async fn legacy_loss_record_is_dropped_when_data_is_intact() {
         let dir = tempfile::tempdir().unwrap();
-        let (data_dir, list) = (DataFolder::open(dir.path()).unwrap(), cluster_with_offline_peer(dir.path()));
+        let (data_dir, list) = (DataDir::open(dir.path()).unwrap(), cluster_with_offline_peer(dir.path()));
         let identity = run_through(Position::new(1, 1), &data_dir, dir.path(), &list).await;
         let Identity { cluster_id, member_id } = identity;
         let lost = serde_json::json!({
@@ -563,7 +563,7 @@ mod tests {
     #[tokio::test]
     async fn on_data_loss_stop_exits_instead_of_replacing_member() {
         let dir = tempfile::tempdir().unwrap();
-        let (data_dir, list) = (DataFolder::open(dir.path()).unwrap(), cluster_with_offline_peer(dir.path()));
+        let (data_dir, list) = (DataDir::open(dir.path()).unwrap(), cluster_with_offline_peer(dir.path()));
         let identity = run_through(Position::new(1, 1), &data_dir, dir.path(), &list).await;
         truncate_segments(&dir.path().join("member/wal"));
         let refused = try_start(&data_dir, dir.path(), &format!("{list} --on-data-loss=stop")).await.err().unwrap();
@@ -574,7 +574,7 @@ mod tests {
     #[tokio::test]
     async fn force_new_cluster_commits_peer_removal_in_new_term() {
         let dir = tempfile::tempdir().unwrap();
-        let (data_dir, list) = (DataFolder::open(dir.path()).unwrap(), cluster_with_offline_peer(dir.path()));
+        let (data_dir, list) = (DataDir::open(dir.path()).unwrap(), cluster_with_offline_peer(dir.path()));
         run_through(Position::new(1, 1), &data_dir, dir.path(), &list).await;
         let OpenedMember { wal, .. } = start(&data_dir, dir.path(), &format!("{list} {FORCE}")).await;
         assert_eq!((wal.last(), wal.state().unwrap().commit), (Position::new(2, 2), 2));

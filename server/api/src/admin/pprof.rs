@@ -9,7 +9,7 @@ use axum::Router;
 use axum::http::{HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::any;
-use quorate_member::last_words;
+use quorate_member::termination_log;
 use quorate_telemetry::{command_line, profile};
 
 use super::{plain_error, query};
@@ -105,7 +105,7 @@ fn profile_response(name: &str, profile: Result<Vec<u8>, profile::Error>, failur
     match profile {
         Ok(profile) => attachment(name, profile),
         Err(error) => {
-            let reason = last_words::chain(&error);
+            let reason = termination_log::chain(&error);
             tracing::warn!(name, reason, "failed to profile");
             error_response(StatusCode::INTERNAL_SERVER_ERROR, &format!("{failure}: {reason}"))
         }

@@ -46,7 +46,7 @@ pub fn status(refusal: PeerError) -> Status {
         }
         PeerError::Raft(_) => Code::Unavailable,
     };
-    let mut status = Status::new(code, quorate_member::last_words::chain(&refusal));
+    let mut status = Status::new(code, quorate_member::termination_log::chain(&refusal));
     if let PeerError::Removed = refusal {
         status.metadata_mut().insert(REMOVED_HEADER, MetadataValue::from_static("true"));
     }

@@ -515,7 +515,7 @@ impl Reconfigurator {
     /// Returns whether the process serving the member's peer URLs has the nonce `requester`.
     async fn is_own_request(&self, member_id: u64, requester: Option<u64>) -> bool {
         let (transport, Some(nonce)) = (&self.core.transport, requester) else { return true };
-        let found = ProcessId::at(transport.dial(), &transport.urls(member_id), transport.timing().fetch).await;
+        let found = ProcessId::fetch_all(transport.dial(), &transport.urls(member_id), transport.timing().fetch).await;
         found.iter().any(|process| process.nonce == nonce)
     }
 

@@ -12,7 +12,7 @@ use openraft::storage::RaftSnapshotBuilder;
 use parking_lot::Mutex;
 use quorate_machine::disk::Disk;
 use quorate_machine::threads;
-use quorate_member::data_folder::OUTGOING;
+use quorate_member::data_dir::OUTGOING_PREFIX;
 use quorate_store::{self as store, Prepared, Store};
 
 use crate::storage::state_machine::stored_membership;
@@ -160,5 +160,5 @@ fn next_checkpoint_dir(dir: &Path) -> PathBuf {
     use std::sync::atomic::{AtomicU64, Ordering};
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
-    dir.join(format!("{OUTGOING}{number}"))
+    dir.join(format!("{OUTGOING_PREFIX}{number}"))
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use quorate_consensus as consensus;
 use quorate_machine::disk::{self, Disk as _, Fault, MemoryDisk, Operation};
-use quorate_member::data_folder::{self, DataFolder, OUTGOING};
+use quorate_member::data_dir::{self, DataDir, OUTGOING_PREFIX};
 use quorate_wal::{self as wal, Entry, HardState, Metadata, Wal, Writer};
 
 use crate::Time;
@@ -116,8 +116,8 @@ impl Disk {
     }
 
     /// Returns the data directory.
-    pub fn folder(&self) -> Result<DataFolder, data_folder::Error> {
-        DataFolder::on(Arc::new(self.files.clone()), Path::new(ROOT))
+    pub fn folder(&self) -> Result<DataDir, data_dir::Error> {
+        DataDir::open_on(Arc::new(self.files.clone()), Path::new(ROOT))
     }
 
     /// Returns the slot in which a process stores its WAL writer.
@@ -141,7 +141,7 @@ impl Disk {
     /// Returns whether the member is sending or receiving a snapshot.
     pub fn has_snapshot(&self) -> bool {
         let names = self.files.list(Path::new(MEMBER)).unwrap_or_default();
-        names.iter().any(|name| name.starts_with(OUTGOING) || consensus::is_incoming_snapshot(name))
+        names.iter().any(|name| name.starts_with(OUTGOING_PREFIX) || consensus::is_incoming_snapshot(name))
     }
 
     /// Returns when the current WAL write completes. Starts one if the WAL has queued writes.
@@ -273,7 +273,7 @@ impl Disk {
     pub fn outgoing_snapshot(&self) -> Option<PathBuf> {
         let folder = Path::new(MEMBER);
         let names = self.files.list(folder).unwrap_or_default();
-        names.into_iter().find(|name| name.starts_with(OUTGOING)).map(|name| folder.join(name))
+        names.into_iter().find(|name| name.starts_with(OUTGOING_PREFIX)).map(|name| folder.join(name))
     }
 
     /// Flips a bit in an SST file of an outgoing snapshot. The store may share the file through a hard link. Returns

@@ -86,9 +86,9 @@ impl Member {
         let first = if founders.is_empty() { Vec::new() } else { vec![first_entry(founders)?] };
         let disk = Disk::new(random.split(), metadata, &first).map_err(|error| error.to_string())?;
         let folder = disk.folder().map_err(|error| error.to_string())?;
-        folder.mark_begun(Identity { cluster_id: CLUSTER, member_id: id }).map_err(|error| error.to_string())?;
+        folder.mark_initialized(Identity { cluster_id: CLUSTER, member_id: id }).map_err(|error| error.to_string())?;
         if founders.is_empty() {
-            folder.note_peers(others);
+            folder.record_peers(others);
         }
         Ok(Self::with_disk(id, id, disk, flags, random))
     }

@@ -11,9 +11,9 @@ use futures::FutureExt;
 use quorate_api::{admin, client, listener, peer};
 use quorate_consensus::{self as consensus, Remedy};
 use quorate_jobs::{self as jobs, Lessor};
-use quorate_member::data_folder::DataFolder;
-use quorate_member::full_disk::{Look, DiskFullGate};
-use quorate_member::last_words;
+use quorate_member::data_dir::DataDir;
+use quorate_member::full_disk::{DiskStatus, DiskFullGate};
+use quorate_member::termination_log;
 use quorate_server::node;
 use quorate_server::recovery::{self, OpenedMember, Recovery, StartOutcome, Supervisor};
 use quorate_store::Store;
@@ -84,14 +84,14 @@ impl From<recovery::Error> for Ended {
 }
 
 fn failed(error: impl std::error::Error + 'static) -> Ended {
-    Ended::Failed(last_words::chain(&error))
+    Ended::Failed(termination_log::chain(&error))
 }
 
 /// Runs a member.
 pub async fn run(host: Host, progress: Rc<RefCell<Progress>>) -> Ended {
     let dial = Dialer::default().with_network(Arc::new(host.interface.clone()));
     let ran = async {
-        let folder = DataFolder::on(host.databases.disk(), Path::new(ROOT)).map_err(failed)?;
+        let folder = DataDir::open_on(host.databases.disk(), Path::new(ROOT)).map_err(failed)?;
         let recovery = Recovery { config: &host.config, data_dir: &folder, dial: &dial, host: &host };
         match recovery.start().await? {
             StartOutcome::Member(opened) => run_opened(&recovery, *opened, &progress).await,
@@ -120,7 +120,7 @@ async fn run_opened(
     let (disk, patience) = (host.databases.disk(), DiskFullGate::default());
     let look = move || {
         let has_some = disk.has_free_space(Path::new(MEMBER), 0);
-        Ok(Look { is_full: hardware::current().is_disk_full, has_some, pause: CHECK_INTERVAL })
+        Ok(DiskStatus { is_full: hardware::current().is_disk_full, can_reopen_store: has_some, next_check: CHECK_INTERVAL })
     };
     let jobs = tokio::spawn(node::run_jobs(config, &member, folder, dial, look, &patience));
     let (Parts { raft: publishing, store, .. }, name, own) = (parts.clone(), config.name.clone(), host.interface.own);

@@ -17,7 +17,7 @@ use quorate_consensus as consensus;
 use quorate_format::bbolt;
 use quorate_format::go_size::format_size;
 use quorate_machine::background::{self, YieldTimer};
-use quorate_member::data_folder::OUTGOING;
+use quorate_member::data_dir::OUTGOING_PREFIX;
 use quorate_member::full_disk;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::{self as store, Bucket, Exported, MemberRows};
@@ -105,7 +105,7 @@ fn export(member: &Member) -> Result<File, ExportError> {
     space.consume(usize::try_from(member.store().size().in_use).unwrap_or_default())?;
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
-    let path = member.snapshot_dir().join(format!("{OUTGOING}{}-{number}.db", std::process::id()));
+    let path = member.snapshot_dir().join(format!("{OUTGOING_PREFIX}{}-{number}.db", std::process::id()));
     let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
     std::fs::remove_file(&path)?;
     let mut database = bbolt::RowWriter::create(file)?;

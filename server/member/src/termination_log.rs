@@ -13,7 +13,7 @@ pub const TERMINATION_LOG: &str = "/dev/termination-log";
 const BYTES_MAX: usize = 4096;
 
 /// Writes `message` with URL passwords redacted. Does nothing unless the file already exists.
-pub fn leave(path: &Path, message: &str) -> io::Result<()> {
+pub fn write(path: &Path, message: &str) -> io::Result<()> {
     let message = secret::urls(message);
     let end = (0..=message.len().min(BYTES_MAX)).rev().find(|end| message.is_char_boundary(*end)).unwrap_or_default();
     match File::options().write(true).truncate(true).open(path) {
@@ -29,14 +29,14 @@ mod tests {
 
     #[test]
     fn message_overwrites_file_and_is_truncated_at_char_boundary() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("termination-log");
-        leave(&path, "nobody asked").unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("termination-log");
+        write(&path, "nobody asked").unwrap();
         assert!(!path.exists());
         std::fs::write(&path, "x".repeat(10_000)).unwrap();
-        leave(&path, &"ä".repeat(4000)).unwrap();
+        write(&path, &"ä".repeat(4000)).unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "ä".repeat(2048));
-        leave(&path, "http://me:hunter2@a.test is away").unwrap();
+        write(&path, "http://me:hunter2@a.test is away").unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "http://***@a.test is away");
     }
 }

@@ -14,32 +14,32 @@ use serde::{Deserialize, Serialize};
 use crate::identity::Identity;
 
 /// Name prefix of outgoing snapshots and other temporary store checkpoints. Leftovers are deleted at startup.
-pub const OUTGOING: &str = "outgoing-";
+pub const OUTGOING_PREFIX: &str = "outgoing-";
 /// Name prefix of the directories that hold a replaced member's old data.
-pub const FORMER: &str = "former-";
+pub const FORMER_PREFIX: &str = "former-";
 const ETCD_DATABASE: &str = "snap/db";
-const STORE: &str = "store";
+const STORE_DIR: &str = "store";
 /// Marks a member that was removed from the cluster.
-const REMOVED: &str = "removed";
+const REMOVED_FILE: &str = "removed";
 /// Marks a member that has created its WAL. Contains the cluster ID and the member ID.
-const BEGUN: &str = "begun";
+const IDENTITY_FILE: &str = "begun";
 /// Lists the other members' peer URLs, one per line.
-const PEERS: &str = "peers";
+const PEERS_FILE: &str = "peers";
 /// File that contains a [`Loss`] as JSON.
-const LOST: &str = "lost";
+const LOSS_FILE: &str = "lost";
 /// Contains this member's ID and the ID of its replacement.
-const SUCCESSOR: &str = "successor";
+const SUCCESSOR_FILE: &str = "successor";
 /// Marks an import of etcd's database as in progress.
-const IMPORTING: &str = "importing";
+const IMPORT_FILE: &str = "importing";
 /// Marks that `--force-new-cluster` has taken effect, and has been set on every start since.
-const FORCED: &str = "forced";
+const FORCED_FILE: &str = "forced";
 /// Marks that `--force-new-cluster` has taken effect at some point. Never deleted.
-const EVER_FORCED: &str = "ever-forced";
+const EVER_FORCED_FILE: &str = "ever-forced";
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot write {}", path.display())]
-    Mark { path: PathBuf, source: io::Error },
+    Write { path: PathBuf, source: io::Error },
     #[error("cannot read {}", path.display())]
     Read { path: PathBuf, source: io::Error },
     #[error("cannot create the data directory {}", path.display())]
@@ -59,7 +59,7 @@ pub enum Error {
     #[error("cannot use the data directory {}", path.display())]
     Format { path: PathBuf, source: FormatError },
     #[error("cannot clean up the data directory {}", path.display())]
-    Tidy { path: PathBuf, source: io::Error },
+    CleanUp { path: PathBuf, source: io::Error },
 }
 
 /// A persisted record of data loss, which requires the member to be replaced.
@@ -86,18 +86,18 @@ pub struct Loss {
 }
 
 /// Permissions of all users except the owner.
-const OF_OTHERS: u32 = 0o077;
+const NON_OWNER_MODE_BITS: u32 = 0o077;
 
 /// The data directory of a member. It's locked until all clones are dropped.
 #[derive(Clone)]
-pub struct DataFolder {
+pub struct DataDir {
     disk: Arc<dyn Disk>,
     root: PathBuf,
     member: PathBuf,
     _lock: Option<Arc<File>>,
 }
 
-impl DataFolder {
+impl DataDir {
     /// Opens `<data_dir>/member`, or creates it so that only its owner can read it. Refuses the directory of a proxy, of an unfinished restore
     /// or of a newer format.
     pub fn open(data_dir: &Path) -> Result<Self, Error> {
@@ -111,31 +111,31 @@ impl DataFolder {
             return Err(Error::Restoring(restoring));
         }
         create(&member)?;
-        if fs::metadata(data_dir).is_ok_and(|folder| folder.mode() & OF_OTHERS != 0) {
+        if fs::metadata(data_dir).is_ok_and(|opened| opened.mode() & NON_OWNER_MODE_BITS != 0) {
             tracing::warn!(
                 path = %data_dir.display(),
                 "check file permission: the data directory is accessible to users other than its owner"
             );
         }
-        let folder = Self::on(Arc::new(RealDisk::default()), data_dir)?;
+        let opened = Self::open_on(Arc::new(RealDisk::default()), data_dir)?;
         let lock = lock(&member)?.ok_or_else(|| Error::InUse(data_dir.to_owned()))?;
         // Only etcd uses this directory, but tools that inspect a data directory expect it.
         create(&member.join("snap"))?;
-        Ok(Self { _lock: Some(Arc::new(lock)), ..folder })
+        Ok(Self { _lock: Some(Arc::new(lock)), ..opened })
     }
 
     /// Opens the data directory on any disk, without a lock. Refuses a newer format, and changes nothing.
-    pub fn on(disk: Arc<dyn Disk>, data_dir: &Path) -> Result<Self, Error> {
-        let folder = Self { disk, root: data_dir.to_owned(), member: data_dir.join(MEMBER), _lock: None };
-        let format = folder.read(FORMAT).map_err(|error| match error {
+    pub fn open_on(disk: Arc<dyn Disk>, data_dir: &Path) -> Result<Self, Error> {
+        let opened = Self { disk, root: data_dir.to_owned(), member: data_dir.join(MEMBER), _lock: None };
+        let format = opened.read(FORMAT).map_err(|error| match error {
             Error::Read { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
-                Error::NotWritable { path: folder.member.clone(), source }
+                Error::NotWritable { path: opened.member.clone(), source }
             }
             error => error,
         })?;
         let checked = format.map_or(Ok(()), |content| check_format(&content));
         checked.map_err(|source| Error::Format { path: data_dir.to_owned(), source })?;
-        Ok(folder)
+        Ok(opened)
     }
 
     pub fn disk(&self) -> &dyn Disk {
@@ -153,7 +153,7 @@ impl DataFolder {
     }
 
     pub fn store(&self) -> PathBuf {
-        self.member.join(STORE)
+        self.member.join(STORE_DIR)
     }
 
     /// Returns the path of the reserve (ballast) file, which is released when the disk fills up.
@@ -162,8 +162,8 @@ impl DataFolder {
     }
 
     /// Returns the path for a temporary copy of the store. If a crash leaves the copy there, the next start deletes it.
-    pub fn copy_of_store(&self) -> PathBuf {
-        self.member.join(format!("{OUTGOING}checked"))
+    pub fn temp_checkpoint_path(&self) -> PathBuf {
+        self.member.join(format!("{OUTGOING_PREFIX}checked"))
     }
 
     /// Returns the path of etcd's own database file. It exists only if etcd or `etcdutl` created the directory.
@@ -172,7 +172,7 @@ impl DataFolder {
     }
 
     pub fn has_store(&self) -> bool {
-        self.has(STORE)
+        self.has(STORE_DIR)
     }
 
     /// Deletes the store's files, but keeps its directory, which may be a mount point.
@@ -182,101 +182,101 @@ impl DataFolder {
             names.iter().try_for_each(|name| remove(self.disk(), &path.join(name)))?;
             if names.is_empty() { Ok(()) } else { self.disk.sync_dir(&path) }
         });
-        cleared.map_err(|source| Error::Tidy { path, source })
+        cleared.map_err(|source| Error::CleanUp { path, source })
     }
 
-    /// Deletes outgoing snapshots left by the previous process, and calls `tidy_incoming` to clean up incoming ones.
-    pub fn tidy(&self, tidy_incoming: impl FnOnce(&dyn Disk, &Path) -> io::Result<()>) -> Result<(), Error> {
-        let tidied = self.disk.list(&self.member).and_then(|names| {
-            let mut outgoing = names.iter().filter(|name| name.starts_with(OUTGOING));
+    /// Deletes outgoing snapshots left by the previous process, and calls `clean_up_incoming` to clean up incoming ones.
+    pub fn clean_up(&self, clean_up_incoming: impl FnOnce(&dyn Disk, &Path) -> io::Result<()>) -> Result<(), Error> {
+        let cleaned = self.disk.list(&self.member).and_then(|names| {
+            let mut outgoing = names.iter().filter(|name| name.starts_with(OUTGOING_PREFIX));
             outgoing.try_for_each(|name| remove(self.disk(), &self.member.join(name)))?;
-            tidy_incoming(self.disk(), &self.member)
+            clean_up_incoming(self.disk(), &self.member)
         });
-        tidied.map_err(|source| Error::Tidy { path: self.member.clone(), source })
+        cleaned.map_err(|source| Error::CleanUp { path: self.member.clone(), source })
     }
 
-    /// Checks that the member directory, the store directory and the WAL directory `log` are writable.
-    pub fn check_writable(&self, log: &Path) -> Result<(), Error> {
-        for dir in [&self.member, &self.store(), log] {
+    /// Checks that the member directory, the store directory and the WAL directory `wal_dir` are writable.
+    pub fn check_writable(&self, wal_dir: &Path) -> Result<(), Error> {
+        for dir in [&self.member, &self.store(), wal_dir] {
             // For a missing directory, test the ancestor in which it would be created.
             let dir = dir.ancestors().find(|dir| self.disk.exists(dir)).unwrap_or(&self.member);
             let probe = dir.join("probe.tmp");
             let written = self.disk.write(&probe, b"probe").and_then(|file| file.sync_all());
             let removed = self.disk.remove_file(&probe);
-            written.and(removed).map_err(|source| Error::Mark { path: probe, source })?;
+            written.and(removed).map_err(|source| Error::Write { path: probe, source })?;
         }
         Ok(())
     }
 
     /// Records the member's identity once it has a WAL. If the WAL is lost later, the member must not bootstrap as new.
-    pub fn mark_begun(&self, Identity { cluster_id, member_id }: Identity) -> Result<(), Error> {
+    pub fn mark_initialized(&self, Identity { cluster_id, member_id }: Identity) -> Result<(), Error> {
         // Best effort: a missing format file means version 1, and a member must be able to start on a full disk.
         if !self.has(FORMAT)
             && let Err(error) = self.write(FORMAT, format!("{FORMAT_VERSION}\n").as_bytes())
         {
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot record the format version");
         }
-        self.write(BEGUN, format!("{cluster_id:x} {member_id:x}\n").as_bytes())
+        self.write(IDENTITY_FILE, format!("{cluster_id:x} {member_id:x}\n").as_bytes())
     }
 
-    pub fn has_begun(&self) -> bool {
-        self.has(BEGUN)
+    pub fn is_initialized(&self) -> bool {
+        self.has(IDENTITY_FILE)
     }
 
     /// Returns the recorded identity. Returns `None` if the member has never started, or only with a release that didn't record it.
     pub fn identity(&self) -> Result<Option<Identity>, Error> {
-        Ok(self.ids(BEGUN)?.map(|(cluster_id, member_id)| Identity { cluster_id, member_id }))
+        Ok(self.ids(IDENTITY_FILE)?.map(|(cluster_id, member_id)| Identity { cluster_id, member_id }))
     }
 
     /// Records that the member was removed. The cluster may not report this again, and the data must never be used again.
     pub fn mark_removed(&self) -> Result<(), Error> {
-        self.write(REMOVED, b"")
+        self.write(REMOVED_FILE, b"")
     }
 
     pub fn is_removed(&self) -> bool {
-        self.has(REMOVED)
+        self.has(REMOVED_FILE)
     }
 
     /// Returns the ID chosen for the replacement of `former_id`. If there is one, the request may already have been
     /// sent.
     pub fn successor(&self, former_id: u64) -> Result<Option<u64>, Error> {
-        Ok(self.ids(SUCCESSOR)?.filter(|(former, _)| *former == former_id).map(|(_, id)| id))
+        Ok(self.ids(SUCCESSOR_FILE)?.filter(|(former, _)| *former == former_id).map(|(_, id)| id))
     }
 
     /// Records the replacement's ID. Call it before sending the request: if the process exits before the response, the
     /// next start would otherwise learn only that the member was removed.
-    pub fn note_successor(&self, former_id: u64, id: u64) -> Result<(), Error> {
-        self.write(SUCCESSOR, format!("{former_id:x} {id:x}\n").as_bytes())
+    pub fn record_successor(&self, former_id: u64, id: u64) -> Result<(), Error> {
+        self.write(SUCCESSOR_FILE, format!("{former_id:x} {id:x}\n").as_bytes())
     }
 
     /// Records `proposed` as the ID of the new member, unless an ID is recorded already. Returns the recorded one.
     pub fn choose_successor(&self, former_id: u64, proposed: u64) -> Result<u64, Error> {
         let id = self.successor(former_id)?.unwrap_or(proposed);
-        self.note_successor(former_id, id).map(|()| id)
+        self.record_successor(former_id, id).map(|()| id)
     }
 
     /// Records data loss: the member must not continue with its WAL and store.
-    pub fn note_loss(&self, loss: &Loss) -> Result<(), Error> {
-        let note = serde_json::to_vec_pretty(loss);
-        self.write(LOST, &note.map_err(|error| Error::Mark { path: self.member.join(LOST), source: error.into() })?)
+    pub fn record_loss(&self, loss: &Loss) -> Result<(), Error> {
+        let content = serde_json::to_vec_pretty(loss);
+        self.write(LOSS_FILE, &content.map_err(|error| Error::Write { path: self.member.join(LOSS_FILE), source: error.into() })?)
     }
 
     pub fn loss(&self) -> Result<Option<Loss>, Error> {
-        let loss = self.read(LOST)?.map(|note| serde_json::from_slice(&note)).transpose();
-        loss.map_err(|error| Error::Read { path: self.member.join(LOST), source: error.into() })
+        let loss = self.read(LOSS_FILE)?.map(|content| serde_json::from_slice(&content)).transpose();
+        loss.map_err(|error| Error::Read { path: self.member.join(LOSS_FILE), source: error.into() })
     }
 
-    pub fn forget_loss(&self) -> Result<(), Error> {
-        self.forget(LOST)
+    pub fn clear_loss(&self) -> Result<(), Error> {
+        self.remove_marker(LOSS_FILE)
     }
 
     /// Records the peer URLs of the other members. Only logs a failure, because a member must also run on a full disk.
-    pub fn note_peers(&self, peer_urls: &[String]) {
+    pub fn record_peers(&self, peer_urls: &[String]) {
         if self.peers().is_some_and(|recorded| recorded == peer_urls) {
             return;
         }
         let text: String = peer_urls.iter().map(|url| format!("{url}\n")).collect();
-        if let Err(error) = self.write(PEERS, text.as_bytes()) {
+        if let Err(error) = self.write(PEERS_FILE, text.as_bytes()) {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
                 "cannot record the addresses of the other members"
@@ -286,45 +286,45 @@ impl DataFolder {
 
     /// Returns the other members' recorded peer URLs, or `None` if the file is missing or unreadable.
     pub fn peers(&self) -> Option<Vec<String>> {
-        Some(self.read_text(PEERS).ok()??.lines().map(str::to_owned).collect())
+        Some(self.read_string(PEERS_FILE).ok()??.lines().map(str::to_owned).collect())
     }
 
     /// Records that `--force-new-cluster` has taken effect. Clears the old cluster's markers (data loss, removal,
     /// peers), so that the next start doesn't act on them.
     pub fn mark_forced(&self) -> Result<(), Error> {
-        self.write(EVER_FORCED, b"")?;
-        for name in [LOST, REMOVED, SUCCESSOR] {
-            self.forget(name)?;
+        self.write(EVER_FORCED_FILE, b"")?;
+        for name in [LOSS_FILE, REMOVED_FILE, SUCCESSOR_FILE] {
+            self.remove_marker(name)?;
         }
-        self.note_peers(&[]);
-        self.write(FORCED, b"")
+        self.record_peers(&[]);
+        self.write(FORCED_FILE, b"")
     }
 
     /// Returns whether `--force-new-cluster` has taken effect, and has been set on every start since.
     pub fn was_forced(&self) -> bool {
-        self.has(FORCED)
+        self.has(FORCED_FILE)
     }
 
     pub fn was_ever_forced(&self) -> bool {
-        self.has(EVER_FORCED)
+        self.has(EVER_FORCED_FILE)
     }
 
-    pub fn forget_forced(&self) -> Result<(), Error> {
-        if self.was_forced() { self.forget(FORCED) } else { Ok(()) }
+    pub fn clear_forced(&self) -> Result<(), Error> {
+        if self.was_forced() { self.remove_marker(FORCED_FILE) } else { Ok(()) }
     }
 
     /// Records the state needed to resume an interrupted import of etcd's data.
-    pub fn note_import(&self, note: &str) -> Result<(), Error> {
-        self.write(IMPORTING, note.as_bytes())
+    pub fn write_import_marker(&self, content: &str) -> Result<(), Error> {
+        self.write(IMPORT_FILE, content.as_bytes())
     }
 
     /// Returns the record of an unfinished import, if there is one.
-    pub fn import_note(&self) -> Option<String> {
-        self.read_text(IMPORTING).ok()?
+    pub fn import_marker(&self) -> Option<String> {
+        self.read_string(IMPORT_FILE).ok()?
     }
 
-    pub fn forget_import(&self) -> Result<(), Error> {
-        self.forget(IMPORTING)
+    pub fn clear_import_marker(&self) -> Result<(), Error> {
+        self.remove_marker(IMPORT_FILE)
     }
 
     fn has(&self, name: &str) -> bool {
@@ -340,53 +340,53 @@ impl DataFolder {
         }
     }
 
-    fn read_text(&self, name: &str) -> Result<Option<String>, Error> {
+    fn read_string(&self, name: &str) -> Result<Option<String>, Error> {
         Ok(self.read(name)?.map(|content| String::from_utf8_lossy(&content).into_owned()))
     }
 
     /// Reads a file that contains two IDs.
     fn ids(&self, name: &str) -> Result<Option<(u64, u64)>, Error> {
         let id = |text| u64::from_str_radix(text, 16).ok();
-        let note = self.read_text(name)?.unwrap_or_default();
-        Ok(note.trim_end().split_once(' ').and_then(|(first, second)| id(first).zip(id(second))))
+        let content = self.read_string(name)?.unwrap_or_default();
+        Ok(content.trim_end().split_once(' ').and_then(|(first, second)| id(first).zip(id(second))))
     }
 
     /// Replaces a marker file atomically and durably.
     fn write(&self, name: &str, content: &[u8]) -> Result<(), Error> {
-        let (path, beside) = (self.member.join(name), self.member.join(format!("{name}.tmp")));
+        let (path, temp_path) = (self.member.join(name), self.member.join(format!("{name}.tmp")));
         let written = match self.disk.read(&path) {
             // Skip the rewrite, which fails on a full disk. Still fsync: the previous writer may have been killed
             // before it did.
             Ok(found) if found == content => self.disk.open(&path).and_then(|file| file.sync_all()),
             _ => self
                 .disk
-                .write(&beside, content)
+                .write(&temp_path, content)
                 .and_then(|file| file.sync_all())
-                .and_then(|()| self.disk.rename(&beside, &path)),
+                .and_then(|()| self.disk.rename(&temp_path, &path)),
         };
-        written.and_then(|()| self.disk.sync_dir(&self.member)).map_err(|source| Error::Mark { path, source })
+        written.and_then(|()| self.disk.sync_dir(&self.member)).map_err(|source| Error::Write { path, source })
     }
 
     /// Deletes a marker file durably, if it exists.
-    fn forget(&self, name: &str) -> Result<(), Error> {
+    fn remove_marker(&self, name: &str) -> Result<(), Error> {
         let path = self.member.join(name);
         let removed = match self.disk.remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => self.disk.sync_dir(&self.member),
         };
-        removed.map_err(|source| Error::Mark { path, source })
+        removed.map_err(|source| Error::Write { path, source })
     }
 }
 
-/// Returns etcd's database in a data directory that has no store yet. Unlike [`DataFolder::open`], it creates and locks nothing.
+/// Returns etcd's database in a data directory that has no store yet. Unlike [`DataDir::open`], it creates and locks nothing.
 pub fn database_to_import(data_dir: &Path) -> Option<PathBuf> {
     let member = data_dir.join(MEMBER);
-    Some(member.join(ETCD_DATABASE)).filter(|database| database.exists() && !member.join(STORE).exists())
+    Some(member.join(ETCD_DATABASE)).filter(|database| database.exists() && !member.join(STORE_DIR).exists())
 }
 
 /// Deletes the old data of replaced members in the data directory `root`. Returns whether there was any.
 pub fn remove_former(disk: &dyn Disk, root: &Path) -> io::Result<bool> {
-    let former: Vec<String> = disk.list(root)?.into_iter().filter(|name| name.starts_with(FORMER)).collect();
+    let former: Vec<String> = disk.list(root)?.into_iter().filter(|name| name.starts_with(FORMER_PREFIX)).collect();
     former.iter().try_for_each(|name| disk.remove_dir_all(&root.join(name)))?;
     Ok(!former.is_empty())
 }
@@ -421,7 +421,7 @@ fn lock(member: &Path) -> Result<Option<File>, Error> {
 fn create(path: &Path) -> Result<(), Error> {
     use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
     let failed = |source| Error::Create { path: path.to_owned(), source };
-    let missing = path.ancestors().take_while(|folder| !folder.as_os_str().is_empty() && !folder.exists()).count();
+    let missing = path.ancestors().take_while(|ancestor| !ancestor.as_os_str().is_empty() && !ancestor.exists()).count();
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed)?;
     // Fsync the parent even if `path` existed: its creator may have been killed before the fsync.
     for parent in path.ancestors().skip(1).take(missing.max(1)) {
@@ -443,18 +443,18 @@ mod tests {
     #[test]
     fn data_dir_is_locked_until_dropped() {
         let dir = tempfile::tempdir().unwrap();
-        let held = DataFolder::open(dir.path()).unwrap();
-        assert!(matches!(DataFolder::open(dir.path()), Err(Error::InUse(_))));
+        let held = DataDir::open(dir.path()).unwrap();
+        assert!(matches!(DataDir::open(dir.path()), Err(Error::InUse(_))));
         drop(held);
-        assert!(DataFolder::open(dir.path()).is_ok());
+        assert!(DataDir::open(dir.path()).is_ok());
     }
 
     #[test]
     fn data_dir_may_be_volume_root_with_lost_and_found() {
         let volume = tempfile::tempdir().unwrap();
         fs::create_dir(volume.path().join("lost+found")).unwrap();
-        drop(DataFolder::open(volume.path()).unwrap());
-        assert!(DataFolder::open(volume.path()).is_ok() && volume.path().join("lost+found").exists());
+        drop(DataDir::open(volume.path()).unwrap());
+        assert!(DataDir::open(volume.path()).is_ok() && volume.path().join("lost+found").exists());
     }
 
     #[test]
@@ -462,10 +462,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let restoring = dir.path().join(RESTORING);
         fs::create_dir(&restoring).unwrap();
-        assert!(matches!(DataFolder::open(dir.path()), Err(Error::Restoring(_))));
+        assert!(matches!(DataDir::open(dir.path()), Err(Error::Restoring(_))));
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
         fs::rename(restoring, dir.path().join(MEMBER)).unwrap();
-        assert!(DataFolder::open(dir.path()).is_ok());
+        assert!(DataDir::open(dir.path()).is_ok());
     }
 
     #[test]
@@ -474,9 +474,9 @@ mod tests {
         let proxy = dir.path().join("proxy");
         fs::create_dir(&proxy).unwrap();
         fs::write(proxy.join("cluster.new"), "{").unwrap();
-        assert!(DataFolder::open(dir.path()).is_ok());
+        assert!(DataDir::open(dir.path()).is_ok());
         fs::write(proxy.join("cluster"), "{}").unwrap();
-        assert!(matches!(DataFolder::open(dir.path()), Err(Error::Proxy(_))));
+        assert!(matches!(DataDir::open(dir.path()), Err(Error::Proxy(_))));
     }
 
     /// `/proc/self` can't be fsynced, like the parent of a volume mounted into a read-only image.
@@ -488,20 +488,20 @@ mod tests {
     #[test]
     fn force_new_cluster_clears_removed_marker() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = DataFolder::open(dir.path()).unwrap();
-        folder.mark_removed().unwrap();
-        assert!(folder.is_removed());
-        folder.mark_forced().unwrap();
-        folder.forget_forced().unwrap();
-        assert!(!folder.is_removed());
+        let opened = DataDir::open(dir.path()).unwrap();
+        opened.mark_removed().unwrap();
+        assert!(opened.is_removed());
+        opened.mark_forced().unwrap();
+        opened.clear_forced().unwrap();
+        assert!(!opened.is_removed());
     }
 
     #[test]
     fn replacement_member_id_survives_restart() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = || DataFolder::open(dir.path()).unwrap();
+        let opened = || DataDir::open(dir.path()).unwrap();
         let (successor, choose) =
-            (|id| folder().successor(id).unwrap(), |id| folder().choose_successor(7, id).unwrap());
+            (|id| opened().successor(id).unwrap(), |id| opened().choose_successor(7, id).unwrap());
         assert_eq!((successor(7), choose(8), successor(7), choose(9)), (None, 8, Some(8), 8));
         // The record applies only to the old ID, since the new member may need a replacement of its own.
         assert_eq!(successor(8), None);
@@ -513,20 +513,20 @@ mod tests {
         let member = dir.path().join(MEMBER);
         fs::create_dir(&member).unwrap();
         fs::write(member.join(FORMAT), "2\n").unwrap();
-        assert!(matches!(DataFolder::open(dir.path()), Err(Error::Format { source: FormatError::Newer(2), .. })));
+        assert!(matches!(DataDir::open(dir.path()), Err(Error::Format { source: FormatError::Newer(2), .. })));
         assert_eq!(fs::read_dir(&member).unwrap().count(), 1);
         fs::remove_file(member.join(FORMAT)).unwrap();
-        DataFolder::open(dir.path()).unwrap().mark_begun(Identity { cluster_id: 1, member_id: 1 }).unwrap();
+        DataDir::open(dir.path()).unwrap().mark_initialized(Identity { cluster_id: 1, member_id: 1 }).unwrap();
         assert_eq!(fs::read_to_string(member.join(FORMAT)).unwrap(), "1\n");
     }
 
     #[test]
     fn leftover_outgoing_snapshots_are_deleted_at_startup() {
         let dir = tempfile::tempdir().unwrap();
-        let [folder, file] = ["member/outgoing-1-2", "member/outgoing-1-3.db"].map(|name| dir.path().join(name));
-        fs::create_dir_all(&folder).unwrap();
+        let [opened, file] = ["member/outgoing-1-2", "member/outgoing-1-3.db"].map(|name| dir.path().join(name));
+        fs::create_dir_all(&opened).unwrap();
         fs::write(&file, "").unwrap();
-        DataFolder::open(dir.path()).unwrap().tidy(|_, _| Ok(())).unwrap();
-        assert!(!folder.exists() && !file.exists());
+        DataDir::open(dir.path()).unwrap().clean_up(|_, _| Ok(())).unwrap();
+        assert!(!opened.exists() && !file.exists());
     }
 }
