@@ -16,7 +16,7 @@ pub enum GatewayCommand {
 #[derive(Debug, Args)]
 pub struct Gateway {
     /// Address to listen on
-    #[arg(long, default_value = "127.0.0.1:23790", value_parser = listening, value_name = "HOST:PORT")]
+    #[arg(long, default_value = "127.0.0.1:23790", value_parser = parse_listen_addr, value_name = "HOST:PORT")]
     pub listen_addr: String,
     /// Comma-separated client endpoints of the members
     #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:2379", value_name = "LIST")]
@@ -34,7 +34,7 @@ pub struct Gateway {
     #[arg(long, value_name = "FILE")]
     pub trusted_ca_file: Option<PathBuf>,
     /// Delay before retrying a member after a failed connection
-    #[arg(long, default_value = "1m0s", value_name = "DURATION", value_parser = duration)]
+    #[arg(long, default_value = "1m0s", value_name = "DURATION", value_parser = parse_duration)]
     pub retry_delay: Duration,
 }
 
@@ -65,7 +65,7 @@ pub struct GrpcProxy {
     #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:2379", value_name = "LIST")]
     pub endpoints: Vec<String>,
     /// Interval for updating the endpoints from the cluster's member list; 0 means never
-    #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = duration)]
+    #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = parse_duration)]
     pub endpoints_auto_sync_interval: Duration,
     /// Address that this proxy advertises in member lists; if empty, clients see the cluster's members
     #[arg(long, default_value = "127.0.0.1:23790", value_name = "HOST:PORT")]
@@ -92,10 +92,10 @@ pub struct GrpcProxy {
     #[arg(long, default_value_t = i32::MAX as usize, value_name = "BYTES")]
     pub max_recv_bytes: usize,
     /// Idle time before a keepalive ping to a member; 0 disables pings
-    #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = duration)]
+    #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = parse_duration)]
     pub dial_keepalive_time: Duration,
     /// Timeout for a keepalive ping to a member
-    #[arg(long, default_value = "20s", value_name = "DURATION", value_parser = duration)]
+    #[arg(long, default_value = "20s", value_name = "DURATION", value_parser = parse_duration)]
     pub dial_keepalive_timeout: Duration,
     /// Send keepalive pings to members even without active RPCs
     #[arg(long)]
@@ -158,21 +158,21 @@ pub struct GrpcProxy {
     #[arg(long, default_value_t = u32::MAX, value_name = "COUNT")]
     pub max_concurrent_streams: u32,
     /// Has no effect; clients may ping as often as they like
-    #[arg(long, default_value = "5s", value_name = "DURATION", value_parser = duration)]
+    #[arg(long, default_value = "5s", value_name = "DURATION", value_parser = parse_duration)]
     pub grpc_keepalive_min_time: Duration,
     /// Idle time before a keepalive ping to a client; 0 disables pings
-    #[arg(long, default_value = "2h0m0s", value_name = "DURATION", value_parser = duration)]
+    #[arg(long, default_value = "2h0m0s", value_name = "DURATION", value_parser = parse_duration)]
     pub grpc_keepalive_interval: Duration,
     /// Timeout for a keepalive ping to a client
-    #[arg(long, default_value = "20s", value_name = "DURATION", value_parser = duration)]
+    #[arg(long, default_value = "20s", value_name = "DURATION", value_parser = parse_duration)]
     pub grpc_keepalive_timeout: Duration,
 }
 
 /// Parses a listen address. As in Go, `:PORT` means all interfaces.
-fn listening(text: &str) -> Result<String, Infallible> {
+fn parse_listen_addr(text: &str) -> Result<String, Infallible> {
     Ok(if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() })
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> Result<Duration, String> {
     value::duration(text).ok_or_else(|| "use a duration such as 1m or 500ms".to_owned())
 }

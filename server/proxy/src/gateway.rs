@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::command::Gateway;
 
 /// Timeout for connecting to a member. It deactivates the endpoint, like a refused connection.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// File descriptors reserved for other uses. Each forwarded connection needs two of the rest.
 const RESERVED_FILES: u64 = 50;
 
@@ -36,7 +36,7 @@ pub enum Error {
     #[error("no usable member was discovered: {0}")]
     NoMember(String),
     #[error("--trusted-ca-file can't be used")]
-    Authorities(#[from] quorate_tls::Error),
+    TrustedCa(#[from] quorate_tls::Error),
 }
 
 #[derive(Debug)]
@@ -46,7 +46,7 @@ struct Remote {
     priority: u16,
     weight: u16,
     /// Time of the last connection attempt, if it failed.
-    refused: Mutex<Option<Instant>>,
+    failed_at: Mutex<Option<Instant>>,
 }
 
 /// Serves until the process exits.
@@ -54,20 +54,20 @@ pub async fn run(arguments: Gateway) -> Result<(), Error> {
     let remotes = remotes(&arguments).await?;
     let failed = |source| Error::Listen { address: arguments.listen_addr.clone(), source };
     let socket = bind(&arguments.listen_addr).await.map_err(failed)?;
-    let own = socket.local_addr().map_err(failed)?;
+    let local_addr = socket.local_addr().map_err(failed)?;
     for remote in &remotes {
         // An address that can't be resolved at the start may become resolvable later.
         let addresses = tokio::net::lookup_host(&remote.address).await.into_iter().flatten();
-        if addresses.into_iter().any(|address| is_same(address, own)) {
+        if addresses.into_iter().any(|address| is_own_address(address, local_addr)) {
             return Err(Error::Loop(remote.address.clone()));
         }
     }
     let endpoints: Vec<&str> = remotes.iter().map(|remote| remote.address.as_str()).collect();
-    tracing::info!(?endpoints, address = %own, "ready to proxy client requests");
+    tracing::info!(?endpoints, address = %local_addr, "ready to proxy client requests");
     quorate_member::notify::ready();
-    let gateway = Arc::new(Members { remotes, retry_delay: arguments.retry_delay, turn: AtomicUsize::new(0) });
-    let places = Arc::new(Semaphore::new(connections()));
-    while let Ok(place) = places.clone().acquire_owned().await {
+    let gateway = Arc::new(Balancer { remotes, retry_delay: arguments.retry_delay, round_robin: AtomicUsize::new(0) });
+    let permits = Arc::new(Semaphore::new(max_connections()));
+    while let Ok(permit) = permits.clone().acquire_owned().await {
         let (client, remote) = match listen::accept(&socket).await {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -79,7 +79,7 @@ pub async fn run(arguments: Gateway) -> Result<(), Error> {
         let gateway = gateway.clone();
         tokio::spawn(async move {
             forward(client, remote, &gateway).await;
-            drop(place);
+            drop(permit);
         });
     }
     Ok(())
@@ -87,17 +87,17 @@ pub async fn run(arguments: Gateway) -> Result<(), Error> {
 
 /// Resolves `address`, and listens on the first result that can be bound.
 async fn bind(address: &str) -> io::Result<TcpListener> {
-    let mut refusal = io::Error::from(io::ErrorKind::NotFound);
+    let mut last_error = io::Error::from(io::ErrorKind::NotFound);
     for address in tokio::net::lookup_host(address).await? {
         match listen::bind(address, false) {
             Ok(socket) => return Ok(socket),
-            Err(error) => refusal = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(refusal)
+    Err(last_error)
 }
 
-async fn forward(mut client: TcpStream, from: SocketAddr, gateway: &Members) {
+async fn forward(mut client: TcpStream, from: SocketAddr, gateway: &Balancer) {
     let Some(mut member) = gateway.connect().await else {
         tracing::warn!(client = %from, "no member accepts connections");
         return;
@@ -110,20 +110,20 @@ async fn forward(mut client: TcpStream, from: SocketAddr, gateway: &Members) {
     }
 }
 
-struct Members {
+struct Balancer {
     remotes: Vec<Remote>,
     /// How long a member stays deactivated after a failed connection.
     retry_delay: Duration,
-    turn: AtomicUsize,
+    round_robin: AtomicUsize,
 }
 
-impl Members {
+impl Balancer {
     /// Connects to a member. Returns `None` if all attempts fail.
     async fn connect(&self) -> Option<Stream> {
-        let (begun, dial) = (Instant::now(), Dialer::default());
-        while let Some(remote) = self.pick(begun) {
-            let connected = tokio::time::timeout(CONNECT, open(&dial, &remote.address, false)).await;
-            *remote.refused.lock() = (!matches!(connected, Ok(Ok(_)))).then(Instant::now);
+        let (started, dial) = (Instant::now(), Dialer::default());
+        while let Some(remote) = self.pick(started) {
+            let connected = tokio::time::timeout(CONNECT_TIMEOUT, open(&dial, &remote.address, false)).await;
+            *remote.failed_at.lock() = (!matches!(connected, Ok(Ok(_)))).then(Instant::now);
             match connected {
                 Ok(Ok(stream)) => return Some(stream),
                 Ok(Err(error)) => tracing::warn!(address = remote.address, %error, "deactivated endpoint"),
@@ -138,27 +138,27 @@ impl Members {
 
     /// Picks an active member with the lowest priority value: at random by weight, or round-robin if all weights are 0.
     /// If none is active, picks the one that failed longest ago, because it may have restarted. Skips members that have
-    /// failed since `begun`.
-    fn pick(&self, begun: Instant) -> Option<&Remote> {
-        let refused = |remote: &Remote| *remote.refused.lock();
-        let is_there = |remote: &&Remote| {
-            refused(remote).is_none_or(|refused| refused < begun && refused.elapsed() >= self.retry_delay)
+    /// failed since `started`.
+    fn pick(&self, started: Instant) -> Option<&Remote> {
+        let failed_at = |remote: &Remote| *remote.failed_at.lock();
+        let is_active = |remote: &&Remote| {
+            failed_at(remote).is_none_or(|failed_at| failed_at < started && failed_at.elapsed() >= self.retry_delay)
         };
-        let Some(first) = self.remotes.iter().filter(is_there).map(|remote| remote.priority).min() else {
-            let left = self.remotes.iter().filter(|remote| refused(remote).is_some_and(|refused| refused < begun));
-            return left.min_by_key(|remote| refused(remote));
+        let Some(first) = self.remotes.iter().filter(is_active).map(|remote| remote.priority).min() else {
+            let left = self.remotes.iter().filter(|remote| failed_at(remote).is_some_and(|failed_at| failed_at < started));
+            return left.min_by_key(|remote| failed_at(remote));
         };
         let chosen: Vec<&Remote> =
-            self.remotes.iter().filter(|remote| remote.priority == first).filter(is_there).collect();
+            self.remotes.iter().filter(|remote| remote.priority == first).filter(is_active).collect();
         let weight: u32 = chosen.iter().map(|remote| u32::from(remote.weight)).sum();
         if weight == 0 {
-            return chosen.get(self.turn.fetch_add(1, Ordering::Relaxed) % chosen.len().max(1)).copied();
+            return chosen.get(self.round_robin.fetch_add(1, Ordering::Relaxed) % chosen.len().max(1)).copied();
         }
         let mut left = rand::rng().random_range(0..weight);
         chosen.into_iter().find(|remote| {
-            let own = u32::from(remote.weight);
-            let hit = left < own;
-            left = left.saturating_sub(own);
+            let member_weight = u32::from(remote.weight);
+            let hit = left < member_weight;
+            left = left.saturating_sub(member_weight);
             hit
         })
     }
@@ -174,7 +174,7 @@ async fn remotes(arguments: &Gateway) -> Result<Vec<Remote>, Error> {
         let address = address.rsplit_once('@').map_or(address, |(_, address)| address);
         match address.rsplit_once(':') {
             Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => {
-                Ok(Remote { address: address.to_owned(), priority: 0, weight: 0, refused: Mutex::default() })
+                Ok(Remote { address: address.to_owned(), priority: 0, weight: 0, failed_at: Mutex::default() })
             }
             _ => Err(Error::Endpoint(secret::address(endpoint))),
         }
@@ -189,25 +189,25 @@ async fn discover(arguments: &Gateway, domain: &str) -> Result<Vec<Remote>, Erro
     let services = quorate_dns::lookup_srv("etcd-client", name, domain).await;
     let mut reasons = Vec::new();
     let mut targets = Vec::new();
-    for (is_secured, (_, found)) in [(true, services.tls), (false, services.plain)] {
+    for (uses_tls, (_, found)) in [(true, services.tls), (false, services.plain)] {
         match found {
-            Ok(_) if !is_secured && !arguments.insecure_discovery => {
+            Ok(_) if !uses_tls && !arguments.insecure_discovery => {
                 reasons.push("members without TLS are skipped, see --insecure-discovery".to_owned());
             }
             Ok(found) => targets.extend(found),
             Err(error) => reasons.push(error.to_string()),
         }
     }
-    if let Some(authorities) = &arguments.trusted_ca_file {
+    if let Some(ca_file) = &arguments.trusted_ca_file {
         let dial = Dialer::new(Connector::new(Settings {
-            ca_file: Some(authorities.clone()),
+            ca_file: Some(ca_file.clone()),
             server_name: Some(domain.to_owned()),
             ..Settings::default()
         })?);
         let mut verified = Vec::new();
         for target in targets {
             let address = format!("{}:{}", target.host, target.port);
-            let opened = tokio::time::timeout(CONNECT, open(&dial, &address, true)).await;
+            let opened = tokio::time::timeout(CONNECT_TIMEOUT, open(&dial, &address, true)).await;
             match opened.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut))) {
                 Ok(_) => verified.push(target),
                 Err(error) => {
@@ -227,25 +227,25 @@ async fn discover(arguments: &Gateway, domain: &str) -> Result<Vec<Remote>, Erro
             address: format!("{}:{}", target.host, target.port),
             priority: target.priority,
             weight: target.weight,
-            refused: Mutex::default(),
+            failed_at: Mutex::default(),
         })
         .collect())
 }
 
 /// Connects to `HOST:PORT`.
-async fn open(dial: &Dialer, address: &str, is_secured: bool) -> io::Result<Stream> {
-    Ok(dial.connect(&Address::parse(address, is_secured)?).await?)
+async fn open(dial: &Dialer, address: &str, uses_tls: bool) -> io::Result<Stream> {
+    Ok(dial.connect(&Address::parse(address, uses_tls)?).await?)
 }
 
-fn is_same(address: SocketAddr, own: SocketAddr) -> bool {
-    address.port() == own.port()
-        && (address.ip() == own.ip() || own.ip().is_unspecified() && address.ip().is_loopback())
+fn is_own_address(address: SocketAddr, local_addr: SocketAddr) -> bool {
+    address.port() == local_addr.port()
+        && (address.ip() == local_addr.ip() || local_addr.ip().is_unspecified() && address.ip().is_loopback())
 }
 
-fn connections() -> usize {
+fn max_connections() -> usize {
     let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX);
-    let places = files.saturating_sub(RESERVED_FILES).max(2) / 2;
-    usize::try_from(places).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS)
+    let permits = files.saturating_sub(RESERVED_FILES).max(2) / 2;
+    usize::try_from(permits).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS)
 }
 
 #[cfg(test)]
@@ -255,14 +255,14 @@ mod tests {
     #[tokio::test]
     async fn wildcard_address_listens_dual_stack() {
         let has_ipv6 = TcpListener::bind("[::1]:0").await.is_ok();
-        let own = bind("0.0.0.0:0").await.unwrap().local_addr().unwrap();
-        assert!(own.is_ipv6() || !has_ipv6);
-        assert!(is_same(SocketAddr::from(([127, 0, 0, 1], own.port())), own));
+        let local_addr = bind("0.0.0.0:0").await.unwrap().local_addr().unwrap();
+        assert!(local_addr.is_ipv6() || !has_ipv6);
+        assert!(is_own_address(SocketAddr::from(([127, 0, 0, 1], local_addr.port())), local_addr));
     }
 
     #[tokio::test]
     async fn credentials_are_stripped_from_endpoints_and_errors() {
-        let of = async |endpoint: &str| {
+        let parse = async |endpoint: &str| {
             let arguments = Gateway {
                 listen_addr: String::new(),
                 endpoints: vec![endpoint.to_owned()],
@@ -274,19 +274,19 @@ mod tests {
             };
             remotes(&arguments).await.map(|mut remotes| remotes.remove(0).address).map_err(|error| error.to_string())
         };
-        assert_eq!(of("http://me:hunter2@a.test:1").await.as_deref(), Ok("a.test:1"));
-        let refusal = "--endpoints has \"***@a.test\", which is not HOST:PORT".to_owned();
-        assert_eq!(of("me:hunter2@a.test").await, Err(refusal));
+        assert_eq!(parse("http://me:hunter2@a.test:1").await.as_deref(), Ok("a.test:1"));
+        let last_error = "--endpoints has \"***@a.test\", which is not HOST:PORT".to_owned();
+        assert_eq!(parse("me:hunter2@a.test").await, Err(last_error));
     }
 
-    fn members(remotes: &[(u16, u16)]) -> Members {
+    fn members(remotes: &[(u16, u16)]) -> Balancer {
         let remotes = remotes.iter().enumerate().map(|(number, &(priority, weight))| Remote {
             address: number.to_string(),
             priority,
             weight,
-            refused: Mutex::default(),
+            failed_at: Mutex::default(),
         });
-        Members { remotes: remotes.collect(), retry_delay: Duration::from_secs(60), turn: AtomicUsize::new(0) }
+        Balancer { remotes: remotes.collect(), retry_delay: Duration::from_secs(60), round_robin: AtomicUsize::new(0) }
     }
 
     #[tokio::test]
@@ -295,7 +295,7 @@ mod tests {
         let pick = || members.pick(Instant::now()).unwrap().address.as_str();
         assert_eq!([pick(), pick(), pick(), pick()], ["1", "2", "1", "2"]);
         for first in &members.remotes[1..] {
-            *first.refused.lock() = Some(Instant::now());
+            *first.failed_at.lock() = Some(Instant::now());
         }
         assert_eq!(pick(), "0");
     }
@@ -304,16 +304,16 @@ mod tests {
     #[tokio::test]
     async fn pick_retries_each_member_once_oldest_failure_first() {
         let members = members(&[(0, 0), (0, 0), (0, 0)]);
-        let begun = Instant::now();
+        let started = Instant::now();
         for (number, seconds) in [(1, 30), (0, 20), (2, 10)] {
-            *members.remotes[number].refused.lock() = begun.checked_sub(Duration::from_secs(seconds));
+            *members.remotes[number].failed_at.lock() = started.checked_sub(Duration::from_secs(seconds));
         }
         for expected in ["1", "0", "2"] {
-            let picked = members.pick(begun).unwrap();
+            let picked = members.pick(started).unwrap();
             assert_eq!(picked.address, expected);
-            *picked.refused.lock() = Some(begun);
+            *picked.failed_at.lock() = Some(started);
         }
-        assert!(members.pick(begun).is_none());
+        assert!(members.pick(started).is_none());
     }
 
     #[tokio::test]

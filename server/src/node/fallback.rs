@@ -109,19 +109,19 @@ async fn serve(config: &Config, peer_urls: &[String], stop: CancellationToken) -
         return Ok(());
     };
     let settings = grpc::Settings {
-        connect: CONNECT_TIMEOUT,
-        answer: RESPONSE_TIMEOUT,
+        connect_timeout: CONNECT_TIMEOUT,
+        rpc_timeout: RESPONSE_TIMEOUT,
         keepalive: Some(config.raft_read_timeout),
         keepalive_timeout: config.raft_write_timeout,
         keepalive_while_idle: false,
-        answer_bytes: i32::MAX as usize,
-        request_bytes: i32::MAX as usize,
+        max_response_bytes: i32::MAX as usize,
+        max_request_bytes: i32::MAX as usize,
     };
     let dial = member_dialer(config, &security.peer_dialer)?;
     let options = grpc::Options {
         listen: config.listen_client_urls.clone(),
         metrics: config.listen_metrics_urls.clone(),
-        secured: security.clients,
+        server_tls: security.clients,
         listener: listener::Options {
             max_concurrent_streams: config.max_concurrent_streams,
             keepalive_interval: config.grpc_keepalive_interval,
@@ -132,10 +132,10 @@ async fn serve(config: &Config, peer_urls: &[String], stop: CancellationToken) -
         upstream: grpc::Upstream::new(&endpoints, false, dial, settings).map_err(grpc::Error::from)?,
         namespace: grpc::Namespace::default(),
         advertised: None,
-        refresh: Some(REFRESH_INTERVAL),
+        auto_sync_interval: Some(REFRESH_INTERVAL),
         linearizable: false,
         log_calls: false,
-        request_bytes: config.max_request_bytes,
+        max_request_bytes: config.max_request_bytes,
     };
     Ok(grpc::run(options, stop).await?)
 }

@@ -53,11 +53,11 @@ pub struct Serve {
     #[arg(long, default_value_t = 10_000, value_name = "COUNT")]
     pub max_tokens: u32,
     /// Lifetime of a token and its registrations; at least 1s
-    #[arg(long, default_value = "168h", value_name = "DURATION", value_parser = life)]
+    #[arg(long, default_value = "168h", value_name = "DURATION", value_parser = parse_token_ttl)]
     pub token_ttl: Duration,
 }
 
-fn life(text: &str) -> Result<Duration, String> {
-    let parsed = value::duration(text).filter(|life| *life >= Duration::from_secs(1));
+fn parse_token_ttl(text: &str) -> Result<Duration, String> {
+    let parsed = value::duration(text).filter(|ttl| *ttl >= Duration::from_secs(1));
     parsed.ok_or_else(|| "use a duration of at least 1s, such as 168h".to_owned())
 }

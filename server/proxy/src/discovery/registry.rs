@@ -1,6 +1,6 @@
 //! Discovery tokens and member registrations, stored as keys in a cluster.
 //!
-//! All keys of a token share a lease, so they expire together. Each token also has an index key under `TOKENS`, for
+//! All keys of a token share a lease, so they expire together. Each token also has an index key under `TOKEN_INDEX`, for
 //! counting tokens.
 
 use std::time::Duration;
@@ -17,15 +17,15 @@ use crate::grpc::Upstream;
 
 /// Prefix of all keys of etcd's discovery.
 pub const PREFIX: &str = "/_etcd/registry/";
-const TOKENS: &str = "/_quorate/discovery/";
-const TOKENS_END: &str = "/_quorate/discovery0";
-const TOKEN_BYTES: usize = 128;
+const TOKEN_INDEX: &str = "/_quorate/discovery/";
+const TOKEN_INDEX_END: &str = "/_quorate/discovery0";
+const MAX_TOKEN_BYTES: usize = 128;
 /// Maximum number of hexadecimal digits in a member's id.
-const ID_DIGITS: usize = 16;
-const VALUE_BYTES: usize = 4 << 10;
+const MAX_ID_DIGITS: usize = 16;
+const MAX_VALUE_BYTES: usize = 4 << 10;
 /// Number of registrations accepted beyond the cluster's size: with the v2 protocol, a member may register before it
 /// finds the cluster full.
-const LATE: usize = 100;
+const MAX_EXTRA_REGISTRATIONS: usize = 100;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
@@ -36,13 +36,13 @@ pub struct Limits {
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("invalid token {0:?}: use up to {TOKEN_BYTES} letters, digits, dots, dashes and underscores")]
+    #[error("invalid token {0:?}: use up to {MAX_TOKEN_BYTES} letters, digits, dots, dashes and underscores")]
     Token(String),
-    #[error("invalid member id {0:?}: use up to {ID_DIGITS} hexadecimal digits")]
+    #[error("invalid member id {0:?}: use up to {MAX_ID_DIGITS} hexadecimal digits")]
     Id(String),
-    #[error("invalid size {given:?}: use a number from 1 to {most} (--max-size)")]
-    Size { given: String, most: u32 },
-    #[error("the value of a registration must have from 1 to {VALUE_BYTES} bytes")]
+    #[error("invalid size {given:?}: use a number from 1 to {max} (--max-size)")]
+    Size { given: String, max: u32 },
+    #[error("the value of a registration must have from 1 to {MAX_VALUE_BYTES} bytes")]
     Value,
     #[error("there are {0} tokens already (--max-tokens); try again when some have expired")]
     TooManyTokens(u32),
@@ -56,17 +56,17 @@ pub enum Error {
     #[error("revision {0} has been compacted")]
     Compacted(i64),
     #[error("the cluster that stores the registrations is not available: {0}")]
-    Away(Box<Status>),
+    Unavailable(Box<Status>),
 }
 
 impl From<Status> for Error {
     fn from(status: Status) -> Self {
-        Self::Away(Box::new(status))
+        Self::Unavailable(Box::new(status))
     }
 }
 
 /// A watch event on a token's registrations.
-pub struct News {
+pub struct RegistrationEvent {
     pub is_removal: bool,
     pub pair: KeyValue,
     pub revision: i64,
@@ -87,14 +87,14 @@ pub fn member_key(token: &str, id: &str) -> String {
 }
 
 /// Returns the range of the members' keys: the first key, and the exclusive end.
-fn members(token: &str) -> (String, String) {
+fn member_range(token: &str) -> (String, String) {
     // The range ends with `0`, the character after `/` in ASCII.
     (format!("{PREFIX}{token}/members/"), format!("{PREFIX}{token}/members0"))
 }
 
 pub fn check_token(token: &str) -> Result<(), Error> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_');
-    let is_name = (1..=TOKEN_BYTES).contains(&token.len()) && token.bytes().all(is_plain);
+    let is_name = (1..=MAX_TOKEN_BYTES).contains(&token.len()) && token.bytes().all(is_plain);
     // Names that begin with an underscore are reserved for the protocol, and `new` is a command.
     match is_name && !token.starts_with('_') && token != "new" {
         true => Ok(()),
@@ -103,7 +103,7 @@ pub fn check_token(token: &str) -> Result<(), Error> {
 }
 
 fn check_id(id: &str) -> Result<(), Error> {
-    match (1..=ID_DIGITS).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+    match (1..=MAX_ID_DIGITS).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         true => Ok(()),
         false => Err(Error::Id(id.to_owned())),
     }
@@ -128,13 +128,13 @@ impl Registry {
     /// Creates this token for a cluster of `size` members. Returns the revision.
     pub async fn set_size(&self, token: &str, size: &str) -> Result<i64, Error> {
         check_token(token)?;
-        let most = self.limits.max_size;
-        if !size.parse::<u32>().is_ok_and(|size| (1..=most).contains(&size)) {
-            return Err(Error::Size { given: size.to_owned(), most });
+        let max = self.limits.max_size;
+        if !size.parse::<u32>().is_ok_and(|size| (1..=max).contains(&size)) {
+            return Err(Error::Size { given: size.to_owned(), max });
         }
         let count = pb::RangeRequest {
-            key: TOKENS.into(),
-            range_end: TOKENS_END.into(),
+            key: TOKEN_INDEX.into(),
+            range_end: TOKEN_INDEX_END.into(),
             count_only: true,
             ..Default::default()
         };
@@ -146,9 +146,9 @@ impl Registry {
         let granted = self.upstream.unary::<_, pb::LeaseGrantResponse>("/etcdserverpb.Lease/LeaseGrant", grant).await?;
         let lease = granted.into_inner().id;
         let key = size_key(token);
-        let puts = [put(&key, size, lease), put(&format!("{TOKENS}{token}"), "", lease)];
-        let made = self.txn(absent(&key), puts.to_vec()).await;
-        if !matches!(made, Ok((true, _))) {
+        let puts = [put(&key, size, lease), put(&format!("{TOKEN_INDEX}{token}"), "", lease)];
+        let result = self.txn(absent(&key), puts.to_vec()).await;
+        if !matches!(result, Ok((true, _))) {
             // Revoke the unused lease, which would otherwise linger for the whole token TTL.
             let revoke = Request::new(pb::LeaseRevokeRequest { id: lease });
             let path = "/etcdserverpb.Lease/LeaseRevoke";
@@ -156,7 +156,7 @@ impl Registry {
                 tracing::debug!(%status, "failed to revoke the lease of a token that was not created");
             }
         }
-        match made? {
+        match result? {
             (true, revision) => Ok(revision),
             (false, revision) => Err(Error::Exists { key, revision }),
         }
@@ -178,7 +178,7 @@ impl Registry {
     pub async fn list(&self, token: &str) -> Result<(Vec<KeyValue>, i64), Error> {
         // Fails if the token doesn't exist.
         self.size(token).await?;
-        let (key, range_end) = members(token);
+        let (key, range_end) = member_range(token);
         let range = pb::RangeRequest { key: key.into(), range_end: range_end.into(), ..Default::default() };
         let found = self.range(range).await?;
         let revision = found.header.map(|header| header.revision).unwrap_or_default();
@@ -189,13 +189,13 @@ impl Registry {
     /// Registers a member, unless its id is registered already. Returns the revision.
     pub async fn register(&self, token: &str, id: &str, value: &str) -> Result<i64, Error> {
         check_id(id)?;
-        if value.is_empty() || value.len() > VALUE_BYTES {
+        if value.is_empty() || value.len() > MAX_VALUE_BYTES {
             return Err(Error::Value);
         }
         let (size, _) = self.size(token).await?;
         let (members, _) = self.list(token).await?;
-        let wanted: usize = String::from_utf8_lossy(&size.value).parse().unwrap_or_default();
-        if members.len() >= wanted + LATE {
+        let cluster_size: usize = String::from_utf8_lossy(&size.value).parse().unwrap_or_default();
+        if members.len() >= cluster_size + MAX_EXTRA_REGISTRATIONS {
             return Err(Error::TooManyMembers);
         }
         let key = member_key(token, id);
@@ -215,14 +215,14 @@ impl Registry {
 
     /// Waits for the first change at or after revision `from` to registration `id`, or to any of the token's
     /// registrations if `id` is `None`. If `from` is 0, waits for the next change.
-    pub async fn next(&self, token: &str, id: Option<&str>, from: i64) -> Result<News, Error> {
+    pub async fn next_event(&self, token: &str, id: Option<&str>, from: i64) -> Result<RegistrationEvent, Error> {
         check_token(token)?;
         let (key, range_end) = match id {
             Some(id) => {
                 check_id(id)?;
                 (member_key(token, id), String::new())
             }
-            None => members(token),
+            None => member_range(token),
         };
         let create = pb::WatchCreateRequest {
             key: key.into(),
@@ -246,14 +246,14 @@ impl Registry {
             let pair = event.kv.as_ref().map(|pair| pair.decode()).transpose();
             let pair = pair.map_err(|error| Status::internal(error.to_string()))?.unwrap_or_default();
             let revision = pair.mod_revision;
-            return Ok(News { is_removal: event.r#type == EventType::Delete as i32, pair, revision });
+            return Ok(RegistrationEvent { is_removal: event.r#type == EventType::Delete as i32, pair, revision });
         }
         Err(Status::unavailable("the watch of the registrations ended").into())
     }
 
     /// Checks that the cluster serves reads.
     pub async fn ping(&self) -> Result<(), Error> {
-        self.range(pb::RangeRequest { key: TOKENS.into(), count_only: true, ..Default::default() }).await.map(drop)
+        self.range(pb::RangeRequest { key: TOKEN_INDEX.into(), count_only: true, ..Default::default() }).await.map(drop)
     }
 
     async fn range(&self, range: pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
@@ -270,9 +270,9 @@ impl Registry {
     /// Runs a transaction. Returns whether the comparison succeeded, and the revision afterwards.
     async fn txn(&self, compare: pb::Compare, success: Vec<pb::RequestOp>) -> Result<(bool, i64), Error> {
         let txn = pb::TxnRequest { compare: vec![compare], success, failure: Vec::new() };
-        let done = self.upstream.unary::<_, pb::TxnResponse>("/etcdserverpb.KV/Txn", Request::new(txn)).await?;
-        let done = done.into_inner();
-        Ok((done.succeeded, done.header.map(|header| header.revision).unwrap_or_default()))
+        let response = self.upstream.unary::<_, pb::TxnResponse>("/etcdserverpb.KV/Txn", Request::new(txn)).await?;
+        let response = response.into_inner();
+        Ok((response.succeeded, response.header.map(|header| header.revision).unwrap_or_default()))
     }
 }
 

@@ -28,18 +28,18 @@ use super::{grpc, http as by_url};
 use crate::grpc::{BadEndpoint, Settings, Upstream};
 
 /// Maximum number of client connections. Most are idle, waiting for other members to register.
-const CONNECTIONS: usize = 10_000;
-const CONNECT: Duration = Duration::from_secs(2);
+const MAX_CONNECTIONS: usize = 10_000;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a member to accept a stream.
-const ANSWER: Duration = Duration::from_secs(5);
-const MESSAGE_BYTES: usize = 4 << 20;
+const RPC_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_MESSAGE_BYTES: usize = 4 << 20;
 /// Interval between readiness checks of the backing cluster at startup.
-const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("--{0} and --{1} must both be given, or neither")]
-    HalfAPair(&'static str, &'static str),
+    IncompleteKeyPair(&'static str, &'static str),
     #[error("invalid --public-url={0}: use a URL that begins with http:// or https://")]
     PublicUrl(String),
     #[error("--endpoints: {0}")]
@@ -52,16 +52,16 @@ pub enum Error {
     Listen(#[from] listener::Error),
 }
 
-/// Serves until `stop` is cancelled. `own` is the Unix socket of the embedded member, which is used if no endpoints are
+/// Serves until `stop` is cancelled. `embedded_socket` is the Unix socket of the embedded member, which is used if no endpoints are
 /// given.
-pub async fn serve(arguments: Serve, own: &Path, stop: CancellationToken) -> Result<(), Error> {
+pub async fn serve(arguments: Serve, embedded_socket: &Path, stop: CancellationToken) -> Result<(), Error> {
     if let Some(url) = &arguments.public_url {
         let is_http = url.parse::<::http::Uri>().is_ok_and(|url| matches!(url.scheme_str(), Some("http" | "https")));
         is_http.then_some(()).ok_or_else(|| Error::PublicUrl(url.clone()))?;
     }
-    let secured = secured(&arguments)?;
-    let is_secured = secured.is_some();
-    let scheme = if is_secured { "https" } else { "http" };
+    let server_tls = server_tls(&arguments)?;
+    let uses_tls = server_tls.is_some();
+    let scheme = if uses_tls { "https" } else { "http" };
     let address = Url::parse(&format!("{scheme}://{}", arguments.listen_addr))?;
     let options = listener::Options {
         max_concurrent_streams: 1000,
@@ -70,15 +70,15 @@ pub async fn serve(arguments: Serve, own: &Path, stop: CancellationToken) -> Res
         reuse_port: false,
         drain_timeout: Duration::from_secs(1),
     };
-    let listeners = Listener::bind_all(std::slice::from_ref(&address), secured.as_ref(), &options).await?;
+    let listeners = Listener::bind_all(std::slice::from_ref(&address), server_tls.as_ref(), &options).await?;
     let limits =
         Limits { max_size: arguments.max_size, max_tokens: arguments.max_tokens, token_ttl: arguments.token_ttl };
-    let registry = Registry::new(upstream(&arguments, own)?, limits);
+    let registry = Registry::new(upstream(&arguments, embedded_socket)?, limits);
     let service = grpc::Service(registry.clone());
     let (kv, watch) = (KvServer::new(service.clone()), WatchServer::new(service));
-    let by_url = by_url::Service { registry: registry.clone(), public_url: arguments.public_url.clone(), is_secured };
+    let by_url = by_url::Service { registry: registry.clone(), public_url: arguments.public_url.clone(), uses_tls };
     let router = by_url::router(by_url);
-    let answer = move |request: Request<Incoming>, _: &Totals| -> BoxFuture<'static, _> {
+    let handler = move |request: Request<Incoming>, _: &Totals| -> BoxFuture<'static, _> {
         match request.uri().path().split('/').nth(1) {
             Some("etcdserverpb.KV") => kv.clone().call(request),
             Some("etcdserverpb.Watch") => watch.clone().call(request),
@@ -90,14 +90,14 @@ pub async fn serve(arguments: Serve, own: &Path, stop: CancellationToken) -> Res
             _ => admin::serve(router.clone(), request),
         }
     };
-    let connections = Arc::new(Semaphore::new(CONNECTIONS));
+    let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let serving = listeners
         .into_iter()
-        .map(|listener| listener.serve(answer.clone(), connections.clone(), Arc::<Totals>::default, stop.clone()));
+        .map(|listener| listener.serve(handler.clone(), connections.clone(), Arc::<Totals>::default, stop.clone()));
     let ready = async {
         while let Err(error) = registry.ping().await {
             tracing::debug!(%error, "the registrations can't be read yet");
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            tokio::time::sleep(READY_POLL_INTERVAL).await;
         }
         tracing::info!(address = %address, "ready to serve discovery requests");
     };
@@ -105,30 +105,30 @@ pub async fn serve(arguments: Serve, own: &Path, stop: CancellationToken) -> Res
     Ok(())
 }
 
-fn upstream(arguments: &Serve, own: &Path) -> Result<Upstream, Error> {
+fn upstream(arguments: &Serve, embedded_socket: &Path) -> Result<Upstream, Error> {
     let settings = Settings {
-        connect: CONNECT,
-        answer: ANSWER,
+        connect_timeout: CONNECT_TIMEOUT,
+        rpc_timeout: RPC_TIMEOUT,
         keepalive: Some(Duration::from_secs(30)),
         keepalive_timeout: Duration::from_secs(10),
         keepalive_while_idle: false,
-        answer_bytes: MESSAGE_BYTES,
-        request_bytes: MESSAGE_BYTES,
+        max_response_bytes: MAX_MESSAGE_BYTES,
+        max_request_bytes: MAX_MESSAGE_BYTES,
     };
     let Serve { endpoints, cert, key, cacert, .. } = arguments;
     if endpoints.is_empty() {
-        let own = format!("unix://{}", own.display());
-        return Ok(Upstream::new(&[own], false, Dialer::default(), settings)?);
+        let embedded_socket = format!("unix://{}", embedded_socket.display());
+        return Ok(Upstream::new(&[embedded_socket], false, Dialer::default(), settings)?);
     }
     let pair = match (cert, key) {
         (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
         (None, None) => None,
-        _ => return Err(Error::HalfAPair("cert", "key")),
+        _ => return Err(Error::IncompleteKeyPair("cert", "key")),
     };
-    let is_secured = pair.is_some() || cacert.is_some();
-    let names_tls =
+    let uses_tls = pair.is_some() || cacert.is_some();
+    let has_tls_endpoint =
         endpoints.iter().any(|endpoint| Address::parse(endpoint, false).is_ok_and(|address| address.is_tls()));
-    let dial = match is_secured || names_tls {
+    let dial = match uses_tls || has_tls_endpoint {
         true => Dialer::new(client::Connector::new(client::Settings {
             pair,
             ca_file: cacert.clone(),
@@ -136,14 +136,14 @@ fn upstream(arguments: &Serve, own: &Path) -> Result<Upstream, Error> {
         })?),
         false => Dialer::default(),
     };
-    Ok(Upstream::new(endpoints, is_secured, dial, settings)?)
+    Ok(Upstream::new(endpoints, uses_tls, dial, settings)?)
 }
 
-fn secured(arguments: &Serve) -> Result<Option<ListenerTls>, Error> {
+fn server_tls(arguments: &Serve) -> Result<Option<ListenerTls>, Error> {
     let (cert, key) = match (&arguments.cert_file, &arguments.key_file) {
         (Some(cert), Some(key)) => (cert.clone(), key.clone()),
         (None, None) => return Ok(None),
-        _ => return Err(Error::HalfAPair("cert-file", "key-file")),
+        _ => return Err(Error::IncompleteKeyPair("cert-file", "key-file")),
     };
     let acceptor = server::Acceptor::new(server::Settings {
         cert,

@@ -14,7 +14,7 @@ use super::upstream::Upstream;
 
 const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
 /// Backoff between registration attempts.
-const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(1));
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(1));
 
 /// Address of this proxy, and the key prefix under which all proxies of the cluster register.
 #[derive(Debug, Clone)]
@@ -37,7 +37,7 @@ pub struct Service {
 
 /// Value of a registration, in the format of etcd's `naming/endpoints` package.
 #[derive(Debug, Serialize, Deserialize)]
-struct Entry {
+struct Registration {
     #[serde(rename = "Op", default)]
     op: u8,
     #[serde(rename = "Addr")]
@@ -53,18 +53,18 @@ struct Metadata {
 }
 
 impl Service {
-    async fn proxies(&self, own: &Advertised) -> Result<Vec<pb::Member>, Status> {
+    async fn proxies(&self, advertised: &Advertised) -> Result<Vec<pb::Member>, Status> {
         let member =
             |name: String, address: String| pb::Member { name, client_ur_ls: vec![address], ..Default::default() };
-        if own.prefix.is_empty() {
-            return Ok(vec![member(host_name(), own.address.clone())]);
+        if advertised.prefix.is_empty() {
+            return Ok(vec![member(host_name(), advertised.address.clone())]);
         }
-        let (key, range_end) = below(&own.prefix);
+        let (key, range_end) = prefix_range(&advertised.prefix);
         let range = pb::RangeRequest { key: key.into(), range_end: range_end.into(), ..Default::default() };
         let found: Response<pb::RangeResponse> =
             self.upstream.unary("/etcdserverpb.KV/Range", Request::new(range)).await?;
         let entries = found.into_inner().kvs.into_iter().filter_map(|pair| {
-            let entry: Entry = serde_json::from_slice(&pair.decode().ok()?.value).ok()?;
+            let entry: Registration = serde_json::from_slice(&pair.decode().ok()?.value).ok()?;
             let metadata = entry.metadata.as_str().and_then(|text| serde_json::from_str::<Metadata>(text).ok());
             Some(member(metadata.map(|metadata| metadata.name).unwrap_or_default(), entry.address))
         });
@@ -78,11 +78,11 @@ impl Cluster for Service {
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Result<Response<pb::MemberListResponse>, Status> {
-        let Some(own) = &self.advertised else { return self.upstream.unary(MEMBER_LIST, request).await };
-        let members = self.proxies(own).await?;
+        let Some(advertised) = &self.advertised else { return self.upstream.unary(MEMBER_LIST, request).await };
+        let members = self.proxies(advertised).await?;
         // If the cluster doesn't respond, the list has no header, but clients still find the proxy.
         let header = match self.upstream.unary::<_, pb::MemberListResponse>(MEMBER_LIST, request).await {
-            Ok(answer) => answer.into_inner().header,
+            Ok(response) => response.into_inner().header,
             Err(_) => None,
         };
         Ok(Response::new(pb::MemberListResponse { header, members }))
@@ -118,45 +118,45 @@ impl Cluster for Service {
 }
 
 /// Keeps this proxy registered. Never returns.
-pub async fn register(upstream: Upstream, own: Advertised) {
-    let mut backoff = RETRY;
+pub async fn register(upstream: Upstream, advertised: Advertised) {
+    let mut backoff = RETRY_BACKOFF;
     loop {
-        if let Err(status) = register_once(&upstream, &own).await {
-            tracing::warn!(prefix = own.prefix, %status, "failed to register this proxy; trying again");
+        if let Err(status) = register_once(&upstream, &advertised).await {
+            tracing::warn!(prefix = advertised.prefix, %status, "failed to register this proxy; trying again");
         }
         backoff.wait().await;
     }
 }
 
 /// Registers this proxy, and renews the lease of the registration until that fails.
-async fn register_once(upstream: &Upstream, own: &Advertised) -> Result<(), Status> {
-    let grant = pb::LeaseGrantRequest { ttl: own.ttl, id: 0 };
+async fn register_once(upstream: &Upstream, advertised: &Advertised) -> Result<(), Status> {
+    let grant = pb::LeaseGrantRequest { ttl: advertised.ttl, id: 0 };
     let granted: Response<pb::LeaseGrantResponse> =
-        upstream.in_time(upstream.unary("/etcdserverpb.Lease/LeaseGrant", Request::new(grant))).await?;
+        upstream.with_timeout(upstream.unary("/etcdserverpb.Lease/LeaseGrant", Request::new(grant))).await?;
     let pb::LeaseGrantResponse { id, ttl, .. } = granted.into_inner();
     let metadata = serde_json::json!({ "name": host_name() }).to_string();
-    let entry = Entry { op: 0, address: own.address.clone(), metadata: metadata.into() };
+    let entry = Registration { op: 0, address: advertised.address.clone(), metadata: metadata.into() };
     let value = serde_json::to_vec(&entry).map_err(|error| Status::internal(error.to_string()))?;
-    let key = format!("{}{}", below(&own.prefix).0, own.address);
+    let key = format!("{}{}", prefix_range(&advertised.prefix).0, advertised.address);
     let put = pb::PutRequest { key: key.into(), value: value.into(), lease: id, ..Default::default() };
     let _: Response<pb::PutResponse> =
-        upstream.in_time(upstream.unary("/etcdserverpb.KV/Put", Request::new(put))).await?;
-    tracing::info!(prefix = own.prefix, address = own.address, "registered this proxy");
-    let pause = Duration::from_secs(ttl.unsigned_abs()) / 3;
+        upstream.with_timeout(upstream.unary("/etcdserverpb.KV/Put", Request::new(put))).await?;
+    tracing::info!(prefix = advertised.prefix, address = advertised.address, "registered this proxy");
+    let renew_interval = Duration::from_secs(ttl.unsigned_abs()) / 3;
     loop {
-        tokio::time::sleep(pause).await;
-        let keep = futures::stream::iter([pb::LeaseKeepAliveRequest { id }]);
-        let mut answers = upstream
-            .stream::<_, pb::LeaseKeepAliveResponse>("/etcdserverpb.Lease/LeaseKeepAlive", Request::new(keep))
+        tokio::time::sleep(renew_interval).await;
+        let keepalive = futures::stream::iter([pb::LeaseKeepAliveRequest { id }]);
+        let mut responses = upstream
+            .stream::<_, pb::LeaseKeepAliveResponse>("/etcdserverpb.Lease/LeaseKeepAlive", Request::new(keepalive))
             .await?;
-        if upstream.in_time(answers.message()).await?.is_none_or(|answer| answer.ttl <= 0) {
+        if upstream.with_timeout(responses.message()).await?.is_none_or(|response| response.ttl <= 0) {
             return Err(Status::not_found("the registration's lease has expired"));
         }
     }
 }
 
 /// Syncs the endpoints with the cluster's member list, immediately and then every `interval`.
-pub async fn follow_members(upstream: Upstream, interval: Duration, stop: CancellationToken) {
+pub async fn sync_endpoints(upstream: Upstream, interval: Duration, stop: CancellationToken) {
     let mut known = Vec::new();
     loop {
         match client_urls(&upstream).await {
@@ -179,13 +179,13 @@ pub async fn follow_members(upstream: Upstream, interval: Duration, stop: Cancel
 
 async fn client_urls(upstream: &Upstream) -> Result<Vec<String>, Status> {
     let request = Request::new(pb::MemberListRequest { linearizable: false });
-    let answer: Response<pb::MemberListResponse> = upstream.in_time(upstream.unary(MEMBER_LIST, request)).await?;
-    let voters = answer.into_inner().members.into_iter().filter(|member| !member.is_learner);
+    let response: Response<pb::MemberListResponse> = upstream.with_timeout(upstream.unary(MEMBER_LIST, request)).await?;
+    let voters = response.into_inner().members.into_iter().filter(|member| !member.is_learner);
     Ok(voters.flat_map(|member| member.client_ur_ls).collect())
 }
 
 /// Returns the range of the keys under a prefix: the first key, and the exclusive end.
-fn below(prefix: &str) -> (String, String) {
+fn prefix_range(prefix: &str) -> (String, String) {
     let prefix = prefix.trim_end_matches('/');
     // The range ends with `0`, the character after `/` in ASCII.
     (format!("{prefix}/"), format!("{prefix}0"))

@@ -23,26 +23,26 @@ pub struct Service {
 }
 
 impl Service {
-    fn read(&self, range: &mut pb::RangeRequest) -> Result<(), Status> {
-        check(&range.key)?;
+    fn rewrite_range(&self, range: &mut pb::RangeRequest) -> Result<(), Status> {
+        check_key(&range.key)?;
         range.serializable &= !self.linearizable;
-        self.namespace.enter_range(range);
+        self.namespace.prefix_range(range);
         Ok(())
     }
 
-    fn reads_of(&self, txn: &mut pb::TxnRequest) -> Result<(), Status> {
+    fn prepare_txn(&self, txn: &mut pb::TxnRequest) -> Result<(), Status> {
         for compare in &txn.compare {
-            check(&compare.key)?;
+            check_key(&compare.key)?;
         }
         for operation in txn.success.iter_mut().chain(&mut txn.failure) {
             match &mut operation.request {
                 Some(request_op::Request::RequestRange(range)) => {
-                    check(&range.key)?;
+                    check_key(&range.key)?;
                     range.serializable &= !self.linearizable;
                 }
-                Some(request_op::Request::RequestPut(put)) => check(&put.key)?,
-                Some(request_op::Request::RequestDeleteRange(delete)) => check(&delete.key)?,
-                Some(request_op::Request::RequestTxn(inner)) => self.reads_of(inner)?,
+                Some(request_op::Request::RequestPut(put)) => check_key(&put.key)?,
+                Some(request_op::Request::RequestDeleteRange(delete)) => check_key(&delete.key)?,
+                Some(request_op::Request::RequestTxn(inner)) => self.prepare_txn(inner)?,
                 None => {}
             }
         }
@@ -51,14 +51,14 @@ impl Service {
 }
 
 /// Rejects an empty key, as members do. They can't detect it once the namespace prefix is added.
-fn check(key: &Bytes) -> Result<(), Status> {
+fn check_key(key: &Bytes) -> Result<(), Status> {
     match key.is_empty() {
         true => Err(Status::invalid_argument("etcdserver: key is not provided")),
         false => Ok(()),
     }
 }
 
-pub(super) fn damaged(error: prost::DecodeError) -> Status {
+pub(super) fn decode_error(error: prost::DecodeError) -> Status {
     Status::internal(format!("the member's response can't be decoded: {error}"))
 }
 
@@ -67,54 +67,54 @@ impl Kv for Service {
     type RangeStreamStream = Pin<Box<dyn Stream<Item = Result<pb::RangeStreamResponse, Status>> + Send>>;
 
     async fn range(&self, mut request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
-        self.read(request.get_mut())?;
-        let mut answer = self.upstream.unary("/etcdserverpb.KV/Range", request).await?;
-        self.namespace.leave_range(answer.get_mut()).map_err(damaged)?;
-        Ok(answer)
+        self.rewrite_range(request.get_mut())?;
+        let mut response = self.upstream.unary("/etcdserverpb.KV/Range", request).await?;
+        self.namespace.strip_range(response.get_mut()).map_err(decode_error)?;
+        Ok(response)
     }
 
     async fn range_stream(
         &self,
         mut request: Request<pb::RangeRequest>,
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
-        self.read(request.get_mut())?;
-        let answers = self.upstream.answers("/etcdserverpb.KV/RangeStream", request).await?;
+        self.rewrite_range(request.get_mut())?;
+        let responses = self.upstream.server_streaming("/etcdserverpb.KV/RangeStream", request).await?;
         let namespace = self.namespace.clone();
-        let leave = move |answer: Result<pb::RangeStreamResponse, Status>| {
-            let mut answer = answer?;
-            if let Some(part) = &mut answer.range_response {
-                namespace.leave_range(part).map_err(damaged)?;
+        let strip_namespace = move |response: Result<pb::RangeStreamResponse, Status>| {
+            let mut response = response?;
+            if let Some(part) = &mut response.range_response {
+                namespace.strip_range(part).map_err(decode_error)?;
             }
-            Ok(answer)
+            Ok(response)
         };
-        Ok(answers.map(|answers| Box::pin(answers.map(leave)) as Self::RangeStreamStream))
+        Ok(responses.map(|responses| Box::pin(responses.map(strip_namespace)) as Self::RangeStreamStream))
     }
 
     async fn put(&self, mut request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
-        check(&request.get_ref().key)?;
-        self.namespace.enter_put(request.get_mut());
-        let mut answer = self.upstream.unary("/etcdserverpb.KV/Put", request).await?;
-        self.namespace.leave_put(answer.get_mut()).map_err(damaged)?;
-        Ok(answer)
+        check_key(&request.get_ref().key)?;
+        self.namespace.prefix_put(request.get_mut());
+        let mut response = self.upstream.unary("/etcdserverpb.KV/Put", request).await?;
+        self.namespace.strip_put(response.get_mut()).map_err(decode_error)?;
+        Ok(response)
     }
 
     async fn delete_range(
         &self,
         mut request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
-        check(&request.get_ref().key)?;
-        self.namespace.enter_delete(request.get_mut());
-        let mut answer = self.upstream.unary("/etcdserverpb.KV/DeleteRange", request).await?;
-        self.namespace.leave_delete(answer.get_mut()).map_err(damaged)?;
-        Ok(answer)
+        check_key(&request.get_ref().key)?;
+        self.namespace.prefix_delete(request.get_mut());
+        let mut response = self.upstream.unary("/etcdserverpb.KV/DeleteRange", request).await?;
+        self.namespace.strip_delete(response.get_mut()).map_err(decode_error)?;
+        Ok(response)
     }
 
     async fn txn(&self, mut request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
-        self.reads_of(request.get_mut())?;
-        self.namespace.enter_txn(request.get_mut());
-        let mut answer = self.upstream.unary("/etcdserverpb.KV/Txn", request).await?;
-        self.namespace.leave_txn(answer.get_mut()).map_err(damaged)?;
-        Ok(answer)
+        self.prepare_txn(request.get_mut())?;
+        self.namespace.prefix_txn(request.get_mut());
+        let mut response = self.upstream.unary("/etcdserverpb.KV/Txn", request).await?;
+        self.namespace.strip_txn(response.get_mut()).map_err(decode_error)?;
+        Ok(response)
     }
 
     async fn compact(

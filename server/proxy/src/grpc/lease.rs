@@ -22,17 +22,17 @@ use super::upstream::Upstream;
 
 const PATH: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 /// An upstream stream is closed after this long without keepalives.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for a keepalive, including failovers. The client then gets an error and must retry.
-const ANSWER: Duration = Duration::from_secs(5);
+const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 /// Initial time to wait for an unresponsive member before failing over: half of the minimum lease TTL. The timeout
 /// grows while all members are slower.
-const SILENCE: Duration = Duration::from_secs(1);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Backoff before failing over to another member.
-const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(200));
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(200));
 /// Maximum number of queued keepalives per upstream stream, and per client.
-const QUEUED: usize = 1024;
-const QUEUED_OF_A_CLIENT: usize = 256;
+const MAX_QUEUED_PER_STREAM: usize = 1024;
+const MAX_QUEUED_PER_CLIENT: usize = 256;
 
 /// The gRPC service. Cheap to clone.
 #[derive(Clone)]
@@ -40,76 +40,76 @@ pub struct Service {
     upstream: Upstream,
     namespace: Namespace,
     /// Queues of the upstream streams, by auth token.
-    lines: Arc<Mutex<HashMap<Option<String>, mpsc::Sender<Question>>>>,
+    queues: Arc<Mutex<HashMap<Option<String>, mpsc::Sender<Renewal>>>>,
     stop: CancellationToken,
 }
 
-struct Question {
+struct Renewal {
     lease: i64,
-    answer: oneshot::Sender<Result<pb::LeaseKeepAliveResponse, Status>>,
+    reply: oneshot::Sender<Result<pb::LeaseKeepAliveResponse, Status>>,
 }
 
 impl Service {
     pub fn new(upstream: Upstream, namespace: Namespace, stop: CancellationToken) -> Self {
-        Self { upstream, namespace, lines: Arc::default(), stop }
+        Self { upstream, namespace, queues: Arc::default(), stop }
     }
 
     async fn renew(&self, token: &Option<String>, lease: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
-        let (answer, answered) = oneshot::channel();
-        let mut question = Question { lease, answer };
-        let asked = async {
+        let (reply, reply_rx) = oneshot::channel();
+        let mut renewal = Renewal { lease, reply };
+        let round_trip = async {
             loop {
-                let line = self.line(token);
-                match line.send(question).await {
+                let queue = self.queue_for(token);
+                match queue.send(renewal).await {
                     Ok(()) => break,
-                    // The stream closed after `line` returned its queue. The next iteration opens a new one.
-                    Err(mpsc::error::SendError(back)) => question = back,
+                    // The stream closed after `queue` returned its queue. The next iteration opens a new one.
+                    Err(mpsc::error::SendError(unsent)) => renewal = unsent,
                 }
                 tokio::task::yield_now().await;
             }
-            answered.await.unwrap_or_else(|_| Err(Status::unavailable("the stream of keep-alives ended")))
+            reply_rx.await.unwrap_or_else(|_| Err(Status::unavailable("the stream of keep-alives ended")))
         };
-        tokio::time::timeout(ANSWER, asked)
+        tokio::time::timeout(RPC_TIMEOUT, round_trip)
             .await
             .unwrap_or_else(|_| Err(Status::unavailable("no member responded to a keep-alive in time")))
     }
 
-    fn line(&self, token: &Option<String>) -> mpsc::Sender<Question> {
-        let mut lines = self.lines.lock();
-        if let Some(line) = lines.get(token).filter(|line| !line.is_closed()) {
-            return line.clone();
+    fn queue_for(&self, token: &Option<String>) -> mpsc::Sender<Renewal> {
+        let mut queues = self.queues.lock();
+        if let Some(queue) = queues.get(token).filter(|queue| !queue.is_closed()) {
+            return queue.clone();
         }
-        lines.retain(|_, line| !line.is_closed());
-        let (line, questions) = mpsc::channel(QUEUED);
-        lines.insert(token.clone(), line.clone());
-        tokio::spawn(serve(self.upstream.clone(), token.clone(), questions));
-        line
+        queues.retain(|_, queue| !queue.is_closed());
+        let (queue, renewals) = mpsc::channel(MAX_QUEUED_PER_STREAM);
+        queues.insert(token.clone(), queue.clone());
+        tokio::spawn(serve(self.upstream.clone(), token.clone(), renewals));
+        queue
     }
 }
 
-type Waiting = HashMap<i64, Vec<oneshot::Sender<Result<pb::LeaseKeepAliveResponse, Status>>>>;
+type PendingRenewals = HashMap<i64, Vec<oneshot::Sender<Result<pb::LeaseKeepAliveResponse, Status>>>>;
 
 /// Forwards queued keepalives to a member. If it fails, resends the pending ones to another member. Returns after
-/// [`IDLE`] without keepalives.
-async fn serve(upstream: Upstream, token: Option<String>, mut questions: mpsc::Receiver<Question>) {
-    let mut patience = SILENCE;
+/// [`IDLE_TIMEOUT`] without keepalives.
+async fn serve(upstream: Upstream, token: Option<String>, mut renewals: mpsc::Receiver<Renewal>) {
+    let mut failover_timeout = FAILOVER_TIMEOUT;
     loop {
-        let Ok(Some(first)) = tokio::time::timeout(IDLE, questions.recv()).await else { break };
-        let mut waiting = Waiting::from([(first.lease, vec![first.answer])]);
-        let mut backoff = RETRY;
-        while let Err(failed) = exchange(&upstream, token.as_deref(), &mut questions, &mut waiting, &mut patience).await
+        let Ok(Some(first)) = tokio::time::timeout(IDLE_TIMEOUT, renewals.recv()).await else { break };
+        let mut pending = PendingRenewals::from([(first.lease, vec![first.reply])]);
+        let mut backoff = RETRY_BACKOFF;
+        while let Err(failed) = run_stream(&upstream, token.as_deref(), &mut renewals, &mut pending, &mut failover_timeout).await
         {
             if failed.code() != Code::Unavailable {
-                for answer in waiting.drain().flat_map(|(_, asking)| asking) {
+                for reply in pending.drain().flat_map(|(_, waiters)| waiters) {
                     // The client may have disconnected.
-                    let _ = answer.send(Err(failed.clone()));
+                    let _ = reply.send(Err(failed.clone()));
                 }
             }
-            waiting.retain(|_, asking| {
-                asking.retain(|answer| !answer.is_closed());
-                !asking.is_empty()
+            pending.retain(|_, waiters| {
+                waiters.retain(|reply| !reply.is_closed());
+                !waiters.is_empty()
             });
-            if waiting.is_empty() {
+            if pending.is_empty() {
                 break;
             }
             backoff.wait().await;
@@ -117,17 +117,17 @@ async fn serve(upstream: Upstream, token: Option<String>, mut questions: mpsc::R
     }
 }
 
-/// Runs one upstream stream. Returns `Ok` when the queue is closed, or after [`IDLE`] with nothing pending. If the
-/// member doesn't respond within `patience`, increases that timeout and fails.
-async fn exchange(
+/// Runs one upstream stream. Returns `Ok` when the queue is closed, or after [`IDLE_TIMEOUT`] with nothing pending. If the
+/// member doesn't respond within `failover_timeout`, increases that timeout and fails.
+async fn run_stream(
     upstream: &Upstream,
     token: Option<&str>,
-    questions: &mut mpsc::Receiver<Question>,
-    waiting: &mut Waiting,
-    patience: &mut Duration,
+    renewals: &mut mpsc::Receiver<Renewal>,
+    pending: &mut PendingRenewals,
+    failover_timeout: &mut Duration,
 ) -> Result<(), Status> {
-    let (send, queue) = mpsc::channel(QUEUED + waiting.len());
-    for lease in waiting.keys() {
+    let (send, queue) = mpsc::channel(MAX_QUEUED_PER_STREAM + pending.len());
+    for lease in pending.keys() {
         let _ = send.try_send(pb::LeaseKeepAliveRequest { id: *lease });
     }
     let mut request = Request::new(ReceiverStream::new(queue));
@@ -135,65 +135,65 @@ async fn exchange(
         request.metadata_mut().insert("token", token);
     }
     let opened = upstream.stream::<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse>(PATH, request);
-    let mut answers = tokio::time::timeout(*patience, opened).await.map_err(|_| hangs(patience))??;
+    let mut responses = tokio::time::timeout(*failover_timeout, opened).await.map_err(|_| on_timeout(failover_timeout))??;
     // Time of the last response, or of the oldest pending keepalive if that is later.
-    let mut progress = Instant::now();
+    let mut last_progress = Instant::now();
     loop {
-        let is_idle = waiting.is_empty();
+        let is_idle = pending.is_empty();
         tokio::select! {
             // A hung member stops reading. Never block on its full queue, or the failover timeout couldn't fire.
-            question = questions.recv(), if send.capacity() > 0 => {
-                let Some(Question { lease, answer }) = question else { return Ok(()) };
+            renewal = renewals.recv(), if send.capacity() > 0 => {
+                let Some(Renewal { lease, reply }) = renewal else { return Ok(()) };
                 if is_idle {
-                    progress = Instant::now();
+                    last_progress = Instant::now();
                 }
-                let asking = waiting.entry(lease).or_default();
-                asking.push(answer);
-                if asking.len() == 1 && send.try_send(pb::LeaseKeepAliveRequest { id: lease }).is_err() {
+                let waiters = pending.entry(lease).or_default();
+                waiters.push(reply);
+                if waiters.len() == 1 && send.try_send(pb::LeaseKeepAliveRequest { id: lease }).is_err() {
                     return Err(Status::unavailable("the member ended the keep-alives"));
                 }
             }
-            answer = answers.message() => {
-                let Some(answer) = answer? else { return Err(Status::unavailable("the member ended the keep-alives")) };
-                if progress.elapsed() < SILENCE {
-                    *patience = SILENCE;
+            reply = responses.message() => {
+                let Some(reply) = reply? else { return Err(Status::unavailable("the member ended the keep-alives")) };
+                if last_progress.elapsed() < FAILOVER_TIMEOUT {
+                    *failover_timeout = FAILOVER_TIMEOUT;
                 }
-                progress = Instant::now();
-                for asking in waiting.remove(&answer.id).into_iter().flatten() {
-                    let _ = asking.send(Ok(answer));
+                last_progress = Instant::now();
+                for waiters in pending.remove(&reply.id).into_iter().flatten() {
+                    let _ = waiters.send(Ok(reply));
                 }
             }
-            () = tokio::time::sleep(IDLE), if is_idle => return Ok(()),
-            () = tokio::time::sleep_until(progress + *patience), if !is_idle => return Err(hangs(patience)),
+            () = tokio::time::sleep(IDLE_TIMEOUT), if is_idle => return Ok(()),
+            () = tokio::time::sleep_until(last_progress + *failover_timeout), if !is_idle => return Err(on_timeout(failover_timeout)),
         }
     }
 }
 
 /// Returns the error for an unresponsive member, and increases the timeout by half in case all members are slow.
-fn hangs(patience: &mut Duration) -> Status {
-    *patience = (*patience * 3 / 2).min(ANSWER);
+fn on_timeout(failover_timeout: &mut Duration) -> Status {
+    *failover_timeout = (*failover_timeout * 3 / 2).min(RPC_TIMEOUT);
     Status::unavailable("the member doesn't respond to keep-alives")
 }
 
-type Answers = Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, Status>> + Send>>;
+type ResponseStream = Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl Lease for Service {
-    type LeaseKeepAliveStream = Answers;
+    type LeaseKeepAliveStream = ResponseStream;
 
     async fn lease_keep_alive(
         &self,
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
-    ) -> Result<Response<Answers>, Status> {
+    ) -> Result<Response<ResponseStream>, Status> {
         let token = request.metadata().get("token").and_then(|token| token.to_str().ok()).map(str::to_owned);
         let service = self.clone();
-        let keep = move |asked: Result<pb::LeaseKeepAliveRequest, Status>| {
+        let renew = move |keepalive: Result<pb::LeaseKeepAliveRequest, Status>| {
             let (service, token) = (service.clone(), token.clone());
-            async move { service.renew(&token, asked?.id).await }
+            async move { service.renew(&token, keepalive?.id).await }
         };
-        let answers = request.into_inner().map(keep).buffered(QUEUED_OF_A_CLIENT);
-        let answers = answers.take_until(self.stop.clone().cancelled_owned());
-        Ok(Response::new(Box::pin(answers)))
+        let responses = request.into_inner().map(renew).buffered(MAX_QUEUED_PER_CLIENT);
+        let responses = responses.take_until(self.stop.clone().cancelled_owned());
+        Ok(Response::new(Box::pin(responses)))
     }
 
     async fn lease_grant(
@@ -214,10 +214,10 @@ impl Lease for Service {
         &self,
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
-        let mut answer: Response<pb::LeaseTimeToLiveResponse> =
+        let mut response: Response<pb::LeaseTimeToLiveResponse> =
             self.upstream.unary("/etcdserverpb.Lease/LeaseTimeToLive", request).await?;
-        self.namespace.names(&mut answer.get_mut().keys);
-        Ok(answer)
+        self.namespace.filter_and_strip_keys(&mut response.get_mut().keys);
+        Ok(response)
     }
 
     async fn lease_leases(
@@ -245,27 +245,27 @@ mod tests {
     const TTL_S: i64 = 2;
 
     /// A fake member that renews every lease.
-    struct Member {
+    struct FakeMember {
         /// Delay before each response.
-        takes: Duration,
+        latency: Duration,
     }
 
-    fn refused<T>() -> Result<Response<T>, Status> {
+    fn unsupported_rpc<T>() -> Result<Response<T>, Status> {
         Err(Status::unimplemented("the test needs only renewals"))
     }
 
     #[tonic::async_trait]
-    impl Lease for Member {
-        type LeaseKeepAliveStream = Answers;
+    impl Lease for FakeMember {
+        type LeaseKeepAliveStream = ResponseStream;
 
         async fn lease_keep_alive(
             &self,
             request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
-        ) -> Result<Response<Answers>, Status> {
-            let takes = self.takes;
-            let renew = move |asked: Result<pb::LeaseKeepAliveRequest, Status>| async move {
-                tokio::time::sleep(takes).await;
-                asked.map(|asked| pb::LeaseKeepAliveResponse { id: asked.id, ttl: TTL_S, ..Default::default() })
+        ) -> Result<Response<ResponseStream>, Status> {
+            let latency = self.latency;
+            let renew = move |keepalive: Result<pb::LeaseKeepAliveRequest, Status>| async move {
+                tokio::time::sleep(latency).await;
+                keepalive.map(|keepalive| pb::LeaseKeepAliveResponse { id: keepalive.id, ttl: TTL_S, ..Default::default() })
             };
             Ok(Response::new(Box::pin(request.into_inner().then(renew))))
         }
@@ -274,33 +274,33 @@ mod tests {
             &self,
             _: Request<pb::LeaseGrantRequest>,
         ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
-            refused()
+            unsupported_rpc()
         }
 
         async fn lease_revoke(
             &self,
             _: Request<pb::LeaseRevokeRequest>,
         ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
-            refused()
+            unsupported_rpc()
         }
 
         async fn lease_time_to_live(
             &self,
             _: Request<pb::LeaseTimeToLiveRequest>,
         ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
-            refused()
+            unsupported_rpc()
         }
 
         async fn lease_leases(
             &self,
             _: Request<pb::LeaseLeasesRequest>,
         ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
-            refused()
+            unsupported_rpc()
         }
     }
 
     /// Starts a member that accepts one connection.
-    fn start(socket: &Path, member: Member) {
+    fn start(socket: &Path, member: FakeMember) {
         let listener = UnixListener::bind(socket).unwrap();
         tokio::spawn(async move {
             let (connection, _) = listener.accept().await.unwrap();
@@ -311,13 +311,13 @@ mod tests {
 
     fn proxy_to(sockets: &[PathBuf]) -> Service {
         let settings = Settings {
-            connect: ANSWER,
-            answer: ANSWER,
+            connect_timeout: RPC_TIMEOUT,
+            rpc_timeout: RPC_TIMEOUT,
             keepalive: None,
-            keepalive_timeout: ANSWER,
+            keepalive_timeout: RPC_TIMEOUT,
             keepalive_while_idle: false,
-            answer_bytes: usize::MAX,
-            request_bytes: usize::MAX,
+            max_response_bytes: usize::MAX,
+            max_request_bytes: usize::MAX,
         };
         let endpoints: Vec<String> = sockets.iter().map(|socket| format!("unix://{}", socket.display())).collect();
         let upstream = Upstream::new(&endpoints, false, Dialer::default(), settings).unwrap();
@@ -326,19 +326,19 @@ mod tests {
 
     #[tokio::test]
     async fn keepalive_fails_over_when_member_hangs() {
-        let folder = tempfile::tempdir().unwrap();
-        let sockets = ["paused", "running"].map(|name| folder.path().join(name));
+        let dir = tempfile::tempdir().unwrap();
+        let sockets = ["paused", "running"].map(|name| dir.path().join(name));
         // Simulates a paused member: the kernel accepts the connection, but nothing reads from it.
         let _paused = UnixListener::bind(&sockets[0]).unwrap();
-        start(&sockets[1], Member { takes: Duration::ZERO });
+        start(&sockets[1], FakeMember { latency: Duration::ZERO });
         assert_eq!(proxy_to(&sockets).renew(&None, 7).await.unwrap().ttl, TTL_S);
     }
 
     #[tokio::test]
     async fn keepalive_succeeds_when_all_members_are_slow() {
-        let folder = tempfile::tempdir().unwrap();
-        let sockets = [folder.path().join("slow")];
-        start(&sockets[0], Member { takes: SILENCE * 6 / 5 });
+        let dir = tempfile::tempdir().unwrap();
+        let sockets = [dir.path().join("slow")];
+        start(&sockets[0], FakeMember { latency: FAILOVER_TIMEOUT * 6 / 5 });
         assert_eq!(proxy_to(&sockets).renew(&None, 7).await.unwrap().ttl, TTL_S);
     }
 }

@@ -1,14 +1,14 @@
 //! `etcd grpc-proxy start`: balances client RPCs over the members round-robin, and coalesces identical watches and
 //! keepalives.
 //!
-//! [`front`] routes incoming RPCs, and [`upstream`] sends them to a member. [`watch`] and [`lease`] share streams
+//! [`dispatch`] routes incoming RPCs, and [`upstream`] sends them to a member. [`watch`] and [`lease`] share streams
 //! between clients, [`kv`] adds the namespace to keys, and [`cluster`] lists the proxies instead of the members. The
 //! proxy has no cache: a read through it is as fresh as a direct one.
 
 mod admin;
 mod cluster;
-mod cut;
-mod front;
+mod body;
+mod dispatch;
 mod kv;
 mod lease;
 mod namespace;

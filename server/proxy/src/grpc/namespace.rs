@@ -9,7 +9,7 @@ use quorate_proto::served::etcdserverpb::{request_op::Request, response_op::Resp
 use quorate_proto::served::mvccpb::Event;
 
 /// etcd's `range_end` for all keys from the start key on.
-const TO_THE_LAST: &[u8] = &[0];
+const OPEN_RANGE_END: &[u8] = &[0];
 
 /// The prefix. If it's empty, keys aren't changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -20,105 +20,105 @@ impl Namespace {
         Self(Bytes::copy_from_slice(prefix.as_bytes()))
     }
 
-    pub fn is_everything(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    fn key(&self, key: &mut Bytes) {
-        let mut inside = BytesMut::with_capacity(self.0.len() + key.len());
-        inside.extend_from_slice(&self.0);
-        inside.extend_from_slice(key);
-        *key = inside.freeze();
+    fn prefix_key(&self, key: &mut Bytes) {
+        let mut prefixed = BytesMut::with_capacity(self.0.len() + key.len());
+        prefixed.extend_from_slice(&self.0);
+        prefixed.extend_from_slice(key);
+        *key = prefixed.freeze();
     }
 
     /// Adds the prefix to a range. An open-ended range is limited to the namespace.
-    pub fn enter(&self, key: &mut Bytes, range_end: &mut Bytes) {
-        if self.is_everything() {
+    pub fn prefix_interval(&self, key: &mut Bytes, range_end: &mut Bytes) {
+        if self.is_empty() {
             return;
         }
-        self.key(key);
+        self.prefix_key(key);
         match range_end.as_ref() {
             b"" => {}
-            TO_THE_LAST => *range_end = prefix_end(&self.0),
-            _ => self.key(range_end),
+            OPEN_RANGE_END => *range_end = prefix_end(&self.0),
+            _ => self.prefix_key(range_end),
         }
     }
 
-    fn name(&self, key: &mut Bytes) {
-        if let Some(outside) = key.strip_prefix(self.0.as_ref()) {
-            *key = key.slice_ref(outside);
+    fn strip_key(&self, key: &mut Bytes) {
+        if let Some(stripped) = key.strip_prefix(self.0.as_ref()) {
+            *key = key.slice_ref(stripped);
         }
     }
 
-    pub fn names(&self, keys: &mut Vec<Bytes>) {
+    pub fn filter_and_strip_keys(&self, keys: &mut Vec<Bytes>) {
         keys.retain(|key| key.starts_with(&self.0));
-        keys.iter_mut().for_each(|key| self.name(key));
+        keys.iter_mut().for_each(|key| self.strip_key(key));
     }
 
-    fn leave(&self, pair: &mut EncodedKeyValue) -> Result<(), DecodeError> {
+    fn strip_pair(&self, pair: &mut EncodedKeyValue) -> Result<(), DecodeError> {
         let mut decoded = pair.decode()?;
-        self.name(&mut decoded.key);
+        self.strip_key(&mut decoded.key);
         *pair = EncodedKeyValue::from(&decoded);
         Ok(())
     }
 
-    fn leave_all<'a>(&self, pairs: impl IntoIterator<Item = &'a mut EncodedKeyValue>) -> Result<(), DecodeError> {
-        pairs.into_iter().try_for_each(|pair| self.leave(pair))
+    fn strip_pairs<'a>(&self, pairs: impl IntoIterator<Item = &'a mut EncodedKeyValue>) -> Result<(), DecodeError> {
+        pairs.into_iter().try_for_each(|pair| self.strip_pair(pair))
     }
 
-    pub fn events(&self, events: &mut [Event]) -> Result<(), DecodeError> {
-        if self.is_everything() {
+    pub fn strip_events(&self, events: &mut [Event]) -> Result<(), DecodeError> {
+        if self.is_empty() {
             return Ok(());
         }
-        self.leave_all(events.iter_mut().flat_map(|event| event.kv.iter_mut().chain(&mut event.prev_kv)))
+        self.strip_pairs(events.iter_mut().flat_map(|event| event.kv.iter_mut().chain(&mut event.prev_kv)))
     }
 
-    pub fn enter_range(&self, range: &mut pb::RangeRequest) {
-        self.enter(&mut range.key, &mut range.range_end);
+    pub fn prefix_range(&self, range: &mut pb::RangeRequest) {
+        self.prefix_interval(&mut range.key, &mut range.range_end);
     }
 
-    pub fn enter_put(&self, put: &mut pb::PutRequest) {
-        self.key(&mut put.key);
+    pub fn prefix_put(&self, put: &mut pb::PutRequest) {
+        self.prefix_key(&mut put.key);
     }
 
-    pub fn enter_delete(&self, delete: &mut pb::DeleteRangeRequest) {
-        self.enter(&mut delete.key, &mut delete.range_end);
+    pub fn prefix_delete(&self, delete: &mut pb::DeleteRangeRequest) {
+        self.prefix_interval(&mut delete.key, &mut delete.range_end);
     }
 
     /// Adds the prefix to all keys of a transaction and of its nested transactions. The decoder has already limited their depth.
-    pub fn enter_txn(&self, txn: &mut pb::TxnRequest) {
+    pub fn prefix_txn(&self, txn: &mut pb::TxnRequest) {
         for compare in &mut txn.compare {
-            self.enter(&mut compare.key, &mut compare.range_end);
+            self.prefix_interval(&mut compare.key, &mut compare.range_end);
         }
         for operation in txn.success.iter_mut().chain(&mut txn.failure) {
             match &mut operation.request {
-                Some(Request::RequestRange(range)) => self.enter_range(range),
-                Some(Request::RequestPut(put)) => self.enter_put(put),
-                Some(Request::RequestDeleteRange(delete)) => self.enter_delete(delete),
-                Some(Request::RequestTxn(inner)) => self.enter_txn(inner),
+                Some(Request::RequestRange(range)) => self.prefix_range(range),
+                Some(Request::RequestPut(put)) => self.prefix_put(put),
+                Some(Request::RequestDeleteRange(delete)) => self.prefix_delete(delete),
+                Some(Request::RequestTxn(inner)) => self.prefix_txn(inner),
                 None => {}
             }
         }
     }
 
-    pub fn leave_range(&self, range: &mut pb::RangeResponse) -> Result<(), DecodeError> {
-        self.leave_all(&mut range.kvs)
+    pub fn strip_range(&self, range: &mut pb::RangeResponse) -> Result<(), DecodeError> {
+        self.strip_pairs(&mut range.kvs)
     }
 
-    pub fn leave_put(&self, put: &mut pb::PutResponse) -> Result<(), DecodeError> {
-        self.leave_all(&mut put.prev_kv)
+    pub fn strip_put(&self, put: &mut pb::PutResponse) -> Result<(), DecodeError> {
+        self.strip_pairs(&mut put.prev_kv)
     }
 
-    pub fn leave_delete(&self, delete: &mut pb::DeleteRangeResponse) -> Result<(), DecodeError> {
-        self.leave_all(&mut delete.prev_kvs)
+    pub fn strip_delete(&self, delete: &mut pb::DeleteRangeResponse) -> Result<(), DecodeError> {
+        self.strip_pairs(&mut delete.prev_kvs)
     }
 
-    pub fn leave_txn(&self, txn: &mut pb::TxnResponse) -> Result<(), DecodeError> {
-        txn.responses.iter_mut().try_for_each(|answer| match &mut answer.response {
-            Some(Response::ResponseRange(range)) => self.leave_range(range),
-            Some(Response::ResponsePut(put)) => self.leave_put(put),
-            Some(Response::ResponseDeleteRange(delete)) => self.leave_delete(delete),
-            Some(Response::ResponseTxn(inner)) => self.leave_txn(inner),
+    pub fn strip_txn(&self, txn: &mut pb::TxnResponse) -> Result<(), DecodeError> {
+        txn.responses.iter_mut().try_for_each(|op| match &mut op.response {
+            Some(Response::ResponseRange(range)) => self.strip_range(range),
+            Some(Response::ResponsePut(put)) => self.strip_put(put),
+            Some(Response::ResponseDeleteRange(delete)) => self.strip_delete(delete),
+            Some(Response::ResponseTxn(inner)) => self.strip_txn(inner),
             None => Ok(()),
         })
     }
@@ -128,27 +128,27 @@ impl Namespace {
 mod tests {
     use super::*;
 
-    fn entered(namespace: &[u8], key: &'static [u8], end: &'static [u8]) -> (Vec<u8>, Vec<u8>) {
+    fn prefixed(namespace: &[u8], key: &'static [u8], end: &'static [u8]) -> (Vec<u8>, Vec<u8>) {
         let (mut key, mut end) = (Bytes::from_static(key), Bytes::from_static(end));
-        Namespace(Bytes::copy_from_slice(namespace)).enter(&mut key, &mut end);
+        Namespace(Bytes::copy_from_slice(namespace)).prefix_interval(&mut key, &mut end);
         (key.to_vec(), end.to_vec())
     }
 
     #[test]
     fn prefixed_ranges_stay_inside_namespace() {
-        assert_eq!(entered(b"a/", b"k", b""), (b"a/k".to_vec(), Vec::new()));
-        assert_eq!(entered(b"a/", b"k", b"l"), (b"a/k".to_vec(), b"a/l".to_vec()));
-        assert_eq!(entered(b"a/", b"k", b"\0"), (b"a/k".to_vec(), b"a0".to_vec()));
-        assert_eq!(entered(b"a\xff", b"k", b"\0"), (b"a\xffk".to_vec(), b"b".to_vec()));
-        assert_eq!(entered(b"\xff", b"k", b"\0"), (b"\xffk".to_vec(), b"\0".to_vec()));
-        assert_eq!(entered(b"", b"k", b"\0"), (b"k".to_vec(), b"\0".to_vec()));
+        assert_eq!(prefixed(b"a/", b"k", b""), (b"a/k".to_vec(), Vec::new()));
+        assert_eq!(prefixed(b"a/", b"k", b"l"), (b"a/k".to_vec(), b"a/l".to_vec()));
+        assert_eq!(prefixed(b"a/", b"k", b"\0"), (b"a/k".to_vec(), b"a0".to_vec()));
+        assert_eq!(prefixed(b"a\xff", b"k", b"\0"), (b"a\xffk".to_vec(), b"b".to_vec()));
+        assert_eq!(prefixed(b"\xff", b"k", b"\0"), (b"\xffk".to_vec(), b"\0".to_vec()));
+        assert_eq!(prefixed(b"", b"k", b"\0"), (b"k".to_vec(), b"\0".to_vec()));
     }
 
     #[test]
     fn response_keys_are_filtered_and_stripped_of_prefix() {
         let namespace = Namespace::new("a/");
         let mut keys = vec![Bytes::from_static(b"a/k"), Bytes::from_static(b"b/k")];
-        namespace.names(&mut keys);
+        namespace.filter_and_strip_keys(&mut keys);
         assert_eq!(keys, [Bytes::from_static(b"k")]);
     }
 }

@@ -20,26 +20,26 @@ use tokio_util::task::TaskTracker;
 use tonic::codec::CompressionEncoding;
 
 use super::cluster::{self, Advertised};
-use super::front::Front;
+use super::dispatch::Dispatcher;
 use super::upstream::{BadEndpoint, Settings, Upstream};
 use super::{Namespace, admin, kv, lease, watch};
 use crate::command::GrpcProxy;
 
 /// Timeout for connecting to a member.
-const CONNECT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a member to accept a stream.
-const ANSWER: Duration = Duration::from_secs(5);
+const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 /// Allowance for gRPC overhead on top of the request size limit, as in etcd.
 const OVERHEAD_BYTES: usize = 512 << 10;
 /// Maximum time that a graceful shutdown waits for RPCs in flight.
-const DRAIN: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("--{flag}={given} can't be used: {reason}")]
     Value { flag: &'static str, given: String, reason: String },
     #[error("--{0} and --{1} must both be given, or neither")]
-    HalfAPair(&'static str, &'static str),
+    IncompleteKeyPair(&'static str, &'static str),
     #[error(
         "--cert={}: cert has non empty Common Name ({name}): every client of the proxy would act as that user", path.display()
     )]
@@ -60,17 +60,17 @@ pub enum Error {
 pub struct Options {
     pub listen: Vec<Url>,
     pub metrics: Vec<Url>,
-    pub secured: Option<ListenerTls>,
+    pub server_tls: Option<ListenerTls>,
     pub listener: listener::Options,
     pub upstream: Upstream,
     pub namespace: Namespace,
     pub advertised: Option<Advertised>,
     /// Interval for updating the endpoints from the cluster's member list. `None` means never.
-    pub refresh: Option<Duration>,
+    pub auto_sync_interval: Option<Duration>,
     pub linearizable: bool,
     pub log_calls: bool,
     /// Maximum size of a client's request, in bytes.
-    pub request_bytes: usize,
+    pub max_request_bytes: usize,
 }
 
 /// Serves until `stop` is cancelled.
@@ -80,31 +80,31 @@ pub async fn start(arguments: GrpcProxy, stop: CancellationToken) -> Result<(), 
 
 /// Serves until `stop` is cancelled.
 pub async fn run(options: Options, stop: CancellationToken) -> Result<(), Error> {
-    let Options { listen, metrics, secured, listener, upstream, namespace, advertised, refresh, .. } = options;
-    let clients = Listener::bind_all(&listen, secured.as_ref(), &listener).await?;
-    let observers = Listener::bind_all(&metrics, secured.as_ref(), &listener).await?;
+    let Options { listen, metrics, server_tls, listener, upstream, namespace, advertised, auto_sync_interval, .. } = options;
+    let clients = Listener::bind_all(&listen, server_tls.as_ref(), &listener).await?;
+    let metrics_listeners = Listener::bind_all(&metrics, server_tls.as_ref(), &listener).await?;
 
     let tasks = TaskTracker::new();
     if let Some(own) = advertised.clone().filter(|own| !own.prefix.is_empty()) {
         let (upstream, stop) = (upstream.clone(), stop.clone());
         tasks.spawn(async move { stop.run_until_cancelled(cluster::register(upstream, own)).await });
     }
-    if let Some(interval) = refresh {
-        tasks.spawn(cluster::follow_members(upstream.clone(), interval, stop.clone()));
+    if let Some(interval) = auto_sync_interval {
+        tasks.spawn(cluster::sync_endpoints(upstream.clone(), interval, stop.clone()));
     }
 
     let hub = watch::Hub::new(upstream.clone(), namespace.clone());
     let http = admin::router(upstream.clone(), hub.clone(), stop.clone());
-    let limit = options.request_bytes.saturating_add(OVERHEAD_BYTES);
+    let limit = options.max_request_bytes.saturating_add(OVERHEAD_BYTES);
     let linearizable = options.linearizable;
-    let kv = (linearizable || !namespace.is_everything()).then(|| {
+    let kv = (linearizable || !namespace.is_empty()).then(|| {
         KvServer::new(kv::Service { upstream: upstream.clone(), namespace: namespace.clone(), linearizable })
             .accept_compressed(CompressionEncoding::Gzip)
             .max_decoding_message_size(limit)
             .max_encoding_message_size(usize::MAX)
     });
     let watch = watch::Service { hub, stop: stop.clone() };
-    let front = Front {
+    let dispatcher = Dispatcher {
         kv,
         watch: WatchServer::new(watch)
             .accept_compressed(CompressionEncoding::Gzip)
@@ -120,16 +120,16 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<(), Error>
     };
     let connections = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
     for listener in clients {
-        let front = front.clone();
-        let serve = move |request, _: &Totals| front.serve(request);
+        let dispatcher = dispatcher.clone();
+        let serve = move |request, _: &Totals| dispatcher.serve(request);
         tasks.spawn(listener.serve(serve, connections.clone(), Arc::default, stop.clone()));
     }
-    for listener in observers {
+    for listener in metrics_listeners {
         let http = http.clone();
         let serve = move |request, _: &Totals| quorate_api::admin::serve(http.clone(), request);
         tasks.spawn(listener.serve(serve, connections.clone(), Arc::default, stop.clone()));
     }
-    let endpoints: Vec<String> = front.upstream.endpoints().iter().map(ToString::to_string).collect();
+    let endpoints: Vec<String> = dispatcher.upstream.endpoints().iter().map(ToString::to_string).collect();
     tracing::info!(address = url::join(&listen), ?endpoints, "started gRPC proxy");
     quorate_member::notify::ready();
     stop.cancelled().await;
@@ -139,8 +139,8 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<(), Error>
 }
 
 async fn options(arguments: &GrpcProxy) -> Result<Options, Error> {
-    let secured = secured(arguments)?;
-    let scheme = if secured.is_some() { "https" } else { "http" };
+    let server_tls = server_tls(arguments)?;
+    let scheme = if server_tls.is_some() { "https" } else { "http" };
     let listen = Url::parse(&format!("{scheme}://{}", arguments.listen_addr))?;
     let metrics = arguments.metrics_addr.iter().map(|address| Url::parse(address)).collect::<Result<Vec<_>, _>>()?;
     if let Some(prefix) = arguments.experimental_leasing_prefix.as_deref().filter(|prefix| !prefix.is_empty()) {
@@ -150,34 +150,34 @@ async fn options(arguments: &GrpcProxy) -> Result<Options, Error> {
         tracing::warn!("--enable-pprof has no effect: only members have profiles");
     }
     let (found, tls) = (endpoints(arguments).await?, connector(arguments)?);
-    let is_secured = tls.is_asked_for;
+    let uses_tls = tls.is_configured;
     let settings = Settings {
-        connect: CONNECT,
-        answer: ANSWER,
+        connect_timeout: CONNECT_TIMEOUT,
+        rpc_timeout: RPC_TIMEOUT,
         keepalive: Some(arguments.dial_keepalive_time).filter(|time| !time.is_zero()),
         keepalive_timeout: arguments.dial_keepalive_timeout,
         keepalive_while_idle: arguments.permit_without_stream,
-        answer_bytes: arguments.max_recv_bytes,
-        request_bytes: arguments.max_send_bytes.saturating_add(OVERHEAD_BYTES),
+        max_response_bytes: arguments.max_recv_bytes,
+        max_request_bytes: arguments.max_send_bytes.saturating_add(OVERHEAD_BYTES),
     };
     Ok(Options {
         listen: vec![listen],
         metrics,
-        secured,
+        server_tls,
         listener: listener::Options {
             max_concurrent_streams: arguments.max_concurrent_streams,
             keepalive_interval: Some(arguments.grpc_keepalive_interval).filter(|interval| !interval.is_zero()),
             keepalive_timeout: arguments.grpc_keepalive_timeout,
             reuse_port: false,
-            drain_timeout: DRAIN,
+            drain_timeout: DRAIN_TIMEOUT,
         },
-        upstream: Upstream::new(&found, is_secured, tls.dial, settings)?,
+        upstream: Upstream::new(&found, uses_tls, tls.dial, settings)?,
         namespace: Namespace::new(&arguments.namespace),
         advertised: advertised(arguments)?,
-        refresh: Some(arguments.endpoints_auto_sync_interval).filter(|interval| !interval.is_zero()),
+        auto_sync_interval: Some(arguments.endpoints_auto_sync_interval).filter(|interval| !interval.is_zero()),
         linearizable: arguments.experimental_serializable_ordering,
         log_calls: arguments.experimental_enable_grpc_logging,
-        request_bytes: arguments.max_send_bytes,
+        max_request_bytes: arguments.max_send_bytes,
     })
 }
 
@@ -218,24 +218,24 @@ async fn endpoints(arguments: &GrpcProxy) -> Result<Vec<String>, Error> {
     }
 }
 
-struct ToMembers {
+struct UpstreamTls {
     dial: Dialer,
-    is_asked_for: bool,
+    is_configured: bool,
 }
 
-fn connector(arguments: &GrpcProxy) -> Result<ToMembers, Error> {
+fn connector(arguments: &GrpcProxy) -> Result<UpstreamTls, Error> {
     let GrpcProxy { cert, key, cacert, insecure_skip_tls_verify, .. } = arguments;
     let pair = match (cert, key) {
         (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
         (None, None) => None,
-        _ => return Err(Error::HalfAPair("cert", "key")),
+        _ => return Err(Error::IncompleteKeyPair("cert", "key")),
     };
     if let Some((path, _)) = &pair
         && let Some(name) = peer::read_common_name(path)?.filter(|name| !name.is_empty())
     {
         return Err(Error::CommonName { path: path.clone(), name });
     }
-    let is_asked_for = pair.is_some() || cacert.is_some() || *insecure_skip_tls_verify;
+    let is_configured = pair.is_some() || cacert.is_some() || *insecure_skip_tls_verify;
     let connector = client::Connector::new(client::Settings {
         pair,
         ca_file: cacert.clone(),
@@ -243,14 +243,14 @@ fn connector(arguments: &GrpcProxy) -> Result<ToMembers, Error> {
         ..client::Settings::default()
     });
     match connector {
-        Ok(connector) => Ok(ToMembers { dial: Dialer::new(connector), is_asked_for }),
-        Err(error) if is_asked_for => Err(error.into()),
+        Ok(connector) => Ok(UpstreamTls { dial: Dialer::new(connector), is_configured }),
+        Err(error) if is_configured => Err(error.into()),
         // The system has no CA certificates. Connections without TLS don't need them.
-        Err(_) => Ok(ToMembers { dial: Dialer::default(), is_asked_for }),
+        Err(_) => Ok(UpstreamTls { dial: Dialer::default(), is_configured }),
     }
 }
 
-fn secured(arguments: &GrpcProxy) -> Result<Option<ListenerTls>, Error> {
+fn server_tls(arguments: &GrpcProxy) -> Result<Option<ListenerTls>, Error> {
     let host = arguments.listen_addr.rsplit_once(':').map_or(arguments.listen_addr.as_str(), |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let (cert, key) = match (&arguments.cert_file, &arguments.key_file) {
@@ -260,7 +260,7 @@ fn secured(arguments: &GrpcProxy) -> Result<Option<ListenerTls>, Error> {
             self_signed::ensure_key_pair(&fixtures, &[host.to_owned()], arguments.self_signed_cert_validity)?
         }
         (None, None) => return Ok(None),
-        _ => return Err(Error::HalfAPair("cert-file", "key-file")),
+        _ => return Err(Error::IncompleteKeyPair("cert-file", "key-file")),
     };
     let version = |flag, text: &str| match text {
         "" => Ok(None),
@@ -268,7 +268,7 @@ fn secured(arguments: &GrpcProxy) -> Result<Option<ListenerTls>, Error> {
         "TLS1.3" => Ok(Some(TlsVersion::V1_3)),
         _ => Err(Error::Value { flag, given: text.to_owned(), reason: "use TLS1.2 or TLS1.3".to_owned() }),
     };
-    let of = |version| match version {
+    let convert = |version| match version {
         TlsVersion::V1_2 => Version::V1_2,
         TlsVersion::V1_3 => Version::V1_3,
     };
@@ -281,7 +281,7 @@ fn secured(arguments: &GrpcProxy) -> Result<Option<ListenerTls>, Error> {
         ca_file: arguments.trusted_ca_file.clone(),
         crl_file: arguments.client_crl_file.clone(),
         allowed: AllowedNames::default(),
-        protocol: Protocol::new(of(min), max.map(of), &arguments.listen_cipher_suites)?,
+        protocol: Protocol::new(convert(min), max.map(convert), &arguments.listen_cipher_suites)?,
     })?;
     Ok(Some(ListenerTls { acceptor: Arc::new(acceptor), endpoint: Endpoint::Client, verify_san: false }))
 }

@@ -25,10 +25,10 @@ use tonic::client::Grpc;
 use tonic::{Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use super::cut::Cut;
+use super::body::UpstreamBody;
 
 /// How long a member is tried last after a failed connection.
-const AWAY: Duration = Duration::from_secs(1);
+const FAILURE_COOLDOWN: Duration = Duration::from_secs(1);
 const DEFAULT_PORT: u16 = 2379;
 /// HTTP/2 stream window: how much of a response is buffered while its client isn't reading.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
@@ -39,17 +39,17 @@ const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// Timeout for connecting to a member.
-    pub connect: Duration,
+    pub connect_timeout: Duration,
     /// Timeout for opening a stream and for the proxy's own RPCs, so that a hung member can't block them.
-    pub answer: Duration,
+    pub rpc_timeout: Duration,
     /// Idle time after which the proxy pings a member, at least [`KEEPALIVE_INTERVAL`]. `None` means never.
     pub keepalive: Option<Duration>,
     pub keepalive_timeout: Duration,
     pub keepalive_while_idle: bool,
     /// Maximum size of a response, in bytes.
-    pub answer_bytes: usize,
+    pub max_response_bytes: usize,
     /// Maximum size of a request, in bytes.
-    pub request_bytes: usize,
+    pub max_request_bytes: usize,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -68,20 +68,20 @@ struct Shared {
     dial: Dialer,
     settings: Settings,
     /// Whether endpoints without a scheme use TLS.
-    is_secured: bool,
+    uses_tls: bool,
     members: RwLock<Vec<Arc<Member>>>,
-    turn: AtomicUsize,
+    round_robin: AtomicUsize,
 }
 
 struct Member {
     address: Address,
     connection: tokio::sync::Mutex<Option<SendRequest<Body>>>,
-    away_until: Mutex<Option<Instant>>,
+    cooldown_until: Mutex<Option<Instant>>,
 }
 
 impl Upstream {
-    pub fn new(endpoints: &[String], is_secured: bool, dial: Dialer, settings: Settings) -> Result<Self, BadEndpoint> {
-        let shared = Shared { dial, settings, is_secured, members: RwLock::default(), turn: AtomicUsize::new(0) };
+    pub fn new(endpoints: &[String], uses_tls: bool, dial: Dialer, settings: Settings) -> Result<Self, BadEndpoint> {
+        let shared = Shared { dial, settings, uses_tls, members: RwLock::default(), round_robin: AtomicUsize::new(0) };
         let upstream = Self { shared: Arc::new(shared) };
         upstream.set_endpoints(endpoints)?;
         Ok(upstream)
@@ -89,7 +89,7 @@ impl Upstream {
 
     /// Replaces the endpoints. Unchanged ones keep their connections, and RPCs in flight to removed ones continue.
     pub fn set_endpoints(&self, endpoints: &[String]) -> Result<(), BadEndpoint> {
-        let parse = |endpoint: &String| match Address::parse(endpoint, self.shared.is_secured) {
+        let parse = |endpoint: &String| match Address::parse(endpoint, self.shared.uses_tls) {
             Ok(address) => Ok(address.with_default_port(DEFAULT_PORT)),
             Err(_) => Err(BadEndpoint { endpoint: secret::address(endpoint) }),
         };
@@ -100,7 +100,7 @@ impl Upstream {
             .into_iter()
             .map(|address| match known.iter().find(|member| member.address == address) {
                 Some(member) => Arc::clone(member),
-                None => Arc::new(Member { address, connection: Default::default(), away_until: Mutex::default() }),
+                None => Arc::new(Member { address, connection: Default::default(), cooldown_until: Mutex::default() }),
             })
             .collect();
         Ok(())
@@ -119,102 +119,102 @@ impl Upstream {
 
     /// Forwards a request to the next member in round-robin order.
     pub async fn send(&self, request: Request<Body>) -> Result<Response<Body>, Status> {
-        let (member, mut sender) = self.connected().await?;
+        let (member, mut sender) = self.pick_connection().await?;
         let (mut parts, body) = request.into_parts();
         parts.uri = member.url(&parts.uri)?;
         parts.version = http::Version::HTTP_2;
         parts.headers.remove(http::header::HOST);
         match sender.send_request(Request::from_parts(parts, body)).await {
-            Ok(response) => Ok(response.map(|body| Body::new(Cut::new(body)))),
+            Ok(response) => Ok(response.map(|body| Body::new(UpstreamBody::new(body)))),
             Err(error) => Err(Status::unavailable(format!("the connection to {} ended: {error}", member.address))),
         }
     }
 
     /// Sends a unary RPC.
-    pub async fn unary<Q, A>(
+    pub async fn unary<Req, Resp>(
         &self,
         path: &'static str,
-        request: tonic::Request<Q>,
-    ) -> Result<tonic::Response<A>, Status>
+        request: tonic::Request<Req>,
+    ) -> Result<tonic::Response<Resp>, Status>
     where
-        Q: prost::Message + 'static,
-        A: prost::Message + Default + 'static,
+        Req: prost::Message + 'static,
+        Resp: prost::Message + Default + 'static,
     {
-        self.grpc().unary(request, PathAndQuery::from_static(path), ProstCodec::<Q, A>::default()).await
+        self.grpc().unary(request, PathAndQuery::from_static(path), ProstCodec::<Req, Resp>::default()).await
     }
 
     /// Starts a server-streaming RPC.
-    pub async fn answers<Q, A>(
+    pub async fn server_streaming<Req, Resp>(
         &self,
         path: &'static str,
-        request: tonic::Request<Q>,
-    ) -> Result<tonic::Response<Streaming<A>>, Status>
+        request: tonic::Request<Req>,
+    ) -> Result<tonic::Response<Streaming<Resp>>, Status>
     where
-        Q: prost::Message + 'static,
-        A: prost::Message + Default + 'static,
+        Req: prost::Message + 'static,
+        Resp: prost::Message + Default + 'static,
     {
-        self.grpc().server_streaming(request, PathAndQuery::from_static(path), ProstCodec::<Q, A>::default()).await
+        self.grpc().server_streaming(request, PathAndQuery::from_static(path), ProstCodec::<Req, Resp>::default()).await
     }
 
     /// Starts a bidirectional streaming RPC. Fails if the member doesn't accept it in time.
-    pub async fn stream<Q, A>(
+    pub async fn stream<Req, Resp>(
         &self,
         path: &'static str,
-        requests: tonic::Request<impl Stream<Item = Q> + Send + 'static>,
-    ) -> Result<Streaming<A>, Status>
+        requests: tonic::Request<impl Stream<Item = Req> + Send + 'static>,
+    ) -> Result<Streaming<Resp>, Status>
     where
-        Q: prost::Message + 'static,
-        A: prost::Message + Default + 'static,
+        Req: prost::Message + 'static,
+        Resp: prost::Message + Default + 'static,
     {
-        let (mut grpc, codec) = (self.grpc(), ProstCodec::<Q, A>::default());
-        let answers = self.in_time(grpc.streaming(requests, PathAndQuery::from_static(path), codec)).await?;
-        Ok(answers.into_inner())
+        let (mut grpc, codec) = (self.grpc(), ProstCodec::<Req, Resp>::default());
+        let responses = self.with_timeout(grpc.streaming(requests, PathAndQuery::from_static(path), codec)).await?;
+        Ok(responses.into_inner())
     }
 
-    /// Applies [`Settings::answer`] to an RPC that has no client deadline. The next RPC goes to another member.
-    pub async fn in_time<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-        let late = |_| Err(Status::unavailable("the member did not respond in time"));
-        tokio::time::timeout(self.shared.settings.answer, call).await.unwrap_or_else(late)
+    /// Applies [`Settings::rpc_timeout`] to an RPC that has no client deadline. The next RPC goes to another member.
+    pub async fn with_timeout<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+        let timed_out = |_| Err(Status::unavailable("the member did not respond in time"));
+        tokio::time::timeout(self.shared.settings.rpc_timeout, call).await.unwrap_or_else(timed_out)
     }
 
     fn grpc(&self) -> Grpc<Self> {
-        let Settings { answer_bytes, request_bytes, .. } = self.shared.settings;
-        Grpc::new(self.clone()).max_decoding_message_size(answer_bytes).max_encoding_message_size(request_bytes)
+        let Settings { max_response_bytes, max_request_bytes, .. } = self.shared.settings;
+        Grpc::new(self.clone()).max_decoding_message_size(max_response_bytes).max_encoding_message_size(max_request_bytes)
     }
 
-    async fn connected(&self) -> Result<(Arc<Member>, SendRequest<Body>), Status> {
-        let members = self.in_turn();
+    async fn pick_connection(&self) -> Result<(Arc<Member>, SendRequest<Body>), Status> {
+        let members = self.round_robin_order();
         // The first pass skips members to which another RPC is still connecting.
-        for member in members.iter().filter(|member| !member.is_away()) {
+        for member in members.iter().filter(|member| !member.is_cooling_down()) {
             if let Ok(mut connection) = member.connection.try_lock()
                 && let Ok(sender) = member.connect(&mut connection, &self.shared).await
             {
                 return Ok((Arc::clone(member), sender));
             }
         }
-        let mut last = "there are no endpoints".to_owned();
+        let mut last_error = "there are no endpoints".to_owned();
         for member in &members {
             let mut connection = member.connection.lock().await;
             match member.connect(&mut connection, &self.shared).await {
                 Ok(sender) => return Ok((Arc::clone(member), sender)),
-                Err(error) => last = format!("{}: {error}", member.address),
+                Err(error) => last_error = format!("{}: {error}", member.address),
             }
         }
-        Err(Status::unavailable(format!("no member of the cluster can be reached; the last error: {last}")))
+        Err(Status::unavailable(format!("no member of the cluster can be reached; the last error: {last_error}")))
     }
 
-    fn in_turn(&self) -> Vec<Arc<Member>> {
+    fn round_robin_order(&self) -> Vec<Arc<Member>> {
         let mut members = self.shared.members.read().clone();
-        let turn = self.shared.turn.fetch_add(1, Ordering::Relaxed);
-        let first = turn.checked_rem(members.len()).unwrap_or_default();
+        let round_robin = self.shared.round_robin.fetch_add(1, Ordering::Relaxed);
+        let first = round_robin.checked_rem(members.len()).unwrap_or_default();
         members.rotate_left(first);
         members
     }
 }
 
 impl Member {
-    fn is_away(&self) -> bool {
-        self.away_until.lock().is_some_and(|until| Instant::now() < until)
+    fn is_cooling_down(&self) -> bool {
+        self.cooldown_until.lock().is_some_and(|until| Instant::now() < until)
     }
 
     /// Returns the open connection, or opens one.
@@ -226,11 +226,11 @@ impl Member {
         if let Some(sender) = connection.take_if(|sender| !sender.is_closed()) {
             return Ok(connection.insert(sender).clone());
         }
-        let opened = match tokio::time::timeout(shared.settings.connect, self.open(shared)).await {
+        let opened = match tokio::time::timeout(shared.settings.connect_timeout, self.open(shared)).await {
             Ok(opened) => opened,
             Err(_) => Err("the connection attempt timed out".to_owned()),
         };
-        *self.away_until.lock() = opened.is_err().then(|| Instant::now() + AWAY);
+        *self.cooldown_until.lock() = opened.is_err().then(|| Instant::now() + FAILURE_COOLDOWN);
         let sender = opened?;
         Ok(connection.insert(sender).clone())
     }
@@ -250,9 +250,9 @@ impl Member {
     }
 
     /// Rewrites a request URI to point at this member.
-    fn url(&self, called: &Uri) -> Result<Uri, Status> {
+    fn url(&self, request_uri: &Uri) -> Result<Uri, Status> {
         let mut parts = self.address.uri().clone().into_parts();
-        parts.path_and_query = called.path_and_query().cloned();
+        parts.path_and_query = request_uri.path_and_query().cloned();
         Uri::from_parts(parts).map_err(|error| Status::internal(error.to_string()))
     }
 }
@@ -306,33 +306,33 @@ mod tests {
 
     use super::{Settings, Upstream, client};
 
-    const LIMIT: Duration = Duration::from_secs(30);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
     fn settings() -> Settings {
         Settings {
-            connect: Duration::from_secs(5),
-            answer: Duration::from_secs(5),
+            connect_timeout: Duration::from_secs(5),
+            rpc_timeout: Duration::from_secs(5),
             keepalive: None,
             keepalive_timeout: Duration::from_secs(20),
             keepalive_while_idle: false,
-            answer_bytes: usize::MAX,
-            request_bytes: usize::MAX,
+            max_response_bytes: usize::MAX,
+            max_request_bytes: usize::MAX,
         }
     }
 
     /// A stream that hung forever would block the keepalives of all clients that share it.
     #[tokio::test]
     async fn opening_stream_times_out_when_member_hangs() {
-        let folder = tempfile::tempdir().unwrap();
-        let socket = folder.path().join("socket");
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("socket");
         // Simulates a paused member: the kernel accepts the connection, but nothing reads from it.
         let _member = UnixListener::bind(&socket).unwrap();
-        let settings = Settings { answer: Duration::from_millis(100), ..settings() };
+        let settings = Settings { rpc_timeout: Duration::from_millis(100), ..settings() };
         let endpoint = format!("unix://{}", socket.display());
         let upstream = Upstream::new(&[endpoint], false, Dialer::default(), settings).unwrap();
         let requests = Request::new(futures::stream::iter([pb::LeaseKeepAliveRequest { id: 7 }]));
         let opened = upstream.stream::<_, pb::LeaseKeepAliveResponse>("/etcdserverpb.Lease/LeaseKeepAlive", requests);
-        let failed = tokio::time::timeout(LIMIT, opened).await.unwrap().err().unwrap();
+        let failed = tokio::time::timeout(TEST_TIMEOUT, opened).await.unwrap().err().unwrap();
         assert_eq!(failed.code(), Code::Unavailable);
     }
 
@@ -340,8 +340,8 @@ mod tests {
     async fn stalled_clients_do_not_block_other_streams() {
         const CLIENTS: usize = 5;
         const UNREAD_BYTES: usize = 1 << 20;
-        let folder = tempfile::tempdir().unwrap();
-        let member = connect(folder.path()).await;
+        let dir = tempfile::tempdir().unwrap();
+        let member = connect(dir.path()).await;
         let (mut sender, connection) = client(&settings()).handshake(TokioIo::new(member)).await.unwrap();
         tokio::spawn(connection);
         let mut unread = Vec::new();
@@ -361,14 +361,14 @@ mod tests {
                 assert_eq!(watched.frame().await.unwrap().unwrap().into_data().unwrap(), "event");
             }
         };
-        tokio::time::timeout(LIMIT, read).await.unwrap();
+        tokio::time::timeout(TEST_TIMEOUT, read).await.unwrap();
     }
 
     #[tokio::test]
     async fn watch_survives_late_responses_to_cancelled_rpcs() {
         const CALLS: usize = 3000;
-        let folder = tempfile::tempdir().unwrap();
-        let (mut from_member, to_member) = connect(folder.path()).await.into_split();
+        let dir = tempfile::tempdir().unwrap();
+        let (mut from_member, to_member) = connect(dir.path()).await.into_split();
         let (proxy, held) = tokio::io::duplex(1 << 20);
         let (from_proxy, mut to_proxy) = tokio::io::split(held);
         spawn_copy(from_proxy, to_member);
@@ -384,9 +384,9 @@ mod tests {
 
         // The member has responded to these RPCs, but they are cancelled before the proxy reads the responses.
         let calls: Vec<_> = (0..CALLS).map(|_| sender.send_request(request(QUICK).1)).collect();
-        let answers = read_frames(&mut from_member, HEADERS, CALLS).await;
+        let responses = read_frames(&mut from_member, HEADERS, CALLS).await;
         drop(calls);
-        to_proxy.write_all(&answers).await.unwrap();
+        to_proxy.write_all(&responses).await.unwrap();
 
         spawn_copy(from_member, to_proxy);
         events.send(Ok(Frame::data("after".into()))).await.unwrap();

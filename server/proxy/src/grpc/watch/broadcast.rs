@@ -15,20 +15,20 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
 use super::hub::Hub;
-use super::seat::{Delivery, Interest, Subscriber, What};
+use super::subscriber::{Delivery, WatchSpec, Subscriber, Notification};
 
 const PATH: &str = "/etcdserverpb.Watch/Watch";
 /// Bounds of the exponential backoff before a failed watch is resumed.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// Number of revisions that a broadcast may lag and still count as caught up.
-const NEAR: i64 = 1000;
+const MAX_LAG_REVISIONS: i64 = 1000;
 /// Maximum number of requests that wait to be sent to the member.
 const QUEUED_REQUESTS: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct Broadcast {
-    pub interest: Interest,
+    pub spec: WatchSpec,
     state: Mutex<State>,
     /// Notified when a subscriber joins, leaves, or requests progress.
     changed: Notify,
@@ -42,30 +42,30 @@ pub(super) struct State {
     pub header: Option<pb::ResponseHeader>,
     pub subscribers: Vec<Subscriber>,
     /// The broadcast has ended, and accepts no subscribers.
-    pub is_over: bool,
+    pub is_closed: bool,
 }
 
 impl State {
-    /// Returns whether the next revision to deliver is neither in the future nor more than [`NEAR`] revisions old. New
+    /// Returns whether the next revision to deliver is neither in the future nor more than [`MAX_LAG_REVISIONS`] revisions old. New
     /// subscribers then miss nothing and get their events promptly.
-    pub fn is_near(&self) -> bool {
+    pub fn is_caught_up(&self) -> bool {
         self.header.as_ref().is_some_and(|header| {
-            let coming = header.revision + 1;
-            (coming.saturating_sub(NEAR)..=coming).contains(&self.next)
+            let next_revision = header.revision + 1;
+            (next_revision.saturating_sub(MAX_LAG_REVISIONS)..=next_revision).contains(&self.next)
         })
     }
 }
 
 /// Reason why the watch on a member ended.
-enum End {
-    NobodyLeft,
+enum WatchEnd {
+    NoSubscribers,
     /// The member cancelled the watch. The subscribers have received the cancellation, or have moved to other broadcasts.
     Canceled,
     Failed(Status),
 }
 
 /// Message for all subscribers.
-enum Round {
+enum Update {
     Created(Option<pb::ResponseHeader>),
     /// All events before revision `next` are in this message or were delivered earlier.
     Message {
@@ -76,9 +76,9 @@ enum Round {
 }
 
 impl Broadcast {
-    pub fn new(interest: Interest, next: i64) -> Arc<Self> {
-        let state = State { next, header: None, subscribers: Vec::new(), is_over: false };
-        Arc::new(Self { interest, state: Mutex::new(state), changed: Notify::new() })
+    pub fn new(spec: WatchSpec, next: i64) -> Arc<Self> {
+        let state = State { next, header: None, subscribers: Vec::new(), is_closed: false };
+        Arc::new(Self { spec, state: Mutex::new(state), changed: Notify::new() })
     }
 
     pub fn state(&self) -> parking_lot::MutexGuard<'_, State> {
@@ -91,20 +91,20 @@ impl Broadcast {
 
     /// Runs the watch until it has no subscribers. If a member fails, resumes it on another one.
     pub async fn run(self: Arc<Self>, hub: Hub) {
-        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         loop {
-            let began = Instant::now();
+            let started = Instant::now();
             let status = match self.watch(&hub).await {
                 Ok(never) => match never {},
-                Err(End::NobodyLeft | End::Canceled) => break,
-                Err(End::Failed(status)) => status,
+                Err(WatchEnd::NoSubscribers | WatchEnd::Canceled) => break,
+                Err(WatchEnd::Failed(status)) => status,
             };
-            if self.interest.needs_leader() || is_final(&status) {
+            if self.spec.needs_leader() || is_permanent(&status) {
                 self.fail(&status);
                 break;
             }
             tracing::debug!(%status, "a watch on a member ended; resuming it");
-            if began.elapsed() > LONGEST_PAUSE {
+            if started.elapsed() > MAX_BACKOFF {
                 backoff.reset();
             }
             tokio::select! {
@@ -115,51 +115,51 @@ impl Broadcast {
                 break;
             }
         }
-        self.state().is_over = true;
-        hub.forget(&self);
+        self.state().is_closed = true;
+        hub.unregister(&self);
     }
 
     /// Runs one watch on one member, until it ends.
-    async fn watch(self: &Arc<Self>, hub: &Hub) -> Result<std::convert::Infallible, End> {
+    async fn watch(self: &Arc<Self>, hub: &Hub) -> Result<std::convert::Infallible, WatchEnd> {
         let (requests, queue) = mpsc::channel(QUEUED_REQUESTS);
         let create = self.create_request();
-        requests.try_send(create).map_err(|_| End::Failed(Status::internal("the queue of a new watch is full")))?;
+        requests.try_send(create).map_err(|_| WatchEnd::Failed(Status::internal("the queue of a new watch is full")))?;
         let mut request = tonic::Request::new(ReceiverStream::new(queue));
-        for (name, value) in &self.interest.headers {
+        for (name, value) in &self.spec.headers {
             let value =
-                MetadataValue::try_from(value).map_err(|_| End::Failed(Status::unauthenticated("bad token")))?;
+                MetadataValue::try_from(value).map_err(|_| WatchEnd::Failed(Status::unauthenticated("bad token")))?;
             request.metadata_mut().insert(*name, value);
         }
         let opened = tokio::select! {
             opened = hub.upstream().stream::<pb::WatchRequest, pb::WatchResponse>(PATH, request) => opened,
-            () = self.emptied() => return Err(End::NobodyLeft),
+            () = self.wait_until_empty() => return Err(WatchEnd::NoSubscribers),
         };
-        let mut messages = opened.map_err(End::Failed)?;
+        let mut messages = opened.map_err(WatchEnd::Failed)?;
         loop {
             let message = tokio::select! {
                 message = messages.message() => message,
                 () = self.changed.notified() => {
                     if self.close_if_empty() {
-                        return Err(End::NobodyLeft);
+                        return Err(WatchEnd::NoSubscribers);
                     }
-                    self.ask_for_progress(&requests);
+                    self.request_progress(&requests);
                     continue;
                 }
             };
             match message {
-                Ok(Some(message)) => self.take(message, hub).await?,
-                Ok(None) => return Err(End::Failed(Status::unavailable("the member ended the watch"))),
-                Err(status) => return Err(End::Failed(status)),
+                Ok(Some(message)) => self.handle_response(message, hub).await?,
+                Ok(None) => return Err(WatchEnd::Failed(Status::unavailable("the member ended the watch"))),
+                Err(status) => return Err(WatchEnd::Failed(status)),
             }
-            if !hub.settle(self) {
-                return Err(End::NobodyLeft);
+            if !hub.coalesce(self) {
+                return Err(WatchEnd::NoSubscribers);
             }
-            self.ask_for_progress(&requests);
+            self.request_progress(&requests);
         }
     }
 
     fn create_request(&self) -> pb::WatchRequest {
-        let Interest { key, range_end, filters, prev_kv, progress_notify, headers: _ } = self.interest.clone();
+        let WatchSpec { key, range_end, filters, prev_kv, progress_notify, headers: _ } = self.spec.clone();
         let create = pb::WatchCreateRequest {
             key,
             range_end,
@@ -172,20 +172,20 @@ impl Broadcast {
         pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
     }
 
-    async fn take(self: &Arc<Self>, mut message: pb::WatchResponse, hub: &Hub) -> Result<(), End> {
+    async fn handle_response(self: &Arc<Self>, mut message: pb::WatchResponse, hub: &Hub) -> Result<(), WatchEnd> {
         if message.canceled {
             self.cancel(message, hub);
-            return Err(End::Canceled);
+            return Err(WatchEnd::Canceled);
         }
-        hub.leave_namespace(&mut message.events).map_err(End::Failed)?;
+        hub.strip_namespace(&mut message.events).map_err(WatchEnd::Failed)?;
         let revision = message.header.as_ref().map(|header| header.revision).unwrap_or_default();
         let next = match message.events.last().and_then(|event| event.kv.as_ref()) {
-            Some(pair) => pair.decode().map_err(|error| End::Failed(crate::grpc::kv::damaged(error)))?.mod_revision + 1,
+            Some(pair) => pair.decode().map_err(|error| WatchEnd::Failed(crate::grpc::kv::decode_error(error)))?.mod_revision + 1,
             // A progress message means that all events up to its revision were delivered.
             None if !message.created => revision + 1,
             None => 0,
         };
-        let (is_created, is_answer) = (message.created, message.watch_id < 0);
+        let (is_created, is_progress_response) = (message.created, message.watch_id < 0);
         {
             let mut state = self.state();
             state.header = message.header;
@@ -194,80 +194,80 @@ impl Broadcast {
             }
             state.next = state.next.max(next);
         }
-        let round = if is_created {
-            Round::Created(message.header)
-        } else if is_answer {
-            Round::Progress(message.header)
+        let update = if is_created {
+            Update::Created(message.header)
+        } else if is_progress_response {
+            Update::Progress(message.header)
         } else {
             hub.count_events(message.events.len(), self.state().subscribers.len());
-            Round::Message { message: Arc::new(message), next }
+            Update::Message { message: Arc::new(message), next }
         };
-        self.deliver(&round, hub).await;
+        self.deliver(&update, hub).await;
         Ok(())
     }
 
     /// Fans a message out. A subscriber with a full queue is moved to its own broadcast, so that it can't stall the
     /// others. A sole subscriber applies backpressure instead.
-    async fn deliver(self: &Arc<Self>, round: &Round, hub: &Hub) {
+    async fn deliver(self: &Arc<Self>, update: &Update, hub: &Hub) {
         let mut waiting = None;
-        let mut behind = Vec::new();
+        let mut lagging = Vec::new();
         {
             let mut state = self.state();
             let subscribers = &mut state.subscribers;
             let is_alone = subscribers.len() == 1;
             for mut subscriber in std::mem::take(subscribers) {
-                match subscriber.offer(round) {
-                    Offered::Taken => subscribers.push(subscriber),
-                    Offered::Gone => {}
-                    Offered::Full(delivery) if is_alone => {
+                match subscriber.offer(update) {
+                    OfferResult::Accepted => subscribers.push(subscriber),
+                    OfferResult::Closed => {}
+                    OfferResult::Full(delivery) if is_alone => {
                         waiting = Some((subscriber.deliveries.clone(), delivery));
                         subscribers.push(subscriber);
                     }
-                    Offered::Full(_) => behind.push(subscriber),
+                    OfferResult::Full(_) => lagging.push(subscriber),
                 }
             }
         }
-        for subscriber in behind {
-            hub.separate(&self.interest, subscriber);
+        for subscriber in lagging {
+            hub.split_off(&self.spec, subscriber);
         }
         if let Some((deliveries, delivery)) = waiting {
-            self.wait_for_room(deliveries, delivery, round, hub).await;
+            self.wait_for_capacity(deliveries, delivery, update, hub).await;
         }
     }
 
-    async fn wait_for_room(
+    async fn wait_for_capacity(
         self: &Arc<Self>,
         deliveries: mpsc::Sender<Delivery>,
         delivery: Delivery,
-        round: &Round,
+        update: &Update,
         hub: &Hub,
     ) {
-        let number = delivery.seat;
+        let number = delivery.watcher_number;
         loop {
             tokio::select! {
                 permit = deliveries.reserve() => {
                     let mut state = self.state();
-                    let place = state.subscribers.iter().position(|subscriber| subscriber.seat.number == number);
-                    match (permit, place) {
-                        (Ok(permit), Some(place)) => {
+                    let index = state.subscribers.iter().position(|subscriber| subscriber.handle.number == number);
+                    match (permit, index) {
+                        (Ok(permit), Some(index)) => {
                             permit.send(delivery);
-                            state.subscribers[place].took(round);
+                            state.subscribers[index].on_delivered(update);
                         }
-                        (Err(_), Some(place)) => drop(state.subscribers.remove(place)),
+                        (Err(_), Some(index)) => drop(state.subscribers.remove(index)),
                         (_, None) => {}
                     }
                     break;
                 }
                 () = self.changed.notified() => {
                     let mut state = self.state();
-                    state.subscribers.retain(|subscriber| !subscriber.seat.has_left());
+                    state.subscribers.retain(|subscriber| !subscriber.handle.is_cancelled());
                     let others = state.subscribers.len();
-                    let place = state.subscribers.iter().position(|subscriber| subscriber.seat.number == number);
-                    let Some(place) = place else { break };
+                    let index = state.subscribers.iter().position(|subscriber| subscriber.handle.number == number);
+                    let Some(index) = index else { break };
                     if others > 1 {
-                        let subscriber = state.subscribers.remove(place);
+                        let subscriber = state.subscribers.remove(index);
                         drop(state);
-                        hub.separate(&self.interest, subscriber);
+                        hub.split_off(&self.spec, subscriber);
                         break;
                     }
                 }
@@ -285,7 +285,7 @@ impl Broadcast {
     fn cancel(self: &Arc<Self>, message: pb::WatchResponse, hub: &Hub) {
         let subscribers = {
             let mut state = self.state();
-            state.is_over = true;
+            state.is_closed = true;
             std::mem::take(&mut state.subscribers)
         };
         let compacted = message.compact_revision;
@@ -293,11 +293,11 @@ impl Broadcast {
         let message = Arc::new(message);
         for subscriber in subscribers {
             if compacted > 0 && subscriber.from >= compacted {
-                hub.separate(&self.interest, subscriber);
-            } else if message.created && subscriber.is_announced {
-                subscriber.hear_last(What::Failed(interrupted.clone()));
+                hub.split_off(&self.spec, subscriber);
+            } else if message.created && subscriber.created_sent {
+                subscriber.send_final(Notification::Failed(interrupted.clone()));
             } else {
-                subscriber.hear_last(What::Message { message: message.clone(), from: 0 });
+                subscriber.send_final(Notification::Message { message: message.clone(), from: 0 });
             }
         }
     }
@@ -305,19 +305,19 @@ impl Broadcast {
     fn fail(&self, status: &Status) {
         let subscribers = {
             let mut state = self.state();
-            state.is_over = true;
+            state.is_closed = true;
             std::mem::take(&mut state.subscribers)
         };
         for subscriber in subscribers {
-            subscriber.hear_last(What::Failed(status.clone()));
+            subscriber.send_final(Notification::Failed(status.clone()));
         }
     }
 
     /// Sends a progress request upstream if a subscriber wants one. A full queue already holds such a request.
-    fn ask_for_progress(&self, requests: &mpsc::Sender<pb::WatchRequest>) {
+    fn request_progress(&self, requests: &mpsc::Sender<pb::WatchRequest>) {
         let state = self.state();
         // A watch has no progress to report before its creation.
-        if state.header.is_some() && state.subscribers.iter().any(|subscriber| subscriber.seat.wants_progress()) {
+        if state.header.is_some() && state.subscribers.iter().any(|subscriber| subscriber.handle.wants_progress()) {
             let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
             let _ = requests.try_send(pb::WatchRequest { request_union: Some(progress) });
         }
@@ -326,63 +326,63 @@ impl Broadcast {
     /// Ends the broadcast if all subscribers have left. Returns whether it has ended.
     fn close_if_empty(&self) -> bool {
         let mut state = self.state();
-        state.subscribers.retain(|subscriber| !subscriber.seat.has_left());
-        state.is_over = state.subscribers.is_empty();
-        state.is_over
+        state.subscribers.retain(|subscriber| !subscriber.handle.is_cancelled());
+        state.is_closed = state.subscribers.is_empty();
+        state.is_closed
     }
 
-    async fn emptied(&self) {
+    async fn wait_until_empty(&self) {
         while !self.close_if_empty() {
             self.changed.notified().await;
         }
     }
 }
 
-enum Offered {
-    Taken,
+enum OfferResult {
+    Accepted,
     Full(Delivery),
-    Gone,
+    Closed,
 }
 
 impl Subscriber {
-    fn offer(&mut self, round: &Round) -> Offered {
-        if self.seat.has_left() {
-            return Offered::Gone;
+    fn offer(&mut self, update: &Update) -> OfferResult {
+        if self.handle.is_cancelled() {
+            return OfferResult::Closed;
         }
-        let what = match round {
-            Round::Created(_) if self.is_announced => return Offered::Taken,
-            Round::Created(header) => What::Created(*header),
-            Round::Message { message, .. } => What::Message { message: message.clone(), from: self.from },
-            Round::Progress(_) if !self.seat.wants_progress() => return Offered::Taken,
-            Round::Progress(header) => What::Progress(*header),
+        let notification = match update {
+            Update::Created(_) if self.created_sent => return OfferResult::Accepted,
+            Update::Created(header) => Notification::Created(*header),
+            Update::Message { message, .. } => Notification::Message { message: message.clone(), from: self.from },
+            Update::Progress(_) if !self.handle.wants_progress() => return OfferResult::Accepted,
+            Update::Progress(header) => Notification::Progress(*header),
         };
-        match self.deliveries.try_send(Delivery { seat: self.seat.number, what }) {
+        match self.deliveries.try_send(Delivery { watcher_number: self.handle.number, notification }) {
             Ok(()) => {
-                self.took(round);
-                Offered::Taken
+                self.on_delivered(update);
+                OfferResult::Accepted
             }
-            Err(TrySendError::Full(delivery)) => Offered::Full(delivery),
-            Err(TrySendError::Closed(_)) => Offered::Gone,
+            Err(TrySendError::Full(delivery)) => OfferResult::Full(delivery),
+            Err(TrySendError::Closed(_)) => OfferResult::Closed,
         }
     }
 
-    fn took(&mut self, round: &Round) {
-        match round {
-            Round::Created(header) => {
-                self.is_announced = true;
+    fn on_delivered(&mut self, update: &Update) {
+        match update {
+            Update::Created(header) => {
+                self.created_sent = true;
                 // A subscriber without a start revision gets the events after its creation.
                 if let (Some(header), 0) = (header, self.from) {
                     self.from = header.revision + 1;
                 }
             }
-            Round::Message { next, .. } => self.from = self.from.max(*next),
-            Round::Progress(_) => self.seat.got_progress(),
+            Update::Message { next, .. } => self.from = self.from.max(*next),
+            Update::Progress(_) => self.handle.clear_progress_request(),
         }
     }
 
     /// Sends a subscriber its final message. If the queue is full, a background task waits for capacity.
-    fn hear_last(self, what: What) {
-        let delivery = Delivery { seat: self.seat.number, what };
+    fn send_final(self, notification: Notification) {
+        let delivery = Delivery { watcher_number: self.handle.number, notification };
         if let Err(TrySendError::Full(delivery)) = self.deliveries.try_send(delivery) {
             tokio::spawn(async move {
                 // The client may close its stream first.
@@ -393,7 +393,7 @@ impl Subscriber {
 }
 
 /// Returns whether a retry is pointless, because every member would return the same error.
-fn is_final(status: &Status) -> bool {
+fn is_permanent(status: &Status) -> bool {
     matches!(
         status.code(),
         Code::Unauthenticated | Code::PermissionDenied | Code::InvalidArgument | Code::Unimplemented | Code::OutOfRange
@@ -403,12 +403,12 @@ fn is_final(status: &Status) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::grpc::watch::seat::Seat;
+    use crate::grpc::watch::subscriber::WatcherHandle;
 
     /// A restarted member rejects auth tokens that were issued before the restart.
     #[tokio::test]
     async fn client_stream_fails_when_resumed_watch_is_rejected() {
-        let interest = Interest {
+        let spec = WatchSpec {
             key: "key".into(),
             range_end: Default::default(),
             filters: Vec::new(),
@@ -416,18 +416,18 @@ mod tests {
             progress_notify: false,
             headers: Vec::new(),
         };
-        let broadcast = Broadcast::new(interest, 7);
+        let broadcast = Broadcast::new(spec, 7);
         let (deliveries, mut queue) = mpsc::channel(2);
-        for is_announced in [true, false] {
-            let subscriber = Subscriber { seat: Seat::new(), from: 7, is_announced, deliveries: deliveries.clone() };
+        for created_sent in [true, false] {
+            let subscriber = Subscriber { handle: WatcherHandle::new(), from: 7, created_sent, deliveries: deliveries.clone() };
             broadcast.state().subscribers.push(subscriber);
         }
         let cancel_reason = "etcdserver: invalid auth token".to_owned();
         let refused =
             pb::WatchResponse { watch_id: -1, created: true, canceled: true, cancel_reason, ..Default::default() };
         broadcast.cancel(refused, &Hub::without_members());
-        let What::Failed(status) = queue.try_recv().unwrap().what else { panic!("the client would wait forever") };
+        let Notification::Failed(status) = queue.try_recv().unwrap().notification else { panic!("the client would wait forever") };
         assert_eq!(status.code(), Code::Unavailable);
-        assert!(matches!(queue.try_recv().unwrap().what, What::Message { message, .. } if message.created));
+        assert!(matches!(queue.try_recv().unwrap().notification, Notification::Message { message, .. } if message.created));
     }
 }

@@ -11,7 +11,7 @@ use quorate_proto::served::mvccpb::Event;
 use tonic::Status;
 
 use super::broadcast::{Broadcast, State};
-use super::seat::{Delivery, Interest, Subscriber, What};
+use super::subscriber::{Delivery, WatchSpec, Subscriber, Notification};
 use crate::grpc::kv;
 use crate::grpc::namespace::Namespace;
 use crate::grpc::upstream::Upstream;
@@ -26,13 +26,13 @@ struct Shared {
     upstream: Upstream,
     namespace: Namespace,
     /// Broadcasts that new watchers can join. Lock this map before the state of any broadcast.
-    listed: Mutex<HashMap<Interest, Arc<Broadcast>>>,
+    joinable: Mutex<HashMap<WatchSpec, Arc<Broadcast>>>,
     coalesced_events: AtomicU64,
 }
 
 /// Values of the coalescing metrics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct CoalescingStats {
     /// Total number of events that were delivered without an upstream message of their own.
     pub events: u64,
     /// Current number of watchers that share another watcher's upstream watch.
@@ -41,14 +41,14 @@ pub struct Counts {
 
 impl Hub {
     pub fn new(upstream: Upstream, namespace: Namespace) -> Self {
-        let shared = Shared { upstream, namespace, listed: Mutex::default(), coalesced_events: AtomicU64::new(0) };
+        let shared = Shared { upstream, namespace, joinable: Mutex::default(), coalesced_events: AtomicU64::new(0) };
         Self { shared: Arc::new(shared) }
     }
 
-    pub fn counts(&self) -> Counts {
-        let listed = self.shared.listed.lock();
-        let watchers = listed.values().map(|broadcast| broadcast.state().subscribers.len().saturating_sub(1)).sum();
-        Counts { events: self.shared.coalesced_events.load(Ordering::Relaxed), watchers }
+    pub fn stats(&self) -> CoalescingStats {
+        let joinable = self.shared.joinable.lock();
+        let watchers = joinable.values().map(|broadcast| broadcast.state().subscribers.len().saturating_sub(1)).sum();
+        CoalescingStats { events: self.shared.coalesced_events.load(Ordering::Relaxed), watchers }
     }
 
     pub(super) fn upstream(&self) -> &Upstream {
@@ -59,8 +59,8 @@ impl Hub {
         &self.shared.namespace
     }
 
-    pub(super) fn leave_namespace(&self, events: &mut [Event]) -> Result<(), Status> {
-        self.shared.namespace.events(events).map_err(kv::damaged)
+    pub(super) fn strip_namespace(&self, events: &mut [Event]) -> Result<(), Status> {
+        self.shared.namespace.strip_events(events).map_err(kv::decode_error)
     }
 
     pub(super) fn count_events(&self, events: usize, subscribers: usize) {
@@ -69,62 +69,62 @@ impl Hub {
     }
 
     /// Adds a new watcher. `subscriber.from` is its start revision.
-    pub(super) async fn admit(&self, interest: Interest, subscriber: Subscriber) {
+    pub(super) async fn subscribe(&self, spec: WatchSpec, subscriber: Subscriber) {
         // Check permissions again: they may have been revoked since the shared watch was created.
-        let would_share = self.shared.listed.lock().contains_key(&interest);
+        let would_share = self.shared.joinable.lock().contains_key(&spec);
         let newest = match would_share {
-            true => match self.count(&interest.key, &interest.range_end, &interest.headers).await {
+            true => match self.count(&spec.key, &spec.range_end, &spec.headers).await {
                 Ok(counted) => counted.header,
                 // Open a separate watch, so that the client gets the member's own error.
-                Err(_) => return self.separate(&interest, subscriber),
+                Err(_) => return self.split_off(&spec, subscriber),
             },
             false => None,
         };
-        self.join(interest, subscriber, newest);
+        self.join(spec, subscriber, newest);
     }
 
     /// Adds a watcher to the shared broadcast, or opens one. `newest` is the response header of the permission check,
     /// if there was one.
-    fn join(&self, interest: Interest, mut subscriber: Subscriber, newest: Option<pb::ResponseHeader>) {
-        let mut listed = self.shared.listed.lock();
-        if let Some(broadcast) = listed.get(&interest) {
+    fn join(&self, spec: WatchSpec, mut subscriber: Subscriber, newest: Option<pb::ResponseHeader>) {
+        let mut joinable = self.shared.joinable.lock();
+        if let Some(broadcast) = joinable.get(&spec) {
             let mut state = broadcast.state();
-            if !state.is_over && may_join(&state, subscriber.from) && announce(&mut subscriber, &state, newest) {
-                let seat = subscriber.seat.clone();
+            if !state.is_closed && may_join(&state, subscriber.from) && send_created(&mut subscriber, &state, newest) {
+                let handle = subscriber.handle.clone();
                 state.subscribers.push(subscriber);
                 drop(state);
-                seat.sit(broadcast);
+                handle.attach(broadcast);
                 return;
             }
         }
         // Members reject a negative start revision, which would end the watch for all subscribers.
         let may_be_joined = subscriber.from >= 0;
-        let broadcast = self.open(&interest, subscriber);
+        let broadcast = self.open(&spec, subscriber);
         if may_be_joined {
-            listed.entry(interest).or_insert(broadcast);
+            joinable.entry(spec).or_insert(broadcast);
         }
     }
 
     /// Gives a subscriber a broadcast of its own. It returns to the shared one when it has caught up.
-    pub(super) fn separate(&self, interest: &Interest, subscriber: Subscriber) {
-        self.open(interest, subscriber);
+    pub(super) fn split_off(&self, spec: &WatchSpec, subscriber: Subscriber) {
+        self.open(spec, subscriber);
     }
 
-    fn open(&self, interest: &Interest, subscriber: Subscriber) -> Arc<Broadcast> {
-        let broadcast = Broadcast::new(interest.clone(), subscriber.from);
-        let seat = subscriber.seat.clone();
+    fn open(&self, spec: &WatchSpec, subscriber: Subscriber) -> Arc<Broadcast> {
+        let broadcast = Broadcast::new(spec.clone(), subscriber.from);
+        let handle = subscriber.handle.clone();
         broadcast.state().subscribers.push(subscriber);
-        seat.sit(&broadcast);
+        handle.attach(&broadcast);
         tokio::spawn(broadcast.clone().run(self.clone()));
         broadcast
     }
 
     /// Merges a broadcast into the shared one with the same parameters, if it has caught up, or makes it the shared one
     /// if that has closed or lags. Call this after each message. Returns false if its subscribers have moved.
-    pub(super) fn settle(&self, broadcast: &Arc<Broadcast>) -> bool {
-        let mut listed = self.shared.listed.lock();
-        let Some(other) = listed.get(&broadcast.interest).cloned() else {
-            listed.insert(broadcast.interest.clone(), broadcast.clone());
+    pub(super) fn coalesce(&self, broadcast: &Arc<Broadcast>) -> bool {
+        let mut joinable = self.shared.joinable.lock();
+        let Some(other) = joinable.get(&broadcast.spec).cloned() else {
+            joinable.insert(broadcast.spec.clone(), broadcast.clone());
             return true;
         };
         if Arc::ptr_eq(&other, broadcast) {
@@ -132,31 +132,31 @@ impl Hub {
         }
         let mut own = broadcast.state();
         let mut others = other.state();
-        let has_reached = others.header.is_some() && own.header.is_some() && own.next >= others.next;
-        if others.is_over || !others.is_near() && own.is_near() {
-            listed.insert(broadcast.interest.clone(), broadcast.clone());
+        let has_caught_up = others.header.is_some() && own.header.is_some() && own.next >= others.next;
+        if others.is_closed || !others.is_caught_up() && own.is_caught_up() {
+            joinable.insert(broadcast.spec.clone(), broadcast.clone());
             return true;
         }
         // A subscriber can't move until it has received its `created` response.
-        if !has_reached || own.subscribers.iter().any(|subscriber| !subscriber.is_announced) {
+        if !has_caught_up || own.subscribers.iter().any(|subscriber| !subscriber.created_sent) {
             return true;
         }
-        own.is_over = true;
+        own.is_closed = true;
         let moved = std::mem::take(&mut own.subscribers);
         let next = own.next;
         for mut subscriber in moved {
             subscriber.from = subscriber.from.max(next);
-            let seat = subscriber.seat.clone();
+            let handle = subscriber.handle.clone();
             others.subscribers.push(subscriber);
-            seat.sit(&other);
+            handle.attach(&other);
         }
         false
     }
 
-    pub(super) fn forget(&self, broadcast: &Arc<Broadcast>) {
-        let mut listed = self.shared.listed.lock();
-        if listed.get(&broadcast.interest).is_some_and(|listed| Arc::ptr_eq(listed, broadcast)) {
-            listed.remove(&broadcast.interest);
+    pub(super) fn unregister(&self, broadcast: &Arc<Broadcast>) {
+        let mut joinable = self.shared.joinable.lock();
+        if joinable.get(&broadcast.spec).is_some_and(|joinable| Arc::ptr_eq(joinable, broadcast)) {
+            joinable.remove(&broadcast.spec);
         }
     }
 
@@ -191,7 +191,7 @@ impl Hub {
             }
         }
         let counting = self.upstream().unary::<_, pb::RangeResponse>("/etcdserverpb.KV/Range", request);
-        Ok(self.upstream().in_time(counting).await?.into_inner())
+        Ok(self.upstream().with_timeout(counting).await?.into_inner())
     }
 }
 
@@ -200,15 +200,15 @@ impl Hub {
     pub(super) fn without_members() -> Self {
         use std::time::Duration;
 
-        let limit = Duration::from_secs(1);
+        let timeout = Duration::from_secs(1);
         let settings = crate::grpc::upstream::Settings {
-            connect: limit,
-            answer: limit,
+            connect_timeout: timeout,
+            rpc_timeout: timeout,
             keepalive: None,
-            keepalive_timeout: limit,
+            keepalive_timeout: timeout,
             keepalive_while_idle: false,
-            answer_bytes: usize::MAX,
-            request_bytes: usize::MAX,
+            max_response_bytes: usize::MAX,
+            max_request_bytes: usize::MAX,
         };
         let upstream = Upstream::new(&[], false, quorate_tls::net::dial::Dialer::default(), settings).unwrap();
         Self::new(upstream, Namespace::default())
@@ -218,7 +218,7 @@ impl Hub {
 /// Returns whether the broadcast will soon deliver all events from revision `from` on.
 fn may_join(state: &State, from: i64) -> bool {
     match &state.header {
-        Some(_) => (from == 0 || from >= state.next) && state.is_near(),
+        Some(_) => (from == 0 || from >= state.next) && state.is_caught_up(),
         None => from >= 0 && from >= state.next && (from == 0) == (state.next == 0),
     }
 }
@@ -228,14 +228,14 @@ fn may_join(state: &State, from: i64) -> bool {
 ///
 /// The response carries the revision of `newest`, because the last upstream message may be much older. A client that
 /// resumed from that older revision would get events from before its watch, or a compaction error.
-fn announce(subscriber: &mut Subscriber, state: &State, newest: Option<pb::ResponseHeader>) -> bool {
+fn send_created(subscriber: &mut Subscriber, state: &State, newest: Option<pb::ResponseHeader>) -> bool {
     let Some(last) = state.header else { return true };
     let header = newest.filter(|newest| newest.revision > last.revision).unwrap_or(last);
-    let created = Delivery { seat: subscriber.seat.number, what: What::Created(Some(header)) };
+    let created = Delivery { watcher_number: subscriber.handle.number, notification: Notification::Created(Some(header)) };
     if subscriber.deliveries.try_send(created).is_err() {
         return false;
     }
-    subscriber.is_announced = true;
+    subscriber.created_sent = true;
     if subscriber.from == 0 {
         subscriber.from = state.next.max(header.revision + 1);
     }
@@ -247,16 +247,16 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::grpc::watch::seat::Seat;
+    use crate::grpc::watch::subscriber::WatcherHandle;
 
     #[test]
     fn watcher_joining_idle_broadcast_starts_at_latest_revision() {
         let header = |revision| pb::ResponseHeader { revision, ..Default::default() };
-        let state = State { next: 6, header: Some(header(5)), subscribers: Vec::new(), is_over: false };
+        let state = State { next: 6, header: Some(header(5)), subscribers: Vec::new(), is_closed: false };
         let (deliveries, mut queue) = mpsc::channel(1);
-        let mut subscriber = Subscriber { seat: Seat::new(), from: 0, is_announced: false, deliveries };
-        assert!(announce(&mut subscriber, &state, Some(header(900))));
+        let mut subscriber = Subscriber { handle: WatcherHandle::new(), from: 0, created_sent: false, deliveries };
+        assert!(send_created(&mut subscriber, &state, Some(header(900))));
         assert_eq!(subscriber.from, 901);
-        assert!(matches!(queue.try_recv().unwrap().what, What::Created(Some(header)) if header.revision == 900));
+        assert!(matches!(queue.try_recv().unwrap().notification, Notification::Created(Some(header)) if header.revision == 900));
     }
 }

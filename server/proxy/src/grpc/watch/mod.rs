@@ -7,7 +7,7 @@
 
 mod broadcast;
 mod hub;
-mod seat;
+mod subscriber;
 mod session;
 
 pub use hub::Hub;

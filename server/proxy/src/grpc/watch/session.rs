@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::hub::Hub;
-use super::seat::{Delivery, Interest, Seat, Subscriber, What};
+use super::subscriber::{Delivery, WatchSpec, WatcherHandle, Subscriber, Notification};
 
 /// Maximum number of messages queued for one client, for all its watchers together.
 const QUEUED_MESSAGES: usize = 64;
@@ -33,13 +33,13 @@ pub struct Service {
     pub stop: CancellationToken,
 }
 
-type Replies = Pin<Box<dyn Stream<Item = Result<pb::WatchResponse, Status>> + Send>>;
+type ResponseStream = Pin<Box<dyn Stream<Item = Result<pb::WatchResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl Watch for Service {
-    type WatchStream = Replies;
+    type WatchStream = ResponseStream;
 
-    async fn watch(&self, request: Request<Streaming<pb::WatchRequest>>) -> Result<Response<Replies>, Status> {
+    async fn watch(&self, request: Request<Streaming<pb::WatchRequest>>) -> Result<Response<ResponseStream>, Status> {
         let (metadata, _, requests) = request.into_parts();
         let header = |name: &'static str| {
             let value = metadata.get(name)?.to_str().ok()?;
@@ -62,11 +62,11 @@ struct Session {
     requests: Option<Streaming<pb::WatchRequest>>,
     queue: mpsc::Receiver<Delivery>,
     deliveries: mpsc::Sender<Delivery>,
-    /// Watchers by [`Seat::number`].
+    /// Watchers by [`WatcherHandle::number`].
     watchers: HashMap<u64, Watcher>,
     next_id: i64,
     replies: VecDeque<pb::WatchResponse>,
-    progress: Option<Progress>,
+    progress: Option<PendingProgress>,
     /// Header of the last message from a member.
     header: Option<pb::ResponseHeader>,
     has_ended: bool,
@@ -74,14 +74,14 @@ struct Session {
 
 struct Watcher {
     id: i64,
-    seat: Arc<Seat>,
+    handle: Arc<WatcherHandle>,
     fragment: bool,
 }
 
 /// Pending request for the progress of the whole stream.
-struct Progress {
-    /// Watchers that haven't reported progress yet, by [`Seat::number`].
-    left: HashSet<u64>,
+struct PendingProgress {
+    /// Watchers that haven't reported progress yet, by [`WatcherHandle::number`].
+    remaining: HashSet<u64>,
     /// The reported header with the lowest revision so far.
     lowest: Option<pb::ResponseHeader>,
 }
@@ -128,7 +128,7 @@ impl Session {
             }
             tokio::select! {
                 () = self.service.stop.cancelled() => return Err(status::stopped()),
-                Some(delivery) = self.queue.recv() => self.take(delivery)?,
+                Some(delivery) = self.queue.recv() => self.handle_delivery(delivery)?,
                 request = next_request(&mut self.requests) => match request? {
                     Some(request) => self.handle(request).await?,
                     None => self.requests = None,
@@ -153,8 +153,8 @@ impl Session {
                 self.replies.push_back(self.message(NO_WATCHER));
             }
             Some(RequestUnion::ProgressRequest(_)) => {
-                self.progress = Some(Progress { left: self.watchers.keys().copied().collect(), lowest: None });
-                self.watchers.values().for_each(|watcher| watcher.seat.want_progress());
+                self.progress = Some(PendingProgress { remaining: self.watchers.keys().copied().collect(), lowest: None });
+                self.watchers.values().for_each(|watcher| watcher.handle.request_progress());
             }
             None => tracing::debug!("ignoring a watch request of unknown kind"),
         }
@@ -187,35 +187,35 @@ impl Session {
             self.next_id += 1;
         }
         let pb::WatchCreateRequest { mut key, mut range_end, mut filters, prev_kv, progress_notify, .. } = create;
-        self.service.hub.namespace().enter(&mut key, &mut range_end);
+        self.service.hub.namespace().prefix_interval(&mut key, &mut range_end);
         filters.sort_unstable();
         filters.dedup();
-        let interest = Interest { key, range_end, filters, prev_kv, progress_notify, headers: self.headers.clone() };
-        let seat = Seat::new();
-        self.watchers.insert(seat.number, Watcher { id, seat: seat.clone(), fragment: create.fragment });
+        let spec = WatchSpec { key, range_end, filters, prev_kv, progress_notify, headers: self.headers.clone() };
+        let handle = WatcherHandle::new();
+        self.watchers.insert(handle.number, Watcher { id, handle: handle.clone(), fragment: create.fragment });
         // A progress response covers all watchers of the stream, so a pending one must wait for this watcher too.
         if let Some(progress) = &mut self.progress {
-            progress.left.insert(seat.number);
-            seat.want_progress();
+            progress.remaining.insert(handle.number);
+            handle.request_progress();
         }
         let subscriber =
-            Subscriber { seat, from: create.start_revision, is_announced: false, deliveries: self.deliveries.clone() };
-        self.service.hub.admit(interest, subscriber).await;
+            Subscriber { handle, from: create.start_revision, created_sent: false, deliveries: self.deliveries.clone() };
+        self.service.hub.subscribe(spec, subscriber).await;
     }
 
-    fn take(&mut self, Delivery { seat, what }: Delivery) -> Result<(), Status> {
+    fn handle_delivery(&mut self, Delivery { watcher_number, notification }: Delivery) -> Result<(), Status> {
         // The client may have cancelled the watcher in the meantime.
-        let Some(watcher) = self.watchers.get(&seat) else { return Ok(()) };
+        let Some(watcher) = self.watchers.get(&watcher_number) else { return Ok(()) };
         let (id, fragment) = (watcher.id, watcher.fragment);
-        match what {
-            What::Created(header) => {
+        match notification {
+            Notification::Created(header) => {
                 self.header = header;
                 self.replies.push_back(pb::WatchResponse { created: true, ..self.message(id) });
             }
-            What::Message { message, from } => {
+            Notification::Message { message, from } => {
                 self.header = message.header;
                 if message.canceled {
-                    self.remove(seat);
+                    self.remove(watcher_number);
                     let watch_id = if message.created { NO_WATCHER } else { id };
                     self.replies.push_back(pb::WatchResponse { watch_id, ..(*message).clone() });
                     return Ok(());
@@ -230,36 +230,36 @@ impl Session {
                     false => self.replies.push_back(whole),
                 }
             }
-            What::Progress(header) => {
+            Notification::Progress(header) => {
                 if let Some(progress) = &mut self.progress
-                    && progress.left.remove(&seat)
+                    && progress.remaining.remove(&watcher_number)
                 {
                     let lowest = [progress.lowest.take(), header].into_iter().flatten();
                     progress.lowest = lowest.min_by_key(|header| header.revision);
                 }
-                self.answer_progress();
+                self.complete_progress();
             }
-            What::Failed(status) => return Err(status),
+            Notification::Failed(status) => return Err(status),
         }
         Ok(())
     }
 
-    fn answer_progress(&mut self) {
-        if let Some(progress) = self.progress.take_if(|progress| progress.left.is_empty())
+    fn complete_progress(&mut self) {
+        if let Some(progress) = self.progress.take_if(|progress| progress.remaining.is_empty())
             && let Some(lowest) = progress.lowest
         {
-            let answer = pb::WatchResponse { header: Some(lowest), watch_id: NO_WATCHER, ..Default::default() };
-            self.replies.push_back(answer);
+            let response = pb::WatchResponse { header: Some(lowest), watch_id: NO_WATCHER, ..Default::default() };
+            self.replies.push_back(response);
         }
     }
 
     fn remove(&mut self, number: u64) {
         if let Some(watcher) = self.watchers.remove(&number) {
-            watcher.seat.leave();
+            watcher.handle.cancel();
         }
         if let Some(progress) = &mut self.progress {
-            progress.left.remove(&number);
-            self.answer_progress();
+            progress.remaining.remove(&number);
+            self.complete_progress();
         }
     }
 
@@ -270,7 +270,7 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        self.watchers.values().for_each(|watcher| watcher.seat.leave());
+        self.watchers.values().for_each(|watcher| watcher.handle.cancel());
     }
 }
 
@@ -278,7 +278,7 @@ impl Drop for Session {
 fn from_revision(events: &[Event], from: i64) -> Result<Vec<Event>, Status> {
     let mut first = 0;
     for event in events {
-        let pair = event.kv.as_ref().map(|pair| pair.decode()).transpose().map_err(crate::grpc::kv::damaged)?;
+        let pair = event.kv.as_ref().map(|pair| pair.decode()).transpose().map_err(crate::grpc::kv::decode_error)?;
         if pair.is_none_or(|pair| pair.mod_revision >= from) {
             break;
         }
@@ -308,16 +308,16 @@ mod tests {
     async fn progress_response_waits_for_watcher_created_after_request() {
         let mut session = session();
         session.create(pb::WatchCreateRequest { key: "a".into(), ..Default::default() }).await;
-        let asked = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
-        session.handle(pb::WatchRequest { request_union: Some(asked) }).await.unwrap();
+        let request = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
+        session.handle(pb::WatchRequest { request_union: Some(request) }).await.unwrap();
         session.create(pb::WatchCreateRequest { key: "b".into(), start_revision: 2, ..Default::default() }).await;
 
-        let mut seats: Vec<u64> = session.watchers.keys().copied().collect();
-        seats.sort_unstable();
-        for (seat, revision, answers) in [(seats[0], 9, 0), (seats[1], 8, 1)] {
+        let mut watcher_numbers: Vec<u64> = session.watchers.keys().copied().collect();
+        watcher_numbers.sort_unstable();
+        for (handle, revision, responses) in [(watcher_numbers[0], 9, 0), (watcher_numbers[1], 8, 1)] {
             let header = pb::ResponseHeader { revision, ..Default::default() };
-            session.take(Delivery { seat, what: What::Progress(Some(header)) }).unwrap();
-            assert_eq!(session.replies.len(), answers);
+            session.handle_delivery(Delivery { watcher_number: handle, notification: Notification::Progress(Some(header)) }).unwrap();
+            assert_eq!(session.replies.len(), responses);
         }
         assert_eq!(session.replies[0].header.unwrap().revision, 8);
     }

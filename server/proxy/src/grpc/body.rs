@@ -10,28 +10,28 @@ use http_body::{Frame, SizeHint};
 use hyper::body::Incoming;
 use tonic::Status;
 
-pub struct Cut {
+pub struct UpstreamBody {
     body: Incoming,
-    is_cut: bool,
+    has_failed: bool,
 }
 
-impl Cut {
+impl UpstreamBody {
     pub fn new(body: Incoming) -> Self {
-        Self { body, is_cut: false }
+        Self { body, has_failed: false }
     }
 }
 
-impl http_body::Body for Cut {
+impl http_body::Body for UpstreamBody {
     type Data = Bytes;
     type Error = Status;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        if self.is_cut {
+        if self.has_failed {
             return Poll::Ready(None);
         }
         Poll::Ready(match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
             Some(Err(error)) => {
-                self.is_cut = true;
+                self.has_failed = true;
                 let mut trailers = HeaderMap::new();
                 let status = Status::unavailable(format!("the connection to the member ended: {error}"));
                 Some(status.add_header(&mut trailers).map(|()| Frame::trailers(trailers)))
@@ -42,7 +42,7 @@ impl http_body::Body for Cut {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.is_cut || self.body.is_end_stream()
+        self.has_failed || self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {

@@ -21,7 +21,7 @@ use super::{cluster, kv, lease, watch};
 
 /// Entry point for client requests. Cheap to clone.
 #[derive(Clone)]
-pub struct Front {
+pub struct Dispatcher {
     pub upstream: Upstream,
     /// If `None`, KV calls are forwarded without decoding them.
     pub kv: Option<KvServer<kv::Service>>,
@@ -32,10 +32,10 @@ pub struct Front {
     pub log_calls: bool,
 }
 
-type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
-impl Front {
-    pub fn serve(&self, request: Request<Incoming>) -> Answer {
+impl Dispatcher {
+    pub fn serve(&self, request: Request<Incoming>) -> ResponseFuture {
         if !is_grpc(&request) {
             return admin::serve(self.http.clone(), request);
         }
@@ -49,16 +49,16 @@ impl Front {
             (Some("etcdserverpb.Watch"), _) => self.watch.clone().call(request),
             (Some("etcdserverpb.Lease"), _) => self.lease.clone().call(request),
             (Some("etcdserverpb.Cluster"), _) => self.cluster.clone().call(request),
-            (Some(_), _) => self.pass(request),
+            (Some(_), _) => self.forward(request),
             (None, _) => Box::pin(ready(Ok(tonic::Status::unimplemented("malformed method name").into_http()))),
         }
     }
 
-    fn pass(&self, request: Request<Incoming>) -> Answer {
+    fn forward(&self, request: Request<Incoming>) -> ResponseFuture {
         let upstream = self.upstream.clone();
         Box::pin(async move {
-            let answer = upstream.send(request.map(Body::new)).await;
-            Ok(answer.unwrap_or_else(|status| status.into_http()))
+            let response = upstream.send(request.map(Body::new)).await;
+            Ok(response.unwrap_or_else(|status| status.into_http()))
         })
     }
 }

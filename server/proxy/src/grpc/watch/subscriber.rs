@@ -13,7 +13,7 @@ use super::broadcast::Broadcast;
 
 /// Parameters of a watch. Watchers with equal parameters and the same user can share a broadcast.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct Interest {
+pub(super) struct WatchSpec {
     /// Key in the cluster, with the namespace.
     pub key: Bytes,
     pub range_end: Bytes,
@@ -25,7 +25,7 @@ pub(super) struct Interest {
     pub headers: Vec<(&'static str, String)>,
 }
 
-impl Interest {
+impl WatchSpec {
     /// Returns whether the client wants its stream to end when the member has no leader.
     pub fn needs_leader(&self) -> bool {
         self.headers.iter().any(|(name, value)| *name == "hasleader" && value == "true")
@@ -34,36 +34,36 @@ impl Interest {
 
 /// State of one watcher, shared by the client's stream and the broadcast.
 #[derive(Debug)]
-pub(super) struct Seat {
+pub(super) struct WatcherHandle {
     /// Unique within the process, unlike the watch ID, which clients may reuse.
     pub number: u64,
-    has_left: AtomicBool,
+    is_cancelled: AtomicBool,
     wants_progress: AtomicBool,
-    at: Mutex<Weak<Broadcast>>,
+    broadcast: Mutex<Weak<Broadcast>>,
 }
 
-impl Seat {
+impl WatcherHandle {
     pub fn new() -> Arc<Self> {
         static NUMBERS: AtomicU64 = AtomicU64::new(0);
         Arc::new(Self {
             number: NUMBERS.fetch_add(1, Ordering::Relaxed),
-            has_left: AtomicBool::new(false),
+            is_cancelled: AtomicBool::new(false),
             wants_progress: AtomicBool::new(false),
-            at: Mutex::default(),
+            broadcast: Mutex::default(),
         })
     }
 
-    pub fn leave(&self) {
-        self.has_left.store(true, Ordering::Release);
+    pub fn cancel(&self) {
+        self.is_cancelled.store(true, Ordering::Release);
         self.wake();
     }
 
-    pub fn has_left(&self) -> bool {
-        self.has_left.load(Ordering::Acquire)
+    pub fn is_cancelled(&self) -> bool {
+        self.is_cancelled.load(Ordering::Acquire)
     }
 
-    /// Requests a [`What::Progress`] message.
-    pub fn want_progress(&self) {
+    /// Requests a [`Notification::Progress`] message.
+    pub fn request_progress(&self) {
         self.wants_progress.store(true, Ordering::Release);
         self.wake();
     }
@@ -72,18 +72,18 @@ impl Seat {
         self.wants_progress.load(Ordering::Acquire)
     }
 
-    pub fn got_progress(&self) {
+    pub fn clear_progress_request(&self) {
         self.wants_progress.store(false, Ordering::Release);
     }
 
-    pub fn sit(&self, broadcast: &Arc<Broadcast>) {
-        *self.at.lock() = Arc::downgrade(broadcast);
+    pub fn attach(&self, broadcast: &Arc<Broadcast>) {
+        *self.broadcast.lock() = Arc::downgrade(broadcast);
         // The watcher may have been cancelled, or have requested progress, while it moved to this broadcast.
         broadcast.wake();
     }
 
     fn wake(&self) {
-        let broadcast = self.at.lock().upgrade();
+        let broadcast = self.broadcast.lock().upgrade();
         if let Some(broadcast) = broadcast {
             broadcast.wake();
         }
@@ -93,23 +93,23 @@ impl Seat {
 /// A watcher that receives a broadcast's messages.
 #[derive(Debug)]
 pub(super) struct Subscriber {
-    pub seat: Arc<Seat>,
+    pub handle: Arc<WatcherHandle>,
     /// First revision whose events this watcher gets. 0 means all events after its creation.
     pub from: i64,
     /// Whether the watcher was sent its `created` response.
-    pub is_announced: bool,
+    pub created_sent: bool,
     /// Queue of the client's stream.
     pub deliveries: mpsc::Sender<Delivery>,
 }
 
 #[derive(Debug)]
 pub(super) struct Delivery {
-    pub seat: u64,
-    pub what: What,
+    pub watcher_number: u64,
+    pub notification: Notification,
 }
 
 #[derive(Debug, Clone)]
-pub(super) enum What {
+pub(super) enum Notification {
     Created(Option<pb::ResponseHeader>),
     /// Events from revision `from` on, a periodic progress message, or the cancellation of the watcher.
     Message {
