@@ -4,16 +4,16 @@
 //! Each [`member`] runs the server's real recovery, WAL, store, Raft, leases, jobs and peer API. Only its
 //! [`environment`] is simulated.
 //!
-//! - [`cluster`] holds the machines, the network and the [`agenda`].
+//! - [`cluster`] holds the machines, the network and the [`event_queue`].
 //! - [`workload`] has the clients and the administrator.
 //! - [`faults`] has the nemesis, which injects faults during fault phases and heals them in recovery phases.
 //! - [`checks`] has the invariants: linearizability, election safety, durability, liveness and resource bounds.
 //! - [`world`] is the event loop. Some seeds run one of its scripts instead of random fault phases.
 //!
-//! [`trace`] records the events, and [`said`] captures the members' log lines. [`simulation`] runs one seed, [`runs`]
-//! runs many in parallel, and [`tally`] aggregates their reports.
+//! [`trace`] records the events, and [`log_capture`] captures the members' log lines. [`simulation`] runs one seed, [`runs`]
+//! runs many in parallel, and [`summary`] aggregates their reports.
 
-mod agenda;
+mod event_queue;
 mod checks;
 mod cluster;
 mod environment;
@@ -21,9 +21,9 @@ mod faults;
 mod member;
 mod random;
 pub mod runs;
-mod said;
+mod log_capture;
 pub mod simulation;
-pub mod tally;
+pub mod summary;
 mod trace;
 mod workload;
 mod world;

@@ -12,16 +12,16 @@ use clap::Parser;
 use parking_lot::Mutex;
 use quorate_simulator::runs::{self, Run};
 use quorate_simulator::simulation::{Options, simulate};
-use quorate_simulator::tally::Tally;
+use quorate_simulator::summary::Summary;
 
 /// The server's allocator, which is faster than that of the C library.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Interval between progress lines.
-const PROGRESS: Duration = Duration::from_secs(60);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 /// Arguments that apply only when running several seeds.
-const MANY: [&str; 3] = ["seeds", "first", "at_once"];
+const MULTI_SEED_ARGS: [&str; 3] = ["seeds", "first", "at_once"];
 
 #[derive(Parser)]
 #[command(
@@ -29,10 +29,10 @@ const MANY: [&str; 3] = ["seeds", "first", "at_once"];
 )]
 struct Arguments {
     /// Simulates this seed and prints its report as JSON.
-    #[arg(long, conflicts_with_all = MANY)]
+    #[arg(long, conflicts_with_all = MULTI_SEED_ARGS)]
     seed: Option<u64>,
     /// Prints every event. Only with --seed.
-    #[arg(long, requires = "seed", conflicts_with_all = MANY)]
+    #[arg(long, requires = "seed", conflicts_with_all = MULTI_SEED_ARGS)]
     trace: bool,
     /// Number of seeds to simulate, each in a process of its own. By default, simulates until Ctrl-C.
     #[arg(long)]
@@ -73,30 +73,30 @@ fn run_one(seed: u64, arguments: &Arguments) -> bool {
 /// Simulates many seeds. Returns whether a check has failed.
 fn run_many(arguments: &Arguments) -> bool {
     let Arguments { seeds, first, seconds, at_once, .. } = *arguments;
-    let program = std::env::current_exe().unwrap_or_else(|_| "quorate-simulator".into());
-    let first = first.unwrap_or_else(|| if seeds.is_some() { 1 } else { any_seed() });
+    let binary = std::env::current_exe().unwrap_or_else(|_| "quorate-simulator".into());
+    let first = first.unwrap_or_else(|| if seeds.is_some() { 1 } else { random_seed() });
     println!("simulating from seed {first} on");
     let is_stopped = listen_for_interrupt();
     let last = seeds.map_or(u64::MAX, |count| first.saturating_add(count.get() - 1));
     let runs = (first..=last).map(|seed| Run { seed, seconds }).take_while(|_| !is_stopped.load(Ordering::Relaxed));
-    let progress = Mutex::new((Tally::default(), Instant::now()));
-    runs::run_all(&program, at_once.unwrap_or_else(runs::processors), runs, |run, result| {
-        let (tally, told) = &mut *progress.lock();
-        if let Some(finding) = tally.add(run, result) {
+    let progress = Mutex::new((Summary::default(), Instant::now()));
+    runs::run_all(&binary, at_once.unwrap_or_else(runs::cpu_count), runs, |run, result| {
+        let (summary, last_printed) = &mut *progress.lock();
+        if let Some(finding) = summary.add(run, result) {
             println!("{finding}");
         }
-        if told.elapsed() >= PROGRESS {
-            *told = Instant::now();
-            println!("{tally}");
+        if last_printed.elapsed() >= PROGRESS_INTERVAL {
+            *last_printed = Instant::now();
+            println!("{summary}");
         }
     });
-    let (tally, _) = progress.into_inner();
-    println!("{tally}");
-    tally.findings() > 0
+    let (summary, _) = progress.into_inner();
+    println!("{summary}");
+    summary.findings() > 0
 }
 
 /// Returns a seed that earlier runs have probably not reached.
-fn any_seed() -> u64 {
+fn random_seed() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |time| u64::from(time.subsec_nanos()))
 }
 

@@ -18,7 +18,7 @@ impl Random {
         Self(mix(seed).1)
     }
 
-    pub fn number(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         let (state, number) = mix(self.0);
         self.0 = state;
         number
@@ -26,12 +26,12 @@ impl Random {
 
     /// Forks an independent generator, whose sequence doesn't depend on later draws from this one.
     pub fn split(&mut self) -> Self {
-        Self::new(self.number())
+        Self::new(self.next_u64())
     }
 
     /// Returns a number below `limit`, or 0 if that is 0.
     pub fn below(&mut self, limit: u64) -> u64 {
-        self.number() % limit.max(1)
+        self.next_u64() % limit.max(1)
     }
 
     /// Returns true in this percentage of all calls.
@@ -40,7 +40,7 @@ impl Random {
     }
 
     /// Returns a duration in `from..to`, in steps of a microsecond.
-    pub fn time(&mut self, from: Duration, to: Duration) -> Duration {
+    pub fn duration(&mut self, from: Duration, to: Duration) -> Duration {
         let span_us = u64::try_from(to.saturating_sub(from).as_micros()).unwrap_or(u64::MAX);
         from + Duration::from_micros(self.below(span_us))
     }
@@ -61,9 +61,9 @@ mod tests {
         let (mut one, mut same) = (Random::new(5), Random::new(5));
         let (from, to) = (Duration::from_millis(3), Duration::from_millis(4));
         for _ in 0..1000 {
-            let time = one.time(from, to);
+            let time = one.duration(from, to);
             assert!(time >= from && time < to);
-            assert_eq!(same.time(from, to), time);
+            assert_eq!(same.duration(from, to), time);
         }
         assert_eq!(one.pick::<u64>(&[]), None);
         assert!([1, 2, 3].contains(&one.pick(&[1, 2, 3]).unwrap()));

@@ -26,45 +26,45 @@ impl fmt::Display for Run {
 }
 
 impl Run {
-    /// Runs the seed in a child process of the simulator `program`. Fails with `Interrupted` on Ctrl-C.
-    pub fn report(self, program: &Path) -> io::Result<Report> {
+    /// Runs the seed in a child process of the simulator `binary`. Fails with `Interrupted` on Ctrl-C.
+    pub fn report(self, binary: &Path) -> io::Result<Report> {
         let Self { seed, seconds } = self;
-        let mut command = Command::new(program);
+        let mut command = Command::new(binary);
         command.args(["--seed", &seed.to_string(), "--seconds", &seconds.to_string()]).stdin(Stdio::null());
         let output = command.output()?;
         if output.status.signal() == Some(libc::SIGINT) {
             return Err(io::ErrorKind::Interrupted.into());
         }
-        let text = String::from_utf8_lossy(&output.stdout);
-        let report = text.lines().rev().find_map(|line| serde_json::from_str(line).ok());
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let report = stdout.lines().rev().find_map(|line| serde_json::from_str(line).ok());
         report.ok_or_else(|| {
-            let errors = String::from_utf8_lossy(&output.stderr);
-            io::Error::other(format!("the simulation exited without a report ({}): {errors}", output.status))
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            io::Error::other(format!("the simulation exited without a report ({}): {stderr}", output.status))
         })
     }
 }
 
 /// Returns how many simulations keep all CPUs busy.
-pub fn processors() -> NonZero<usize> {
+pub fn cpu_count() -> NonZero<usize> {
     thread::available_parallelism().unwrap_or(NonZero::<usize>::MIN)
 }
 
-/// Simulates all `runs`, `at_once` at a time, and passes each result to `tell`. Stops early if the user presses Ctrl-C.
+/// Simulates all `runs`, `parallelism` at a time, and passes each result to `on_result`. Stops early if the user presses Ctrl-C.
 pub fn run_all(
-    program: &Path,
-    at_once: NonZero<usize>,
+    binary: &Path,
+    parallelism: NonZero<usize>,
     runs: impl Iterator<Item = Run> + Send,
-    tell: impl Fn(Run, io::Result<Report>) + Sync,
+    on_result: impl Fn(Run, io::Result<Report>) + Sync,
 ) {
     let runs = Mutex::new(runs);
     let next = || runs.lock().next();
     thread::scope(|scope| {
-        for _ in 0..at_once.get() {
+        for _ in 0..parallelism.get() {
             scope.spawn(|| {
                 while let Some(run) = next() {
-                    match run.report(program) {
+                    match run.report(binary) {
                         Err(error) if error.kind() == io::ErrorKind::Interrupted => return,
-                        result => tell(run, result),
+                        result => on_result(run, result),
                     }
                 }
             });

@@ -12,12 +12,12 @@ use quorate_machine::threads;
 use serde::{Deserialize, Serialize};
 
 use crate::environment::{hardware, kernel};
-use crate::said;
+use crate::log_capture;
 use crate::trace::Trace;
 use crate::world::World;
 
 /// A simulation counts as hung once its real time exceeds its simulated time by this factor.
-const PATIENCE: u32 = 5;
+const TIMEOUT_FACTOR: u32 = 5;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
@@ -36,7 +36,7 @@ pub struct Report {
     pub trace: u64,
     /// Number of requests whose responses were checked.
     #[serde(rename = "answered")]
-    pub answered: u64,
+    pub responses: u64,
     pub faults: BTreeMap<String, u64>,
     /// Description of the first check that has failed.
     pub finding: Option<String>,
@@ -44,7 +44,7 @@ pub struct Report {
 
 /// Simulates a cluster.
 pub fn simulate(options: Options) -> Report {
-    let failed = |finding: String| Report { finding: Some(finding), ..Report::of(options.seed) };
+    let failed = |finding: String| Report { finding: Some(finding), ..Report::new(options.seed) };
     let (done, result) = sync_channel(1);
     let simulated = thread::Builder::new().name("simulation".to_owned()).spawn(move || {
         // The receiver is gone only if it has timed out.
@@ -53,10 +53,10 @@ pub fn simulate(options: Options) -> Report {
     if let Err(error) = simulated {
         return failed(format!("the thread can't be started: {error}"));
     }
-    let limit = PATIENCE * options.length;
-    match result.recv_timeout(limit) {
+    let timeout = TIMEOUT_FACTOR * options.length;
+    match result.recv_timeout(timeout) {
         Ok(report) => report,
-        Err(RecvTimeoutError::Timeout) => failed(format!("the simulation timed out after {limit:?}")),
+        Err(RecvTimeoutError::Timeout) => failed(format!("the simulation timed out after {timeout:?}")),
         Err(RecvTimeoutError::Disconnected) => failed("the simulation panicked".to_owned()),
     }
 }
@@ -64,8 +64,8 @@ pub fn simulate(options: Options) -> Report {
 fn run(Options { seed, length, is_traced }: Options) -> Report {
     // Must come first: a thread's first `HashMap` draws the random seed for all later ones.
     kernel::simulate(seed);
-    threads::simulate(hardware::effort);
-    said::listen();
+    threads::simulate(hardware::blocking_task_duration);
+    log_capture::install();
     let threads_before = count_threads();
     let mut world = World::new(seed, length, Trace::new(is_traced));
     let mut report = world.report(seed);
@@ -77,8 +77,8 @@ fn run(Options { seed, length, is_traced }: Options) -> Report {
 }
 
 impl Report {
-    fn of(seed: u64) -> Self {
-        Self { seed, trace: 0, answered: 0, faults: BTreeMap::new(), finding: None }
+    fn new(seed: u64) -> Self {
+        Self { seed, trace: 0, responses: 0, faults: BTreeMap::new(), finding: None }
     }
 }
 

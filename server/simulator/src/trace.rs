@@ -14,10 +14,10 @@ pub enum Actor {
     Client(usize),
     Watcher(usize),
     /// A client that holds leases.
-    Holder,
+    LeaseHolder,
     Administrator,
     /// The fault injector.
-    Fate,
+    Nemesis,
 }
 
 #[derive(Default)]
@@ -49,14 +49,14 @@ impl Trace {
 
 impl Display for Actor {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let text = match self {
+        let label = match self {
             Self::Member(id) => format!("member {id}"),
             Self::Client(number) => format!("client {number}"),
             Self::Watcher(number) => format!("watcher {number}"),
-            Self::Holder => "lease holder".to_owned(),
+            Self::LeaseHolder => "lease holder".to_owned(),
             Self::Administrator => "administrator".to_owned(),
-            Self::Fate => "nemesis".to_owned(),
+            Self::Nemesis => "nemesis".to_owned(),
         };
-        f.pad(&text)
+        f.pad(&label)
     }
 }

@@ -6,28 +6,28 @@ use std::ops::Range;
 use std::path::Path;
 
 use parking_lot::Mutex;
-use quorate_simulator::runs::{Run, processors, run_all};
-use quorate_simulator::tally::Tally;
+use quorate_simulator::runs::{Run, cpu_count, run_all};
+use quorate_simulator::summary::Summary;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-simulator");
+const SIMULATOR: &str = env!("CARGO_BIN_EXE_quorate-simulator");
 /// Seeds that have failed in the past.
-const KNOWN: &str = include_str!("../seeds.txt");
+const REGRESSION_SEEDS: &str = include_str!("../seeds.txt");
 /// Further seeds that every test run simulates, and their simulated time. `make simulate` tries more.
-const OTHERS: Range<u64> = 1..201;
+const SMOKE_SEEDS: Range<u64> = 1..201;
 const SECONDS: u64 = 30;
 
 /// Simulates all runs and returns their summary. Panics if any of them fails.
 #[track_caller]
-fn check(runs: impl Iterator<Item = Run> + Send) -> Tally {
-    let results = Mutex::new((Tally::default(), Vec::new()));
-    run_all(Path::new(PROGRAM), processors(), runs, |run, result| {
-        let (tally, findings) = &mut *results.lock();
-        findings.extend(tally.add(run, result));
+fn check(runs: impl Iterator<Item = Run> + Send) -> Summary {
+    let results = Mutex::new((Summary::default(), Vec::new()));
+    run_all(Path::new(SIMULATOR), cpu_count(), runs, |run, result| {
+        let (summary, findings) = &mut *results.lock();
+        findings.extend(summary.add(run, result));
     });
-    let (tally, findings) = results.into_inner();
-    println!("{tally}");
+    let (summary, findings) = results.into_inner();
+    println!("{summary}");
     assert!(findings.is_empty(), "{}", findings.join("\n"));
-    tally
+    summary
 }
 
 /// Reads a line such as `17 40 a lost write`.
@@ -39,18 +39,18 @@ fn parse(line: &str) -> Run {
 
 #[test]
 fn trace_is_determined_by_seed() {
-    let [one, same, other] = [1, 1, 2].map(|seed| Run { seed, seconds: SECONDS }.report(Path::new(PROGRAM)).unwrap());
+    let [one, same, other] = [1, 1, 2].map(|seed| Run { seed, seconds: SECONDS }.report(Path::new(SIMULATOR)).unwrap());
     assert_eq!(one, same);
     assert_ne!(one.trace, other.trace);
 }
 
 #[test]
 fn regression_seeds_pass() {
-    check(KNOWN.lines().filter(|line| !line.starts_with('#')).map(parse));
+    check(REGRESSION_SEEDS.lines().filter(|line| !line.starts_with('#')).map(parse));
 }
 
 #[test]
 fn invariants_hold_under_random_faults() {
-    let tally = check(OTHERS.map(|seed| Run { seed, seconds: SECONDS }));
-    assert!(tally.faults("installed snapshots") > 0, "no member needed a snapshot");
+    let summary = check(SMOKE_SEEDS.map(|seed| Run { seed, seconds: SECONDS }));
+    assert!(summary.faults("installed snapshots") > 0, "no member needed a snapshot");
 }

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use crate::cluster::Cluster;
 use crate::member::machine_of;
-use crate::{Id, Time, said};
+use crate::{Id, Time, log_capture};
 
 #[derive(Default)]
 pub struct Elections {
     /// The leader of each term.
     leaders: BTreeMap<u64, Id>,
     /// Time when the leader of the newest term was elected.
-    pub last: Time,
+    pub last_elected_at: Time,
 }
 
 impl Elections {
@@ -34,7 +34,7 @@ impl Elections {
                 // Late votes may elect the leader of a term that is already over.
                 let is_newest = term == self.term();
                 if is_newest {
-                    self.last = cluster.now;
+                    self.last_elected_at = cluster.now;
                 }
                 check_votes(cluster, term, leader)?;
                 Ok(is_newest.then(|| machine_of(leader)))
@@ -48,7 +48,7 @@ fn check_votes(cluster: &Cluster, term: u64, leader: Id) -> Result<(), String> {
     let votes = cluster.members.values().map(|member| member.has_vote_on_disk(term, leader));
     let votes = votes.collect::<Result<Vec<bool>, String>>()?.into_iter().filter(|has_voted| *has_voted).count();
     // Opening crash images of the WALs logs warnings about crashes that never happened. Keep them out of the trace.
-    drop(said::take_lines());
+    drop(log_capture::take_lines());
     // Allow for one voter less: the leader may have removed one, and no store has applied that yet.
     let voters = cluster.voters().machines().len();
     let needed = voters.saturating_sub(1) / 2 + 1;

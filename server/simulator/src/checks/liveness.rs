@@ -6,38 +6,38 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::agenda::Event;
+use crate::event_queue::Event;
 use crate::cluster::Cluster;
 use crate::environment::hardware;
 use crate::faults::disk_faults::SLOW_SYNC;
 use crate::member::Member;
-use crate::member::flags::ELECTION;
+use crate::member::flags::ELECTION_TIMEOUT;
 use crate::{Id, Time};
 
 /// Time from the start of a recovery phase until a write must succeed: three election timeouts plus Raft's maximum
 /// reconnect backoff, measured by the slowest clock. This covers detecting the leader's failure, one or two split
 /// votes, and the new leader's first contact with its followers.
-pub const RECOVERY: Duration = hardware::longest(Duration::from_secs(3 * ELECTION.as_secs() + 1));
+pub const RECOVERY_TIMEOUT: Duration = hardware::on_slowest_clock(Duration::from_secs(3 * ELECTION_TIMEOUT.as_secs() + 1));
 /// Time in which a member must serve a read once there is a leader.
-const READ: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time in which a write must succeed after a read-mostly period.
-const WRITE: Duration = Duration::from_secs(2);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long before each write check the one-shot clients send their puts.
-const GUESTS_WRITE: Duration = Duration::from_millis(500);
+const ONE_SHOT_PUT_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub struct Liveness {
     /// Members that were sent a read, each with the start time of its process.
-    asked: Vec<(Id, Time)>,
-    answered: Arc<Mutex<BTreeSet<Id>>>,
+    sent: Vec<(Id, Time)>,
+    served: Arc<Mutex<BTreeSet<Id>>>,
 }
 
 impl Liveness {
     /// Sends a linearizable read to every voter, except those that have just started or are partitioned from the
     /// leader.
-    pub fn ask_for_reads(&mut self, cluster: &mut Cluster, minority_leader: Option<&(Id, Vec<Id>)>) {
+    pub fn send_reads(&mut self, cluster: &mut Cluster, minority_leader: Option<&(Id, Vec<Id>)>) {
         *self = Self::default();
-        let apart = match minority_leader {
+        let partitioned = match minority_leader {
             // A pending member removal can give the partitioned leader a quorum. It then stays leader, and the members
             // that it can't reach can't serve reads.
             Some((leader, unreached)) if cluster.known_leader() == Some(*leader) => unreached.clone(),
@@ -46,26 +46,26 @@ impl Liveness {
         };
         for id in cluster.voters().machines() {
             let Some(member) = cluster.members.get_mut(&id) else { continue };
-            let begun = member.begun().filter(|begun| *begun + 3 * ELECTION <= cluster.now);
-            let (Some(begun), Some(parts)) = (begun, member.parts()) else { continue };
-            if !member.is_sound() || apart.contains(&id) {
+            let started_at = member.started_at().filter(|started_at| *started_at + 3 * ELECTION_TIMEOUT <= cluster.now);
+            let (Some(started_at), Some(components)) = (started_at, member.components()) else { continue };
+            if !member.is_intact() || partitioned.contains(&id) {
                 continue;
             }
-            let answered = self.answered.clone();
+            let served = self.served.clone();
             member.spawn(async move {
-                if parts.raft.read_barrier().await.is_ok() {
-                    answered.lock().insert(id);
+                if components.raft.read_barrier().await.is_ok() {
+                    served.lock().insert(id);
                 }
             });
-            self.asked.push((id, begun));
+            self.sent.push((id, started_at));
         }
     }
 
     /// Checks that the leader has served its read. A read index needs only heartbeat responses, which must not wait for
     /// an fsync.
-    pub fn check_leaders_read(&self, cluster: &Cluster) -> Result<(), String> {
+    pub fn check_leader_read(&self, cluster: &Cluster) -> Result<(), String> {
         let leader = cluster.known_leader();
-        match self.unanswered(cluster).find(|id| Some(*id) == leader) {
+        match self.pending_reads(cluster).find(|id| Some(*id) == leader) {
             Some(id) => Err(format!("a read at leader {id} has waited for a disk")),
             None => Ok(()),
         }
@@ -73,39 +73,39 @@ impl Liveness {
 
     /// Checks that all members have served their reads, and lets the clients write again.
     pub fn check_reads(&mut self, cluster: &mut Cluster) -> Result<(), String> {
-        cluster.phase.is_quiet = false;
-        match self.unanswered(cluster).next() {
+        cluster.phase.is_read_mostly = false;
+        match self.pending_reads(cluster).next() {
             Some(id) => Err(format!("member {id} has not served a read in time, although there is a leader")),
             None => Ok(()),
         }
     }
 
     /// Returns the members whose read is still pending, except those whose process has exited since.
-    fn unanswered(&self, cluster: &Cluster) -> impl Iterator<Item = Id> {
-        let Liveness { asked, answered } = self;
-        let runs = move |(id, begun): &&(Id, Time)| cluster.members.get(id).and_then(Member::begun) == Some(*begun);
-        asked.iter().filter(runs).map(|(id, _)| *id).filter(|id| !answered.lock().contains(id))
+    fn pending_reads(&self, cluster: &Cluster) -> impl Iterator<Item = Id> {
+        let Liveness { sent, served } = self;
+        let is_same_process = move |(id, started_at): &&(Id, Time)| cluster.members.get(id).and_then(Member::started_at) == Some(*started_at);
+        sent.iter().filter(is_same_process).map(|(id, _)| *id).filter(|id| !served.lock().contains(id))
     }
 }
 
 /// Schedules the liveness checks for a cluster that must be available after `recovery`. Returns the time of the last
 /// check.
-pub fn plan_verdicts(cluster: &mut Cluster, recovery: Duration, has_slow_disks: bool) -> Time {
+pub fn schedule_checks(cluster: &mut Cluster, recovery: Duration, has_slow_disks: bool) -> Time {
     let recovered = cluster.now + recovery;
-    let read = if has_slow_disks { 2 * READ } else { READ };
-    cluster.agenda.add(recovered, Event::AskForReads);
+    let read = if has_slow_disks { 2 * READ_TIMEOUT } else { READ_TIMEOUT };
+    cluster.event_queue.schedule(recovered, Event::SendReads);
     if has_slow_disks {
-        cluster.agenda.add(recovered + SLOW_SYNC / 2, Event::CheckLeadersRead);
+        cluster.event_queue.schedule(recovered + SLOW_SYNC / 2, Event::CheckLeaderRead);
     }
-    cluster.agenda.add(recovered + read, Event::CheckReads);
+    cluster.event_queue.schedule(recovered + read, Event::CheckReads);
     // In a read-mostly period, writes resume only after the read check. This catches reads that block until the next
     // write.
-    let (begin, limit) = match cluster.phase.is_quiet {
-        true => (recovered + read, recovered + read + WRITE),
+    let (since, deadline) = match cluster.phase.is_read_mostly {
+        true => (recovered + read, recovered + read + WRITE_TIMEOUT),
         false => (cluster.now, recovered),
     };
     // The regular clients may all be blocked on a partitioned member.
-    cluster.agenda.add(limit - GUESTS_WRITE, Event::GuestsEverywhere);
-    cluster.agenda.add(limit, Event::CheckWrites(begin));
-    limit.max(recovered + read)
+    cluster.event_queue.schedule(deadline - ONE_SHOT_PUT_TIMEOUT, Event::OneShotPutToAll);
+    cluster.event_queue.schedule(deadline, Event::CheckWrites(since));
+    deadline.max(recovered + read)
 }

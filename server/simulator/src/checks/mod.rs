@@ -2,7 +2,7 @@
 
 pub(crate) mod bounds;
 pub(crate) mod elections;
-pub(crate) mod ledger;
+pub(crate) mod history;
 pub(crate) mod liveness;
 
 use std::collections::BTreeMap;
@@ -11,24 +11,24 @@ use quorate_store::watch::History;
 use quorate_store::{Store, Sum};
 
 use crate::Id;
-use crate::checks::ledger::Ledger;
-use crate::member::process::Parts;
+use crate::checks::history::History;
+use crate::member::process::Components;
 
 #[derive(Default)]
 pub struct Checks {
-    pub ledger: Ledger,
+    pub history: History,
     pub elections: elections::Elections,
     pub liveness: liveness::Liveness,
     /// Running checksums of the store's writes, by applied index.
-    sums: BTreeMap<u64, Sum>,
+    checksums: BTreeMap<u64, Sum>,
     /// How far each machine's current process has been checked.
-    compared: BTreeMap<Id, Compared>,
+    checked: BTreeMap<Id, CheckedUpTo>,
     /// Index of the last durable entry, by member ID.
     durable: BTreeMap<Id, u64>,
 }
 
 #[derive(Clone, Copy)]
-struct Compared {
+struct CheckedUpTo {
     revision: i64,
     index: u64,
 }
@@ -36,40 +36,40 @@ struct Compared {
 impl Checks {
     /// Restarts the checks of a member from the beginning. After a crash, its next process may have a lower applied
     /// index.
-    pub fn forget(&mut self, member: Id) {
-        self.compared.remove(&member);
+    pub fn reset_member(&mut self, member: Id) {
+        self.checked.remove(&member);
     }
 
     /// Allows a member to restart without some durable entries, after a fault that it can't detect locally.
-    pub fn excuse_loss(&mut self, id: Id) {
+    pub fn allow_data_loss(&mut self, id: Id) {
         self.durable.remove(&id);
     }
 
     /// Checks everything that a member has applied since the last call.
-    pub fn look_at(&mut self, member: Id, parts: &Parts) -> Result<(), String> {
-        self.check_log(member, parts)?;
-        let store = &parts.store;
+    pub fn check_member(&mut self, member: Id, components: &Components) -> Result<(), String> {
+        self.check_wal(member, components)?;
+        let store = &components.store;
         let (applied, revision) = (store.applied().index, store.revision());
-        let before = self.compared.get(&member).copied().unwrap_or_else(|| self.first(store));
+        let before = self.checked.get(&member).copied().unwrap_or_else(|| self.start_position(store));
         if before.revision > revision || before.index > applied {
             return Err(format!("its store went back from entry {} to {applied}", before.index));
         }
         self.compare_revisions(store, before.revision, revision)?;
-        self.compare_sums(store, before.index, applied)?;
-        self.ledger.note_compacted(store.compact_revision());
-        self.compared.insert(member, Compared { revision, index: applied });
+        self.compare_checksums(store, before.index, applied)?;
+        self.history.record_compaction(store.compact_revision());
+        self.checked.insert(member, CheckedUpTo { revision, index: applied });
         Ok(())
     }
 
     /// Checks that the WAL contains every entry that it reports as durable, and that no such entry is lost in a
     /// restart.
-    fn check_log(&mut self, member: Id, Parts { raft, log, .. }: &Parts) -> Result<(), String> {
-        let (durable, last) = (log.last_on_disk(), log.last().index);
+    fn check_wal(&mut self, member: Id, Components { raft, wal, .. }: &Components) -> Result<(), String> {
+        let (durable, last) = (wal.last_on_disk(), wal.last().index);
         if durable > last {
             return Err(format!("its WAL ends at entry {last}, but reports entry {durable} as durable"));
         }
         match self.durable.insert(raft.identity().member_id, durable) {
-            Some(before) if before > last && !self.compared.contains_key(&member) => {
+            Some(before) if before > last && !self.checked.contains_key(&member) => {
                 Err(format!("it has started with a WAL that ends at entry {last}, although entry {before} was durable"))
             }
             _ => Ok(()),
@@ -77,8 +77,8 @@ impl Checks {
     }
 
     /// Returns where the checks of a new process start: after the compacted revisions, which are incomplete.
-    fn first(&self, store: &Store) -> Compared {
-        Compared { revision: store.compact_revision().min(self.ledger.newest()).max(1), index: 0 }
+    fn start_position(&self, store: &Store) -> CheckedUpTo {
+        CheckedUpTo { revision: store.compact_revision().min(self.history.latest_revision()).max(1), index: 0 }
     }
 
     fn compare_revisions(&mut self, store: &Store, after: i64, through: i64) -> Result<(), String> {
@@ -88,19 +88,19 @@ impl Checks {
         let frames = store.events(after + 1, through, usize::MAX).map_err(|error| error.to_string())?;
         // A member may apply and compact a revision in the same step, which removes some of its changes.
         let after = after.max(store.compact_revision()).min(through);
-        let (compacted, whole): (Vec<_>, Vec<_>) = frames.iter().partition(|frame| frame.revision <= after);
-        if !whole.iter().map(|frame| frame.revision).eq(after + 1..=through) {
+        let (compacted, complete): (Vec<_>, Vec<_>) = frames.iter().partition(|frame| frame.revision <= after);
+        if !complete.iter().map(|frame| frame.revision).eq(after + 1..=through) {
             return Err(format!("its history lacks some of the revisions {} to {through}", after + 1));
         }
-        compacted.into_iter().try_for_each(|frame| self.ledger.check_rest(frame))?;
-        whole.into_iter().try_for_each(|frame| self.ledger.record(frame))
+        compacted.into_iter().try_for_each(|frame| self.history.check_compacted(frame))?;
+        complete.into_iter().try_for_each(|frame| self.history.record(frame))
     }
 
-    fn compare_sums(&mut self, store: &Store, after: u64, through: u64) -> Result<(), String> {
+    fn compare_checksums(&mut self, store: &Store, after: u64, through: u64) -> Result<(), String> {
         if after == through {
             return Ok(());
         }
-        for known in self.sums.range(after + 1..=through).map(|(_, known)| *known) {
+        for known in self.checksums.range(after + 1..=through).map(|(_, known)| *known) {
             // `None` if the process has restarted since this entry.
             if let Some(own) = store.sum_beside(known)
                 && own != known
@@ -111,7 +111,7 @@ impl Checks {
                 ));
             }
         }
-        self.sums.extend(store.sum().map(|sum| (sum.index, sum)));
+        self.checksums.extend(store.sum().map(|sum| (sum.index, sum)));
         Ok(())
     }
 }

@@ -23,87 +23,87 @@ use quorate_store::{Damage, Error, Options};
 use crate::environment::kernel;
 
 const CURRENT: &str = "CURRENT";
-pub const TABLE: &str = ".sst";
+pub const SST_SUFFIX: &str = ".sst";
 /// Maximum number of SST files. At this number, the next flush compacts all rows into one file.
-const TABLES: usize = 8;
+const MAX_SST_FILES: usize = 8;
 
 /// The storage engine of one simulated process. Clones share their state.
 #[derive(Clone)]
-pub struct Databases {
+pub struct FakeEngine {
     disk: MemoryDisk,
     /// Rows of the database that was opened last. `None` before that.
-    newest: Arc<Mutex<Option<Memory>>>,
+    open_rows: Arc<Mutex<Option<Memory>>>,
     /// Whether the next checkpoint fails.
-    fails_to_copy: Arc<AtomicBool>,
+    fails_checkpoint: Arc<AtomicBool>,
 }
 
-impl Databases {
+impl FakeEngine {
     pub fn new(disk: MemoryDisk) -> Self {
-        Self { disk, newest: Arc::default(), fails_to_copy: Arc::default() }
+        Self { disk, open_rows: Arc::default(), fails_checkpoint: Arc::default() }
     }
 
     /// Sets whether the next checkpoint fails. Unlike a disk fault, this leaves the WAL and the database intact.
-    pub fn fail_next_copy(&self, fails: bool) {
-        self.fails_to_copy.store(fails, Ordering::Relaxed);
+    pub fn fail_next_checkpoint(&self, fails: bool) {
+        self.fails_checkpoint.store(fails, Ordering::Relaxed);
     }
 
     /// Corrupts one MVCC row of the open database. `number` selects the row.
-    pub fn break_row(&self, number: usize) {
-        if let Some(rows) = &*self.newest.lock() {
+    pub fn corrupt_row(&self, number: usize) {
+        if let Some(rows) = &*self.open_rows.lock() {
             rows.break_row(number);
         }
     }
 }
 
-impl fmt::Debug for Databases {
+impl fmt::Debug for FakeEngine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("FakeEngine")
     }
 }
 
-impl Engine for Databases {
+impl Engine for FakeEngine {
     fn disk(&self) -> Arc<dyn Disk> {
         Arc::new(self.disk.clone())
     }
 
-    fn open(&self, folder: &Path, options: &Options) -> Result<Arc<dyn Backend>, Error> {
-        let database = Database::read(self, folder, options.damage.clone(), true)?;
-        database.remove_leftovers().map_err(failed(folder))?;
-        *self.newest.lock() = Some(database.rows.clone());
+    fn open(&self, dir: &Path, options: &Options) -> Result<Arc<dyn Backend>, Error> {
+        let database = Database::read(self, dir, options.damage.clone(), true)?;
+        database.remove_orphans().map_err(file_error(dir))?;
+        *self.open_rows.lock() = Some(database.rows.clone());
         Ok(Arc::new(database))
     }
 
-    fn open_for_reading(&self, folder: &Path, _: &Options) -> Result<Arc<dyn Backend>, Error> {
+    fn open_read_only(&self, dir: &Path, _: &Options) -> Result<Arc<dyn Backend>, Error> {
         // These rows may come from another member, so corruption in them must not mark the local store as corrupt.
-        Ok(Arc::new(Database::read(self, folder, Damage::default(), false)?))
+        Ok(Arc::new(Database::read(self, dir, Damage::default(), false)?))
     }
 }
 
 struct Database {
     rows: Memory,
     disk: MemoryDisk,
-    folder: PathBuf,
+    dir: PathBuf,
     /// Random ID that identifies this database as the source of its checkpoints.
     source: u64,
     files: Mutex<Files>,
     /// Whether a flush has failed. Like RocksDB, the database then rejects all writes.
     has_failed: AtomicBool,
-    is_unwanted: AtomicBool,
-    fails_to_copy: Arc<AtomicBool>,
+    is_discarded: AtomicBool,
+    fails_checkpoint: Arc<AtomicBool>,
 }
 
 struct Files {
     /// Names of the live SST files, oldest first.
-    tables: Vec<String>,
+    ssts: Vec<String>,
     /// Number of the newest SST file.
-    newest: u64,
+    last_number: u64,
     /// The memtable: changes since the last flush.
     unflushed: BTreeMap<(Family, Bytes), Option<Bytes>>,
 }
 
 /// Contents of a fake SST file.
 #[derive(Clone, PartialEq, Message)]
-struct Table {
+struct SstFile {
     #[prost(message, repeated, tag = "1")]
     changes: Vec<Change>,
 }
@@ -127,62 +127,62 @@ struct Row {
 }
 
 impl Database {
-    /// Loads the live SST files. Corruption that later reads detect is recorded in `damage`. With `creates`, an empty
+    /// Loads the live SST files. Corruption that later reads detect is recorded in `corruption`. With `create_if_missing`, an empty
     /// directory becomes a new database.
-    fn read(databases: &Databases, folder: &Path, damage: Damage, creates: bool) -> Result<Self, Error> {
-        let Databases { disk, fails_to_copy, .. } = databases.clone();
-        let names = disk.list(folder).map_err(failed(folder))?;
-        let has_tables = names.iter().any(|name| name.ends_with(TABLE));
-        let tables: Vec<String> = match disk.read(&folder.join(CURRENT)) {
+    fn read(engine: &FakeEngine, dir: &Path, corruption: Damage, create_if_missing: bool) -> Result<Self, Error> {
+        let FakeEngine { disk, fails_checkpoint, .. } = engine.clone();
+        let names = disk.list(dir).map_err(file_error(dir))?;
+        let has_ssts = names.iter().any(|name| name.ends_with(SST_SUFFIX));
+        let ssts: Vec<String> = match disk.read(&dir.join(CURRENT)) {
             Ok(current) => String::from_utf8_lossy(&current).lines().map(str::to_owned).collect(),
-            Err(_) if creates && !has_tables => {
-                list_tables(&disk, folder, &[]).map_err(failed(folder))?;
+            Err(_) if create_if_missing && !has_ssts => {
+                write_current(&disk, dir, &[]).map_err(file_error(dir))?;
                 Vec::new()
             }
-            Err(_) => return Err(Error::Damaged(format!("{} has no file {CURRENT}", folder.display()))),
+            Err(_) => return Err(Error::Damaged(format!("{} has no file {CURRENT}", dir.display()))),
         };
-        let rows = Memory::recording(damage);
-        for table in &tables {
-            let changes = Table::load(&disk, &folder.join(table))?.changes;
+        let rows = Memory::recording(corruption);
+        for sst in &ssts {
+            let changes = SstFile::load(&disk, &dir.join(sst))?.changes;
             let others = changes.into_iter().map(Change::into_parts).collect::<Option<Vec<_>>>();
-            let others = others.ok_or_else(|| Error::Damaged(format!("SST file {table} has an unknown column family")))?;
+            let others = others.ok_or_else(|| Error::Damaged(format!("SST file {sst} has an unknown column family")))?;
             rows.write(Batch { others, ..Batch::default() })?;
         }
-        let numbers = names.iter().filter_map(|name| name.strip_suffix(TABLE)?.parse::<u64>().ok());
-        let files = Files { tables, newest: numbers.max().unwrap_or(0), unflushed: BTreeMap::new() };
+        let numbers = names.iter().filter_map(|name| name.strip_suffix(SST_SUFFIX)?.parse::<u64>().ok());
+        let files = Files { ssts, last_number: numbers.max().unwrap_or(0), unflushed: BTreeMap::new() };
         Ok(Self {
             rows,
             disk,
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             source: kernel::random(),
             files: Mutex::new(files),
             has_failed: AtomicBool::new(false),
-            is_unwanted: AtomicBool::new(false),
-            fails_to_copy,
+            is_discarded: AtomicBool::new(false),
+            fails_checkpoint,
         })
     }
 
     /// Removes the orphaned SST files of an interrupted flush.
-    fn remove_leftovers(&self) -> io::Result<()> {
+    fn remove_orphans(&self) -> io::Result<()> {
         let files = self.files.lock();
-        let is_left = |name: &String| name.ends_with(TABLE) && !files.tables.contains(name);
-        let names = self.disk.list(&self.folder)?;
-        names.iter().filter(|name| is_left(name)).try_for_each(|name| self.disk.remove_file(&self.folder.join(name)))
+        let is_orphan = |name: &String| name.ends_with(SST_SUFFIX) && !files.ssts.contains(name);
+        let names = self.disk.list(&self.dir)?;
+        names.iter().filter(|name| is_orphan(name)).try_for_each(|name| self.disk.remove_file(&self.dir.join(name)))
     }
 
-    /// Flushes the memtable to a new SST file. With `is_whole`, the file gets all rows and replaces the other files.
-    fn write_table(&self, files: &mut Files, is_whole: bool) -> io::Result<()> {
-        let changes = if is_whole { self.all_rows()? } else { files.unflushed.iter().map(Change::of).collect() };
-        files.newest += 1;
-        let name = format!("{:06}{TABLE}", files.newest);
-        Table { changes }.save(&self.disk, &self.folder.join(&name))?;
-        let mut tables = if is_whole { Vec::new() } else { files.tables.clone() };
-        tables.push(name);
-        list_tables(&self.disk, &self.folder, &tables)?;
-        let former = std::mem::replace(&mut files.tables, tables);
+    /// Flushes the memtable to a new SST file. With `compact_all`, the file gets all rows and replaces the other files.
+    fn write_sst(&self, files: &mut Files, compact_all: bool) -> io::Result<()> {
+        let changes = if compact_all { self.all_rows()? } else { files.unflushed.iter().map(Change::from_entry).collect() };
+        files.last_number += 1;
+        let name = format!("{:06}{SST_SUFFIX}", files.last_number);
+        SstFile { changes }.save(&self.disk, &self.dir.join(&name))?;
+        let mut ssts = if compact_all { Vec::new() } else { files.ssts.clone() };
+        ssts.push(name);
+        write_current(&self.disk, &self.dir, &ssts)?;
+        let previous = std::mem::replace(&mut files.ssts, ssts);
         files.unflushed.clear();
-        let mut replaced = former.iter().filter(|_| is_whole);
-        replaced.try_for_each(|name| self.disk.remove_file(&self.folder.join(name)))
+        let mut replaced = previous.iter().filter(|_| compact_all);
+        replaced.try_for_each(|name| self.disk.remove_file(&self.dir.join(name)))
     }
 
     fn all_rows(&self) -> io::Result<Vec<Change>> {
@@ -190,7 +190,7 @@ impl Database {
         for family in Family::ALL {
             let mut add = |key: &[u8], value: &[u8]| {
                 let [key, value] = [key, value].map(Bytes::copy_from_slice);
-                rows.push(Change::of((&(family, key), &Some(value))));
+                rows.push(Change::from_entry((&(family, key), &Some(value))));
                 ControlFlow::<()>::Continue(())
             };
             View::scan(&self.rows, family, &[], None, &mut add).map_err(io::Error::other)?;
@@ -198,28 +198,28 @@ impl Database {
         Ok(rows)
     }
 
-    fn flush_with(&self, is_whole: bool) -> Result<(), Error> {
+    fn flush_with(&self, compact_all: bool) -> Result<(), Error> {
         let mut files = self.files.lock();
-        if files.unflushed.is_empty() && !is_whole {
+        if files.unflushed.is_empty() && !compact_all {
             return Ok(());
         }
-        let is_whole = is_whole || files.tables.len() == TABLES;
-        self.write_table(&mut files, is_whole).map_err(|error| {
+        let compact_all = compact_all || files.ssts.len() == MAX_SST_FILES;
+        self.write_sst(&mut files, compact_all).map_err(|error| {
             self.has_failed.store(true, Ordering::Relaxed);
-            failed(&self.folder)(error)
+            file_error(&self.dir)(error)
         })
     }
 }
 
 /// Atomically replaces the list of live SST files in `CURRENT`.
-fn list_tables(disk: &MemoryDisk, folder: &Path, tables: &[String]) -> io::Result<()> {
-    let new = folder.join("CURRENT.new");
-    disk.write(&new, tables.join("\n").as_bytes())?.sync_all()?;
-    disk.rename(&new, &folder.join(CURRENT))?;
-    disk.sync_dir(folder)
+fn write_current(disk: &MemoryDisk, dir: &Path, ssts: &[String]) -> io::Result<()> {
+    let new = dir.join("CURRENT.new");
+    disk.write(&new, ssts.join("\n").as_bytes())?.sync_all()?;
+    disk.rename(&new, &dir.join(CURRENT))?;
+    disk.sync_dir(dir)
 }
 
-impl Table {
+impl SstFile {
     /// Writes the file with its checksum, and fsyncs it.
     fn save(&self, disk: &MemoryDisk, path: &Path) -> io::Result<()> {
         let content = self.encode_to_vec();
@@ -227,13 +227,13 @@ impl Table {
     }
 
     fn load(disk: &MemoryDisk, path: &Path) -> Result<Self, Error> {
-        let damaged = |reason: &str| Error::Damaged(format!("{} {reason}", path.display()));
-        let file = disk.read(path).map_err(|_| damaged("is missing"))?;
+        let corrupt = |reason: &str| Error::Damaged(format!("{} {reason}", path.display()));
+        let file = disk.read(path).map_err(|_| corrupt("is missing"))?;
         match file.split_first_chunk::<8>() {
-            Some((sum, content)) if *sum == checksum(content) => {
-                Self::decode(content).map_err(|_| damaged("can't be decoded"))
+            Some((stored, content)) if *stored == checksum(content) => {
+                Self::decode(content).map_err(|_| corrupt("can't be decoded"))
             }
-            _ => Err(damaged("has a wrong checksum")),
+            _ => Err(corrupt("has a wrong checksum")),
         }
     }
 }
@@ -245,7 +245,7 @@ fn checksum(content: &[u8]) -> [u8; 8] {
 }
 
 impl Change {
-    fn of(((family, key), value): (&(Family, Bytes), &Option<Bytes>)) -> Self {
+    fn from_entry(((family, key), value): (&(Family, Bytes), &Option<Bytes>)) -> Self {
         Self { family: *family as u32, key: key.clone(), row: value.clone().map(|value| Row { value }) }
     }
 
@@ -255,8 +255,8 @@ impl Change {
     }
 }
 
-fn failed(folder: &Path) -> impl FnOnce(io::Error) -> Error {
-    let path = folder.to_owned();
+fn file_error(dir: &Path) -> impl FnOnce(io::Error) -> Error {
+    let path = dir.to_owned();
     move |source| Error::File { path, source }
 }
 
@@ -279,9 +279,9 @@ impl Backend for Database {
         self.rows.snapshot()
     }
 
-    fn make_room(&self) -> Result<(), Error> {
+    fn wait_writable(&self) -> Result<(), Error> {
         match self.has_failed.load(Ordering::Relaxed) {
-            true => Err(failed(&self.folder)(io::Error::other("an earlier flush has failed"))),
+            true => Err(file_error(&self.dir)(io::Error::other("an earlier flush has failed"))),
             false => Ok(()),
         }
     }
@@ -304,32 +304,32 @@ impl Backend for Database {
         self.flush_with(true)
     }
 
-    fn has_failed(&self) -> bool {
+    fn has_background_errors(&self) -> bool {
         self.has_failed.load(Ordering::Relaxed)
     }
 
-    fn checkpoint(&self, folder: &Path) -> Result<u64, Error> {
+    fn checkpoint(&self, dir: &Path) -> Result<u64, Error> {
         self.flush()?;
-        if self.fails_to_copy.swap(false, Ordering::Relaxed) {
-            return Err(failed(folder)(io::Error::other("too many open files")));
+        if self.fails_checkpoint.swap(false, Ordering::Relaxed) {
+            return Err(file_error(dir)(io::Error::other("too many open files")));
         }
         let files = self.files.lock();
-        let link = |table: &String| self.disk.link(&self.folder.join(table), &folder.join(table));
-        let made = self.disk.create_dir(folder).and_then(|()| files.tables.iter().try_for_each(link));
-        made.and_then(|()| list_tables(&self.disk, folder, &files.tables)).map_err(failed(folder))?;
+        let link = |sst: &String| self.disk.link(&self.dir.join(sst), &dir.join(sst));
+        let created = self.disk.create_dir(dir).and_then(|()| files.ssts.iter().try_for_each(link));
+        created.and_then(|()| write_current(&self.disk, dir, &files.ssts)).map_err(file_error(dir))?;
         Ok(self.source)
     }
 
     fn discard(&self) {
-        self.is_unwanted.store(true, Ordering::Relaxed);
+        self.is_discarded.store(true, Ordering::Relaxed);
     }
 }
 
 impl Drop for Database {
     fn drop(&mut self) {
-        if self.is_unwanted.load(Ordering::Relaxed) {
+        if self.is_discarded.load(Ordering::Relaxed) {
             // If this fails, the next startup removes the directory.
-            let _ = self.disk.remove_dir_all(&self.folder);
+            let _ = self.disk.remove_dir_all(&self.dir);
         }
     }
 }
@@ -354,13 +354,13 @@ mod tests {
         disk
     }
 
-    fn open(disk: &MemoryDisk, folder: &str) -> (Store, Writer) {
-        let options = Options { engine: Arc::new(Databases::new(disk.clone())), ..Options::default() };
-        Store::open(Path::new(folder), options).unwrap()
+    fn open(disk: &MemoryDisk, dir: &str) -> (Store, Writer) {
+        let options = Options { engine: Arc::new(FakeEngine::new(disk.clone())), ..Options::default() };
+        Store::open(Path::new(dir), options).unwrap()
     }
 
-    fn open_at(disk: &MemoryDisk, folder: &str, position: Position) -> (Store, Writer) {
-        let (store, mut writer) = open(disk, folder);
+    fn open_at(disk: &MemoryDisk, dir: &str, position: Position) -> (Store, Writer) {
+        let (store, mut writer) = open(disk, dir);
         writer.apply(vec![Entry { position, payload: Payload::Blank }]).unwrap();
         store.flush().unwrap();
         (store, writer)
@@ -393,7 +393,7 @@ mod tests {
             disk.kill_after(Some(operations));
             let mut flushed = 0;
             // Enough flushes to trigger a compaction of the SST files.
-            for index in 1..=2 * TABLES as u64 {
+            for index in 1..=2 * MAX_SST_FILES as u64 {
                 let entry = Entry { position: Position::new(1, index), payload: Payload::Blank };
                 if writer.apply(vec![entry]).is_err() || store.flush().is_err() {
                     break;

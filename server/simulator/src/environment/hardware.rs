@@ -16,21 +16,21 @@ use crate::environment::kernel;
 use crate::random::Random;
 
 /// Clock rates, in thousandths of the true rate.
-const RIGHT: u64 = 1000;
-const SLOWEST: u64 = 950;
-const FASTEST: u64 = 1050;
+const TRUE_RATE: u64 = 1000;
+const MIN_RATE: u64 = 950;
+const MAX_RATE: u64 = 1050;
 
 /// Maximum duration of a blocking task, which a real member would run on another thread.
-const EFFORT_US: u64 = 3000;
+const MAX_BLOCKING_TASK_US: u64 = 3000;
 
 thread_local! {
-    static CURRENT: Cell<Hardware> = const { Cell::new(Hardware::USUAL) };
+    static CURRENT: Cell<Hardware> = const { Cell::new(Hardware::DEFAULT) };
 }
 
 #[derive(Debug, Clone, Copy)]
 pub struct Hardware {
     /// Clock rate, in thousandths of the true rate.
-    speed: u64,
+    clock_rate: u64,
     /// This machine's wall clock at the start of the simulation, as Unix time.
     pub wall: Duration,
     /// Whether the wall clock keeps running while the machine is powered off.
@@ -42,9 +42,9 @@ pub struct Hardware {
 }
 
 impl Hardware {
-    const USUAL: Self = Self {
-        speed: RIGHT,
-        wall: kernel::WALL,
+    const DEFAULT: Self = Self {
+        clock_rate: TRUE_RATE,
+        wall: kernel::INITIAL_WALL_CLOCK,
         has_battery: true,
         has_power: true,
         stalled_until: Time::ZERO,
@@ -52,8 +52,8 @@ impl Hardware {
     };
 
     pub fn new(random: &mut Random) -> Self {
-        let speed = SLOWEST + random.below(FASTEST - SLOWEST + 1);
-        Self { speed, has_battery: random.chance(75), ..Self::USUAL }
+        let clock_rate = MIN_RATE + random.below(MAX_RATE - MIN_RATE + 1);
+        Self { clock_rate, has_battery: random.chance(75), ..Self::DEFAULT }
     }
 
     /// Runs `work` with this as the [`current`] hardware.
@@ -65,23 +65,23 @@ impl Hardware {
     }
 
     /// Converts true time since the start of the simulation to this machine's clock.
-    pub fn measure(self, time: Time) -> Duration {
-        scale(time, self.speed, RIGHT)
+    pub fn to_local_time(self, time: Time) -> Duration {
+        scale(time, self.clock_rate, TRUE_RATE)
     }
 
     /// Converts a duration on this machine's clock to true time.
-    pub fn wait(self, time: Duration) -> Duration {
-        scale(time, RIGHT, self.speed)
+    pub fn to_true_time(self, time: Duration) -> Duration {
+        scale(time, TRUE_RATE, self.clock_rate)
     }
 
-    pub fn turn_off(&mut self) {
+    pub fn power_off(&mut self) {
         self.has_power = false;
     }
 
     /// Powers the machine on. Without a battery, the wall clock is reset to the same value at every boot.
-    pub fn turn_on(&mut self) {
+    pub fn power_on(&mut self) {
         if !self.has_power && !self.has_battery {
-            self.wall = kernel::WALL.saturating_sub(self.measure(kernel::now()));
+            self.wall = kernel::INITIAL_WALL_CLOCK.saturating_sub(self.to_local_time(kernel::now()));
         }
         self.has_power = true;
     }
@@ -94,20 +94,20 @@ pub fn current() -> Hardware {
 
 /// Returns the simulated duration of the next blocking task. Most such tasks do store I/O, so this includes any disk
 /// stall.
-pub fn effort() -> Duration {
+pub fn blocking_task_duration() -> Duration {
     let own = current();
-    let stalled = own.measure(own.stalled_until.saturating_sub(kernel::now()));
-    stalled + Duration::from_micros(1 + kernel::random() % EFFORT_US)
+    let stalled = own.to_local_time(own.stalled_until.saturating_sub(kernel::now()));
+    stalled + Duration::from_micros(1 + kernel::random() % MAX_BLOCKING_TASK_US)
 }
 
 /// Returns the true time that passes while the slowest clock measures `time`.
-pub const fn longest(time: Duration) -> Duration {
-    scale(time, RIGHT, SLOWEST)
+pub const fn on_slowest_clock(time: Duration) -> Duration {
+    scale(time, TRUE_RATE, MIN_RATE)
 }
 
 /// Returns the true time that passes while the fastest clock measures `time`.
-pub const fn shortest(time: Duration) -> Duration {
-    scale(time, RIGHT, FASTEST)
+pub const fn on_fastest_clock(time: Duration) -> Duration {
+    scale(time, TRUE_RATE, MAX_RATE)
 }
 
 /// Returns `time * factor / divisor`, rounded up to nanoseconds so that no timer fires early by its machine's clock.
@@ -124,18 +124,18 @@ mod tests {
         let mut random = Random::new(1);
         for _ in 0..1000 {
             let hardware = Hardware::new(&mut random);
-            let (now, pause) = (random.time(Duration::ZERO, Duration::from_secs(60)), Duration::from_millis(250));
-            let passed = |time: Duration| hardware.measure(now + time) - hardware.measure(now);
-            assert!(passed(hardware.wait(pause)) >= pause);
-            assert!(passed(hardware.wait(pause) - Duration::from_nanos(3)) < pause);
-            assert!(hardware.wait(pause) <= longest(pause) && hardware.wait(pause) >= shortest(pause));
+            let (now, pause) = (random.duration(Duration::ZERO, Duration::from_secs(60)), Duration::from_millis(250));
+            let elapsed = |time: Duration| hardware.to_local_time(now + time) - hardware.to_local_time(now);
+            assert!(elapsed(hardware.to_true_time(pause)) >= pause);
+            assert!(elapsed(hardware.to_true_time(pause) - Duration::from_nanos(3)) < pause);
+            assert!(hardware.to_true_time(pause) <= on_slowest_clock(pause) && hardware.to_true_time(pause) >= on_fastest_clock(pause));
         }
     }
 
     #[test]
     fn disk_stall_delays_blocking_tasks_only_on_its_machine() {
-        let stalled = Hardware { stalled_until: Duration::from_secs(9), is_disk_full: true, ..Hardware::USUAL };
-        assert!(stalled.run(|| current().is_disk_full && effort() >= Duration::from_secs(9)));
-        assert!(!current().is_disk_full && effort() < Duration::from_secs(1));
+        let stalled = Hardware { stalled_until: Duration::from_secs(9), is_disk_full: true, ..Hardware::DEFAULT };
+        assert!(stalled.run(|| current().is_disk_full && blocking_task_duration() >= Duration::from_secs(9)));
+        assert!(!current().is_disk_full && blocking_task_duration() < Duration::from_secs(1));
     }
 }

@@ -17,24 +17,24 @@ use quorate_wal::{self as wal, Wal};
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
-use crate::environment::database::Databases;
-use crate::environment::disk::{self, LogWriter};
+use crate::environment::database::FakeEngine;
+use crate::environment::disk::{self, WalWriterSlot};
 use crate::environment::kernel;
 use crate::environment::network::{Interface, Socket, url};
 use crate::member;
-use crate::member::process::Progress;
+use crate::member::process::ProcessState;
 
-const PING: Duration = Duration::from_secs(5);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The configuration, storage and network of one simulated process.
 pub struct Host {
     pub config: Config,
-    pub databases: Databases,
-    pub log_writer: LogWriter,
+    pub engine: FakeEngine,
+    pub wal_writer: WalWriterSlot,
     pub interface: Interface,
     /// Connections to the peer port.
     pub incoming: Mutex<mpsc::Receiver<Socket>>,
-    pub progress: Rc<RefCell<Progress>>,
+    pub state: Rc<RefCell<ProcessState>>,
 }
 
 impl Host {
@@ -52,8 +52,8 @@ impl Host {
 pub fn listener_options() -> listener::Options {
     listener::Options {
         max_concurrent_streams: 10_000,
-        keepalive_interval: Some(PING),
-        keepalive_timeout: PING,
+        keepalive_interval: Some(KEEPALIVE_INTERVAL),
+        keepalive_timeout: KEEPALIVE_INTERVAL,
         reuse_port: false,
         drain_timeout: Duration::ZERO,
     }
@@ -61,7 +61,7 @@ pub fn listener_options() -> listener::Options {
 
 impl recovery::Host for Host {
     fn wal_options(&self) -> wal::Options {
-        disk::log_options(self.databases.disk())
+        disk::wal_options(self.engine.disk())
     }
 
     fn store_options(&self) -> store::Options {
@@ -77,7 +77,7 @@ impl recovery::Host for Host {
         };
         let compaction_hashes = self.config.feature_gates.enabled(Gate::CompactHashCheck);
         store::Options {
-            engine: Arc::new(self.databases.clone()),
+            engine: Arc::new(self.engine.clone()),
             watch,
             compaction_hashes,
             ..store::Options::default()
@@ -86,23 +86,23 @@ impl recovery::Host for Host {
 
     fn open_wal(&self, dir: &Path) -> Result<(Wal, wal::Recovered), wal::Error> {
         let (log, recovered, writer) = Wal::open_by_hand(dir, self.wal_options())?;
-        *self.log_writer.borrow_mut() = Some(writer);
+        *self.wal_writer.borrow_mut() = Some(writer);
         Ok((log, recovered))
     }
 
     fn successor_of(&self, former_id: u64) -> u64 {
-        self.progress.borrow_mut().gives_up = true;
+        self.state.borrow_mut().wants_replacement = true;
         member::successor(former_id)
     }
 
     async fn listens_at(&self, peer_url: &Url) -> bool {
-        peer_url.as_str() == url(self.interface.own)
+        peer_url.as_str() == url(self.interface.host_id)
     }
 
-    async fn answer_during<T>(&self, _: String, process_id: ProcessId, work: impl Future<Output = T>) -> T {
-        let answer = waiting::peer_handler(process_id);
+    async fn serve_during<T>(&self, _: String, process_id: ProcessId, work: impl Future<Output = T>) -> T {
+        let handler = waiting::peer_handler(process_id);
         let serve =
-            |socket| listener::serve_connection(socket, listener_options(), answer.clone(), Arc::<Totals>::default());
+            |socket| listener::serve_connection(socket, listener_options(), handler.clone(), Arc::<Totals>::default());
         tokio::select! {
             output = work => output,
             never = self.accept(serve) => never,

@@ -19,9 +19,9 @@ use crate::random::mix;
 
 /// The monotonic clock at the start of a simulation. Not zero, because some code subtracts durations from the current
 /// time.
-const BOOTED: Duration = Duration::from_secs(86_400);
+const INITIAL_UPTIME: Duration = Duration::from_secs(86_400);
 /// The wall clock at the start of a simulation, as Unix time.
-pub const WALL: Duration = Duration::from_secs(1_700_000_000);
+pub const INITIAL_WALL_CLOCK: Duration = Duration::from_secs(1_700_000_000);
 
 thread_local! {
     /// The simulated time. `None` on all threads but the simulation thread.
@@ -30,7 +30,7 @@ thread_local! {
     /// Set when the current machine has nothing to do: the time of its next timer, if it has one.
     static IDLE: Cell<Option<Option<Time>>> = const { Cell::new(None) };
     /// Wakes the caller of [`poll_idle`].
-    static WAITING: Cell<Option<Waker>> = const { Cell::new(None) };
+    static IDLE_WAKER: Cell<Option<Waker>> = const { Cell::new(None) };
 }
 
 /// Switches this thread to simulated time, and to randomness derived from `seed`.
@@ -59,7 +59,7 @@ pub fn poll_idle(context: &mut Context<'_>) -> Poll<Option<Time>> {
     match IDLE.take() {
         Some(next) => Poll::Ready(next),
         None => {
-            WAITING.set(Some(context.waker().clone()));
+            IDLE_WAKER.set(Some(context.waker().clone()));
             Poll::Pending
         }
     }
@@ -74,7 +74,7 @@ unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_i
     };
     let is_wall = matches!(clock, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE);
     let own = hardware::current();
-    let now = own.measure(now) + if is_wall { own.wall } else { BOOTED };
+    let now = own.to_local_time(now) + if is_wall { own.wall } else { INITIAL_UPTIME };
     // SAFETY: the caller passes a pointer that is valid for writing a `timespec`.
     unsafe { time.write(timespec { tv_sec: now.as_secs() as i64, tv_nsec: i64::from(now.subsec_nanos()) }) };
     0
@@ -96,12 +96,12 @@ unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c_uin
 
 /// On the simulation thread, records tokio's next timer instead of blocking.
 #[unsafe(no_mangle)]
-unsafe extern "C" fn epoll_wait(queue: c_int, events: *mut epoll_event, most: c_int, timeout_ms: c_int) -> c_int {
+unsafe extern "C" fn epoll_wait(queue: c_int, events: *mut epoll_event, max_events: c_int, timeout_ms: c_int) -> c_int {
     let Some(now) = NOW.get() else {
         let no_mask: *const c_void = std::ptr::null();
         // SAFETY: passes the caller's arguments on to the system call that this function wraps. It reads no signal mask.
         return unsafe {
-            libc::syscall(libc::SYS_epoll_pwait, queue, events, most, timeout_ms, no_mask, 0_usize) as c_int
+            libc::syscall(libc::SYS_epoll_pwait, queue, events, max_events, timeout_ms, no_mask, 0_usize) as c_int
         };
     };
     // A simulated machine has no file descriptors to wait for. tokio passes a nonzero timeout only when no task is
@@ -109,8 +109,8 @@ unsafe extern "C" fn epoll_wait(queue: c_int, events: *mut epoll_event, most: c_
     if timeout_ms != 0 {
         // A negative timeout means that there is no timer.
         let timeout = u64::try_from(timeout_ms).ok().map(Duration::from_millis);
-        IDLE.set(Some(timeout.map(|timeout| now + hardware::current().wait(timeout))));
-        if let Some(waiting) = WAITING.take() {
+        IDLE.set(Some(timeout.map(|timeout| now + hardware::current().to_true_time(timeout))));
+        if let Some(waiting) = IDLE_WAKER.take() {
             waiting.wake();
         }
     }
@@ -126,26 +126,26 @@ mod tests {
     use super::*;
 
     /// Returns the elapsed time, wall clock, `HashMap` order and random number that a simulated thread observes.
-    fn sights(seed: u64) -> (Duration, Duration, Vec<u32>, u64) {
+    fn observe(seed: u64) -> (Duration, Duration, Vec<u32>, u64) {
         let simulated = thread::spawn(move || {
             simulate(seed);
-            let begun = Instant::now();
+            let started_at = Instant::now();
             set_time(Duration::from_secs(7));
             let order = (0..20).map(|number| (number, ())).collect::<HashMap<u32, ()>>().into_keys().collect();
-            (begun.elapsed(), SystemTime::now().duration_since(UNIX_EPOCH).unwrap(), order, rand::random())
+            (started_at.elapsed(), SystemTime::now().duration_since(UNIX_EPOCH).unwrap(), order, rand::random())
         });
         simulated.join().unwrap()
     }
 
     #[test]
     fn time_and_randomness_are_determined_by_seed() {
-        let (passed, wall, order, number) = sights(1);
-        assert_eq!((passed, wall), (Duration::from_secs(7), WALL + Duration::from_secs(7)));
-        assert_eq!(sights(1), (passed, wall, order.clone(), number));
-        let other = sights(2);
+        let (elapsed, wall, order, number) = observe(1);
+        assert_eq!((elapsed, wall), (Duration::from_secs(7), INITIAL_WALL_CLOCK + Duration::from_secs(7)));
+        assert_eq!(observe(1), (elapsed, wall, order.clone(), number));
+        let other = observe(2);
         assert!(other.2 != order && other.3 != number);
         assert!(
-            SystemTime::now().duration_since(UNIX_EPOCH).unwrap() > 2 * BOOTED + WALL,
+            SystemTime::now().duration_since(UNIX_EPOCH).unwrap() > 2 * INITIAL_UPTIME + INITIAL_WALL_CLOCK,
             "this thread sees the real time"
         );
     }

@@ -15,7 +15,7 @@ use crate::environment::kernel;
 pub struct Machine<T> {
     runtime: Runtime,
     /// `None` once it has completed.
-    program: Option<Pin<Box<dyn Future<Output = T>>>>,
+    main_future: Option<Pin<Box<dyn Future<Output = T>>>>,
 }
 
 /// State of a machine that has no runnable task.
@@ -23,28 +23,28 @@ pub enum Idle<T> {
     /// Time of the next timer, if there is one.
     Until(Option<Time>),
     /// The main future has completed.
-    Ended(T),
+    Exited(T),
 }
 
 impl<T> Machine<T> {
     /// Returns a machine that starts with the first call of [`run`](Self::run).
-    pub fn new(program: impl Future<Output = T> + 'static) -> io::Result<Self> {
+    pub fn new(main_future: impl Future<Output = T> + 'static) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        Ok(Self { runtime, program: Some(Box::pin(program)) })
+        Ok(Self { runtime, main_future: Some(Box::pin(main_future)) })
     }
 
     /// Runs until no task is runnable at the current simulated time.
     pub fn run(&mut self) -> Idle<T> {
-        let program = &mut self.program;
+        let main_future = &mut self.main_future;
         self.runtime.block_on(poll_fn(|context| {
             if let Poll::Ready(next) = kernel::poll_idle(context) {
                 return Poll::Ready(Idle::Until(next));
             }
-            let Some(running) = program else { return Poll::Pending };
+            let Some(running) = main_future else { return Poll::Pending };
             match running.as_mut().poll(context) {
-                Poll::Ready(ended) => {
-                    *program = None;
-                    Poll::Ready(Idle::Ended(ended))
+                Poll::Ready(output) => {
+                    *main_future = None;
+                    Poll::Ready(Idle::Exited(output))
                 }
                 Poll::Pending => Poll::Pending,
             }
@@ -65,7 +65,7 @@ impl<T> Drop for Machine<T> {
     fn drop(&mut self) {
         // Some destructors need the runtime context.
         let _inside = self.runtime.enter();
-        self.program = None;
+        self.main_future = None;
     }
 }
 
@@ -80,13 +80,13 @@ mod tests {
     fn idle_machine_reports_next_timer_and_resumes_at_it() {
         let simulated = thread::spawn(|| {
             kernel::simulate(1);
-            let begun = Instant::now();
-            let program = async move {
+            let started_at = Instant::now();
+            let main_future = async move {
                 tokio::spawn(tokio::time::sleep(Duration::from_secs(3))).await.unwrap();
-                begun.elapsed()
+                started_at.elapsed()
             };
-            let mut machine = Machine::new(program).unwrap();
-            let passed = loop {
+            let mut machine = Machine::new(main_future).unwrap();
+            let elapsed = loop {
                 match machine.run() {
                     // tokio also wakes up before the deadline, to advance its timer wheel.
                     Idle::Until(Some(next)) => {
@@ -94,10 +94,10 @@ mod tests {
                         kernel::set_time(next);
                     }
                     Idle::Until(None) => panic!("a timer must be pending"),
-                    Idle::Ended(passed) => break passed,
+                    Idle::Exited(elapsed) => break elapsed,
                 }
             };
-            assert_eq!(passed, Duration::from_secs(3));
+            assert_eq!(elapsed, Duration::from_secs(3));
             assert!(matches!(machine.run(), Idle::Until(None)));
         });
         simulated.join().unwrap();

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::agenda::Event;
+use crate::event_queue::Event;
 use crate::cluster::Cluster;
 use crate::environment::disk::{Disk, Space};
-use crate::faults::fate::{MS, SECOND};
+use crate::faults::nemesis::{MS, SECOND};
 use crate::random::Random;
 use crate::{Id, Time};
 
@@ -13,12 +13,12 @@ use crate::{Id, Time};
 pub const SLOW_SYNC: Duration = Duration::from_millis(430);
 
 pub fn slow_down_disk(cluster: &mut Cluster, random: &mut Random, id: Id) -> &'static str {
-    let slowest = random.time(Disk::HEALTHY, 2 * SECOND);
-    cluster.log_fault(format_args!("the disk of member {id} takes up to {slowest:?}"));
+    let max_latency = random.duration(Disk::HEALTHY_LATENCY, 2 * SECOND);
+    cluster.log_fault(format_args!("the disk of member {id} takes up to {max_latency:?}"));
     if let Some(member) = cluster.members.get_mut(&id) {
-        member.disk.set_pace(slowest);
+        member.disk.set_max_latency(max_latency);
     }
-    plan_disk_repair(cluster, random, id);
+    schedule_heal(cluster, random, id);
     "slow disks"
 }
 
@@ -27,8 +27,8 @@ pub fn slow_down_all_disks(cluster: &mut Cluster, end: Time) {
     cluster.log_fault(format_args!("the disks of all members take {SLOW_SYNC:?}"));
     cluster.count_fault("recovery phases with slow disks");
     for (id, member) in &mut cluster.members {
-        member.disk.set_steady_pace(SLOW_SYNC);
-        cluster.agenda.add(end, Event::MendDisk(*id));
+        member.disk.set_fixed_latency(SLOW_SYNC);
+        cluster.event_queue.schedule(end, Event::HealDisk(*id));
     }
 }
 
@@ -39,7 +39,7 @@ pub fn fill_disk(cluster: &mut Cluster, random: &mut Random, id: Id) -> &'static
     if let Some(member) = cluster.members.get_mut(&id) {
         member.disk.set_space(space);
     }
-    plan_disk_repair(cluster, random, id);
+    schedule_heal(cluster, random, id);
     "full disks"
 }
 
@@ -53,10 +53,10 @@ pub fn fail_sync(cluster: &mut Cluster, id: Id) -> &'static str {
 
 /// Stalls the store's disk I/O for a while, like a RocksDB write stall. The WAL isn't affected.
 pub fn stall_store(cluster: &mut Cluster, random: &mut Random, id: Id) -> &'static str {
-    let end = cluster.now + random.time(200 * MS, 6 * SECOND);
+    let end = cluster.now + random.duration(200 * MS, 6 * SECOND);
     // A stalled task can't be woken early, so the stall must end with the fault phase.
-    let calm = cluster.agenda.next_of(|event| matches!(event, Event::Calm | Event::LastCalm));
-    let end = calm.map_or(end, |calm| end.min(calm));
+    let phase_end = cluster.event_queue.next_time_of(|event| matches!(event, Event::StartRecoveryPhase | Event::StartFinalPhase));
+    let end = phase_end.map_or(end, |phase_end| end.min(phase_end));
     cluster.log_fault(format_args!("the store of member {id} stalls until {end:?}"));
     if let Some(member) = cluster.members.get_mut(&id) {
         member.hardware.stalled_until = end;
@@ -64,7 +64,7 @@ pub fn stall_store(cluster: &mut Cluster, random: &mut Random, id: Id) -> &'stat
     "stalled stores"
 }
 
-fn plan_disk_repair(cluster: &mut Cluster, random: &mut Random, id: Id) {
-    let back = cluster.now + random.time(500 * MS, 8 * SECOND);
-    cluster.agenda.add(back, Event::MendDisk(id));
+fn schedule_heal(cluster: &mut Cluster, random: &mut Random, id: Id) {
+    let heal_at = cluster.now + random.duration(500 * MS, 8 * SECOND);
+    cluster.event_queue.schedule(heal_at, Event::HealDisk(id));
 }

@@ -9,35 +9,35 @@ use quorate_proto::EncodedKeyValue;
 use quorate_proto::served::etcdserverpb::RangeRequest;
 use quorate_store::Store;
 
-use crate::agenda::Event;
+use crate::event_queue::Event;
 use crate::checks::Checks;
-use crate::checks::ledger::Ledger;
+use crate::checks::history::History;
 use crate::cluster::Cluster;
 use crate::environment::disk::Space;
-use crate::faults::fate::Fate;
-use crate::member::Death;
-use crate::member::process::Parts;
+use crate::faults::nemesis::Nemesis;
+use crate::member::Crash;
+use crate::member::process::Components;
 use crate::random::Random;
 use crate::trace::Actor;
 use crate::{Id, Time};
 
 /// Slightly more than the number of disk operations needed to receive and install a snapshot.
-const OPERATIONS: u64 = 80;
+const INSTALL_OPERATIONS: u64 = 80;
 /// Maximum interval between arming two snapshot faults.
-const PAUSE: Duration = Duration::from_secs(4);
+const MAX_FAULT_INTERVAL: Duration = Duration::from_secs(4);
 
-pub struct Snapshots {
+pub struct SnapshotFaults {
     random: Random,
     /// Machines whose next snapshot will be interrupted.
-    interrupted_next: BTreeSet<Id>,
-    seen: BTreeMap<Id, Seen>,
+    armed: BTreeSet<Id>,
+    progress: BTreeMap<Id, StoreProgress>,
 }
 
 /// A fault during a snapshot transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
     /// The process crashes between two random disk operations.
-    End,
+    Crash,
     FullDisk,
     FailedSync,
     CutLinks,
@@ -47,30 +47,30 @@ enum Fault {
 
 /// A store's applied index and last installed snapshot at the previous check.
 #[derive(Default)]
-struct Seen {
+struct StoreProgress {
     applied: u64,
     installed: Option<Position>,
 }
 
-impl Snapshots {
+impl SnapshotFaults {
     pub fn new(random: Random) -> Self {
-        Self { random, interrupted_next: BTreeSet::new(), seen: BTreeMap::new() }
+        Self { random, armed: BTreeSet::new(), progress: BTreeMap::new() }
     }
 
     /// Chooses a machine whose next snapshot will be interrupted.
-    pub fn plan_interruption(&mut self, cluster: &mut Cluster) {
-        let pause = self.random.time(Duration::from_millis(100), PAUSE);
-        cluster.agenda.add(cluster.now + pause, Event::PlanInterruption);
+    pub fn arm_random_member(&mut self, cluster: &mut Cluster) {
+        let pause = self.random.duration(Duration::from_millis(100), MAX_FAULT_INTERVAL);
+        cluster.event_queue.schedule(cluster.now + pause, Event::ArmSnapshotFault);
         let running = cluster.running();
-        if cluster.phase.is_calm {
-            self.interrupted_next.clear();
+        if cluster.phase.is_recovery {
+            self.armed.clear();
         } else if let Some(host) = self.random.pick(&running) {
             self.interrupt_next_snapshot(host);
         }
     }
 
     pub fn interrupt_next_snapshot(&mut self, host: Id) {
-        self.interrupted_next.insert(host);
+        self.armed.insert(host);
     }
 
     /// Injects a fault if `host` is armed and is sending or receiving a snapshot. In a recovery phase, only a member
@@ -79,57 +79,57 @@ impl Snapshots {
         &mut self,
         cluster: &mut Cluster,
         host: Id,
-        has_relapsed: bool,
-        fate: &Fate,
+        is_rolled_back: bool,
+        nemesis: &Nemesis,
     ) -> Result<(), String> {
-        let is_calm = cluster.phase.is_calm;
-        if !self.interrupted_next.contains(&host) || is_calm && !has_relapsed {
+        let is_recovery = cluster.phase.is_recovery;
+        if !self.armed.contains(&host) || is_recovery && !is_rolled_back {
             return Ok(());
         }
         let has_snapshot = cluster.members.get(&host).is_some_and(|member| member.disk.has_snapshot());
-        if !has_snapshot || fate.awaited_snapshot().is_some() {
+        if !has_snapshot || nemesis.awaited_snapshot().is_some() {
             return Ok(());
         }
-        let may_lose_data = !is_calm && cluster.is_whole();
+        let may_lose_data = !is_recovery && cluster.tolerates_data_loss();
         let Some(member) = cluster.members.get_mut(&host) else { return Ok(()) };
-        self.interrupted_next.remove(&host);
+        self.armed.remove(&host);
         let random = &mut self.random;
-        let back = cluster.now + random.time(Duration::from_millis(100), Duration::from_secs(3));
+        let heal_at = cluster.now + random.duration(Duration::from_millis(100), Duration::from_secs(3));
         let fault = match random.below(10) {
-            _ if is_calm => Fault::End,
+            _ if is_recovery => Fault::Crash,
             0..2 if may_lose_data && member.disk.outgoing_snapshot().is_some() => Fault::FlippedBit,
-            0..6 => Fault::End,
+            0..6 => Fault::Crash,
             6 => Fault::FullDisk,
             7 => Fault::FailedSync,
             _ => Fault::CutLinks,
         };
         match fault {
-            Fault::End => member.disk.cut_off_after(random.below(OPERATIONS)),
+            Fault::Crash => member.disk.crash_after(random.below(INSTALL_OPERATIONS)),
             Fault::FailedSync => member.disk.fail_next_sync(),
             Fault::FullDisk => {
                 member.disk.set_space(Space::Nothing);
-                cluster.agenda.add(back, Event::MendDisk(host));
+                cluster.event_queue.schedule(heal_at, Event::HealDisk(host));
             }
             Fault::FlippedBit => {
-                if member.disk.damage_outgoing_snapshot().map_err(|error| format!("flipping a bit: {error}"))? {
-                    member.note_damage();
+                if member.disk.corrupt_outgoing_snapshot().map_err(|error| format!("flipping a bit: {error}"))? {
+                    member.mark_corrupt();
                 }
             }
-            Fault::CutLinks => cut_links(cluster, host, back),
+            Fault::CutLinks => cut_links(cluster, host, heal_at),
         }
-        cluster.log(Actor::Fate, format_args!("the snapshot of member {host} is interrupted: {fault:?}"));
+        cluster.log(Actor::Nemesis, format_args!("the snapshot of member {host} is interrupted: {fault:?}"));
         cluster.count_fault("interrupted snapshots");
         Ok(())
     }
 
-    /// Crashes a member whose disk has reached the crash point of [`Fault::End`], and schedules its restart.
-    pub fn end_interrupted(&mut self, cluster: &mut Cluster, host: Id) {
+    /// Crashes a member whose disk has reached the crash point of [`Fault::Crash`], and schedules its restart.
+    pub fn crash_interrupted(&mut self, cluster: &mut Cluster, host: Id) {
         let random = &mut self.random;
-        let death = if random.chance(50) { Death::Killed } else { Death::PowerLoss };
-        let back = cluster.now + random.time(Duration::from_millis(5), Duration::from_secs(1));
-        cluster.log(Actor::Fate, format_args!("member {host}: {death:?}, between two operations of its disk"));
-        cluster.end_process(host, death);
-        cluster.agenda.add(back, Event::Restart(host));
+        let crash = if random.chance(50) { Crash::Killed } else { Crash::PowerLoss };
+        let heal_at = cluster.now + random.duration(Duration::from_millis(5), Duration::from_secs(1));
+        cluster.log(Actor::Nemesis, format_args!("member {host}: {crash:?}, between two operations of its disk"));
+        cluster.crash(host, crash);
+        cluster.event_queue.schedule(heal_at, Event::Restart(host));
     }
 
     /// Checks the whole store against the history if it has installed a snapshot since the last call.
@@ -137,38 +137,38 @@ impl Snapshots {
         &mut self,
         cluster: &mut Cluster,
         checks: &mut Checks,
-        fate: &mut Fate,
+        nemesis: &mut Nemesis,
         host: Id,
-        parts: &Parts,
+        components: &Components,
     ) -> Result<(), String> {
-        let applied = parts.store.applied().index;
-        let seen = self.seen.entry(host).or_default();
-        if std::mem::replace(&mut seen.applied, applied) == applied {
+        let applied = components.store.applied().index;
+        let progress = self.progress.entry(host).or_default();
+        if std::mem::replace(&mut progress.applied, applied) == applied {
             return Ok(());
         }
-        let installed = parts.store.installed().map_err(|error| error.to_string())?;
-        let before = std::mem::replace(&mut seen.installed, installed);
+        let installed = components.store.installed().map_err(|error| error.to_string())?;
+        let before = std::mem::replace(&mut progress.installed, installed);
         let Some(position) = installed.filter(|_| installed != before) else { return Ok(()) };
         cluster.log(Actor::Member(host), format_args!("has installed a snapshot of entry {position}"));
         cluster.count_fault("installed snapshots");
-        fate.note_snapshot(cluster, host);
+        nemesis.on_snapshot_installed(cluster, host);
         // Check again from the first uncompacted revision.
-        checks.forget(host);
-        checks.look_at(host, parts)?;
-        compare_keys(&parts.store, &checks.ledger)
+        checks.reset_member(host);
+        checks.check_member(host, components)?;
+        compare_keys(&components.store, &checks.history)
     }
 }
 
-fn cut_links(cluster: &mut Cluster, host: Id, back: Time) {
+fn cut_links(cluster: &mut Cluster, host: Id, heal_at: Time) {
     let others: Vec<Id> = cluster.members.keys().copied().filter(|other| *other != host).collect();
-    cluster.separate_until(host, &others, back);
+    cluster.partition_until(host, &others, heal_at);
 }
 
 /// Checks that members with the same applied entries have the same rows. All of their compactions must be finished.
 pub fn compare_stores(cluster: &Cluster) -> Result<(), String> {
     let mut hashes = BTreeMap::new();
-    for (host, parts) in cluster.members.iter().filter_map(|(host, member)| Some((*host, member.parts()?))) {
-        let (applied, hash) = (parts.store.applied(), parts.store.hash().map_err(|error| error.to_string())?);
+    for (host, components) in cluster.members.iter().filter_map(|(host, member)| Some((*host, member.components()?))) {
+        let (applied, hash) = (components.store.applied(), components.store.hash().map_err(|error| error.to_string())?);
         let (other, known) = *hashes.entry(applied).or_insert((host, hash));
         if known != hash {
             return Err(format!("the stores of the members {other} and {host} differ after entry {applied}"));
@@ -178,11 +178,11 @@ pub fn compare_stores(cluster: &Cluster) -> Result<(), String> {
 }
 
 /// Compares all keys of a store with the history.
-fn compare_keys(store: &Store, ledger: &Ledger) -> Result<(), String> {
+fn compare_keys(store: &Store, history: &History) -> Result<(), String> {
     let all = Bytes::from_static(b"\0");
     let request = RangeRequest { key: all.clone(), range_end: all, ..Default::default() };
     let reply = store.range(&request).map_err(|error| error.to_string())?;
     let found = reply.kvs.iter().map(EncodedKeyValue::decode).collect::<Result<Vec<_>, _>>();
     let found = found.map_err(|error| error.to_string())?;
-    ledger.check_all(store.revision(), &found).map_err(|reason| format!("it has installed a wrong snapshot: {reason}"))
+    history.check_keyspace(store.revision(), &found).map_err(|reason| format!("it has installed a wrong snapshot: {reason}"))
 }

@@ -5,17 +5,17 @@ use std::time::Duration;
 use quorate_config::{Command, Config, Sources};
 
 use crate::Id;
-use crate::environment::disk::ROOT;
+use crate::environment::disk::DATA_DIR;
 use crate::environment::network::url;
 
 /// etcd's defaults.
-pub const HEARTBEAT: Duration = Duration::from_millis(100);
-pub const ELECTION: Duration = Duration::from_secs(1);
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
+pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Flags of every member. The snapshot settings are so low that a few seconds of downtime require a snapshot.
-const ALWAYS: [&str; 3] = ["--snapshot-count=30", "--snapshot-catchup-entries=12", "--initial-cluster-state=existing"];
+const BASE_FLAGS: [&str; 3] = ["--snapshot-count=30", "--snapshot-catchup-entries=12", "--initial-cluster-state=existing"];
 /// Enables jobs that are off by default, with short intervals so that they overlap with faults.
-const PERIODIC_JOBS: [&str; 4] = [
+const PERIODIC_JOB_FLAGS: [&str; 4] = [
     "--auto-compaction-retention=10s",
     "--corrupt-check-time=7s",
     "--compact-hash-check-time=5s",
@@ -35,8 +35,8 @@ pub struct Flags {
 impl Default for Flags {
     fn default() -> Self {
         Self {
-            heartbeat: HEARTBEAT,
-            election: ELECTION,
+            heartbeat: HEARTBEAT_INTERVAL,
+            election: ELECTION_TIMEOUT,
             has_periodic_jobs: false,
             forces_new_cluster: false,
             advertised: None,
@@ -49,14 +49,14 @@ impl Flags {
     pub fn config(self, host: Id) -> Result<Config, String> {
         let mut args = vec![
             format!("--name=member-{host}"),
-            format!("--data-dir={ROOT}"),
+            format!("--data-dir={DATA_DIR}"),
             format!("--initial-advertise-peer-urls={}", url(self.advertised.unwrap_or(host))),
             format!("--heartbeat-interval={}", self.heartbeat.as_millis()),
             format!("--election-timeout={}", self.election.as_millis()),
             format!("--force-new-cluster={}", self.forces_new_cluster),
         ];
-        let jobs = PERIODIC_JOBS.into_iter().filter(|_| self.has_periodic_jobs);
-        args.extend(ALWAYS.into_iter().chain(jobs).map(str::to_owned));
+        let jobs = PERIODIC_JOB_FLAGS.into_iter().filter(|_| self.has_periodic_jobs);
+        args.extend(BASE_FLAGS.into_iter().chain(jobs).map(str::to_owned));
         let sources = Sources {
             args,
             env: Vec::new(),

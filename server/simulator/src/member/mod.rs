@@ -20,22 +20,22 @@ use crate::environment::kernel;
 use crate::environment::machine::{Idle, Machine};
 use crate::environment::network::{Interface, Network, url};
 use crate::member::flags::Flags;
-use crate::member::process::{Ended, Parts, Progress};
+use crate::member::process::{ProcessExit, Components, ProcessState};
 use crate::random::Random;
 use crate::{Id, Time};
 
-const CLUSTER: u64 = 1;
+const CLUSTER_ID: u64 = 1;
 /// Difference between the IDs of a member and its successor. Larger than any machine number.
-const GENERATION: Id = 10_000;
+const SUCCESSOR_ID_OFFSET: Id = 10_000;
 
 /// Returns the id of the member that replaces another one.
-pub fn successor(former: Id) -> Id {
-    former + GENERATION
+pub fn successor(previous: Id) -> Id {
+    previous + SUCCESSOR_ID_OFFSET
 }
 
 /// Returns the number of the machine on which a member runs.
 pub fn machine_of(member: Id) -> Id {
-    member % GENERATION
+    member % SUCCESSOR_ID_OFFSET
 }
 
 pub struct Member {
@@ -50,9 +50,9 @@ pub struct Member {
     has_successor: bool,
     /// Whether the member has forked from the cluster, as a copy or through `--force-new-cluster`. Clients and checks
     /// ignore it.
-    pub is_apart: bool,
+    pub is_forked: bool,
     /// Time when the nemesis corrupted or deleted the member's data.
-    damaged: Option<Time>,
+    corrupted_at: Option<Time>,
     /// `None` while the member is down.
     process: Option<Process>,
     /// Whether the process is paused, as by SIGSTOP.
@@ -62,16 +62,16 @@ pub struct Member {
 }
 
 struct Process {
-    machine: Machine<Ended>,
-    progress: Rc<RefCell<Progress>>,
-    begun: Time,
+    machine: Machine<ProcessExit>,
+    state: Rc<RefCell<ProcessState>>,
+    started_at: Time,
     /// Time when the process next wakes up.
-    next: Option<Time>,
+    wake_at: Option<Time>,
 }
 
 /// How a process crashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Death {
+pub enum Crash {
     /// SIGKILL: the kernel closes the connections, and completed writes survive.
     Killed,
     /// The machine stops responding, and writes that weren't fsynced may be lost.
@@ -79,16 +79,16 @@ pub enum Death {
 }
 
 impl Member {
-    /// Creates a machine and its first member. `founders` is the initial cluster. It is empty for a member that joins
+    /// Creates a machine and its first member. `initial_members` is the initial cluster. It is empty for a member that joins
     /// later, which gets the peer URLs `others` instead.
-    pub fn new(id: Id, founders: &[Id], others: &[String], flags: Flags, mut random: Random) -> Result<Self, String> {
-        let metadata = Metadata { node_id: id, cluster_id: CLUSTER };
-        let first = if founders.is_empty() { Vec::new() } else { vec![first_entry(founders)?] };
+    pub fn new(id: Id, initial_members: &[Id], others: &[String], flags: Flags, mut random: Random) -> Result<Self, String> {
+        let metadata = Metadata { node_id: id, cluster_id: CLUSTER_ID };
+        let first = if initial_members.is_empty() { Vec::new() } else { vec![first_entry(initial_members)?] };
         let disk = Disk::new(random.split(), metadata, &first).map_err(|error| error.to_string())?;
-        let folder = disk.folder().map_err(|error| error.to_string())?;
-        folder.mark_initialized(Identity { cluster_id: CLUSTER, member_id: id }).map_err(|error| error.to_string())?;
-        if founders.is_empty() {
-            folder.record_peers(others);
+        let dir = disk.data_dir().map_err(|error| error.to_string())?;
+        dir.mark_initialized(Identity { cluster_id: CLUSTER_ID, member_id: id }).map_err(|error| error.to_string())?;
+        if initial_members.is_empty() {
+            dir.record_peers(others);
         }
         Ok(Self::with_disk(id, id, disk, flags, random))
     }
@@ -96,7 +96,7 @@ impl Member {
     /// Returns another machine with a copy of this one's disk.
     pub fn copy_to(&self, host: Id, mut random: Random) -> Self {
         let disk = self.disk.duplicate(random.split());
-        Self { is_apart: true, ..Self::with_disk(host, self.id, disk, self.flags, random) }
+        Self { is_forked: true, ..Self::with_disk(host, self.id, disk, self.flags, random) }
     }
 
     fn with_disk(host: Id, id: Id, disk: Disk, flags: Flags, mut random: Random) -> Self {
@@ -107,8 +107,8 @@ impl Member {
             hardware: Hardware::new(&mut random),
             flags,
             has_successor: false,
-            is_apart: false,
-            damaged: None,
+            is_forked: false,
+            corrupted_at: None,
             process: None,
             is_paused: false,
             is_removed: false,
@@ -118,48 +118,48 @@ impl Member {
     /// Starts the process.
     pub fn start(&mut self, network: &Network) -> Result<(), String> {
         network.power_on(self.host);
-        self.hardware.turn_on();
-        let progress = Rc::<RefCell<Progress>>::default();
+        self.hardware.power_on();
+        let state = Rc::<RefCell<ProcessState>>::default();
         let host = Host {
             config: self.flags.config(self.host)?,
-            databases: self.disk.open_databases(),
-            log_writer: self.disk.log_writer(),
-            interface: Interface { network: network.clone(), own: self.host },
+            engine: self.disk.new_engine(),
+            wal_writer: self.disk.wal_writer(),
+            interface: Interface { network: network.clone(), host_id: self.host },
             incoming: network.listen(self.host).into(),
-            progress: progress.clone(),
+            state: state.clone(),
         };
-        let (hardware, begun, program) = (self.hardware, kernel::now(), process::run(host, progress.clone()));
-        let machine = hardware.run(|| Machine::new(program)).map_err(|error| error.to_string())?;
-        self.process = Some(Process { machine, progress, begun, next: Some(begun) });
+        let (hardware, started_at, main_future) = (self.hardware, kernel::now(), process::run(host, state.clone()));
+        let machine = hardware.run(|| Machine::new(main_future)).map_err(|error| error.to_string())?;
+        self.process = Some(Process { machine, state, started_at, wake_at: Some(started_at) });
         self.is_paused = false;
         Ok(())
     }
 
     /// Records that the nemesis has corrupted or deleted the member's data.
-    pub fn note_damage(&mut self) {
-        self.damaged = Some(kernel::now());
+    pub fn mark_corrupt(&mut self) {
+        self.corrupted_at = Some(kernel::now());
     }
 
     /// Returns whether the member's data must be intact. Startup verifies all data, so a successful one has repaired
     /// any earlier corruption.
-    pub fn is_sound(&self) -> bool {
-        let has_started = |process: &Process| process.progress.borrow().parts.is_some();
-        let checked = self.process.as_ref().filter(|process| has_started(process)).map(|process| process.begun);
-        self.damaged.is_none_or(|damaged| checked > Some(damaged))
+    pub fn is_intact(&self) -> bool {
+        let has_started = |process: &Process| process.state.borrow().components.is_some();
+        let checked = self.process.as_ref().filter(|process| has_started(process)).map(|process| process.started_at);
+        self.corrupted_at.is_none_or(|corrupted_at| checked > Some(corrupted_at))
     }
 
     /// Returns whether the member has an empty store after a data fault. It then looks new, and only the leader can
     /// detect the loss.
     pub fn may_have_lost_all(&self) -> bool {
         let is_empty = |process: &Process| {
-            process.progress.borrow().parts.as_ref().is_some_and(|parts| parts.store.applied().index == 0)
+            process.state.borrow().components.as_ref().is_some_and(|components| components.store.applied().index == 0)
         };
-        self.damaged.is_some() && self.process.as_ref().is_some_and(is_empty)
+        self.corrupted_at.is_some() && self.process.as_ref().is_some_and(is_empty)
     }
 
     /// Returns whether a failure of the process would be a bug, because neither its disk nor its data has had a fault.
-    pub fn has_to_work(&self) -> bool {
-        !self.is_apart && self.is_sound() && self.begun().is_some_and(|begun| self.disk.has_worked_since(begun))
+    pub fn must_not_fail(&self) -> bool {
+        !self.is_forked && self.is_intact() && self.started_at().is_some_and(|started_at| self.disk.is_healthy_since(started_at))
     }
 
     /// Returns whether the member has detected data loss, and may have requested its replacement.
@@ -168,23 +168,23 @@ impl Member {
     }
 
     /// Returns whether the process has started preparing its replacement since the last call.
-    pub fn take_surrender(&mut self) -> bool {
-        self.process.as_ref().is_some_and(|process| std::mem::take(&mut process.progress.borrow_mut().gives_up))
+    pub fn take_replacement_request(&mut self) -> bool {
+        self.process.as_ref().is_some_and(|process| std::mem::take(&mut process.state.borrow_mut().wants_replacement))
     }
 
     /// Records that the member is preparing its replacement.
-    pub fn give_up(&mut self) {
+    pub fn mark_replacing(&mut self) {
         self.has_successor = true;
-        self.note_damage();
+        self.mark_corrupt();
     }
 
     /// Adopts the member ID of the running process. Returns true if it changed, which means that the member was
     /// replaced.
-    pub fn renew(&mut self) -> bool {
-        let Some(id) = self.own_parts().map(|parts| parts.raft.identity().member_id).filter(|id| *id != self.id) else {
+    pub fn refresh_id(&mut self) -> bool {
+        let Some(id) = self.serving_components().map(|components| components.raft.identity().member_id).filter(|id| *id != self.id) else {
             return false;
         };
-        (self.id, self.has_successor, self.damaged) = (id, false, None);
+        (self.id, self.has_successor, self.corrupted_at) = (id, false, None);
         true
     }
 
@@ -193,41 +193,41 @@ impl Member {
     pub fn has_vote_on_disk(&self, term: u64, leader: Id) -> Result<bool, String> {
         match self.disk.durable_state() {
             Ok(state) => Ok(state.term > term || (state.term, state.vote) == (term, leader)),
-            Err(_) if !self.is_sound() || self.is_apart || !self.disk.has_worked_since(kernel::now()) => Ok(true),
+            Err(_) if !self.is_intact() || self.is_forked || !self.disk.is_healthy_since(kernel::now()) => Ok(true),
             Err(error) => Err(format!("a power loss would corrupt the WAL of member {}: {error}", self.host)),
         }
     }
 
-    pub fn end(&mut self, death: Death, network: &Network) {
-        if self.is_sound() && !self.may_have_lost_all() {
-            self.damaged = None;
+    pub fn crash(&mut self, crash: Crash, network: &Network) {
+        if self.is_intact() && !self.may_have_lost_all() {
+            self.corrupted_at = None;
         }
-        match death {
-            Death::Killed => network.stop_listening(self.host),
-            Death::PowerLoss => {
+        match crash {
+            Crash::Killed => network.stop_listening(self.host),
+            Crash::PowerLoss => {
                 network.power_off(self.host);
-                self.disk.write_last();
+                self.disk.write_partially();
             }
         }
         // Block the disk first: dropping the process runs destructors, which a real crash wouldn't.
-        self.disk.cut_off_after(0);
+        self.disk.crash_after(0);
         let hardware = self.hardware;
         hardware.run(|| self.process = None);
-        match death {
-            Death::Killed => self.disk.end_process(),
-            Death::PowerLoss => {
+        match crash {
+            Crash::Killed => self.disk.on_process_exit(),
+            Crash::PowerLoss => {
                 self.disk.lose_power();
-                self.hardware.turn_off();
+                self.hardware.power_off();
             }
         }
     }
 
-    pub fn runs(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         self.process.is_some()
     }
 
-    pub fn begun(&self) -> Option<Time> {
-        self.process.as_ref().map(|process| process.begun)
+    pub fn started_at(&self) -> Option<Time> {
+        self.process.as_ref().map(|process| process.started_at)
     }
 
     pub fn pause(&mut self) {
@@ -236,29 +236,29 @@ impl Member {
 
     pub fn resume(&mut self) {
         self.is_paused = false;
-        self.stir();
+        self.wake();
     }
 
     /// Returns the components if the member is serving, and is neither paused nor forked.
-    pub fn parts(&self) -> Option<Parts> {
-        self.own_parts().filter(|_| !self.is_apart)
+    pub fn components(&self) -> Option<Components> {
+        self.serving_components().filter(|_| !self.is_forked)
     }
 
-    /// Like [`parts`](Self::parts), but also during shutdown, when clients may still get responses.
-    pub fn checked_parts(&self) -> Option<Parts> {
-        self.process.as_ref().filter(|_| !self.is_paused && !self.is_apart)?.progress.borrow().parts.clone()
+    /// Like [`components`](Self::components), but also during shutdown, when clients may still get responses.
+    pub fn components_for_checks(&self) -> Option<Components> {
+        self.process.as_ref().filter(|_| !self.is_paused && !self.is_forked)?.state.borrow().components.clone()
     }
 
-    /// Like [`parts`](Self::parts), but also for a forked member.
-    pub fn own_parts(&self) -> Option<Parts> {
-        let progress = self.process.as_ref().filter(|_| !self.is_paused)?.progress.borrow();
-        progress.parts.clone().filter(|_| !progress.is_ending)
+    /// Like [`components`](Self::components), but also for a forked member.
+    pub fn serving_components(&self) -> Option<Components> {
+        let state = self.process.as_ref().filter(|_| !self.is_paused)?.state.borrow();
+        state.components.clone().filter(|_| !state.is_stopping)
     }
 
     /// Schedules the process to run at the current time.
-    pub fn stir(&mut self) {
+    pub fn wake(&mut self) {
         if let Some(process) = &mut self.process {
-            process.next = Some(kernel::now());
+            process.wake_at = Some(kernel::now());
         }
     }
 
@@ -272,37 +272,37 @@ impl Member {
         if let Some(process) = &self.process {
             process.machine.spawn(task);
         }
-        self.stir();
+        self.wake();
     }
 
     /// Returns the time of the member's next timer or disk completion.
     pub fn due(&mut self) -> Option<Time> {
         let process = self.process.as_ref().filter(|_| !self.is_paused)?;
-        [process.next, self.disk.due()].into_iter().flatten().min()
+        [process.wake_at, self.disk.due()].into_iter().flatten().min()
     }
 
     /// Runs the process until it is idle. Returns the reason if it has exited.
-    pub fn run(&mut self) -> Option<Ended> {
+    pub fn run(&mut self) -> Option<ProcessExit> {
         let process = self.process.as_mut().filter(|_| !self.is_paused)?;
         self.hardware.is_disk_full = self.disk.is_full();
         let hardware = self.hardware;
         let idle = hardware.run(|| {
-            self.disk.work();
+            self.disk.complete_due_write();
             process.machine.run()
         });
         match idle {
-            Idle::Until(next) => {
-                process.next = next;
+            Idle::Until(wake_at) => {
+                process.wake_at = wake_at;
                 None
             }
-            Idle::Ended(ended) => Some(ended),
+            Idle::Exited(exit) => Some(exit),
         }
     }
 }
 
 /// Returns the first entry of a new cluster's Raft log.
-fn first_entry(founders: &[Id]) -> Result<Entry, String> {
-    let members = founders.iter().map(|id| (*id, vec![url(*id)], false)).collect();
+fn first_entry(initial_members: &[Id]) -> Result<Entry, String> {
+    let members = initial_members.iter().map(|id| (*id, vec![url(*id)], false)).collect();
     let data = consensus::membership_entry(members).map_err(|error| error.to_string())?;
     Ok(Entry { kind: EntryKind::ConfChangeV2, position: Position::new(1, 1), data })
 }

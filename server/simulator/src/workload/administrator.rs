@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_consensus::{Change, Member as Listed};
 
-use crate::agenda::Event;
+use crate::event_queue::Event;
 use crate::cluster::Cluster;
 use crate::environment::network::url;
 use crate::member::machine_of;
@@ -16,29 +16,29 @@ use crate::trace::Actor;
 use crate::{Id, Time};
 
 /// Bounds on the cluster size.
-const FEWEST_VOTERS: usize = 3;
-pub const MOST_MEMBERS: usize = 5;
+const MIN_VOTERS: usize = 3;
+pub const MAX_MEMBERS: usize = 5;
 /// Delays after a membership change at which the administrator checks for members to start. A change can take long to
 /// commit.
-const LOOKS: [Duration; 3] = [Duration::from_millis(200), Duration::from_secs(1), Duration::from_secs(5)];
+const START_CHECK_DELAYS: [Duration; 3] = [Duration::from_millis(200), Duration::from_secs(1), Duration::from_secs(5)];
 /// Interval between the steps of a member replacement.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum time to provision a new member's machine.
-const DELIVERY: Duration = Duration::from_secs(30);
+const MAX_PROVISIONING_TIME: Duration = Duration::from_secs(30);
 
 pub struct Administrator {
     random: Random,
     /// Whether this simulation has random membership changes.
     is_active: bool,
     /// Time when each new member's machine is ready.
-    deliveries: BTreeMap<Id, Time>,
+    ready_times: BTreeMap<Id, Time>,
     /// Results of membership changes, until they are added to the trace.
     results: Arc<Mutex<Vec<String>>>,
 }
 
 impl Administrator {
     pub fn new(mut random: Random) -> Self {
-        Self { is_active: random.chance(50), random, deliveries: BTreeMap::new(), results: Arc::default() }
+        Self { is_active: random.chance(50), random, ready_times: BTreeMap::new(), results: Arc::default() }
     }
 
     /// Picks a random membership change. `voters` is the current number of voters.
@@ -53,81 +53,81 @@ impl Administrator {
         {
             return Some(Change::Promote(learner));
         }
-        if members.len() < MOST_MEMBERS && self.random.chance(60) {
+        if members.len() < MAX_MEMBERS && self.random.chance(60) {
             let id = cluster.next_id();
             return Some(Change::Add { id, peer_urls: vec![url(id)], learner: self.random.chance(50) });
         }
-        let other = self.random.pick(&others).filter(|_| voters > FEWEST_VOTERS);
+        let other = self.random.pick(&others).filter(|_| voters > MIN_VOTERS);
         other.or_else(|| self.random.pick(&learners)).map(Change::Remove)
     }
 
     /// Returns when a new member's machine is ready. Most are ready immediately.
-    fn delivery(&mut self, id: Id, now: Time) -> Time {
+    fn ready_at(&mut self, id: Id, now: Time) -> Time {
         let random = &mut self.random;
-        *self.deliveries.entry(id).or_insert_with(|| match random.chance(70) {
+        *self.ready_times.entry(id).or_insert_with(|| match random.chance(70) {
             true => now,
-            false => now + random.time(Duration::ZERO, DELIVERY),
+            false => now + random.duration(Duration::ZERO, MAX_PROVISIONING_TIME),
         })
     }
 
     /// Requests a random membership change during a fault phase, and schedules the next one.
-    pub fn administer(&mut self, cluster: &mut Cluster) {
+    pub fn change_membership(&mut self, cluster: &mut Cluster) {
         if !self.is_active {
             return;
         }
-        let pause = self.random.time(Duration::from_secs(3), Duration::from_secs(9));
-        cluster.agenda.add(cluster.now + pause, Event::Administer);
-        if cluster.phase.is_calm {
+        let pause = self.random.duration(Duration::from_secs(3), Duration::from_secs(9));
+        cluster.event_queue.schedule(cluster.now + pause, Event::ChangeMembership);
+        if cluster.phase.is_recovery {
             return;
         }
         let (known, voters) = (cluster.known_members(), cluster.voters().machines().len());
         if let Some(change) = self.choose(cluster, &known, voters) {
-            self.ask_for_change(cluster, change);
+            self.request_change(cluster, change);
         }
     }
 
     /// Advances the replacement of a member whose machine was destroyed. Responses can be lost, so each step is retried
     /// until the member list reflects it.
-    pub fn replace(&mut self, cluster: &mut Cluster, gone: Id, new: Id) {
+    pub fn replace(&mut self, cluster: &mut Cluster, old: Id, new: Id) {
         let known = cluster.known_members();
         // A successor may have replaced the member on the same machine just before it was destroyed.
-        let listed = known.iter().map(|member| member.id).find(|id| machine_of(*id) == machine_of(gone));
+        let listed = known.iter().map(|member| member.id).find(|id| machine_of(*id) == machine_of(old));
         if known.is_empty() || listed.is_some() {
-            self.ask_for_change(cluster, Change::Remove(listed.unwrap_or(gone)));
-        } else if known.iter().any(|member| member.id == new) || cluster.phase.is_over {
+            self.request_change(cluster, Change::Remove(listed.unwrap_or(old)));
+        } else if known.iter().any(|member| member.id == new) || cluster.phase.is_final {
             // In the final phase, a new member would have no time to catch up.
             return;
         } else {
-            self.ask_for_change(cluster, Change::Add { id: new, peer_urls: vec![url(new)], learner: false });
+            self.request_change(cluster, Change::Add { id: new, peer_urls: vec![url(new)], learner: false });
         }
-        cluster.agenda.add(cluster.now + AGAIN, Event::Replace(gone, new));
+        cluster.event_queue.schedule(cluster.now + RETRY_INTERVAL, Event::Replace(old, new));
     }
 
     /// Sends a membership change to a random running member.
-    pub fn ask_for_change(&mut self, cluster: &mut Cluster, change: Change) {
+    pub fn request_change(&mut self, cluster: &mut Cluster, change: Change) {
         let running = cluster.running();
         let Some(id) = self.random.pick(&running) else { return };
         let Some(member) = cluster.members.get_mut(&id) else { return };
-        let Some(parts) = member.parts() else { return };
+        let Some(components) = member.components() else { return };
         cluster.trace.log(cluster.now, Actor::Administrator, format_args!("sends to member {id}: {change:?}"));
-        if let Change::Remove(unwanted) = change {
-            cluster.unwanted.insert(unwanted);
+        if let Change::Remove(removed) = change {
+            cluster.pending_removals.insert(removed);
         }
         let results = self.results.clone();
         member.spawn(async move {
-            let result = match parts.raft.change_members(change.clone()).await {
+            let result = match components.raft.change_members(change.clone()).await {
                 Ok(()) => format!("{change:?} is done"),
                 Err(error) => format!("{change:?} has failed: {error}"),
             };
             results.lock().push(result);
         });
-        for look in LOOKS {
-            cluster.agenda.add(cluster.now + look, Event::Populate);
+        for delay in START_CHECK_DELAYS {
+            cluster.event_queue.schedule(cluster.now + delay, Event::StartNewMembers);
         }
     }
 
     /// Adds the results of completed membership changes to the trace.
-    pub fn take_changes(&mut self, cluster: &mut Cluster) {
+    pub fn trace_results(&mut self, cluster: &mut Cluster) {
         let results = std::mem::take(&mut *self.results.lock());
         for result in results {
             cluster.log(Actor::Administrator, result);
@@ -135,15 +135,15 @@ impl Administrator {
     }
 
     /// Starts each newly added member, once its machine is provisioned.
-    pub fn populate(&mut self, cluster: &mut Cluster) -> Result<(), String> {
+    pub fn start_new_members(&mut self, cluster: &mut Cluster) -> Result<(), String> {
         for Listed { id, .. } in cluster.known_members() {
             // A successor reuses the machine of the member that it replaced.
             if cluster.members.contains_key(&machine_of(id)) {
                 continue;
             }
-            let delivery = self.delivery(id, cluster.now);
-            if delivery > cluster.now && !cluster.phase.is_over {
-                cluster.agenda.add(delivery, Event::Populate);
+            let ready_at = self.ready_at(id, cluster.now);
+            if ready_at > cluster.now && !cluster.phase.is_final {
+                cluster.event_queue.schedule(ready_at, Event::StartNewMembers);
                 continue;
             }
             cluster.log(Actor::Administrator, format_args!("starts member {id} on a new machine"));

@@ -7,29 +7,29 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::agenda::Event;
-use crate::checks::ledger::Ledger;
+use crate::event_queue::Event;
+use crate::checks::history::History;
 use crate::cluster::Cluster;
 use crate::random::Random;
 use crate::trace::Actor;
-use crate::workload::operation::{Answer, Failure, KEYS, Operation, Outcome};
+use crate::workload::operation::{KvResponse, Failure, KEYS, Operation, Outcome};
 use crate::{Id, Time};
 
 /// Number of regular clients. Higher indexes belong to one-shot clients, which send a single request.
 const CLIENTS: usize = 4;
-const READS: u64 = 37;
+const READ_PERCENT: u64 = 37;
 /// Maximum think times between a client's requests; each simulation picks one. Requests dominate the CPU cost, so only
 /// some clusters are busy.
-const PAUSES_MS: [u64; 4] = [60, 120, 120, 180];
+const MAX_THINK_TIMES_MS: [u64; 4] = [60, 120, 120, 180];
 
 pub struct Clients {
     random: Random,
     clients: Vec<Client>,
-    longest_pause: Duration,
+    max_think_time: Duration,
     /// Results that haven't been checked yet.
-    answers: Arc<Mutex<Vec<Arrived>>>,
+    completions: Arc<Mutex<Vec<Completion>>>,
     /// Number of successful responses.
-    pub answered: u64,
+    pub responses: u64,
     /// Send time of the latest request that changed a key.
     last_change: Option<Time>,
 }
@@ -38,7 +38,7 @@ pub struct Clients {
 struct Client {
     /// Number of the last request.
     last: u64,
-    waiting: Option<Request>,
+    pending: Option<Request>,
 }
 
 struct Request {
@@ -47,144 +47,144 @@ struct Request {
     operation: Operation,
     /// The highest revision of any response before this request was sent.
     before: i64,
-    begun: Time,
+    sent_at: Time,
 }
 
-struct Arrived {
+struct Completion {
     client: usize,
     number: u64,
-    result: Result<Answer, Failure>,
+    result: Result<KvResponse, Failure>,
 }
 
 impl Clients {
     pub fn new(mut random: Random) -> Self {
         let clients = (0..CLIENTS).map(|_| Client::default()).collect();
         Self {
-            longest_pause: Duration::from_millis(random.pick(&PAUSES_MS).unwrap_or(PAUSES_MS[0])),
+            max_think_time: Duration::from_millis(random.pick(&MAX_THINK_TIMES_MS).unwrap_or(MAX_THINK_TIMES_MS[0])),
             random,
             clients,
-            answers: Arc::default(),
-            answered: 0,
+            completions: Arc::default(),
+            responses: 0,
             last_change: None,
         }
     }
 
-    pub fn numbers(&self) -> Range<usize> {
+    pub fn indexes(&self) -> Range<usize> {
         0..self.clients.len()
     }
 
     /// Sends a client's next request to a random member. Retries later if none is running.
-    pub fn request(&mut self, cluster: &mut Cluster, ledger: &Ledger, client: usize) {
+    pub fn request(&mut self, cluster: &mut Cluster, history: &History, client: usize) {
         let running = cluster.running();
-        let Some(id) = self.random.pick(&running) else { return self.continue_soon(cluster, client) };
+        let Some(id) = self.random.pick(&running) else { return self.schedule_next(cluster, client) };
         let number = self.clients[client].last + 1;
         let random = &mut self.random;
-        let may_write = !cluster.phase.is_quiet || !cluster.phase.is_calm && random.chance(3);
-        let operation = choose(random, ledger, format!("{client}-{number}"), may_write);
-        self.send_request(cluster, ledger, client, number, id, operation);
+        let may_write = !cluster.phase.is_read_mostly || !cluster.phase.is_recovery && random.chance(3);
+        let operation = random_operation(random, history, format!("{client}-{number}"), may_write);
+        self.send_request(cluster, history, client, number, id, operation);
     }
 
     /// Sends a one-shot put to a random running member.
-    pub fn put_anywhere(&mut self, cluster: &mut Cluster, ledger: &Ledger) {
+    pub fn one_shot_put_to_any(&mut self, cluster: &mut Cluster, history: &History) {
         let running = cluster.running();
         if let Some(id) = self.random.pick(&running) {
-            self.put_as_guest(cluster, ledger, id);
+            self.one_shot_put(cluster, history, id);
         }
     }
 
-    pub fn put_as_guest(&mut self, cluster: &mut Cluster, ledger: &Ledger, id: Id) {
+    pub fn one_shot_put(&mut self, cluster: &mut Cluster, history: &History, id: Id) {
         let value = Bytes::from(format!("{}-1", self.clients.len()));
-        self.request_as_guest(cluster, ledger, id, Operation::Put { key: KEYS[0].clone(), value });
+        self.send_one_shot(cluster, history, id, Operation::Put { key: KEYS[0].clone(), value });
     }
 
-    pub fn get_as_guest(&mut self, cluster: &mut Cluster, ledger: &Ledger, id: Id) {
-        self.request_as_guest(cluster, ledger, id, Operation::Get { key: None, is_serializable: false });
+    pub fn one_shot_get(&mut self, cluster: &mut Cluster, history: &History, id: Id) {
+        self.send_one_shot(cluster, history, id, Operation::Get { key: None, is_serializable: false });
     }
 
-    fn request_as_guest(&mut self, cluster: &mut Cluster, ledger: &Ledger, id: Id, operation: Operation) {
+    fn send_one_shot(&mut self, cluster: &mut Cluster, history: &History, id: Id, operation: Operation) {
         self.clients.push(Client::default());
-        self.send_request(cluster, ledger, self.clients.len() - 1, 1, id, operation);
+        self.send_request(cluster, history, self.clients.len() - 1, 1, id, operation);
     }
 
     fn send_request(
         &mut self,
         cluster: &mut Cluster,
-        ledger: &Ledger,
+        history: &History,
         client: usize,
         number: u64,
         id: Id,
         operation: Operation,
     ) {
         let Some(member) = cluster.members.get_mut(&id) else { return };
-        let Some(parts) = member.parts() else { return };
+        let Some(components) = member.components() else { return };
         cluster.trace.log(cluster.now, Actor::Client(client), format_args!("sends to member {id}: {operation}"));
-        let (asked, answers) = (operation.clone(), self.answers.clone());
+        let (sent, completions) = (operation.clone(), self.completions.clone());
         member.spawn(async move {
-            let result = asked.perform(&parts).await;
-            answers.lock().push(Arrived { client, number, result });
+            let result = sent.execute(&components).await;
+            completions.lock().push(Completion { client, number, result });
         });
-        let before = ledger.answered();
-        let waiting = Some(Request { number, member: id, operation, before, begun: cluster.now });
-        self.clients[client] = Client { last: number, waiting };
+        let before = history.acked_revision();
+        let pending = Some(Request { number, member: id, operation, before, sent_at: cluster.now });
+        self.clients[client] = Client { last: number, pending };
         // Timeouts are short in a recovery phase, so that each client retries several times before the liveness check.
-        let longest = Duration::from_secs(if cluster.phase.is_calm { 2 } else { 8 });
-        let patience = self.random.time(Duration::from_secs(1), longest);
-        cluster.agenda.add(cluster.now + patience, Event::GiveUp(client, number));
+        let longest = Duration::from_secs(if cluster.phase.is_recovery { 2 } else { 8 });
+        let timeout = self.random.duration(Duration::from_secs(1), longest);
+        cluster.event_queue.schedule(cluster.now + timeout, Event::RequestTimeout(client, number));
     }
 
     /// Abandons all pending requests and stops sending new ones.
-    pub fn silence(&mut self, cluster: &mut Cluster) {
-        cluster.phase.is_silent = true;
-        self.end_requests(cluster, |_| true);
-        cluster.agenda.cancel(|event| matches!(event, Event::Request(_)));
+    pub fn stop(&mut self, cluster: &mut Cluster) {
+        cluster.phase.is_workload_stopped = true;
+        self.abandon_requests(cluster, |_| true);
+        cluster.event_queue.cancel(|event| matches!(event, Event::Request(_)));
     }
 
     /// Schedules a regular client's next request after a random think time.
-    fn continue_soon(&mut self, cluster: &mut Cluster, client: usize) {
-        if cluster.phase.is_silent || client >= CLIENTS {
+    fn schedule_next(&mut self, cluster: &mut Cluster, client: usize) {
+        if cluster.phase.is_workload_stopped || client >= CLIENTS {
             return;
         }
-        let pause = self.random.time(Duration::from_millis(2), self.longest_pause);
-        cluster.agenda.add(cluster.now + pause, Event::Request(client));
+        let pause = self.random.duration(Duration::from_millis(2), self.max_think_time);
+        cluster.event_queue.schedule(cluster.now + pause, Event::Request(client));
     }
 
     /// Checks the responses that have arrived.
-    pub fn take_answers(&mut self, cluster: &mut Cluster, ledger: &mut Ledger) -> Result<(), String> {
-        let arrived = std::mem::take(&mut *self.answers.lock());
-        for Arrived { client, number, result } in arrived {
+    pub fn check_responses(&mut self, cluster: &mut Cluster, history: &mut History) -> Result<(), String> {
+        let arrived = std::mem::take(&mut *self.completions.lock());
+        for Completion { client, number, result } in arrived {
             // Ignore the results of requests that have timed out.
-            let waiting = self.clients[client].waiting.take_if(|waiting| waiting.number == number);
-            let Some(request) = waiting else { continue };
-            self.check_answer(cluster, ledger, client, &request, result)
+            let pending = self.clients[client].pending.take_if(|pending| pending.number == number);
+            let Some(request) = pending else { continue };
+            self.check_response(cluster, history, client, &request, result)
                 .map_err(|reason| format!("client {client} requested {}: {reason}", request.operation))?;
-            self.continue_soon(cluster, client);
+            self.schedule_next(cluster, client);
         }
         Ok(())
     }
 
-    fn check_answer(
+    fn check_response(
         &mut self,
         cluster: &mut Cluster,
-        ledger: &mut Ledger,
+        history: &mut History,
         client: usize,
-        Request { operation, before, begun, .. }: &Request,
-        result: Result<Answer, Failure>,
+        Request { operation, before, sent_at, .. }: &Request,
+        result: Result<KvResponse, Failure>,
     ) -> Result<(), String> {
         let actor = Actor::Client(client);
         match result {
-            Ok(answer) => {
-                cluster.log(actor, format_args!("gets {answer}"));
-                operation.check(&answer, *before, ledger)?;
-                ledger.note_answer(answer.revision);
-                self.answered += 1;
-                if matches!(answer.outcome, Outcome::Changed) {
-                    self.last_change = self.last_change.max(Some(*begun));
+            Ok(response) => {
+                cluster.log(actor, format_args!("gets {response}"));
+                operation.check(&response, *before, history)?;
+                history.record_response(response.revision);
+                self.responses += 1;
+                if matches!(response.outcome, Outcome::Changed) {
+                    self.last_change = self.last_change.max(Some(*sent_at));
                 }
             }
             Err(Failure::NoEffect(reason)) => {
                 cluster.log(actor, format_args!("is rejected: {reason}"));
                 if let Some(value) = operation.value() {
-                    ledger.note_refused(value)?;
+                    history.record_rejected_write(value)?;
                 }
             }
             Err(Failure::Unknown(reason)) => {
@@ -195,63 +195,63 @@ impl Clients {
     }
 
     /// Times out a pending request. Its outcome is indeterminate: it may still take effect.
-    pub fn give_up(&mut self, cluster: &mut Cluster, client: usize, number: u64) {
-        if self.clients[client].waiting.take_if(|waiting| waiting.number == number).is_some() {
+    pub fn time_out(&mut self, cluster: &mut Cluster, client: usize, number: u64) {
+        if self.clients[client].pending.take_if(|pending| pending.number == number).is_some() {
             cluster.log(Actor::Client(client), "times out");
-            self.continue_soon(cluster, client);
+            self.schedule_next(cluster, client);
         }
     }
 
     /// Abandons the pending requests to a member whose process has exited.
-    pub fn lose_requests(&mut self, cluster: &mut Cluster, member: Id) {
-        self.end_requests(cluster, |request| request.member == member);
+    pub fn on_member_exit(&mut self, cluster: &mut Cluster, member: Id) {
+        self.abandon_requests(cluster, |request| request.member == member);
     }
 
     /// Abandons all pending requests, so that each client sends a new one.
-    pub fn renew_requests(&mut self, cluster: &mut Cluster) {
-        self.end_requests(cluster, |_| true);
+    pub fn restart_requests(&mut self, cluster: &mut Cluster) {
+        self.abandon_requests(cluster, |_| true);
     }
 
-    fn end_requests(&mut self, cluster: &mut Cluster, is_ended: impl Fn(&Request) -> bool) {
-        for client in self.numbers() {
-            if self.clients[client].waiting.take_if(|waiting| is_ended(waiting)).is_some() {
-                self.continue_soon(cluster, client);
+    fn abandon_requests(&mut self, cluster: &mut Cluster, should_abandon: impl Fn(&Request) -> bool) {
+        for client in self.indexes() {
+            if self.clients[client].pending.take_if(|pending| should_abandon(pending)).is_some() {
+                self.schedule_next(cluster, client);
             }
         }
     }
 
-    /// Checks that a write sent at or after `begin` has succeeded.
-    pub fn check_writes(&self, begin: Time) -> Result<(), String> {
-        match self.last_change >= Some(begin) {
+    /// Checks that a write sent at or after `since` has succeeded.
+    pub fn check_writes(&self, since: Time) -> Result<(), String> {
+        match self.last_change >= Some(since) {
             true => Ok(()),
             false => Err(format!(
-                "no write has succeeded since {begin:?}, although a quorum of the members was connected and had working disks"
+                "no write has succeeded since {since:?}, although a quorum of the members was connected and had working disks"
             )),
         }
     }
 }
 
-fn choose(random: &mut Random, ledger: &Ledger, value: String, may_write: bool) -> Operation {
+fn random_operation(random: &mut Random, history: &History, value: String, may_write: bool) -> Operation {
     let (at, distance) = (random.below(KEYS.len() as u64) as usize, 1 + random.below(KEYS.len() as u64 - 1) as usize);
     let (key, value) = (KEYS[at].clone(), Bytes::from(value));
-    let recently = |random: &mut Random, longest| ledger.newest() - random.below(longest) as i64;
-    match random.below(if may_write { 100 } else { READS }) {
+    let recent_revision = |random: &mut Random, longest| history.latest_revision() - random.below(longest) as i64;
+    match random.below(if may_write { 100 } else { READ_PERCENT }) {
         0..20 => Operation::Get { key: Some(key), is_serializable: false },
         20..25 => Operation::Get { key: Some(key), is_serializable: true },
         25..32 => Operation::Get { key: None, is_serializable: false },
-        32..READS => Operation::Get { key: None, is_serializable: true },
-        READS..67 => Operation::Put { key, value },
+        32..READ_PERCENT => Operation::Get { key: None, is_serializable: true },
+        READ_PERCENT..67 => Operation::Put { key, value },
         67..77 => Operation::Delete { key },
         // Sometimes compare with a stale revision, so that the failure branch runs.
         number @ 77..99 => {
             let keys = if number < 87 { vec![key] } else { vec![key, KEYS[(at + distance) % KEYS.len()].clone()] };
-            let revision = recently(random, 4);
+            let revision = recent_revision(random, 4);
             let expect = |key: Bytes| {
-                let written = ledger.at(&key, revision).map_or(0, |pair| pair.mod_revision);
+                let written = history.at(&key, revision).map_or(0, |pair| pair.mod_revision);
                 (key, written)
             };
-            Operation::Exchange { expected: keys.into_iter().map(expect).collect(), value }
+            Operation::CompareAndSwap { expected: keys.into_iter().map(expect).collect(), value }
         }
-        _ => Operation::Compact { revision: recently(random, 50).max(1) },
+        _ => Operation::Compact { revision: recent_revision(random, 50).max(1) },
     }
 }

@@ -13,22 +13,22 @@ use quorate_store::kv::row::RowKey;
 use quorate_store::{self as store, Bucket, MemberRows, Store};
 
 use crate::Id;
-use crate::agenda::Event;
-use crate::checks::ledger::Ledger;
+use crate::event_queue::Event;
+use crate::checks::history::History;
 use crate::cluster::Cluster;
 use crate::member::Member;
-use crate::member::process::Parts;
+use crate::member::process::Components;
 use crate::random::Random;
 use crate::trace::Actor;
 
 pub struct Maintenance {
     random: Random,
-    finished: Arc<Mutex<Vec<Finished>>>,
+    finished: Arc<Mutex<Vec<MaintenanceResult>>>,
 }
 
-enum Finished {
+enum MaintenanceResult {
     /// A result that is only added to the trace.
-    Work(String),
+    Message(String),
     Backup(Backup),
 }
 
@@ -46,16 +46,16 @@ impl Maintenance {
 
     /// Starts a random maintenance operation, and schedules the next one.
     pub fn maintain(&mut self, cluster: &mut Cluster) {
-        if cluster.phase.is_silent {
+        if cluster.phase.is_workload_stopped {
             return;
         }
-        let pause = self.random.time(Duration::from_secs(1), Duration::from_secs(6));
-        cluster.agenda.add(cluster.now + pause, Event::Maintain);
+        let pause = self.random.duration(Duration::from_secs(1), Duration::from_secs(6));
+        cluster.event_queue.schedule(cluster.now + pause, Event::Maintain);
         let running = cluster.running();
         let Some(id) = self.random.pick(&running) else { return };
         match self.random.below(3) {
-            0 => self.work_on(cluster, id, "is defragmented", defragment),
-            1 => self.work_on(cluster, id, "is backed up", copy),
+            0 => self.spawn_on(cluster, id, "is defragmented", defragment),
+            1 => self.spawn_on(cluster, id, "is backed up", back_up),
             _ => self.move_leader(cluster, id),
         }
     }
@@ -64,24 +64,24 @@ impl Maintenance {
     /// liveness checks.
     pub fn move_leader(&mut self, cluster: &mut Cluster, to: Id) {
         let Some(to) = cluster.members.get(&to).map(|member| member.id) else { return };
-        let leads = |member: &Member| member.parts().is_some_and(|parts| parts.raft.is_leader());
+        let leads = |member: &Member| member.components().is_some_and(|components| components.raft.is_leader());
         let leader = cluster.members.iter().find(|(_, member)| leads(member)).map(|(id, _)| *id);
-        if let Some(leader) = leader.filter(|_| !cluster.phase.is_calm) {
-            self.work_on(cluster, leader, "transfers leadership", move |Parts { raft, .. }| async move {
+        if let Some(leader) = leader.filter(|_| !cluster.phase.is_recovery) {
+            self.spawn_on(cluster, leader, "transfers leadership", move |Components { raft, .. }| async move {
                 let moved = raft.move_leader(to, raft.request_timeout()).await;
-                Finished::Work(format!("leadership transfer to member {to}: {moved:?}"))
+                MaintenanceResult::Message(format!("leadership transfer to member {to}: {moved:?}"))
             });
         }
     }
 
-    fn work_on<F>(&mut self, cluster: &mut Cluster, id: Id, what: &str, work: impl FnOnce(Parts) -> F)
+    fn spawn_on<F>(&mut self, cluster: &mut Cluster, id: Id, description: &str, work: impl FnOnce(Components) -> F)
     where
-        F: Future<Output = Finished> + Send + 'static,
+        F: Future<Output = MaintenanceResult> + Send + 'static,
     {
         let Some(member) = cluster.members.get_mut(&id) else { return };
-        let Some(parts) = member.parts() else { return };
-        cluster.trace.log(cluster.now, Actor::Administrator, format_args!("member {id} {what}"));
-        let (finished, work) = (self.finished.clone(), work(parts));
+        let Some(components) = member.components() else { return };
+        cluster.trace.log(cluster.now, Actor::Administrator, format_args!("member {id} {description}"));
+        let (finished, work) = (self.finished.clone(), work(components));
         member.spawn(async move {
             let result = work.await;
             finished.lock().push(result);
@@ -89,15 +89,15 @@ impl Maintenance {
     }
 
     /// Traces completed operations, and checks completed backups against the history.
-    pub fn take_backups(&mut self, cluster: &mut Cluster, ledger: &Ledger) -> Result<(), String> {
+    pub fn check_results(&mut self, cluster: &mut Cluster, history: &History) -> Result<(), String> {
         let finished = std::mem::take(&mut *self.finished.lock());
         for finished in finished {
             match finished {
-                Finished::Work(result) => cluster.log(Actor::Administrator, result),
-                Finished::Backup(Backup { revision, pairs }) => {
+                MaintenanceResult::Message(result) => cluster.log(Actor::Administrator, result),
+                MaintenanceResult::Backup(Backup { revision, pairs }) => {
                     cluster.log(Actor::Administrator, format_args!("gets revision {revision} as a backup"));
                     let pairs: Vec<KeyValue> = pairs.into_values().collect();
-                    let checked = ledger.check_all(revision, &pairs);
+                    let checked = history.check_keyspace(revision, &pairs);
                     checked.map_err(|reason| format!("a backup is wrong: {reason}"))?;
                 }
             }
@@ -106,15 +106,15 @@ impl Maintenance {
     }
 }
 
-async fn defragment(Parts { store, .. }: Parts) -> Finished {
+async fn defragment(Components { store, .. }: Components) -> MaintenanceResult {
     let defragmented = background::run("maintenance", move || store.defragment()).await;
-    Finished::Work(format!("defragmentation: {defragmented:?}"))
+    MaintenanceResult::Message(format!("defragmentation: {defragmented:?}"))
 }
 
-async fn copy(Parts { store, .. }: Parts) -> Finished {
+async fn back_up(Components { store, .. }: Components) -> MaintenanceResult {
     match background::run("snapshot", move || read_all(&store)).await {
-        Ok(Ok(backup)) => Finished::Backup(backup),
-        failed => Finished::Work(format!("no backup: {:?}", failed.map(|read| read.map(drop)))),
+        Ok(Ok(backup)) => MaintenanceResult::Backup(backup),
+        failed => MaintenanceResult::Message(format!("no backup: {:?}", failed.map(|read| read.map(drop)))),
     }
 }
 
@@ -125,8 +125,8 @@ fn read_all(store: &Store) -> Result<Backup, store::Error> {
         if bucket != Bucket::Key {
             return Ok(());
         }
-        let damaged = || store::Error::Damaged("a backup has a row that can't be read".to_owned());
-        let (row, pair) = (RowKey::parse(key).ok_or_else(damaged)?, KeyValue::decode(value).map_err(|_| damaged())?);
+        let corrupt = || store::Error::Damaged("a backup has a row that can't be read".to_owned());
+        let (row, pair) = (RowKey::parse(key).ok_or_else(corrupt)?, KeyValue::decode(value).map_err(|_| corrupt())?);
         backup.revision = row.revision().main;
         if row.is_tombstone() {
             backup.pairs.remove(&pair.key);

@@ -5,7 +5,7 @@ pub(crate) mod clients;
 pub(crate) mod leases;
 pub(crate) mod maintenance;
 pub(crate) mod operation;
-pub(crate) mod stream;
+pub(crate) mod watch_stream;
 pub(crate) mod voters;
 pub(crate) mod watchers;
 

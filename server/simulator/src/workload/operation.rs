@@ -12,8 +12,8 @@ use quorate_proto::served::etcdserverpb::request_op::Request;
 use quorate_proto::served::etcdserverpb::response_op::Response;
 use quorate_store::apply;
 
-use crate::checks::ledger::Ledger;
-use crate::member::process::Parts;
+use crate::checks::history::History;
+use crate::member::process::Components;
 
 /// All keys of the workload, in order. There are few, to create contention.
 pub static KEYS: [Bytes; 5] = [
@@ -24,7 +24,7 @@ pub static KEYS: [Bytes; 5] = [
     Bytes::from_static(b"e"),
 ];
 /// Exclusive end of the range that covers [`KEYS`].
-const END: &[u8] = b"f";
+const KEYS_END: &[u8] = b"f";
 
 #[derive(Debug, Clone)]
 pub enum Operation {
@@ -42,7 +42,7 @@ pub enum Operation {
     },
     /// A transaction that writes `value` to the keys if each has the expected mod revision (0 for a missing key), and
     /// otherwise reads all keys.
-    Exchange {
+    CompareAndSwap {
         expected: Vec<(Bytes, i64)>,
         value: Bytes,
     },
@@ -58,10 +58,10 @@ impl fmt::Display for Operation {
             Self::Put { key, value } => write!(f, "put {} = {}", text(key), text(value)),
             Self::Delete { key } => write!(f, "delete {}", text(key)),
             Self::Get { key, is_serializable } => {
-                let manner = if *is_serializable { ", serializable" } else { "" };
-                write!(f, "get {}{manner}", key.as_ref().map_or("everything".to_owned(), text))
+                let suffix = if *is_serializable { ", serializable" } else { "" };
+                write!(f, "get {}{suffix}", key.as_ref().map_or("everything".to_owned(), text))
             }
-            Self::Exchange { expected, value } => {
+            Self::CompareAndSwap { expected, value } => {
                 let expected: Vec<String> =
                     expected.iter().map(|(key, revision)| format!("{} of revision {revision}", text(key))).collect();
                 write!(f, "replace {} by {}", expected.join(" and "), text(value))
@@ -73,7 +73,7 @@ impl fmt::Display for Operation {
 
 /// A successful response.
 #[derive(Debug)]
-pub struct Answer {
+pub struct KvResponse {
     pub revision: i64,
     pub outcome: Outcome,
 }
@@ -87,7 +87,7 @@ pub enum Outcome {
     Compacted,
 }
 
-impl fmt::Display for Answer {
+impl fmt::Display for KvResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { revision, outcome } = self;
         match outcome {
@@ -123,13 +123,13 @@ impl Operation {
     /// Returns the value that the operation may write.
     pub fn value(&self) -> Option<&Bytes> {
         match self {
-            Self::Put { value, .. } | Self::Exchange { value, .. } => Some(value),
+            Self::Put { value, .. } | Self::CompareAndSwap { value, .. } => Some(value),
             Self::Delete { .. } | Self::Get { .. } | Self::Compact { .. } => None,
         }
     }
 
     /// Executes the operation on a member, as its KV service does.
-    pub async fn perform(&self, Parts { raft, store, .. }: &Parts) -> Result<Answer, Failure> {
+    pub async fn execute(&self, Components { raft, store, .. }: &Components) -> Result<KvResponse, Failure> {
         let is_local = matches!(self, Self::Get { is_serializable: true, .. });
         if raft.is_learner() && !is_local {
             return Err(Failure::NoEffect("a learner serves only serializable reads".to_owned()));
@@ -139,16 +139,16 @@ impl Operation {
                 raft.read_barrier().await?;
             }
             let reply = store.range(&self.range()).map_err(|error| Failure::NoEffect(error.to_string()))?;
-            return answer(reply.header, found(&reply.kvs)?);
+            return kv_response(reply.header, found(&reply.kvs)?);
         };
         match raft.propose(request).await? {
-            apply::Response::Put(reply) => answer(reply.header, Outcome::Changed),
-            apply::Response::DeleteRange(reply) if reply.deleted == 0 => answer(reply.header, found(&[])?),
-            apply::Response::DeleteRange(reply) => answer(reply.header, Outcome::Changed),
-            apply::Response::Compaction(reply) => answer(reply.header, Outcome::Compacted),
-            apply::Response::Txn(reply) if reply.succeeded => answer(reply.header, Outcome::Changed),
+            apply::Response::Put(reply) => kv_response(reply.header, Outcome::Changed),
+            apply::Response::DeleteRange(reply) if reply.deleted == 0 => kv_response(reply.header, found(&[])?),
+            apply::Response::DeleteRange(reply) => kv_response(reply.header, Outcome::Changed),
+            apply::Response::Compaction(reply) => kv_response(reply.header, Outcome::Compacted),
+            apply::Response::Txn(reply) if reply.succeeded => kv_response(reply.header, Outcome::Changed),
             apply::Response::Txn(reply) => match reply.responses.first().and_then(|first| first.response.as_ref()) {
-                Some(Response::ResponseRange(range)) => answer(reply.header, found(&range.kvs)?),
+                Some(Response::ResponseRange(range)) => kv_response(reply.header, found(&range.kvs)?),
                 other => Err(Failure::Unknown(format!("a transaction that reads has the reply {other:?}"))),
             },
             other => Err(Failure::Unknown(format!("the reply {other:?} doesn't belong to the request"))),
@@ -159,7 +159,7 @@ impl Operation {
     fn range(&self) -> pb::RangeRequest {
         let (key, range_end) = match self {
             Self::Get { key: Some(key), .. } => (key.clone(), Bytes::new()),
-            _ => (KEYS[0].clone(), Bytes::from_static(END)),
+            _ => (KEYS[0].clone(), Bytes::from_static(KEYS_END)),
         };
         pb::RangeRequest { key, range_end, ..Default::default() }
     }
@@ -181,7 +181,7 @@ impl Operation {
             Self::Compact { revision } => {
                 request.compaction = Some(pb::CompactionRequest { revision: *revision, physical: false });
             }
-            Self::Exchange { expected, value } => {
+            Self::CompareAndSwap { expected, value } => {
                 let compare = |(key, revision): &(Bytes, i64)| pb::Compare {
                     result: CompareResult::Equal as i32,
                     target: CompareTarget::Mod as i32,
@@ -201,20 +201,20 @@ impl Operation {
     }
 
     /// Checks a response. `before` is the highest revision of any response before the request was sent.
-    pub fn check(&self, answer: &Answer, before: i64, ledger: &Ledger) -> Result<(), String> {
-        let revision = answer.revision;
-        let has_changed = matches!(answer.outcome, Outcome::Changed);
+    pub fn check(&self, response: &KvResponse, before: i64, history: &History) -> Result<(), String> {
+        let revision = response.revision;
+        let has_changed = matches!(response.outcome, Outcome::Changed);
         if !matches!(self, Self::Get { is_serializable: true, .. }) {
-            ledger.check_order(before, revision, has_changed)?;
+            history.check_order(before, revision, has_changed)?;
         }
-        match &answer.outcome {
+        match &response.outcome {
             Outcome::Compacted => return Ok(()),
-            Outcome::Changed => ledger.check_written(&self.written(), self.value(), revision)?,
-            Outcome::Found(pairs) => ledger.check_found(&self.read(), pairs, revision)?,
+            Outcome::Changed => history.check_write(&self.write_set(), self.value(), revision)?,
+            Outcome::Found(pairs) => history.check_read(&self.read_set(), pairs, revision)?,
         }
-        let Self::Exchange { expected, .. } = self else { return Ok(()) };
+        let Self::CompareAndSwap { expected, .. } = self else { return Ok(()) };
         // The state that the transaction has compared.
-        let compared = |key| ledger.at(key, revision - i64::from(has_changed)).map_or(0, |pair| pair.mod_revision);
+        let compared = |key| history.at(key, revision - i64::from(has_changed)).map_or(0, |pair| pair.mod_revision);
         match has_changed == expected.iter().all(|(key, revision)| compared(key) == *revision) {
             true => Ok(()),
             false => Err(format!("the transaction took the wrong branch for {expected:?}")),
@@ -222,16 +222,16 @@ impl Operation {
     }
 
     /// Returns the keys that the operation writes if it succeeds.
-    fn written(&self) -> Vec<Bytes> {
+    fn write_set(&self) -> Vec<Bytes> {
         match self {
             Self::Put { key, .. } | Self::Delete { key } => vec![key.clone()],
-            Self::Exchange { expected, .. } => expected.iter().map(|(key, _)| key.clone()).collect(),
+            Self::CompareAndSwap { expected, .. } => expected.iter().map(|(key, _)| key.clone()).collect(),
             Self::Get { .. } | Self::Compact { .. } => Vec::new(),
         }
     }
 
     /// Returns the keys that the operation reads if it writes nothing.
-    fn read(&self) -> Vec<Bytes> {
+    fn read_set(&self) -> Vec<Bytes> {
         match self {
             Self::Delete { key } | Self::Get { key: Some(key), .. } => vec![key.clone()],
             _ => KEYS.to_vec(),
@@ -239,9 +239,9 @@ impl Operation {
     }
 }
 
-fn answer(header: Option<pb::ResponseHeader>, outcome: Outcome) -> Result<Answer, Failure> {
+fn kv_response(header: Option<pb::ResponseHeader>, outcome: Outcome) -> Result<KvResponse, Failure> {
     let header = header.ok_or_else(|| Failure::Unknown("the reply has no header".to_owned()))?;
-    Ok(Answer { revision: header.revision, outcome })
+    Ok(KvResponse { revision: header.revision, outcome })
 }
 
 fn found(pairs: &[EncodedKeyValue]) -> Result<Outcome, Failure> {
@@ -255,14 +255,14 @@ mod tests {
 
     #[test]
     fn detects_txn_that_took_wrong_branch() {
-        let exchange = |revisions: [i64; 2]| {
+        let compare_and_swap = |revisions: [i64; 2]| {
             let expected = KEYS.iter().cloned().zip(revisions).collect();
-            Operation::Exchange { expected, value: "v".into() }
+            Operation::CompareAndSwap { expected, value: "v".into() }
         };
-        let missing = Answer { revision: 1, outcome: Outcome::Found(Vec::new()) };
-        for (revisions, is_right) in [([5, 6], true), ([0, 5], true), ([0, 0], false)] {
-            let checked = exchange(revisions).check(&missing, 1, &Ledger::default());
-            assert_eq!(checked.is_ok(), is_right, "{revisions:?}");
+        let missing = KvResponse { revision: 1, outcome: Outcome::Found(Vec::new()) };
+        for (revisions, is_valid) in [([5, 6], true), ([0, 5], true), ([0, 0], false)] {
+            let checked = compare_and_swap(revisions).check(&missing, 1, &History::default());
+            assert_eq!(checked.is_ok(), is_valid, "{revisions:?}");
         }
     }
 }

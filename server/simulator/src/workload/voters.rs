@@ -16,7 +16,7 @@ pub struct Voters(Vec<BTreeSet<Id>>);
 
 impl Voters {
     /// Returns the voters after the last entry that a store has applied.
-    pub fn of(store: &Store) -> Self {
+    pub fn from_store(store: &Store) -> Self {
         let data = store.membership().map(|(_, data)| data).unwrap_or_default();
         let context = ConfChangeV2::decode(data).ok().and_then(|change| change.context).unwrap_or_default();
         let membership = Membership::decode(context).unwrap_or_default();
@@ -24,12 +24,12 @@ impl Voters {
     }
 
     /// Returns whether the cluster is in joint consensus.
-    pub fn are_changing(&self) -> bool {
+    pub fn is_joint(&self) -> bool {
         self.0.len() > 1
     }
 
     /// Returns how many arbitrary voters can fail without losing quorum.
-    pub fn spare(&self) -> u64 {
+    pub fn fault_tolerance(&self) -> u64 {
         self.0.iter().map(|voters| (voters.len() as u64).saturating_sub(1) / 2).min().unwrap_or_default()
     }
 
@@ -60,7 +60,7 @@ mod tests {
             (vec![vec![1, 3, 4, 5, 10_002]], 2),
         ] {
             let voters = Voters(sets.into_iter().map(BTreeSet::from_iter).collect());
-            assert_eq!(voters.spare(), expected, "{voters:?}");
+            assert_eq!(voters.fault_tolerance(), expected, "{voters:?}");
         }
     }
 }

@@ -21,7 +21,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_tls::net::dial;
 pub use socket::Socket;
-use state::{Answer, Freight, Landed, State};
+use state::{ConnectReply, Payload, Arrival, State};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::random::Random;
@@ -43,9 +43,9 @@ pub struct Link {
     /// Percentage of packets that are lost and must be retransmitted.
     pub lost_percent: u64,
     /// Percentage of packets that cause a connection reset, as when a NAT has dropped its state.
-    pub breaking_percent: u64,
+    pub reset_percent: u64,
     /// Whether a firewall blocks connections opened in this direction. Existing ones are reset.
-    pub is_closed: bool,
+    pub is_firewalled: bool,
 }
 
 impl Network {
@@ -98,27 +98,27 @@ impl Network {
     }
 
     /// Returns the arrival time of the next packet.
-    pub fn next(&self) -> Option<Time> {
+    pub fn next_arrival(&self) -> Option<Time> {
         self.0.lock().next()
     }
 
     /// Delivers all packets that are due by `now`.
     pub fn deliver(&self, now: Time) {
         loop {
-            let landed = self.0.lock().land(now);
-            match landed {
-                Landed::Nothing => return,
-                Landed::Woken(wakers) => wakers.into_iter().flatten().for_each(Waker::wake),
-                Landed::Call { from, to, answer } => self.accept(from, to, answer),
+            let arrival = self.0.lock().deliver_next(now);
+            match arrival {
+                Arrival::Nothing => return,
+                Arrival::Woken(wakers) => wakers.into_iter().flatten().for_each(Waker::wake),
+                Arrival::Connect { from, to, reply_tx } => self.accept(from, to, reply_tx),
                 // If the caller has stopped waiting, this closes the connection.
-                Landed::Answer(answer, accepted) => drop(answer.send(accepted)),
+                Arrival::ConnectReply(reply_tx, accepted) => drop(reply_tx.send(accepted)),
             }
         }
     }
 
     /// Returns the machines that network activity has woken since the last call.
-    pub fn take_stirred(&self) -> BTreeSet<Id> {
-        std::mem::take(&mut self.0.lock().stirred)
+    pub fn take_runnable(&self) -> BTreeSet<Id> {
+        std::mem::take(&mut self.0.lock().runnable)
     }
 
     /// Returns a hash of everything that was delivered so far.
@@ -128,9 +128,9 @@ impl Network {
 
     /// Connects two machines. Hangs if `to` is powered off, so the caller needs a timeout.
     async fn connect(&self, from: Id, to: Id) -> io::Result<Socket> {
-        let (answer, answered) = oneshot::channel();
-        self.0.lock().send(from, to, Freight::Call(answer));
-        match answered.await {
+        let (reply_tx, reply_rx) = oneshot::channel();
+        self.0.lock().send(from, to, Payload::Connect(reply_tx));
+        match reply_rx.await {
             Ok(Some(socket)) => Ok(socket),
             Ok(None) => Err(io::ErrorKind::ConnectionRefused.into()),
             Err(_) => std::future::pending().await,
@@ -138,16 +138,16 @@ impl Network {
     }
 
     /// Accepts or refuses a connection attempt. A machine that is powered off doesn't respond.
-    fn accept(&self, from: Id, to: Id, answer: Answer) {
+    fn accept(&self, from: Id, to: Id, reply_tx: ConnectReply) {
         let mut state = self.0.lock();
         let Some(listener) = state.hosts.get(&to).cloned() else { return };
-        let Some(listener) = listener else { return state.send(to, from, Freight::Answer(answer, None)) };
+        let Some(listener) = listener else { return state.send(to, from, Payload::ConnectReply(reply_tx, None)) };
         let number = state.open(from, to);
         // Sockets lock the state when they are dropped.
         drop(state);
-        let (near, far) = (Socket::new(self.clone(), number, 0), Socket::new(self.clone(), number, 1));
-        let accepted = listener.try_send(far).is_ok().then_some(near);
-        self.0.lock().send(to, from, Freight::Answer(answer, accepted));
+        let (client, server) = (Socket::new(self.clone(), number, 0), Socket::new(self.clone(), number, 1));
+        let accepted = listener.try_send(server).is_ok().then_some(client);
+        self.0.lock().send(to, from, Payload::ConnectReply(reply_tx, accepted));
     }
 }
 
@@ -155,15 +155,15 @@ impl Network {
 #[derive(Clone)]
 pub struct Interface {
     pub network: Network,
-    pub own: Id,
+    pub host_id: Id,
 }
 
 impl dial::Network for Interface {
     fn connect(&self, host: &str, _: u16) -> BoxFuture<'static, io::Result<Box<dyn dial::Io>>> {
-        let (network, own, to) = (self.network.clone(), self.own, host_id(host));
+        let (network, host_id, to) = (self.network.clone(), self.host_id, parse_host(host));
         Box::pin(async move {
             let to = to.ok_or_else(|| io::Error::other("no machine has this name"))?;
-            let socket = network.connect(own, to).await?;
+            let socket = network.connect(host_id, to).await?;
             Ok(Box::new(socket) as Box<dyn dial::Io>)
         })
     }
@@ -174,7 +174,7 @@ pub fn url(host: Id) -> String {
     format!("http://member-{host}:2380")
 }
 
-fn host_id(name: &str) -> Option<Id> {
+fn parse_host(name: &str) -> Option<Id> {
     name.strip_prefix("member-")?.parse().ok()
 }
 
@@ -197,16 +197,16 @@ mod tests {
             let mut connecting = pin!(network.connect(1, 2));
             assert!((&mut connecting).now_or_never().is_none());
             network.deliver(later);
-            let (mut near, mut far) = (connecting.await.unwrap(), incoming.recv().await.unwrap());
-            near.write_all(b"first").await.unwrap();
+            let (mut client, mut server) = (connecting.await.unwrap(), incoming.recv().await.unwrap());
+            client.write_all(b"first").await.unwrap();
             network.deliver(later);
-            network.set_link(1, 2, Link { breaking_percent: 100, ..Link::default() });
-            near.write_all(b"second").await.unwrap();
+            network.set_link(1, 2, Link { reset_percent: 100, ..Link::default() });
+            client.write_all(b"second").await.unwrap();
             network.deliver(later);
-            let mut heard = Vec::new();
-            far.read_to_end(&mut heard).await.unwrap();
-            assert_eq!(heard, b"first");
-            assert!(near.write_all(b"third").await.is_err());
+            let mut received = Vec::new();
+            server.read_to_end(&mut received).await.unwrap();
+            assert_eq!(received, b"first");
+            assert!(client.write_all(b"third").await.is_err());
         });
     }
 
@@ -226,17 +226,17 @@ mod tests {
     fn firewalled_link_allows_connections_only_from_other_side() {
         let (network, later) = (Network::new(Random::new(1)), Duration::from_secs(1));
         let mut incoming = [1, 2].map(|host| network.listen(host));
-        network.set_link(1, 2, Link { is_closed: true, ..Link::default() });
+        network.set_link(1, 2, Link { is_firewalled: true, ..Link::default() });
         let mut refused = pin!(network.connect(1, 2));
         let mut connecting = pin!(network.connect(2, 1));
         assert!((&mut refused).now_or_never().is_none() && (&mut connecting).now_or_never().is_none());
         network.deliver(later);
         network.deliver(later);
-        let mut near = block_on(connecting).unwrap();
+        let mut client = block_on(connecting).unwrap();
         assert!((&mut refused).now_or_never().is_none() && incoming[1].try_recv().is_err());
-        network.set_link(2, 1, Link { is_closed: true, ..Link::default() });
+        network.set_link(2, 1, Link { is_firewalled: true, ..Link::default() });
         network.deliver(later);
-        assert!(block_on(near.write_all(b"late")).is_err());
+        assert!(block_on(client.write_all(b"late")).is_err());
         // The blocked connection attempt is retransmitted, so it succeeds once the link is healed.
         network.heal();
         network.deliver(later);

@@ -14,12 +14,12 @@ pub struct Socket {
     connection: u64,
     /// 0 for the end that has opened the connection, 1 for the other one.
     side: usize,
-    has_finished: bool,
+    is_shut_down: bool,
 }
 
 impl Socket {
     pub(super) fn new(network: Network, connection: u64, side: usize) -> Self {
-        Self { network, connection, side, has_finished: false }
+        Self { network, connection, side, is_shut_down: false }
     }
 }
 
@@ -43,8 +43,8 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if !std::mem::replace(&mut self.has_finished, true) {
-            self.network.0.lock().finish(self.connection, self.side);
+        if !std::mem::replace(&mut self.is_shut_down, true) {
+            self.network.0.lock().shut_down(self.connection, self.side);
         }
         Poll::Ready(Ok(()))
     }

@@ -17,18 +17,18 @@ use crate::random::Random;
 use crate::{Id, Time};
 
 /// Range of the base one-way latency.
-const FASTEST: Duration = Duration::from_micros(100);
-const SLOWEST: Duration = Duration::from_micros(1500);
+const MIN_LATENCY: Duration = Duration::from_micros(100);
+const MAX_LATENCY: Duration = Duration::from_micros(1500);
 /// Delay before a lost packet is retransmitted. It doubles with each loss.
-const REPEAT: Duration = Duration::from_millis(200);
+const RETRANSMIT_TIMEOUT: Duration = Duration::from_millis(200);
 /// Maximum number of losses per packet. More would delay packets far into the recovery phase, and fail its liveness
 /// checks.
-const LOSSES: u32 = 2;
+const MAX_RETRANSMITS: u32 = 2;
 /// Flow control window: the writer blocks when this many bytes are in flight or unread.
 const WINDOW_BYTES: usize = 256 << 10;
 
 /// Delivers the result of a connection attempt: the socket, or `None` if it was refused.
-pub(super) type Answer = oneshot::Sender<Option<Socket>>;
+pub(super) type ConnectReply = oneshot::Sender<Option<Socket>>;
 
 pub(super) struct State {
     random: Random,
@@ -38,27 +38,27 @@ pub(super) struct State {
     links: BTreeMap<(Id, Id), Link>,
     pub(super) latencies: BTreeMap<(Id, Id), Duration>,
     /// Packets in flight, by arrival time and sequence number.
-    flights: BTreeMap<(Time, u64), Flight>,
+    in_flight: BTreeMap<(Time, u64), Packet>,
     /// Packets held back by a link fault or a powered-off receiver, by sequence number.
-    held: BTreeMap<u64, Flight>,
+    held: BTreeMap<u64, Packet>,
     connections: BTreeMap<u64, Connection>,
     /// The last sequence number given to a packet or connection.
     last_number: u64,
     /// Machines that network activity has woken.
-    pub(super) stirred: BTreeSet<Id>,
+    pub(super) runnable: BTreeSet<Id>,
     delivered: DefaultHasher,
 }
 
-struct Flight {
+struct Packet {
     from: Id,
     to: Id,
-    freight: Freight,
+    payload: Payload,
 }
 
-pub(super) enum Freight {
+pub(super) enum Payload {
     /// A connection attempt, like TCP's SYN.
-    Call(Answer),
-    Answer(Answer, Option<Socket>),
+    Connect(ConnectReply),
+    ConnectReply(ConnectReply, Option<Socket>),
     /// `side` is the receiving end of the connection. Both ends may be on one machine.
     Bytes {
         connection: u64,
@@ -66,7 +66,7 @@ pub(super) enum Freight {
         bytes: Bytes,
     },
     /// End of stream, like TCP's FIN. With `is_reset` it is like RST: the sender has stopped reading too.
-    End {
+    Close {
         connection: u64,
         side: usize,
         is_reset: bool,
@@ -74,26 +74,26 @@ pub(super) enum Freight {
 }
 
 /// What the caller must do for a delivered packet, after unlocking the state.
-pub(super) enum Landed {
+pub(super) enum Arrival {
     /// No packet is due.
     Nothing,
     Woken([Option<Waker>; 2]),
-    Call {
+    Connect {
         from: Id,
         to: Id,
-        answer: Answer,
+        reply_tx: ConnectReply,
     },
-    Answer(Answer, Option<Socket>),
+    ConnectReply(ConnectReply, Option<Socket>),
 }
 
 pub(super) struct Connection {
-    ends: [End; 2],
+    ends: [Endpoint; 2],
     /// Whether the connection was reset. Its data in flight is then dropped.
-    is_torn: bool,
+    was_reset: bool,
 }
 
 /// State of one end of a connection.
-struct End {
+struct Endpoint {
     host: Id,
     is_open: bool,
     arrived: VecDeque<Bytes>,
@@ -101,14 +101,14 @@ struct End {
     unread_bytes: usize,
     last_arrival: Time,
     /// Whether the peer has stopped sending.
-    has_all: bool,
+    is_eof: bool,
     /// Whether the peer has stopped reading, so that writes fail.
     is_broken: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
 
-impl End {
+impl Endpoint {
     fn new(host: Id) -> Self {
         Self {
             host,
@@ -116,7 +116,7 @@ impl End {
             arrived: VecDeque::new(),
             unread_bytes: 0,
             last_arrival: Time::ZERO,
-            has_all: false,
+            is_eof: false,
             is_broken: false,
             reader: None,
             writer: None,
@@ -131,17 +131,17 @@ impl State {
             hosts: BTreeMap::new(),
             links: BTreeMap::new(),
             latencies: BTreeMap::new(),
-            flights: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             held: BTreeMap::new(),
             connections: BTreeMap::new(),
             last_number: 0,
-            stirred: BTreeSet::new(),
+            runnable: BTreeSet::new(),
             delivered: DefaultHasher::new(),
         }
     }
 
     pub(super) fn next(&self) -> Option<Time> {
-        self.flights.first_key_value().map(|((at, _), _)| *at)
+        self.in_flight.first_key_value().map(|((at, _), _)| *at)
     }
 
     pub(super) fn digest(&self) -> u64 {
@@ -150,11 +150,11 @@ impl State {
 
     pub(super) fn set_link(&mut self, from: Id, to: Id, link: Link) {
         self.links.insert((from, to), link);
-        if link.is_closed {
-            let is_theirs = |connection: &Connection| connection.ends.each_ref().map(|end| end.host) == [from, to];
+        if link.is_firewalled {
+            let uses_link = |connection: &Connection| connection.ends.each_ref().map(|end| end.host) == [from, to];
             let opened: Vec<u64> =
-                self.connections.iter().filter(|(_, own)| is_theirs(own)).map(|(number, _)| *number).collect();
-            opened.into_iter().for_each(|number| self.tear(number));
+                self.connections.iter().filter(|(_, own)| uses_link(own)).map(|(number, _)| *number).collect();
+            opened.into_iter().for_each(|number| self.reset(number));
         }
         self.release();
     }
@@ -165,20 +165,20 @@ impl State {
     }
 
     /// Returns whether a packet can't reach its receiver now. Such packets are held, to model retransmission.
-    fn is_blocked(&self, Flight { from, to, freight }: &Flight) -> bool {
+    fn is_blocked(&self, Packet { from, to, payload }: &Packet) -> bool {
         let link = self.link(*from, *to);
-        link.is_cut || link.is_closed && matches!(freight, Freight::Call(_)) || !self.hosts.contains_key(to)
+        link.is_cut || link.is_firewalled && matches!(payload, Payload::Connect(_)) || !self.hosts.contains_key(to)
     }
 
     /// Releases held packets that are no longer blocked, in send order. Drops connection attempts that the caller has
     /// cancelled.
     pub(super) fn release(&mut self) {
         let now = kernel::now();
-        for (number, flight) in std::mem::take(&mut self.held) {
-            if self.is_blocked(&flight) {
-                self.held.insert(number, flight);
-            } else if !matches!(&flight.freight, Freight::Call(answer) if answer.is_closed()) {
-                self.flights.insert((now, number), flight);
+        for (number, packet) in std::mem::take(&mut self.held) {
+            if self.is_blocked(&packet) {
+                self.held.insert(number, packet);
+            } else if !matches!(&packet.payload, Payload::Connect(reply_tx) if reply_tx.is_closed()) {
+                self.in_flight.insert((now, number), packet);
             }
         }
     }
@@ -192,103 +192,103 @@ impl State {
         self.links.get(&(from, to)).copied().unwrap_or_default()
     }
 
-    fn take_number(&mut self) -> u64 {
+    fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }
 
-    pub(super) fn send(&mut self, from: Id, to: Id, freight: Freight) {
+    pub(super) fn send(&mut self, from: Id, to: Id, payload: Payload) {
         let Link { delay, lost_percent, .. } = self.link(from, to);
         let latency = self.latencies.get(&(from, to)).copied().unwrap_or_default();
-        let mut at = kernel::now() + self.random.time(FASTEST, SLOWEST) + latency + delay;
+        let mut at = kernel::now() + self.random.duration(MIN_LATENCY, MAX_LATENCY) + latency + delay;
         if lost_percent > 0 {
-            let losses = (0..LOSSES).take_while(|_| self.random.chance(lost_percent)).count() as u32;
-            at += REPEAT * (2_u32.pow(losses) - 1);
+            let losses = (0..MAX_RETRANSMITS).take_while(|_| self.random.chance(lost_percent)).count() as u32;
+            at += RETRANSMIT_TIMEOUT * (2_u32.pow(losses) - 1);
         }
-        if let Freight::Bytes { connection, side, .. } | Freight::End { connection, side, .. } = &freight
+        if let Payload::Bytes { connection, side, .. } | Payload::Close { connection, side, .. } = &payload
             && let Some(connection) = self.connections.get_mut(connection)
         {
             let end = &mut connection.ends[*side];
             at = at.max(end.last_arrival);
             end.last_arrival = at;
         }
-        let number = self.take_number();
-        self.flights.insert((at, number), Flight { from, to, freight });
+        let number = self.next_number();
+        self.in_flight.insert((at, number), Packet { from, to, payload });
     }
 
     /// Resets a connection. Both ends learn of it after the link's latency.
-    fn tear(&mut self, number: u64) {
+    fn reset(&mut self, number: u64) {
         let Some(connection) = self.connections.get_mut(&number) else { return };
-        connection.is_torn = true;
+        connection.was_reset = true;
         let [one, other] = [connection.ends[0].host, connection.ends[1].host];
         for (from, to, side) in [(one, other, 1), (other, one, 0)] {
-            self.send(from, to, Freight::End { connection: number, side, is_reset: true });
+            self.send(from, to, Payload::Close { connection: number, side, is_reset: true });
         }
     }
 
     /// Returns whether a data packet is dropped because its connection was reset, or is reset now by a link fault.
-    fn loses(&mut self, number: u64, link: Link) -> bool {
-        let is_torn = self.connections.get(&number).is_some_and(|connection| connection.is_torn);
-        let breaks = !is_torn && link.breaking_percent > 0 && self.random.chance(link.breaking_percent);
+    fn drops_packet(&mut self, number: u64, link: Link) -> bool {
+        let was_reset = self.connections.get(&number).is_some_and(|connection| connection.was_reset);
+        let breaks = !was_reset && link.reset_percent > 0 && self.random.chance(link.reset_percent);
         if breaks {
-            self.tear(number);
+            self.reset(number);
         }
-        is_torn || breaks
+        was_reset || breaks
     }
 
     /// Delivers the next packet that is due by `now`.
-    pub(super) fn land(&mut self, now: Time) -> Landed {
-        let Some(first) = self.flights.first_entry().filter(|first| first.key().0 <= now) else {
-            return Landed::Nothing;
+    pub(super) fn deliver_next(&mut self, now: Time) -> Arrival {
+        let Some(first) = self.in_flight.first_entry().filter(|first| first.key().0 <= now) else {
+            return Arrival::Nothing;
         };
-        let ((at, number), flight) = first.remove_entry();
-        if self.is_blocked(&flight) {
-            self.held.insert(number, flight);
-            return Landed::Woken([None, None]);
+        let ((at, number), packet) = first.remove_entry();
+        if self.is_blocked(&packet) {
+            self.held.insert(number, packet);
+            return Arrival::Woken([None, None]);
         }
-        let Flight { from, to, freight } = flight;
-        if let Freight::Bytes { connection, .. } = &freight
-            && self.loses(*connection, self.link(from, to))
+        let Packet { from, to, payload } = packet;
+        if let Payload::Bytes { connection, .. } = &payload
+            && self.drops_packet(*connection, self.link(from, to))
         {
-            return Landed::Woken([None, None]);
+            return Arrival::Woken([None, None]);
         }
         (at, from, to).hash(&mut self.delivered);
-        self.stirred.insert(to);
-        match freight {
-            Freight::Call(answer) => Landed::Call { from, to, answer },
-            Freight::Answer(answer, accepted) => Landed::Answer(answer, accepted),
-            Freight::Bytes { connection, side, bytes } => {
+        self.runnable.insert(to);
+        match payload {
+            Payload::Connect(reply_tx) => Arrival::Connect { from, to, reply_tx },
+            Payload::ConnectReply(reply_tx, accepted) => Arrival::ConnectReply(reply_tx, accepted),
+            Payload::Bytes { connection, side, bytes } => {
                 bytes.hash(&mut self.delivered);
                 match self.open_end(connection, side) {
                     Some(end) => {
                         end.arrived.push_back(bytes);
-                        Landed::Woken([end.reader.take(), None])
+                        Arrival::Woken([end.reader.take(), None])
                     }
                     None => {
-                        self.send(to, from, Freight::End { connection, side: 1 - side, is_reset: true });
-                        Landed::Woken([None, None])
+                        self.send(to, from, Payload::Close { connection, side: 1 - side, is_reset: true });
+                        Arrival::Woken([None, None])
                     }
                 }
             }
-            Freight::End { connection, side, is_reset } => match self.open_end(connection, side) {
+            Payload::Close { connection, side, is_reset } => match self.open_end(connection, side) {
                 Some(end) => {
-                    end.has_all = true;
+                    end.is_eof = true;
                     end.is_broken |= is_reset;
-                    Landed::Woken([end.reader.take(), end.writer.take()])
+                    Arrival::Woken([end.reader.take(), end.writer.take()])
                 }
-                None => Landed::Woken([None, None]),
+                None => Arrival::Woken([None, None]),
             },
         }
     }
 
-    fn open_end(&mut self, connection: u64, side: usize) -> Option<&mut End> {
+    fn open_end(&mut self, connection: u64, side: usize) -> Option<&mut Endpoint> {
         self.connections.get_mut(&connection).map(|connection| &mut connection.ends[side]).filter(|end| end.is_open)
     }
 
     /// Adds a connection and returns its number.
     pub(super) fn open(&mut self, from: Id, to: Id) -> u64 {
-        let number = self.take_number();
-        self.connections.insert(number, Connection { ends: [End::new(from), End::new(to)], is_torn: false });
+        let number = self.next_number();
+        self.connections.insert(number, Connection { ends: [Endpoint::new(from), Endpoint::new(to)], was_reset: false });
         number
     }
 
@@ -305,22 +305,22 @@ impl State {
         };
         let end = &mut ends[side];
         let Some(first) = end.arrived.front_mut() else {
-            if end.has_all {
+            if end.is_eof {
                 return (Poll::Ready(()), None);
             }
             end.reader = Some(waker.clone());
             return (Poll::Pending, None);
         };
-        let piece = first.split_to(first.len().min(buffer.remaining()));
+        let chunk = first.split_to(first.len().min(buffer.remaining()));
         if first.is_empty() {
             end.arrived.pop_front();
         }
-        buffer.put_slice(&piece);
-        end.unread_bytes -= piece.len();
+        buffer.put_slice(&chunk);
+        end.unread_bytes -= chunk.len();
         let other = &mut ends[1 - side];
         let writer = other.writer.take();
         if writer.is_some() {
-            self.stirred.insert(other.host);
+            self.runnable.insert(other.host);
         }
         (Poll::Ready(()), writer)
     }
@@ -347,16 +347,16 @@ impl State {
         self.send(
             from,
             to,
-            Freight::Bytes { connection, side: 1 - side, bytes: Bytes::copy_from_slice(&bytes[..count]) },
+            Payload::Bytes { connection, side: 1 - side, bytes: Bytes::copy_from_slice(&bytes[..count]) },
         );
         Poll::Ready(Ok(count))
     }
 
     /// Shuts down the write half of one end.
-    pub(super) fn finish(&mut self, connection: u64, side: usize) {
+    pub(super) fn shut_down(&mut self, connection: u64, side: usize) {
         if let Some(Connection { ends, .. }) = self.connections.get(&connection) {
             let (from, to) = (ends[side].host, ends[1 - side].host);
-            self.send(from, to, Freight::End { connection, side: 1 - side, is_reset: false });
+            self.send(from, to, Payload::Close { connection, side: 1 - side, is_reset: false });
         }
     }
 
@@ -370,7 +370,7 @@ impl State {
         }
         // A powered-off machine sends no reset.
         if self.hosts.contains_key(&from) {
-            self.send(from, to, Freight::End { connection, side: 1 - side, is_reset: true });
+            self.send(from, to, Payload::Close { connection, side: 1 - side, is_reset: true });
         }
         None
     }

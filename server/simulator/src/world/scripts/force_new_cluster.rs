@@ -3,52 +3,52 @@
 use bytes::Bytes;
 
 use crate::Id;
-use crate::member::Death;
-use crate::member::process::Parts;
+use crate::member::Crash;
+use crate::member::process::Components;
 use crate::workload::operation::{Operation, Outcome};
 use crate::world::World;
 
 /// Checks that after the partition heals, the forced member keeps its own history and serves, and the members that it
 /// removed exit.
 pub fn recover_in_partition(world: &mut World) -> Result<(), String> {
-    let (leader, mut others) = world.cast()?;
+    let (leader, mut others) = world.leader_and_followers()?;
     others.push(leader);
-    let forced = others.swap_remove(world.fate.random.below(others.len() as u64) as usize);
-    world.cluster.separate(&[forced], &others);
-    world.cluster.end_process(forced, Death::Killed);
+    let forced = others.swap_remove(world.nemesis.random.below(others.len() as u64) as usize);
+    world.cluster.partition(&[forced], &others);
+    world.cluster.crash(forced, Crash::Killed);
     // Each election gives the other side a term that the forced member doesn't know.
-    for _ in 0..world.fate.random.below(4) {
-        others.iter().try_for_each(|host| world.demand_service_at(*host, "while another member is partitioned"))?;
+    for _ in 0..world.nemesis.random.below(4) {
+        others.iter().try_for_each(|host| world.expect_available(*host, "while another member is partitioned"))?;
         let leader = world.cluster.known_leader().unwrap_or(leader);
-        world.cluster.end_process(leader, Death::Killed);
+        world.cluster.crash(leader, Crash::Killed);
         world.cluster.restart(leader)?;
     }
     world.cluster.log_fault(format_args!("member {forced} starts with --force-new-cluster"));
     let member = world.machine(forced)?;
-    (member.flags.forces_new_cluster, member.is_apart) = (true, true);
+    (member.flags.forces_new_cluster, member.is_forked) = (true, true);
     world.cluster.restart(forced)?;
-    world.demand("the forced member doesn't start", |world| world.cluster.own_parts(forced).is_some())?;
+    world.expect_eventually("the forced member doesn't start", |world| world.cluster.serving_components(forced).is_some())?;
     // The partition may heal before the member has elected itself.
-    if world.fate.random.chance(50) {
-        world.demand_service_at(forced, "after --force-new-cluster")?;
+    if world.nemesis.random.chance(50) {
+        world.expect_available(forced, "after --force-new-cluster")?;
     }
     let before = values(world, forced)?;
     world.cluster.log_fault(format_args!("the partition heals"));
     world.cluster.network.heal();
-    let have_ended = |world: &World| {
+    let have_exited = |world: &World| {
         others.iter().all(|host| world.cluster.members.get(host).is_some_and(|member| member.is_removed))
     };
-    world.demand("a removed member still runs", have_ended)?;
+    world.expect_eventually("a removed member still runs", have_exited)?;
     if values(world, forced)? != before {
         return Err(format!("member {forced} has accepted writes from the members that it has removed"));
     }
-    world.demand_service_at(forced, "after the partition has healed")
+    world.expect_available(forced, "after the partition has healed")
 }
 
 /// Returns the values of all keys in the store of a member.
 fn values(world: &mut World, host: Id) -> Result<Vec<(Bytes, Bytes)>, String> {
-    let get = async |parts: Parts| Operation::Get { key: None, is_serializable: true }.perform(&parts).await;
-    match world.call(host, world.elections(1), get)?.map(|answer| answer.map(|answer| answer.outcome)) {
+    let get = async |components: Components| Operation::Get { key: None, is_serializable: true }.execute(&components).await;
+    match world.call(host, world.election_timeouts(1), get)?.map(|response| response.map(|response| response.outcome)) {
         Some(Ok(Outcome::Found(pairs))) => Ok(pairs.into_iter().map(|pair| (pair.key, pair.value)).collect()),
         other => Err(format!("member {host} can't be read: {other:?}")),
     }

@@ -8,17 +8,17 @@ use crate::runs::Run;
 use crate::simulation::Report;
 
 /// Totals of all reports so far. Displays as one line.
-pub struct Tally {
-    begun: Instant,
+pub struct Summary {
+    started_at: Instant,
     seeds: u64,
     /// Simulated time.
     seconds: u64,
-    answered: u64,
+    responses: u64,
     findings: u64,
     faults: BTreeMap<String, u64>,
 }
 
-impl Tally {
+impl Summary {
     pub fn findings(&self) -> u64 {
         self.findings
     }
@@ -33,8 +33,8 @@ impl Tally {
         self.seeds += 1;
         self.seconds += run.seconds;
         let finding = match result {
-            Ok(Report { answered, faults, finding, .. }) => {
-                self.answered += answered;
+            Ok(Report { responses, faults, finding, .. }) => {
+                self.responses += responses;
                 for (kind, count) in faults {
                     *self.faults.entry(kind).or_default() += count;
                 }
@@ -47,19 +47,19 @@ impl Tally {
     }
 }
 
-impl Default for Tally {
+impl Default for Summary {
     fn default() -> Self {
-        Self { begun: Instant::now(), seeds: 0, seconds: 0, answered: 0, findings: 0, faults: BTreeMap::new() }
+        Self { started_at: Instant::now(), seeds: 0, seconds: 0, responses: 0, findings: 0, faults: BTreeMap::new() }
     }
 }
 
-impl fmt::Display for Tally {
+impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { begun, seeds, seconds, answered, findings, faults } = self;
-        let (minutes, hours) = (begun.elapsed().as_secs() / 60, *seconds as f64 / 3600.0);
+        let Self { started_at, seeds, seconds, responses, findings, faults } = self;
+        let (minutes, hours) = (started_at.elapsed().as_secs() / 60, *seconds as f64 / 3600.0);
         write!(
             f,
-            "{minutes} min: {seeds} seeds, {hours:.1} simulated hours, {answered} checked responses, {findings} findings"
+            "{minutes} min: {seeds} seeds, {hours:.1} simulated hours, {responses} checked responses, {findings} findings"
         )?;
         let mut separator = "; faults: ";
         for (kind, count) in faults {
@@ -76,21 +76,21 @@ mod tests {
 
     #[test]
     fn summary_counts_failures_and_prints_reproduction_command() {
-        let mut tally = Tally::default();
+        let mut summary = Summary::default();
         let report = |finding: Option<&str>| Report {
             seed: 0,
             trace: 0,
-            answered: 500,
+            responses: 500,
             faults: BTreeMap::from([("cut links".to_owned(), 3), ("pauses".to_owned(), 1)]),
             finding: finding.map(str::to_owned),
         };
         let run = |seed| Run { seed, seconds: 1800 };
-        assert_eq!(tally.add(run(1), Ok(report(None))), None);
-        let found = tally.add(run(2), Ok(report(Some("a lost write")))).unwrap();
+        assert_eq!(summary.add(run(1), Ok(report(None))), None);
+        let found = summary.add(run(2), Ok(report(Some("a lost write")))).unwrap();
         assert_eq!(found, "seed 2: a lost write\n  make simulate ARGS=\"--seed 2 --seconds 1800 --trace\"");
-        assert!(tally.add(run(3), Err(io::Error::other("no report"))).is_some());
+        assert!(summary.add(run(3), Err(io::Error::other("no report"))).is_some());
         let line =
             "0 min: 3 seeds, 1.5 simulated hours, 1000 checked responses, 2 findings; faults: 6 cut links, 2 pauses";
-        assert_eq!(tally.to_string(), line);
+        assert_eq!(summary.to_string(), line);
     }
 }

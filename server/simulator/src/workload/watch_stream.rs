@@ -8,7 +8,7 @@ use quorate_store::Store;
 use quorate_store::watch::{Batch, Cursor, Filters, Interest, Range};
 use tokio::sync::mpsc;
 
-use crate::checks::ledger::Change;
+use crate::checks::history::Change;
 
 /// Before a watcher joins, the client stops reading for this many message delays, so that the stream usually has a
 /// backlog.
@@ -16,18 +16,18 @@ const PAUSED_MESSAGES: u32 = 10;
 
 pub enum Request {
     /// Creates a watch with the client-side ID `watch`.
-    Begin {
+    Create {
         watch: u64,
         range: Range,
         start_revision: i64,
     },
-    End {
+    Cancel {
         watch: u64,
     },
 }
 
 /// A message from the stream to one watcher.
-pub enum News {
+pub enum Notification {
     /// Changes, each with its revision.
     Changes(Vec<(i64, Change)>),
     /// A progress notification: all events up to this revision were delivered.
@@ -35,19 +35,19 @@ pub enum News {
     /// The watcher's next revision is compacted. This is the compact revision.
     Compacted(i64),
     /// The member's store is corrupt. The watcher can resume on another member.
-    Damaged,
+    Corrupt,
     Failed(String),
 }
 
-/// Runs a watch stream until `requests` is closed, and passes its messages to `tell`. `pace` is the client's processing
+/// Runs a watch stream until `requests` is closed, and passes its messages to `notify`. `read_delay` is the client's processing
 /// time per message.
-pub async fn serve(store: Store, mut requests: mpsc::Receiver<Request>, pace: Duration, tell: impl Fn(u64, News)) {
+pub async fn serve(store: Store, mut requests: mpsc::Receiver<Request>, read_delay: Duration, notify: impl Fn(u64, Notification)) {
     let mut cursor = Cursor::new(store.watch(), Arc::new(store.clone()));
     // Maps the cursor's watch IDs to the client-side IDs.
     let mut watches = BTreeMap::new();
     loop {
         if let Some(revision) = cursor.progress() {
-            watches.values().for_each(|watch| tell(*watch, News::Progress(revision)));
+            watches.values().for_each(|watch| notify(*watch, Notification::Progress(revision)));
         }
         let request = if cursor.has_work() {
             match requests.try_recv() {
@@ -65,33 +65,33 @@ pub async fn serve(store: Store, mut requests: mpsc::Receiver<Request>, pace: Du
             }
         };
         if let Some(request) = request {
-            if matches!(request, Request::Begin { .. }) {
-                tokio::time::sleep(PAUSED_MESSAGES * pace).await;
+            if matches!(request, Request::Create { .. }) {
+                tokio::time::sleep(PAUSED_MESSAGES * read_delay).await;
             }
-            take(&mut cursor, &mut watches, request, &tell);
+            handle_request(&mut cursor, &mut watches, request, &notify);
             continue;
         }
         let batches = match cursor.advance().await {
             Ok(batches) => batches,
             Err(error) => {
-                let is_damaged = store.damage().found().is_some();
-                let news = || if is_damaged { News::Damaged } else { News::Failed(error.to_string()) };
-                return watches.values().for_each(|watch| tell(*watch, news()));
+                let is_corrupt = store.damage().found().is_some();
+                let notification = || if is_corrupt { Notification::Corrupt } else { Notification::Failed(error.to_string()) };
+                return watches.values().for_each(|watch| notify(*watch, notification()));
             }
         };
         for batch in batches {
-            let (id, news) = read(batch);
+            let (id, notification) = to_notification(batch);
             if let Some(watch) = watches.get(&id) {
-                tell(*watch, news);
+                notify(*watch, notification);
             }
         }
-        tokio::time::sleep(pace).await;
+        tokio::time::sleep(read_delay).await;
     }
 }
 
-fn take(cursor: &mut Cursor, watches: &mut BTreeMap<i64, u64>, request: Request, tell: &impl Fn(u64, News)) {
+fn handle_request(cursor: &mut Cursor, watches: &mut BTreeMap<i64, u64>, request: Request, notify: &impl Fn(u64, Notification)) {
     match request {
-        Request::Begin { watch, range, start_revision } => {
+        Request::Create { watch, range, start_revision } => {
             let interest = Interest {
                 range,
                 start_revision,
@@ -102,28 +102,28 @@ fn take(cursor: &mut Cursor, watches: &mut BTreeMap<i64, u64>, request: Request,
             };
             match cursor.watch(0, interest) {
                 Ok(created) => drop(watches.insert(created.watch_id, watch)),
-                Err(refusal) => tell(watch, News::Failed(refusal.to_string())),
+                Err(error) => notify(watch, Notification::Failed(error.to_string())),
             }
         }
-        Request::End { watch } => {
+        Request::Cancel { watch } => {
             watches.retain(|id, known| {
-                let has_ended = *known == watch;
-                if has_ended {
+                let is_cancelled = *known == watch;
+                if is_cancelled {
                     cursor.cancel(*id);
                 }
-                !has_ended
+                !is_cancelled
             });
         }
     }
 }
 
 /// Converts a batch to its watch ID in the cursor and a notification.
-fn read(batch: Batch) -> (i64, News) {
+fn to_notification(batch: Batch) -> (i64, Notification) {
     match batch {
         Batch::Events { watch_id, events, .. } => {
-            let changes = events.iter().map(|event| Ok((event.revision(), Change::of(event.event())?)));
-            (watch_id, changes.collect::<Result<_, String>>().map_or_else(News::Failed, News::Changes))
+            let changes = events.iter().map(|event| Ok((event.revision(), Change::from_event(event.event())?)));
+            (watch_id, changes.collect::<Result<_, String>>().map_or_else(Notification::Failed, Notification::Changes))
         }
-        Batch::Compacted { watch_id, compact_revision } => (watch_id, News::Compacted(compact_revision)),
+        Batch::Compacted { watch_id, compact_revision } => (watch_id, Notification::Compacted(compact_revision)),
     }
 }

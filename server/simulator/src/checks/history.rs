@@ -24,7 +24,7 @@ pub struct Change {
 }
 
 impl Change {
-    pub fn of(event: &Event) -> Result<Self, String> {
+    pub fn from_event(event: &Event) -> Result<Self, String> {
         let pair = match event.kind {
             Kind::Put => Some(KeyValue::decode(event.kv.clone()).map_err(|error| error.to_string())?),
             Kind::Delete => None,
@@ -34,23 +34,23 @@ impl Change {
 }
 
 #[derive(Default)]
-pub struct Ledger {
+pub struct History {
     revisions: BTreeMap<i64, Vec<Change>>,
     /// The versions of each key with their revisions, oldest first.
     keys: BTreeMap<Bytes, Vec<(i64, Option<KeyValue>)>>,
     /// Revision at which each value was written. Clients write no value twice.
     values: BTreeMap<Bytes, i64>,
     /// Values of writes that were reported as definitely failed. They must never appear in the history.
-    refused: BTreeSet<Bytes>,
+    rejected_values: BTreeSet<Bytes>,
     /// The highest revision of any response so far.
-    answered: i64,
+    acked_revision: i64,
     /// The highest compact revision of all members so far.
     compacted: i64,
 }
 
-impl Ledger {
+impl History {
     /// Returns the newest revision that any member has applied. An empty store is at revision 1.
-    pub fn newest(&self) -> i64 {
+    pub fn latest_revision(&self) -> i64 {
         self.revisions.last_key_value().map_or(1, |(revision, _)| *revision)
     }
 
@@ -58,37 +58,37 @@ impl Ledger {
         self.compacted
     }
 
-    pub fn note_compacted(&mut self, revision: i64) {
+    pub fn record_compaction(&mut self, revision: i64) {
         self.compacted = self.compacted.max(revision);
     }
 
     /// Returns the lowest revision that a response may have if its request is sent now.
-    pub fn answered(&self) -> i64 {
-        self.answered
+    pub fn acked_revision(&self) -> i64 {
+        self.acked_revision
     }
 
     /// Records a revision that a member has applied.
     pub fn record(&mut self, frame: &Frame) -> Result<(), String> {
         let revision = frame.revision;
-        let changes = frame.events.iter().map(Change::of).collect::<Result<Vec<_>, _>>()?;
+        let changes = frame.events.iter().map(Change::from_event).collect::<Result<Vec<_>, _>>()?;
         if let Some(known) = self.revisions.get(&revision) {
             let is_same = *known == changes;
             return is_same.then_some(()).ok_or_else(|| {
                 format!("it has applied {changes:?} at revision {revision}, and another member {known:?}")
             });
         }
-        if revision != self.newest() + 1 {
-            return Err(format!("it has applied revision {revision} after {}", self.newest()));
+        if revision != self.latest_revision() + 1 {
+            return Err(format!("it has applied revision {revision} after {}", self.latest_revision()));
         }
         for Change { key, pair } in &changes {
             if let Some(pair) = pair {
-                self.check_numbers(pair, revision)?;
+                self.check_versions(pair, revision)?;
                 // A transaction may write the same value to several keys.
                 let first = self.values.insert(pair.value.clone(), revision).filter(|first| *first != revision);
                 if let Some(first) = first {
                     return Err(format!("{:?} was written at revision {first} and again at {revision}", pair.value));
                 }
-                if self.refused.contains(&pair.value) {
+                if self.rejected_values.contains(&pair.value) {
                     return Err(format!("{:?} was written, but the client was told that it wasn't", pair.value));
                 }
             }
@@ -100,21 +100,21 @@ impl Ledger {
 
     /// Checks that the changes left in a compacted revision are a subset of the recorded ones. Clients only compact
     /// revisions that are already recorded.
-    pub fn check_rest(&self, frame: &Frame) -> Result<(), String> {
+    pub fn check_compacted(&self, frame: &Frame) -> Result<(), String> {
         let revision = frame.revision;
         let known = self.revisions.get(&revision).map(Vec::as_slice).unwrap_or_default();
-        let rest = frame.events.iter().map(Change::of).collect::<Result<Vec<_>, _>>()?;
+        let rest = frame.events.iter().map(Change::from_event).collect::<Result<Vec<_>, _>>()?;
         rest.iter().all(|change| known.contains(change)).then_some(()).ok_or_else(|| {
             format!("it has {rest:?} at the compacted revision {revision}, and another member {known:?}")
         })
     }
 
     /// Checks a put's create revision, mod revision and version against the key's previous version.
-    fn check_numbers(&self, pair: &KeyValue, revision: i64) -> Result<(), String> {
-        let former = self.at(&pair.key, revision - 1);
-        let (created, version) = former.map_or((revision, 1), |former| (former.create_revision, former.version + 1));
-        let is_right = (pair.create_revision, pair.mod_revision, pair.version) == (created, revision, version);
-        is_right.then_some(()).ok_or_else(|| {
+    fn check_versions(&self, pair: &KeyValue, revision: i64) -> Result<(), String> {
+        let previous = self.at(&pair.key, revision - 1);
+        let (created, version) = previous.map_or((revision, 1), |previous| (previous.create_revision, previous.version + 1));
+        let is_valid = (pair.create_revision, pair.mod_revision, pair.version) == (created, revision, version);
+        is_valid.then_some(()).ok_or_else(|| {
             format!("{pair:?} was written at revision {revision}, but must have version {version}, and create revision {created}")
         })
     }
@@ -127,17 +127,17 @@ impl Ledger {
     }
 
     /// Checks an acknowledged write: `revision` must set exactly `keys` to `value`, which is `None` for a deletion.
-    pub fn check_written(&self, keys: &[Bytes], value: Option<&Bytes>, revision: i64) -> Result<(), String> {
+    pub fn check_write(&self, keys: &[Bytes], value: Option<&Bytes>, revision: i64) -> Result<(), String> {
         let changes = self.revisions.get(&revision).map(Vec::as_slice).unwrap_or_default();
         let has_value = |change: &Change| change.pair.as_ref().map(|pair| &pair.value) == value;
-        let is_right = changes.iter().all(has_value) && changes.iter().map(|change| &change.key).eq(keys);
-        is_right.then_some(()).ok_or_else(|| {
+        let is_valid = changes.iter().all(has_value) && changes.iter().map(|change| &change.key).eq(keys);
+        is_valid.then_some(()).ok_or_else(|| {
             format!("the response says that revision {revision} changed {keys:?} to {value:?}, but it is {changes:?}")
         })
     }
 
     /// Checks that a read returned the state of `keys` at `revision`. This also checks that transactions are atomic.
-    pub fn check_found(&self, keys: &[Bytes], found: &[KeyValue], revision: i64) -> Result<(), String> {
+    pub fn check_read(&self, keys: &[Bytes], found: &[KeyValue], revision: i64) -> Result<(), String> {
         let expected = keys.iter().filter_map(|key| self.at(key, revision));
         found.iter().eq(expected.clone()).then_some(()).ok_or_else(|| {
             let expected: Vec<&KeyValue> = expected.collect();
@@ -146,32 +146,32 @@ impl Ledger {
     }
 
     /// Checks that `pairs` is the entire keyspace at `revision`, in key order.
-    pub fn check_all(&self, revision: i64, pairs: &[KeyValue]) -> Result<(), String> {
+    pub fn check_keyspace(&self, revision: i64, pairs: &[KeyValue]) -> Result<(), String> {
         let keys: Vec<Bytes> = self.keys.keys().cloned().collect();
-        self.check_found(&keys, pairs, revision)
+        self.check_read(&keys, pairs, revision)
     }
 
     /// Checks real-time order. `before` is the highest revision of any response before the request was sent. A read
     /// must reach it, and a write must exceed it.
     pub fn check_order(&self, before: i64, revision: i64, has_changed: bool) -> Result<(), String> {
-        let least = before + i64::from(has_changed);
-        (revision >= least).then_some(()).ok_or_else(|| {
+        let min_revision = before + i64::from(has_changed);
+        (revision >= min_revision).then_some(()).ok_or_else(|| {
             format!("the response has revision {revision}, but there was one with revision {before} before the request")
         })
     }
 
-    pub fn note_answer(&mut self, revision: i64) {
-        self.answered = self.answered.max(revision);
+    pub fn record_response(&mut self, revision: i64) {
+        self.acked_revision = self.acked_revision.max(revision);
     }
 
     /// Records that the write of `value` was reported as definitely failed. Returns an error if it was applied.
-    pub fn note_refused(&mut self, value: &Bytes) -> Result<(), String> {
+    pub fn record_rejected_write(&mut self, value: &Bytes) -> Result<(), String> {
         if let Some(revision) = self.values.get(value) {
             return Err(format!(
                 "the client was told that {value:?} wasn't written, but it was, at revision {revision}"
             ));
         }
-        self.refused.insert(value.clone());
+        self.rejected_values.insert(value.clone());
         Ok(())
     }
 
@@ -207,34 +207,34 @@ mod tests {
         Frame { revision, events: Box::new([Event { kind, key: bytes("k"), kv, create: false, prev: None }]) }
     }
 
-    fn ledger() -> Ledger {
-        let mut ledger = Ledger::default();
+    fn history() -> History {
+        let mut history = History::default();
         for (revision, value) in [(2, Some("a")), (3, None), (4, Some("b")), (5, None)] {
             let pair = value.map(|value| pair(value, revision));
-            ledger.record(&frame(revision, pair.as_ref())).unwrap();
+            history.record(&frame(revision, pair.as_ref())).unwrap();
         }
-        ledger
+        history
     }
 
     #[test]
     fn detects_diverging_skipped_and_duplicate_writes() {
-        let mut ledger = ledger();
-        ledger.record(&frame(3, None)).unwrap();
-        ledger.note_refused(&bytes("r")).unwrap();
+        let mut history = history();
+        history.record(&frame(3, None)).unwrap();
+        history.record_rejected_write(&bytes("r")).unwrap();
         for (revision, value, reason) in
             [(4, "c", "another member"), (7, "c", "after 5"), (6, "a", "again"), (6, "r", "was told")]
         {
-            let refused = ledger.record(&frame(revision, Some(&pair(value, revision)))).unwrap_err();
-            assert!(refused.contains(reason), "{refused}");
+            let error = history.record(&frame(revision, Some(&pair(value, revision)))).unwrap_err();
+            assert!(error.contains(reason), "{error}");
         }
     }
 
     #[test]
     fn compacted_revision_must_be_subset_of_recorded_changes() {
-        let ledger = ledger();
+        let history = history();
         let (nothing, written) = (Frame { revision: 2, events: Box::new([]) }, pair("a", 2));
-        assert!(ledger.check_rest(&nothing).is_ok() && ledger.check_rest(&frame(2, Some(&written))).is_ok());
-        assert!(ledger.check_rest(&frame(2, None)).is_err() && ledger.check_rest(&frame(6, None)).is_err());
+        assert!(history.check_compacted(&nothing).is_ok() && history.check_compacted(&frame(2, Some(&written))).is_ok());
+        assert!(history.check_compacted(&frame(2, None)).is_err() && history.check_compacted(&frame(6, None)).is_err());
     }
 
     #[test]
@@ -245,19 +245,19 @@ mod tests {
             KeyValue { mod_revision: 5, ..right.clone() },
             KeyValue { version: 2, ..right.clone() },
         ] {
-            assert!(ledger().record(&frame(6, Some(&wrong))).is_err(), "{wrong:?}");
+            assert!(history().record(&frame(6, Some(&wrong))).is_err(), "{wrong:?}");
         }
-        let (mut ledger, next) =
-            (ledger(), KeyValue { value: bytes("d"), mod_revision: 7, version: 2, ..right.clone() });
-        ledger.record(&frame(6, Some(&right))).unwrap();
-        ledger.record(&frame(7, Some(&next))).unwrap();
+        let (mut history, next) =
+            (history(), KeyValue { value: bytes("d"), mod_revision: 7, version: 2, ..right.clone() });
+        history.record(&frame(6, Some(&right))).unwrap();
+        history.record(&frame(7, Some(&next))).unwrap();
     }
 
     #[test]
     fn detects_non_linearizable_responses() {
-        let mut ledger = ledger();
+        let mut history = history();
         let (keys, other, first, second) = ([bytes("k")], [bytes("k"), bytes("l")], pair("a", 2), pair("b", 4));
-        for (found, revision, is_right) in [
+        for (found, revision, is_valid) in [
             (None, 1, true),
             (Some(&first), 2, true),
             (None, 3, true),
@@ -266,24 +266,24 @@ mod tests {
             (None, 4, false),
         ] {
             let found: Vec<KeyValue> = found.into_iter().cloned().collect();
-            assert_eq!(ledger.check_found(&keys, &found, revision).is_ok(), is_right, "{found:?} at {revision}");
-            assert_eq!(ledger.check_all(revision, &found).is_ok(), is_right, "{found:?} at {revision}");
+            assert_eq!(history.check_read(&keys, &found, revision).is_ok(), is_valid, "{found:?} at {revision}");
+            assert_eq!(history.check_keyspace(revision, &found).is_ok(), is_valid, "{found:?} at {revision}");
         }
         let (a, b) = (bytes("a"), bytes("b"));
-        assert!(ledger.check_written(&keys, Some(&b), 4).is_ok() && ledger.check_written(&keys, None, 3).is_ok());
-        assert!(ledger.check_written(&keys, Some(&b), 6).is_err(), "a lost write");
-        assert!(ledger.check_written(&keys, Some(&a), 4).is_err(), "another client's revision");
-        assert!(ledger.check_written(&other, Some(&b), 4).is_err(), "half of a transaction");
-        assert!(ledger.note_refused(&a).is_err(), "a write that was denied");
-        ledger.note_answer(4);
-        assert!(ledger.check_order(ledger.answered(), 4, false).is_ok());
-        assert!(ledger.check_order(ledger.answered(), 4, true).is_err() && ledger.check_order(4, 3, false).is_err());
+        assert!(history.check_write(&keys, Some(&b), 4).is_ok() && history.check_write(&keys, None, 3).is_ok());
+        assert!(history.check_write(&keys, Some(&b), 6).is_err(), "a lost write");
+        assert!(history.check_write(&keys, Some(&a), 4).is_err(), "another client's revision");
+        assert!(history.check_write(&other, Some(&b), 4).is_err(), "half of a transaction");
+        assert!(history.record_rejected_write(&a).is_err(), "a write that was denied");
+        history.record_response(4);
+        assert!(history.check_order(history.acked_revision(), 4, false).is_ok());
+        assert!(history.check_order(history.acked_revision(), 4, true).is_err() && history.check_order(4, 3, false).is_err());
     }
 
     #[test]
     fn next_in_returns_first_change_in_key_range() {
-        let ledger = ledger();
-        let next = |key: &str, from| ledger.next_in(&Range::Key(bytes(key)), from).map(|(revision, _)| revision);
+        let history = history();
+        let next = |key: &str, from| history.next_in(&Range::Key(bytes(key)), from).map(|(revision, _)| revision);
         assert_eq!((next("k", 1), next("k", 3), next("k", 6), next("other", 1)), (Some(2), Some(3), None, None));
     }
 }

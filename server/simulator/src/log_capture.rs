@@ -14,13 +14,13 @@ thread_local! {
 }
 
 /// Installs the tracing subscriber and the panic hook. Call it once per process.
-pub fn listen() {
+pub fn install() {
     // Fails if a test has installed another subscriber. The trace then lacks the log lines.
-    let _ = tracing::subscriber::set_global_default(Listener);
-    let report = std::panic::take_hook();
+    let _ = tracing::subscriber::set_global_default(CaptureSubscriber);
+    let previous_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         PANIC.set(Some(panic.to_string()));
-        report(panic);
+        previous_hook(panic);
     }));
 }
 
@@ -34,9 +34,9 @@ pub fn take_panic() -> Option<String> {
     PANIC.take()
 }
 
-struct Listener;
+struct CaptureSubscriber;
 
-impl Subscriber for Listener {
+impl Subscriber for CaptureSubscriber {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         *metadata.level() <= Level::INFO && metadata.target().starts_with("quorate")
     }

@@ -1,0 +1,102 @@
+//! The nemesis, as Jepsen calls its fault injector. It alternates between fault phases and recovery phases.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::Id;
+use crate::event_queue::Event;
+use crate::cluster::Cluster;
+use crate::faults::scenarios::Scenario;
+use crate::faults::{data_loss, disk_faults, link_faults, process_faults};
+use crate::member::{Crash, Member};
+use crate::random::Random;
+use crate::trace::Actor;
+
+pub const MS: Duration = Duration::from_millis(1);
+pub const SECOND: Duration = Duration::from_secs(1);
+/// Percentage of fault phases that run a scenario instead of random faults.
+const SCENARIO_PERCENT: u64 = 30;
+
+pub struct Nemesis {
+    pub random: Random,
+    /// The leader that is partitioned from a quorum in this recovery phase, and the machines that it can't reach.
+    pub minority_leader: Option<(Id, Vec<Id>)>,
+    /// Members that lose power as soon as they persist a term above the given one, to vote or to follow a new leader.
+    pub(super) vote_crashes: BTreeMap<Id, u64>,
+    /// The scenario that this fault phase runs instead of random faults.
+    pub(super) scenario: Option<Scenario>,
+    /// Members that stay down in the next recovery phase, as far as quorum allows. If empty, they are picked at random.
+    pub(super) kept_down: Vec<Id>,
+}
+
+impl Nemesis {
+    pub fn new(random: Random) -> Self {
+        Self { random, minority_leader: None, vote_crashes: BTreeMap::new(), scenario: None, kept_down: Vec::new() }
+    }
+
+    /// Starts a fault phase and schedules its end.
+    pub fn start_fault_phase(&mut self, cluster: &mut Cluster) {
+        cluster.phase.is_recovery = false;
+        self.kept_down.clear();
+        cluster.phase.is_read_mostly = self.random.chance(30);
+        cluster.log(Actor::Nemesis, "a fault phase starts");
+        let end = cluster.now + self.random.duration(5 * SECOND, 15 * SECOND);
+        cluster.event_queue.schedule(end, Event::StartRecoveryPhase);
+        if !(self.random.chance(SCENARIO_PERCENT) && self.start_scenario(cluster)) {
+            cluster.event_queue.schedule(cluster.now, Event::InjectFault);
+        }
+    }
+
+    /// Injects one random fault and schedules the next.
+    pub fn inject_fault(&mut self, cluster: &mut Cluster) -> Result<(), String> {
+        let next = cluster.now + self.random.duration(50 * MS, 2 * SECOND);
+        cluster.event_queue.schedule(next, Event::InjectFault);
+        let ids = cluster.active_machines();
+        let random = &mut self.random;
+        let (Some(id), Some(other)) = (random.pick(&ids), random.pick(&ids)) else { return Ok(()) };
+        let kind = match random.below(100) {
+            0..10 => process_faults::crash_and_restart(cluster, random, id, Crash::Killed),
+            10..19 => process_faults::crash_and_restart(cluster, random, id, Crash::PowerLoss),
+            19..23 => process_faults::power_off_all(cluster, random, &ids),
+            23..27 => self.arm_vote_crashes(cluster, &ids),
+            27..36 => process_faults::pause(cluster, random, id),
+            36..39 => process_faults::jump_wall_clock(cluster, random, id),
+            39..52 => link_faults::cut(cluster, random, id, other),
+            52..59 => link_faults::isolate(cluster, random, id, &ids),
+            59..65 => link_faults::slow_down_link(cluster, random, id, other),
+            65..71 => link_faults::lose_packets(cluster, random, id, other),
+            71..75 => link_faults::reset_connections(cluster, random, id, other),
+            75..78 => link_faults::firewall_link(cluster, random, id, other),
+            78..83 => disk_faults::slow_down_disk(cluster, random, id),
+            83..88 => disk_faults::fill_disk(cluster, random, id),
+            88..92 => disk_faults::fail_sync(cluster, id),
+            92..96 => disk_faults::stall_store(cluster, random, id),
+            96..99 => data_loss::inject_random(cluster, random, id)?,
+            _ => data_loss::destroy_machine(cluster, random, id),
+        };
+        cluster.count_fault(kind);
+        Ok(())
+    }
+
+    /// Arranges for these members to lose power during the next election.
+    fn arm_vote_crashes(&mut self, cluster: &mut Cluster, ids: &[Id]) -> &'static str {
+        cluster.log_fault(format_args!("members will lose power while they vote"));
+        for id in ids {
+            let term = cluster.members.get(id).and_then(Member::components).map(|components| components.raft.term());
+            self.vote_crashes.extend(term.map(|term| (*id, term)));
+        }
+        "armed vote crashes"
+    }
+
+    /// Cuts a member's power if a vote crash is armed for it and it is persisting a newer term.
+    pub fn trigger_vote_crash(&mut self, cluster: &mut Cluster, id: Id) {
+        let Some(armed_term) = self.vote_crashes.get(&id) else { return };
+        let Some(member) = cluster.members.get(&id) else { return };
+        if member.components().is_some_and(|components| components.raft.term() > *armed_term) && member.disk.is_writing() {
+            self.vote_crashes.remove(&id);
+            cluster.log_fault(format_args!("member {id} loses power while it votes"));
+            cluster.crash(id, Crash::PowerLoss);
+            process_faults::schedule_restart(cluster, &mut self.random, id);
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Storage outages that may be transient: I/O errors and unmounted volumes.
+
+use std::time::Duration;
+
+use crate::environment::disk::Outage;
+use crate::member::Crash;
+use crate::world::World;
+
+/// Grace period in which no member may discard its data over a possibly transient fault. Shorter than the server's own,
+/// whose clock may run fast.
+const GRACE_PERIOD: Duration = Duration::from_secs(50);
+
+/// Checks that a member is eventually replaced if its storage outage is permanent.
+pub fn permanent_outage(world: &mut World) -> Result<(), String> {
+    let (host, _) = world.leader_and_followers()?;
+    let outage = if world.nemesis.random.chance(50) { Outage::WalUnreadable } else { Outage::WalUnmounted };
+    world.cluster.log_fault(format_args!("member {host} restarts with a permanent outage: {outage:?}"));
+    world.cluster.crash(host, Crash::Killed);
+    world.machine(host)?.disk.start_outage(outage).map_err(|error| error.to_string())?;
+    world.cluster.restart(host)?;
+    // Stop the workload, which would only make the long wait slow to simulate.
+    world.workload.clients.stop(&mut world.cluster);
+    world.run_for(GRACE_PERIOD)?;
+    world.machine(host)?.mark_corrupt();
+    world.run_for(GRACE_PERIOD / 3)?;
+    world.expect_available(host, "a minute after its storage has failed")?;
+    world.finish_script()
+}
+
+/// Checks recovery from a transient outage of all members at once, as on shared storage. All data is intact afterwards.
+pub fn cluster_wide_outage(world: &mut World) -> Result<(), String> {
+    let (hosts, random) = (world.cluster.active_machines(), &mut world.nemesis.random);
+    let outage = random
+        .pick(&[Outage::WalUnreadable, Outage::AllUnreadable, Outage::WalUnmounted])
+        .unwrap_or(Outage::WalUnreadable);
+    let is_long = random.chance(40);
+    let length = if is_long { random.duration(GRACE_PERIOD, 2 * GRACE_PERIOD) } else { random.duration(Duration::from_secs(1), GRACE_PERIOD / 2) };
+    // Stagger the end of a short outage, so that the first members back would have time to wrongly replace the others.
+    let pause = if is_long { Duration::ZERO } else { random.duration(Duration::ZERO, GRACE_PERIOD / 2 / hosts.len() as u32) };
+    world.cluster.log_fault(format_args!("all members restart with {outage:?} for {length:?}"));
+    for host in &hosts {
+        world.cluster.crash(*host, Crash::Killed);
+        let member = world.machine(*host)?;
+        member.disk.start_outage(outage).map_err(|error| error.to_string())?;
+        if is_long {
+            member.mark_corrupt();
+        }
+    }
+    hosts.iter().try_for_each(|host| world.cluster.restart(*host))?;
+    world.run_for(length)?;
+    for host in &hosts {
+        world.cluster.log_fault(format_args!("the storage of member {host} is back"));
+        // Supervisors and administrators restart some of the members.
+        if world.nemesis.random.chance(50) {
+            world.cluster.crash(*host, Crash::Killed);
+        }
+        world.machine(*host)?.disk.end_outage(outage).map_err(|error| error.to_string())?;
+        world.cluster.restart(*host)?;
+        world.run_for(pause)?;
+    }
+    hosts.iter().try_for_each(|host| world.expect_available(*host, "after its storage has returned"))?;
+    world.finish_script()
+}
