@@ -4,7 +4,7 @@ use prost::Message;
 use quorate_proto::etcdserverpb as plain;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::served::etcdserverpb as served;
-use quorate_store::kv::row::Pair;
+use quorate_store::kv::row::KeyValueRef;
 
 use crate::Verdict;
 
@@ -14,12 +14,12 @@ pub fn pair(input: &[u8]) -> Verdict {
     let Ok(decoded) = KeyValue::decode(input) else { return Verdict::Refused };
     let KeyValue { key, create_revision, mod_revision, version, value, lease } = &decoded;
     let (create_revision, mod_revision, version, lease) = (*create_revision, *mod_revision, *version, *lease);
-    let expected = Pair { key, create_revision, mod_revision, version, value, lease };
+    let expected = KeyValueRef { key, create_revision, mod_revision, version, value, lease };
     // The fast parser rejects only protobuf groups. These are obsolete, and etcd never writes them.
-    if let Some(pair) = Pair::parse(input) {
+    if let Some(pair) = KeyValueRef::parse(input) {
         assert_eq!(pair, expected);
     }
-    assert_eq!(Pair::parse(&expected.encode()), Some(expected));
+    assert_eq!(KeyValueRef::parse(&expected.encode()), Some(expected));
 
     let reply = plain::RangeResponse { kvs: vec![decoded], ..Default::default() }.encode_to_vec();
     let passed = served::RangeResponse::decode(&*reply).expect("a reply in both views");

@@ -7,7 +7,7 @@ use quorate_api::client::kv::check::{is_read_only, txn as check_txn};
 use quorate_format::position::Position;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::apply::{Entry, Outcome, Payload};
-use quorate_store::backend::Memory;
+use quorate_store::backend::MemoryBackend;
 use quorate_store::{Options, Store, Writer};
 
 use crate::{Verdict, refused};
@@ -45,7 +45,7 @@ struct Applied {
 
 fn apply(request: &pb::InternalRaftRequest) -> Applied {
     let (store, mut writer) =
-        Store::open_on(Arc::new(Memory::default()), Options::default()).expect("a store in memory");
+        Store::open_on(Arc::new(MemoryBackend::default()), Options::default()).expect("a store in memory");
     let entry =
         |index| Entry { position: Position::new(1, index), payload: Payload::Request(Box::new(request.clone())) };
     let outcomes = writer.apply((1..=TIMES).map(entry).collect()).expect("a store in memory");

@@ -4,7 +4,7 @@
 //! that is missing here.
 
 use quorate_consensus::{self as consensus, ChangeRefusal, StrictRefusal};
-use quorate_store::{self as store, Refusal};
+use quorate_store::{self as store, RequestError};
 use tonic::{Code, Status};
 
 use crate::gateway::JsonError;
@@ -65,50 +65,50 @@ pub fn unknown_method() -> Status {
     Status::new(Code::Unknown, "etcdserver: unknown method")
 }
 
-pub fn refusal(refusal: Refusal) -> Status {
+pub fn refusal(refusal: RequestError) -> Status {
     let (code, message) = match refusal {
-        Refusal::KeyNotFound => (Code::InvalidArgument, "etcdserver: key not found"),
-        Refusal::Compacted => (Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted"),
-        Refusal::FutureRevision => (Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision"),
-        Refusal::LeaseNotFound => (Code::NotFound, "etcdserver: requested lease not found"),
-        Refusal::LeaseExists => (Code::FailedPrecondition, "etcdserver: lease already exists"),
-        Refusal::LeaseTtlTooLarge => (Code::OutOfRange, "etcdserver: too large lease TTL"),
-        Refusal::NoSpace => return no_space(),
-        Refusal::Corrupt => (Code::DataLoss, "etcdserver: corrupt cluster"),
-        Refusal::Auth(reason) => return auth(reason),
-        Refusal::NotSupported(what) => {
+        RequestError::KeyNotFound => (Code::InvalidArgument, "etcdserver: key not found"),
+        RequestError::Compacted => (Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted"),
+        RequestError::FutureRevision => (Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision"),
+        RequestError::LeaseNotFound => (Code::NotFound, "etcdserver: requested lease not found"),
+        RequestError::LeaseExists => (Code::FailedPrecondition, "etcdserver: lease already exists"),
+        RequestError::LeaseTtlTooLarge => (Code::OutOfRange, "etcdserver: too large lease TTL"),
+        RequestError::NoSpace => return no_space(),
+        RequestError::Corrupt => (Code::DataLoss, "etcdserver: corrupt cluster"),
+        RequestError::Auth(reason) => return auth(reason),
+        RequestError::NotSupported(what) => {
             return Status::new(Code::Unimplemented, format!("etcdserver: {what} is not supported"));
         }
     };
     Status::new(code, message)
 }
 
-pub fn auth(reason: store::auth::Refusal) -> Status {
-    use store::auth::Refusal;
+pub fn auth(reason: store::auth::AuthError) -> Status {
+    use store::auth::AuthError;
     let (code, message) = match reason {
-        Refusal::NotEnabled => (Code::FailedPrecondition, "etcdserver: authentication is not enabled"),
-        Refusal::RootUserMissing => (Code::FailedPrecondition, "etcdserver: root user does not exist"),
-        Refusal::RootRoleMissing => (Code::FailedPrecondition, "etcdserver: root user does not have root role"),
-        Refusal::UserEmpty => (Code::InvalidArgument, "etcdserver: user name is empty"),
-        Refusal::UserExists => (Code::FailedPrecondition, "etcdserver: user name already exists"),
-        Refusal::UserNotFound => (Code::FailedPrecondition, "etcdserver: user name not found"),
-        Refusal::NameTooLong => (Code::InvalidArgument, "etcdserver: name is too long, 32768 bytes are allowed"),
-        Refusal::RoleEmpty => (Code::InvalidArgument, "etcdserver: role name is empty"),
-        Refusal::RoleExists => (Code::FailedPrecondition, "etcdserver: role name already exists"),
-        Refusal::RoleNotFound => (Code::FailedPrecondition, "etcdserver: role name not found"),
-        Refusal::RoleNotGranted => (Code::FailedPrecondition, "etcdserver: role is not granted to the user"),
-        Refusal::PermissionNotGiven => (Code::InvalidArgument, "etcdserver: permission not given"),
-        Refusal::PermissionNotGranted => {
+        AuthError::NotEnabled => (Code::FailedPrecondition, "etcdserver: authentication is not enabled"),
+        AuthError::RootUserMissing => (Code::FailedPrecondition, "etcdserver: root user does not exist"),
+        AuthError::RootRoleMissing => (Code::FailedPrecondition, "etcdserver: root user does not have root role"),
+        AuthError::UserEmpty => (Code::InvalidArgument, "etcdserver: user name is empty"),
+        AuthError::UserExists => (Code::FailedPrecondition, "etcdserver: user name already exists"),
+        AuthError::UserNotFound => (Code::FailedPrecondition, "etcdserver: user name not found"),
+        AuthError::NameTooLong => (Code::InvalidArgument, "etcdserver: name is too long, 32768 bytes are allowed"),
+        AuthError::RoleEmpty => (Code::InvalidArgument, "etcdserver: role name is empty"),
+        AuthError::RoleExists => (Code::FailedPrecondition, "etcdserver: role name already exists"),
+        AuthError::RoleNotFound => (Code::FailedPrecondition, "etcdserver: role name not found"),
+        AuthError::RoleNotGranted => (Code::FailedPrecondition, "etcdserver: role is not granted to the user"),
+        AuthError::PermissionNotGiven => (Code::InvalidArgument, "etcdserver: permission not given"),
+        AuthError::PermissionNotGranted => {
             (Code::FailedPrecondition, "etcdserver: permission is not granted to the role")
         }
-        Refusal::PermissionDenied => (Code::PermissionDenied, "etcdserver: permission denied"),
-        Refusal::Failed => (Code::InvalidArgument, "etcdserver: authentication failed, invalid user ID or password"),
-        Refusal::NoPasswordUser => {
+        AuthError::PermissionDenied => (Code::PermissionDenied, "etcdserver: permission denied"),
+        AuthError::Failed => (Code::InvalidArgument, "etcdserver: authentication failed, invalid user ID or password"),
+        AuthError::NoPasswordUser => {
             (Code::Unknown, "auth: authentication failed, password was given for no password user")
         }
-        Refusal::InvalidToken => (Code::Unauthenticated, "etcdserver: invalid auth token"),
-        Refusal::InvalidManagement => (Code::InvalidArgument, "etcdserver: invalid auth management"),
-        Refusal::OldRevision => (Code::InvalidArgument, "etcdserver: revision of auth store is old"),
+        AuthError::InvalidToken => (Code::Unauthenticated, "etcdserver: invalid auth token"),
+        AuthError::InvalidManagement => (Code::InvalidArgument, "etcdserver: invalid auth management"),
+        AuthError::OldRevision => (Code::InvalidArgument, "etcdserver: revision of auth store is old"),
     };
     Status::new(code, message)
 }
@@ -124,13 +124,13 @@ pub fn no_space() -> Status {
 
 pub fn store(error: store::Error) -> Status {
     match error {
-        store::Error::Refused(reason) => refusal(reason),
+        store::Error::Rejected(reason) => refusal(reason),
         store::Error::Database(_)
         | store::Error::File { .. }
-        | store::Error::Damaged(_)
+        | store::Error::Corrupt(_)
         | store::Error::OutOfOrder { .. }
-        | store::Error::OtherHistory
-        | store::Error::Folder(_) => {
+        | store::Error::DivergedHistory
+        | store::Error::Dir(_) => {
             tracing::error!(error = &error as &dyn std::error::Error, "store request failed");
             Status::new(Code::Internal, "etcdserver: the store failed, see the server's log")
         }
@@ -242,9 +242,9 @@ mod tests {
     #[test]
     fn status_codes_and_messages_match_etcd() {
         for (status, code, message) in [
-            (refusal(Refusal::Compacted), Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted"),
-            (refusal(Refusal::LeaseNotFound), Code::NotFound, "etcdserver: requested lease not found"),
-            (refusal(Refusal::NoSpace), Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
+            (refusal(RequestError::Compacted), Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted"),
+            (refusal(RequestError::LeaseNotFound), Code::NotFound, "etcdserver: requested lease not found"),
+            (refusal(RequestError::NoSpace), Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
             (raft(consensus::Error::NotLeader), Code::FailedPrecondition, "etcdserver: not leader"),
             (invalid(Invalid::EmptyKey), Code::InvalidArgument, "etcdserver: key is not provided"),
         ] {

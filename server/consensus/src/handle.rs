@@ -66,7 +66,7 @@ pub enum Error {
     Stopped,
     /// The entry was committed, but the store rejected the request when applying it.
     #[error(transparent)]
-    Refused(#[from] store::Refusal),
+    Refused(#[from] store::RequestError),
 }
 
 /// Reason why a member must stop using its data.

@@ -7,7 +7,7 @@ use quorate_config::AutoCompaction;
 use quorate_consensus as consensus;
 use quorate_format::go_value::format_duration;
 use quorate_proto::served::etcdserverpb as pb;
-use quorate_store::{Refusal, Store};
+use quorate_store::{RequestError, Store};
 
 const HOUR: Duration = Duration::from_secs(3600);
 /// Time between two compactions in revision mode, as in etcd.
@@ -95,7 +95,7 @@ async fn compact(raft: &consensus::Handle, revision: i64, policy: AutoCompaction
             );
             true
         }
-        Err(consensus::Error::Refused(Refusal::Compacted)) => true,
+        Err(consensus::Error::Refused(RequestError::Compacted)) => true,
         Err(error) => {
             tracing::warn!(
                 revision,

@@ -183,7 +183,7 @@ async fn reclaim_space(raft: &consensus::Handle, store: &Store, gate: &DiskFullG
             Err(error) => tracing::warn!(%error, "failed to run the thread that reclaims disk space"),
         }
         is_log_purged = false;
-        if freed.is_some() && store.lacked_space() {
+        if freed.is_some() && store.has_background_errors() {
             let reason =
                 "the disk was too full to defragment the store: the store has to be reopened to try again".to_owned();
             raft.declare_fatal(FatalReason { reason, remedy: Remedy::Restart });
@@ -201,7 +201,7 @@ async fn lacks_space_to_flush(store: &Store) -> bool {
     }
     let store = store.clone();
     // The task only fails on a panic, which terminates the process.
-    threads::spawn_blocking(move || !store.has_room_to_flush()).await.unwrap_or_default()
+    threads::spawn_blocking(move || !store.has_space_to_flush()).await.unwrap_or_default()
 }
 
 #[cfg(test)]

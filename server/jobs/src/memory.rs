@@ -22,7 +22,7 @@ pub async fn evict_old_events(store: Store) {
         tokio::time::sleep(EVICTION_INTERVAL).await;
         let hub = store.watch().clone();
         // Freeing many events takes milliseconds. The task only fails on a panic, which terminates the process.
-        let _ = threads::spawn_blocking(move || hub.forget_old()).await;
+        let _ = threads::spawn_blocking(move || hub.evict_old()).await;
     }
 }
 

@@ -308,7 +308,7 @@ fn copy(database: &Path, target: &Path) -> Result<Position, Error> {
             import.row(bucket, &row.key, &row.value)?;
         }
     }
-    let members = &import.found().members;
+    let members = &import.metadata().members;
     if members.is_empty() {
         return Err(Error::NoMembers(database.to_owned()));
     }

@@ -38,7 +38,7 @@ impl recovery::Host for Host<'_> {
             max_open_files: open_files::FdLimits::current().store,
             compaction_batch_rows: self.config.compaction_batch_limit,
             compaction_pause: self.config.compaction_sleep_interval,
-            patience: self.disk_full_gate.clone(),
+            disk_full_gate: self.disk_full_gate.clone(),
             compaction_hashes: self.config.feature_gates.enabled(Gate::CompactHashCheck),
             ..store::Options::default()
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_consensus::{self as consensus, Direction};
 use quorate_store::operation::Operation;
-use quorate_store::{self as store, Done};
+use quorate_store::{self as store, OpCounts};
 use quorate_telemetry::metrics::{Metrics, Peer};
 use quorate_telemetry::traffic::Meter;
 use quorate_wal as wal;
@@ -167,7 +167,7 @@ impl store::Observer for StoreObserver {
         self.0.server.apply_duration.observe(operation, success, took);
     }
 
-    fn on_batch(&self, done: &Done) {
+    fn on_batch(&self, done: &OpCounts) {
         let (mvcc, lease) = (&self.0.mvcc, &self.0.lease);
         mvcc.range.inc_by(done.ranges);
         mvcc.put.inc_by(done.puts);

@@ -30,7 +30,7 @@ pub async fn open(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Resul
         StartOutcome::Empty => bootstrap_member(recovery).await?,
         StartOutcome::Removed => return Ok(None),
     };
-    opened.store.observe(Arc::new(StoreObserver(host.metrics.clone())));
+    opened.store.set_observer(Arc::new(StoreObserver(host.metrics.clone())));
     if opened.is_restart {
         let defragmented = defragment_at_start(&opened.store, config.bootstrap_defrag_threshold_megabytes).await;
         defragmented.map_err(recovery::Error::from)?;
@@ -74,7 +74,7 @@ async fn defragment_at_start(store: &Store, threshold_megabytes: Option<u64>) ->
     tracing::info!(free_bytes, threshold_bytes, "Defragmenting before the start");
     let store = store.clone();
     let done = tokio::task::spawn_blocking(move || store.defragment()).await;
-    done.map_err(|error| store::Error::Folder(error.to_string()))?
+    done.map_err(|error| store::Error::Dir(error.to_string()))?
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ pub async fn ensure(wal: &Wal, store: &Store, dir: &Path) -> Result<(), Error> {
     if applied.index == purged.index || wal.term_of(applied.index) == Some(applied.term) {
         return Ok(());
     }
-    if !wal_lagged_store(wal, store)? && store.installed()? != Some(applied) {
+    if !wal_lagged_store(wal, store)? && store.installed_snapshot()? != Some(applied) {
         return Err(Error::WalBehindStore { dir: dir.to_owned(), last: last.index, applied: applied.index });
     }
     tracing::info!(%last, %applied, "the WAL continues after the last entry that the store has applied");
@@ -36,7 +36,7 @@ pub async fn ensure(wal: &Wal, store: &Store, dir: &Path) -> Result<(), Error> {
 
 /// Returns whether the WAL merely lagged: it still has every entry that was durable when the store last applied one.
 fn wal_lagged_store(wal: &Wal, store: &Store) -> Result<bool, Error> {
-    let logged = store.logged()?;
+    let logged = store.wal_synced_index()?;
     // The store may not know the terms of old entries.
     let is_same = || store.term_of(logged).is_none_or(|term| wal.term_of(logged) == Some(term));
     Ok(logged <= wal.purged().index || logged <= wal.last().index && is_same())
@@ -87,7 +87,7 @@ mod tests {
         let (successor, _writer) = store_at(&path("successor"), snapshot);
         successor.checkpoint(&path("received")).unwrap();
         let (store, mut writer) = store_at(&path("store"), Position::new(1, 3));
-        writer.replace_with(store.prepare(&path("received")).unwrap()).unwrap();
+        writer.install_snapshot(store.prepare(&path("received")).unwrap()).unwrap();
 
         ensure(&wal, &store, dir.path()).await.unwrap();
         assert_eq!((wal.purged(), wal.last()), (snapshot, snapshot));
@@ -114,7 +114,7 @@ mod tests {
         let wal = wal_through(&dir.path().join("wal"), 5).await;
         let (store, mut writer) = store_at(&dir.path().join("store"), Position::new(1, 4));
         let logged = wal.clone();
-        writer.follow_log(move || logged.last_on_disk());
+        writer.set_wal_index_source(move || logged.last_on_disk());
         writer.apply(vec![apply::Entry { position: Position::new(1, 9), payload: apply::Payload::Blank }]).unwrap();
         ensure(&wal, &store, dir.path()).await.unwrap();
         assert_eq!(wal.last(), Position::new(1, 9));
@@ -128,7 +128,7 @@ mod tests {
         let (store, mut writer) = store_at(&dir.path().join("store"), Position::new(1, 4));
         wal.truncate_after(5).unwrap();
         let logged = wal.clone();
-        writer.follow_log(move || logged.last_on_disk());
+        writer.set_wal_index_source(move || logged.last_on_disk());
         let applied = Position::new(2, 7);
         writer.apply(vec![apply::Entry { position: applied, payload: apply::Payload::Blank }]).unwrap();
         wal.close().await.unwrap();
@@ -149,7 +149,7 @@ mod tests {
         let (wal, _, waiting) = Wal::open_by_hand(&path, wal::Options::default()).unwrap();
         wal.purge_through(Position::new(2, 12), |_| {}).await.unwrap();
         let logged = wal.clone();
-        writer.follow_log(move || logged.last_on_disk());
+        writer.set_wal_index_source(move || logged.last_on_disk());
         let applied = Position::new(2, 13);
         writer.apply(vec![apply::Entry { position: applied, payload: apply::Payload::Blank }]).unwrap();
         drop(waiting);

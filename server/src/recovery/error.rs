@@ -93,7 +93,7 @@ impl Error {
     pub fn is_loss(&self) -> bool {
         match self {
             Self::Wal(error) => error.is_loss(),
-            Self::Store(error) => error.is_loss(),
+            Self::Store(error) => error.is_data_loss(),
             Self::Bootstrap(error) => matches!(error, bootstrap::Error::AlreadyBootstrapped(_)),
             Self::WalCorrupt(_)
             | Self::WalMissing { .. }

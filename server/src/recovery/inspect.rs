@@ -134,7 +134,7 @@ impl<H: Host> Recovery<'_, H> {
         self.data_dir.mark_initialized(identity)?;
         let (store, writer) = match self.open_store().await {
             Ok(opened) => opened,
-            Err(error) if error.is_loss() => {
+            Err(error) if error.is_data_loss() => {
                 return self.faulty(Fault::StoreCorrupt, error.into(), Some(wal), None).await;
             }
             Err(error) if error.is_unreadable() => {
@@ -169,7 +169,7 @@ impl<H: Host> Recovery<'_, H> {
             return self.faulty(fault, error, None, None).await;
         }
         let store = match self.open_store().await {
-            Err(error) if !error.is_loss() && !error.is_unreadable() => return Err(error.into()),
+            Err(error) if !error.is_data_loss() && !error.is_unreadable() => return Err(error.into()),
             opened => opened.ok(),
         };
         self.faulty(fault, error, None, store.as_ref().map(|(store, _)| store)).await
@@ -178,7 +178,7 @@ impl<H: Host> Recovery<'_, H> {
     pub(super) async fn open_store(&self) -> Result<(Store, Writer), store::Error> {
         let (dir, options) = (self.data_dir.store(), self.host.store_options());
         let opened = threads::spawn_blocking(move || Store::open(&dir, options)).await;
-        opened.map_err(|error| store::Error::Folder(error.to_string()))?
+        opened.map_err(|error| store::Error::Dir(error.to_string()))?
     }
 
     /// Builds the report for a fault, and closes the WAL. `wal` and `store` are `None` if they can't be opened.

@@ -94,10 +94,10 @@ impl<'a, H: Host> Supervisor<'a, H> {
 
     /// Waits until a component fails or the member is removed.
     pub async fn wait_for_exit(&self, disk_full_gate: &DiskFullGate) -> ExitReason {
-        let (raft, corruption, mut wal_failed) = (&self.raft, self.store.damage(), self.wal.failed());
+        let (raft, corruption, mut wal_failed) = (&self.raft, self.store.corruption(), self.wal.failed());
         tokio::select! {
             // If store corruption made Raft fail, restart so that startup recovery can repair it.
-            reason = raft.failed() => match corruption.found() {
+            reason = raft.failed() => match corruption.reason() {
                 Some(corruption) => ExitReason::Lost { reason: corruption, is_replaced: false },
                 // The store ran out of space. `jobs::watch_disks` restarts the member when there is some.
                 None if disk_full_gate.needs_restart() => raft.fatal_reason().await.into(),
@@ -109,7 +109,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
             fatal = raft.fatal_reason() => fatal.into(),
             exit = self.watch_data() => exit,
             () = raft.removed() => match self.replacement_requested.get() {
-                true => ExitReason::Lost { reason: corruption.found().unwrap_or_default(), is_replaced: true },
+                true => ExitReason::Lost { reason: corruption.reason().unwrap_or_default(), is_replaced: true },
                 false => ExitReason::Removed,
             },
         }
@@ -161,7 +161,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
         let (mut is_wal_corrupt, mut serves_corrupt_store) = (false, false);
         loop {
             let source = tokio::select! {
-                _ = self.store.damage().met(), if !serves_corrupt_store => FaultSource::Store,
+                _ = self.store.corruption().wait(), if !serves_corrupt_store => FaultSource::Store,
                 corruption = &mut wal_scrub => {
                     wal_scrub.set(check());
                     FaultSource::Wal(corruption)
@@ -238,25 +238,25 @@ impl<'a, H: Host> Supervisor<'a, H> {
     }
 
     async fn recheck_store(&self) -> Result<(Fault, String), FaultOutcome> {
-        let corruption = self.store.damage();
-        while corruption.may_pass() {
-            let reason = corruption.found().unwrap_or_default();
+        let corruption = self.store.corruption();
+        while corruption.may_be_transient() {
+            let reason = corruption.reason().unwrap_or_default();
             match verify(&self.store, &self.recovery.data_dir.temp_checkpoint_path()).await {
                 Some(Err(fault)) => return Ok((fault, reason)),
                 // Permanent corruption was recorded during the verification.
-                Some(Ok(())) if !corruption.may_pass() => {}
+                Some(Ok(())) if !corruption.may_be_transient() => {}
                 // After some errors, the store has to be opened again.
-                Some(Ok(())) if !self.store.takes_writes() => {
+                Some(Ok(())) if !self.store.is_writable() => {
                     return Err(FaultOutcome::Exit(ExitReason::Lost { reason, is_replaced: false }));
                 }
                 Some(Ok(())) => {
                     tracing::info!("the disk can read the store of this member again");
-                    corruption.forget();
+                    corruption.clear();
                 }
                 None => tokio::time::sleep(READ_RETRY_INTERVAL).await,
             }
         }
-        corruption.found().map(|reason| (Fault::StoreCorrupt, reason)).ok_or(FaultOutcome::Cleared)
+        corruption.reason().map(|reason| (Fault::StoreCorrupt, reason)).ok_or(FaultOutcome::Cleared)
     }
 
     /// Verifies the whole store after a peer rejected a snapshot of it. The store itself records any corruption found.
@@ -303,7 +303,7 @@ async fn verify(store: &Store, copy: &Path) -> Option<Result<(), Fault>> {
     let (store, copy) = (store.clone(), copy.to_owned());
     match background::run("verify", move || store.verify(&copy)).await.ok()? {
         Ok(()) => Some(Ok(())),
-        Err(error) if error.is_loss() => Some(Err(Fault::StoreCorrupt)),
+        Err(error) if error.is_data_loss() => Some(Err(Fault::StoreCorrupt)),
         Err(error) => error.is_unreadable().then_some(Err(Fault::StoreUnreadable)),
     }
 }
@@ -335,7 +335,7 @@ mod tests {
         let data_dir = tempfile::tempdir().unwrap();
         let (store, _writer) = Store::open(&data_dir.path().join("store"), store::Options::default()).unwrap();
         assert_eq!(verify(&store, &data_dir.path().join("copy")).await, Some(Ok(())));
-        assert!(store.takes_writes());
+        assert!(store.is_writable());
     }
 
     #[test]

@@ -16,25 +16,25 @@ impl Store {
     /// Releases the disk space of compacted rows: RocksDB rewrites its files, and [`Size::total`](crate::Size::total)
     /// becomes [`Size::in_use`](crate::Size::in_use). Blocks until the rewrite is done.
     pub fn defragment(&self) -> Result<(), Error> {
-        let begun = Instant::now();
-        let folder = self.shared.folder.as_ref().map(|folder| folder.lock().rows()).unwrap_or_default();
+        let started = Instant::now();
+        let dir = self.shared.dir.as_ref().map(|dir| dir.lock().db_path()).unwrap_or_default();
         let before = self.size();
         tracing::info!(
-            path = %folder.display(),
+            path = %dir.display(),
             current_db_size_bytes = before.total,
             current_db_size = format_size(before.total.unsigned_abs()),
             current_db_size_in_use_bytes = before.in_use,
             current_db_size_in_use = format_size(before.in_use.unsigned_abs()),
             "defragmenting"
         );
-        self.shared.notify(|observer| observer.defragmenting(None));
+        self.shared.notify(|observer| observer.on_defragment(None));
         let defragmented = self.rewrite();
-        let took = begun.elapsed();
-        self.shared.notify(|observer| observer.defragmenting(Some(took)));
+        let took = started.elapsed();
+        self.shared.notify(|observer| observer.on_defragment(Some(took)));
         defragmented?;
         let after = self.size();
         tracing::info!(
-            path = %folder.display(),
+            path = %dir.display(),
             current_db_size_bytes_diff = after.total - before.total,
             current_db_size_bytes = after.total,
             current_db_size = format_size(after.total.unsigned_abs()),
@@ -49,7 +49,7 @@ impl Store {
 
     fn rewrite(&self) -> Result<(), Error> {
         let backend = {
-            let _turn = self.shared.turn_to_write()?;
+            let _guard = self.shared.lock_writer()?;
             let mut state = self.shared.write();
             state.total_bytes = size::in_use(state.rows_bytes);
             let applied = (Family::Meta, Bytes::from_static(meta::APPLIED.as_bytes()), Some(state.position_row()));

@@ -11,7 +11,7 @@ use super::auth;
 pub enum Error {
     /// The request can't be executed. The store is unchanged.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] RequestError),
     /// RocksDB failed. After a failed write, the process must stop, because the state in memory is newer than the stored rows.
     #[error("database operation failed")]
     Database(#[from] rocksdb::Error),
@@ -19,34 +19,34 @@ pub enum Error {
     File { path: PathBuf, source: io::Error },
     /// The stored data is malformed.
     #[error("stored data is corrupt: {0}")]
-    Damaged(String),
+    Corrupt(String),
     /// The caller passed an entry whose position isn't after the applied position. This is a bug in the caller.
     #[error("entry {entry} is not after the applied position {applied}")]
     OutOfOrder { entry: Position, applied: Position },
     /// A snapshot from another member diverges from the history that this store has applied.
     #[error("the received data contradicts the data that this member has applied")]
-    OtherHistory,
+    DivergedHistory,
     /// The directory can't be used as requested. The message names the fix.
     #[error("{0}")]
-    Folder(String),
+    Dir(String),
 }
 
-impl From<auth::Refusal> for Error {
-    fn from(refusal: auth::Refusal) -> Self {
-        Self::Refused(refusal.into())
+impl From<auth::AuthError> for Error {
+    fn from(error: auth::AuthError) -> Self {
+        Self::Rejected(error.into())
     }
 }
 
 impl Error {
     /// Returns true if stored data is missing or corrupt.
-    pub fn is_loss(&self) -> bool {
+    pub fn is_data_loss(&self) -> bool {
         match self {
-            Self::Damaged(_) => true,
+            Self::Corrupt(_) => true,
             // RocksDB reports a missing SST file only through the operating system's message.
             Self::Database(error) => {
                 error.kind() == rocksdb::ErrorKind::Corruption || error.as_ref().contains("No such file or directory")
             }
-            Self::Refused(_) | Self::File { .. } | Self::OutOfOrder { .. } | Self::OtherHistory | Self::Folder(_) => {
+            Self::Rejected(_) | Self::File { .. } | Self::OutOfOrder { .. } | Self::DivergedHistory | Self::Dir(_) => {
                 false
             }
         }
@@ -55,13 +55,13 @@ impl Error {
     /// Returns true if reading a store file failed with `EIO`. Unlike corruption, this may be transient.
     pub fn is_unreadable(&self) -> bool {
         match self {
-            Self::Database(error) => says_unreadable(error.as_ref()),
+            Self::Database(error) => is_read_eio(error.as_ref()),
             Self::File { .. }
-            | Self::Refused(_)
-            | Self::Damaged(_)
+            | Self::Rejected(_)
+            | Self::Corrupt(_)
             | Self::OutOfOrder { .. }
-            | Self::OtherHistory
-            | Self::Folder(_) => false,
+            | Self::DivergedHistory
+            | Self::Dir(_) => false,
         }
     }
 
@@ -72,7 +72,7 @@ impl Error {
                 error.kind() == rocksdb::ErrorKind::IOError && error.as_ref().contains("No space left on device")
             }
             Self::File { source, .. } => full_disk::is_out_of_space(source),
-            Self::Refused(_) | Self::Damaged(_) | Self::OutOfOrder { .. } | Self::OtherHistory | Self::Folder(_) => {
+            Self::Rejected(_) | Self::Corrupt(_) | Self::OutOfOrder { .. } | Self::DivergedHistory | Self::Dir(_) => {
                 false
             }
         }
@@ -86,14 +86,14 @@ impl Error {
 
 /// Returns true if a RocksDB message reports `EIO` on a read. RocksDB exposes the operation and errno only in the
 /// message. A failed write loses nothing, because the WAL still has the data.
-fn says_unreadable(message: &str) -> bool {
+fn is_read_eio(message: &str) -> bool {
     let operation = message.strip_prefix("IO error: ").and_then(|rest| rest.split(": ").next());
     operation.is_some_and(|operation| operation.contains("read")) && message.contains("Input/output error")
 }
 
 /// The reason why the store rejects a request. Every member rejects the same log entry for the same reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum RequestError {
     #[error("key not found")]
     KeyNotFound,
     #[error("required revision has been compacted")]
@@ -113,7 +113,7 @@ pub enum Refusal {
     #[error("corrupt cluster")]
     Corrupt,
     #[error(transparent)]
-    Auth(#[from] auth::Refusal),
+    Auth(#[from] auth::AuthError),
     /// The store doesn't support this kind of request. The value is the request's name.
     #[error("{0} is not supported")]
     NotSupported(&'static str),
@@ -132,8 +132,8 @@ mod tests {
             ("While fsync", false),
         ] {
             let message = format!("IO error: {operation}: /bread/000035.sst: Input/output error");
-            assert_eq!(says_unreadable(&message), expected, "{message}");
+            assert_eq!(is_read_eio(&message), expected, "{message}");
         }
-        assert!(!says_unreadable("IO error: While pread offset 0 len 53: /000035.sst: Interrupted system call"));
+        assert!(!is_read_eio("IO error: While pread offset 0 len 53: /000035.sst: Interrupted system call"));
     }
 }

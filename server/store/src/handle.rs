@@ -12,12 +12,12 @@ use quorate_proto::served::etcdserverpb::response_op::Response;
 use quorate_proto::served::etcdserverpb::{self as pb};
 
 use super::apply::Writer;
-use super::auth::{Registry, Tokens};
+use super::auth::{AuthStore, Tokens};
 use super::backend::{Backend, Family};
 use super::cluster::Downgrade;
 use super::error::Error;
-use super::integrity::damage::Damage;
-use super::integrity::sums::{Sum, Sums};
+use super::integrity::corruption::CorruptionTracker;
+use super::integrity::checksums::{Checksum, Checksums};
 use super::kv::compactor::Compactor;
 use super::kv::hash::HashKv;
 use super::lease::LeaseView;
@@ -25,7 +25,7 @@ use super::observer::Observer;
 use super::options::Options;
 use super::shared::Shared;
 use super::size::Size;
-use super::snapshot::folder::Folder;
+use super::snapshot::store_dir::StoreDir;
 use super::state::meta;
 use super::watch::Hub;
 use super::{kv, open};
@@ -43,9 +43,9 @@ impl Store {
     ///
     /// After a crash, the applied position may be older than before. The caller must then apply the log entries after it again.
     pub fn open(dir: &Path, options: Options) -> Result<(Self, Writer), Error> {
-        let folder = Folder::open(options.engine.disk(), dir)?;
-        let backend = options.engine.open(&folder.rows(), &options)?;
-        Self::start(backend, options, Some(folder))
+        let store_dir = StoreDir::open(options.engine.disk(), dir)?;
+        let backend = options.engine.open(&store_dir.db_path(), &options)?;
+        Self::start(backend, options, Some(store_dir))
     }
 
     /// Returns the store's file system. Checkpoints must be created on it.
@@ -54,19 +54,19 @@ impl Store {
     }
 
     /// Returns the position of the last snapshot installed from another member, if any.
-    pub fn installed(&self) -> Result<Option<Position>, Error> {
-        self.shared.folder.as_ref().map_or(Ok(None), |folder| folder.lock().installed())
+    pub fn installed_snapshot(&self) -> Result<Option<Position>, Error> {
+        self.shared.dir.as_ref().map_or(Ok(None), |store_dir| store_dir.lock().installed_snapshot())
     }
 
-    /// Opens a store on another backend, such as [`super::backend::Memory`].
+    /// Opens a store on another backend, such as [`super::backend::MemoryBackend`].
     pub fn open_on(backend: Arc<dyn Backend>, options: Options) -> Result<(Self, Writer), Error> {
         Self::start(backend, options, None)
     }
 
-    fn start(backend: Arc<dyn Backend>, options: Options, folder: Option<Folder>) -> Result<(Self, Writer), Error> {
+    fn start(backend: Arc<dyn Backend>, options: Options, store_dir: Option<StoreDir>) -> Result<(Self, Writer), Error> {
         let state = open::restore(backend)?;
-        let sums = Sums::restore(&*state.backend, state.applied.index)?;
-        let shared = Shared::new(state, sums, options, folder);
+        let checksums = Checksums::restore(&*state.backend, state.applied.index)?;
+        let shared = Shared::new(state, checksums, options, store_dir);
         let hub = Hub::new(shared.options.watch.clone(), shared.revision());
         let compactor = Compactor::start(shared.clone()).map_err(Error::file("compaction thread"))?;
         compactor.wake();
@@ -75,34 +75,34 @@ impl Store {
 
     /// Serves a range request. The response header has the current revision.
     pub fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
-        self.shared.notify(|observer| observer.ranged(1));
+        self.shared.notify(|observer| observer.on_ranges(1));
         kv::range(&self.shared, request)
     }
 
     /// Serves a short range request on an async runtime thread. Returns `None` if a large write holds the state lock;
     /// the caller must then call [`Store::range`] on a blocking thread.
-    pub fn range_soon(&self, request: &pb::RangeRequest) -> Option<Result<pb::RangeResponse, Error>> {
-        let answer = kv::range_soon(&self.shared, request)?;
-        self.shared.notify(|observer| observer.ranged(1));
-        Some(answer)
+    pub fn try_range(&self, request: &pb::RangeRequest) -> Option<Result<pb::RangeResponse, Error>> {
+        let response = kv::try_range(&self.shared, request)?;
+        self.shared.notify(|observer| observer.on_ranges(1));
+        Some(response)
     }
 
     /// Returns false if a large write holds the state lock. Methods that need the lock, such as [`Store::lease`], must
     /// then be called on a blocking thread.
-    pub fn is_free(&self) -> bool {
-        self.shared.read_soon().is_some()
+    pub fn is_uncontended(&self) -> bool {
+        self.shared.try_read().is_some()
     }
 
     /// Sets the observer to which the store reports its work. Only the first call has an effect.
-    pub fn observe(&self, observer: Arc<dyn Observer>) {
-        self.shared.observe(observer);
+    pub fn set_observer(&self, observer: Arc<dyn Observer>) {
+        self.shared.set_observer(observer);
     }
 
     /// Serves a read-only transaction at a single revision. Rejects a transaction that would write.
     pub fn read_txn(&self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, Error> {
-        let reply = kv::read_txn(&self.shared, request)?;
-        self.shared.notify(|observer| observer.ranged(ranges(&reply)));
-        Ok(reply)
+        let response = kv::read_txn(&self.shared, request)?;
+        self.shared.notify(|observer| observer.on_ranges(count_ranges(&response)));
+        Ok(response)
     }
 
     /// Returns the revision of the last write. An empty store is at revision 1.
@@ -122,7 +122,7 @@ impl Store {
     }
 
     /// Returns the highest applied index that is known to have been fsynced to the WAL.
-    pub fn logged(&self) -> Result<u64, Error> {
+    pub fn wal_synced_index(&self) -> Result<u64, Error> {
         let (backend, applied) = {
             let state = self.shared.read();
             (state.backend.clone(), state.applied.index)
@@ -160,9 +160,9 @@ impl Store {
 
     /// Returns whether there is probably enough free space for [`Store::flush`]. After a flush hits ENOSPC, the store
     /// rejects writes until it is reopened.
-    pub fn has_room_to_flush(&self) -> bool {
+    pub fn has_space_to_flush(&self) -> bool {
         let backend = self.shared.read().backend.clone();
-        backend.has_room_to_flush()
+        backend.has_space_to_flush()
     }
 
     /// Returns a position up to which the applied entries are known to be durable.
@@ -172,7 +172,7 @@ impl Store {
 
     /// Returns etcd's HashKV of the history up to `revision`. 0 means the current revision.
     pub fn hash_kv(&self, revision: i64) -> Result<HashKv, Error> {
-        self.hashing(true, || kv::hash::hash_kv(&self.shared, revision))
+        self.observe_hash(true, || kv::hash::hash_kv(&self.shared, revision))
     }
 
     /// Returns the hashes of the last compactions, newest first. Empty unless [`Options::compaction_hashes`] is set.
@@ -189,32 +189,32 @@ impl Store {
 
     /// Returns the checksum of all key rows that this member has written, to compare it with other members. `None` if
     /// it can't be compared yet.
-    pub fn sum(&self) -> Option<Sum> {
-        let sums = self.shared.sums.lock();
-        sums.has_lineage().then(|| sums.last())
+    pub fn checksum(&self) -> Option<Checksum> {
+        let checksums = self.shared.checksums.lock();
+        checksums.has_lineage().then(|| checksums.last())
     }
 
-    /// Returns this member's checksum at the same index as the leader's checksum `leaders`, or `None` if it isn't
+    /// Returns this member's checksum at the same index as the leader's checksum `leader`, or `None` if it isn't
     /// known.
-    pub fn sum_beside(&self, leaders: Sum) -> Option<Sum> {
-        self.shared.sums.lock().compare(leaders)
+    pub fn compare_checksum(&self, leader: Checksum) -> Option<Checksum> {
+        self.shared.checksums.lock().compare(leader)
     }
 
     /// Starts a new checksum lineage, so that followers adopt this member's checksum regardless of their data. Only the
     /// leader may call this. `lineage` must be unique in the cluster.
-    pub fn begin_sums(&self, lineage: u64) {
-        self.shared.sums.lock().begin_lineage(lineage);
+    pub fn start_checksum_lineage(&self, lineage: u64) {
+        self.shared.checksums.lock().start_lineage(lineage);
     }
 
     /// Returns a hash of all rows that log entries write: keys, leases, members, alarms, users and roles.
     pub fn hash(&self) -> Result<u32, Error> {
-        self.hashing(false, || kv::hash::hash(&self.shared))
+        self.observe_hash(false, || kv::hash::hash(&self.shared))
     }
 
-    fn hashing<T>(&self, up_to_revision: bool, hash: impl FnOnce() -> T) -> T {
-        let begun = Instant::now();
+    fn observe_hash<T>(&self, up_to_revision: bool, hash: impl FnOnce() -> T) -> T {
+        let started = Instant::now();
         let hashed = hash();
-        self.shared.notify(|observer| observer.hashed(up_to_revision, begun.elapsed()));
+        self.shared.notify(|observer| observer.on_hash(up_to_revision, started.elapsed()));
         hashed
     }
 
@@ -237,14 +237,14 @@ impl Store {
     }
 
     /// Returns all leases without their keys, in ascending order of their IDs.
-    pub fn lease_times(&self) -> Vec<LeaseView> {
-        let mut leases = self.shared.read().leases.times();
+    pub fn lease_ttls(&self) -> Vec<LeaseView> {
+        let mut leases = self.shared.read().leases.ttls();
         leases.sort_unstable_by_key(|lease| lease.id);
         leases
     }
 
     /// Returns a lease without its keys.
-    pub fn lease_time(&self, id: i64) -> Option<LeaseView> {
+    pub fn lease_ttl(&self, id: i64) -> Option<LeaseView> {
         self.lease(id).map(|lease| LeaseView { keys: Vec::new(), ..lease })
     }
 
@@ -276,24 +276,24 @@ impl Store {
             biased;
             // The wait can't fail, because `self` holds the sender.
             _ = finished.wait_for(|finished| *finished >= revision) => Ok(()),
-            damage = self.damage().met() => Err(Error::Damaged(damage)),
+            corruption = self.corruption().wait() => Err(Error::Corrupt(corruption)),
         }
     }
 
     /// Returns the tracker of corruption in this store's files.
-    pub fn damage(&self) -> &Damage {
-        &self.shared.options.damage
+    pub fn corruption(&self) -> &CorruptionTracker {
+        &self.shared.options.corruption
     }
 
     /// Returns true if the store can be written to. After some failures, RocksDB rejects all writes until it is opened again.
-    pub fn takes_writes(&self) -> bool {
-        self.shared.read().backend.make_room().is_ok()
+    pub fn is_writable(&self) -> bool {
+        self.shared.read().backend.wait_writable().is_ok()
     }
 
     /// Returns true if a RocksDB flush or compaction has failed since the store was opened. RocksDB then starts a
     /// compaction only if the free space exceeds the size of its input.
-    pub fn lacked_space(&self) -> bool {
-        self.shared.read().backend.has_failed()
+    pub fn has_background_errors(&self) -> bool {
+        self.shared.read().backend.has_background_errors()
     }
 
     /// Returns the disk space held by files that are still being written or are obsolete.
@@ -303,7 +303,7 @@ impl Store {
     }
 
     /// Returns the users and roles as of the last applied entry.
-    pub fn auth(&self) -> Arc<Registry> {
+    pub fn auth(&self) -> Arc<AuthStore> {
         self.shared.auth()
     }
 
@@ -317,24 +317,24 @@ impl Store {
     }
 
     /// Returns the number of keys in a range at the current revision. `None` if a large write keeps the store locked.
-    pub fn count_soon(&self, key: &[u8], range_end: &[u8]) -> Option<usize> {
+    pub fn try_count(&self, key: &[u8], range_end: &[u8]) -> Option<usize> {
         let range = kv::index::KeyRange::new(key, range_end);
-        Some(self.shared.read_soon()?.index.count(&range))
+        Some(self.shared.try_read()?.index.count(&range))
     }
 
     /// Returns the number of keys that exist at the current revision.
-    pub fn keys(&self) -> usize {
+    pub fn key_count(&self) -> usize {
         let everything = kv::index::KeyRange::all();
         self.shared.read().index.count(&everything)
     }
 }
 
 /// Counts the range responses in a transaction response, including nested ones.
-fn ranges(reply: &pb::TxnResponse) -> u64 {
-    let of = |op: &pb::ResponseOp| match &op.response {
+fn count_ranges(response: &pb::TxnResponse) -> u64 {
+    let count = |op: &pb::ResponseOp| match &op.response {
         Some(Response::ResponseRange(_)) => 1,
-        Some(Response::ResponseTxn(nested)) => ranges(nested),
+        Some(Response::ResponseTxn(nested)) => count_ranges(nested),
         _ => 0,
     };
-    reply.responses.iter().map(of).sum()
+    response.responses.iter().map(count).sum()
 }

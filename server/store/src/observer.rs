@@ -8,27 +8,27 @@ use crate::operation::Operation;
 /// lock held, so they must be quick and must not block.
 pub trait Observer: Send + Sync {
     /// Reports that a request from the Raft log was applied or rejected.
-    fn executed(&self, operation: Operation, success: bool, took: Duration);
+    fn on_request(&self, operation: Operation, success: bool, took: Duration);
     /// Reports the operation counts of an applied batch.
-    fn wrote(&self, done: &Done);
+    fn on_batch(&self, counts: &OpCounts);
     /// Reports the number of ranges that a read served.
-    fn ranged(&self, ranges: u64);
+    fn on_ranges(&self, ranges: u64);
     /// Reports that a read acquired or released a backend snapshot.
-    fn holds_rows(&self, begins: bool);
+    fn on_read_snapshot(&self, is_acquired: bool);
     /// Reports that a hash was computed, either of the history up to a revision or of all rows.
-    fn hashed(&self, up_to_revision: bool, took: Duration);
+    fn on_hash(&self, up_to_revision: bool, took: Duration);
     /// Reports that a defragmentation begins (`took` is `None`) or has ended.
-    fn defragmenting(&self, took: Option<Duration>);
+    fn on_defragment(&self, took: Option<Duration>);
     /// Reports one step of removing compacted rows. `rows` is the number of removed rows, `took` the duration of the
     /// step, and `index_held` the part of it during which the index was locked.
-    fn compaction_step(&self, rows: u64, took: Duration, index_held: Duration);
+    fn on_compaction_step(&self, rows: u64, took: Duration, index_held: Duration);
     /// Reports that all rows of a compaction are removed.
-    fn compacted(&self, took: Duration);
+    fn on_compaction_done(&self, took: Duration);
 }
 
 /// Operation counts of a batch of requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Done {
+pub struct OpCounts {
     pub ranges: u64,
     pub puts: u64,
     /// Total size of the keys and values that were put, in bytes.
@@ -43,7 +43,7 @@ pub struct Done {
     pub revoked: u64,
 }
 
-impl Done {
+impl OpCounts {
     pub(super) fn operations(&self) -> u64 {
         self.ranges + self.puts + self.deletes
     }

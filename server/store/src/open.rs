@@ -11,13 +11,13 @@ use quorate_proto::leasepb;
 use quorate_proto::membershippb::Attributes;
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::auth::{Registry, row};
+use super::auth::{AuthStore, row};
 use super::backend::{Backend, Family, View};
 use super::cluster::Downgrade;
 use super::error::Error;
-use super::integrity::terms::Terms;
+use super::integrity::terms::TermHistory;
 use super::kv::index::{RestoredRow, Version};
-use super::kv::row::{Pair, RowKey};
+use super::kv::row::{KeyValueRef, RowKey};
 use super::size::row_bytes;
 use super::state::{State, meta};
 
@@ -25,40 +25,40 @@ use super::state::{State, meta};
 /// only in memory.
 pub(super) fn restore(backend: Arc<dyn Backend>) -> Result<State, Error> {
     let mut state = State::new(backend.clone());
-    let facts = read_facts(&mut state, &*backend)?;
+    let applied = restore_meta(&mut state, &*backend)?;
     restore_leases(&mut state, &*backend)?;
     restore_keys(&mut state, &*backend)?;
     restore_cluster(&mut state, &*backend)?;
     restore_auth(&mut state, &*backend)?;
     state.partly_compacted = state.finished < state.compacted;
     // The newest revisions may have no rows left, because compaction removes tombstones.
-    state.revision = state.revision.max(state.compacted).max(facts.map_or(1, |facts| facts.revision));
-    state.count_rows(0);
-    state.total_bytes = state.total_bytes.max(facts.map_or(0, |facts| facts.total_bytes));
+    state.revision = state.revision.max(state.compacted).max(applied.map_or(1, |applied| applied.revision));
+    state.adjust_size(0);
+    state.total_bytes = state.total_bytes.max(applied.map_or(0, |applied| applied.total_bytes));
     Ok(state)
 }
 
-fn read_facts(state: &mut State, backend: &dyn Backend) -> Result<Option<meta::Applied>, Error> {
-    let fact = |name: &str| backend.get(Family::Meta, name.as_bytes());
-    let applied = fact(meta::APPLIED)?.map(|row| meta::Applied::decode(&row)).transpose()?;
+fn restore_meta(state: &mut State, backend: &dyn Backend) -> Result<Option<meta::Applied>, Error> {
+    let get_meta = |name: &str| backend.get(Family::Meta, name.as_bytes());
+    let applied = get_meta(meta::APPLIED)?.map(|row| meta::Applied::decode(&row)).transpose()?;
     state.applied = applied.map(|applied| applied.position).unwrap_or_default();
-    state.terms = Terms::restore(backend, state.applied)?;
-    state.membership = fact(meta::MEMBERSHIP)?.map(|row| meta::decode_membership(&row)).transpose()?;
-    if let Some(row) = fact(meta::COMPACTED)? {
+    state.terms = TermHistory::restore(backend, state.applied)?;
+    state.membership = get_meta(meta::MEMBERSHIP)?.map(|row| meta::decode_membership(&row)).transpose()?;
+    if let Some(row) = get_meta(meta::COMPACTED)? {
         state.compacted = meta::decode_number(meta::COMPACTED, &row)?;
     }
-    if let Some(row) = fact(meta::COMPACTED_BEFORE)? {
+    if let Some(row) = get_meta(meta::COMPACTED_BEFORE)? {
         let (compacted, before) = meta::decode_pair(meta::COMPACTED_BEFORE, &row)?;
         state.compacted_before = (compacted == state.compacted).then_some(before);
     }
-    if let Some(row) = fact(meta::FINISHED)? {
+    if let Some(row) = get_meta(meta::FINISHED)? {
         state.finished = meta::decode_number(meta::FINISHED, &row)?;
     }
     let cluster = Arc::make_mut(&mut state.cluster);
     cluster.version =
-        fact(meta::CLUSTER_VERSION)?.map(|row| meta::decode_text(meta::CLUSTER_VERSION, &row)).transpose()?;
-    cluster.downgrade = fact(meta::DOWNGRADE)?
-        .map(|row| meta::decode_text(meta::DOWNGRADE, &row))
+        get_meta(meta::CLUSTER_VERSION)?.map(|row| meta::decode_string(meta::CLUSTER_VERSION, &row)).transpose()?;
+    cluster.downgrade = get_meta(meta::DOWNGRADE)?
+        .map(|row| meta::decode_string(meta::DOWNGRADE, &row))
         .transpose()?
         .map(|target_version| Downgrade { target_version });
     Ok(applied)
@@ -68,7 +68,7 @@ fn restore_leases(state: &mut State, backend: &dyn Backend) -> Result<(), Error>
     for_each(backend, Family::Lease, |key, value| {
         state.rows_bytes += row_bytes(Family::Lease, key.len(), value.len());
         let leasepb::Lease { id, ttl, remaining_ttl } =
-            leasepb::Lease::decode(value).map_err(|_| damaged(Family::Lease))?;
+            leasepb::Lease::decode(value).map_err(|_| corrupt(Family::Lease))?;
         state.leases.insert(id, ttl, remaining_ttl);
         Ok(())
     })
@@ -78,8 +78,8 @@ fn restore_keys(state: &mut State, backend: &dyn Backend) -> Result<(), Error> {
     // The lease of each key, as of its newest row. Almost empty if few keys have leases.
     let mut leased: HashMap<Bytes, i64> = HashMap::new();
     for_each(backend, Family::Key, |key, value| {
-        let (Some(row), Some(pair)) = (RowKey::parse(key), Pair::parse(value)) else {
-            return Err(damaged(Family::Key));
+        let (Some(row), Some(pair)) = (RowKey::parse(key), KeyValueRef::parse(value)) else {
+            return Err(corrupt(Family::Key));
         };
         state.rows_bytes += row_bytes(Family::Key, key.len(), value.len());
         let at = row.revision();
@@ -106,46 +106,46 @@ fn restore_keys(state: &mut State, backend: &dyn Backend) -> Result<(), Error> {
 fn restore_cluster(state: &mut State, backend: &dyn Backend) -> Result<(), Error> {
     for_each(backend, Family::Members, |key, value| {
         state.rows_bytes += row_bytes(Family::Members, key.len(), value.len());
-        let id = key.try_into().map(u64::from_be_bytes).map_err(|_| damaged(Family::Members))?;
-        let attributes = Attributes::decode(value).map_err(|_| damaged(Family::Members))?;
+        let id = key.try_into().map(u64::from_be_bytes).map_err(|_| corrupt(Family::Members))?;
+        let attributes = Attributes::decode(value).map_err(|_| corrupt(Family::Members))?;
         Arc::make_mut(&mut state.cluster).attributes.insert(id, attributes);
         Ok(())
     })?;
     for_each(backend, Family::MembersRemoved, |key, value| {
         state.rows_bytes += row_bytes(Family::MembersRemoved, key.len(), value.len());
-        let id = key.try_into().map(u64::from_be_bytes).map_err(|_| damaged(Family::MembersRemoved))?;
+        let id = key.try_into().map(u64::from_be_bytes).map_err(|_| corrupt(Family::MembersRemoved))?;
         Arc::make_mut(&mut state.cluster).removed.insert(id);
         Ok(())
     })?;
     for_each(backend, Family::Alarm, |key, value| {
         state.rows_bytes += row_bytes(Family::Alarm, key.len(), value.len());
-        Arc::make_mut(&mut state.alarms).raise(&pb::AlarmMember::decode(key).map_err(|_| damaged(Family::Alarm))?);
+        Arc::make_mut(&mut state.alarms).raise(&pb::AlarmMember::decode(key).map_err(|_| corrupt(Family::Alarm))?);
         Ok(())
     })
 }
 
 fn restore_auth(state: &mut State, backend: &dyn Backend) -> Result<(), Error> {
-    let mut registry = Registry::default();
+    let mut auth_store = AuthStore::default();
     if let Some(row) = backend.get(Family::Auth, row::ENABLED.as_bytes())? {
-        registry.enabled = row[..] == [1];
+        auth_store.enabled = row[..] == [1];
     }
     if let Some(row) = backend.get(Family::Auth, row::REVISION.as_bytes())? {
-        registry.revision = row[..].try_into().map(u64::from_be_bytes).map_err(|_| damaged(Family::Auth))?;
+        auth_store.revision = row[..].try_into().map(u64::from_be_bytes).map_err(|_| corrupt(Family::Auth))?;
     }
     for_each(backend, Family::AuthUsers, |key, value| {
         state.rows_bytes += row_bytes(Family::AuthUsers, key.len(), value.len());
-        let name = String::from_utf8(key.to_vec()).map_err(|_| damaged(Family::AuthUsers))?;
-        registry.users.insert(name, User::decode(value).map_err(|_| damaged(Family::AuthUsers))?);
+        let name = String::from_utf8(key.to_vec()).map_err(|_| corrupt(Family::AuthUsers))?;
+        auth_store.users.insert(name, User::decode(value).map_err(|_| corrupt(Family::AuthUsers))?);
         Ok(())
     })?;
     for_each(backend, Family::AuthRoles, |key, value| {
         state.rows_bytes += row_bytes(Family::AuthRoles, key.len(), value.len());
-        let name = String::from_utf8(key.to_vec()).map_err(|_| damaged(Family::AuthRoles))?;
-        registry.roles.insert(name, Role::decode(value).map_err(|_| damaged(Family::AuthRoles))?);
+        let name = String::from_utf8(key.to_vec()).map_err(|_| corrupt(Family::AuthRoles))?;
+        auth_store.roles.insert(name, Role::decode(value).map_err(|_| corrupt(Family::AuthRoles))?);
         Ok(())
     })?;
-    registry.derive_rights();
-    state.auth = Arc::new(registry);
+    auth_store.rebuild_permissions();
+    state.auth = Arc::new(auth_store);
     Ok(())
 }
 
@@ -166,6 +166,6 @@ pub(super) fn for_each(
     failure.map_or(Ok(()), Err)
 }
 
-fn damaged(family: Family) -> Error {
-    Error::Damaged(format!("a row of {} cannot be read", family.name()))
+fn corrupt(family: Family) -> Error {
+    Error::Corrupt(format!("a row of {} cannot be read", family.name()))
 }

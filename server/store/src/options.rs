@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_machine::full_disk::DiskFullGate;
 
 use super::backend::{Engine, RocksEngine};
-use super::integrity::damage::Damage;
+use super::integrity::corruption::CorruptionTracker;
 use super::watch;
 
 /// Resource limits and storage engine of a store.
@@ -25,9 +25,9 @@ pub struct Options {
     /// Whether to keep a hash of every compaction. Each hash reads the whole history once. Pending compactions then run one by one instead of being coalesced.
     pub compaction_hashes: bool,
     /// Whether writes wait for free space when the disk is full. By default they fail.
-    pub patience: DiskFullGate,
+    pub disk_full_gate: DiskFullGate,
     /// Records the first corruption found in the store's files.
-    pub damage: Damage,
+    pub corruption: CorruptionTracker,
     /// Limits on the resources that watchers use.
     pub watch: watch::Options,
     pub engine: Arc<dyn Engine>,
@@ -43,8 +43,8 @@ impl Default for Options {
             compaction_batch_rows: 1000,
             compaction_pause: Duration::from_millis(10),
             compaction_hashes: false,
-            patience: DiskFullGate::default(),
-            damage: Damage::default(),
+            disk_full_gate: DiskFullGate::default(),
+            corruption: CorruptionTracker::default(),
             watch: watch::Options::default(),
             engine: Arc::new(RocksEngine),
         }

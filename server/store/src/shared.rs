@@ -11,19 +11,19 @@ use quorate_format::position::Position;
 use tokio::sync::watch;
 
 use super::alarm::Alarms;
-use super::auth::{Registry, Tokens};
+use super::auth::{AuthStore, Tokens};
 use super::cluster::Cluster;
 use super::error::Error;
-use super::integrity::sums::Sums;
+use super::integrity::checksums::Checksums;
 use super::kv::hash::HashKv;
 use super::observer::Observer;
 use super::options::Options;
 use super::size::Size;
-use super::snapshot::folder::Folder;
+use super::snapshot::store_dir::StoreDir;
 use super::state::State;
 
 /// Longest time that an async runtime thread waits for the state lock.
-const BRIEF: Duration = Duration::from_micros(200);
+const TRY_READ_TIMEOUT: Duration = Duration::from_micros(200);
 
 pub(super) struct Shared {
     state: RwLock<State>,
@@ -37,23 +37,23 @@ pub(super) struct Shared {
     applied: Mutex<Position>,
     alarms: ArcSwap<Alarms>,
     cluster: ArcSwap<Cluster>,
-    auth: ArcSwap<Registry>,
+    auth: ArcSwap<AuthStore>,
     pub tokens: Arc<Tokens>,
     /// Position of the last applied entry that is known to be on disk.
     pub flushed: Mutex<Position>,
     /// Hashes of the last compactions, oldest first.
     pub compaction_hashes: Mutex<VecDeque<HashKv>>,
-    pub sums: Mutex<Sums>,
+    pub checksums: Mutex<Checksums>,
     /// Copy of [`State::finished`] for callers that wait for a compaction.
     pub finished: watch::Sender<i64>,
     pub options: Options,
     observer: OnceLock<Arc<dyn Observer>>,
     /// The directory that contains the rows. `None` for a store in memory.
-    pub folder: Option<Mutex<Folder>>,
+    pub dir: Option<Mutex<StoreDir>>,
 }
 
 impl Shared {
-    pub(super) fn new(state: State, sums: Sums, options: Options, folder: Option<Folder>) -> Arc<Self> {
+    pub(super) fn new(state: State, checksums: Checksums, options: Options, dir: Option<StoreDir>) -> Arc<Self> {
         let shared = Self {
             revision: AtomicI64::new(0),
             compacted: AtomicI64::new(0),
@@ -66,13 +66,13 @@ impl Shared {
             tokens: state.tokens.clone(),
             flushed: Mutex::new(state.applied),
             compaction_hashes: Mutex::default(),
-            sums: Mutex::new(sums),
+            checksums: Mutex::new(checksums),
             finished: watch::Sender::new(state.finished),
             state: RwLock::new(state),
             writing: Mutex::default(),
             options,
             observer: OnceLock::new(),
-            folder: folder.map(Mutex::new),
+            dir: dir.map(Mutex::new),
         };
         shared.publish(&shared.state.write());
         Arc::new(shared)
@@ -83,8 +83,8 @@ impl Shared {
     }
 
     /// Like [`Shared::read`], but returns `None` if a large write keeps the state locked.
-    pub(super) fn read_soon(&self) -> Option<RwLockReadGuard<'_, State>> {
-        self.state.try_read_for(BRIEF)
+    pub(super) fn try_read(&self) -> Option<RwLockReadGuard<'_, State>> {
+        self.state.try_read_for(TRY_READ_TIMEOUT)
     }
 
     /// Locks the state for changes. A caller that changes a value copied by [`Shared::publish`] must call that function
@@ -95,15 +95,15 @@ impl Shared {
 
     /// Acquires the writer mutex and waits out any write stall. Call it before [`Shared::write`], so that a slow disk
     /// blocks only writers, not readers.
-    pub(super) fn turn_to_write(&self) -> Result<MutexGuard<'_, ()>, Error> {
-        let turn = self.writing.lock();
+    pub(super) fn lock_writer(&self) -> Result<MutexGuard<'_, ()>, Error> {
+        let guard = self.writing.lock();
         let backend = self.read().backend.clone();
-        backend.make_room()?;
-        Ok(turn)
+        backend.wait_writable()?;
+        Ok(guard)
     }
 
     /// Requests a restart if a write hit ENOSPC after the in-memory state was changed. The disk can fill up after
-    /// [`Shared::turn_to_write`]. The writer holds the state lock, so it must fail rather than block readers until
+    /// [`Shared::lock_writer`]. The writer holds the state lock, so it must fail rather than block readers until
     /// space is freed.
     pub(super) fn restart_if_full(&self, error: &Error) {
         if error.is_out_of_space() {
@@ -111,13 +111,13 @@ impl Shared {
                 error = error as &dyn std::error::Error,
                 "no space for the store: the member restarts when disk space is freed"
             );
-            self.options.patience.request_restart();
+            self.options.disk_full_gate.request_restart();
         }
     }
 
     /// Returns whether a thread is writing rows or waits for the disk.
     #[cfg(test)]
-    pub(super) fn is_written(&self) -> bool {
+    pub(super) fn is_writer_locked(&self) -> bool {
         self.writing.is_locked()
     }
 
@@ -127,21 +127,21 @@ impl Shared {
         self.in_use_bytes.store(size.in_use, Ordering::Release);
         self.compacted.store(state.compacted, Ordering::Release);
         *self.applied.lock() = state.applied;
-        copy(&state.alarms, &self.alarms);
-        copy(&state.cluster, &self.cluster);
-        copy(&state.auth, &self.auth);
+        store_if_changed(&state.alarms, &self.alarms);
+        store_if_changed(&state.cluster, &self.cluster);
+        store_if_changed(&state.auth, &self.auth);
         self.revision.store(state.revision, Ordering::Release);
     }
 
     /// Sets the observer. Only the first call has an effect.
-    pub(super) fn observe(&self, observer: Arc<dyn Observer>) {
+    pub(super) fn set_observer(&self, observer: Arc<dyn Observer>) {
         let _ = self.observer.set(observer);
     }
 
-    /// Calls `what` with the observer, if one is set.
-    pub(super) fn notify(&self, what: impl FnOnce(&dyn Observer)) {
+    /// Calls `callback` with the observer, if one is set.
+    pub(super) fn notify(&self, callback: impl FnOnce(&dyn Observer)) {
         if let Some(observer) = self.observer.get() {
-            what(&**observer);
+            callback(&**observer);
         }
     }
 
@@ -161,7 +161,7 @@ impl Shared {
         self.cluster.load_full()
     }
 
-    pub(super) fn auth(&self) -> Arc<Registry> {
+    pub(super) fn auth(&self) -> Arc<AuthStore> {
         self.auth.load_full()
     }
 
@@ -174,7 +174,7 @@ impl Shared {
     }
 }
 
-fn copy<T>(value: &Arc<T>, to: &ArcSwap<T>) {
+fn store_if_changed<T>(value: &Arc<T>, to: &ArcSwap<T>) {
     if !Arc::ptr_eq(&to.load(), value) {
         to.store(value.clone());
     }

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use quorate_format::position::Position;
 
 use super::alarm::Alarms;
-use super::auth::{Registry, Tokens};
+use super::auth::{AuthStore, Tokens};
 use super::backend::Backend;
 use super::cluster::Cluster;
-use super::error::{Error, Refusal};
-use super::integrity::sums::Sum;
-use super::integrity::terms::Terms;
+use super::error::{Error, RequestError};
+use super::integrity::checksums::Checksum;
+use super::integrity::terms::TermHistory;
 use super::kv::index::Index;
 use super::lease::Leases;
 use super::size::{self, Size};
@@ -29,18 +29,18 @@ pub(super) struct State {
     pub compacted_before: Option<i64>,
     /// Revision of the last compaction whose rows are all removed.
     pub finished: i64,
-    /// Revisions of the compactions whose rows are yet to be removed, oldest first. At most [`COMPACTIONS_WAITING`].
+    /// Revisions of the compactions whose rows are yet to be removed, oldest first. At most [`MAX_PENDING_COMPACTIONS`].
     pub compactions: VecDeque<i64>,
     /// Whether some rows of the next compaction may already be removed.
     pub partly_compacted: bool,
     pub applied: Position,
     /// Terms of the applied entries.
-    pub terms: Terms,
+    pub terms: TermHistory,
     pub membership: Option<(Position, Bytes)>,
     pub leases: Leases,
     pub alarms: Arc<Alarms>,
     pub cluster: Arc<Cluster>,
-    pub auth: Arc<Registry>,
+    pub auth: Arc<AuthStore>,
     pub tokens: Arc<Tokens>,
     /// Sum of [`size::row_bytes`] over all rows.
     pub rows_bytes: i64,
@@ -56,7 +56,7 @@ pub const NEVER_COMPACTED: i64 = -1;
 
 /// Maximum length of [`State::compactions`]. On overflow, the oldest compaction is merged into the next one and gets no
 /// hash of its own.
-const COMPACTIONS_WAITING: usize = 10;
+const MAX_PENDING_COMPACTIONS: usize = 10;
 
 impl State {
     pub(super) fn new(backend: Arc<dyn Backend>) -> Self {
@@ -70,7 +70,7 @@ impl State {
             compactions: VecDeque::new(),
             partly_compacted: false,
             applied: Position::default(),
-            terms: Terms::default(),
+            terms: TermHistory::default(),
             membership: None,
             leases: Leases::default(),
             alarms: Arc::default(),
@@ -84,10 +84,10 @@ impl State {
     }
 
     /// Returns an error if `revision` can't be read because it was compacted or is in the future.
-    pub(super) fn check_readable(&self, revision: i64) -> Result<(), Refusal> {
+    pub(super) fn check_readable(&self, revision: i64) -> Result<(), RequestError> {
         match revision {
-            _ if revision > self.revision => Err(Refusal::FutureRevision),
-            _ if revision < self.compacted => Err(Refusal::Compacted),
+            _ if revision > self.revision => Err(RequestError::FutureRevision),
+            _ if revision < self.compacted => Err(RequestError::Compacted),
             _ => Ok(()),
         }
     }
@@ -95,14 +95,14 @@ impl State {
     /// Rejects reads below `revision` from this call on. The compactor removes the rows later.
     pub(super) fn compact(&mut self, revision: i64) {
         self.compacted_before = Some(std::mem::replace(&mut self.compacted, revision));
-        if self.compactions.len() == COMPACTIONS_WAITING {
+        if self.compactions.len() == MAX_PENDING_COMPACTIONS {
             self.compactions.pop_front();
         }
         self.compactions.push_back(revision);
     }
 
     /// Updates the store's size after its rows have grown by `change_bytes`.
-    pub(super) fn count_rows(&mut self, change_bytes: i64) {
+    pub(super) fn adjust_size(&mut self, change_bytes: i64) {
         self.rows_bytes += change_bytes;
         self.total_bytes = self.total_bytes.max(size::in_use(self.rows_bytes));
     }
@@ -129,19 +129,19 @@ pub(super) mod meta {
     /// Contains the revisions of a compaction and of the one before it, in 8 bytes each. Valid only if the first equals
     /// [`COMPACTED`].
     pub const COMPACTED_BEFORE: &str = "compacted_before";
-    /// Contains a [`crate::kv::span::Span`].
+    /// Contains a [`crate::kv::span::SpanChecksum`].
     pub const SPAN: &str = "compaction_span";
     /// Contains [`super::State::finished`] in 8 bytes.
     pub const FINISHED: &str = "compaction_finished";
     pub const CLUSTER_VERSION: &str = "cluster_version";
     /// Contains the target version of the downgrade in progress.
     pub const DOWNGRADE: &str = "downgrade";
-    /// Contains the [`Sum`] after the last applied entry. Written with every batch.
-    pub const SUM: &str = "sum";
+    /// Contains the [`Checksum`] after the last applied entry. Written with every batch.
+    pub const CHECKSUM: &str = "sum";
     /// Contains the applied index and the highest applied index that was fsynced to the WAL, in 8 bytes each. Written
     /// with every batch.
     pub const LOGGED: &str = "logged";
-    /// Contains the [`Terms`]. Written with the first entry of each term.
+    /// Contains the [`TermHistory`]. Written with the first entry of each term.
     pub const TERMS: &str = "terms";
 
     /// The last applied position, with the store's revision and total size at that position.
@@ -166,7 +166,7 @@ pub(super) mod meta {
                     revision: i64::from_be_bytes(*revision),
                     total_bytes: i64::from_be_bytes(*total),
                 }),
-                _ => Err(damaged(APPLIED)),
+                _ => Err(corrupt(APPLIED)),
             }
         }
     }
@@ -180,7 +180,7 @@ pub(super) mod meta {
             ([term, index, ..], _) => {
                 Ok((Position::new(u64::from_be_bytes(*term), u64::from_be_bytes(*index)), row.slice(16..)))
             }
-            _ => Err(damaged(MEMBERSHIP)),
+            _ => Err(corrupt(MEMBERSHIP)),
         }
     }
 
@@ -189,7 +189,7 @@ pub(super) mod meta {
     }
 
     pub fn decode_number(name: &str, row: &[u8]) -> Result<i64, Error> {
-        row.try_into().map(i64::from_be_bytes).map_err(|_| damaged(name))
+        row.try_into().map(i64::from_be_bytes).map_err(|_| corrupt(name))
     }
 
     pub fn encode_pair(first: i64, second: i64) -> Bytes {
@@ -199,30 +199,30 @@ pub(super) mod meta {
     pub fn decode_pair(name: &str, row: &[u8]) -> Result<(i64, i64), Error> {
         match row.as_chunks() {
             ([first, second], []) => Ok((i64::from_be_bytes(*first), i64::from_be_bytes(*second))),
-            _ => Err(damaged(name)),
+            _ => Err(corrupt(name)),
         }
     }
 
-    pub fn encode_sum(Sum { index, lineage, sum }: Sum) -> Bytes {
-        Bytes::copy_from_slice([index, lineage, sum].map(u64::to_be_bytes).as_flattened())
+    pub fn encode_checksum(Checksum { index, lineage, value }: Checksum) -> Bytes {
+        Bytes::copy_from_slice([index, lineage, value].map(u64::to_be_bytes).as_flattened())
     }
 
-    pub fn decode_sum(row: &[u8]) -> Result<Sum, Error> {
+    pub fn decode_checksum(row: &[u8]) -> Result<Checksum, Error> {
         match row.as_chunks() {
-            ([index, lineage, sum], []) => Ok(Sum {
+            ([index, lineage, checksum], []) => Ok(Checksum {
                 index: u64::from_be_bytes(*index),
                 lineage: u64::from_be_bytes(*lineage),
-                sum: u64::from_be_bytes(*sum),
+                value: u64::from_be_bytes(*checksum),
             }),
-            _ => Err(damaged(SUM)),
+            _ => Err(corrupt(CHECKSUM)),
         }
     }
 
-    pub fn decode_text(name: &str, row: &[u8]) -> Result<String, Error> {
-        String::from_utf8(row.to_vec()).map_err(|_| damaged(name))
+    pub fn decode_string(name: &str, row: &[u8]) -> Result<String, Error> {
+        String::from_utf8(row.to_vec()).map_err(|_| corrupt(name))
     }
 
-    pub fn damaged(name: &str) -> Error {
-        Error::Damaged(format!("the row {name} of the store's metadata cannot be read"))
+    pub fn corrupt(name: &str) -> Error {
+        Error::Corrupt(format!("the row {name} of the store's metadata cannot be read"))
     }
 }

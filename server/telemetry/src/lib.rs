@@ -185,8 +185,8 @@ mod tests {
     use quorate_proto::membershippb::ClusterVersionSetRequest;
     use quorate_proto::served::etcdserverpb as pb;
     use quorate_store::apply::{Entry, Payload};
-    use quorate_store::auth::Refusal::UserNotFound;
-    use quorate_store::backend::Memory;
+    use quorate_store::auth::AuthError::UserNotFound;
+    use quorate_store::backend::MemoryBackend;
     use quorate_store::{self as store, Store};
     use serde_json::{Value, json};
 
@@ -279,7 +279,7 @@ mod tests {
 
     /// Applies requests to an empty store. Returns the lines without their levels and durations.
     fn lines_of_applied(requests: Vec<pb::InternalRaftRequest>) -> Vec<Value> {
-        let (_store, mut writer) = Store::open_on(Arc::new(Memory::default()), store::Options::default()).unwrap();
+        let (_store, mut writer) = Store::open_on(Arc::new(MemoryBackend::default()), store::Options::default()).unwrap();
         let entries = (1..).zip(requests).map(|(index, request)| Entry {
             position: Position::new(1, index),
             payload: Payload::Request(Box::new(request)),
@@ -366,7 +366,7 @@ mod tests {
     /// Log output can be slow, so the store must not log while holding a lock.
     #[test]
     fn store_is_not_locked_while_logging_rejected_request() {
-        let (store, mut writer) = Store::open_on(Arc::new(Memory::default()), store::Options::default()).unwrap();
+        let (store, mut writer) = Store::open_on(Arc::new(MemoryBackend::default()), store::Options::default()).unwrap();
         let unknown = pb::AuthUserDeleteRequest { name: "ann".to_owned() };
         let request = pb::InternalRaftRequest { auth_user_delete: Some(unknown), ..Default::default() };
         let entry = Entry { position: Position::new(1, 1), payload: Payload::Request(Box::new(request)) };

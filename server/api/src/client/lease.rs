@@ -12,8 +12,8 @@ use quorate_proto::peer::peer_client::PeerClient;
 use quorate_proto::peer::{self};
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::lease_server::Lease;
-use quorate_store::auth::{Caller, Registry};
-use quorate_store::{Refusal, Store, apply};
+use quorate_store::auth::{Caller, AuthStore};
+use quorate_store::{RequestError, Store, apply};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -120,7 +120,7 @@ impl Lease for Service {
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
         let (credentials, mut request) = Credentials::split(request);
         if request.ttl > quorate_store::lease::MAX_TTL_SECONDS {
-            return Err(status::refusal(Refusal::LeaseTtlTooLarge));
+            return Err(status::refusal(RequestError::LeaseTtlTooLarge));
         }
         request.ttl = request.ttl.max(self.member.limits().min_lease_ttl_s);
         while request.id == 0 {
@@ -162,9 +162,9 @@ impl Lease for Service {
             async move {
                 let id = request.map_err(decode_error::map_status)?.id;
                 let keys = member.read_store(move |store| lease_keys(store, id)).await?;
-                let authorize = |caller: &Caller, registry: &Registry| {
-                    caller.may_call(registry)?;
-                    caller.may_write_all(registry, &keys)
+                let authorize = |caller: &Caller, registry: &AuthStore| {
+                    caller.check_authenticated(registry)?;
+                    caller.check_write_all(registry, &keys)
                 };
                 member.authorize(&credentials, authorize).await?.confirm(&member)?;
                 // Create the header before the renewal, so that its revision isn't newer than the renewal.
@@ -187,10 +187,10 @@ impl Lease for Service {
         // Create the header before the lease is read, so that its revision isn't newer than the lease.
         let header = Some(self.member.header(self.member.store().revision()));
         let lease = self.member.read_store(move |store| store.lease(id)).await?;
-        let authorize = |caller: &Caller, registry: &Registry| {
-            caller.may_call(registry)?;
+        let authorize = |caller: &Caller, registry: &AuthStore| {
+            caller.check_authenticated(registry)?;
             let with_keys = lease.as_ref().filter(|_| request.keys);
-            with_keys.map_or(Ok(()), |lease| caller.may_read_all(registry, &lease.keys))
+            with_keys.map_or(Ok(()), |lease| caller.check_read_all(registry, &lease.keys))
         };
         let permit = self.member.authorize(&credentials, authorize).await?;
         let Some(lease) = lease else {
@@ -211,9 +211,9 @@ impl Lease for Service {
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
         let (credentials, _) = Credentials::split(request);
         let ids = self.member.read_store(Store::leases).await?;
-        let authorize = |caller: &Caller, registry: &Registry| {
-            caller.may_call(registry)?;
-            let may_see = |id: &i64| caller.may_read_all(registry, &lease_keys(self.member.store(), *id));
+        let authorize = |caller: &Caller, registry: &AuthStore| {
+            caller.check_authenticated(registry)?;
+            let may_see = |id: &i64| caller.check_read_all(registry, &lease_keys(self.member.store(), *id));
             if registry.enabled() { ids.iter().try_for_each(may_see) } else { Ok(()) }
         };
         self.member.authorize(&credentials, authorize).await?.confirm(&self.member)?;

@@ -8,7 +8,7 @@ use quorate_config::Config;
 use quorate_consensus as consensus;
 use quorate_machine::threads;
 use quorate_proto::served::etcdserverpb as pb;
-use quorate_store::auth::{Caller, Refusal, Registry};
+use quorate_store::auth::{Caller, AuthError, AuthStore};
 use quorate_store::{self as store, Store, apply};
 use tonic::Status;
 
@@ -88,7 +88,7 @@ impl Member {
         &self,
         read: impl FnOnce(&Store) -> T + Send + 'static,
     ) -> Result<T, Status> {
-        if self.0.store.is_free() {
+        if self.0.store.is_uncontended() {
             return Ok(read(&self.0.store));
         }
         let store = self.0.store.clone();
@@ -142,7 +142,7 @@ impl Member {
     pub async fn authorize(
         &self,
         credentials: &Credentials,
-        authorize: impl FnOnce(&Caller, &Registry) -> Result<(), Refusal>,
+        authorize: impl FnOnce(&Caller, &AuthStore) -> Result<(), AuthError>,
     ) -> Result<Permit, Status> {
         let caller = self.identify(credentials).await?;
         authorize(&caller, &self.0.store.auth()).map_err(status::auth)?;
@@ -168,7 +168,7 @@ impl Member {
             request.header = Some(pb::RequestHeader { id: 0, username, auth_revision });
             match self.0.raft.propose(request).await {
                 // The request had no effect, because users or roles have changed. Identify the caller again.
-                Err(consensus::Error::Refused(store::Refusal::Auth(Refusal::OldRevision))) if attempt < MAX_ATTEMPTS => {
+                Err(consensus::Error::Refused(store::RequestError::Auth(AuthError::OldRevision))) if attempt < MAX_ATTEMPTS => {
                     attempt += 1;
                 }
                 outcome => return outcome.map_err(status::raft),
@@ -210,7 +210,7 @@ impl Permit {
     /// Fails if users or roles have changed since the check. The data must then not be sent.
     pub fn confirm(self, member: &Member) -> Result<(), Status> {
         if self.revision != 0 && self.revision != member.store().auth().revision() {
-            return Err(status::auth(Refusal::OldRevision));
+            return Err(status::auth(AuthError::OldRevision));
         }
         Ok(())
     }

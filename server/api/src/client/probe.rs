@@ -8,7 +8,7 @@ use crate::admin;
 
 impl admin::Probe for Member {
     fn corruption(&self) -> Option<String> {
-        self.store().damage().found().map(|corruption| format!("the store is corrupt: {corruption}"))
+        self.store().corruption().reason().map(|corruption| format!("the store is corrupt: {corruption}"))
     }
 
     fn alarms(&self) -> Vec<admin::Alarm> {

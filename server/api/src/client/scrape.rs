@@ -38,7 +38,7 @@ pub fn scrape(member: &Member, traffic: &Arc<Totals>) -> impl Fn(&Metrics) + Sen
         let size = store.size();
         metrics.mvcc.db_total_size.set(size.total);
         metrics.mvcc.db_total_size_in_use.set(size.in_use);
-        metrics.mvcc.keys.set(store.keys() as i64);
+        metrics.mvcc.keys.set(store.key_count() as i64);
         metrics.mvcc.current_revision.set(store.revision());
         metrics.mvcc.compact_revision.set(store.compact_revision());
         metrics.lease.auth_revision.set(saturating_i64(store.auth().revision()));

@@ -20,7 +20,7 @@ impl Authorizer for ReadAuthorizer {
     async fn check(&self, caller: &StreamContext, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
         let credentials = Credentials::from_parts(&caller.metadata, &caller.extensions);
         let key = Bytes::copy_from_slice(key);
-        let authorize = |caller: &auth::Caller, registry: &auth::Registry| caller.may_read(registry, &key, range_end);
+        let authorize = |caller: &auth::Caller, registry: &auth::AuthStore| caller.check_read(registry, &key, range_end);
         self.0.authorize(&credentials, authorize).await?.confirm(&self.0)
     }
 }

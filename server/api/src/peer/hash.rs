@@ -9,7 +9,7 @@ use axum::routing::any;
 use quorate_consensus::{CLUSTER_ID_HEADER, Handle};
 use quorate_machine::background;
 use quorate_proto::peer;
-use quorate_store::{self as store, HashKv, Refusal, Store};
+use quorate_store::{self as store, HashKv, RequestError, Store};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
@@ -40,7 +40,7 @@ pub async fn hash_kv(
     } else {
         match compute_hash(store, revision).await? {
             Ok(hash) => Some(hash),
-            Err(store::Error::Refused(Refusal::Compacted | Refusal::FutureRevision)) => None,
+            Err(store::Error::Rejected(RequestError::Compacted | RequestError::FutureRevision)) => None,
             Err(error) => return Err(status::store(error)),
         }
     };

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_proto::peer;
-use quorate_store::{Store, Sum};
+use quorate_store::{Store, Checksum};
 use tokio::sync::watch;
 
 use crate::status::Status;
@@ -34,7 +34,7 @@ pub struct HeartbeatReports {
     /// Whether the leader reported that most disks are full, so that writes that grow the store are rejected.
     leader_refuses_growth: bool,
     /// Start time of the current comparison round, and the leader's checksum for it.
-    checksum_round: Option<(Instant, Sum)>,
+    checksum_round: Option<(Instant, Checksum)>,
     /// Members whose store checksum differs from the leader's.
     mismatched: HashSet<u64>,
     /// Members that have applied entries after the end of the leader's log.
@@ -136,12 +136,12 @@ impl HeartbeatState {
     /// Builds the leader's heartbeat payload for the follower `target`.
     pub fn request_for(&self, target: u64) -> peer::Beat {
         let mut reports = self.reports.lock();
-        let is_over = |(since, _): &(Instant, Sum)| since.elapsed() > CHECKSUM_ROUND;
+        let is_over = |(since, _): &(Instant, Checksum)| since.elapsed() > CHECKSUM_ROUND;
         if reports.checksum_round.as_ref().is_none_or(is_over) {
-            if self.store.sum().is_none() {
-                self.store.begin_sums(rand::random());
+            if self.store.checksum().is_none() {
+                self.store.start_checksum_lineage(rand::random());
             }
-            reports.checksum_round = self.store.sum().map(|sum| (Instant::now(), sum));
+            reports.checksum_round = self.store.checksum().map(|sum| (Instant::now(), sum));
         }
         peer::Beat {
             refuses_growth: reports.refuses_growth(),
@@ -153,7 +153,7 @@ impl HeartbeatState {
 
     /// Returns this follower's response to its leader's heartbeat.
     pub fn on_request(&self, request: &peer::Beat) -> peer::BeatAnswer {
-        let own = request.sum.as_ref().and_then(|sum| self.store.sum_beside(from_wire(sum)));
+        let own = request.sum.as_ref().and_then(|sum| self.store.compare_checksum(from_wire(sum)));
         let mut reports = self.reports.lock();
         reports.leader_refuses_growth = request.refuses_growth;
         if reports.record_mismatch(self.own_id, request.differs) {
@@ -192,12 +192,12 @@ impl HeartbeatState {
     }
 }
 
-fn to_wire(Sum { index, lineage, sum: value }: Sum) -> peer::RowSum {
+fn to_wire(Checksum { index, lineage, value }: Checksum) -> peer::RowSum {
     peer::RowSum { index, lineage, sum: value }
 }
 
-fn from_wire(&peer::RowSum { index, lineage, sum: value }: &peer::RowSum) -> Sum {
-    Sum { index, lineage, sum: value }
+fn from_wire(&peer::RowSum { index, lineage, sum: value }: &peer::RowSum) -> Checksum {
+    Checksum { index, lineage, value }
 }
 
 #[cfg(test)]
@@ -205,7 +205,7 @@ mod tests {
     use std::sync::Arc;
 
     use quorate_format::position::Position;
-    use quorate_store::backend::Memory;
+    use quorate_store::backend::MemoryBackend;
     use quorate_store::{Options, Writer, apply};
 
     use super::*;
@@ -215,7 +215,7 @@ mod tests {
 
     /// Creates member `id` of a cluster with `voters` voters and one learner.
     fn member(id: u64, voters: u64) -> (HeartbeatState, Writer) {
-        let (store, writer) = Store::open_on(Arc::new(Memory::default()), Options::default()).unwrap();
+        let (store, writer) = Store::open_on(Arc::new(MemoryBackend::default()), Options::default()).unwrap();
         let heartbeats = HeartbeatState::new(id, store, || 1);
         let member = |id| Member { id, peer_urls: Vec::new(), is_learner: id > voters };
         heartbeats.on_status(&Status { leader: LEADER, members: (1..=voters + 1).map(member).collect(), ..Status::default() });

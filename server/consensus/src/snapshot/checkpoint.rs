@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use quorate_machine::disk::Disk;
 use quorate_machine::threads;
 use quorate_member::data_dir::OUTGOING_PREFIX;
-use quorate_store::{self as store, Prepared, Store};
+use quorate_store::{self as store, PreparedSnapshot, Store};
 
 use crate::storage::state_machine::stored_membership;
 use crate::types::{self, TypeConfig};
@@ -30,7 +30,7 @@ struct OwnedDir {
     path: PathBuf,
     source: u64,
     /// The verified contents of a received snapshot, held until it is installed.
-    prepared: Mutex<Option<Prepared>>,
+    prepared: Mutex<Option<PreparedSnapshot>>,
 }
 
 impl SnapshotDir {
@@ -48,16 +48,16 @@ impl SnapshotDir {
     /// Reads and checks a whole received snapshot, so that it can be installed.
     pub async fn prepare(&self, store: Store) -> Result<(), store::Error> {
         let owned =
-            self.0.clone().ok_or_else(|| store::Error::Folder("the received snapshot has no directory".to_owned()))?;
+            self.0.clone().ok_or_else(|| store::Error::Dir("the received snapshot has no directory".to_owned()))?;
         let prepare = move || {
             let prepared = store.prepare(&owned.path)?;
             *owned.prepared.lock() = Some(prepared);
             Ok(())
         };
-        threads::spawn_blocking(prepare).await.map_err(|error| store::Error::Folder(error.to_string()))?
+        threads::spawn_blocking(prepare).await.map_err(|error| store::Error::Dir(error.to_string()))?
     }
 
-    pub fn take_prepared(&self) -> Option<Prepared> {
+    pub fn take_prepared(&self) -> Option<PreparedSnapshot> {
         self.0.as_ref()?.prepared.lock().take()
     }
 
@@ -114,7 +114,7 @@ impl Builder {
         let target = path.clone();
         let copy = move || {
             let copied = store.checkpoint(&target).inspect_err(|error| {
-                store.damage().note(error);
+                store.corruption().report(error);
                 remove(&*store.disk(), &target);
             });
             copied.map_err(io::Error::other)

@@ -90,7 +90,7 @@ pub struct ReceivedSnapshot {
 impl ReceivedSnapshot {
     /// Verifies every row before the snapshot reaches Raft, where a failed installation would be fatal.
     pub async fn check(&self, store: &Store) -> Result<(), Error> {
-        self.snapshot.snapshot.prepare(store.clone()).await.map_err(|error| match error.is_loss() {
+        self.snapshot.snapshot.prepare(store.clone()).await.map_err(|error| match error.is_data_loss() {
             true => Error::Corrupt(error),
             false => Error::Store(error),
         })

@@ -226,7 +226,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         };
         log("applying snapshot");
         self.report_installing(true);
-        let replaced = self.applier.run(move |writer| writer.replace_with(prepared)).await;
+        let replaced = self.applier.run(move |writer| writer.install_snapshot(prepared)).await;
         self.report_installing(false);
         replaced?.map_err(io::Error::other)?;
         self.members = members(&self.store)?;

@@ -232,7 +232,7 @@ impl Handle {
     {
         let received = incoming.finish().await?;
         if let Err(error) = received.check(&self.0.core.store).await {
-            if matches!(error, receive::Error::Store(store::Error::OtherHistory)) {
+            if matches!(error, receive::Error::Store(store::Error::DivergedHistory)) {
                 self.declare_committed_lost();
             }
             return Err(error.into());
@@ -286,7 +286,7 @@ mod tests {
     use quorate_proto::peer::append_response::Result as AppendResult;
     use quorate_proto::peer::{self, ProposeOutcome};
     use quorate_proto::served::etcdserverpb as pb;
-    use quorate_store::backend::Memory;
+    use quorate_store::backend::MemoryBackend;
     use quorate_store::{self as store, Store};
     use quorate_telemetry::capture::{self, Capture};
     use quorate_tls::net::dial::Dialer;
@@ -642,7 +642,7 @@ mod tests {
 
     #[tokio::test]
     async fn leader_with_full_disk_aborts_stalled_append_stream() {
-        let (store, _writer) = Store::open_on(Arc::new(Memory::default()), store::Options::default()).unwrap();
+        let (store, _writer) = Store::open_on(Arc::new(MemoryBackend::default()), store::Options::default()).unwrap();
         let heartbeats = Arc::new(HeartbeatState::new(OWN_ID, store, || 1));
         let fixture = Fixture::new();
         let integrity = Integrity::new(OWN_ID, fixture.create_wal(&[OWN_ID]), heartbeats.clone());

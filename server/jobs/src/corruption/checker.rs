@@ -10,7 +10,7 @@ use quorate_machine::background;
 use quorate_proto::peer::{HashKvRequest, HashKvResponse};
 use quorate_proto::served::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::served::etcdserverpb::{self as pb};
-use quorate_store::{self as store, HashKv, Refusal, Store};
+use quorate_store::{self as store, HashKv, RequestError, Store};
 use tonic::Status;
 
 use super::comparison::{self, Committed, SkipReason, HashReport, Verdict};
@@ -93,7 +93,7 @@ impl CorruptionChecker {
             let (request, others) = (self.current_request(), self.peer_ids());
             let (local, responses) = tokio::join!(self.local_hash(request.revision), self.fetch_hashes(&others, request));
             let local = match local {
-                Err(Error::Store(store::Error::Refused(Refusal::Compacted))) if attempt < MAX_ATTEMPTS => {
+                Err(Error::Store(store::Error::Rejected(RequestError::Compacted))) if attempt < MAX_ATTEMPTS => {
                     attempt += 1;
                     continue;
                 }

@@ -40,7 +40,7 @@ pub async fn check_on_checksum_mismatch(checker: CorruptionChecker) {
             // The data that differed has been overwritten or compacted.
             Verdict::Consistent => {
                 tracing::info!(members = comparison.summary(), "the data of all members is the same");
-                checker.store.begin_sums(rand::random());
+                checker.store.start_checksum_lineage(rand::random());
             }
         }
     }

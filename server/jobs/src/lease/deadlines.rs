@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use quorate_store::LeaseView;
-use quorate_store::lease::Change;
+use quorate_store::lease::LeaseChange;
 
 /// Delay between a lease's expiry and its revocation. A client counts the TTL from when it receives the response, which
 /// is later than on the leader.
@@ -78,13 +78,13 @@ impl Deadlines {
     }
 
     /// Applies a lease grant, revocation or checkpoint from the store.
-    pub fn apply(&mut self, change: Change, now: Duration) {
+    pub fn apply(&mut self, change: LeaseChange, now: Duration) {
         match change {
-            Change::Granted { id, ttl } => self.insert(id, Lease::new(ttl, now, seconds(ttl), false)),
-            Change::Revoked { id } => {
+            LeaseChange::Granted { id, ttl } => self.insert(id, Lease::new(ttl, now, seconds(ttl), false)),
+            LeaseChange::Revoked { id } => {
                 self.remove(id);
             }
-            Change::Recorded { id, remaining_ttl } => {
+            LeaseChange::Checkpointed { id, remaining_ttl } => {
                 if let Some(lease) = self.leases.get_mut(&id) {
                     lease.has_checkpoint = remaining_ttl > 0;
                 }
@@ -217,7 +217,7 @@ mod tests {
 
     use proptest::prelude::*;
     use quorate_store::LeaseView;
-    use quorate_store::lease::Change;
+    use quorate_store::lease::LeaseChange;
 
     use super::{Deadlines, GRACE_PERIOD, Renewal};
 
@@ -238,7 +238,7 @@ mod tests {
     fn granted(leases: &[(i64, i64)]) -> Deadlines {
         let mut deadlines = Deadlines::default();
         for &(id, ttl) in leases {
-            deadlines.apply(Change::Granted { id, ttl }, s(0));
+            deadlines.apply(LeaseChange::Granted { id, ttl }, s(0));
         }
         deadlines
     }
@@ -251,7 +251,7 @@ mod tests {
         assert_eq!(deadlines.revoke(s(2) + GRACE_PERIOD, ALL), [1]);
         assert_eq!((deadlines.revoke(s(9), ALL), deadlines.next_revocation()), (vec![], None), "the revocation is in flight");
         assert_eq!(deadlines.renew(1, s(9)), Renewal::Revoking);
-        deadlines.apply(Change::Revoked { id: 1 }, s(9));
+        deadlines.apply(LeaseChange::Revoked { id: 1 }, s(9));
         assert_eq!(deadlines.renew(1, s(9)), Renewal::NotFound);
         assert!(deadlines.is_empty());
     }
@@ -308,9 +308,9 @@ mod tests {
         let mut deadlines = granted(&[(1, 60)]);
         assert_eq!(deadlines.take_checkpoints(s(40), ALL), [(1, 20)]);
         assert_eq!(deadlines.renew(1, s(41)), Renewal::StaleCheckpoint, "the checkpoint is in flight");
-        deadlines.apply(Change::Recorded { id: 1, remaining_ttl: 20 }, s(41));
+        deadlines.apply(LeaseChange::Checkpointed { id: 1, remaining_ttl: 20 }, s(41));
         assert_eq!(deadlines.renew(1, s(41)), Renewal::StaleCheckpoint);
-        deadlines.apply(Change::Recorded { id: 1, remaining_ttl: 0 }, s(41));
+        deadlines.apply(LeaseChange::Checkpointed { id: 1, remaining_ttl: 0 }, s(41));
         assert_eq!(deadlines.renew(1, s(41)), Renewal::Renewed { ttl_s: 60 });
         let mut restored = Deadlines::restore(&[stored(1, 60, 20)], s(0), s(1));
         assert_eq!(restored.renew(1, s(0)), Renewal::StaleCheckpoint);
@@ -319,7 +319,7 @@ mod tests {
     #[test]
     fn stopping_leader_checkpoints_all_leases_below_full_ttl() {
         let mut deadlines = granted(&[(1, 60), (2, 5)]);
-        deadlines.apply(Change::Granted { id: 3, ttl: 60 }, s(4));
+        deadlines.apply(LeaseChange::Granted { id: 3, ttl: 60 }, s(4));
         deadlines.checkpoint_all(ms(4_500));
         assert_eq!(deadlines.take_checkpoints(ms(4_500), ALL), [(1, 56), (2, 1)], "lease 3 still has its full TTL");
     }
@@ -365,11 +365,11 @@ mod tests {
             for step in steps {
                 match step {
                     Step::Grant(id, ttl) => {
-                        deadlines.apply(Change::Granted { id, ttl }, now);
+                        deadlines.apply(LeaseChange::Granted { id, ttl }, now);
                         model.insert(id, ModelLease { ttl, since: now, is_revoking: false });
                     }
                     Step::Revoked(id) => {
-                        deadlines.apply(Change::Revoked { id }, now);
+                        deadlines.apply(LeaseChange::Revoked { id }, now);
                         model.remove(&id);
                     }
                     Step::Renew(id) => {

@@ -10,8 +10,8 @@ use quorate_consensus as consensus;
 use quorate_format::position::Position;
 use quorate_member::wakeups;
 use quorate_proto::served::etcdserverpb as pb;
-use quorate_store::lease::Change;
-use quorate_store::{Refusal, Store, apply};
+use quorate_store::lease::LeaseChange;
+use quorate_store::{RequestError, Store, apply};
 use quorate_telemetry::metrics::Metrics;
 use tokio::sync::{mpsc, watch};
 
@@ -83,7 +83,7 @@ impl LeaseLoop {
         // First apply any revocations that this member proposed before it temporarily lost its quorum.
         self.raft.wait_log_applied().await?;
         let mut clock = LeaseClock::new(Instant::now());
-        let (leases, changes) = self.store.follow_leases();
+        let (leases, changes) = self.store.subscribe_leases();
         let deadlines = Deadlines::restore(&leases, clock.read(Instant::now()), self.extension);
         Ok(TermState {
             leader: self,
@@ -108,7 +108,7 @@ struct TermState<'a> {
     term: u64,
     clock: LeaseClock,
     deadlines: Deadlines,
-    changes: mpsc::Receiver<Change>,
+    changes: mpsc::Receiver<LeaseChange>,
     /// Requests waiting for the next leadership confirmation.
     waiting: Vec<Request>,
     /// Renewals of checkpointed leases. They complete once the checkpoint is cleared.
@@ -346,7 +346,7 @@ impl TermState<'_> {
                 return;
             }
             // A client has revoked the lease already.
-            Err(consensus::Error::Refused(Refusal::LeaseNotFound)) => return,
+            Err(consensus::Error::Refused(RequestError::LeaseNotFound)) => return,
             Err(error) => {
                 tracing::warn!(lease = format!("{id:016x}"), %error, "failed to revoke an expired lease");
                 !has_no_effect(&error)

@@ -8,7 +8,7 @@ pub(crate) mod liveness;
 use std::collections::BTreeMap;
 
 use quorate_store::watch::History;
-use quorate_store::{Store, Sum};
+use quorate_store::{Store, Checksum};
 
 use crate::Id;
 use crate::checks::history::History;
@@ -20,7 +20,7 @@ pub struct Checks {
     pub elections: elections::Elections,
     pub liveness: liveness::Liveness,
     /// Running checksums of the store's writes, by applied index.
-    checksums: BTreeMap<u64, Sum>,
+    checksums: BTreeMap<u64, Checksum>,
     /// How far each machine's current process has been checked.
     checked: BTreeMap<Id, CheckedUpTo>,
     /// Index of the last durable entry, by member ID.
@@ -102,7 +102,7 @@ impl Checks {
         }
         for known in self.checksums.range(after + 1..=through).map(|(_, known)| *known) {
             // `None` if the process has restarted since this entry.
-            if let Some(own) = store.sum_beside(known)
+            if let Some(own) = store.compare_checksum(known)
                 && own != known
             {
                 return Err(format!(
@@ -111,7 +111,7 @@ impl Checks {
                 ));
             }
         }
-        self.checksums.extend(store.sum().map(|sum| (sum.index, sum)));
+        self.checksums.extend(store.checksum().map(|sum| (sum.index, sum)));
         Ok(())
     }
 }

@@ -16,9 +16,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use quorate_machine::disk::{Disk, MemoryDisk};
-use quorate_store::backend::{Backend, Batch, Engine, Family, Memory, View, Visit};
+use quorate_store::backend::{Backend, Batch, Engine, Family, MemoryBackend, View, RowVisitor};
 use quorate_store::kv::row::RowKey;
-use quorate_store::{Damage, Error, Options};
+use quorate_store::{CorruptionTracker, Error, Options};
 
 use crate::environment::kernel;
 
@@ -32,7 +32,7 @@ const MAX_SST_FILES: usize = 8;
 pub struct FakeEngine {
     disk: MemoryDisk,
     /// Rows of the database that was opened last. `None` before that.
-    open_rows: Arc<Mutex<Option<Memory>>>,
+    open_rows: Arc<Mutex<Option<MemoryBackend>>>,
     /// Whether the next checkpoint fails.
     fails_checkpoint: Arc<AtomicBool>,
 }
@@ -50,7 +50,7 @@ impl FakeEngine {
     /// Corrupts one MVCC row of the open database. `number` selects the row.
     pub fn corrupt_row(&self, number: usize) {
         if let Some(rows) = &*self.open_rows.lock() {
-            rows.break_row(number);
+            rows.corrupt_row(number);
         }
     }
 }
@@ -67,7 +67,7 @@ impl Engine for FakeEngine {
     }
 
     fn open(&self, dir: &Path, options: &Options) -> Result<Arc<dyn Backend>, Error> {
-        let database = Database::read(self, dir, options.damage.clone(), true)?;
+        let database = Database::read(self, dir, options.corruption.clone(), true)?;
         database.remove_orphans().map_err(file_error(dir))?;
         *self.open_rows.lock() = Some(database.rows.clone());
         Ok(Arc::new(database))
@@ -75,12 +75,12 @@ impl Engine for FakeEngine {
 
     fn open_read_only(&self, dir: &Path, _: &Options) -> Result<Arc<dyn Backend>, Error> {
         // These rows may come from another member, so corruption in them must not mark the local store as corrupt.
-        Ok(Arc::new(Database::read(self, dir, Damage::default(), false)?))
+        Ok(Arc::new(Database::read(self, dir, CorruptionTracker::default(), false)?))
     }
 }
 
 struct Database {
-    rows: Memory,
+    rows: MemoryBackend,
     disk: MemoryDisk,
     dir: PathBuf,
     /// Random ID that identifies this database as the source of its checkpoints.
@@ -129,7 +129,7 @@ struct Row {
 impl Database {
     /// Loads the live SST files. Corruption that later reads detect is recorded in `corruption`. With `create_if_missing`, an empty
     /// directory becomes a new database.
-    fn read(engine: &FakeEngine, dir: &Path, corruption: Damage, create_if_missing: bool) -> Result<Self, Error> {
+    fn read(engine: &FakeEngine, dir: &Path, corruption: CorruptionTracker, create_if_missing: bool) -> Result<Self, Error> {
         let FakeEngine { disk, fails_checkpoint, .. } = engine.clone();
         let names = disk.list(dir).map_err(file_error(dir))?;
         let has_ssts = names.iter().any(|name| name.ends_with(SST_SUFFIX));
@@ -139,13 +139,13 @@ impl Database {
                 write_current(&disk, dir, &[]).map_err(file_error(dir))?;
                 Vec::new()
             }
-            Err(_) => return Err(Error::Damaged(format!("{} has no file {CURRENT}", dir.display()))),
+            Err(_) => return Err(Error::Corrupt(format!("{} has no file {CURRENT}", dir.display()))),
         };
-        let rows = Memory::recording(corruption);
+        let rows = MemoryBackend::with_tracker(corruption);
         for sst in &ssts {
             let changes = SstFile::load(&disk, &dir.join(sst))?.changes;
             let others = changes.into_iter().map(Change::into_parts).collect::<Option<Vec<_>>>();
-            let others = others.ok_or_else(|| Error::Damaged(format!("SST file {sst} has an unknown column family")))?;
+            let others = others.ok_or_else(|| Error::Corrupt(format!("SST file {sst} has an unknown column family")))?;
             rows.write(Batch { others, ..Batch::default() })?;
         }
         let numbers = names.iter().filter_map(|name| name.strip_suffix(SST_SUFFIX)?.parse::<u64>().ok());
@@ -227,7 +227,7 @@ impl SstFile {
     }
 
     fn load(disk: &MemoryDisk, path: &Path) -> Result<Self, Error> {
-        let corrupt = |reason: &str| Error::Damaged(format!("{} {reason}", path.display()));
+        let corrupt = |reason: &str| Error::Corrupt(format!("{} {reason}", path.display()));
         let file = disk.read(path).map_err(|_| corrupt("is missing"))?;
         match file.split_first_chunk::<8>() {
             Some((stored, content)) if *stored == checksum(content) => {
@@ -269,7 +269,7 @@ impl View for Database {
         View::rows(&self.rows, keys)
     }
 
-    fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut Visit<'_>) -> Result<(), Error> {
+    fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut RowVisitor<'_>) -> Result<(), Error> {
         View::scan(&self.rows, family, from, to, each)
     }
 }
@@ -375,7 +375,7 @@ mod tests {
             open_at(&disk, "/member/leader", NEW).0.checkpoint(Path::new(COPY)).unwrap();
             let prepared = store.prepare(Path::new(COPY)).unwrap();
             disk.kill_after(Some(operations));
-            let is_installed = writer.replace_with(prepared).is_ok();
+            let is_installed = writer.install_snapshot(prepared).is_ok();
             drop((store, writer));
             let mut random = Random::new(operations);
             let found = open(&disk.crash(|| random.chance(50)), "/member/store").0.applied();

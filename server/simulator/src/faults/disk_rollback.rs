@@ -125,5 +125,5 @@ fn kill_minority(cluster: &mut Cluster, spared: [Id; 2]) {
 /// Returns whether the store has flushed entries after `index` that didn't come from a snapshot. The WAL only purges
 /// flushed entries.
 fn has_flushed_after(Components { wal, store, .. }: &Components, index: u64) -> bool {
-    wal.purged().index > index && store.installed().is_ok_and(|installed| installed.is_none_or(|at| at.index <= index))
+    wal.purged().index > index && store.installed_snapshot().is_ok_and(|installed| installed.is_none_or(|at| at.index <= index))
 }

@@ -146,7 +146,7 @@ impl SnapshotFaults {
         if std::mem::replace(&mut progress.applied, applied) == applied {
             return Ok(());
         }
-        let installed = components.store.installed().map_err(|error| error.to_string())?;
+        let installed = components.store.installed_snapshot().map_err(|error| error.to_string())?;
         let before = std::mem::replace(&mut progress.installed, installed);
         let Some(position) = installed.filter(|_| installed != before) else { return Ok(()) };
         cluster.log(Actor::Member(host), format_args!("has installed a snapshot of entry {position}"));

@@ -125,7 +125,7 @@ fn read_all(store: &Store) -> Result<Backup, store::Error> {
         if bucket != Bucket::Key {
             return Ok(());
         }
-        let corrupt = || store::Error::Damaged("a backup has a row that can't be read".to_owned());
+        let corrupt = || store::Error::Corrupt("a backup has a row that can't be read".to_owned());
         let (row, pair) = (RowKey::parse(key).ok_or_else(corrupt)?, KeyValue::decode(value).map_err(|_| corrupt())?);
         backup.revision = row.revision().main;
         if row.is_tombstone() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_store::Store;
-use quorate_store::watch::{Batch, Cursor, Filters, Interest, Range};
+use quorate_store::watch::{WatchBatch, Cursor, Filters, WatchSpec, Range};
 use tokio::sync::mpsc;
 
 use crate::checks::history::Change;
@@ -74,7 +74,7 @@ pub async fn serve(store: Store, mut requests: mpsc::Receiver<Request>, read_del
         let batches = match cursor.advance().await {
             Ok(batches) => batches,
             Err(error) => {
-                let is_corrupt = store.damage().found().is_some();
+                let is_corrupt = store.corruption().reason().is_some();
                 let notification = || if is_corrupt { Notification::Corrupt } else { Notification::Failed(error.to_string()) };
                 return watches.values().for_each(|watch| notify(*watch, notification()));
             }
@@ -92,7 +92,7 @@ pub async fn serve(store: Store, mut requests: mpsc::Receiver<Request>, read_del
 fn handle_request(cursor: &mut Cursor, watches: &mut BTreeMap<i64, u64>, request: Request, notify: &impl Fn(u64, Notification)) {
     match request {
         Request::Create { watch, range, start_revision } => {
-            let interest = Interest {
+            let interest = WatchSpec {
                 range,
                 start_revision,
                 filters: Filters::default(),
@@ -118,12 +118,12 @@ fn handle_request(cursor: &mut Cursor, watches: &mut BTreeMap<i64, u64>, request
 }
 
 /// Converts a batch to its watch ID in the cursor and a notification.
-fn to_notification(batch: Batch) -> (i64, Notification) {
+fn to_notification(batch: WatchBatch) -> (i64, Notification) {
     match batch {
-        Batch::Events { watch_id, events, .. } => {
+        WatchBatch::Events { watch_id, events, .. } => {
             let changes = events.iter().map(|event| Ok((event.revision(), Change::from_event(event.event())?)));
             (watch_id, changes.collect::<Result<_, String>>().map_or_else(Notification::Failed, Notification::Changes))
         }
-        Batch::Compacted { watch_id, compact_revision } => (watch_id, Notification::Compacted(compact_revision)),
+        WatchBatch::Compacted { watch_id, compact_revision } => (watch_id, Notification::Compacted(compact_revision)),
     }
 }

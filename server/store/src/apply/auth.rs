@@ -11,119 +11,119 @@ use quorate_proto::served::etcdserverpb as pb;
 
 use super::execution::Execution;
 use crate::{
-    auth::{ROOT, Refusal, Registry, is_grantable, row},
+    auth::{ROOT, AuthError, AuthStore, is_grantable, row},
     backend::Family,
 };
 
-type Done = Result<(), Refusal>;
+type AuthResult = Result<(), AuthError>;
 
-pub(super) fn enable(on: &mut Execution<'_>) -> Done {
-    let registry = &on.state.auth;
-    if registry.enabled {
+pub(super) fn enable(exec: &mut Execution<'_>) -> AuthResult {
+    let auth_store = &exec.state.auth;
+    if auth_store.enabled {
         return Ok(());
     }
-    let root = registry.user(ROOT).ok_or(Refusal::RootUserMissing)?;
+    let root = auth_store.user(ROOT).ok_or(AuthError::RootUserMissing)?;
     if !root.roles.iter().any(|role| role == ROOT) {
-        return Err(Refusal::RootRoleMissing);
+        return Err(AuthError::RootRoleMissing);
     }
-    set_enabled(on, true);
+    set_enabled(exec, true);
     tracing::info!("enabled authentication");
     // As in etcd, this doesn't increase the auth revision.
     Ok(())
 }
 
-pub(super) fn disable(on: &mut Execution<'_>) {
-    if on.state.auth.enabled {
-        set_enabled(on, false);
-        on.state.tokens.end_all();
-        commit(on);
+pub(super) fn disable(exec: &mut Execution<'_>) {
+    if exec.state.auth.enabled {
+        set_enabled(exec, false);
+        exec.state.tokens.invalidate_all();
+        commit(exec);
         tracing::info!("disabled authentication");
     }
 }
 
 /// Returns a new token for the user. The password was already checked before the request was proposed.
-pub(super) fn authenticate(on: &Execution<'_>, request: &pb::InternalAuthenticateRequest) -> Result<String, Refusal> {
-    if !on.state.auth.enabled {
-        return Err(Refusal::NotEnabled);
+pub(super) fn authenticate(exec: &Execution<'_>, request: &pb::InternalAuthenticateRequest) -> Result<String, AuthError> {
+    if !exec.state.auth.enabled {
+        return Err(AuthError::NotEnabled);
     }
-    let user = on.state.auth.user(&request.name).ok_or(Refusal::Failed)?;
+    let user = exec.state.auth.user(&request.name).ok_or(AuthError::Failed)?;
     if has_no_password(user) {
-        return Err(Refusal::NoPasswordUser);
+        return Err(AuthError::NoPasswordUser);
     }
     // Members that use JWTs propose the request without a simple token.
     if request.simple_token.is_empty() {
         return Ok(String::new());
     }
-    Ok(on.state.tokens.assign(&request.simple_token, on.index, &request.name))
+    Ok(exec.state.tokens.assign(&request.simple_token, exec.index, &request.name))
 }
 
-pub(super) fn add_user(on: &mut Execution<'_>, request: pb::AuthUserAddRequest) -> Done {
+pub(super) fn add_user(exec: &mut Execution<'_>, request: pb::AuthUserAddRequest) -> AuthResult {
     let pb::AuthUserAddRequest { name, password: _, options, hashed_password } = request;
     if name.is_empty() {
-        return Err(Refusal::UserEmpty);
+        return Err(AuthError::UserEmpty);
     }
-    if on.state.auth.user(&name).is_some() {
-        return Err(Refusal::UserExists);
+    if exec.state.auth.user(&name).is_some() {
+        return Err(AuthError::UserExists);
     }
     let options = options.unwrap_or_default();
     let password = if options.no_password { Bytes::new() } else { decode(&hashed_password)? };
     tracing::info!(user_name = name, "added a user");
     let user = User { name: Bytes::from(name), password, roles: Vec::new(), options: Some(options) };
-    put_user(on, user);
-    commit(on);
+    put_user(exec, user);
+    commit(exec);
     Ok(())
 }
 
-pub(super) fn delete_user(on: &mut Execution<'_>, request: &pb::AuthUserDeleteRequest) -> Done {
+pub(super) fn delete_user(exec: &mut Execution<'_>, request: &pb::AuthUserDeleteRequest) -> AuthResult {
     let name = &request.name;
-    if on.state.auth.enabled && name == ROOT {
-        return Err(Refusal::InvalidManagement);
+    if exec.state.auth.enabled && name == ROOT {
+        return Err(AuthError::InvalidManagement);
     }
-    let old = edit(on).users.remove(name).ok_or(Refusal::UserNotFound)?;
-    on.write_row(Family::AuthUsers, old.name.clone(), None, Some(old.encoded_len()));
-    on.state.tokens.end_of(name);
-    commit(on);
+    let old = auth_mut(exec).users.remove(name).ok_or(AuthError::UserNotFound)?;
+    exec.write_row(Family::AuthUsers, old.name.clone(), None, Some(old.encoded_len()));
+    exec.state.tokens.invalidate_user(name);
+    commit(exec);
     tracing::info!(user_name = name, user_roles = ?old.roles, "deleted a user");
     Ok(())
 }
 
-pub(super) fn change_password(on: &mut Execution<'_>, request: &pb::AuthUserChangePasswordRequest) -> Done {
-    let mut user = user(on, &request.name)?;
+pub(super) fn change_password(exec: &mut Execution<'_>, request: &pb::AuthUserChangePasswordRequest) -> AuthResult {
+    let mut user = user(exec, &request.name)?;
     if !has_no_password(&user) {
         user.password = decode(&request.hashed_password)?;
     }
     tracing::info!(user_name = request.name, user_roles = ?user.roles, "changed a password of a user");
-    put_user(on, user);
-    on.state.tokens.end_of(&request.name);
-    commit(on);
+    put_user(exec, user);
+    exec.state.tokens.invalidate_user(&request.name);
+    commit(exec);
     Ok(())
 }
 
-pub(super) fn grant_role(on: &mut Execution<'_>, request: &pb::AuthUserGrantRoleRequest) -> Done {
+pub(super) fn grant_role(exec: &mut Execution<'_>, request: &pb::AuthUserGrantRoleRequest) -> AuthResult {
     let pb::AuthUserGrantRoleRequest { user: name, role } = request;
-    let mut user = user(on, name)?;
+    let mut user = user(exec, name)?;
     // The role `root` can be granted even if it doesn't exist.
-    if role != ROOT && on.state.auth.role(role).is_none() {
-        return Err(Refusal::RoleNotFound);
+    if role != ROOT && exec.state.auth.role(role).is_none() {
+        return Err(AuthError::RoleNotFound);
     }
-    let Err(place) = user.roles.binary_search(role) else { return Ok(()) };
-    user.roles.insert(place, role.clone());
+    let Err(index) = user.roles.binary_search(role) else { return Ok(()) };
+    user.roles.insert(index, role.clone());
     tracing::info!(user_name = name, user_roles = ?user.roles, added_role_name = role, "granted a role to a user");
-    put_user(on, user);
-    commit(on);
+    put_user(exec, user);
+    commit(exec);
     Ok(())
 }
 
-pub(super) fn revoke_role(on: &mut Execution<'_>, request: &pb::AuthUserRevokeRoleRequest) -> Done {
+pub(super) fn revoke_role(exec: &mut Execution<'_>, request: &pb::AuthUserRevokeRoleRequest) -> AuthResult {
     let pb::AuthUserRevokeRoleRequest { name, role } = request;
-    if on.state.auth.enabled && name == ROOT && role == ROOT {
-        return Err(Refusal::InvalidManagement);
+    if exec.state.auth.enabled && name == ROOT && role == ROOT {
+        return Err(AuthError::InvalidManagement);
     }
-    let mut user = user(on, name)?;
+    let mut user = user(exec, name)?;
     let before = user.roles.clone();
     user.roles.retain(|granted| granted != role);
     if user.roles == before {
-        return Err(Refusal::RoleNotGranted);
+        return Err(AuthError::RoleNotGranted);
     }
     tracing::info!(
         user_name = name,
@@ -132,52 +132,52 @@ pub(super) fn revoke_role(on: &mut Execution<'_>, request: &pb::AuthUserRevokeRo
         revoked_role_name = role,
         "revoked a role from a user"
     );
-    put_user(on, user);
-    commit(on);
+    put_user(exec, user);
+    commit(exec);
     Ok(())
 }
 
-pub(super) fn add_role(on: &mut Execution<'_>, request: pb::AuthRoleAddRequest) -> Done {
+pub(super) fn add_role(exec: &mut Execution<'_>, request: pb::AuthRoleAddRequest) -> AuthResult {
     let name = request.name;
     if name.is_empty() {
-        return Err(Refusal::RoleEmpty);
+        return Err(AuthError::RoleEmpty);
     }
-    if on.state.auth.role(&name).is_some() {
-        return Err(Refusal::RoleExists);
+    if exec.state.auth.role(&name).is_some() {
+        return Err(AuthError::RoleExists);
     }
     tracing::info!(role_name = name, "created a role");
-    put_role(on, Role { name: Bytes::from(name), key_permission: Vec::new() });
-    commit(on);
+    put_role(exec, Role { name: Bytes::from(name), key_permission: Vec::new() });
+    commit(exec);
     Ok(())
 }
 
 /// Deletes a role and revokes it from all users.
-pub(super) fn delete_role(on: &mut Execution<'_>, request: &pb::AuthRoleDeleteRequest) -> Done {
+pub(super) fn delete_role(exec: &mut Execution<'_>, request: &pb::AuthRoleDeleteRequest) -> AuthResult {
     let name = &request.role;
-    if on.state.auth.enabled && name == ROOT {
-        return Err(Refusal::InvalidManagement);
+    if exec.state.auth.enabled && name == ROOT {
+        return Err(AuthError::InvalidManagement);
     }
-    let old = edit(on).roles.remove(name).ok_or(Refusal::RoleNotFound)?;
-    on.write_row(Family::AuthRoles, old.name.clone(), None, Some(old.encoded_len()));
-    let holders: Vec<User> = on.state.auth.users.values().filter(|user| user.roles.contains(name)).cloned().collect();
+    let old = auth_mut(exec).roles.remove(name).ok_or(AuthError::RoleNotFound)?;
+    exec.write_row(Family::AuthRoles, old.name.clone(), None, Some(old.encoded_len()));
+    let holders: Vec<User> = exec.state.auth.users.values().filter(|user| user.roles.contains(name)).cloned().collect();
     for mut user in holders {
         user.roles.retain(|role| role != name);
-        put_user(on, user);
+        put_user(exec, user);
     }
-    commit(on);
+    commit(exec);
     tracing::info!(role_name = name, "deleted a role");
     Ok(())
 }
 
 /// Grants a permission to a role. If the role already has a permission for the same range, only the type of that
 /// permission changes.
-pub(super) fn grant_permission(on: &mut Execution<'_>, request: pb::AuthRoleGrantPermissionRequest) -> Done {
+pub(super) fn grant_permission(exec: &mut Execution<'_>, request: pb::AuthRoleGrantPermissionRequest) -> AuthResult {
     let pb::AuthRoleGrantPermissionRequest { name, perm } = request;
-    let permission = perm.ok_or(Refusal::PermissionNotGiven)?;
+    let permission = perm.ok_or(AuthError::PermissionNotGiven)?;
     if !is_grantable(&permission) {
-        return Err(Refusal::InvalidManagement);
+        return Err(AuthError::InvalidManagement);
     }
-    let mut role = role(on, &name)?;
+    let mut role = role(exec, &name)?;
     tracing::info!(
         // etcd logs the role name as `user_name`.
         user_name = name,
@@ -194,17 +194,17 @@ pub(super) fn grant_permission(on: &mut Execution<'_>, request: pb::AuthRoleGran
             role.key_permission.sort_by(|one, other| one.key.cmp(&other.key));
         }
     }
-    put_role(on, role);
-    commit(on);
+    put_role(exec, role);
+    commit(exec);
     Ok(())
 }
 
-pub(super) fn revoke_permission(on: &mut Execution<'_>, request: &pb::AuthRoleRevokePermissionRequest) -> Done {
-    let mut role = role(on, &request.role)?;
+pub(super) fn revoke_permission(exec: &mut Execution<'_>, request: &pb::AuthRoleRevokePermissionRequest) -> AuthResult {
+    let mut role = role(exec, &request.role)?;
     let before = role.key_permission.len();
     role.key_permission.retain(|granted| !is_same_range(granted, &request.key, &request.range_end));
     if role.key_permission.len() == before {
-        return Err(Refusal::PermissionNotGranted);
+        return Err(AuthError::PermissionNotGranted);
     }
     tracing::info!(
         role_name = request.role,
@@ -212,8 +212,8 @@ pub(super) fn revoke_permission(on: &mut Execution<'_>, request: &pb::AuthRoleRe
         range_end = %String::from_utf8_lossy(&request.range_end),
         "revoked a permission on range"
     );
-    put_role(on, role);
-    commit(on);
+    put_role(exec, role);
+    commit(exec);
     Ok(())
 }
 
@@ -225,45 +225,45 @@ fn has_no_password(user: &User) -> bool {
     user.options.is_some_and(|options| options.no_password)
 }
 
-fn decode(hashed_password: &str) -> Result<Bytes, Refusal> {
-    STANDARD.decode(hashed_password).map(Bytes::from).map_err(|_| Refusal::NoPasswordUser)
+fn decode(hashed_password: &str) -> Result<Bytes, AuthError> {
+    STANDARD.decode(hashed_password).map(Bytes::from).map_err(|_| AuthError::NoPasswordUser)
 }
 
-fn user(on: &Execution<'_>, name: &str) -> Result<User, Refusal> {
-    on.state.auth.user(name).cloned().ok_or(Refusal::UserNotFound)
+fn user(exec: &Execution<'_>, name: &str) -> Result<User, AuthError> {
+    exec.state.auth.user(name).cloned().ok_or(AuthError::UserNotFound)
 }
 
-fn role(on: &Execution<'_>, name: &str) -> Result<Role, Refusal> {
-    on.state.auth.role(name).cloned().ok_or(Refusal::RoleNotFound)
+fn role(exec: &Execution<'_>, name: &str) -> Result<Role, AuthError> {
+    exec.state.auth.role(name).cloned().ok_or(AuthError::RoleNotFound)
 }
 
-fn put_user(on: &mut Execution<'_>, user: User) {
+fn put_user(exec: &mut Execution<'_>, user: User) {
     let name = String::from_utf8_lossy(&user.name).into_owned();
     let (key, value) = (user.name.clone(), Bytes::from(user.encode_to_vec()));
-    let old = edit(on).users.insert(name, user).map(|old| old.encoded_len());
-    on.write_row(Family::AuthUsers, key, Some(value), old);
+    let old = auth_mut(exec).users.insert(name, user).map(|old| old.encoded_len());
+    exec.write_row(Family::AuthUsers, key, Some(value), old);
 }
 
-fn put_role(on: &mut Execution<'_>, role: Role) {
+fn put_role(exec: &mut Execution<'_>, role: Role) {
     let name = String::from_utf8_lossy(&role.name).into_owned();
     let (key, value) = (role.name.clone(), Bytes::from(role.encode_to_vec()));
-    let old = edit(on).roles.insert(name, role).map(|old| old.encoded_len());
-    on.write_row(Family::AuthRoles, key, Some(value), old);
+    let old = auth_mut(exec).roles.insert(name, role).map(|old| old.encoded_len());
+    exec.write_row(Family::AuthRoles, key, Some(value), old);
 }
 
-fn set_enabled(on: &mut Execution<'_>, enabled: bool) {
-    edit(on).enabled = enabled;
-    on.write_row(Family::Auth, Bytes::from_static(row::ENABLED.as_bytes()), Some(vec![u8::from(enabled)].into()), None);
+fn set_enabled(exec: &mut Execution<'_>, enabled: bool) {
+    auth_mut(exec).enabled = enabled;
+    exec.write_row(Family::Auth, Bytes::from_static(row::ENABLED.as_bytes()), Some(vec![u8::from(enabled)].into()), None);
 }
 
 /// Increments the auth revision and rebuilds the permission cache. Requests authenticated at an older auth revision are
 /// rejected from then on.
-fn commit(on: &mut Execution<'_>) {
-    let registry = edit(on);
-    registry.revision += 1;
-    registry.derive_rights();
-    let revision = registry.revision.to_be_bytes();
-    on.write_row(
+fn commit(exec: &mut Execution<'_>) {
+    let auth_store = auth_mut(exec);
+    auth_store.revision += 1;
+    auth_store.rebuild_permissions();
+    let revision = auth_store.revision.to_be_bytes();
+    exec.write_row(
         Family::Auth,
         Bytes::from_static(row::REVISION.as_bytes()),
         Some(Bytes::copy_from_slice(&revision)),
@@ -272,6 +272,6 @@ fn commit(on: &mut Execution<'_>) {
 }
 
 /// Returns the auth store for mutation. It is copy-on-write, so concurrent readers keep their version.
-fn edit<'a>(on: &'a mut Execution<'_>) -> &'a mut Registry {
-    Arc::make_mut(&mut on.state.auth)
+fn auth_mut<'a>(exec: &'a mut Execution<'_>) -> &'a mut AuthStore {
+    Arc::make_mut(&mut exec.state.auth)
 }

@@ -5,24 +5,24 @@ use quorate_proto::served::etcdserverpb as pb;
 
 use super::{execution::Execution, header};
 use crate::{
-    error::{Error, Refusal},
+    error::{Error, RequestError},
     state::meta,
 };
 
 pub(super) fn compact(
-    on: &mut Execution<'_>,
+    exec: &mut Execution<'_>,
     request: &pb::CompactionRequest,
 ) -> Result<pb::CompactionResponse, Error> {
     let revision = request.revision;
-    if revision <= on.state.compacted {
-        return Err(Refusal::Compacted.into());
+    if revision <= exec.state.compacted {
+        return Err(RequestError::Compacted.into());
     }
-    if revision > on.state.revision {
-        return Err(Refusal::FutureRevision.into());
+    if revision > exec.state.revision {
+        return Err(RequestError::FutureRevision.into());
     }
-    let before = on.state.compacted;
-    on.state.compact(revision);
-    on.write_fact(meta::COMPACTED_BEFORE, Some(meta::encode_pair(revision, before)));
-    on.write_fact(meta::COMPACTED, Some(meta::encode_number(revision)));
-    Ok(pb::CompactionResponse { header: header(on.revision()) })
+    let before = exec.state.compacted;
+    exec.state.compact(revision);
+    exec.write_meta(meta::COMPACTED_BEFORE, Some(meta::encode_pair(revision, before)));
+    exec.write_meta(meta::COMPACTED, Some(meta::encode_number(revision)));
+    Ok(pb::CompactionResponse { header: header(exec.revision()) })
 }

@@ -2,17 +2,17 @@
 
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::{Response, alarm, auth, cluster, compaction, execution::Execution, kv, lease, permit::permit, txn};
+use super::{Response, alarm, auth, cluster, compaction, execution::Execution, kv, lease, authorize::authorize, txn};
 use crate::{
     auth::Caller,
-    error::{Error, Refusal},
-    kv::range_reply,
+    error::{Error, RequestError},
+    kv::range_response,
 };
 
 #[allow(clippy::too_many_lines, reason = "one table of all kinds of requests")]
-pub(super) fn dispatch(on: &mut Execution<'_>, mut request: pb::InternalRaftRequest) -> Result<Response, Error> {
-    check_alarms(on, &request)?;
-    permit(on, &Caller::of(request.header.take()), &request)?;
+pub(super) fn dispatch(exec: &mut Execution<'_>, mut request: pb::InternalRaftRequest) -> Result<Response, Error> {
+    check_alarms(exec, &request)?;
+    authorize(exec, &Caller::from_header(request.header.take()), &request)?;
     // This pattern has no `..`, so that a new kind of request in etcd's protocol causes a compile error here.
     let pb::InternalRaftRequest {
         header: _,
@@ -49,42 +49,42 @@ pub(super) fn dispatch(on: &mut Execution<'_>, mut request: pb::InternalRaftRequ
         auth_role_revoke_permission,
     } = request;
     if let Some(request) = put {
-        return kv::put(on, &request).map(Response::Put);
+        return kv::put(exec, &request).map(Response::Put);
     }
     if let Some(request) = txn {
-        return txn::txn(on, &request).map(Response::Txn);
+        return txn::txn(exec, &request).map(Response::Txn);
     }
     if let Some(request) = delete_range {
-        return kv::delete_range(on, &request).map(Response::DeleteRange);
+        return kv::delete_range(exec, &request).map(Response::DeleteRange);
     }
     if let Some(request) = range {
-        return range_reply(on, &request).map(Response::Range);
+        return range_response(exec, &request).map(Response::Range);
     }
     if let Some(request) = compaction {
-        return compaction::compact(on, &request).map(Response::Compaction);
+        return compaction::compact(exec, &request).map(Response::Compaction);
     }
     if let Some(request) = lease_grant {
-        return lease::grant(on, &request).map(Response::LeaseGrant);
+        return lease::grant(exec, &request).map(Response::LeaseGrant);
     }
     if let Some(request) = lease_revoke {
-        return lease::revoke(on, &request).map(Response::LeaseRevoke);
+        return lease::revoke(exec, &request).map(Response::LeaseRevoke);
     }
     if let Some(request) = lease_checkpoint {
-        return Ok(Response::LeaseCheckpoint(lease::checkpoint(on, &request)));
+        return Ok(Response::LeaseCheckpoint(lease::checkpoint(exec, &request)));
     }
     if let Some(request) = alarm {
-        return Ok(Response::Alarm(alarm::alarm(on, &request)));
+        return Ok(Response::Alarm(alarm::alarm(exec, &request)));
     }
     if let Some(request) = cluster_version_set {
-        cluster::set_version(on, request.ver);
+        cluster::set_version(exec, request.ver);
         return Ok(Response::Empty);
     }
     if let Some(request) = cluster_member_attr_set {
-        cluster::set_attributes(on, request.member_id, request.member_attributes.unwrap_or_default());
+        cluster::set_attributes(exec, request.member_id, request.member_attributes.unwrap_or_default());
         return Ok(Response::Empty);
     }
     if let Some(request) = downgrade_info_set {
-        cluster::set_downgrade(on, request.enabled.then_some(request.ver));
+        cluster::set_downgrade(exec, request.enabled.then_some(request.ver));
         return Ok(Response::Empty);
     }
     // Only etcd's own tests propose this request. It has no effect.
@@ -92,39 +92,39 @@ pub(super) fn dispatch(on: &mut Execution<'_>, mut request: pb::InternalRaftRequ
         return Ok(Response::Empty);
     }
     if let Some(request) = authenticate {
-        return Ok(Response::Authenticate(auth::authenticate(on, &request)?));
+        return Ok(Response::Authenticate(auth::authenticate(exec, &request)?));
     }
     if auth_enable.is_some() {
-        auth::enable(on)?;
+        auth::enable(exec)?;
     } else if auth_disable.is_some() {
-        auth::disable(on);
+        auth::disable(exec);
     } else if let Some(request) = auth_user_add {
-        auth::add_user(on, request)?;
+        auth::add_user(exec, request)?;
     } else if let Some(request) = auth_user_delete {
-        auth::delete_user(on, &request)?;
+        auth::delete_user(exec, &request)?;
     } else if let Some(request) = auth_user_change_password {
-        auth::change_password(on, &request)?;
+        auth::change_password(exec, &request)?;
     } else if let Some(request) = auth_user_grant_role {
-        auth::grant_role(on, &request)?;
+        auth::grant_role(exec, &request)?;
     } else if let Some(request) = auth_user_revoke_role {
-        auth::revoke_role(on, &request)?;
+        auth::revoke_role(exec, &request)?;
     } else if let Some(request) = auth_role_add {
-        auth::add_role(on, request)?;
+        auth::add_role(exec, request)?;
     } else if let Some(request) = auth_role_delete {
-        auth::delete_role(on, &request)?;
+        auth::delete_role(exec, &request)?;
     } else if let Some(request) = auth_role_grant_permission {
-        auth::grant_permission(on, request)?;
+        auth::grant_permission(exec, request)?;
     } else if let Some(request) = auth_role_revoke_permission {
-        auth::revoke_permission(on, &request)?;
+        auth::revoke_permission(exec, &request)?;
     } else {
         // etcd also sends these read-only auth requests through Raft. There is nothing to apply.
-        let asks = auth_status.is_some()
+        let is_auth_read = auth_status.is_some()
             || auth_user_get.is_some()
             || auth_user_list.is_some()
             || auth_role_get.is_some()
             || auth_role_list.is_some();
-        if !asks {
-            return Err(Refusal::NotSupported("this request").into());
+        if !is_auth_read {
+            return Err(RequestError::NotSupported("this request").into());
         }
     }
     Ok(Response::Empty)
@@ -132,21 +132,21 @@ pub(super) fn dispatch(on: &mut Execution<'_>, mut request: pb::InternalRaftRequ
 
 /// Rejects requests that a raised alarm forbids. CORRUPT forbids all requests about keys and leases. NOSPACE forbids
 /// those that could make the store grow.
-fn check_alarms(on: &Execution<'_>, request: &pb::InternalRaftRequest) -> Result<(), Refusal> {
-    let alarms = &on.state.alarms;
-    let about_keys = request.range.is_some()
+fn check_alarms(exec: &Execution<'_>, request: &pb::InternalRaftRequest) -> Result<(), RequestError> {
+    let alarms = &exec.state.alarms;
+    let uses_keys = request.range.is_some()
         || request.put.is_some()
         || request.delete_range.is_some()
         || request.txn.is_some()
         || request.compaction.is_some()
         || request.lease_grant.is_some()
         || request.lease_revoke.is_some();
-    if about_keys && alarms.has(pb::AlarmType::Corrupt) {
-        return Err(Refusal::Corrupt);
+    if uses_keys && alarms.has(pb::AlarmType::Corrupt) {
+        return Err(RequestError::Corrupt);
     }
-    let grows = request.put.is_some() || request.lease_grant.is_some() || request.txn.as_ref().is_some_and(txn::puts);
+    let grows = request.put.is_some() || request.lease_grant.is_some() || request.txn.as_ref().is_some_and(txn::contains_put);
     if grows && alarms.has(pb::AlarmType::Nospace) {
-        return Err(Refusal::NoSpace);
+        return Err(RequestError::NoSpace);
     }
     Ok(())
 }

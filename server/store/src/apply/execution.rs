@@ -7,12 +7,12 @@ use bytes::Bytes;
 
 use crate::backend::{Batch, Family};
 use crate::error::Error;
-use crate::integrity::sums;
+use crate::integrity::checksums;
 use crate::kv::index::Version;
 use crate::kv::revision::Revision;
-use crate::kv::row::{Pair, RowKey, key_range};
-use crate::kv::{Selection, Source};
-use crate::observer::Done;
+use crate::kv::row::{KeyValueRef, RowKey, key_range};
+use crate::kv::{Selection, ReadSource};
+use crate::observer::OpCounts;
 use crate::size::row_bytes;
 use crate::state::State;
 use crate::watch::{Event, Frame, Kind};
@@ -25,9 +25,9 @@ pub(super) struct Execution<'a> {
     pub(super) batch: Batch,
     pub(super) frames: Vec<Arc<Frame>>,
     /// Operation counts of this batch, for metrics.
-    pub(super) done: Done,
-    /// Index and row checksum ([`sums::of_rows`]) of each applied entry.
-    pub(super) sums: Vec<(u64, u64)>,
+    pub(super) counts: OpCounts,
+    /// Index and row checksum ([`checksums::hash_rows`]) of each applied entry.
+    pub(super) checksums: Vec<(u64, u64)>,
     /// Events of the entry that is being applied. They share one main revision.
     events: Vec<Event>,
 }
@@ -39,8 +39,8 @@ impl<'a> Execution<'a> {
             index: 0,
             batch: Batch::default(),
             frames: Vec::new(),
-            done: Done::default(),
-            sums: Vec::new(),
+            counts: OpCounts::default(),
+            checksums: Vec::new(),
             events: Vec::new(),
         }
     }
@@ -54,7 +54,7 @@ impl<'a> Execution<'a> {
     pub(super) fn finish_entry(&mut self) {
         // Each event belongs to one new row, so the rows of this entry are the last ones.
         let earlier = self.batch.rows.len() - self.events.len();
-        self.sums.push((self.index, sums::of_rows(&self.batch.rows[earlier..])));
+        self.checksums.push((self.index, checksums::hash_rows(&self.batch.rows[earlier..])));
         if self.events.is_empty() {
             return;
         }
@@ -63,16 +63,16 @@ impl<'a> Execution<'a> {
         self.frames.push(Arc::new(Frame { revision: self.state.revision, events }));
     }
 
-    fn next(&self) -> Revision {
+    fn next_revision(&self) -> Revision {
         Revision::new(self.state.revision + 1, self.events.len() as i64)
     }
 
     /// Writes a new version of a key.
-    pub(super) fn write_pair(&mut self, key: &[u8], value: &[u8], lease: i64) {
-        let at = self.next();
+    pub(super) fn put_key(&mut self, key: &[u8], value: &[u8], lease: i64) {
+        let at = self.next_revision();
         let (version, replaced) = self.state.index.put(key, at);
-        let prev = self.previous(key, replaced);
-        let pair = Pair {
+        let prev = self.prev_revision(key, replaced);
+        let pair = KeyValueRef {
             key,
             create_revision: version.created,
             mod_revision: at.main,
@@ -82,26 +82,26 @@ impl<'a> Execution<'a> {
         };
         let kv = pair.encode();
         self.state.leases.attach(key, lease);
-        self.state.count_rows(row_bytes(Family::Key, RowKey::put(at).as_bytes().len(), kv.len()));
+        self.state.adjust_size(row_bytes(Family::Key, RowKey::put(at).as_bytes().len(), kv.len()));
         self.batch.rows.push((RowKey::put(at), kv.clone()));
         let create = version.version == 1;
         self.events.push(Event { kind: Kind::Put, key: kv.slice(key_range(key)), kv, create, prev });
     }
 
     /// Deletes a key. Returns false if the key doesn't exist.
-    pub(super) fn delete_pair(&mut self, key: &[u8]) -> bool {
-        let at = self.next();
+    pub(super) fn delete_key(&mut self, key: &[u8]) -> bool {
+        let at = self.next_revision();
         let Some(deleted) = self.state.index.delete(key, at) else {
             return false;
         };
-        let prev = self.previous(key, Some(deleted));
+        let prev = self.prev_revision(key, Some(deleted));
         self.state.leases.detach(key);
         // A delete event carries the key and `mod_revision`, but the stored tombstone has only the key, so it is a
         // prefix of the event's encoding.
-        let kv = Pair { key, mod_revision: at.main, ..Pair::default() }.encode();
+        let kv = KeyValueRef { key, mod_revision: at.main, ..KeyValueRef::default() }.encode();
         let key_at = key_range(key);
         let row = kv.slice(..key_at.end);
-        self.state.count_rows(row_bytes(Family::Key, RowKey::tombstone(at).as_bytes().len(), row.len()));
+        self.state.adjust_size(row_bytes(Family::Key, RowKey::tombstone(at).as_bytes().len(), row.len()));
         self.batch.rows.push((RowKey::tombstone(at), row));
         self.events.push(Event { kind: Kind::Delete, key: kv.slice(key_at), kv, create: false, prev });
         true
@@ -109,7 +109,7 @@ impl<'a> Execution<'a> {
 
     /// Returns the revision of an event's `prev_kv`. As in etcd, this is the key's version before the transaction, even
     /// if the transaction has already written the key.
-    fn previous(&self, key: &[u8], replaced: Option<Revision>) -> Option<Revision> {
+    fn prev_revision(&self, key: &[u8], replaced: Option<Revision>) -> Option<Revision> {
         let last = self.state.revision;
         if replaced?.main <= last {
             return replaced;
@@ -122,11 +122,11 @@ impl<'a> Execution<'a> {
     pub(super) fn write_row(&mut self, family: Family, key: Bytes, value: Option<Bytes>, old_bytes: Option<usize>) {
         let old = old_bytes.map_or(0, |old| row_bytes(family, key.len(), old));
         let new = value.as_ref().map_or(0, |value| row_bytes(family, key.len(), value.len()));
-        self.state.count_rows(new - old);
+        self.state.adjust_size(new - old);
         self.batch.others.push((family, key, value));
     }
 
-    pub(super) fn write_fact(&mut self, name: &'static str, value: Option<Bytes>) {
+    pub(super) fn write_meta(&mut self, name: &'static str, value: Option<Bytes>) {
         self.write_row(Family::Meta, Bytes::from_static(name.as_bytes()), value, None);
     }
 
@@ -139,7 +139,7 @@ impl<'a> Execution<'a> {
     }
 }
 
-impl Source for Execution<'_> {
+impl ReadSource for Execution<'_> {
     fn revision(&self) -> i64 {
         self.revision()
     }
@@ -165,7 +165,7 @@ impl Source for Execution<'_> {
         let mut found = Vec::with_capacity(revisions.len());
         for &revision in revisions {
             match self.batch.rows.binary_search_by_key(&revision, |(key, _)| key.revision()) {
-                Ok(place) => found.push(self.batch.rows[place].1.clone()),
+                Ok(index) => found.push(self.batch.rows[index].1.clone()),
                 Err(_) => {
                     missing.push((found.len(), RowKey::put(revision)));
                     found.push(Bytes::new());
@@ -176,8 +176,8 @@ impl Source for Execution<'_> {
             return Ok(found);
         }
         let keys: Vec<RowKey> = missing.iter().map(|(_, key)| *key).collect();
-        for ((place, key), row) in missing.into_iter().zip(self.state.backend.rows(&keys)?) {
-            found[place] = row.ok_or_else(|| Error::Damaged(format!("row {key:?} is in the index but not stored")))?;
+        for ((index, key), row) in missing.into_iter().zip(self.state.backend.rows(&keys)?) {
+            found[index] = row.ok_or_else(|| Error::Corrupt(format!("row {key:?} is in the index but not stored")))?;
         }
         Ok(found)
     }

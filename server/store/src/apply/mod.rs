@@ -11,7 +11,7 @@ mod dispatch;
 mod execution;
 mod kv;
 mod lease;
-mod permit;
+mod authorize;
 mod txn;
 mod writer;
 
@@ -21,7 +21,7 @@ use quorate_proto::served::etcdserverpb as pb;
 
 pub use writer::Writer;
 
-use super::error::Refusal;
+use super::error::RequestError;
 
 /// A committed log entry.
 #[derive(Debug, Clone)]
@@ -45,7 +45,7 @@ pub enum Payload {
 }
 
 /// The result of applying one entry.
-pub type Outcome = Result<Response, Refusal>;
+pub type Outcome = Result<Response, RequestError>;
 
 /// The response to a request. Its header has only the revision; the caller sets the other fields.
 #[derive(Debug, Clone, PartialEq)]

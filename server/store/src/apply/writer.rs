@@ -12,11 +12,11 @@ use super::{Entry, Outcome, Payload, Response, cluster::remove_members, dispatch
 
 use crate::{
     Store,
-    error::{Error, Refusal},
+    error::{Error, RequestError},
     kv::compactor::Compactor,
     operation::Operation,
     shared::Shared,
-    snapshot::replace::{self, Prepared},
+    snapshot::replace::{self, PreparedSnapshot},
     state::meta,
     watch::Hub,
 };
@@ -37,7 +37,7 @@ impl Writer {
 
     /// Sets the callback that returns the last index fsynced to the WAL. The applied index can be ahead of it, because
     /// a quorum of other members can commit an entry. By default, all applied entries count as fsynced.
-    pub fn follow_log(&mut self, logged: impl Fn() -> u64 + Send + Sync + 'static) {
+    pub fn set_wal_index_source(&mut self, logged: impl Fn() -> u64 + Send + Sync + 'static) {
         self.logged = Box::new(logged);
     }
 
@@ -55,11 +55,11 @@ impl Writer {
         if batch.is_empty() {
             return Ok(Vec::new());
         }
-        let turn = self.shared.turn_to_write()?;
+        let guard = self.shared.lock_writer()?;
         let mut state = self.shared.write();
         check_order(state.applied, &batch)?;
         let (compacted_before, revision_before) = (state.compacted, state.revision);
-        let mut begins_term = false;
+        let mut is_new_term = false;
         let mut execution = Execution::new(&mut state);
         let mut outcomes = Vec::with_capacity(batch.len());
         let mut failed = Vec::new();
@@ -68,17 +68,17 @@ impl Writer {
             outcomes.push(match payload {
                 Payload::Blank => Ok(Response::Empty),
                 Payload::Request(request) => {
-                    let (operation, begun) = (Operation::of(&request), Instant::now());
+                    let (operation, started) = (Operation::of(&request), Instant::now());
                     let outcome = execute(&mut execution, operation, *request)?;
-                    let (success, took) = (is_success(&outcome), begun.elapsed());
-                    self.shared.notify(|observer| observer.executed(operation, success, took));
+                    let (success, took) = (is_success(&outcome), started.elapsed());
+                    self.shared.notify(|observer| observer.on_request(operation, success, took));
                     if !success {
                         failed.push((outcomes.len(), operation, took));
                     }
                     outcome
                 }
                 Payload::Membership { data, removed } => {
-                    execution.write_fact(meta::MEMBERSHIP, Some(meta::encode_membership(position, &data)));
+                    execution.write_meta(meta::MEMBERSHIP, Some(meta::encode_membership(position, &data)));
                     execution.state.membership = Some((position, data));
                     remove_members(&mut execution, &removed);
                     Ok(Response::Empty)
@@ -86,23 +86,23 @@ impl Writer {
             });
             execution.finish_entry();
             execution.state.applied = position;
-            begins_term |= execution.state.terms.add(position);
+            is_new_term |= execution.state.terms.add(position);
         }
-        if begins_term {
+        if is_new_term {
             let terms = execution.state.terms.encode();
-            execution.write_fact(meta::TERMS, Some(terms));
+            execution.write_meta(meta::TERMS, Some(terms));
         }
         let applied = execution.state.position_row();
-        execution.write_fact(meta::APPLIED, Some(applied));
+        execution.write_meta(meta::APPLIED, Some(applied));
         let last = execution.state.applied.index;
-        execution.write_fact(meta::LOGGED, Some(meta::encode_pair(last as i64, (self.logged)().min(last) as i64)));
-        let sum = {
-            let mut sums = self.shared.sums.lock();
-            execution.sums.iter().for_each(|(index, rows)| sums.add(*index, *rows));
-            sums.last()
+        execution.write_meta(meta::LOGGED, Some(meta::encode_pair(last as i64, (self.logged)().min(last) as i64)));
+        let checksum = {
+            let mut checksums = self.shared.checksums.lock();
+            execution.checksums.iter().for_each(|(index, rows)| checksums.add(*index, *rows));
+            checksums.last()
         };
-        execution.write_fact(meta::SUM, Some(meta::encode_sum(sum)));
-        let Execution { batch, frames, done, .. } = execution;
+        execution.write_meta(meta::CHECKSUM, Some(meta::encode_checksum(checksum)));
+        let Execution { batch, frames, counts, .. } = execution;
         debug_assert!(
             frames.iter().map(|frame| frame.revision).eq(revision_before + 1..=state.revision),
             "each new revision is published once and completely"
@@ -111,21 +111,21 @@ impl Writer {
         self.shared.publish(&state);
         let compacts = state.compacted != compacted_before;
         drop(state);
-        self.shared.notify(|observer| observer.wrote(&done));
+        self.shared.notify(|observer| observer.on_batch(&counts));
         if !frames.is_empty() {
             self.hub.publish(frames);
         }
         if compacts {
             self.compactor.wake();
         }
-        drop(turn);
+        drop(guard);
         log_failures(&failed, &outcomes);
         Ok(outcomes)
     }
 
     /// Installs a prepared snapshot from another member. Its directory is renamed, not copied, so it must be on the
     /// same file system. All handles switch to the new data, and watchers receive the events that they missed.
-    pub fn replace_with(&mut self, prepared: Prepared) -> Result<(), Error> {
+    pub fn install_snapshot(&mut self, prepared: PreparedSnapshot) -> Result<(), Error> {
         replace::replace(&self.shared, prepared)?;
         self.hub.reset(self.shared.revision());
         self.compactor.wake();
@@ -138,29 +138,29 @@ fn execute(
     operation: Operation,
     request: pb::InternalRaftRequest,
 ) -> Result<Outcome, Error> {
-    let operations_before = execution.done.operations();
+    let operations_before = execution.counts.operations();
     let outcome = match dispatch(execution, request) {
         Ok(response) => Ok(response),
-        Err(Error::Refused(refusal)) => Err(refusal),
+        Err(Error::Rejected(refusal)) => Err(refusal),
         Err(failure) => return Err(failure),
     };
-    let operations = execution.done.operations() - operations_before;
+    let operations = execution.counts.operations() - operations_before;
     if matches!(operation, Operation::Txn | Operation::LeaseRevoke) && operations > 1 {
-        execution.done.txns += 1;
+        execution.counts.txns += 1;
     }
     Ok(outcome)
 }
 
 /// Returns true if a request counts as successful in metrics and logs. As in etcd, that includes `ErrCompacted`.
 fn is_success(outcome: &Outcome) -> bool {
-    matches!(outcome, Ok(_) | Err(Refusal::Compacted))
+    matches!(outcome, Ok(_) | Err(RequestError::Compacted))
 }
 
 /// Logs the rejected requests, which `failed` identifies by their index in `outcomes`. Logging can block, so the caller
 /// must not hold a lock.
 fn log_failures(failed: &[(usize, Operation, Duration)], outcomes: &[Outcome]) {
-    for (place, operation, took) in failed {
-        if let Some(Err(error)) = outcomes.get(*place) {
+    for (index, operation, took) in failed {
+        if let Some(Err(error)) = outcomes.get(*index) {
             tracing::warn!(?took, request = operation.name(), response = "", %error, "failed to apply request");
         }
     }
@@ -185,9 +185,9 @@ mod tests {
 
     use super::*;
     use crate::Options;
-    use crate::backend::{Family, Memory, View};
+    use crate::backend::{Family, MemoryBackend, View};
 
-    fn open(memory: &Memory, compaction_hashes: bool) -> (Store, Writer) {
+    fn open(memory: &MemoryBackend, compaction_hashes: bool) -> (Store, Writer) {
         let options = Options {
             compaction_batch_rows: 3,
             compaction_pause: Duration::from_micros(1),
@@ -226,7 +226,7 @@ mod tests {
         tokio::time::timeout(Duration::from_secs(30), store.wait_compaction(revision)).await.unwrap().unwrap();
     }
 
-    fn rows(memory: &Memory) -> usize {
+    fn rows(memory: &MemoryBackend) -> usize {
         let mut rows = 0;
         let mut count = |_: &[u8], _: &[u8]| {
             rows += 1;
@@ -237,7 +237,7 @@ mod tests {
     }
 
     /// Returns a store that has applied a compaction, but has removed no rows.
-    fn interrupted(memory: &Memory, compaction_hashes: bool, puts: u32, revision: i64) -> Store {
+    fn interrupt_compaction(memory: &MemoryBackend, compaction_hashes: bool, puts: u32, revision: i64) -> Store {
         let mut opened = open(memory, compaction_hashes);
         (0..puts).for_each(|value| apply(&mut opened, put(value)));
         opened.1.compactor.stop();
@@ -247,8 +247,8 @@ mod tests {
 
     #[tokio::test]
     async fn interrupted_compaction_resumes_after_restart() {
-        let memory = Memory::default();
-        let hash = interrupted(&memory, false, 50, 40).hash_kv(0).unwrap();
+        let memory = MemoryBackend::default();
+        let hash = interrupt_compaction(&memory, false, 50, 40).hash_kv(0).unwrap();
         assert_eq!(rows(&memory), 50);
         let (store, _writer) = open(&memory, false);
         assert_eq!(store.compact_revision(), 40);
@@ -259,8 +259,8 @@ mod tests {
 
     #[tokio::test]
     async fn interrupted_compaction_records_no_hash() {
-        let memory = Memory::default();
-        interrupted(&memory, true, 9, 4);
+        let memory = MemoryBackend::default();
+        interrupt_compaction(&memory, true, 9, 4);
         let mut opened = open(&memory, true);
         compacted(&opened.0, 4).await;
         assert_eq!(opened.0.compaction_hashes(), []);
@@ -273,7 +273,7 @@ mod tests {
 
     #[test]
     fn reads_proceed_during_write_stall() {
-        let disk = Memory::default();
+        let disk = MemoryBackend::default();
         let mut opened = open(&disk, false);
         apply(&mut opened, put("before"));
         let store = opened.0.clone();
@@ -281,7 +281,7 @@ mod tests {
         let stalled = disk.stall();
         thread::scope(|scope| {
             let writing = scope.spawn(move || apply(&mut opened, put("after")));
-            while !store.shared.is_written() {
+            while !store.shared.is_writer_locked() {
                 thread::yield_now();
             }
             assert_eq!(value(), "before");
@@ -293,18 +293,18 @@ mod tests {
 
     #[test]
     fn metadata_reads_and_try_range_do_not_block_on_write_lock() {
-        let mut opened = open(&Memory::default(), false);
+        let mut opened = open(&MemoryBackend::default(), false);
         apply(&mut opened, put("before"));
         let (store, applied) = (opened.0.clone(), opened.0.applied());
-        assert_eq!(store.range_soon(&get()).unwrap().unwrap(), store.range(&get()).unwrap());
+        assert_eq!(store.try_range(&get()).unwrap().unwrap(), store.range(&get()).unwrap());
         // The writer holds this lock until its whole batch is written.
         let _writing = opened.0.shared.write();
-        let (answer, answered) = std::sync::mpsc::sync_channel(1);
+        let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         thread::spawn(move || {
-            let about_members = (store.is_removed_member(1), store.member_attributes(), store.cluster_version());
-            assert_eq!((about_members, store.alarms()), ((false, vec![], None), vec![]));
-            answer.send((store.applied(), store.range_soon(&get()).is_none() && !store.is_free()))
+            let cluster_state = (store.is_removed_member(1), store.member_attributes(), store.cluster_version());
+            assert_eq!((cluster_state, store.alarms()), ((false, vec![], None), vec![]));
+            sender.send((store.applied(), store.try_range(&get()).is_none() && !store.is_uncontended()))
         });
-        assert_eq!(answered.recv_timeout(Duration::from_secs(30)), Ok((applied, true)));
+        assert_eq!(receiver.recv_timeout(Duration::from_secs(30)), Ok((applied, true)));
     }
 }

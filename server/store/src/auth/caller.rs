@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use quorate_proto::served::etcdserverpb::{self as pb, request_op::Request as Op};
 
-use super::refusal::Refusal;
-use super::registry::Registry;
-use super::rights::Rights;
+use super::error::AuthError;
+use super::store::AuthStore;
+use super::permissions::Permissions;
 
 /// The user that makes a request. The name is empty if the request has no credentials.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -16,109 +16,109 @@ pub struct Caller {
 }
 
 impl Caller {
-    pub(crate) fn of(header: Option<pb::RequestHeader>) -> Self {
+    pub(crate) fn from_header(header: Option<pb::RequestHeader>) -> Self {
         let pb::RequestHeader { username, auth_revision, id: _ } = header.unwrap_or_default();
         Self { name: username, revision: auth_revision }
     }
 
     /// Checks that the request has credentials. As in etcd, the name in a client certificate needn't be that of an existing user.
-    pub fn may_call(&self, registry: &Registry) -> Result<(), Refusal> {
-        if registry.enabled() && self.revision == 0 { Err(Refusal::UserEmpty) } else { Ok(()) }
+    pub fn check_authenticated(&self, auth_store: &AuthStore) -> Result<(), AuthError> {
+        if auth_store.enabled() && self.revision == 0 { Err(AuthError::UserEmpty) } else { Ok(()) }
     }
 
     /// Checks that the caller has the role `root`.
-    pub fn may_administer(&self, registry: &Registry) -> Result<(), Refusal> {
-        if !registry.enabled() {
+    pub fn check_admin(&self, auth_store: &AuthStore) -> Result<(), AuthError> {
+        if !auth_store.enabled() {
             return Ok(());
         }
         if self.name.is_empty() {
-            return Err(Refusal::UserEmpty);
+            return Err(AuthError::UserEmpty);
         }
-        match registry.rights(&self.name) {
-            Some(rights) if rights.is_root => Ok(()),
-            Some(_) => Err(Refusal::PermissionDenied),
-            None => Err(Refusal::UserNotFound),
+        match auth_store.permissions(&self.name) {
+            Some(permissions) if permissions.is_root => Ok(()),
+            Some(_) => Err(AuthError::PermissionDenied),
+            None => Err(AuthError::UserNotFound),
         }
     }
 
-    pub fn may_read(&self, registry: &Registry, key: &Bytes, range_end: &[u8]) -> Result<(), Refusal> {
-        self.may(registry, |rights| rights.read.cover(key, range_end))
+    pub fn check_read(&self, auth_store: &AuthStore, key: &Bytes, range_end: &[u8]) -> Result<(), AuthError> {
+        self.check(auth_store, |permissions| permissions.read.cover(key, range_end))
     }
 
-    pub fn may_write(&self, registry: &Registry, key: &Bytes, range_end: &[u8]) -> Result<(), Refusal> {
-        self.may(registry, |rights| rights.write.cover(key, range_end))
+    pub fn check_write(&self, auth_store: &AuthStore, key: &Bytes, range_end: &[u8]) -> Result<(), AuthError> {
+        self.check(auth_store, |permissions| permissions.write.cover(key, range_end))
     }
 
     /// Checks every compare and every operation in both branches, including nested transactions. `keys_of` returns the
     /// keys that are attached to a lease. To attach a key to a lease, the caller needs write permission for all keys
     /// that are already attached to it.
-    pub fn may_txn(
+    pub fn check_txn(
         &self,
-        registry: &Registry,
+        auth_store: &AuthStore,
         request: &pb::TxnRequest,
         keys_of: &impl Fn(i64) -> Vec<Bytes>,
-    ) -> Result<(), Refusal> {
-        if !registry.enabled() {
+    ) -> Result<(), AuthError> {
+        if !auth_store.enabled() {
             return Ok(());
         }
         for compare in &request.compare {
-            self.may_read(registry, &compare.key, &compare.range_end)?;
+            self.check_read(auth_store, &compare.key, &compare.range_end)?;
         }
         for op in request.success.iter().chain(&request.failure) {
             match &op.request {
-                Some(Op::RequestRange(range)) => self.may_read(registry, &range.key, &range.range_end)?,
-                Some(Op::RequestPut(put)) => self.may_put(registry, put, keys_of)?,
-                Some(Op::RequestDeleteRange(range)) => self.may_delete(registry, range)?,
-                Some(Op::RequestTxn(nested)) => self.may_txn(registry, nested, keys_of)?,
+                Some(Op::RequestRange(range)) => self.check_read(auth_store, &range.key, &range.range_end)?,
+                Some(Op::RequestPut(put)) => self.check_put(auth_store, put, keys_of)?,
+                Some(Op::RequestDeleteRange(range)) => self.check_delete(auth_store, range)?,
+                Some(Op::RequestTxn(nested)) => self.check_txn(auth_store, nested, keys_of)?,
                 None => {}
             }
         }
         Ok(())
     }
 
-    pub fn may_put(
+    pub fn check_put(
         &self,
-        registry: &Registry,
+        auth_store: &AuthStore,
         request: &pb::PutRequest,
         keys_of: &impl Fn(i64) -> Vec<Bytes>,
-    ) -> Result<(), Refusal> {
-        if !registry.enabled() {
+    ) -> Result<(), AuthError> {
+        if !auth_store.enabled() {
             return Ok(());
         }
-        self.may_write(registry, &request.key, &[])?;
+        self.check_write(auth_store, &request.key, &[])?;
         if request.lease != 0 {
-            self.may_write_all(registry, &keys_of(request.lease))?;
+            self.check_write_all(auth_store, &keys_of(request.lease))?;
         }
-        if request.prev_kv { self.may_read(registry, &request.key, &[]) } else { Ok(()) }
+        if request.prev_kv { self.check_read(auth_store, &request.key, &[]) } else { Ok(()) }
     }
 
-    pub fn may_delete(&self, registry: &Registry, request: &pb::DeleteRangeRequest) -> Result<(), Refusal> {
-        self.may_write(registry, &request.key, &request.range_end)?;
-        if request.prev_kv { self.may_read(registry, &request.key, &request.range_end) } else { Ok(()) }
+    pub fn check_delete(&self, auth_store: &AuthStore, request: &pb::DeleteRangeRequest) -> Result<(), AuthError> {
+        self.check_write(auth_store, &request.key, &request.range_end)?;
+        if request.prev_kv { self.check_read(auth_store, &request.key, &request.range_end) } else { Ok(()) }
     }
 
-    pub fn may_read_all(&self, registry: &Registry, keys: &[Bytes]) -> Result<(), Refusal> {
-        keys.iter().try_for_each(|key| self.may_read(registry, key, &[]))
+    pub fn check_read_all(&self, auth_store: &AuthStore, keys: &[Bytes]) -> Result<(), AuthError> {
+        keys.iter().try_for_each(|key| self.check_read(auth_store, key, &[]))
     }
 
-    pub fn may_write_all(&self, registry: &Registry, keys: &[Bytes]) -> Result<(), Refusal> {
-        keys.iter().try_for_each(|key| self.may_write(registry, key, &[]))
+    pub fn check_write_all(&self, auth_store: &AuthStore, keys: &[Bytes]) -> Result<(), AuthError> {
+        keys.iter().try_for_each(|key| self.check_write(auth_store, key, &[]))
     }
 
-    fn may(&self, registry: &Registry, covered: impl FnOnce(&Rights) -> bool) -> Result<(), Refusal> {
-        if !registry.enabled() {
+    fn check(&self, auth_store: &AuthStore, covered: impl FnOnce(&Permissions) -> bool) -> Result<(), AuthError> {
+        if !auth_store.enabled() {
             return Ok(());
         }
         // The order of these checks is etcd's: missing credentials, outdated auth revision, missing permission.
         if self.revision == 0 {
-            return Err(Refusal::UserEmpty);
+            return Err(AuthError::UserEmpty);
         }
-        if self.revision < registry.revision() {
-            return Err(Refusal::OldRevision);
+        if self.revision < auth_store.revision() {
+            return Err(AuthError::OldRevision);
         }
-        match registry.rights(&self.name) {
-            Some(rights) if rights.is_root || covered(rights) => Ok(()),
-            Some(_) | None => Err(Refusal::PermissionDenied),
+        match auth_store.permissions(&self.name) {
+            Some(permissions) if permissions.is_root || covered(permissions) => Ok(()),
+            Some(_) | None => Err(AuthError::PermissionDenied),
         }
     }
 }

@@ -2,15 +2,15 @@
 //! in memory.
 
 mod caller;
-mod refusal;
-mod registry;
-mod rights;
+mod error;
+mod store;
+mod permissions;
 mod tokens;
 
 pub use caller::Caller;
-pub use refusal::Refusal;
-pub use registry::{ROOT, Registry};
+pub use error::AuthError;
+pub use store::{ROOT, AuthStore};
 pub use tokens::Tokens;
 
-pub(crate) use registry::row;
-pub(crate) use rights::is_grantable;
+pub(crate) use store::row;
+pub(crate) use permissions::is_grantable;

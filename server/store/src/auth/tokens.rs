@@ -17,33 +17,33 @@ pub struct Tokens(RwLock<BTreeMap<u64, Token>>);
 
 #[derive(Debug)]
 struct Token {
-    text: String,
+    value: String,
     user: String,
     used_ms: AtomicU64,
 }
 
 impl Tokens {
     /// Returns the Raft index of the entry that assigned a token. Tokens have the format `<prefix>.<index>`.
-    pub fn index(text: &str) -> Option<u64> {
-        text.rsplit_once('.')?.1.parse().ok()
+    pub fn index(value: &str) -> Option<u64> {
+        value.rsplit_once('.')?.1.parse().ok()
     }
 
     /// Creates a token for `user` and returns it.
     pub(crate) fn assign(&self, prefix: &str, index: u64, user: &str) -> String {
-        let text = format!("{prefix}.{index}");
+        let value = format!("{prefix}.{index}");
         let mut tokens = self.0.write();
-        let token = Token { text: text.clone(), user: user.to_owned(), used_ms: AtomicU64::new(UNUSED) };
+        let token = Token { value: value.clone(), user: user.to_owned(), used_ms: AtomicU64::new(UNUSED) };
         tokens.insert(index, token);
         if tokens.len() > MAX_TOKENS {
             tokens.pop_first();
         }
-        text
+        value
     }
 
     /// Returns the user to whom the token belongs, and records that it was used at `now_ms`.
-    pub fn user(&self, text: &str, now_ms: u64) -> Option<String> {
+    pub fn user(&self, value: &str, now_ms: u64) -> Option<String> {
         let tokens = self.0.read();
-        let token = tokens.get(&Self::index(text)?).filter(|token| token.text == text)?;
+        let token = tokens.get(&Self::index(value)?).filter(|token| token.value == value)?;
         token.used_ms.store(now_ms, Ordering::Relaxed);
         Some(token.user.clone())
     }
@@ -61,11 +61,11 @@ impl Tokens {
         self.0.read().is_empty()
     }
 
-    pub(crate) fn end_of(&self, user: &str) {
+    pub(crate) fn invalidate_user(&self, user: &str) {
         self.0.write().retain(|_, token| token.user != user);
     }
 
-    pub(crate) fn end_all(&self) {
+    pub(crate) fn invalidate_all(&self) {
         self.0.write().clear();
     }
 }
@@ -77,15 +77,15 @@ mod tests {
     #[test]
     fn token_expires_after_idle_ttl() {
         let tokens = Tokens::default();
-        let text = tokens.assign("abc", 7, "alice");
-        assert_eq!((text.as_str(), Tokens::index(&text)), ("abc.7", Some(7)));
+        let value = tokens.assign("abc", 7, "alice");
+        assert_eq!((value.as_str(), Tokens::index(&value)), ("abc.7", Some(7)));
         tokens.expire(100, 50);
         tokens.expire(149, 50);
-        assert_eq!(tokens.user(&text, 149).as_deref(), Some("alice"));
+        assert_eq!(tokens.user(&value, 149).as_deref(), Some("alice"));
         tokens.expire(198, 50);
-        assert_eq!(tokens.user(&text, 198).as_deref(), Some("alice"));
+        assert_eq!(tokens.user(&value, 198).as_deref(), Some("alice"));
         tokens.expire(248, 50);
-        assert_eq!(tokens.user(&text, 248), None);
+        assert_eq!(tokens.user(&value, 248), None);
     }
 
     #[test]
@@ -102,7 +102,7 @@ mod tests {
         let tokens = Tokens::default();
         let (one, two, other) =
             (tokens.assign("a", 1, "alice"), tokens.assign("b", 2, "alice"), tokens.assign("c", 3, "bob"));
-        tokens.end_of("alice");
+        tokens.invalidate_user("alice");
         assert_eq!((tokens.user(&one, 1), tokens.user(&two, 1)), (None, None));
         assert!(tokens.user(&other, 1).is_some());
     }
@@ -110,8 +110,8 @@ mod tests {
     #[test]
     fn oldest_token_is_evicted_at_capacity() {
         let tokens = Tokens::default();
-        let texts: Vec<String> = (0..=MAX_TOKENS as u64).map(|index| tokens.assign("t", index, "u")).collect();
-        assert_eq!(tokens.user(&texts[0], 1), None);
-        assert!(tokens.user(&texts[1], 1).is_some());
+        let values: Vec<String> = (0..=MAX_TOKENS as u64).map(|index| tokens.assign("t", index, "u")).collect();
+        assert_eq!(tokens.user(&values[0], 1), None);
+        assert!(tokens.user(&values[1], 1).is_some());
     }
 }

@@ -9,19 +9,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{Backend, Batch, Error, Family, RowKey, View, Visit};
-use crate::integrity::damage::Damage;
+use super::{Backend, Batch, Error, Family, RowKey, View, RowVisitor};
+use crate::integrity::corruption::CorruptionTracker;
 
 /// A value of `None` simulates a corrupt row.
 type Rows = BTreeMap<(Family, Bytes), Option<Bytes>>;
 
-/// A backend without files. All clones share the same rows. [`Memory::crash`] returns the rows that a crash would leave.
+/// A backend without files. All clones share the same rows. [`MemoryBackend::crash`] returns the rows that a crash would leave.
 #[derive(Debug, Clone, Default)]
-pub struct Memory {
+pub struct MemoryBackend {
     state: Arc<Mutex<State>>,
-    /// Locked by [`Memory::stall`] to make writers wait.
+    /// Locked by [`MemoryBackend::stall`] to make writers wait.
     disk: Arc<Mutex<()>>,
-    damage: Damage,
+    corruption: CorruptionTracker,
 }
 
 #[derive(Debug, Default)]
@@ -31,10 +31,10 @@ struct State {
     is_full: bool,
 }
 
-impl Memory {
-    /// Returns an empty backend that reports reads of corrupt rows to `damage`.
-    pub fn recording(damage: Damage) -> Self {
-        Self { damage, ..Self::default() }
+impl MemoryBackend {
+    /// Returns an empty backend that reports reads of corrupt rows to `corruption`.
+    pub fn with_tracker(corruption: CorruptionTracker) -> Self {
+        Self { corruption, ..Self::default() }
     }
 
     /// Returns a new backend that has only the flushed rows, as after a crash.
@@ -50,12 +50,12 @@ impl Memory {
     }
 
     /// Makes all further writes fail, as on a full disk.
-    pub fn fill(&self) {
+    pub fn fill_disk(&self) {
         self.state.lock().is_full = true;
     }
 
     /// Corrupts row `number` (modulo the row count) of [`Family::Key`] until it is overwritten.
-    pub fn break_row(&self, number: usize) {
+    pub fn corrupt_row(&self, number: usize) {
         let State { rows, flushed, .. } = &mut *self.state.lock();
         let keys: Vec<_> = rows.keys().filter(|(family, _)| *family == Family::Key).cloned().collect();
         let Some(key) = keys.get(number % keys.len().max(1)) else { return };
@@ -66,31 +66,31 @@ impl Memory {
         }
     }
 
-    fn moment(&self) -> Moment {
-        Moment { rows: self.state.lock().rows.clone(), damage: self.damage.clone() }
+    fn view(&self) -> MemorySnapshot {
+        MemorySnapshot { rows: self.state.lock().rows.clone(), corruption: self.corruption.clone() }
     }
 }
 
 /// A point-in-time view of the rows.
-struct Moment {
+struct MemorySnapshot {
     rows: Arc<Rows>,
-    damage: Damage,
+    corruption: CorruptionTracker,
 }
 
-impl Moment {
+impl MemorySnapshot {
     /// Returns the error for a corrupt row, and records it.
-    fn refuse(&self) -> Error {
-        let error = Error::Damaged("a row in memory was corrupted by fault injection".to_owned());
-        self.damage.note(&error);
+    fn corruption_error(&self) -> Error {
+        let error = Error::Corrupt("a row in memory was corrupted by fault injection".to_owned());
+        self.corruption.report(&error);
         error
     }
 }
 
-impl View for Moment {
+impl View for MemorySnapshot {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
         match self.rows.get(&(family, Bytes::copy_from_slice(key))) {
             Some(Some(value)) => Ok(Some(value.clone())),
-            Some(None) => Err(self.refuse()),
+            Some(None) => Err(self.corruption_error()),
             None => Ok(None),
         }
     }
@@ -99,14 +99,14 @@ impl View for Moment {
         keys.iter().map(|key| self.get(Family::Key, key.as_bytes())).collect()
     }
 
-    fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut Visit<'_>) -> Result<(), Error> {
+    fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut RowVisitor<'_>) -> Result<(), Error> {
         let from = (family, Bytes::copy_from_slice(from));
         for ((_, key), value) in self
             .rows
             .range((Bound::Included(from), Bound::Unbounded))
             .take_while(|((group, key), _)| *group == family && to.is_none_or(|to| &key[..] < to))
         {
-            let Some(value) = value else { return Err(self.refuse()) };
+            let Some(value) = value else { return Err(self.corruption_error()) };
             if each(key, value).is_break() {
                 break;
             }
@@ -115,26 +115,26 @@ impl View for Moment {
     }
 }
 
-impl View for Memory {
+impl View for MemoryBackend {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.moment().get(family, key)
+        self.view().get(family, key)
     }
 
     fn rows(&self, keys: &[RowKey]) -> Result<Vec<Option<Bytes>>, Error> {
-        self.moment().rows(keys)
+        self.view().rows(keys)
     }
 
-    fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut Visit<'_>) -> Result<(), Error> {
-        self.moment().scan(family, from, to, each)
+    fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut RowVisitor<'_>) -> Result<(), Error> {
+        self.view().scan(family, from, to, each)
     }
 }
 
-impl Backend for Memory {
+impl Backend for MemoryBackend {
     fn snapshot(&self) -> Box<dyn View + '_> {
-        Box::new(self.moment())
+        Box::new(self.view())
     }
 
-    fn make_room(&self) -> Result<(), Error> {
+    fn wait_writable(&self) -> Result<(), Error> {
         drop(self.disk.lock());
         Ok(())
     }
@@ -171,8 +171,8 @@ impl Backend for Memory {
         Ok(())
     }
 
-    fn checkpoint(&self, folder: &Path) -> Result<u64, Error> {
-        Err(Error::Folder(format!("a store in memory cannot be copied to {}; open it in a directory", folder.display())))
+    fn checkpoint(&self, dir: &Path) -> Result<u64, Error> {
+        Err(Error::Dir(format!("a store in memory cannot be copied to {}; open it in a directory", dir.display())))
     }
 
     fn discard(&self) {}
@@ -185,18 +185,18 @@ mod tests {
 
     #[test]
     fn corrupt_row_fails_reads_and_is_reported_until_overwritten() {
-        let damage = Damage::default();
-        let memory = Memory::recording(damage.clone());
+        let corruption = CorruptionTracker::default();
+        let memory = MemoryBackend::with_tracker(corruption.clone());
         let key = RowKey::put(Revision::new(2, 0));
         let write = |value: &'static str| {
             memory.write(Batch { rows: vec![(key, value.into())], ..Batch::default() }).unwrap();
         };
         write("old");
         memory.flush().unwrap();
-        memory.break_row(7);
-        assert_eq!(damage.found(), None);
-        assert!(memory.rows(&[key]).is_err_and(|error| error.is_loss()));
-        assert!(damage.found().is_some());
+        memory.corrupt_row(7);
+        assert_eq!(corruption.reason(), None);
+        assert!(memory.rows(&[key]).is_err_and(|error| error.is_data_loss()));
+        assert!(corruption.reason().is_some());
         assert!(memory.crash().rows(&[key]).is_err(), "the corruption must survive a crash");
         write("new");
         assert_eq!(memory.rows(&[key]).unwrap(), [Some(Bytes::from("new"))]);

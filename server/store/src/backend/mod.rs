@@ -8,9 +8,9 @@ use std::{fmt, ops::ControlFlow, path::Path, sync::Arc};
 use bytes::Bytes;
 use quorate_machine::disk::Disk;
 
-pub use memory::Memory;
-pub(crate) use rocks::write_table;
-pub use rocks::{MEMTABLE_BLOCK_BYTES, Rocks, RocksEngine};
+pub use memory::MemoryBackend;
+pub(crate) use rocks::write_sst_file;
+pub use rocks::{MEMTABLE_BLOCK_BYTES, RocksBackend, RocksEngine};
 
 use super::{error::Error, kv::row::RowKey, options::Options};
 
@@ -19,11 +19,11 @@ pub trait Engine: fmt::Debug + Send + Sync {
     /// Returns the file system that the engine uses.
     fn disk(&self) -> Arc<dyn Disk>;
 
-    /// Opens the database in `folder`, creating it if necessary.
-    fn open(&self, folder: &Path, options: &Options) -> Result<Arc<dyn Backend>, Error>;
+    /// Opens the database in `dir`, creating it if necessary.
+    fn open(&self, dir: &Path, options: &Options) -> Result<Arc<dyn Backend>, Error>;
 
-    /// Opens the database in `folder` read-only.
-    fn open_for_reading(&self, folder: &Path, options: &Options) -> Result<Arc<dyn Backend>, Error>;
+    /// Opens the database in `dir` read-only.
+    fn open_read_only(&self, dir: &Path, options: &Options) -> Result<Arc<dyn Backend>, Error>;
 }
 
 /// A RocksDB column family, the counterpart of a bucket in etcd.
@@ -90,7 +90,7 @@ pub struct Batch {
 }
 
 /// Receives the key and the value of a row, and returns whether to continue.
-pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
+pub type RowVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
 /// Read access to the rows.
 pub trait View {
@@ -101,7 +101,7 @@ pub trait View {
 
     /// Calls `each` for the rows with `from <= key` and, if `to` is given, `key < to`, in key order. Stops when `each`
     /// returns `Break`.
-    fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut Visit<'_>) -> Result<(), Error>;
+    fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut RowVisitor<'_>) -> Result<(), Error>;
 }
 
 /// Storage for rows. Reads through [`View`] see the latest writes.
@@ -111,7 +111,7 @@ pub trait Backend: View + Send + Sync {
 
     /// Blocks during a write stall (backpressure from flushes and compactions), so that the next [`Backend::write`]
     /// doesn't.
-    fn make_room(&self) -> Result<(), Error>;
+    fn wait_writable(&self) -> Result<(), Error>;
 
     /// Writes the batch atomically. It is durable only after [`Backend::flush`]; a crash before that rolls back to an
     /// earlier batch. Never waits for free space, because the caller may hold the state lock.
@@ -126,7 +126,7 @@ pub trait Backend: View + Send + Sync {
     }
 
     /// Returns whether a flush is likely to find enough space on the disk.
-    fn has_room_to_flush(&self) -> bool {
+    fn has_space_to_flush(&self) -> bool {
         true
     }
 
@@ -134,7 +134,7 @@ pub trait Backend: View + Send + Sync {
     fn compact(&self) -> Result<(), Error>;
 
     /// Returns true if background work has failed since the backend was opened.
-    fn has_failed(&self) -> bool {
+    fn has_background_errors(&self) -> bool {
         false
     }
 
@@ -143,9 +143,9 @@ pub trait Backend: View + Send + Sync {
         0
     }
 
-    /// Creates a durable checkpoint in `folder`, which must not exist. Returns the ID of the source database: in
+    /// Creates a durable checkpoint in `dir`, which must not exist. Returns the ID of the source database: in
     /// checkpoints with the same ID, SST files of the same name are identical.
-    fn checkpoint(&self, folder: &Path) -> Result<u64, Error>;
+    fn checkpoint(&self, dir: &Path) -> Result<u64, Error>;
 
     /// Deletes the files once the last reader has finished. The caller must not open them again.
     fn discard(&self);

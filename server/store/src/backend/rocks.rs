@@ -22,8 +22,8 @@ use rocksdb::{
     WriteOptions,
 };
 
-use super::{Backend, Batch, Engine, Error, Family, RowKey, View, Visit};
-use crate::integrity::damage::Damage;
+use super::{Backend, Batch, Engine, Error, Family, RowKey, View, RowVisitor};
+use crate::integrity::corruption::CorruptionTracker;
 use crate::options::Options;
 use crate::state::meta;
 
@@ -39,19 +39,19 @@ pub const MEMTABLE_BLOCK_BYTES: usize = 2 << 20;
 const BLOCK_BYTES: usize = 4 << 10;
 /// An estimated entry charge of 0 makes HyperClockCache grow its hash table on demand, instead of allocating 2 MiB up
 /// front.
-const GROWING_TABLE: usize = 0;
+const AUTO_ENTRY_CHARGE: usize = 0;
 /// Maximum number of `next` calls to reach a row. Beyond that, a seek is cheaper.
-const STEPS: u32 = 16;
+const MAX_STEPS_BEFORE_SEEK: u32 = 16;
 /// Number of rows in one multi-get.
-const LOOKUP_ROWS: usize = 512;
+const MULTI_GET_ROWS: usize = 512;
 /// Number of rows that are read between two calls of [`YieldTimer::maybe_yield`], which lets other threads run.
-const UNTIMED_ROWS: usize = 64;
+const ROWS_PER_YIELD_CHECK: usize = 64;
 /// Maximum size of a buffer for copies of rows, unless a single row is larger.
-const COPY_BYTES: usize = 64 << 10;
+const MAX_ARENA_CHUNK_BYTES: usize = 64 << 10;
 /// Buffer space per row in a read of few rows.
-const ROW_BYTES: usize = 512;
+const ESTIMATED_ROW_BYTES: usize = 512;
 /// Maximum number of rows in a read that adds blocks to the cache. Larger reads would evict the blocks that other reads need.
-const CACHED_ROWS: usize = 8192;
+const MAX_CACHED_READ_ROWS: usize = 8192;
 /// Number of L0 files at which writes stall.
 const LEVEL_ZERO_FILES_MAX: i32 = 36;
 /// Unit of `st_blocks`.
@@ -70,60 +70,60 @@ impl Engine for RocksEngine {
         Arc::new(RealDisk::default())
     }
 
-    fn open(&self, folder: &Path, options: &Options) -> Result<Arc<dyn Backend>, Error> {
-        Ok(Arc::new(Rocks::open(folder, options)?))
+    fn open(&self, dir: &Path, options: &Options) -> Result<Arc<dyn Backend>, Error> {
+        Ok(Arc::new(RocksBackend::open(dir, options)?))
     }
 
-    fn open_for_reading(&self, folder: &Path, options: &Options) -> Result<Arc<dyn Backend>, Error> {
-        Ok(Arc::new(Rocks::open_for_reading(folder, options)?))
+    fn open_read_only(&self, dir: &Path, options: &Options) -> Result<Arc<dyn Backend>, Error> {
+        Ok(Arc::new(RocksBackend::open_read_only(dir, options)?))
     }
 }
 
 /// A RocksDB database.
-pub struct Rocks {
+pub struct RocksBackend {
     // Must be declared before `discard`, so that the database is closed before its directory is deleted. Rust drops fields
     // in this order.
     db: DB,
     write: WriteOptions,
-    discard: Discard,
+    discard: DeleteOnDrop,
     /// A random ID, chosen each time that the database is opened. While it is open, RocksDB never reuses the name of an SST file.
     source: u64,
-    damage: Damage,
-    patience: DiskFullGate,
+    corruption: CorruptionTracker,
+    disk_full_gate: DiskFullGate,
 }
 
-struct Discard {
-    folder: PathBuf,
-    wanted: AtomicBool,
+struct DeleteOnDrop {
+    dir: PathBuf,
+    is_armed: AtomicBool,
 }
 
-impl Drop for Discard {
+impl Drop for DeleteOnDrop {
     fn drop(&mut self) {
-        if self.wanted.load(Ordering::Relaxed)
-            && let Err(error) = fs::remove_dir_all(&self.folder)
+        if self.is_armed.load(Ordering::Relaxed)
+            && let Err(error) = fs::remove_dir_all(&self.dir)
         {
             // The next startup deletes the directory.
-            tracing::warn!(%error, folder = %self.folder.display(), "cannot remove the database that a snapshot replaced");
+            tracing::warn!(%error, folder = %self.dir.display(), "cannot remove the database that a snapshot replaced");
         }
     }
 }
 
-impl Rocks {
-    /// Opens the database in `folder`, or creates it if `folder` doesn't exist.
-    pub fn open(folder: &Path, options: &Options) -> Result<Self, Error> {
-        check_current(folder)?;
-        let (database, families) = settings(options).map_err(refusal)?;
-        let db = DB::open_cf_descriptors(&database, folder, families).map_err(refusal)?;
-        Ok(Self::new(db, folder, options.damage.clone(), options.patience.clone()))
+impl RocksBackend {
+    /// Opens the database in `dir`, or creates it if `dir` doesn't exist.
+    pub fn open(dir: &Path, options: &Options) -> Result<Self, Error> {
+        check_current(dir)?;
+        let (database, families) = settings(options).map_err(open_error)?;
+        let db = DB::open_cf_descriptors(&database, dir, families).map_err(open_error)?;
+        Ok(Self::new(db, dir, options.corruption.clone(), options.disk_full_gate.clone()))
     }
 
-    /// Opens the database in `folder` read-only.
-    pub fn open_for_reading(folder: &Path, options: &Options) -> Result<Self, Error> {
-        let (database, families) = settings(options).map_err(refusal)?;
+    /// Opens the database in `dir` read-only.
+    pub fn open_read_only(dir: &Path, options: &Options) -> Result<Self, Error> {
+        let (database, families) = settings(options).map_err(open_error)?;
         // The database may be another member's snapshot, so don't report its corruption as this store's.
-        let damage = Damage::default();
-        let db = DB::open_cf_descriptors_read_only(&database, folder, families, false).map_err(refusal)?;
-        Ok(Self::new(db, folder, damage, DiskFullGate::default()))
+        let corruption = CorruptionTracker::default();
+        let db = DB::open_cf_descriptors_read_only(&database, dir, families, false).map_err(open_error)?;
+        Ok(Self::new(db, dir, corruption, DiskFullGate::default()))
     }
 
     /// Returns the row `meta::APPLIED`, which exists as soon as the store has applied an entry.
@@ -131,53 +131,53 @@ impl Rocks {
         self.get(Family::Meta, meta::APPLIED.as_bytes())
     }
 
-    fn new(db: DB, folder: &Path, damage: Damage, patience: DiskFullGate) -> Self {
+    fn new(db: DB, dir: &Path, corruption: CorruptionTracker, disk_full_gate: DiskFullGate) -> Self {
         let mut write = WriteOptions::default();
         write.disable_wal(true);
         Self {
             db,
             write,
-            discard: Discard { folder: folder.to_owned(), wanted: AtomicBool::new(false) },
+            discard: DeleteOnDrop { dir: dir.to_owned(), is_armed: AtomicBool::new(false) },
             source: rand::random(),
-            damage,
-            patience,
+            corruption,
+            disk_full_gate,
         }
     }
 
     /// Converts a RocksDB result, and reports corruption to the tracker.
-    fn noted<T>(&self, answer: Result<T, rocksdb::Error>) -> Result<T, Error> {
-        answer.map_err(Error::from).inspect_err(|error| self.damage.note(error))
+    fn check_corruption<T>(&self, result: Result<T, rocksdb::Error>) -> Result<T, Error> {
+        result.map_err(Error::from).inspect_err(|error| self.corruption.report(error))
     }
 
     /// Converts the result of a write. On ENOSPC, blocks until the member restarts, because RocksDB rejects all writes
     /// until it is reopened.
-    fn patiently(&self, written: Result<(), rocksdb::Error>) -> Result<(), Error> {
-        self.noted(written).inspect_err(|error| {
+    fn check_write(&self, written: Result<(), rocksdb::Error>) -> Result<(), Error> {
+        self.check_corruption(written).inspect_err(|error| {
             if error.is_out_of_space() {
                 tracing::error!(
                     error = error as &dyn std::error::Error,
                     "no space for the store: applying entries is paused until disk space is freed"
                 );
-                self.patience.wait_for_restart();
+                self.disk_full_gate.wait_for_restart();
             }
         })
     }
 
-    /// Ingests SST files from [`write_table`] by moving them, so they must be on the database's file system. Their key
+    /// Ingests SST files from [`write_sst_file`] by moving them, so they must be on the database's file system. Their key
     /// ranges must not overlap, and must come after all stored rows.
-    pub(crate) fn take_in(&self, tables: Vec<PathBuf>) -> Result<(), Error> {
-        if tables.is_empty() {
+    pub(crate) fn ingest_sst_files(&self, sst_files: Vec<PathBuf>) -> Result<(), Error> {
+        if sst_files.is_empty() {
             return Ok(());
         }
         let mut ingestion = IngestExternalFileOptions::default();
         ingestion.set_move_files(true);
-        Ok(self.db.ingest_external_file_cf_opts(self.family(Family::Key)?, &ingestion, tables)?)
+        Ok(self.db.ingest_external_file_cf_opts(self.family(Family::Key)?, &ingestion, sst_files)?)
     }
 
     fn family(&self, family: Family) -> Result<&ColumnFamily, Error> {
         self.db
             .cf_handle(family.name())
-            .ok_or_else(|| Error::Damaged(format!("column family {} is missing", family.name())))
+            .ok_or_else(|| Error::Corrupt(format!("column family {} is missing", family.name())))
     }
 
     fn families(&self) -> Result<Vec<&ColumnFamily>, Error> {
@@ -185,13 +185,13 @@ impl Rocks {
     }
 
     /// Sums an integer property over all column families.
-    fn sum_of_families(&self, property: &PropName) -> u64 {
+    fn total_property(&self, property: &PropName) -> u64 {
         let number = |family| self.db.property_int_value_cf(self.family(family).ok()?, property).ok()?;
         Family::ALL.into_iter().filter_map(number).sum()
     }
 
     fn get_with(&self, family: Family, key: &[u8], options: &ReadOptions) -> Result<Option<Bytes>, Error> {
-        let row = self.noted(self.db.get_pinned_cf_opt(self.family(family)?, key, options))?;
+        let row = self.check_corruption(self.db.get_pinned_cf_opt(self.family(family)?, key, options))?;
         Ok(row.map(|row| Bytes::copy_from_slice(&row)))
     }
 
@@ -206,26 +206,26 @@ impl Rocks {
         if !keys.is_sorted() {
             order.sort_unstable_by_key(|&at| &keys[at as usize]);
         }
-        options.fill_cache(keys.len() <= CACHED_ROWS);
+        options.fill_cache(keys.len() <= MAX_CACHED_READ_ROWS);
         let mut rows = vec![None; keys.len()];
         let wanted = order.into_iter().map(|at| (at as usize, keys[at as usize].as_bytes()));
-        let (mut copies, mut slices) = (Copies::room_for(keys.len()), YieldTimer::start());
+        let (mut arena, mut yield_timer) = (RowArena::for_rows(keys.len()), YieldTimer::start());
         let each = |at: usize, row: &[u8]| {
-            rows[at] = Some(copies.of(row));
-            if at.is_multiple_of(UNTIMED_ROWS) {
-                slices.maybe_yield();
+            rows[at] = Some(arena.copy(row));
+            if at.is_multiple_of(ROWS_PER_YIELD_CHECK) {
+                yield_timer.maybe_yield();
             }
         };
         if is_scattered(keys) {
-            self.look_up(family, wanted.collect(), &options, each)?;
+            self.multi_get(family, wanted.collect(), &options, each)?;
         } else {
-            self.walk(family, wanted, options, each)?;
+            self.get_by_iterator(family, wanted, options, each)?;
         }
         Ok(rows)
     }
 
     /// Looks up the `wanted` rows in batches and passes those that exist to `each`. `wanted` must be sorted by key.
-    fn look_up(
+    fn multi_get(
         &self,
         family: &ColumnFamily,
         wanted: Vec<(usize, &[u8])>,
@@ -233,11 +233,11 @@ impl Rocks {
         mut each: impl FnMut(usize, &[u8]),
     ) -> Result<(), Error> {
         // Each result pins its whole block in memory, so the batch size bounds the memory use.
-        for batch in wanted.chunks(LOOKUP_ROWS) {
+        for batch in wanted.chunks(MULTI_GET_ROWS) {
             let keys = batch.iter().map(|(_, key)| *key);
             let found = self.db.batched_multi_get_cf_opt(family, keys, true, options);
             for ((at, _), row) in batch.iter().zip(found) {
-                if let Some(row) = self.noted(row)? {
+                if let Some(row) = self.check_corruption(row)? {
                     each(*at, &row);
                 }
             }
@@ -246,7 +246,7 @@ impl Rocks {
     }
 
     /// Finds the `wanted` rows with an iterator and passes those that exist to `each`. `wanted` must be sorted by key.
-    fn walk<'k>(
+    fn get_by_iterator<'k>(
         &self,
         family: &ColumnFamily,
         wanted: impl Iterator<Item = (usize, &'k [u8])>,
@@ -256,20 +256,20 @@ impl Rocks {
         let mut stored = self.db.raw_iterator_cf_opt(family, options);
         for (at, key) in wanted {
             let mut steps = 0;
-            while steps < STEPS && stored.key().is_some_and(|stored| stored < key) {
+            while steps < MAX_STEPS_BEFORE_SEEK && stored.key().is_some_and(|stored| stored < key) {
                 stored.next();
                 steps += 1;
             }
             if stored.key().is_none_or(|stored| stored < key) {
                 // Check for an error before the seek, which would clear it.
-                self.noted(stored.status())?;
+                self.check_corruption(stored.status())?;
                 stored.seek(key);
             }
             if let Some((_, row)) = stored.item().filter(|(stored, _)| *stored == key) {
                 each(at, row);
             }
         }
-        self.noted(stored.status())
+        self.check_corruption(stored.status())
     }
 
     fn scan_with(
@@ -277,7 +277,7 @@ impl Rocks {
         family: Family,
         from: &[u8],
         to: Option<&[u8]>,
-        each: &mut Visit<'_>,
+        each: &mut RowVisitor<'_>,
         mut options: ReadOptions,
     ) -> Result<(), Error> {
         // A scan reads each block only once. Caching these blocks would evict those that other reads need.
@@ -294,13 +294,13 @@ impl Rocks {
             }
             rows.next();
         }
-        self.noted(rows.status())
+        self.check_corruption(rows.status())
     }
 }
 
 /// Writes and fsyncs an SST file of key rows, which avoids the write amplification of flushes and compactions. Returns
 /// an error if `rows` aren't sorted by key.
-pub(crate) fn write_table(path: &Path, rows: &[(RowKey, Bytes)], options: &Options) -> Result<(), Error> {
+pub(crate) fn write_sst_file(path: &Path, rows: &[(RowKey, Bytes)], options: &Options) -> Result<(), Error> {
     let mut settings = family_settings(Family::Key, options, &Cache::new_hyper_clock_cache(1 << 20, BLOCK_BYTES));
     // The file is ingested into the bottommost level, which is compressed.
     settings.set_compression_type(DBCompressionType::Lz4);
@@ -312,14 +312,14 @@ pub(crate) fn write_table(path: &Path, rows: &[(RowKey, Bytes)], options: &Optio
     Ok(writer.finish()?)
 }
 
-/// Returns an error if `folder` has SST files but no `CURRENT`. RocksDB would create a new database and delete them.
-fn check_current(folder: &Path) -> Result<(), Error> {
-    let current = folder.join("CURRENT");
-    let has_tables = fs::read_dir(folder).is_ok_and(|files| {
+/// Returns an error if `dir` has SST files but no `CURRENT`. RocksDB would create a new database and delete them.
+fn check_current(dir: &Path) -> Result<(), Error> {
+    let current = dir.join("CURRENT");
+    let has_sst_files = fs::read_dir(dir).is_ok_and(|files| {
         files.flatten().any(|file| file.path().extension().is_some_and(|extension| extension == "sst"))
     });
     match current.try_exists() {
-        Ok(false) if has_tables => Err(Error::Damaged(format!(
+        Ok(false) if has_sst_files => Err(Error::Corrupt(format!(
             "{} is missing. It has one line, with the name of the newest file MANIFEST-* beside it",
             current.display()
         ))),
@@ -329,10 +329,10 @@ fn check_current(folder: &Path) -> Result<(), Error> {
 
 /// Converts an error from opening the database. For a corrupt SST file, strips RocksDB's misleading hint that the
 /// `MANIFEST` may be corrupt.
-fn refusal(error: rocksdb::Error) -> Error {
-    let about = error.as_ref().strip_prefix("Corruption: ").and_then(|said| said.split_once("  The file "));
-    match about.filter(|(said, _)| said.contains(".sst")) {
-        Some((said, _)) => Error::Damaged(said.to_owned()),
+fn open_error(error: rocksdb::Error) -> Error {
+    let parts = error.as_ref().strip_prefix("Corruption: ").and_then(|message| message.split_once("  The file "));
+    match parts.filter(|(message, _)| message.contains(".sst")) {
+        Some((message, _)) => Error::Corrupt(message.to_owned()),
         None => error.into(),
     }
 }
@@ -341,31 +341,31 @@ fn refusal(error: rocksdb::Error) -> Error {
 fn is_scattered(keys: &[RowKey]) -> bool {
     let mains = || keys.iter().map(|key| key.revision().main);
     let (Some(first), Some(last)) = (mains().min(), mains().max()) else { return false };
-    (last - first) / i64::from(STEPS) > keys.len() as i64
+    (last - first) / i64::from(MAX_STEPS_BEFORE_SEEK) > keys.len() as i64
 }
 
 /// Copies rows that are read together into shared buffers. Such rows are usually freed together, and freeing few large
 /// buffers is cheap.
-struct Copies {
-    piece: BytesMut,
-    piece_bytes: usize,
+struct RowArena {
+    chunk: BytesMut,
+    chunk_bytes: usize,
 }
 
-impl Copies {
-    fn room_for(rows: usize) -> Self {
-        Self { piece: BytesMut::new(), piece_bytes: rows.saturating_mul(ROW_BYTES).min(COPY_BYTES) }
+impl RowArena {
+    fn for_rows(rows: usize) -> Self {
+        Self { chunk: BytesMut::new(), chunk_bytes: rows.saturating_mul(ESTIMATED_ROW_BYTES).min(MAX_ARENA_CHUNK_BYTES) }
     }
 
-    fn of(&mut self, row: &[u8]) -> Bytes {
-        if self.piece.capacity() < row.len() {
-            self.piece = BytesMut::with_capacity(self.piece_bytes.max(row.len()));
+    fn copy(&mut self, row: &[u8]) -> Bytes {
+        if self.chunk.capacity() < row.len() {
+            self.chunk = BytesMut::with_capacity(self.chunk_bytes.max(row.len()));
         }
-        self.piece.extend_from_slice(row);
-        self.piece.split().freeze()
+        self.chunk.extend_from_slice(row);
+        self.chunk.split().freeze()
     }
 }
 
-impl View for Rocks {
+impl View for RocksBackend {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
         self.get_with(family, key, &ReadOptions::default())
     }
@@ -374,13 +374,13 @@ impl View for Rocks {
         self.rows_with(keys, ReadOptions::default())
     }
 
-    fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut Visit<'_>) -> Result<(), Error> {
+    fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut RowVisitor<'_>) -> Result<(), Error> {
         self.scan_with(family, from, to, each, ReadOptions::default())
     }
 }
 
 struct Snapshot<'a> {
-    rocks: &'a Rocks,
+    rocks: &'a RocksBackend,
     inner: rocksdb::Snapshot<'a>,
 }
 
@@ -401,19 +401,19 @@ impl View for Snapshot<'_> {
         self.rocks.rows_with(keys, self.options())
     }
 
-    fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut Visit<'_>) -> Result<(), Error> {
+    fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut RowVisitor<'_>) -> Result<(), Error> {
         self.rocks.scan_with(family, from, to, each, self.options())
     }
 }
 
-impl Backend for Rocks {
+impl Backend for RocksBackend {
     fn snapshot(&self) -> Box<dyn View + '_> {
         Box::new(Snapshot { rocks: self, inner: self.db.snapshot() })
     }
 
-    fn make_room(&self) -> Result<(), Error> {
+    fn wait_writable(&self) -> Result<(), Error> {
         // RocksDB stalls even an empty batch, so this absorbs the stall of the next write.
-        self.patiently(self.db.write_opt(WriteBatch::default(), &self.write))
+        self.check_write(self.db.write_opt(WriteBatch::default(), &self.write))
     }
 
     fn write(&self, batch: Batch) -> Result<(), Error> {
@@ -431,32 +431,32 @@ impl Backend for Rocks {
                 None => changes.delete_cf(self.family(*family)?, key),
             }
         }
-        self.noted(self.db.write_opt(changes, &self.write))
+        self.check_corruption(self.db.write_opt(changes, &self.write))
     }
 
     fn flush(&self) -> Result<(), Error> {
         let mut options = FlushOptions::default();
         options.set_wait(true);
-        self.patiently(self.db.flush_cfs_opt(&self.families()?, &options))
+        self.check_write(self.db.flush_cfs_opt(&self.families()?, &options))
     }
 
     fn unflushed_bytes(&self) -> u64 {
-        self.sum_of_families(rocksdb::properties::CUR_SIZE_ALL_MEM_TABLES)
+        self.total_property(rocksdb::properties::CUR_SIZE_ALL_MEM_TABLES)
     }
 
-    fn has_room_to_flush(&self) -> bool {
+    fn has_space_to_flush(&self) -> bool {
         let needed = self.unflushed_bytes() + FLUSH_OVERHEAD_BYTES;
-        DiskSpace::from_path(&self.discard.folder).map_or(true, |space| space.free >= needed)
+        DiskSpace::from_path(&self.discard.dir).map_or(true, |space| space.free >= needed)
     }
 
     fn compact(&self) -> Result<(), Error> {
         let mut options = CompactOptions::default();
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
-        let tables = self.db.live_files()?;
+        let sst_files = self.db.live_files()?;
         for family in Family::ALL {
             let handle = self.family(family)?;
-            let tables = tables.iter().filter(|table| table.column_family_name == family.name());
-            let mut ends: Vec<&[u8]> = tables.filter_map(|table| table.end_key.as_deref()).collect();
+            let sst_files = sst_files.iter().filter(|table| table.column_family_name == family.name());
+            let mut ends: Vec<&[u8]> = sst_files.filter_map(|table| table.end_key.as_deref()).collect();
             ends.sort_unstable();
             // Compact one SST file at a time. A single full compaction would temporarily double the disk usage.
             let mut from: Option<Vec<u8>> = None;
@@ -469,29 +469,29 @@ impl Backend for Rocks {
         Ok(())
     }
 
-    fn has_failed(&self) -> bool {
+    fn has_background_errors(&self) -> bool {
         matches!(self.db.property_int_value(rocksdb::properties::BACKGROUND_ERRORS), Ok(Some(1..)))
     }
 
     fn temporary_bytes(&self) -> u64 {
-        let needed = self.sum_of_families(rocksdb::properties::LIVE_SST_FILES_SIZE);
-        let files = fs::read_dir(&self.discard.folder).into_iter().flatten().flatten();
-        let tables = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "sst"));
+        let needed = self.total_property(rocksdb::properties::LIVE_SST_FILES_SIZE);
+        let files = fs::read_dir(&self.discard.dir).into_iter().flatten().flatten();
+        let sst_files = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "sst"));
         // Count allocated blocks rather than file lengths, because RocksDB preallocates.
-        let blocks: u64 = tables.filter_map(|table| table.metadata().ok()).map(|table| table.blocks()).sum();
+        let blocks: u64 = sst_files.filter_map(|table| table.metadata().ok()).map(|table| table.blocks()).sum();
         (blocks * DISK_BLOCK_BYTES).saturating_sub(needed)
     }
 
-    fn checkpoint(&self, folder: &Path) -> Result<u64, Error> {
+    fn checkpoint(&self, dir: &Path) -> Result<u64, Error> {
         // There is no write-ahead log that could be copied, so the rows must be flushed. `create_checkpoint` also
         // flushes what is written after this call. RocksDB's default column family is unused.
         self.flush()?;
-        Checkpoint::new(&self.db)?.create_checkpoint(folder)?;
+        Checkpoint::new(&self.db)?.create_checkpoint(dir)?;
         Ok(self.source)
     }
 
     fn discard(&self) {
-        self.discard.wanted.store(true, Ordering::Relaxed);
+        self.discard.is_armed.store(true, Ordering::Relaxed);
     }
 }
 
@@ -511,7 +511,7 @@ fn settings(
     database.set_max_log_file_size(1 << 20);
     database.set_log_level(LogLevel::Warn);
     database.set_stats_dump_period_sec(0);
-    let cache = Cache::new_hyper_clock_cache(options.cache_bytes, GROWING_TABLE);
+    let cache = Cache::new_hyper_clock_cache(options.cache_bytes, AUTO_ENTRY_CHARGE);
     let families =
         Family::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), family_settings(family, options, &cache)));
     Ok((database, families))
@@ -531,7 +531,7 @@ fn family_settings(family: Family, options: &Options, cache: &Cache) -> rocksdb:
     // One memtable receives writes while two others are flushed. With a higher limit, RocksDB would slow writers down
     // before it stops them.
     settings.set_max_write_buffer_number(3);
-    // Disable write slowdowns and keep only full stalls. `make_room` absorbs a stall outside the state lock, whereas a
+    // Disable write slowdowns and keep only full stalls. `wait_writable` absorbs a stall outside the state lock, whereas a
     // slowed write would block readers.
     settings.set_level_zero_slowdown_writes_trigger(LEVEL_ZERO_FILES_MAX);
     settings.set_level_zero_stop_writes_trigger(LEVEL_ZERO_FILES_MAX);
@@ -553,18 +553,18 @@ fn family_settings(family: Family, options: &Options, cache: &Cache) -> rocksdb:
 mod tests {
     use super::*;
 
-    fn open() -> (tempfile::TempDir, Rocks) {
-        let folder = tempfile::tempdir().unwrap();
-        let rocks = Rocks::open(&folder.path().join("rows"), &Options::default()).unwrap();
-        (folder, rocks)
+    fn open() -> (tempfile::TempDir, RocksBackend) {
+        let dir = tempfile::tempdir().unwrap();
+        let rocks = RocksBackend::open(&dir.path().join("rows"), &Options::default()).unwrap();
+        (dir, rocks)
     }
 
     #[test]
     fn compaction_size_limits_fit_disk_full_headroom() {
-        let (folder, _rocks) = open();
-        let files = fs::read_dir(folder.path().join("rows")).unwrap().map(|file| file.unwrap().path());
-        let is_of_settings = |path: &PathBuf| path.file_name().unwrap().to_string_lossy().starts_with("OPTIONS-");
-        let settings = fs::read_to_string(files.filter(is_of_settings).max().unwrap()).unwrap();
+        let (dir, _rocks) = open();
+        let files = fs::read_dir(dir.path().join("rows")).unwrap().map(|file| file.unwrap().path());
+        let is_options_file = |path: &PathBuf| path.file_name().unwrap().to_string_lossy().starts_with("OPTIONS-");
+        let settings = fs::read_to_string(files.filter(is_options_file).max().unwrap()).unwrap();
         for limit in ["max_compaction_bytes", "max_bytes_for_level_base"] {
             let line = format!("{limit}={}\n", SST_COMPACTION_BYTES / 2);
             assert_eq!(settings.matches(&line).count(), Family::ALL.len(), "{limit}: {settings}");
@@ -573,7 +573,7 @@ mod tests {
 
     #[test]
     fn flush_frees_memtables() {
-        let (_folder, rocks) = open();
+        let (_dir, rocks) = open();
         let row = (Family::Lease, Bytes::from_static(b"name"), Some(Bytes::from(vec![1; 1 << 20])));
         rocks.write(Batch { others: vec![row], ..Batch::default() }).unwrap();
         let before = rocks.unflushed_bytes();
@@ -584,12 +584,12 @@ mod tests {
 
     #[test]
     fn temporary_bytes_excludes_live_sst_files() {
-        let (folder, rocks) = open();
+        let (dir, rocks) = open();
         let row = (Family::Meta, Bytes::from_static(b"name"), Some(Bytes::from(vec![1; 1 << 20])));
         rocks.write(Batch { others: vec![row], ..Batch::default() }).unwrap();
         rocks.flush().unwrap();
         let before = rocks.temporary_bytes();
-        fs::write(folder.path().join("rows/999999.sst"), vec![1; 1 << 20]).unwrap();
+        fs::write(dir.path().join("rows/999999.sst"), vec![1; 1 << 20]).unwrap();
         let after = rocks.temporary_bytes();
         assert!(before < 1 << 19 && after >= 1 << 20, "{before} {after}");
     }

@@ -20,8 +20,8 @@ const SPARE_BYTES: u64 = 128 << 20;
 /// Dropping it removes the checkpoint.
 pub struct Scrub {
     store: Store,
-    copy: Arc<dyn Backend>,
-    folder: PathBuf,
+    checkpoint: Arc<dyn Backend>,
+    dir: PathBuf,
     /// Number of column families that were read completely.
     families_done: usize,
     /// The key at which the scan resumes.
@@ -29,32 +29,32 @@ pub struct Scrub {
 }
 
 impl Store {
-    /// Starts a scrub with a temporary checkpoint in `folder`, which must not exist. Returns an error if the disk is
+    /// Starts a scrub with a temporary checkpoint in `dir`, which must not exist. Returns an error if the disk is
     /// almost full.
-    pub fn scrub(&self, folder: &Path) -> Result<Scrub, Error> {
-        if !self.has_spare_space(folder) {
-            return Err(Error::Folder("not enough free disk space to scrub the store".to_owned()));
+    pub fn scrub(&self, dir: &Path) -> Result<Scrub, Error> {
+        if !self.has_spare_space(dir) {
+            return Err(Error::Dir("not enough free disk space to scrub the store".to_owned()));
         }
         let options = Options { cache_bytes: CACHE_BYTES, ..self.shared.options.clone() };
-        let copied = self.checkpoint(folder).and_then(|_| options.engine.open_for_reading(folder, &options));
-        let copy = copied.inspect_err(|error| {
-            self.damage().note(error);
+        let copied = self.checkpoint(dir).and_then(|_| options.engine.open_read_only(dir, &options));
+        let checkpoint = copied.inspect_err(|error| {
+            self.corruption().report(error);
             // The next startup deletes what remains.
-            let _ = self.disk().remove_dir_all(folder);
+            let _ = self.disk().remove_dir_all(dir);
         })?;
-        Ok(Scrub { store: self.clone(), copy, folder: folder.to_owned(), families_done: 0, from: Vec::new() })
+        Ok(Scrub { store: self.clone(), checkpoint, dir: dir.to_owned(), families_done: 0, from: Vec::new() })
     }
 
     /// Checks that all rows can be read from disk, in the same way as a member that receives a snapshot. Records corruption
-    /// that it finds. `folder` must not exist. It holds a temporary copy of the store.
-    pub fn verify(&self, folder: &Path) -> Result<(), Error> {
-        let read = self.checkpoint(folder).and_then(|_| self.prepare(folder)).map(drop);
-        self.disk().remove_dir_all(folder).map_err(Error::file(folder))?;
-        read.inspect_err(|error| self.damage().note(error))
+    /// that it finds. `dir` must not exist. It holds a temporary copy of the store.
+    pub fn verify(&self, dir: &Path) -> Result<(), Error> {
+        let read = self.checkpoint(dir).and_then(|_| self.prepare(dir)).map(drop);
+        self.disk().remove_dir_all(dir).map_err(Error::file(dir))?;
+        read.inspect_err(|error| self.corruption().report(error))
     }
 
-    fn has_spare_space(&self, folder: &Path) -> bool {
-        self.disk().has_free_space(folder.parent().unwrap_or(folder), SPARE_BYTES)
+    fn has_spare_space(&self, dir: &Path) -> bool {
+        self.disk().has_free_space(dir.parent().unwrap_or(dir), SPARE_BYTES)
     }
 }
 
@@ -62,22 +62,22 @@ impl Scrub {
     /// Scans about `limit_bytes` of rows. Returns false when the scrub is complete or the disk is almost full. Reports
     /// corruption to the store's tracker.
     pub fn read(&mut self, limit_bytes: usize) -> Result<bool, Error> {
-        if !self.store.has_spare_space(&self.folder) {
+        if !self.store.has_spare_space(&self.dir) {
             return Ok(false);
         }
-        let (mut left_bytes, mut slices) = (limit_bytes, YieldTimer::start());
+        let (mut left_bytes, mut yield_timer) = (limit_bytes, YieldTimer::start());
         while let Some(family) = Family::ALL.get(self.families_done) {
             let mut next = None;
-            let read = self.copy.scan(*family, &self.from, None, &mut |key, value| {
+            let read = self.checkpoint.scan(*family, &self.from, None, &mut |key, value| {
                 if left_bytes == 0 {
                     next = Some(key.to_vec());
                     return ControlFlow::Break(());
                 }
                 left_bytes = left_bytes.saturating_sub(key.len() + value.len());
-                slices.maybe_yield();
+                yield_timer.maybe_yield();
                 ControlFlow::Continue(())
             });
-            read.inspect_err(|error| self.store.damage().note(error))?;
+            read.inspect_err(|error| self.store.corruption().report(error))?;
             if let Some(next) = next {
                 self.from = next;
                 return Ok(true);
@@ -91,9 +91,9 @@ impl Scrub {
 
 impl Drop for Scrub {
     fn drop(&mut self) {
-        if let Err(error) = self.store.disk().remove_dir_all(&self.folder) {
+        if let Err(error) = self.store.disk().remove_dir_all(&self.dir) {
             // The next startup deletes the directory.
-            tracing::warn!(%error, folder = %self.folder.display(), "cannot remove the checkpoint of a scrub");
+            tracing::warn!(%error, folder = %self.dir.display(), "cannot remove the checkpoint of a scrub");
         }
     }
 }

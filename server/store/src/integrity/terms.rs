@@ -9,19 +9,19 @@ use crate::error::Error;
 use crate::state::meta;
 
 /// Maximum number of terms that are retained.
-const REMEMBERED: usize = 4096;
+const MAX_RETAINED: usize = 4096;
 
 /// The first entry of each term, oldest term first. For the oldest term, this may be a later entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Terms(Vec<Position>);
+pub struct TermHistory(Vec<Position>);
 
-impl Terms {
+impl TermHistory {
     /// Reads the stored terms. Ignores them if an older release, which doesn't update them, has applied entries of a later term.
     pub(crate) fn restore(view: &(impl View + ?Sized), applied: Position) -> Result<Self, Error> {
         let stored = view.get(Family::Meta, meta::TERMS.as_bytes())?.map(|row| Self::decode(&row)).transpose()?;
         let is_current = |terms: &Self| terms.0.last().is_some_and(|last| last.term == applied.term);
-        let begun = || Self(if applied.index == 0 { Vec::new() } else { vec![applied] });
-        Ok(stored.filter(is_current).unwrap_or_else(begun))
+        let initial = || Self(if applied.index == 0 { Vec::new() } else { vec![applied] });
+        Ok(stored.filter(is_current).unwrap_or_else(initial))
     }
 
     /// Records an applied entry. Returns true if it is the first of its term.
@@ -29,7 +29,7 @@ impl Terms {
         if self.0.last().is_some_and(|last| last.term == entry.term) {
             return false;
         }
-        if self.0.len() == REMEMBERED {
+        if self.0.len() == MAX_RETAINED {
             self.0.remove(0);
         }
         self.0.push(entry);
@@ -47,8 +47,8 @@ impl Terms {
     }
 
     fn decode(row: &[u8]) -> Result<Self, Error> {
-        let (words, []) = row.as_chunks() else { return Err(meta::damaged(meta::TERMS)) };
-        let (pairs, []) = words.as_chunks() else { return Err(meta::damaged(meta::TERMS)) };
+        let (words, []) = row.as_chunks() else { return Err(meta::corrupt(meta::TERMS)) };
+        let (pairs, []) = words.as_chunks() else { return Err(meta::corrupt(meta::TERMS)) };
         let first = |&[term, index]: &[[u8; 8]; 2]| Position::new(u64::from_be_bytes(term), u64::from_be_bytes(index));
         Ok(Self(pairs.iter().map(first).collect()))
     }
@@ -60,22 +60,22 @@ mod tests {
 
     #[test]
     fn lookup_returns_term_of_each_applied_index() {
-        let mut terms = Terms::default();
-        let begins =
+        let mut terms = TermHistory::default();
+        let starts_term =
             [(2, 5), (2, 6), (4, 7), (4, 9), (7, 10)].map(|(term, index)| terms.add(Position::new(term, index)));
-        assert_eq!(begins, [true, false, true, false, true]);
+        assert_eq!(starts_term, [true, false, true, false, true]);
         assert_eq!(
             [4, 5, 6, 7, 9, 10, 99].map(|index| terms.at(index)),
             [None, Some(2), Some(2), Some(4), Some(4), Some(7), Some(7)]
         );
-        assert_eq!(Terms::decode(&terms.encode()).unwrap(), terms);
-        assert!(Terms::decode(&[0; 24]).is_err());
+        assert_eq!(TermHistory::decode(&terms.encode()).unwrap(), terms);
+        assert!(TermHistory::decode(&[0; 24]).is_err());
     }
 
     #[test]
     fn oldest_term_is_evicted_at_capacity() {
-        let mut terms = Terms::default();
-        for term in 1..=REMEMBERED as u64 + 1 {
+        let mut terms = TermHistory::default();
+        for term in 1..=MAX_RETAINED as u64 + 1 {
             terms.add(Position::new(term, term));
         }
         assert_eq!((terms.at(1), terms.at(2)), (None, Some(2)));

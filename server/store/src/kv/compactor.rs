@@ -14,8 +14,8 @@ use quorate_machine::threads::{NextStep, Worker};
 
 use super::{
     hash,
-    row::{Pair, RowKey},
-    span::Span,
+    row::{KeyValueRef, RowKey},
+    span::SpanChecksum,
 };
 use crate::{
     backend::{Backend, Batch, Family},
@@ -33,8 +33,8 @@ pub struct Compactor(Worker);
 
 impl Compactor {
     pub(crate) fn start(shared: Arc<Shared>) -> io::Result<Self> {
-        let mut removal = Removal { shared, under_way: None };
-        Worker::start("compaction", move || removal.step()).map(Self)
+        let mut compaction = CompactionLoop { shared, running: None };
+        Worker::start("compaction", move || compaction.step()).map(Self)
     }
 
     /// Notifies the thread that there may be rows to remove.
@@ -50,42 +50,42 @@ impl Compactor {
 }
 
 /// Removes rows until the last compaction is finished.
-struct Removal {
+struct CompactionLoop {
     shared: Arc<Shared>,
     /// The running job and its start time.
-    under_way: Option<(Job, Instant)>,
+    running: Option<(CompactionJob, Instant)>,
 }
 
-impl Removal {
+impl CompactionLoop {
     fn step(&mut self) -> NextStep {
         self.try_step().unwrap_or_else(|error| {
             // The rows stay until the next compaction or start, which removes them too.
             tracing::error!(%error, source = ?std::error::Error::source(&error), "cannot remove compacted rows");
-            self.shared.options.damage.note(&error);
+            self.shared.options.corruption.report(&error);
             NextStep::Wait
         })
     }
 
     fn try_step(&mut self) -> Result<NextStep, Error> {
-        let (mut job, begun) = match self.under_way.take() {
-            Some(under_way) => under_way,
-            None => match self.begin()? {
+        let (mut job, started) = match self.running.take() {
+            Some(running) => running,
+            None => match self.start_job()? {
                 Some(job) => (job, Instant::now()),
                 None => return Ok(NextStep::Wait),
             },
         };
         if !job.step(&self.shared)? {
-            self.under_way = Some((job, begun));
+            self.running = Some((job, started));
             // Spread the batch's pause over its steps. Without a pause after each step, this thread would reacquire the
             // locks and starve clients.
             let steps = self.shared.options.compaction_batch_rows.div_ceil(STEP_ROWS).max(1);
             return Ok(NextStep::Pause(self.shared.options.compaction_pause / u32::try_from(steps).unwrap_or(u32::MAX)));
         }
-        self.shared.notify(|observer| observer.compacted(begun.elapsed()));
+        self.shared.notify(|observer| observer.on_compaction_done(started.elapsed()));
         let size = self.shared.size();
         tracing::info!(
             compact_revision = job.target,
-            took = ?begun.elapsed(),
+            took = ?started.elapsed(),
             number_of_keys_compacted = job.removed_rows,
             current_db_size_bytes = size.total,
             current_db_size = format_size(size.total.unsigned_abs()),
@@ -97,10 +97,10 @@ impl Removal {
         Ok(NextStep::Pause(Duration::ZERO))
     }
 
-    fn begin(&self) -> Result<Option<Job>, Error> {
-        let job = Job::next(&self.shared)?;
+    fn start_job(&self) -> Result<Option<CompactionJob>, Error> {
+        let job = CompactionJob::next(&self.shared)?;
         if let Some(job) = job.as_ref().filter(|job| job.is_hashed) {
-            hash::keep_compaction(&self.shared, job.finished, job.target, job.generation)?;
+            hash::store_compaction_hash(&self.shared, job.finished, job.target, job.generation)?;
         }
         Ok(job)
     }
@@ -111,7 +111,7 @@ impl Removal {
 /// The job scans only rows from the last finished compaction on. An older row still exists only because it was the
 /// newest of its key. It becomes unreachable only if the scan finds another row of that key, and is then removed with
 /// the first such row.
-struct Job {
+struct CompactionJob {
     backend: Arc<dyn Backend>,
     finished: i64,
     target: i64,
@@ -120,24 +120,24 @@ struct Job {
     is_hashed: bool,
     /// The checksum of the scanned rows. It is needed only for the latest compaction, because no hash can be requested
     /// at the revision of an earlier one.
-    span: Option<Span>,
+    span: Option<SpanChecksum>,
     /// The key at which the next batch begins its scan.
     from: Vec<u8>,
     /// Scanned rows of the current batch that are yet to be processed.
-    waiting: VecDeque<Scanned>,
+    pending: VecDeque<ScannedRow>,
     /// Whether the current batch is the last one.
-    is_scanned: bool,
+    is_last_batch: bool,
     removed_rows: u64,
 }
 
-struct Scanned {
+struct ScannedRow {
     row: RowKey,
     key: Bytes,
     value_bytes: usize,
 }
 
 /// What a step has removed from the index.
-struct Unindexed {
+struct UnindexedRows {
     rows: Vec<RowKey>,
     /// Size of `rows`.
     bytes: i64,
@@ -147,7 +147,7 @@ struct Unindexed {
     index_held: Duration,
 }
 
-impl Job {
+impl CompactionJob {
     fn next(shared: &Shared) -> Result<Option<Self>, Error> {
         let mut state = shared.write();
         if state.finished >= state.compacted {
@@ -157,12 +157,12 @@ impl Job {
         if next.is_none() {
             state.compactions.clear();
         }
-        let was_begun = std::mem::replace(&mut state.partly_compacted, true);
+        let was_interrupted = std::mem::replace(&mut state.partly_compacted, true);
         let backend = state.backend.clone();
         let target = next.unwrap_or(state.compacted);
         let span = match state.compacted_before.filter(|_| target == state.compacted) {
             Some(previous) => {
-                Some(Span::find(&*backend, target, previous)?.unwrap_or_else(|| Span::new(target, previous)))
+                Some(SpanChecksum::find(&*backend, target, previous)?.unwrap_or_else(|| SpanChecksum::new(target, previous)))
             }
             None => None,
         };
@@ -171,36 +171,36 @@ impl Job {
             finished: state.finished,
             target,
             generation: state.generation,
-            is_hashed: next.is_some() && !was_begun,
+            is_hashed: next.is_some() && !was_interrupted,
             span,
             from: RowKey::bound(state.finished.max(0)).to_vec(),
-            waiting: VecDeque::new(),
-            is_scanned: false,
+            pending: VecDeque::new(),
+            is_last_batch: false,
             removed_rows: 0,
         }))
     }
 
     /// Returns the rows for the next step, and whether they are the last ones. Scans a batch of `limit` rows if no rows are pending.
-    fn next_rows(&mut self, limit: usize) -> Result<(Vec<Scanned>, bool), Error> {
-        if self.waiting.is_empty() {
-            self.waiting = self.scan(limit)?.into();
-            self.is_scanned = self.waiting.len() < limit;
-            if let Some(end) = self.waiting.back() {
+    fn next_rows(&mut self, limit: usize) -> Result<(Vec<ScannedRow>, bool), Error> {
+        if self.pending.is_empty() {
+            self.pending = self.scan(limit)?.into();
+            self.is_last_batch = self.pending.len() < limit;
+            if let Some(end) = self.pending.back() {
                 self.from = [end.row.as_bytes(), &[0]].concat();
             }
         }
-        let rows = self.waiting.drain(..STEP_ROWS.min(self.waiting.len())).collect();
-        Ok((rows, self.is_scanned && self.waiting.is_empty()))
+        let rows = self.pending.drain(..STEP_ROWS.min(self.pending.len())).collect();
+        Ok((rows, self.is_last_batch && self.pending.is_empty()))
     }
 
     /// Removes the rows of one step. Returns true if the job is finished, or if a snapshot has replaced the store.
     fn step(&mut self, shared: &Shared) -> Result<bool, Error> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let (scanned, last) = self.next_rows(shared.options.compaction_batch_rows.max(1))?;
 
         // Remove the rows from the index first, so that no new read tries to find them.
         let Some(unindexed) = self.remove_from_index(shared, &scanned) else { return Ok(true) };
-        let Unindexed { rows: mut removed, mut bytes, superseded, index_held } = unindexed;
+        let UnindexedRows { rows: mut removed, mut bytes, superseded, index_held } = unindexed;
         match self.backend.rows(&superseded) {
             Ok(values) => {
                 let size = |(row, value): (&RowKey, Option<Bytes>)| {
@@ -222,7 +222,7 @@ impl Job {
         if !self.publish(shared, bytes, last) {
             return Ok(true);
         }
-        shared.notify(|observer| observer.compaction_step(rows, begun.elapsed(), index_held));
+        shared.notify(|observer| observer.on_compaction_step(rows, started.elapsed(), index_held));
         if last {
             shared.finished.send_replace(self.target);
         }
@@ -230,16 +230,16 @@ impl Job {
     }
 
     /// Compacts the scanned keys in the index. Returns `None` if a snapshot has replaced the store.
-    fn remove_from_index(&self, shared: &Shared, scanned: &[Scanned]) -> Option<Unindexed> {
+    fn remove_from_index(&self, shared: &Shared, scanned: &[ScannedRow]) -> Option<UnindexedRows> {
         let mut rows = Vec::new();
         let mut bytes = 0;
         let mut superseded = Vec::new();
         let mut state = shared.write();
-        let taken = Instant::now();
+        let locked_at = Instant::now();
         if state.generation != self.generation {
             return None;
         }
-        for Scanned { row, key, value_bytes } in scanned {
+        for ScannedRow { row, key, value_bytes } in scanned {
             let revision = row.revision();
             state.index.compact_key(key, self.target, |dropped| {
                 if dropped.main < self.finished {
@@ -253,7 +253,7 @@ impl Job {
                 bytes += row_bytes(Family::Key, row.as_bytes().len(), *value_bytes);
             }
         }
-        Some(Unindexed { rows, bytes, superseded, index_held: taken.elapsed() })
+        Some(UnindexedRows { rows, bytes, superseded, index_held: locked_at.elapsed() })
     }
 
     fn remove_from_backend(&self, shared: &Shared, removed: Vec<RowKey>, last: bool) -> Result<(), Error> {
@@ -265,10 +265,10 @@ impl Job {
             let name = Bytes::from_static(meta::FINISHED.as_bytes());
             batch.others.push((Family::Meta, name, Some(meta::encode_number(self.target))));
         }
-        let _turn = shared.turn_to_write()?;
+        let _guard = shared.lock_writer()?;
         self.backend.write(batch).inspect_err(|error| {
             if error.is_out_of_space() {
-                shared.options.patience.wait_for_restart();
+                shared.options.disk_full_gate.wait_for_restart();
             }
         })
     }
@@ -279,7 +279,7 @@ impl Job {
         if state.generation != self.generation {
             return false;
         }
-        state.count_rows(-removed_bytes);
+        state.adjust_size(-removed_bytes);
         if last {
             state.finished = self.target;
             state.partly_compacted = false;
@@ -288,24 +288,24 @@ impl Job {
         true
     }
 
-    fn scan(&mut self, limit: usize) -> Result<Vec<Scanned>, Error> {
+    fn scan(&mut self, limit: usize) -> Result<Vec<ScannedRow>, Error> {
         let mut scanned = Vec::with_capacity(limit.min(4096));
-        let mut damaged = false;
+        let mut corrupt = false;
         let upper = self.target.checked_add(1).map(RowKey::bound);
         let span = &mut self.span;
         self.backend.scan(Family::Key, &self.from, upper.as_ref().map(<[u8; 8]>::as_slice), &mut |key, value| {
-            let (Some(row), Some(pair)) = (RowKey::parse(key), Pair::parse(value)) else {
-                damaged = true;
+            let (Some(row), Some(pair)) = (RowKey::parse(key), KeyValueRef::parse(value)) else {
+                corrupt = true;
                 return ControlFlow::Break(());
             };
             if let Some(span) = span {
                 span.add(key, value);
             }
-            scanned.push(Scanned { row, key: Bytes::copy_from_slice(pair.key), value_bytes: value.len() });
+            scanned.push(ScannedRow { row, key: Bytes::copy_from_slice(pair.key), value_bytes: value.len() });
             if scanned.len() == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
-        if damaged {
-            return Err(Error::Damaged("a row of the history cannot be read".to_owned()));
+        if corrupt {
+            return Err(Error::Corrupt("a row of the history cannot be read".to_owned()));
         }
         Ok(scanned)
     }

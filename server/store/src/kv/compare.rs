@@ -7,15 +7,15 @@ use quorate_proto::served::etcdserverpb::{
     compare::{CompareResult, CompareTarget, TargetUnion},
 };
 
-use super::{Selection, Source, index::Version, row::Pair};
+use super::{Selection, ReadSource, index::Version, row::KeyValueRef};
 use crate::error::Error;
 
 /// Number of rows that are read at a time.
-const CHUNK: usize = 256;
+const CHUNK_ROWS: usize = 256;
 
 /// Returns true if the compare holds for every key in its range. If the range has no keys, version, revisions and lease
 /// count as 0. A compare of the value is then false, even with an empty value.
-pub(crate) fn holds(source: &impl Source, compare: &pb::Compare) -> Result<bool, Error> {
+pub(crate) fn evaluate_compare(source: &impl ReadSource, compare: &pb::Compare) -> Result<bool, Error> {
     let versions: Vec<Version> = if compare.range_end.is_empty() {
         source.version(&compare.key)?.into_iter().collect()
     } else {
@@ -30,30 +30,30 @@ pub(crate) fn holds(source: &impl Source, compare: &pb::Compare) -> Result<bool,
     if versions.is_empty() {
         return Ok(match target {
             Some(CompareTarget::Value) => false,
-            _ => matches(compare, number(compare, target, 0)),
+            _ => matches(compare, compare_number(compare, target, 0)),
         });
     }
     let field = match target {
         Some(CompareTarget::Version) => |version: &Version| version.version,
         Some(CompareTarget::Create) => |version: &Version| version.created,
         Some(CompareTarget::Mod) => |version: &Version| version.modified.main,
-        Some(CompareTarget::Value | CompareTarget::Lease) => return stored_holds(source, compare, &versions),
+        Some(CompareTarget::Value | CompareTarget::Lease) => return evaluate_on_rows(source, compare, &versions),
         None => |_: &Version| 0,
     };
-    Ok(versions.iter().all(|version| matches(compare, number(compare, target, field(version)))))
+    Ok(versions.iter().all(|version| matches(compare, compare_number(compare, target, field(version)))))
 }
 
 /// Evaluates a compare of the value or the lease. These are only in the rows and not in the index.
-fn stored_holds(source: &impl Source, compare: &pb::Compare, versions: &[Version]) -> Result<bool, Error> {
+fn evaluate_on_rows(source: &impl ReadSource, compare: &pb::Compare, versions: &[Version]) -> Result<bool, Error> {
     let target = CompareTarget::try_from(compare.target).ok();
-    for versions in versions.chunks(CHUNK) {
+    for versions in versions.chunks(CHUNK_ROWS) {
         let revisions: Vec<_> = versions.iter().map(|version| version.modified).collect();
         for row in source.rows(&revisions)? {
-            let pair = Pair::parse(&row).ok_or_else(|| Error::Damaged("a key's row cannot be read".to_owned()))?;
+            let pair = KeyValueRef::parse(&row).ok_or_else(|| Error::Corrupt("a key's row cannot be read".to_owned()))?;
             let ordering = match (target, &compare.target_union) {
                 (Some(CompareTarget::Value), Some(TargetUnion::Value(value))) => pair.value.cmp(value),
                 (Some(CompareTarget::Value), _) => pair.value.cmp(&[]),
-                _ => number(compare, target, pair.lease),
+                _ => compare_number(compare, target, pair.lease),
             };
             if !matches(compare, ordering) {
                 return Ok(false);
@@ -64,16 +64,16 @@ fn stored_holds(source: &impl Source, compare: &pb::Compare, versions: &[Version
 }
 
 /// Compares `field` with the request's operand. An operand for a different target counts as 0.
-fn number(compare: &pb::Compare, target: Option<CompareTarget>, field: i64) -> Ordering {
-    let given = match (target, &compare.target_union) {
-        (Some(CompareTarget::Version), Some(TargetUnion::Version(given)))
-        | (Some(CompareTarget::Create), Some(TargetUnion::CreateRevision(given)))
-        | (Some(CompareTarget::Mod), Some(TargetUnion::ModRevision(given)))
-        | (Some(CompareTarget::Lease), Some(TargetUnion::Lease(given))) => *given,
+fn compare_number(compare: &pb::Compare, target: Option<CompareTarget>, field: i64) -> Ordering {
+    let operand = match (target, &compare.target_union) {
+        (Some(CompareTarget::Version), Some(TargetUnion::Version(operand)))
+        | (Some(CompareTarget::Create), Some(TargetUnion::CreateRevision(operand)))
+        | (Some(CompareTarget::Mod), Some(TargetUnion::ModRevision(operand)))
+        | (Some(CompareTarget::Lease), Some(TargetUnion::Lease(operand))) => *operand,
         (None, _) => return Ordering::Equal,
         _ => 0,
     };
-    field.cmp(&given)
+    field.cmp(&operand)
 }
 
 fn matches(compare: &pb::Compare, ordering: Ordering) -> bool {

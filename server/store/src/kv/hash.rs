@@ -6,23 +6,23 @@ use quorate_format::{hash_kv::Hasher, revision::RevisionKey};
 
 use super::{
     revision::Revision,
-    row::{Pair, RowKey},
-    span::Span,
+    row::{KeyValueRef, RowKey},
+    span::SpanChecksum,
 };
 use crate::{
     backend::{Family, View},
-    error::{Error, Refusal},
+    error::{Error, RequestError},
     shared::Shared,
     state::State,
 };
 
 /// Number of rows that are looked up in the index each time the state is locked.
-const CHUNK: usize = 512;
+const CHUNK_ROWS: usize = 512;
 /// Maximum number of attempts to hash the current revision. A compaction may interrupt an attempt, so the last one
 /// locks the state for its whole duration.
-const ATTEMPTS: usize = 8;
+const MAX_ATTEMPTS: usize = 8;
 /// Number of compactions whose hashes are kept, as in etcd.
-const COMPACTIONS_KEPT: usize = 10;
+const MAX_COMPACTION_HASHES: usize = 10;
 
 /// The result of etcd's HashKV request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,40 +47,40 @@ pub struct HashKv {
 pub(crate) fn hash_kv(shared: &Shared, revision: i64) -> Result<HashKv, Error> {
     let mut attempt = 1;
     loop {
-        match try_hash_kv(shared, revision, attempt == ATTEMPTS) {
-            Err(Error::Refused(Refusal::Compacted)) if revision <= 0 && attempt < ATTEMPTS => attempt += 1,
+        match try_hash_kv(shared, revision, attempt == MAX_ATTEMPTS) {
+            Err(Error::Rejected(RequestError::Compacted)) if revision <= 0 && attempt < MAX_ATTEMPTS => attempt += 1,
             result => return result,
         }
     }
 }
 
-/// Calculates the hash once. Fails if a compaction passes `revision` in the meantime. `hold` prevents this: it locks
+/// Calculates the hash once. Fails if a compaction passes `revision` in the meantime. `hold_lock` prevents this: it locks
 /// the state, so that writers have to wait.
-fn try_hash_kv(shared: &Shared, revision: i64, hold: bool) -> Result<HashKv, Error> {
+fn try_hash_kv(shared: &Shared, revision: i64, hold_lock: bool) -> Result<HashKv, Error> {
     let state = shared.read();
     let (now, compacted, generation) = (state.revision, state.compacted, state.generation);
-    let of_compaction = if revision > 0 && revision == compacted { state.compacted_before } else { None };
+    let prev_compacted = if revision > 0 && revision == compacted { state.compacted_before } else { None };
     let revision = if revision > 0 { revision } else { now };
     state.check_readable(revision)?;
     let backend = state.backend.clone();
     let snapshot = backend.snapshot();
     let (mut compacted, mut span) = (compacted, None);
-    if let Some(before) = of_compaction {
-        span = Span::find(&*snapshot, compacted, before)?;
+    if let Some(before) = prev_compacted {
+        span = SpanChecksum::find(&*snapshot, compacted, before)?;
         // A finished compaction without a stored checksum was run by an older release, so the pre-compaction hash can't
         // be computed.
         if span.is_some() || state.finished < compacted {
             compacted = before;
         }
     }
-    let held = hold.then_some(state);
-    let is_passed = |state: &State| state.generation != generation || state.compacted > revision;
+    let held = hold_lock.then_some(state);
+    let is_stale = |state: &State| state.generation != generation || state.compacted > revision;
     let hash = match &held {
         Some(state) => hash_rows(&*snapshot, compacted, revision, span, |each| each(state))?,
         None => hash_rows(&*snapshot, compacted, revision, span, |each| {
             let state = shared.read();
-            if is_passed(&state) {
-                return Err(Refusal::Compacted.into());
+            if is_stale(&state) {
+                return Err(RequestError::Compacted.into());
             }
             each(&state)
         })?,
@@ -92,7 +92,7 @@ fn try_hash_kv(shared: &Shared, revision: i64, hold: bool) -> Result<HashKv, Err
 ///
 /// Only the compactor may call this. No other thread removes revisions from the index, so the index has all rows that
 /// the compaction at `finished` has kept.
-pub(super) fn keep_compaction(shared: &Shared, finished: i64, target: i64, generation: u64) -> Result<(), Error> {
+pub(super) fn store_compaction_hash(shared: &Shared, finished: i64, target: i64, generation: u64) -> Result<(), Error> {
     let (now, backend) = {
         let state = shared.read();
         (state.revision, state.backend.clone())
@@ -100,12 +100,12 @@ pub(super) fn keep_compaction(shared: &Shared, finished: i64, target: i64, gener
     let snapshot = backend.snapshot();
     let hash = hash_rows(&*snapshot, finished, target, None, |each| {
         let state = shared.read();
-        if state.generation != generation { Err(Refusal::Compacted.into()) } else { each(&state) }
+        if state.generation != generation { Err(RequestError::Compacted.into()) } else { each(&state) }
     });
     let hash = match hash {
         Ok(hash) => hash,
         // A snapshot of another member has replaced the rows.
-        Err(Error::Refused(_)) => return Ok(()),
+        Err(Error::Rejected(_)) => return Ok(()),
         Err(failure) => return Err(failure),
     };
     tracing::info!(hash, revision = target, compact_revision = finished, "storing new hash");
@@ -113,11 +113,11 @@ pub(super) fn keep_compaction(shared: &Shared, finished: i64, target: i64, gener
     if state.generation != generation {
         return Ok(());
     }
-    let mut kept = shared.compaction_hashes.lock();
-    if kept.len() == COMPACTIONS_KEPT {
-        kept.pop_front();
+    let mut hashes = shared.compaction_hashes.lock();
+    if hashes.len() == MAX_COMPACTION_HASHES {
+        hashes.pop_front();
     }
-    kept.push_back(HashKv { hash, compact_revision: finished, hash_revision: target, revision: now });
+    hashes.push_back(HashKv { hash, compact_revision: finished, hash_revision: target, revision: now });
     Ok(())
 }
 
@@ -128,14 +128,14 @@ fn hash_rows(
     rows: &dyn View,
     compacted: i64,
     revision: i64,
-    span: Option<Span>,
+    span: Option<SpanChecksum>,
     with_state: impl Fn(&mut dyn FnMut(&State) -> Result<(), Error>) -> Result<(), Error>,
 ) -> Result<u32, Error> {
-    let mut hashing = Hashing {
+    let mut hashing = RowHasher {
         hasher: Hasher::new(compacted, revision),
         compacted,
         revision,
-        asked: Vec::with_capacity(CHUNK),
+        pending: Vec::with_capacity(CHUNK_ROWS),
         with_state,
     };
     let end = revision.checked_add(1).map(RowKey::bound);
@@ -150,16 +150,16 @@ fn hash_rows(
     Ok(hashing.hasher.finish())
 }
 
-struct Hashing<F> {
+struct RowHasher<F> {
     hasher: Hasher,
     compacted: i64,
     revision: i64,
     /// Rows up to the compact revision that must still be looked up in the index.
-    asked: Vec<(RevisionKey, Vec<u8>)>,
+    pending: Vec<(RevisionKey, Vec<u8>)>,
     with_state: F,
 }
 
-impl<F: Fn(&mut dyn FnMut(&State) -> Result<(), Error>) -> Result<(), Error>> Hashing<F> {
+impl<F: Fn(&mut dyn FnMut(&State) -> Result<(), Error>) -> Result<(), Error>> RowHasher<F> {
     fn scan(&mut self, rows: &dyn View, from: &[u8], to: Option<[u8; 8]>) -> Result<(), Error> {
         let mut failure = None;
         let to = to.as_ref().map(<[u8; 8]>::as_slice);
@@ -171,29 +171,29 @@ impl<F: Fn(&mut dyn FnMut(&State) -> Result<(), Error>) -> Result<(), Error>> Ha
             }
         })?;
         failure.map_or(Ok(()), Err)?;
-        self.settle()
+        self.flush_pending()
     }
 
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         let row = RevisionKey::parse(key).map_err(|error| {
-            Error::Damaged(format!("the history contains a row whose key is not a revision: {error}"))
+            Error::Corrupt(format!("the history contains a row whose key is not a revision: {error}"))
         })?;
         if row.revision.main <= self.compacted {
-            self.asked.push((row, value.to_vec()));
-            return if self.asked.len() == CHUNK { self.settle() } else { Ok(()) };
+            self.pending.push((row, value.to_vec()));
+            return if self.pending.len() == CHUNK_ROWS { self.flush_pending() } else { Ok(()) };
         }
-        if !self.asked.is_empty() {
-            self.settle()?;
+        if !self.pending.is_empty() {
+            self.flush_pending()?;
         }
         self.hasher.row(row, key, value, |_| true);
         Ok(())
     }
 
-    fn settle(&mut self) -> Result<(), Error> {
-        let Self { hasher, revision, asked, with_state, .. } = self;
+    fn flush_pending(&mut self) -> Result<(), Error> {
+        let Self { hasher, revision, pending, with_state, .. } = self;
         with_state(&mut |state| {
-            for (row, value) in asked.drain(..) {
-                let pair = Pair::parse(&value).ok_or_else(|| damaged(row.revision))?;
+            for (row, value) in pending.drain(..) {
+                let pair = KeyValueRef::parse(&value).ok_or_else(|| corrupt(row.revision))?;
                 let kept = |at| state.index.keeps(pair.key, at, *revision);
                 hasher.row(row, RowKey::from(row).as_bytes(), &value, kept);
             }
@@ -227,6 +227,6 @@ pub(crate) fn hash(shared: &Shared) -> Result<u32, Error> {
     Ok(hash)
 }
 
-fn damaged(at: Revision) -> Error {
-    Error::Damaged(format!("the row at {at} cannot be read"))
+fn corrupt(at: Revision) -> Error {
+    Error::Corrupt(format!("the row at {at} cannot be read"))
 }

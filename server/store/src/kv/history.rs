@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{
     index::KeyRange,
     revision::Revision,
-    row::{Pair, RowKey, key_range},
+    row::{KeyValueRef, RowKey, key_range},
 };
 use crate::{
     Store,
@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Maximum number of keys scanned by [`History::next_change`]. This takes about 0.1 ms.
-const LOOK_KEYS: usize = 16 << 10;
+const MAX_SCANNED_KEYS: usize = 16 << 10;
 
 impl History for Store {
     fn events(&self, from: i64, to: i64, limit_bytes: usize) -> Result<Vec<Arc<Frame>>, watch::Error> {
@@ -30,7 +30,7 @@ impl History for Store {
     }
 
     fn next_change(&self, range: &watch::Range, from: i64) -> i64 {
-        let Some(state) = self.shared.read_soon() else { return from };
+        let Some(state) = self.shared.try_read() else { return from };
         // The index has already dropped tombstones up to the compact revision.
         if from <= state.compacted {
             return from;
@@ -39,7 +39,7 @@ impl History for Store {
             watch::Range::Key(key) => KeyRange::new(key, b""),
             watch::Range::Span { start, end } => KeyRange::new(start, end.as_deref().unwrap_or(b"\0")),
         };
-        let next = state.index.next_change(&range, from, LOOK_KEYS);
+        let next = state.index.next_change(&range, from, MAX_SCANNED_KEYS);
         next.map_or(from, |next| next.min(state.revision + 1))
     }
 
@@ -56,7 +56,7 @@ fn events(store: &Store, from: i64, to: i64, limit_bytes: usize) -> Result<Vec<A
     let backend = store.shared.read().backend.clone();
     let mut rows: Vec<(RowKey, Bytes)> = Vec::new();
     let mut bytes = 0;
-    let mut damaged = None;
+    let mut corrupt = None;
     let upper = to.checked_add(1).map(RowKey::bound);
     backend.scan(
         Family::Key,
@@ -64,7 +64,7 @@ fn events(store: &Store, from: i64, to: i64, limit_bytes: usize) -> Result<Vec<A
         upper.as_ref().map(<[u8; 8]>::as_slice),
         &mut |key, value| {
             let Some(key) = RowKey::parse(key) else {
-                damaged = Some(Error::Damaged("the history contains a row whose key is not a revision".to_owned()));
+                corrupt = Some(Error::Corrupt("the history contains a row whose key is not a revision".to_owned()));
                 return ControlFlow::Break(());
             };
             // Stop only between two revisions, never within one.
@@ -77,8 +77,8 @@ fn events(store: &Store, from: i64, to: i64, limit_bytes: usize) -> Result<Vec<A
             ControlFlow::Continue(())
         },
     )?;
-    if let Some(damaged) = damaged {
-        return Err(damaged);
+    if let Some(corrupt) = corrupt {
+        return Err(corrupt);
     }
     frames(store, &rows)
 }
@@ -92,10 +92,10 @@ fn frames(store: &Store, rows: &[(RowKey, Bytes)]) -> Result<Vec<Arc<Frame>>, Er
         let state = store.shared.read();
         for (row, kv) in rows {
             revision = row.revision().main;
-            let pair = Pair::parse(kv).ok_or_else(|| Error::Damaged(format!("row {row:?} cannot be read")))?;
+            let pair = KeyValueRef::parse(kv).ok_or_else(|| Error::Corrupt(format!("row {row:?} cannot be read")))?;
             let prev = || state.index.get(pair.key, revision - 1).map(|version| version.modified);
             events.push(if row.is_tombstone() {
-                let kv = Pair { key: pair.key, mod_revision: revision, ..Pair::default() }.encode();
+                let kv = KeyValueRef { key: pair.key, mod_revision: revision, ..KeyValueRef::default() }.encode();
                 Event { kind: Kind::Delete, key: kv.slice(key_range(pair.key)), kv, create: false, prev: prev() }
             } else {
                 let create = pair.version == 1;

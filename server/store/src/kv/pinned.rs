@@ -7,64 +7,64 @@ use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::{Selection, Source, index::Version, range_reply, revision::Revision, row::RowKey};
+use super::{Selection, ReadSource, index::Version, range_response, revision::Revision, row::RowKey};
 use crate::{
     backend::View,
-    error::{Error, Refusal},
+    error::{Error, RequestError},
     shared::Shared,
     state::State,
 };
 
 /// Number of keys that a read visits each time it locks the state. This takes about 0.1 ms.
-const WALK: usize = 2048;
+const KEYS_PER_LOCK: usize = 2048;
 /// Maximum number of attempts of a read. A compaction may interrupt an attempt, so the last one locks the state for its
 /// whole duration.
-const ATTEMPTS: usize = 8;
+const MAX_ATTEMPTS: usize = 8;
 
 /// Serves a range request.
 pub(crate) fn range(shared: &Shared, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
-    answer(shared, shared.read(), request)
+    serve_range(shared, shared.read(), request)
 }
 
 /// Like [`range`], but returns `None` if a large write keeps the state locked.
-pub(crate) fn range_soon(shared: &Shared, request: &pb::RangeRequest) -> Option<Result<pb::RangeResponse, Error>> {
-    Some(answer(shared, shared.read_soon()?, request))
+pub(crate) fn try_range(shared: &Shared, request: &pb::RangeRequest) -> Option<Result<pb::RangeResponse, Error>> {
+    Some(serve_range(shared, shared.try_read()?, request))
 }
 
-fn answer(
+fn serve_range(
     shared: &Shared,
     state: RwLockReadGuard<'_, State>,
     request: &pb::RangeRequest,
 ) -> Result<pb::RangeResponse, Error> {
     if request.range_end.is_empty() || request.count_only {
-        return range_reply(&Held(&state), request);
+        return range_response(&LockedRead(&state), request);
     }
     drop(state);
-    read(shared, |source| range_reply(source, request))
+    read(shared, |source| range_response(source, request))
 }
 
 /// Runs `work` on the current revision. Retries if a compaction passes that revision in the meantime.
-pub(crate) fn read<T>(shared: &Shared, work: impl Fn(&Pinned<'_>) -> Result<T, Error>) -> Result<T, Error> {
+pub(crate) fn read<T>(shared: &Shared, work: impl Fn(&PinnedRead<'_>) -> Result<T, Error>) -> Result<T, Error> {
     let mut attempt = 1;
     loop {
         let state = shared.read();
         let backend = state.backend.clone();
         // Take the snapshot before the state is unlocked. It then has every row to which the index refers at this revision.
-        let _held = RowsHeld::new(shared);
+        let _held = OpenReadGuard::new(shared);
         let snapshot = backend.snapshot();
         let (revision, compacted, generation) = (state.revision, state.compacted, state.generation);
-        let held = (attempt == ATTEMPTS).then_some(state);
-        let pinned = Pinned {
+        let held = (attempt == MAX_ATTEMPTS).then_some(state);
+        let pinned = PinnedRead {
             shared,
             held: held.as_deref(),
             snapshot: &*snapshot,
             revision,
             compacted,
             generation,
-            overtaken: Cell::new(false),
+            is_stale: Cell::new(false),
         };
         let result = work(&pinned);
-        if result.is_ok() || !pinned.overtaken.get() || attempt == ATTEMPTS {
+        if result.is_ok() || !pinned.is_stale.get() || attempt == MAX_ATTEMPTS {
             return result;
         }
         attempt += 1;
@@ -72,23 +72,23 @@ pub(crate) fn read<T>(shared: &Shared, work: impl Fn(&Pinned<'_>) -> Result<T, E
 }
 
 /// Guard that reports an open backend snapshot to the observer.
-struct RowsHeld<'a>(&'a Shared);
+struct OpenReadGuard<'a>(&'a Shared);
 
-impl<'a> RowsHeld<'a> {
+impl<'a> OpenReadGuard<'a> {
     fn new(shared: &'a Shared) -> Self {
-        shared.notify(|observer| observer.holds_rows(true));
+        shared.notify(|observer| observer.on_read_snapshot(true));
         Self(shared)
     }
 }
 
-impl Drop for RowsHeld<'_> {
+impl Drop for OpenReadGuard<'_> {
     fn drop(&mut self) {
-        self.0.notify(|observer| observer.holds_rows(false));
+        self.0.notify(|observer| observer.on_read_snapshot(false));
     }
 }
 
 /// The store at one revision.
-pub(crate) struct Pinned<'a> {
+pub(crate) struct PinnedRead<'a> {
     shared: &'a Shared,
     /// The state, if it stays locked for the whole read.
     held: Option<&'a State>,
@@ -97,13 +97,13 @@ pub(crate) struct Pinned<'a> {
     compacted: i64,
     generation: u64,
     /// Whether the read must be retried, because a compaction has passed its revision or a snapshot has replaced the store.
-    overtaken: Cell<bool>,
+    is_stale: Cell<bool>,
 }
 
-impl Pinned<'_> {
-    /// Calls `look` with the locked state and the revision to read, which is `at` or else the pinned one. `look` gets
+impl PinnedRead<'_> {
+    /// Calls `lookup` with the locked state and the revision to read, which is `at` or else the pinned one. `lookup` gets
     /// `None` if this is the newest revision.
-    fn search<T>(&self, at: Option<i64>, look: impl FnOnce(&State, Option<i64>) -> T) -> Result<T, Error> {
+    fn search<T>(&self, at: Option<i64>, lookup: impl FnOnce(&State, Option<i64>) -> T) -> Result<T, Error> {
         let guard;
         let state = match self.held {
             Some(state) => state,
@@ -114,15 +114,15 @@ impl Pinned<'_> {
         };
         let revision = at.unwrap_or(self.revision);
         if state.generation != self.generation || state.compacted > revision {
-            self.overtaken.set(true);
-            return Err(Refusal::Compacted.into());
+            self.is_stale.set(true);
+            return Err(RequestError::Compacted.into());
         }
         let newest = revision == state.revision;
-        Ok(look(state, (!newest).then_some(revision)))
+        Ok(lookup(state, (!newest).then_some(revision)))
     }
 }
 
-impl Source for Pinned<'_> {
+impl ReadSource for PinnedRead<'_> {
     fn revision(&self) -> i64 {
         self.revision
     }
@@ -138,7 +138,7 @@ impl Source for Pinned<'_> {
     fn select(&self, selection: &mut Selection<'_>) -> Result<i64, Error> {
         loop {
             let count = self.search(selection.revision(), |state, at| {
-                selection.walk(&state.index, at, WALK).then(|| selection.count(&state.index, at))
+                selection.walk(&state.index, at, KEYS_PER_LOCK).then(|| selection.count(&state.index, at))
             })?;
             if let Some(count) = count {
                 return Ok(count);
@@ -152,9 +152,9 @@ impl Source for Pinned<'_> {
 }
 
 /// The locked state, for short reads.
-struct Held<'a>(&'a State);
+struct LockedRead<'a>(&'a State);
 
-impl Source for Held<'_> {
+impl ReadSource for LockedRead<'_> {
     fn revision(&self) -> i64 {
         self.0.revision
     }
@@ -183,6 +183,6 @@ fn rows(view: &(impl View + ?Sized), revisions: &[Revision]) -> Result<Vec<Bytes
     let rows = view.rows(&keys)?;
     rows.into_iter()
         .zip(&keys)
-        .map(|(row, key)| row.ok_or_else(|| Error::Damaged(format!("row {key:?} is in the index but not stored"))))
+        .map(|(row, key)| row.ok_or_else(|| Error::Corrupt(format!("row {key:?} is in the index but not stored"))))
         .collect()
 }

@@ -6,12 +6,12 @@ use quorate_format::revision::{REVISION_BYTES, RevisionKey};
 
 use super::revision::Revision;
 
-const MARKED: usize = REVISION_BYTES + 1;
+const TOMBSTONE_KEY_BYTES: usize = REVISION_BYTES + 1;
 
 /// An encoded [`RevisionKey`], which is the key of a row. Rows are sorted in the order in which they were written.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RowKey {
-    bytes: [u8; MARKED],
+    bytes: [u8; TOMBSTONE_KEY_BYTES],
     length: u8,
 }
 
@@ -35,7 +35,7 @@ impl RowKey {
     }
 
     pub fn is_tombstone(&self) -> bool {
-        usize::from(self.length) == MARKED
+        usize::from(self.length) == TOMBSTONE_KEY_BYTES
     }
 
     pub fn as_bytes(&self) -> &[u8] {
@@ -70,7 +70,7 @@ impl std::fmt::Debug for RowKey {
 
 /// The fields of an `mvccpb.KeyValue`, borrowed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Pair<'a> {
+pub struct KeyValueRef<'a> {
     pub key: &'a [u8],
     pub create_revision: i64,
     pub mod_revision: i64,
@@ -87,7 +87,7 @@ const VERSION: u8 = 4 << 3;
 const VALUE: u8 = 5 << 3 | 2;
 const LEASE: u8 = 6 << 3;
 
-impl<'a> Pair<'a> {
+impl<'a> KeyValueRef<'a> {
     /// Encodes the fields in the order of their numbers and omits those that are zero or empty. Every etcd release does
     /// the same, so that hashes agree. Allocates exactly the needed memory.
     pub fn encode(&self) -> Bytes {
@@ -131,7 +131,7 @@ impl<'a> Pair<'a> {
     }
 }
 
-/// Returns the position of the key's bytes in the result of [`Pair::encode`].
+/// Returns the position of the key's bytes in the result of [`KeyValueRef::encode`].
 pub fn key_range(key: &[u8]) -> std::ops::Range<usize> {
     let end = bytes_length(key);
     end - key.len()..end
@@ -179,19 +179,19 @@ mod tests {
         fn key_value_encoding_matches_prost(
             key: Vec<u8>, create_revision: i64, mod_revision: i64, version: i64, value: Vec<u8>, lease: i64,
         ) {
-            let pair = Pair { key: &key, create_revision, mod_revision, version, value: &value, lease };
+            let pair = KeyValueRef { key: &key, create_revision, mod_revision, version, value: &value, lease };
             let encoded = pair.encode();
-            let theirs = KeyValue {
+            let expected = KeyValue {
                 key: key.clone().into(), create_revision, mod_revision, version, value: value.clone().into(), lease,
             };
-            proptest::prop_assert_eq!(&encoded[..], &theirs.encode_to_vec()[..]);
-            proptest::prop_assert_eq!(Pair::parse(&encoded), Some(pair));
+            proptest::prop_assert_eq!(&encoded[..], &expected.encode_to_vec()[..]);
+            proptest::prop_assert_eq!(KeyValueRef::parse(&encoded), Some(pair));
             proptest::prop_assert_eq!(&encoded[key_range(&key)], &key[..]);
         }
 
         #[test]
         fn parsing_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
-            let _ = Pair::parse(&bytes);
+            let _ = KeyValueRef::parse(&bytes);
             let _ = RowKey::parse(&bytes);
         }
     }

@@ -12,7 +12,7 @@ use super::index::{Index, KeyRange, Order, Version};
 
 /// A version that a request selects.
 #[derive(Debug, Clone)]
-pub(crate) struct Selected {
+pub(crate) struct SelectedVersion {
     pub version: Version,
     /// Set only for `keys_only` requests. Other requests get the key from the stored row.
     pub key: Bytes,
@@ -22,15 +22,15 @@ pub(crate) struct Selected {
 pub(crate) struct Selection<'r> {
     request: &'r pb::RangeRequest,
     /// The part of the range that wasn't searched yet.
-    rest: KeyRange,
+    remaining: KeyRange,
     order: Order,
     /// Number of versions after which the search may end.
-    enough: usize,
-    found: Vec<Selected>,
+    max_results: usize,
+    found: Vec<SelectedVersion>,
     /// Number of existing keys that were visited, including those that the filters exclude.
     walked: usize,
     /// Whether the search ended before the end of the range.
-    cut: bool,
+    is_truncated: bool,
 }
 
 impl<'r> Selection<'r> {
@@ -39,20 +39,20 @@ impl<'r> Selection<'r> {
         // The search can end at the limit if the response is in key order. As in etcd, it also ends there if the request
         // has neither an order nor filters, whatever the sort target. It finds one version more than the limit, to know
         // whether there are more.
-        let limit_ends_walk = target == SortTarget::Key || (order == SortOrder::None && !filters(request));
-        let enough = match usize::try_from(request.limit) {
+        let limit_ends_walk = target == SortTarget::Key || (order == SortOrder::None && !has_filters(request));
+        let max_results = match usize::try_from(request.limit) {
             Ok(limit) if limit > 0 && limit_ends_walk => limit.saturating_add(1),
             _ => usize::MAX,
         };
         let backwards = target == SortTarget::Key && order == SortOrder::Descend;
         Self {
             request,
-            rest: KeyRange::new(&request.key, &request.range_end),
+            remaining: KeyRange::new(&request.key, &request.range_end),
             order: if backwards { Order::Descending } else { Order::Ascending },
-            enough,
+            max_results,
             found: Vec::new(),
             walked: 0,
-            cut: false,
+            is_truncated: false,
         }
     }
 
@@ -61,31 +61,31 @@ impl<'r> Selection<'r> {
         (self.request.revision > 0).then_some(self.request.revision)
     }
 
-    /// Continues the search at revision `at`, for at most `budget` keys. Returns true if the search is complete.
-    pub(crate) fn walk(&mut self, index: &Index, at: Option<i64>, budget: usize) -> bool {
+    /// Continues the search at revision `at`, for at most `max_keys` keys. Returns true if the search is complete.
+    pub(crate) fn walk(&mut self, index: &Index, at: Option<i64>, max_keys: usize) -> bool {
         if self.request.count_only {
             return true;
         }
-        if let Some(key) = self.rest.single() {
+        if let Some(key) = self.remaining.single() {
             if let Some(version) = index.get(key, at.unwrap_or(i64::MAX)) {
                 self.walked = 1;
                 if self.selects(&version) {
                     let key = if self.request.keys_only { self.request.key.clone() } else { Bytes::new() };
-                    self.found.push(Selected { version, key });
+                    self.found.push(SelectedVersion { version, key });
                 }
             }
             return true;
         }
-        let mut left = budget;
+        let mut left = max_keys;
         let mut stopped_at = None;
-        let rest = self.rest.clone();
-        index.visit(&rest, at, self.order, |key, version| {
+        let remaining = self.remaining.clone();
+        index.visit(&remaining, at, self.order, |key, version| {
             self.walked += 1;
             if self.selects(&version) {
                 let key = if self.request.keys_only { Bytes::copy_from_slice(key) } else { Bytes::new() };
-                self.found.push(Selected { version, key });
-                if self.found.len() >= self.enough {
-                    self.cut = true;
+                self.found.push(SelectedVersion { version, key });
+                if self.found.len() >= self.max_results {
+                    self.is_truncated = true;
                     return ControlFlow::Break(());
                 }
             }
@@ -99,9 +99,9 @@ impl<'r> Selection<'r> {
         match stopped_at {
             None => true,
             Some(key) => {
-                self.rest = match self.order {
-                    Order::Ascending => rest.after(&key),
-                    Order::Descending => rest.before(&key),
+                self.remaining = match self.order {
+                    Order::Ascending => remaining.after(&key),
+                    Order::Descending => remaining.before(&key),
                 };
                 false
             }
@@ -121,7 +121,7 @@ impl<'r> Selection<'r> {
     /// Returns the number of keys in the request's range at revision `at`, including those that the limit and the
     /// filters exclude. The search must be complete.
     pub(crate) fn count(&self, index: &Index, at: Option<i64>) -> i64 {
-        let count = if self.request.count_only || self.cut {
+        let count = if self.request.count_only || self.is_truncated {
             let range = KeyRange::new(&self.request.key, &self.request.range_end);
             match at {
                 Some(at) => index.count_at(&range, at),
@@ -134,12 +134,12 @@ impl<'r> Selection<'r> {
     }
 
     /// Returns the selected versions in the order of the search.
-    pub(crate) fn into_found(self) -> Vec<Selected> {
+    pub(crate) fn into_found(self) -> Vec<SelectedVersion> {
         self.found
     }
 }
 
-fn filters(request: &pb::RangeRequest) -> bool {
+fn has_filters(request: &pb::RangeRequest) -> bool {
     request.min_mod_revision != 0
         || request.max_mod_revision != 0
         || request.min_create_revision != 0

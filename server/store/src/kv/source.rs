@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::{Selection, index::Version, revision::Revision};
-use crate::error::{Error, Refusal};
+use crate::error::{Error, RequestError};
 
-pub(crate) trait Source {
+pub(crate) trait ReadSource {
     /// Returns the revision for the headers of responses.
     fn revision(&self) -> i64;
 
@@ -23,12 +23,12 @@ pub(crate) trait Source {
 }
 
 /// Returns an error if a range in a transaction can't read at `revision`. 0 means the current revision.
-pub(crate) fn check_revision(source: &impl Source, revision: i64) -> Result<(), Refusal> {
+pub(crate) fn check_revision(source: &impl ReadSource, revision: i64) -> Result<(), RequestError> {
     match revision {
         0 => Ok(()),
-        _ if revision > source.revision() => Err(Refusal::FutureRevision),
+        _ if revision > source.revision() => Err(RequestError::FutureRevision),
         // As in etcd, a negative revision doesn't mean the current one here, unlike in a range request outside of a transaction.
-        _ if revision < source.compacted() => Err(Refusal::Compacted),
+        _ if revision < source.compacted() => Err(RequestError::Compacted),
         _ => Ok(()),
     }
 }

@@ -14,7 +14,7 @@ use crate::{
 /// With it, the hash at the revision of a compaction stays the same as before the compaction. The checksum is written
 /// together with each removal of rows. So it covers all rows that are gone, even after a crash or for a concurrent reader.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Span {
+pub struct SpanChecksum {
     /// The revision of the compaction that removes the rows.
     target: i64,
     /// The revision of the compaction before that. The first row comes after this revision.
@@ -26,7 +26,7 @@ pub struct Span {
     pub next: Vec<u8>,
 }
 
-impl Span {
+impl SpanChecksum {
     pub fn new(target: i64, previous: i64) -> Self {
         Self { target, previous, crc: 0, bytes: 0, next: RowKey::bound(previous + 1).to_vec() }
     }
@@ -34,7 +34,7 @@ impl Span {
     /// Reads the checksum for this compaction. Returns `None` if the compactor hasn't started it.
     pub fn find(view: &(impl View + ?Sized), target: i64, previous: i64) -> Result<Option<Self>, Error> {
         let Some(row) = view.get(Family::Meta, meta::SPAN.as_bytes())? else { return Ok(None) };
-        let span = Self::decode(&row).ok_or_else(|| meta::damaged(meta::SPAN))?;
+        let span = Self::decode(&row).ok_or_else(|| meta::corrupt(meta::SPAN))?;
         Ok(Some(span).filter(|span| (span.target, span.previous) == (target, previous)))
     }
 
@@ -75,14 +75,14 @@ mod tests {
 
     #[test]
     fn checksum_round_trips_and_skips_rows_already_added() {
-        let mut span = Span::new(9, -1);
+        let mut span = SpanChecksum::new(9, -1);
         span.add(&[0, 0, 0, 0, 0, 0, 0, 2, 1], b"a");
-        let mut again = Span::decode(&span.encode()).unwrap();
-        assert_eq!(again, span);
-        again.add(&[0, 0, 0, 0, 0, 0, 0, 2, 1], b"a");
-        assert_eq!(again, span);
-        again.add(&[0, 0, 0, 0, 0, 0, 0, 3, 1], b"b");
-        assert_eq!(again.crc, crc32c::crc32c(&[0, 0, 0, 0, 0, 0, 0, 2, 1, b'a', 0, 0, 0, 0, 0, 0, 0, 3, 1, b'b']));
-        assert_eq!(Span::decode(&span.encode()[..31]), None);
+        let mut decoded = SpanChecksum::decode(&span.encode()).unwrap();
+        assert_eq!(decoded, span);
+        decoded.add(&[0, 0, 0, 0, 0, 0, 0, 2, 1], b"a");
+        assert_eq!(decoded, span);
+        decoded.add(&[0, 0, 0, 0, 0, 0, 0, 3, 1], b"b");
+        assert_eq!(decoded.crc, crc32c::crc32c(&[0, 0, 0, 0, 0, 0, 0, 2, 1, b'a', 0, 0, 0, 0, 0, 0, 0, 3, 1, b'b']));
+        assert_eq!(SpanChecksum::decode(&span.encode()[..31]), None);
     }
 }

@@ -4,25 +4,25 @@ use std::slice;
 
 use quorate_proto::served::etcdserverpb::{self as pb, request_op::Request, response_op::Response};
 
-use super::{Source, check_revision, compare::holds, pinned, range_reply};
+use super::{ReadSource, check_revision, compare::evaluate_compare, pinned, range_response};
 use crate::{
     apply::header,
-    error::{Error, Refusal},
+    error::{Error, RequestError},
     shared::Shared,
 };
 
 /// The compare results of a transaction and its nested transactions, in execution order. etcd calls this the txn path.
-pub(crate) struct Taken(Vec<bool>);
+pub(crate) struct TxnPath(Vec<bool>);
 
-impl Taken {
-    pub(crate) fn iter(&self) -> TakenBranches<'_> {
-        TakenBranches(self.0.iter())
+impl TxnPath {
+    pub(crate) fn iter(&self) -> TxnPathIter<'_> {
+        TxnPathIter(self.0.iter())
     }
 }
 
-pub(crate) struct TakenBranches<'a>(slice::Iter<'a, bool>);
+pub(crate) struct TxnPathIter<'a>(slice::Iter<'a, bool>);
 
-impl TakenBranches<'_> {
+impl TxnPathIter<'_> {
     /// Returns whether the compares of the next transaction hold, and the operations of the branch that it takes.
     pub(crate) fn next_ops<'r>(&mut self, request: &'r pb::TxnRequest) -> (bool, &'r [pb::RequestOp]) {
         let succeeded = self.0.next().copied().unwrap_or_default();
@@ -31,24 +31,24 @@ impl TakenBranches<'_> {
 }
 
 /// Evaluates all compares before any operation is executed, including those of nested transactions in the taken branches.
-pub(crate) fn taken_branches(source: &impl Source, request: &pb::TxnRequest) -> Result<Taken, Error> {
-    let mut taken = Taken(Vec::new());
-    take(source, request, &mut taken)?;
-    Ok(taken)
+pub(crate) fn txn_path(source: &impl ReadSource, request: &pb::TxnRequest) -> Result<TxnPath, Error> {
+    let mut path = TxnPath(Vec::new());
+    extend_path(source, request, &mut path)?;
+    Ok(path)
 }
 
-fn take(source: &impl Source, request: &pb::TxnRequest, taken: &mut Taken) -> Result<(), Error> {
+fn extend_path(source: &impl ReadSource, request: &pb::TxnRequest, path: &mut TxnPath) -> Result<(), Error> {
     let mut succeeded = true;
     for compare in &request.compare {
-        if !holds(source, compare)? {
+        if !evaluate_compare(source, compare)? {
             succeeded = false;
             break;
         }
     }
-    taken.0.push(succeeded);
+    path.0.push(succeeded);
     for op in if succeeded { &request.success } else { &request.failure } {
         if let Some(Request::RequestTxn(nested)) = &op.request {
-            take(source, nested, taken)?;
+            extend_path(source, nested, path)?;
         }
     }
     Ok(())
@@ -57,21 +57,21 @@ fn take(source: &impl Source, request: &pb::TxnRequest, taken: &mut Taken) -> Re
 /// Executes a read-only transaction at a single revision.
 pub(crate) fn read_txn(shared: &Shared, request: &pb::TxnRequest) -> Result<pb::TxnResponse, Error> {
     pinned::read(shared, |source| {
-        let taken = taken_branches(source, request)?;
-        check(source, request, &mut taken.iter())?;
-        let mut reply = execute(source, request, &mut taken.iter())?;
-        reply.header = header(source.revision());
-        Ok(reply)
+        let path = txn_path(source, request)?;
+        check(source, request, &mut path.iter())?;
+        let mut response = execute(source, request, &mut path.iter())?;
+        response.header = header(source.revision());
+        Ok(response)
     })
 }
 
-fn check(source: &impl Source, request: &pb::TxnRequest, taken: &mut TakenBranches<'_>) -> Result<(), Refusal> {
-    for op in taken.next_ops(request).1 {
+fn check(source: &impl ReadSource, request: &pb::TxnRequest, path: &mut TxnPathIter<'_>) -> Result<(), RequestError> {
+    for op in path.next_ops(request).1 {
         match &op.request {
             Some(Request::RequestRange(range)) => check_revision(source, range.revision)?,
-            Some(Request::RequestTxn(nested)) => check(source, nested, taken)?,
+            Some(Request::RequestTxn(nested)) => check(source, nested, path)?,
             Some(Request::RequestPut(_) | Request::RequestDeleteRange(_)) => {
-                return Err(Refusal::NotSupported("a write in a read-only transaction"));
+                return Err(RequestError::NotSupported("a write in a read-only transaction"));
             }
             None => {}
         }
@@ -80,16 +80,16 @@ fn check(source: &impl Source, request: &pb::TxnRequest, taken: &mut TakenBranch
 }
 
 fn execute(
-    source: &impl Source,
+    source: &impl ReadSource,
     request: &pb::TxnRequest,
-    taken: &mut TakenBranches<'_>,
+    path: &mut TxnPathIter<'_>,
 ) -> Result<pb::TxnResponse, Error> {
-    let (succeeded, ops) = taken.next_ops(request);
+    let (succeeded, ops) = path.next_ops(request);
     let mut responses = Vec::with_capacity(ops.len());
     for op in ops {
         let response = match &op.request {
-            Some(Request::RequestRange(range)) => Some(Response::ResponseRange(range_reply(source, range)?)),
-            Some(Request::RequestTxn(nested)) => Some(Response::ResponseTxn(execute(source, nested, taken)?)),
+            Some(Request::RequestRange(range)) => Some(Response::ResponseRange(range_response(source, range)?)),
+            Some(Request::RequestTxn(nested)) => Some(Response::ResponseTxn(execute(source, nested, path)?)),
             _ => None,
         };
         responses.push(pb::ResponseOp { response });

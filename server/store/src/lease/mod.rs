@@ -8,7 +8,7 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_proto::leasepb;
 
-pub use changes::Change;
+pub use changes::LeaseChange;
 
 /// The longest TTL that etcd allows, in seconds.
 pub const MAX_TTL_SECONDS: i64 = 9_000_000_000;
@@ -29,7 +29,7 @@ pub struct LeaseView {
 pub(super) struct Leases {
     by_id: HashMap<i64, Lease>,
     by_key: HashMap<Bytes, i64>,
-    follower: changes::Follower,
+    subscriber: changes::Subscriber,
 }
 
 #[derive(Debug)]
@@ -61,7 +61,7 @@ impl Leases {
     }
 
     /// Returns all leases without their keys.
-    pub(super) fn times(&self) -> Vec<LeaseView> {
+    pub(super) fn ttls(&self) -> Vec<LeaseView> {
         let time = |(&id, lease): (&i64, &Lease)| {
             let &Lease { ttl, remaining_ttl, .. } = lease;
             LeaseView { id, ttl, remaining_ttl, keys: Vec::new() }
@@ -72,13 +72,13 @@ impl Leases {
     /// Adds a new lease, or one that was read from disk.
     pub(super) fn insert(&mut self, id: i64, ttl: i64, remaining_ttl: i64) {
         self.by_id.insert(id, Lease { ttl, remaining_ttl, keys: BTreeSet::new() });
-        self.follower.send(Change::Granted { id, ttl });
+        self.subscriber.send(LeaseChange::Granted { id, ttl });
     }
 
     /// Records the remaining TTL of a lease. Returns `None` if the lease doesn't exist.
     pub(super) fn checkpoint(&mut self, id: i64, remaining_ttl: i64) -> Option<()> {
         self.by_id.get_mut(&id)?.remaining_ttl = remaining_ttl;
-        self.follower.send(Change::Recorded { id, remaining_ttl });
+        self.subscriber.send(LeaseChange::Checkpointed { id, remaining_ttl });
         Some(())
     }
 
@@ -93,7 +93,7 @@ impl Leases {
             for key in &lease.keys {
                 self.by_key.remove(key);
             }
-            self.follower.send(Change::Revoked { id });
+            self.subscriber.send(LeaseChange::Revoked { id });
         }
     }
 

@@ -8,28 +8,28 @@ use std::{
 
 use twox_hash::XxHash3_64;
 
-use super::{Flip, flip};
+use super::{BitFlip, flip};
 use crate::error::Error;
 
 /// Returns the flipped bit in the SST block that `error` names, in the database directory `rows`. `None` if `error`
 /// names no block, or if more than one bit has changed.
-pub(super) fn find(rows: &Path, error: &Error) -> Result<Option<Flip>, Error> {
-    let said: &str = match error {
+pub(super) fn find(rows: &Path, error: &Error) -> Result<Option<BitFlip>, Error> {
+    let message: &str = match error {
         Error::Database(error) => error.as_ref(),
-        Error::Damaged(said) => said,
+        Error::Corrupt(message) => message,
         _ => return Ok(None),
     };
-    let Some(Mismatch { table, offset, bytes, stored }) = Mismatch::parse(said) else { return Ok(None) };
-    let Some(path) = table.file_name().map(|name| rows.join(name)) else { return Ok(None) };
+    let Some(ChecksumMismatch { sst_file, offset, bytes, stored }) = ChecksumMismatch::parse(message) else { return Ok(None) };
+    let Some(path) = sst_file.file_name().map(|name| rows.join(name)) else { return Ok(None) };
     let mut block = vec![0; bytes + TRAILER_BYTES];
     File::open(&path).and_then(|file| file.read_exact_at(&mut block, offset)).map_err(Error::file(&path))?;
-    Ok(correct(&mut block, stored).map(|bit| Flip::at(path, offset, bit)))
+    Ok(correct(&mut block, stored).map(|bit| BitFlip::at(path, offset, bit)))
 }
 
 /// The details in RocksDB's error message about a block with a wrong checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Mismatch {
-    table: PathBuf,
+struct ChecksumMismatch {
+    sst_file: PathBuf,
     offset: u64,
     bytes: usize,
     stored: u32,
@@ -40,17 +40,17 @@ const XXH3: &str = "4";
 /// Size of a block trailer: the compression type, and the checksum of data and type.
 pub(super) const TRAILER_BYTES: usize = 5;
 
-impl Mismatch {
-    fn parse(text: &str) -> Option<Self> {
-        let (_, rest) = text.split_once("block checksum mismatch: stored")?;
+impl ChecksumMismatch {
+    fn parse(message: &str) -> Option<Self> {
+        let (_, rest) = message.split_once("block checksum mismatch: stored")?;
         let (stored, rest) = rest.split_once(" = ")?.1.split_once(", ")?;
         let (kind, rest) = rest.split_once(", type = ")?.1.split_once("  in ")?;
-        let (table, rest) = rest.rsplit_once(" offset ")?;
+        let (sst_file, rest) = rest.rsplit_once(" offset ")?;
         let (offset, rest) = rest.split_once(" size ")?;
         let bytes = rest.split_once(',').map_or(rest, |(bytes, _)| bytes);
         (kind == XXH3).then_some(())?;
         Some(Self {
-            table: table.into(),
+            sst_file: sst_file.into(),
             offset: offset.parse().ok()?,
             bytes: bytes.trim().parse().ok()?,
             stored: stored.parse().ok()?,
@@ -59,19 +59,19 @@ impl Mismatch {
 }
 
 /// Returns the value by which the last byte of a block or a footer changes its checksum.
-pub(super) fn of_last(byte: u8) -> u32 {
+pub(super) fn last_byte_modifier(byte: u8) -> u32 {
     u32::from(byte).wrapping_mul(0x6b90_83d9)
 }
 
 /// Returns the checksum at the end of `block`.
-pub(super) fn written(block: &[u8]) -> u32 {
+pub(super) fn trailer_checksum(block: &[u8]) -> u32 {
     block.last_chunk().copied().map_or(0, u32::from_le_bytes)
 }
 
 /// Returns whether `block` matches the checksum `stored`, given without RocksDB's context modifier.
-pub(super) fn is_right(block: &[u8], stored: u32) -> bool {
+pub(super) fn is_valid(block: &[u8], stored: u32) -> bool {
     let [data @ .., last, _, _, _, _] = block else { return false };
-    XxHash3_64::oneshot(data) as u32 ^ of_last(*last) == stored
+    XxHash3_64::oneshot(data) as u32 ^ last_byte_modifier(*last) == stored
 }
 
 /// Flips the single bit that makes the checksum of `block` match, and returns its position. `None` if there is no such
@@ -80,15 +80,15 @@ pub(super) fn correct(block: &mut [u8], stored: u32) -> Option<usize> {
     let (content, written) = block.split_last_chunk_mut()?;
     let (last, data) = content.split_last_mut()?;
     let (written, hash) = (u32::from_le_bytes(*written), XxHash3_64::oneshot(data) as u32);
-    let in_last = (0..8).find(|bit| hash ^ of_last(*last ^ (1 << bit)) == stored);
+    let in_last = (0..8).find(|bit| hash ^ last_byte_modifier(*last ^ (1 << bit)) == stored);
     let in_checksum = (0..32).find(|bit| {
         let corrected = written ^ (1_u32 << bit);
-        corrected.wrapping_sub(written).wrapping_add(stored) == hash ^ of_last(*last)
+        corrected.wrapping_sub(written).wrapping_add(stored) == hash ^ last_byte_modifier(*last)
     });
     let bit = match (in_last, in_checksum) {
         (Some(bit), _) => 8 * data.len() + bit,
         (None, Some(bit)) => 8 * (data.len() + 1) + bit,
-        (None, None) => flip::find(data, |hash| hash as u32 ^ of_last(*last) == stored)?,
+        (None, None) => flip::find(data, |hash| hash as u32 ^ last_byte_modifier(*last) == stored)?,
     };
     block[bit / 8] ^= 1 << (bit % 8);
     Some(bit)
@@ -100,21 +100,21 @@ mod tests {
 
     #[test]
     fn parses_block_location_from_rocksdb_error() {
-        let said = "Corruption: block checksum mismatch: stored(context removed) = 7, computed = 8, type = 4  in /data directory/000035.sst \
+        let message = "Corruption: block checksum mismatch: stored(context removed) = 7, computed = 8, type = 4  in /data directory/000035.sst \
                     offset 4096 size 812, block_type = Data";
-        let expected = Mismatch { table: "/data directory/000035.sst".into(), offset: 4096, bytes: 812, stored: 7 };
-        assert_eq!(Mismatch::parse(said), Some(expected));
-        assert_eq!(Mismatch::parse(&said.replace("type = 4", "type = 1")), None);
-        assert_eq!(Mismatch::parse("IO error: No such file or directory"), None);
+        let expected = ChecksumMismatch { sst_file: "/data directory/000035.sst".into(), offset: 4096, bytes: 812, stored: 7 };
+        assert_eq!(ChecksumMismatch::parse(message), Some(expected));
+        assert_eq!(ChecksumMismatch::parse(&message.replace("type = 4", "type = 1")), None);
+        assert_eq!(ChecksumMismatch::parse("IO error: No such file or directory"), None);
     }
 
     #[test]
     fn corrects_one_flipped_bit_but_not_two() {
-        const ADDED: u32 = 0x1234_5678;
+        const MODIFIER: u32 = 0x1234_5678;
         let mut block: Vec<u8> = (0..4097_u32).map(|at| (at * 7 % 251) as u8).collect();
-        let checksum = XxHash3_64::oneshot(&block[..4096]) as u32 ^ of_last(block[4096]);
-        block.extend(checksum.wrapping_add(ADDED).to_le_bytes());
-        let stored = |block: &[u8]| written(block).wrapping_sub(ADDED);
+        let checksum = XxHash3_64::oneshot(&block[..4096]) as u32 ^ last_byte_modifier(block[4096]);
+        block.extend(checksum.wrapping_add(MODIFIER).to_le_bytes());
+        let stored = |block: &[u8]| trailer_checksum(block).wrapping_sub(MODIFIER);
         for bit in [0, 12_345, 4096 * 8 + 3, 4097 * 8, 4100 * 8 + 7] {
             let mut flipped = block.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);

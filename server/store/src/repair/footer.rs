@@ -4,34 +4,34 @@
 
 use twox_hash::XxHash3_64;
 
-use super::block::of_last;
+use super::block::last_byte_modifier;
 
 pub(super) const BYTES: usize = 53;
 /// The checksum type (XXH3), followed by the magic number of a checksummed footer.
-const BEGINNING: [u8; 5] = [4, 0x3e, 0, 0x7a, 0];
+const PREFIX: [u8; 5] = [4, 0x3e, 0, 0x7a, 0];
 /// Offset of the checksum. Its four bytes count as zeros when it is calculated.
-const CHECKSUM: usize = 5;
+const CHECKSUM_OFFSET: usize = 5;
 /// Offset of the base context checksum, the per-file part of the checksum modifier.
-const TABLE: usize = 9;
+const BASE_CONTEXT_OFFSET: usize = 9;
 /// Offset of the metaindex's size.
-const METAINDEX: usize = 13;
+const METAINDEX_SIZE_OFFSET: usize = 13;
 
 /// Returns the size of the metaindex, which is the block before the footer.
 pub(super) fn metaindex_bytes(footer: &[u8; BYTES]) -> u64 {
-    number(footer, METAINDEX).into()
+    read_u32(footer, METAINDEX_SIZE_OFFSET).into()
 }
 
 /// Returns the context modifier that RocksDB adds to the checksum of the block or footer at `offset`.
-pub(super) fn added(footer: &[u8; BYTES], offset: u64) -> u32 {
-    number(footer, TABLE) ^ (offset as u32).wrapping_add((offset >> 32) as u32)
+pub(super) fn checksum_modifier(footer: &[u8; BYTES], offset: u64) -> u32 {
+    read_u32(footer, BASE_CONTEXT_OFFSET) ^ (offset as u32).wrapping_add((offset >> 32) as u32)
 }
 
 /// Returns the bit whose flip makes a footer valid. `None` if it is already valid, or if no single bit does.
 pub(super) fn wrong_bit(footer: &[u8; BYTES], offset: u64) -> Option<usize> {
-    if is_right(footer, offset) {
+    if is_valid(footer, offset) {
         return None;
     }
-    (0..8 * BYTES).find(|bit| is_right(&flipped(footer, *bit), offset))
+    (0..8 * BYTES).find(|bit| is_valid(&flipped(footer, *bit), offset))
 }
 
 fn flipped(footer: &[u8; BYTES], bit: usize) -> [u8; BYTES] {
@@ -40,15 +40,15 @@ fn flipped(footer: &[u8; BYTES], bit: usize) -> [u8; BYTES] {
     footer
 }
 
-pub(super) fn is_right(footer: &[u8; BYTES], offset: u64) -> bool {
+pub(super) fn is_valid(footer: &[u8; BYTES], offset: u64) -> bool {
     let mut covered = *footer;
-    covered[CHECKSUM..CHECKSUM + 4].fill(0);
+    covered[CHECKSUM_OFFSET..CHECKSUM_OFFSET + 4].fill(0);
     let [data @ .., last] = &covered;
-    let checksum = (XxHash3_64::oneshot(data) as u32 ^ of_last(*last)).wrapping_add(added(footer, offset));
-    footer.starts_with(&BEGINNING) && number(footer, CHECKSUM) == checksum
+    let checksum = (XxHash3_64::oneshot(data) as u32 ^ last_byte_modifier(*last)).wrapping_add(checksum_modifier(footer, offset));
+    footer.starts_with(&PREFIX) && read_u32(footer, CHECKSUM_OFFSET) == checksum
 }
 
-fn number(footer: &[u8; BYTES], at: usize) -> u32 {
+fn read_u32(footer: &[u8; BYTES], at: usize) -> u32 {
     footer[at..].first_chunk().copied().map_or(0, u32::from_le_bytes)
 }
 
@@ -65,7 +65,7 @@ mod tests {
     use crate::{Options, Store, apply, repair::repair};
 
     /// Writes a store, closes it, and returns the path of one of its SST files.
-    fn table_of_closed_store(dir: &Path) -> PathBuf {
+    fn create_sst_file(dir: &Path) -> PathBuf {
         let (store, mut writer) = Store::open(dir, Options::default()).unwrap();
         writer.apply(vec![apply::Entry { position: Position::new(1, 1), payload: apply::Payload::Blank }]).unwrap();
         store.flush().unwrap();
@@ -76,8 +76,8 @@ mod tests {
     #[test]
     fn finds_flipped_bit_anywhere_in_footer() {
         let dir = tempfile::tempdir().unwrap();
-        let table = fs::read(table_of_closed_store(dir.path())).unwrap();
-        let (offset, footer) = ((table.len() - BYTES) as u64, *table.last_chunk().unwrap());
+        let sst_file = fs::read(create_sst_file(dir.path())).unwrap();
+        let (offset, footer) = ((sst_file.len() - BYTES) as u64, *sst_file.last_chunk().unwrap());
         assert_eq!(wrong_bit(&footer, offset), None);
         for bit in 0..8 * BYTES {
             assert_eq!(wrong_bit(&flipped(&footer, bit), offset), Some(bit));
@@ -90,17 +90,17 @@ mod tests {
     #[test]
     fn store_opens_after_repair_of_flipped_footer_bit() {
         let dir = tempfile::tempdir().unwrap();
-        let table = table_of_closed_store(dir.path());
-        let whole = fs::read(&table).unwrap();
-        for bit in [2, 8 * CHECKSUM, 8 * 41 + 1, 8 * BYTES - 1] {
-            let mut damaged = whole.clone();
-            damaged[whole.len() - BYTES + bit / 8] ^= 1 << (bit % 8);
-            fs::write(&table, damaged).unwrap();
-            let refusal = Store::open(dir.path(), Options::default()).err().unwrap();
-            let said = quorate_format::error_chain(&refusal);
-            assert!(refusal.is_loss() && said.contains(".sst") && !said.contains("MANIFEST"), "{said}");
+        let sst_file = create_sst_file(dir.path());
+        let original = fs::read(&sst_file).unwrap();
+        for bit in [2, 8 * CHECKSUM_OFFSET, 8 * 41 + 1, 8 * BYTES - 1] {
+            let mut corrupt = original.clone();
+            corrupt[original.len() - BYTES + bit / 8] ^= 1 << (bit % 8);
+            fs::write(&sst_file, corrupt).unwrap();
+            let error = Store::open(dir.path(), Options::default()).err().unwrap();
+            let message = quorate_format::error_chain(&error);
+            assert!(error.is_data_loss() && message.contains(".sst") && !message.contains("MANIFEST"), "{message}");
             repair(dir.path(), &mut |_| {}).unwrap();
-            assert!(fs::read(&table).unwrap() == whole, "bit {bit}");
+            assert!(fs::read(&sst_file).unwrap() == original, "bit {bit}");
         }
         drop(Store::open(dir.path(), Options::default()).unwrap());
     }

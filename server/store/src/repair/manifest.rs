@@ -8,31 +8,31 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::Flip;
+use super::BitFlip;
 use crate::error::Error;
 
 const BLOCK_BYTES: usize = 32 << 10;
 /// Size of a record's checksum (4 bytes), the length of its payload (2) and its type (1).
 const HEADER_BYTES: usize = 7;
 /// Offset of the type, where the content covered by the checksum begins.
-const TYPE: usize = 6;
+const TYPE_OFFSET: usize = 6;
 /// The polynomial of CRC-32C, with reversed bits.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
 /// Returns a flipped bit in `CURRENT` or the `MANIFEST` of the database in `rows`. Returns an error if they can't be read.
-pub(super) fn find(rows: &Path) -> Result<Option<Flip>, Error> {
+pub(super) fn find(rows: &Path) -> Result<Option<BitFlip>, Error> {
     let read = |path: &Path| fs::read(path).map_err(Error::file(path));
     let current = rows.join("CURRENT");
-    let text = read(&current)?;
-    let (bit, path) = match named_by(&text, rows) {
+    let content = read(&current)?;
+    let (bit, path) = match manifest_path(&content, rows) {
         Some(manifest) => (wrong_bit(&read(&manifest)?), manifest),
-        None => (wrong_bit_of_name(&text, rows), current),
+        None => (wrong_bit_of_name(&content, rows), current),
     };
-    Ok(bit.map(|bit| Flip::at(path, 0, bit)))
+    Ok(bit.map(|bit| BitFlip::at(path, 0, bit)))
 }
 
 /// Returns the manifest that the content of `CURRENT` names, if it exists.
-fn named_by(current: &[u8], rows: &Path) -> Option<PathBuf> {
+fn manifest_path(current: &[u8], rows: &Path) -> Option<PathBuf> {
     let name = std::str::from_utf8(current).ok()?.strip_suffix('\n')?;
     let number = name.strip_prefix("MANIFEST-")?;
     let is_name = !number.is_empty() && number.bytes().all(|digit| digit.is_ascii_digit());
@@ -41,9 +41,9 @@ fn named_by(current: &[u8], rows: &Path) -> Option<PathBuf> {
 
 /// Returns the only bit of `CURRENT` whose flip makes it name an existing manifest.
 fn wrong_bit_of_name(current: &[u8], rows: &Path) -> Option<usize> {
-    let mut right = (0..8 * current.len()).filter(|bit| named_by(&flipped(current, *bit), rows).is_some());
-    let bit = right.next()?;
-    right.next().is_none().then_some(bit)
+    let mut candidates = (0..8 * current.len()).filter(|bit| manifest_path(&flipped(current, *bit), rows).is_some());
+    let bit = candidates.next()?;
+    candidates.next().is_none().then_some(bit)
 }
 
 fn flipped(bytes: &[u8], bit: usize) -> Vec<u8> {
@@ -64,7 +64,7 @@ fn wrong_bit(manifest: &[u8]) -> Option<usize> {
             continue;
         }
         let rest = &manifest[at..block_end.min(manifest.len())];
-        match record(rest).filter(|record| is_right(record)) {
+        match record(rest).filter(|record| is_valid(record)) {
             Some(record) => at += record.len(),
             None => return wrong_bit_of_record(rest).map(|bit| 8 * at + bit),
         }
@@ -78,9 +78,9 @@ fn record(rest: &[u8]) -> Option<&[u8]> {
     rest.get(..HEADER_BYTES + usize::from(payload_bytes))
 }
 
-fn is_right(record: &[u8]) -> bool {
+fn is_valid(record: &[u8]) -> bool {
     let Some(stored) = record.first_chunk() else { return false };
-    unmasked(u32::from_le_bytes(*stored)) == crc32c::crc32c(&record[TYPE..])
+    unmasked(u32::from_le_bytes(*stored)) == crc32c::crc32c(&record[TYPE_OFFSET..])
 }
 
 /// Reverses the masking that RocksDB applies to stored CRCs.
@@ -89,12 +89,12 @@ fn unmasked(stored: u32) -> u32 {
 }
 
 fn wrong_bit_of_record(rest: &[u8]) -> Option<usize> {
-    let in_checksum_or_length = (0..8 * TYPE).find(|bit| record(&flipped(rest, *bit)).is_some_and(is_right));
+    let in_checksum_or_length = (0..8 * TYPE_OFFSET).find(|bit| record(&flipped(rest, *bit)).is_some_and(is_valid));
     in_checksum_or_length.or_else(|| {
         let record = record(rest)?;
         let stored = unmasked(u32::from_le_bytes(*record.first_chunk()?));
-        let difference = stored ^ crc32c::crc32c(&record[TYPE..]);
-        Some(8 * TYPE + bit_with_effect(record.len() - TYPE, difference)?)
+        let difference = stored ^ crc32c::crc32c(&record[TYPE_OFFSET..]);
+        Some(8 * TYPE_OFFSET + bit_with_effect(record.len() - TYPE_OFFSET, difference)?)
     })
 }
 
@@ -115,17 +115,17 @@ mod tests {
     use crate::{Options, Store, repair::repair};
 
     /// Returns the manifest of a store that was opened and closed, and the path of its `CURRENT`.
-    fn closed(dir: &Path) -> (PathBuf, PathBuf) {
+    fn open_and_close(dir: &Path) -> (PathBuf, PathBuf) {
         drop(Store::open(dir, Options::default()).unwrap());
         let rows = dir.join("rows-1");
         let current = rows.join("CURRENT");
-        (named_by(&fs::read(&current).unwrap(), &rows).unwrap(), current)
+        (manifest_path(&fs::read(&current).unwrap(), &rows).unwrap(), current)
     }
 
     #[test]
     fn finds_flipped_bit_anywhere_in_manifest() {
         let dir = tempfile::tempdir().unwrap();
-        let manifest = fs::read(closed(dir.path()).0).unwrap();
+        let manifest = fs::read(open_and_close(dir.path()).0).unwrap();
         assert_eq!(wrong_bit(&manifest), None);
         for bit in (0..8 * manifest.len()).step_by(13) {
             assert_eq!(wrong_bit(&flipped(&manifest, bit)), Some(bit), "of {} bytes", manifest.len());
@@ -138,16 +138,16 @@ mod tests {
     fn store_opens_after_repair_of_manifest_or_current() {
         let dir = tempfile::tempdir().unwrap();
         for is_manifest in [true, false] {
-            let (manifest, current) = closed(dir.path());
+            let (manifest, current) = open_and_close(dir.path());
             let path = if is_manifest { manifest } else { current };
-            let whole = fs::read(&path).unwrap();
-            fs::write(&path, flipped(&whole, 8 * 9 + 1)).unwrap();
-            let refusal = Store::open(dir.path(), Options::default()).err().unwrap();
-            assert!(refusal.is_loss(), "{refusal}");
+            let original = fs::read(&path).unwrap();
+            fs::write(&path, flipped(&original, 8 * 9 + 1)).unwrap();
+            let error = Store::open(dir.path(), Options::default()).err().unwrap();
+            assert!(error.is_data_loss(), "{error}");
             repair(dir.path(), &mut |_| {}).unwrap();
-            assert_eq!(fs::read(&path).unwrap(), whole);
+            assert_eq!(fs::read(&path).unwrap(), original);
             assert_eq!(find(&dir.path().join("rows-1")).unwrap(), None);
         }
-        closed(dir.path());
+        open_and_close(dir.path());
     }
 }

@@ -3,13 +3,13 @@
 //! If a single bit has flipped, flipping it back makes the checksum match again. In a block with other corruption, flipping some bit may also match the checksum by chance, and the block then contains wrong data. The probability is the block's number of bits divided by 2^32: one in
 //! 130,000 for 4 KiB. So this is an administrator's decision, for data that no other member has.
 //!
-//! [`manifest`], [`table`] and [`block`] find the bits, and change nothing.
+//! [`manifest`], [`sst`] and [`block`] find the bits, and change nothing.
 
 mod block;
 mod flip;
 mod footer;
 mod manifest;
-mod table;
+mod sst;
 
 use std::{
     fs::File,
@@ -20,14 +20,14 @@ use std::{
 
 use quorate_format::position::Position;
 
-use crate::{backend::Family, error::Error, open, options::Options, snapshot::folder::Folder};
+use crate::{backend::Family, error::Error, open, options::Options, snapshot::store_dir::StoreDir};
 
 /// Maximum number of bits to correct. More of them mean that the disk has a larger fault.
 const FLIPS_MAX: usize = 100;
 
 /// A flipped bit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Flip {
+pub struct BitFlip {
     pub path: PathBuf,
     /// Offset in the file.
     pub byte: u64,
@@ -37,27 +37,27 @@ pub struct Flip {
 
 /// The state of a store whose rows could all be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Whole {
+pub struct VerifiedStore {
     pub applied: Position,
     pub revision: i64,
 }
 
 /// Corrects flipped bits of the store in `dir` until all its rows can be read, and calls `corrected` for each of them. Returns an error if the
 /// store has other corruption. Writes to the files in place, so they must not be links to those of another store.
-pub fn repair(dir: &Path, corrected: &mut dyn FnMut(&Flip)) -> Result<Whole, Error> {
+pub fn repair(dir: &Path, corrected: &mut dyn FnMut(&BitFlip)) -> Result<VerifiedStore, Error> {
     let options = Options::default();
-    let rows = Folder::open(options.engine.disk(), dir)?.rows();
+    let rows = StoreDir::open(options.engine.disk(), dir)?.db_path();
     let mut flips = 0;
     loop {
-        let flip = match find_in_structure(&rows)? {
+        let flip = match find_in_metadata(&rows)? {
             Some(flip) => flip,
             None => match read_all(&rows, &options) {
-                Ok(whole) => return Ok(whole),
-                Err(damage) => block::find(&rows, &damage)?.ok_or(damage)?,
+                Ok(verified) => return Ok(verified),
+                Err(corruption) => block::find(&rows, &corruption)?.ok_or(corruption)?,
             },
         };
         if flips == FLIPS_MAX {
-            return Err(Error::Damaged(format!("more than {FLIPS_MAX} bits have flipped")));
+            return Err(Error::Corrupt(format!("more than {FLIPS_MAX} bits have flipped")));
         }
         flip.undo().map_err(Error::file(&flip.path))?;
         corrected(&flip);
@@ -67,23 +67,23 @@ pub fn repair(dir: &Path, corrected: &mut dyn FnMut(&Flip)) -> Result<Whole, Err
 
 /// Returns a flipped bit in `CURRENT`, the `MANIFEST` or SST metadata. These must be repaired before RocksDB reads
 /// them: it treats a `MANIFEST` record with a wrong length as a torn write, and silently opens an older state.
-fn find_in_structure(rows: &Path) -> Result<Option<Flip>, Error> {
-    manifest::find(rows)?.map_or_else(|| table::find(rows), |flip| Ok(Some(flip)))
+fn find_in_metadata(rows: &Path) -> Result<Option<BitFlip>, Error> {
+    manifest::find(rows)?.map_or_else(|| sst::find(rows), |flip| Ok(Some(flip)))
 }
 
 /// Reads and decodes all rows. Opens the database read-only, because RocksDB would otherwise delete SST files that a
 /// corrupt `MANIFEST` doesn't list.
-fn read_all(rows: &Path, options: &Options) -> Result<Whole, Error> {
-    let backend = options.engine.open_for_reading(rows, options)?;
+fn read_all(rows: &Path, options: &Options) -> Result<VerifiedStore, Error> {
+    let backend = options.engine.open_read_only(rows, options)?;
     // `open::restore` reads only some rows of these column families.
     for family in [Family::Meta, Family::Auth] {
         open::for_each(&*backend, family, |_, _| Ok(()))?;
     }
     let state = open::restore(backend)?;
-    Ok(Whole { applied: state.applied, revision: state.revision })
+    Ok(VerifiedStore { applied: state.applied, revision: state.revision })
 }
 
-impl Flip {
+impl BitFlip {
     /// `bit` counts from the lowest bit of the byte at `offset`.
     fn at(path: PathBuf, offset: u64, bit: usize) -> Self {
         Self { path, byte: offset + (bit / 8) as u64, bit: (bit % 8) as u8 }

@@ -20,7 +20,7 @@ pub struct Checkpoint {
 impl Store {
     /// Creates a durable checkpoint in `dir`, which must not exist. If `dir` is on the same file system, RocksDB
     /// only creates hard links. The copy can be opened with [`Store::open`]. After [`Store::prepare`], it can also
-    /// replace another store with [`super::super::Writer::replace_with`].
+    /// replace another store with [`super::super::Writer::install_snapshot`].
     pub fn checkpoint(&self, dir: &Path) -> Result<Checkpoint, Error> {
         let backend = self.shared.read().backend.clone();
         let source = backend.checkpoint(dir)?;
@@ -31,10 +31,10 @@ impl Store {
         }
         // Read the position from the checkpoint, because entries may have been applied while it was created. This also
         // proves that it can be opened.
-        let copy = self.shared.options.engine.open_for_reading(dir, &self.shared.options)?;
-        let fact = |name: &str| copy.get(Family::Meta, name.as_bytes());
-        let applied = fact(meta::APPLIED)?.map(|row| meta::Applied::decode(&row)).transpose()?;
-        let membership = fact(meta::MEMBERSHIP)?.map(|row| meta::decode_membership(&row)).transpose()?;
+        let copy = self.shared.options.engine.open_read_only(dir, &self.shared.options)?;
+        let get_meta = |name: &str| copy.get(Family::Meta, name.as_bytes());
+        let applied = get_meta(meta::APPLIED)?.map(|row| meta::Applied::decode(&row)).transpose()?;
+        let membership = get_meta(meta::MEMBERSHIP)?.map(|row| meta::decode_membership(&row)).transpose()?;
         let applied = applied.map(|applied| applied.position).unwrap_or_default();
         Ok(Checkpoint { applied, membership, source })
     }

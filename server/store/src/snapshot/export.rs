@@ -49,7 +49,7 @@ impl Bucket {
     ];
 
     /// Returns the bucket with this name. `None` if the server doesn't use it.
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|bucket| bucket.name() == name)
     }
 
@@ -71,7 +71,7 @@ impl Bucket {
 
 /// The applied position and the membership of an export. The membership is in the Raft layer's encoding.
 #[derive(Debug, Clone, Default)]
-pub struct Exported {
+pub struct ExportMeta {
     pub applied: Position,
     pub membership: Option<(Position, Bytes)>,
     pub attributes: Vec<(u64, Attributes)>,
@@ -94,26 +94,26 @@ impl Store {
     /// data about members into rows.
     pub fn export<E: From<Error>>(
         &self,
-        describe: impl FnOnce(&Exported) -> MemberRows,
+        describe: impl FnOnce(&ExportMeta) -> MemberRows,
         mut row: impl FnMut(Bucket, &[u8], &[u8]) -> Result<(), E>,
-    ) -> Result<Exported, E> {
+    ) -> Result<ExportMeta, E> {
         let backend = self.shared.read().backend.clone();
         let snapshot = backend.snapshot();
-        let fact = |name: &str| snapshot.get(Family::Meta, name.as_bytes());
-        let mut exported = Exported::default();
-        if let Some(applied) = fact(meta::APPLIED)? {
+        let get_meta = |name: &str| snapshot.get(Family::Meta, name.as_bytes());
+        let mut exported = ExportMeta::default();
+        if let Some(applied) = get_meta(meta::APPLIED)? {
             exported.applied = meta::Applied::decode(&applied)?.position;
         }
-        exported.membership = fact(meta::MEMBERSHIP)?.map(|row| meta::decode_membership(&row)).transpose()?;
+        exported.membership = get_meta(meta::MEMBERSHIP)?.map(|row| meta::decode_membership(&row)).transpose()?;
         for_each(&*snapshot, Family::Members, |key, value| {
-            let id = key.try_into().map(u64::from_be_bytes).map_err(|_| meta::damaged("members"))?;
-            exported.attributes.push((id, Attributes::decode(value).map_err(|_| meta::damaged("members"))?));
+            let id = key.try_into().map(u64::from_be_bytes).map_err(|_| meta::corrupt("members"))?;
+            exported.attributes.push((id, Attributes::decode(value).map_err(|_| meta::corrupt("members"))?));
             Ok(())
         })?;
         for_each(&*snapshot, Family::MembersRemoved, |key, _| {
             exported
                 .removed
-                .push(key.try_into().map(u64::from_be_bytes).map_err(|_| meta::damaged("members_removed"))?);
+                .push(key.try_into().map(u64::from_be_bytes).map_err(|_| meta::corrupt("members_removed"))?);
             Ok(())
         })?;
         let members = describe(&exported);
@@ -122,12 +122,12 @@ impl Store {
         copy(&*snapshot, Family::Auth, Bucket::Auth, &mut row)?;
         copy(&*snapshot, Family::AuthRoles, Bucket::AuthRoles, &mut row)?;
         copy(&*snapshot, Family::AuthUsers, Bucket::AuthUsers, &mut row)?;
-        let version = fact(meta::CLUSTER_VERSION)?;
+        let version = get_meta(meta::CLUSTER_VERSION)?;
         if let Some(version) = &version {
             row(Bucket::Cluster, b"clusterVersion", version)?;
         }
-        if let Some(target) = fact(meta::DOWNGRADE)? {
-            let target = meta::decode_text(meta::DOWNGRADE, &target)?;
+        if let Some(target) = get_meta(meta::DOWNGRADE)? {
+            let target = meta::decode_string(meta::DOWNGRADE, &target)?;
             let json = serde_json::json!({ "target-version": target, "enabled": true });
             row(Bucket::Cluster, b"downgrade", json.to_string().as_bytes())?;
         }
@@ -148,7 +148,7 @@ impl Store {
         }
         row(Bucket::Meta, b"consistent_index", &exported.applied.index.to_be_bytes())?;
         for (name, ours) in [("finishedCompactRev", meta::FINISHED), ("scheduledCompactRev", meta::COMPACTED)] {
-            if let Some(revision) = fact(ours)? {
+            if let Some(revision) = get_meta(ours)? {
                 let main = meta::decode_number(ours, &revision)?;
                 row(Bucket::Meta, name.as_bytes(), RowKey::put(Revision::new(main, 0)).as_bytes())?;
             }

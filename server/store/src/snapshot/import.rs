@@ -7,33 +7,33 @@ use quorate_format::position::Position;
 use quorate_proto::membershippb::Attributes;
 use serde::Deserialize;
 
-use super::{export::Bucket, folder::Folder, tables::Tables};
+use super::{export::Bucket, store_dir::StoreDir, sst_writer::SstWriter};
 
 use crate::{
-    backend::{Backend, Batch, Engine, Family, Rocks, RocksEngine},
+    backend::{Backend, Batch, Engine, Family, RocksBackend, RocksEngine},
     cluster::member_row,
     error::Error,
-    kv::row::{Pair, RowKey},
+    kv::row::{KeyValueRef, RowKey},
     options::Options,
     state::meta,
 };
 
 /// Bytes of rows per SST file. An import holds up to three times as much in memory.
-const TABLE_BYTES: usize = 32 << 20;
+const SST_FILE_BYTES: usize = 32 << 20;
 
 /// An import in progress. The store can be opened after [`Import::finish`].
 pub struct Import {
-    tables: Tables,
-    backend: Rocks,
+    sst_writer: SstWriter,
+    backend: RocksBackend,
     batch: Batch,
     batch_bytes: usize,
     newest: i64,
-    found: Imported,
+    metadata: ImportMeta,
 }
 
 /// The applied position and the membership of the imported file.
 #[derive(Debug, Clone, Default)]
-pub struct Imported {
+pub struct ImportMeta {
     /// etcd's consistent index and the term of that entry.
     pub applied: Position,
     pub members: Vec<ImportedMember>,
@@ -66,20 +66,20 @@ struct Downgrade {
 
 /// Starts the import into `dir`, which must not contain a store.
 pub fn import(dir: &Path, options: &Options) -> Result<Import, Error> {
-    let folder = Folder::open(RocksEngine.disk(), dir)?;
-    let rows = folder.rows();
-    let backend = Rocks::open(&rows, options)?;
+    let store_dir = StoreDir::open(RocksEngine.disk(), dir)?;
+    let rows = store_dir.db_path();
+    let backend = RocksBackend::open(&rows, options)?;
     if backend.get_applied()?.is_some() {
-        return Err(Error::Folder(format!("{} holds a store already; import into an empty directory", dir.display())));
+        return Err(Error::Dir(format!("{} holds a store already; import into an empty directory", dir.display())));
     }
     Ok(Import {
-        tables: Tables::new(rows, options.clone()),
+        sst_writer: SstWriter::new(rows, options.clone()),
         backend,
         batch: Batch::default(),
         batch_bytes: 0,
         newest: 1,
         // etcd 3.4 doesn't store the term.
-        found: Imported { applied: Position::new(1, 0), ..Imported::default() },
+        metadata: ImportMeta { applied: Position::new(1, 0), ..ImportMeta::default() },
     })
 }
 
@@ -88,71 +88,71 @@ impl Import {
     pub fn row(&mut self, bucket: Bucket, key: &[u8], value: &[u8]) -> Result<(), Error> {
         match bucket {
             Bucket::Key => {
-                let (Some(row), Some(_)) = (RowKey::parse(key), Pair::parse(value)) else {
-                    return Err(Error::Damaged(format!("the bucket \"key\" contains a malformed row: {key:02x?}")));
+                let (Some(row), Some(_)) = (RowKey::parse(key), KeyValueRef::parse(value)) else {
+                    return Err(Error::Corrupt(format!("the bucket \"key\" contains a malformed row: {key:02x?}")));
                 };
                 self.newest = row.revision().main;
                 self.batch.rows.push((row, Bytes::copy_from_slice(value)));
             }
-            Bucket::Lease => self.other(Family::Lease, key, value),
-            Bucket::Alarm => self.other(Family::Alarm, key, value),
+            Bucket::Lease => self.put_row(Family::Lease, key, value),
+            Bucket::Alarm => self.put_row(Family::Alarm, key, value),
             Bucket::Cluster => self.cluster(key, value)?,
             Bucket::Members => self.member(value)?,
             Bucket::MembersRemoved => {
                 let id = member_id(key)?;
-                self.other(Family::MembersRemoved, &id.to_be_bytes(), &[]);
-                self.found.removed_members.push(id);
+                self.put_row(Family::MembersRemoved, &id.to_be_bytes(), &[]);
+                self.metadata.removed_members.push(id);
             }
             Bucket::Meta => self.meta(key, value)?,
-            Bucket::Auth => self.other(Family::Auth, key, value),
-            Bucket::AuthRoles => self.other(Family::AuthRoles, key, value),
-            Bucket::AuthUsers => self.other(Family::AuthUsers, key, value),
+            Bucket::Auth => self.put_row(Family::Auth, key, value),
+            Bucket::AuthRoles => self.put_row(Family::AuthRoles, key, value),
+            Bucket::AuthUsers => self.put_row(Family::AuthUsers, key, value),
         }
         self.batch_bytes += key.len() + value.len();
-        if self.batch_bytes >= TABLE_BYTES { self.write() } else { Ok(()) }
+        if self.batch_bytes >= SST_FILE_BYTES { self.write() } else { Ok(()) }
     }
 
     /// Returns the applied position and the membership found so far.
-    pub fn found(&self) -> &Imported {
-        &self.found
+    pub fn metadata(&self) -> &ImportMeta {
+        &self.metadata
     }
 
     /// Sets the membership as of the last applied entry, in `raft`'s encoding. Must be called after the last row.
     pub fn set_membership(&mut self, membership: &[u8]) {
-        self.fact(meta::MEMBERSHIP, meta::encode_membership(self.found.applied, membership));
+        self.put_meta(meta::MEMBERSHIP, meta::encode_membership(self.metadata.applied, membership));
     }
 
     /// Completes the import and makes the store durable.
-    pub fn finish(mut self) -> Result<Imported, Error> {
-        let applied = meta::Applied { position: self.found.applied, revision: self.newest, total_bytes: 0 };
-        self.fact(meta::APPLIED, applied.encode());
+    pub fn finish(mut self) -> Result<ImportMeta, Error> {
+        let applied = meta::Applied { position: self.metadata.applied, revision: self.newest, total_bytes: 0 };
+        self.put_meta(meta::APPLIED, applied.encode());
         self.write()?;
-        self.backend.take_in(self.tables.finish()?)?;
+        self.backend.ingest_sst_files(self.sst_writer.finish()?)?;
         self.backend.flush()?;
-        Ok(self.found)
+        Ok(self.metadata)
     }
 
     fn write(&mut self) -> Result<(), Error> {
         self.batch_bytes = 0;
-        self.tables.write(std::mem::take(&mut self.batch.rows))?;
+        self.sst_writer.write(std::mem::take(&mut self.batch.rows))?;
         self.backend.write(std::mem::take(&mut self.batch))
     }
 
-    fn other(&mut self, family: Family, key: &[u8], value: &[u8]) {
+    fn put_row(&mut self, family: Family, key: &[u8], value: &[u8]) {
         self.batch.others.push((family, Bytes::copy_from_slice(key), Some(Bytes::copy_from_slice(value))));
     }
 
-    fn fact(&mut self, name: &'static str, value: Bytes) {
+    fn put_meta(&mut self, name: &'static str, value: Bytes) {
         self.batch.others.push((Family::Meta, Bytes::from_static(name.as_bytes()), Some(value)));
     }
 
     fn cluster(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         match key {
-            b"clusterVersion" => self.fact(meta::CLUSTER_VERSION, Bytes::copy_from_slice(value)),
+            b"clusterVersion" => self.put_meta(meta::CLUSTER_VERSION, Bytes::copy_from_slice(value)),
             b"downgrade" => {
                 let Downgrade { target_version, enabled } = json("cluster/downgrade", value)?;
                 if enabled {
-                    self.fact(meta::DOWNGRADE, target_version.into());
+                    self.put_meta(meta::DOWNGRADE, target_version.into());
                 }
             }
             _ => {}
@@ -168,21 +168,21 @@ impl Import {
             let (key, value) = member_row(member.id, &attributes);
             self.batch.others.push((Family::Members, key, Some(value)));
         }
-        self.found.members.push(member);
+        self.metadata.members.push(member);
         Ok(())
     }
 
     fn meta(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        let number = || value.try_into().map(u64::from_be_bytes).map_err(|_| file_damaged(key));
+        let number = || value.try_into().map(u64::from_be_bytes).map_err(|_| corrupt_row(key));
         let revision = || {
-            RowKey::parse(value).map(|row| meta::encode_number(row.revision().main)).ok_or_else(|| file_damaged(key))
+            RowKey::parse(value).map(|row| meta::encode_number(row.revision().main)).ok_or_else(|| corrupt_row(key))
         };
         match key {
-            b"consistent_index" => self.found.applied.index = number()?,
-            b"term" => self.found.applied.term = number()?.max(1),
-            b"scheduledCompactRev" => self.fact(meta::COMPACTED, revision()?),
-            b"finishedCompactRev" => self.fact(meta::FINISHED, revision()?),
-            b"confState" => self.found.conf_state = Some(Bytes::copy_from_slice(value)),
+            b"consistent_index" => self.metadata.applied.index = number()?,
+            b"term" => self.metadata.applied.term = number()?.max(1),
+            b"scheduledCompactRev" => self.put_meta(meta::COMPACTED, revision()?),
+            b"finishedCompactRev" => self.put_meta(meta::FINISHED, revision()?),
+            b"confState" => self.metadata.conf_state = Some(Bytes::copy_from_slice(value)),
             _ => {}
         }
         Ok(())
@@ -190,13 +190,13 @@ impl Import {
 }
 
 fn member_id(key: &[u8]) -> Result<u64, Error> {
-    std::str::from_utf8(key).ok().and_then(|key| u64::from_str_radix(key, 16).ok()).ok_or_else(|| file_damaged(key))
+    std::str::from_utf8(key).ok().and_then(|key| u64::from_str_radix(key, 16).ok()).ok_or_else(|| corrupt_row(key))
 }
 
 fn json<T: for<'a> Deserialize<'a>>(what: &str, value: &[u8]) -> Result<T, Error> {
-    serde_json::from_slice(value).map_err(|error| Error::Damaged(format!("{what} of the file cannot be read: {error}")))
+    serde_json::from_slice(value).map_err(|error| Error::Corrupt(format!("{what} of the file cannot be read: {error}")))
 }
 
-fn file_damaged(key: &[u8]) -> Error {
-    Error::Damaged(format!("the row {} of the file cannot be read", String::from_utf8_lossy(key)))
+fn corrupt_row(key: &[u8]) -> Error {
+    Error::Corrupt(format!("the row {} of the file cannot be read", String::from_utf8_lossy(key)))
 }

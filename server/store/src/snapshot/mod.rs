@@ -2,7 +2,7 @@
 
 pub mod checkpoint;
 pub mod export;
-pub mod folder;
+pub mod store_dir;
 pub mod import;
 pub mod replace;
-mod tables;
+mod sst_writer;

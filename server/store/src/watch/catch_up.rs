@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use super::cursor::{Cursor, STEP_FRAMES};
 use super::ring::Slot;
-use super::{Batch, Error};
+use super::{WatchBatch, Error};
 
 /// Maximum number of watchers in one step that skip revisions without events. Each takes up to 0.1 ms.
-const SKIPS: usize = 16;
+const MAX_SKIPS_PER_STEP: usize = 16;
 
 /// Consecutive frames read from history. They contain all events in `from..=through`.
-pub(super) struct Chunk {
+pub(super) struct HistoryChunk {
     from: i64,
     through: i64,
     slots: VecDeque<Arc<Slot>>,
@@ -20,11 +20,11 @@ pub(super) struct Chunk {
 impl Cursor {
     /// Reads one chunk of history for the first lagging watcher. Delivers it to all lagging watchers that don't need
     /// earlier revisions.
-    pub(super) async fn catch_up(&mut self, batches: &mut Vec<Batch>) -> Result<(), Error> {
+    pub(super) async fn catch_up(&mut self, batches: &mut Vec<WatchBatch>) -> Result<(), Error> {
         let Some((id, from)) = self.first_with_events(batches) else { return Ok(()) };
         let Some(mut chunk) = self.chunk_from(from).await? else {
             // A compaction removed part of the chunk while it was read. The next call reports this to the client.
-            self.behind.push_front(id);
+            self.unsynced.push_front(id);
             return Ok(());
         };
         // Read the compact revision again: a compaction may have removed previous versions while the chunk was read.
@@ -40,16 +40,16 @@ impl Cursor {
                 break;
             }
         }
-        self.look_up_previous().await?;
-        self.hand_out(Some(self.hub.revision()), batches);
-        self.move_on(from, through);
-        if self.watchers.get(&id).is_some_and(|watcher| watcher.behind) {
+        self.load_prev_kvs().await?;
+        self.flush_pending(Some(self.hub.revision()), batches);
+        self.advance_unsynced(from, through);
+        if self.watchers.get(&id).is_some_and(|watcher| watcher.unsynced) {
             if through < chunk.through {
                 chunk.from = through + 1;
                 self.chunk = Some(chunk);
-                self.behind.push_front(id);
+                self.unsynced.push_front(id);
             } else {
-                self.behind.push_back(id);
+                self.unsynced.push_back(id);
             }
         }
         Ok(())
@@ -58,16 +58,16 @@ impl Cursor {
     /// Dequeues the first lagging watcher that may have events at its next revision, and returns its ID and that
     /// revision. Watchers ahead of it in the queue are fast-forwarded. Returns `None` if there is nothing to read in
     /// this step.
-    fn first_with_events(&mut self, batches: &mut Vec<Batch>) -> Option<(i64, i64)> {
-        for _ in 0..SKIPS {
-            let (id, from) = self.first_behind()?;
+    fn first_with_events(&mut self, batches: &mut Vec<WatchBatch>) -> Option<(i64, i64)> {
+        for _ in 0..MAX_SKIPS_PER_STEP {
+            let (id, from) = self.pop_unsynced()?;
             let compact_revision = self.history.compact_revision();
             if from < compact_revision {
                 self.cancel(id);
-                batches.push(Batch::Compacted { watch_id: id, compact_revision });
+                batches.push(WatchBatch::Compacted { watch_id: id, compact_revision });
                 return None;
             }
-            if !self.skip_quiet(id, from) {
+            if !self.fast_forward(id, from) {
                 return Some((id, from));
             }
         }
@@ -75,9 +75,9 @@ impl Cursor {
     }
 
     /// Removes the first lagging watcher from the queue. Returns its ID and the next revision that it needs.
-    fn first_behind(&mut self) -> Option<(i64, i64)> {
-        while let Some(id) = self.behind.pop_front() {
-            if let Some(watcher) = self.watchers.get(&id).filter(|watcher| watcher.behind) {
+    fn pop_unsynced(&mut self) -> Option<(i64, i64)> {
+        while let Some(id) = self.unsynced.pop_front() {
+            if let Some(watcher) = self.watchers.get(&id).filter(|watcher| watcher.unsynced) {
                 return Some((id, watcher.next_revision));
             }
         }
@@ -88,38 +88,38 @@ impl Cursor {
     ///
     /// After a restart of the member, all watchers lag, but most have missed nothing. Each stream would otherwise read the whole
     /// history since its last event.
-    fn skip_quiet(&mut self, id: i64, from: i64) -> bool {
+    fn fast_forward(&mut self, id: i64, from: i64) -> bool {
         if self.chunk.as_ref().is_some_and(|chunk| chunk.from == from) {
             return false;
         }
         let Some(watcher) = self.watchers.get_mut(&id) else { return false };
-        let next = self.history.next_change(&watcher.interest.range, from);
+        let next = self.history.next_change(&watcher.spec.range, from);
         if next <= from {
             return false;
         }
         watcher.next_revision = next;
-        watcher.behind = next <= self.position;
-        if watcher.behind {
-            self.behind.push_back(id);
+        watcher.unsynced = next <= self.position;
+        if watcher.unsynced {
+            self.unsynced.push_back(id);
         } else {
-            self.count_behind(-1);
+            self.adjust_unsynced_count(-1);
         }
         true
     }
 
     /// Returns frames from `from` on, up to the cursor's position. `None` if a compaction removed part of them
     /// while they were read.
-    async fn chunk_from(&mut self, from: i64) -> Result<Option<Chunk>, Error> {
+    async fn chunk_from(&mut self, from: i64) -> Result<Option<HistoryChunk>, Error> {
         if let Some(chunk) = self.chunk.take_if(|chunk| chunk.from == from) {
             return Ok(Some(chunk));
         }
         let to = self.position;
         if from > to {
-            return Ok(Some(Chunk { from, through: to, slots: VecDeque::new() }));
+            return Ok(Some(HistoryChunk { from, through: to, slots: VecDeque::new() }));
         }
         if let Some(slots) = self.hub.frames(from, to, STEP_FRAMES) {
             let through = slots.last().filter(|_| slots.len() == STEP_FRAMES).map_or(to, |slot| slot.revision());
-            return Ok(Some(Chunk { from, through, slots: slots.into() }));
+            return Ok(Some(HistoryChunk { from, through, slots: slots.into() }));
         }
         let chunk_bytes = self.hub.options().chunk_bytes;
         let frames = self.read(move |history| history.events(from, to, chunk_bytes)).await?;
@@ -127,20 +127,20 @@ impl Cursor {
             return Ok(None);
         }
         let through = frames.last().map_or(to, |frame| frame.revision);
-        Ok(Some(Chunk { from, through, slots: frames.into_iter().map(Slot::new).collect() }))
+        Ok(Some(HistoryChunk { from, through, slots: frames.into_iter().map(Slot::new).collect() }))
     }
 
     /// Records that the lagging watchers at or after `from` have received everything up to `through`. Watchers that
     /// have reached the cursor become synced.
-    fn move_on(&mut self, from: i64, through: i64) {
-        let mut met = 0;
-        for watcher in self.watchers.values_mut().filter(|watcher| watcher.behind) {
+    fn advance_unsynced(&mut self, from: i64, through: i64) {
+        let mut synced = 0;
+        for watcher in self.watchers.values_mut().filter(|watcher| watcher.unsynced) {
             if watcher.next_revision >= from {
                 watcher.next_revision = watcher.next_revision.max(through + 1);
-                watcher.behind = watcher.next_revision <= self.position;
-                met += i64::from(!watcher.behind);
+                watcher.unsynced = watcher.next_revision <= self.position;
+                synced += i64::from(!watcher.unsynced);
             }
         }
-        self.count_behind(-met);
+        self.adjust_unsynced_count(-synced);
     }
 }

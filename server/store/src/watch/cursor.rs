@@ -4,38 +4,38 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::catch_up::Chunk;
-use super::mark::{Mark, Span};
+use super::catch_up::HistoryChunk;
+use super::inbox::{Inbox, RevisionSpan};
 use super::matcher::Matcher;
 use super::watcher::Watcher;
-use super::{Batch, Error, History, Hub, Interest};
+use super::{WatchBatch, Error, History, Hub, WatchSpec};
 
 /// The position of one client's watch stream in the published frames. It belongs to the task that serves the stream.
 /// Only the `async` methods can take long.
 ///
 /// The cursor reads new frames from the hub's ring and delivers them to its watchers. A watcher that needs older
-/// revisions lags (`behind`): it reads history until it reaches `position`. The same task does both in turn, so no
+/// revisions lags (`unsynced`): it reads history until it reaches `position`. The same task does both in turn, so no
 /// revision is lost or repeated when a watcher reaches the cursor.
 pub struct Cursor {
     pub(super) hub: Hub,
     pub(super) history: Arc<dyn History>,
     slot: u32,
-    mark: Arc<Mark>,
+    inbox: Arc<Inbox>,
     pub(super) watchers: HashMap<i64, Watcher>,
     pub(super) matcher: Matcher<i64>,
     next_id: i64,
     /// Synced watchers have received all events up to this revision.
     pub(super) position: i64,
     /// Revisions after `position` that may have events for this stream.
-    unread: Option<Span>,
+    unread: Option<RevisionSpan>,
     /// The newest revision that was checked for events for this stream. `position` moves here as soon as `unread` is empty.
     head: i64,
     /// IDs of the lagging watchers, in the order in which they are served. May also contain IDs of watchers that were
     /// cancelled or have reached the cursor.
-    pub(super) behind: VecDeque<i64>,
-    pub(super) behind_count: usize,
+    pub(super) unsynced: VecDeque<i64>,
+    pub(super) unsynced_count: usize,
     /// History that was read but isn't delivered yet.
-    pub(super) chunk: Option<Chunk>,
+    pub(super) chunk: Option<HistoryChunk>,
     /// IDs of the watchers with pending deliveries. `pending_bytes` is the size of these deliveries.
     pub(super) dirty: Vec<i64>,
     pub(super) pending_bytes: usize,
@@ -44,14 +44,14 @@ pub struct Cursor {
 /// The result of adding a watcher. The watcher will receive every event of its range after `revision`, or from its
 /// start revision on if it has one.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Created {
+pub struct CreatedWatcher {
     pub watch_id: i64,
     pub revision: i64,
 }
 
 /// The reason why a watcher wasn't added. The first message is etcd's, because clients match on it.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum CreateError {
     #[error("mvcc: duplicate watch ID provided on the WatchStream")]
     DuplicateId,
     #[error("etcdserver: too many watchers on this stream (limit {limit}); cancel some or open another stream")]
@@ -65,20 +65,20 @@ pub(super) const STEP_FRAMES: usize = 1000;
 
 impl Cursor {
     pub fn new(hub: &Hub, history: Arc<dyn History>) -> Self {
-        let (slot, mark, revision) = hub.open();
+        let (slot, inbox, revision) = hub.open();
         Self {
             hub: hub.clone(),
             history,
             slot,
-            mark,
+            inbox,
             watchers: HashMap::new(),
             matcher: Matcher::default(),
             next_id: 0,
             position: revision,
             unread: None,
             head: revision,
-            behind: VecDeque::new(),
-            behind_count: 0,
+            unsynced: VecDeque::new(),
+            unsynced_count: 0,
             chunk: None,
             dirty: Vec::new(),
             pending_bytes: 0,
@@ -86,44 +86,44 @@ impl Cursor {
     }
 
     /// Adds a watcher. If `id` is 0, chooses the next free ID.
-    pub fn watch(&mut self, id: i64, interest: Interest) -> Result<Created, Refusal> {
+    pub fn watch(&mut self, id: i64, spec: WatchSpec) -> Result<CreatedWatcher, CreateError> {
         self.pull();
         if id != 0 && self.watchers.contains_key(&id) {
-            return Err(Refusal::DuplicateId);
+            return Err(CreateError::DuplicateId);
         }
         self.admit()?;
-        let watch_id = if id == 0 { self.take_id() } else { id };
-        self.matcher.insert(&interest.range, watch_id);
-        let revision = self.hub.listen(self.slot, &interest.range);
-        let start = interest.start_revision;
+        let watch_id = if id == 0 { self.allocate_id() } else { id };
+        self.matcher.insert(&spec.range, watch_id);
+        let revision = self.hub.subscribe(self.slot, &spec.range);
+        let start = spec.start_revision;
         let next_revision = if start == 0 { revision + 1 } else { start };
-        let behind = next_revision <= revision
+        let unsynced = next_revision <= revision
             && (next_revision <= self.position || next_revision < self.history.compact_revision());
         // The hub didn't match revisions up to `revision` against the new range, so mark those after the cursor's
         // position as unread. Do so for a lagging watcher too, because it may catch up before the cursor reads them.
         let first = next_revision.max(self.position + 1);
         if first <= revision {
-            self.unread = Some(Span { first, last: revision }.join(self.unread));
+            self.unread = Some(RevisionSpan { first, last: revision }.join(self.unread));
         }
         self.head = self.head.max(revision);
-        self.watchers.insert(watch_id, Watcher::new(interest, next_revision, false));
-        if behind {
-            self.set_behind(watch_id, next_revision);
+        self.watchers.insert(watch_id, Watcher::new(spec, next_revision, false));
+        if unsynced {
+            self.mark_unsynced(watch_id, next_revision);
         }
-        Ok(Created { watch_id, revision })
+        Ok(CreatedWatcher { watch_id, revision })
     }
 
     /// Removes a watcher. Returns false if no watcher has this ID.
     pub fn cancel(&mut self, id: i64) -> bool {
         let Some(watcher) = self.watchers.remove(&id) else { return false };
-        if watcher.behind {
-            self.count_behind(-1);
-            if self.behind.len() > 2 * self.behind_count + 64 {
-                self.behind.retain(|id| self.watchers.get(id).is_some_and(|watcher| watcher.behind));
+        if watcher.unsynced {
+            self.adjust_unsynced_count(-1);
+            if self.unsynced.len() > 2 * self.unsynced_count + 64 {
+                self.unsynced.retain(|id| self.watchers.get(id).is_some_and(|watcher| watcher.unsynced));
             }
         }
-        if self.matcher.remove(&watcher.interest.range, id) {
-            self.hub.unlisten(self.slot, &watcher.interest.range);
+        if self.matcher.remove(&watcher.spec.range, id) {
+            self.hub.unsubscribe(self.slot, &watcher.spec.range);
         }
         self.hub.counters().watchers.fetch_sub(1, Ordering::Relaxed);
         true
@@ -131,25 +131,25 @@ impl Cursor {
 
     /// Returns true if [`Cursor::advance`] may have something to do.
     pub fn has_work(&self) -> bool {
-        self.unread.is_some() || self.behind_count > 0 || self.mark.is_touched()
+        self.unread.is_some() || self.unsynced_count > 0 || self.inbox.has_unread()
     }
 
     /// Waits until the hub publishes an event for this stream. May also return without one.
     pub async fn woken(&self) {
-        self.mark.woken().await;
+        self.inbox.woken().await;
     }
 
     /// Delivers a limited number of frames from the ring and one chunk of history. If the returned future is dropped
     /// before it completes, the cursor must be dropped too.
-    pub async fn advance(&mut self) -> Result<Vec<Batch>, Error> {
+    pub async fn advance(&mut self) -> Result<Vec<WatchBatch>, Error> {
         let mut batches = Vec::new();
         self.pull();
         if self.unread.is_some() {
-            self.walk();
-            self.look_up_previous().await?;
-            self.hand_out(None, &mut batches);
+            self.read_ring();
+            self.load_prev_kvs().await?;
+            self.flush_pending(None, &mut batches);
         }
-        if self.behind_count > 0 {
+        if self.unsynced_count > 0 {
             self.catch_up(&mut batches).await?;
         }
         Ok(batches)
@@ -165,20 +165,20 @@ impl Cursor {
     /// no watchers, or if a watcher lags or starts at a future revision.
     pub fn progress(&mut self) -> Option<i64> {
         let position = self.position();
-        let current = self.behind_count == 0
+        let current = self.unsynced_count == 0
             && !self.watchers.is_empty()
-            && self.watchers.values().all(|watcher| watcher.interest.start_revision <= position);
+            && self.watchers.values().all(|watcher| watcher.spec.start_revision <= position);
         current.then_some(position)
     }
 
     /// Returns the IDs of the watchers that should get a progress notification. These have requested notifications,
     /// have received no event since the last call, and don't lag.
-    pub fn tick(&mut self) -> Vec<i64> {
+    pub fn progress_notify_ids(&mut self) -> Vec<i64> {
         let position = self.position();
         let mut due = Vec::new();
-        for (id, watcher) in self.watchers.iter_mut().filter(|(_, watcher)| watcher.interest.progress_notify) {
-            let quiet = std::mem::replace(&mut watcher.quiet, true);
-            if quiet && !watcher.behind && watcher.interest.start_revision <= position {
+        for (id, watcher) in self.watchers.iter_mut().filter(|(_, watcher)| watcher.spec.progress_notify) {
+            let quiet = std::mem::replace(&mut watcher.is_idle, true);
+            if quiet && !watcher.unsynced && watcher.spec.start_revision <= position {
                 due.push(*id);
             }
         }
@@ -188,7 +188,7 @@ impl Cursor {
 
     /// Makes [`Cursor::woken`] return when the hub publishes the next frame, even if it has no event for this stream.
     pub fn wake_at_publication(&self) {
-        self.hub.wake_at_publication(&self.mark);
+        self.hub.wake_at_publication(&self.inbox);
     }
 
     pub fn is_empty(&self) -> bool {
@@ -199,20 +199,20 @@ impl Cursor {
         &self.hub
     }
 
-    fn admit(&self) -> Result<(), Refusal> {
+    fn admit(&self) -> Result<(), CreateError> {
         let options = self.hub.options();
         if self.watchers.len() >= options.max_watchers_per_stream {
-            return Err(Refusal::StreamFull { limit: options.max_watchers_per_stream });
+            return Err(CreateError::StreamFull { limit: options.max_watchers_per_stream });
         }
         let watchers = &self.hub.counters().watchers;
         if watchers.fetch_add(1, Ordering::Relaxed) >= options.max_watchers as i64 {
             watchers.fetch_sub(1, Ordering::Relaxed);
-            return Err(Refusal::MemberFull { limit: options.max_watchers });
+            return Err(CreateError::MemberFull { limit: options.max_watchers });
         }
         Ok(())
     }
 
-    fn take_id(&mut self) -> i64 {
+    fn allocate_id(&mut self) -> i64 {
         while self.watchers.contains_key(&self.next_id) {
             self.next_id += 1;
         }
@@ -226,7 +226,7 @@ impl Cursor {
         // Read the revision before the inbox. The hub updates the inbox first, so the inbox is complete up to this
         // revision.
         self.head = self.head.max(self.hub.revision());
-        if let Some(span) = self.mark.take() {
+        if let Some(span) = self.inbox.take() {
             self.head = self.head.max(span.last);
             self.unread = Some(span.join(self.unread));
         }
@@ -235,10 +235,10 @@ impl Cursor {
     }
 
     /// Matches unread frames in the ring buffer against the watchers, until there are enough events for one response.
-    fn walk(&mut self) {
+    fn read_ring(&mut self) {
         let Some(span) = self.unread else { return };
         let Some(slots) = self.hub.frames(self.position + 1, span.last, STEP_FRAMES) else {
-            self.fall_behind();
+            self.skip_to_head();
             return;
         };
         let partial = slots.len() == STEP_FRAMES;
@@ -258,35 +258,35 @@ impl Cursor {
 
     /// Moves the cursor to the newest revision, because the ring has dropped the next frames. The watchers read the
     /// revisions in between from history.
-    fn fall_behind(&mut self) {
+    fn skip_to_head(&mut self) {
         let from = self.position + 1;
         let head = self.head;
-        let left: Vec<i64> = self
+        let lagging: Vec<i64> = self
             .watchers
             .iter()
-            .filter(|(_, watcher)| !watcher.behind && watcher.next_revision <= head)
+            .filter(|(_, watcher)| !watcher.unsynced && watcher.next_revision <= head)
             .map(|(id, _)| *id)
             .collect();
-        for id in left {
-            self.set_behind(id, from);
+        for id in lagging {
+            self.mark_unsynced(id, from);
         }
         self.unread = None;
         self.position = head;
     }
 
-    fn set_behind(&mut self, id: i64, from: i64) {
+    fn mark_unsynced(&mut self, id: i64, from: i64) {
         if let Some(watcher) = self.watchers.get_mut(&id) {
-            watcher.behind = true;
+            watcher.unsynced = true;
             watcher.next_revision = watcher.next_revision.max(from);
-            self.behind.push_back(id);
-            self.count_behind(1);
+            self.unsynced.push_back(id);
+            self.adjust_unsynced_count(1);
         }
     }
 
-    pub(super) fn count_behind(&mut self, change: i64) {
-        self.behind_count = self.behind_count.saturating_add_signed(change as isize);
-        if self.behind_count == 0 {
-            (self.chunk, self.behind) = (None, VecDeque::new());
+    pub(super) fn adjust_unsynced_count(&mut self, change: i64) {
+        self.unsynced_count = self.unsynced_count.saturating_add_signed(change as isize);
+        if self.unsynced_count == 0 {
+            (self.chunk, self.unsynced) = (None, VecDeque::new());
         }
         self.hub.counters().slow_watchers.fetch_add(change, Ordering::Relaxed);
     }
@@ -294,9 +294,9 @@ impl Cursor {
 
 impl Drop for Cursor {
     fn drop(&mut self) {
-        self.hub.close(self.slot, self.watchers.values().map(|watcher| &watcher.interest.range));
+        self.hub.close(self.slot, self.watchers.values().map(|watcher| &watcher.spec.range));
         let counters = self.hub.counters();
         counters.watchers.fetch_sub(self.watchers.len() as i64, Ordering::Relaxed);
-        counters.slow_watchers.fetch_sub(self.behind_count as i64, Ordering::Relaxed);
+        counters.slow_watchers.fetch_sub(self.unsynced_count as i64, Ordering::Relaxed);
     }
 }

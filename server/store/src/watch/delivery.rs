@@ -11,7 +11,7 @@ use super::{Cursor, Error, Event, History};
 
 /// The content of one watch response.
 #[derive(Debug)]
-pub enum Batch {
+pub enum WatchBatch {
     /// Events of whole revisions in ascending order. `revision` is the revision in the message's header.
     Events { watch_id: i64, revision: i64, fragment: bool, events: Vec<Delivery> },
     /// The watcher was removed, because the next revision that it needs is compacted.
@@ -51,8 +51,8 @@ impl Cursor {
             matcher.visit(&event.key, |id| {
                 let Some(watcher) = watchers.get_mut(&id) else { return };
                 let served = match catching_up_from {
-                    Some(from) => watcher.behind && watcher.next_revision >= from,
-                    None => !watcher.behind,
+                    Some(from) => watcher.unsynced && watcher.next_revision >= from,
+                    None => !watcher.unsynced,
                 };
                 if !served || !watcher.wants(&slot.frame, event.kind) {
                     return;
@@ -61,7 +61,7 @@ impl Cursor {
                     dirty.push(id);
                 }
                 // etcd reads the previous version at the revision before the event. That revision must not be compacted.
-                let with_previous = watcher.interest.prev_kv
+                let with_previous = watcher.spec.prev_kv
                     && !event.create
                     && event.prev.is_some()
                     && slot.revision() > compact_revision;
@@ -73,10 +73,10 @@ impl Cursor {
 
     /// Loads the `prev_kv` values that the pending deliveries need. Looks first in the frame, then in the store's
     /// memory, and finally in its files, on a thread that may block.
-    pub(super) async fn look_up_previous(&mut self) -> Result<(), Error> {
+    pub(super) async fn load_prev_kvs(&mut self) -> Result<(), Error> {
         let mut missing = BTreeMap::new();
         for id in &self.dirty {
-            let Some(watcher) = self.watchers.get(id).filter(|watcher| watcher.interest.prev_kv) else { continue };
+            let Some(watcher) = self.watchers.get(id).filter(|watcher| watcher.spec.prev_kv) else { continue };
             for delivery in watcher.pending.iter().filter(|delivery| delivery.with_previous) {
                 let at = delivery.event as usize;
                 let Some(revision) = delivery.event().prev else { continue };
@@ -84,7 +84,7 @@ impl Cursor {
                     continue;
                 }
                 match self.history.kv_in_memory(revision) {
-                    Some(kv) => self.hub.remember(&delivery.slot, at, Some(kv)),
+                    Some(kv) => self.hub.cache_prev_kv(&delivery.slot, at, Some(kv)),
                     None => {
                         missing.insert((delivery.revision(), at), (Arc::clone(&delivery.slot), revision));
                     }
@@ -97,7 +97,7 @@ impl Cursor {
         let hub = self.hub.clone();
         self.read(move |history| {
             for ((_, at), (slot, revision)) in missing {
-                hub.remember(&slot, at, history.kv_at(revision)?);
+                hub.cache_prev_kv(&slot, at, history.kv_at(revision)?);
             }
             Ok(())
         })
@@ -117,15 +117,15 @@ impl Cursor {
 
     /// Turns the pending deliveries into messages. Their headers have `current_revision`, or the revision of the last
     /// event if it is `None`. History is delivered with the current revision.
-    pub(super) fn hand_out(&mut self, current_revision: Option<i64>, batches: &mut Vec<Batch>) {
+    pub(super) fn flush_pending(&mut self, current_revision: Option<i64>, batches: &mut Vec<WatchBatch>) {
         self.pending_bytes = 0;
         for watch_id in std::mem::take(&mut self.dirty) {
             let Some(watcher) = self.watchers.get_mut(&watch_id) else { continue };
             let events = std::mem::take(&mut watcher.pending);
             let Some(last) = events.last() else { continue };
-            watcher.quiet = false;
+            watcher.is_idle = false;
             let revision = current_revision.unwrap_or(last.revision());
-            batches.push(Batch::Events { watch_id, revision, fragment: watcher.interest.fragment, events });
+            batches.push(WatchBatch::Events { watch_id, revision, fragment: watcher.spec.fragment, events });
         }
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 
-use super::mark::{Mark, Span};
+use super::inbox::{Inbox, RevisionSpan};
 use super::matcher::Matcher;
 use super::ring::{Ring, Slot};
 use super::{Frame, Range};
@@ -90,18 +90,18 @@ struct Shared {
     revision: AtomicI64,
     /// Lock order: `index` before `ring`.
     ring: RwLock<Ring>,
-    index: Mutex<Index>,
+    index: Mutex<StreamIndex>,
     history_readers: Semaphore,
 }
 
 #[derive(Debug, Default)]
-struct Index {
+struct StreamIndex {
     matcher: Matcher<u32>,
-    marks: Vec<Option<Arc<Mark>>>,
+    inboxes: Vec<Option<Arc<Inbox>>>,
     free: Vec<u32>,
     publications: u64,
     /// Streams to wake when the next frames are published, even without an event for them.
-    waiting: Vec<Arc<Mark>>,
+    waiting: Vec<Arc<Inbox>>,
 }
 
 impl Hub {
@@ -136,17 +136,17 @@ impl Hub {
             }
         }
         index.publications += 1;
-        let Index { matcher, marks, waiting, publications, .. } = &mut *index;
+        let StreamIndex { matcher, inboxes, waiting, publications, .. } = &mut *index;
         let mut woken = std::mem::take(waiting);
-        woken.iter().for_each(|mark| mark.waiting.store(false, Ordering::Relaxed));
+        woken.iter().for_each(|inbox| inbox.waiting.store(false, Ordering::Relaxed));
         for frame in &frames {
-            let span = Span { first: frame.revision, last: frame.revision };
+            let span = RevisionSpan { first: frame.revision, last: frame.revision };
             for event in &frame.events {
                 matcher.visit(&event.key, |slot| {
-                    if let Some(Some(mark)) = marks.get(slot as usize)
-                        && mark.touch(span, *publications)
+                    if let Some(Some(inbox)) = inboxes.get(slot as usize)
+                        && inbox.add(span, *publications)
                     {
-                        woken.push(Arc::clone(mark));
+                        woken.push(Arc::clone(inbox));
                     }
                 });
             }
@@ -155,7 +155,7 @@ impl Hub {
         // up to it.
         shared.revision.store(newest, Ordering::Release);
         drop(index);
-        woken.iter().for_each(|mark| mark.wake());
+        woken.iter().for_each(|inbox| inbox.wake());
     }
 
     /// Informs all streams that a snapshot has replaced the store, whose newest revision is `revision`. The streams
@@ -170,14 +170,14 @@ impl Hub {
         shared.ring.write().clear(revision);
         index.publications += 1;
         let mut woken = std::mem::take(&mut index.waiting);
-        woken.iter().for_each(|mark| mark.waiting.store(false, Ordering::Relaxed));
-        for mark in index.marks.iter().flatten() {
-            mark.touch(Span { first: published + 1, last: revision }, index.publications);
-            woken.push(Arc::clone(mark));
+        woken.iter().for_each(|inbox| inbox.waiting.store(false, Ordering::Relaxed));
+        for inbox in index.inboxes.iter().flatten() {
+            inbox.add(RevisionSpan { first: published + 1, last: revision }, index.publications);
+            woken.push(Arc::clone(inbox));
         }
         shared.revision.store(revision, Ordering::Release);
         drop(index);
-        woken.iter().for_each(|mark| mark.wake());
+        woken.iter().for_each(|inbox| inbox.wake());
     }
 
     /// The newest published revision.
@@ -190,8 +190,8 @@ impl Hub {
     }
 
     /// Evicts the frames that were already buffered at the previous call. Streams that still need them read history.
-    pub fn forget_old(&self) {
-        let old = self.shared.ring.write().take_old();
+    pub fn evict_old(&self) {
+        let old = self.shared.ring.write().evict_old();
         // Free the frames outside the lock.
         drop(old);
     }
@@ -211,16 +211,16 @@ impl Hub {
 
     /// Registers a stream. Returns its slot, its inbox and the newest revision. The inbox records all later revisions
     /// with events for the stream.
-    pub(super) fn open(&self) -> (u32, Arc<Mark>, i64) {
+    pub(super) fn open(&self) -> (u32, Arc<Inbox>, i64) {
         self.shared.counters.streams.fetch_add(1, Ordering::Relaxed);
-        let mark = Arc::new(Mark::default());
+        let inbox = Arc::new(Inbox::default());
         let mut index = self.shared.index.lock();
-        let slot = index.free.pop().unwrap_or(index.marks.len() as u32);
-        if slot as usize == index.marks.len() {
-            index.marks.push(None);
+        let slot = index.free.pop().unwrap_or(index.inboxes.len() as u32);
+        if slot as usize == index.inboxes.len() {
+            index.inboxes.push(None);
         }
-        index.marks[slot as usize] = Some(Arc::clone(&mark));
-        (slot, mark, self.revision())
+        index.inboxes[slot as usize] = Some(Arc::clone(&inbox));
+        (slot, inbox, self.revision())
     }
 
     /// Removes a stream. `ranges` are the ranges that it watched.
@@ -230,26 +230,26 @@ impl Hub {
         for range in ranges {
             index.matcher.remove(range, slot);
         }
-        index.marks[slot as usize] = None;
+        index.inboxes[slot as usize] = None;
         index.free.push(slot);
     }
 
     /// Adds `range` to the ranges that a stream watches. Returns the newest revision that was published before this call.
-    pub(super) fn listen(&self, slot: u32, range: &Range) -> i64 {
+    pub(super) fn subscribe(&self, slot: u32, range: &Range) -> i64 {
         let mut index = self.shared.index.lock();
         index.matcher.insert(range, slot);
         self.shared.revision.load(Ordering::Relaxed)
     }
 
-    pub(super) fn unlisten(&self, slot: u32, range: &Range) {
+    pub(super) fn unsubscribe(&self, slot: u32, range: &Range) {
         self.shared.index.lock().matcher.remove(range, slot);
     }
 
     /// Wakes the stream when the next frames are published, even if they have no event for it.
-    pub(super) fn wake_at_publication(&self, mark: &Arc<Mark>) {
+    pub(super) fn wake_at_publication(&self, inbox: &Arc<Inbox>) {
         let mut index = self.shared.index.lock();
-        if !mark.waiting.swap(true, Ordering::Relaxed) {
-            index.waiting.push(Arc::clone(mark));
+        if !inbox.waiting.swap(true, Ordering::Relaxed) {
+            index.waiting.push(Arc::clone(inbox));
         }
     }
 
@@ -258,7 +258,7 @@ impl Hub {
         self.shared.ring.read().read(from, to, limit)
     }
 
-    pub(super) fn remember(&self, slot: &Slot, event: usize, previous: Option<Bytes>) {
-        self.shared.ring.read().remember(slot, event, previous);
+    pub(super) fn cache_prev_kv(&self, slot: &Slot, event: usize, previous: Option<Bytes>) {
+        self.shared.ring.read().cache_prev_kv(slot, event, previous);
     }
 }

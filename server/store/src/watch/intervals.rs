@@ -13,7 +13,7 @@ use super::matcher::Subscribers;
 type Link = Option<u32>;
 
 #[derive(Debug)]
-pub(super) struct Intervals<T> {
+pub(super) struct IntervalTree<T> {
     nodes: Vec<Node<T>>,
     free: Vec<u32>,
     root: Link,
@@ -27,14 +27,14 @@ struct Node<T> {
     /// Exclusive. `None` means that the range has no end.
     end: Option<Bytes>,
     /// The greatest end in this subtree. `None` if a range has no end.
-    reach: Option<Bytes>,
+    max_end: Option<Bytes>,
     priority: u64,
     left: Link,
     right: Link,
     subscribers: Subscribers<T>,
 }
 
-impl<T> Default for Intervals<T> {
+impl<T> Default for IntervalTree<T> {
     fn default() -> Self {
         Self { nodes: Vec::new(), free: Vec::new(), root: None, seed: 0x9e37_79b9_7f4a_7c15 }
     }
@@ -54,7 +54,7 @@ fn ends_after(end: Option<&Bytes>, key: &[u8]) -> bool {
     end.is_none_or(|end| key < &end[..])
 }
 
-impl<T: Copy + Eq + std::hash::Hash> Intervals<T> {
+impl<T: Copy + Eq + std::hash::Hash> IntervalTree<T> {
     /// Adds a subscriber to a range. Returns true if the range had no subscribers before.
     pub(super) fn insert(&mut self, start: &Bytes, end: Option<&Bytes>, subscriber: T) -> bool {
         if let Some(found) = self.find(start, end) {
@@ -77,7 +77,7 @@ impl<T: Copy + Eq + std::hash::Hash> Intervals<T> {
         }
         self.root = self.unlink(self.root, found);
         let node = &mut self.nodes[found as usize];
-        (node.start, node.end, node.reach) = (Bytes::new(), Some(Bytes::new()), Some(Bytes::new()));
+        (node.start, node.end, node.max_end) = (Bytes::new(), Some(Bytes::new()), Some(Bytes::new()));
         (node.left, node.right, node.subscribers) = (None, None, Subscribers::None);
         self.free.push(found);
         true
@@ -96,7 +96,7 @@ impl<T: Copy + Eq + std::hash::Hash> Intervals<T> {
     fn visit_below(&self, link: Link, key: &[u8], visit: &mut impl FnMut(T)) {
         let Some(at) = link else { return };
         let node = &self.nodes[at as usize];
-        if !ends_after(node.reach.as_ref(), key) {
+        if !ends_after(node.max_end.as_ref(), key) {
             return;
         }
         self.visit_below(node.left, key, visit);
@@ -128,7 +128,7 @@ impl<T: Copy + Eq + std::hash::Hash> Intervals<T> {
         self.seed ^= self.seed << 17;
         let node = Node {
             start,
-            reach: end.clone(),
+            max_end: end.clone(),
             end,
             priority: self.seed,
             left: None,
@@ -150,17 +150,17 @@ impl<T: Copy + Eq + std::hash::Hash> Intervals<T> {
         left.start.cmp(&right.start).then_with(|| compare_ends(left.end.as_ref(), right.end.as_ref()))
     }
 
-    fn update_reach(&mut self, at: u32) {
+    fn update_max_end(&mut self, at: u32) {
         let node = &self.nodes[at as usize];
-        let mut reach = node.end.as_ref();
+        let mut max_end = node.end.as_ref();
         for child in [node.left, node.right].into_iter().flatten() {
-            let below = self.nodes[child as usize].reach.as_ref();
-            if compare_ends(below, reach) == Ordering::Greater {
-                reach = below;
+            let below = self.nodes[child as usize].max_end.as_ref();
+            if compare_ends(below, max_end) == Ordering::Greater {
+                max_end = below;
             }
         }
-        let reach = reach.cloned();
-        self.nodes[at as usize].reach = reach;
+        let max_end = max_end.cloned();
+        self.nodes[at as usize].max_end = max_end;
     }
 
     /// Splits a subtree into the nodes that are ordered before `pivot` and those after it.
@@ -169,12 +169,12 @@ impl<T: Copy + Eq + std::hash::Hash> Intervals<T> {
         if self.order(at, pivot) == Ordering::Less {
             let (inner, right) = self.split(self.nodes[at as usize].right, pivot);
             self.nodes[at as usize].right = inner;
-            self.update_reach(at);
+            self.update_max_end(at);
             (Some(at), right)
         } else {
             let (left, inner) = self.split(self.nodes[at as usize].left, pivot);
             self.nodes[at as usize].left = inner;
-            self.update_reach(at);
+            self.update_max_end(at);
             (left, Some(at))
         }
     }
@@ -185,30 +185,30 @@ impl<T: Copy + Eq + std::hash::Hash> Intervals<T> {
         if self.nodes[l as usize].priority > self.nodes[r as usize].priority {
             let inner = self.merge(self.nodes[l as usize].right, Some(r));
             self.nodes[l as usize].right = inner;
-            self.update_reach(l);
+            self.update_max_end(l);
             Some(l)
         } else {
             let inner = self.merge(Some(l), self.nodes[r as usize].left);
             self.nodes[r as usize].left = inner;
-            self.update_reach(r);
+            self.update_max_end(r);
             Some(r)
         }
     }
 
-    fn unlink(&mut self, link: Link, gone: u32) -> Link {
+    fn unlink(&mut self, link: Link, target: u32) -> Link {
         let at = link?;
-        if at == gone {
+        if at == target {
             let node = &self.nodes[at as usize];
             return self.merge(node.left, node.right);
         }
-        if self.order(gone, at) == Ordering::Less {
-            let below = self.unlink(self.nodes[at as usize].left, gone);
+        if self.order(target, at) == Ordering::Less {
+            let below = self.unlink(self.nodes[at as usize].left, target);
             self.nodes[at as usize].left = below;
         } else {
-            let below = self.unlink(self.nodes[at as usize].right, gone);
+            let below = self.unlink(self.nodes[at as usize].right, target);
             self.nodes[at as usize].right = below;
         }
-        self.update_reach(at);
+        self.update_max_end(at);
         Some(at)
     }
 }
@@ -231,7 +231,7 @@ mod tests {
             steps in prop::collection::vec((any::<bool>(), key(), prop::option::of(key()), 0u8..4), 1..80),
             probes in prop::collection::vec(key(), 1..20),
         ) {
-            let mut tree = Intervals::default();
+            let mut tree = IntervalTree::default();
             let mut model = BTreeSet::new();
             for (add, start, end, subscriber) in steps {
                 let span_known = model.iter().any(|(s, e, _)| (s, e) == (&start, &end));

@@ -6,17 +6,17 @@ use std::hash::Hash;
 use bytes::Bytes;
 
 use super::Range;
-use super::intervals::Intervals;
+use super::intervals::IntervalTree;
 
 #[derive(Debug)]
 pub(super) struct Matcher<T> {
     keys: HashMap<Bytes, Subscribers<T>>,
-    spans: Intervals<T>,
+    spans: IntervalTree<T>,
 }
 
 impl<T> Default for Matcher<T> {
     fn default() -> Self {
-        Self { keys: HashMap::new(), spans: Intervals::default() }
+        Self { keys: HashMap::new(), spans: IntervalTree::default() }
     }
 }
 
@@ -124,10 +124,10 @@ mod tests {
         for subscriber in 1..100 {
             assert!(!matcher.insert(&range, subscriber));
         }
-        let mut seen = Vec::new();
-        matcher.visit(b"k", |subscriber| seen.push(subscriber));
-        seen.sort_unstable();
-        assert_eq!(seen, (0..100).collect::<Vec<_>>());
+        let mut matched = Vec::new();
+        matcher.visit(b"k", |subscriber| matched.push(subscriber));
+        matched.sort_unstable();
+        assert_eq!(matched, (0..100).collect::<Vec<_>>());
         for subscriber in 0..99 {
             assert!(!matcher.remove(&range, subscriber));
         }

@@ -12,21 +12,21 @@ mod frame;
 mod history;
 mod hub;
 mod intervals;
-mod mark;
+mod inbox;
 mod matcher;
 mod memory;
 mod range;
 mod ring;
 mod watcher;
 
-pub use cursor::{Created, Cursor, Refusal};
-pub use delivery::{Batch, Delivery};
+pub use cursor::{CreatedWatcher, Cursor, CreateError};
+pub use delivery::{WatchBatch, Delivery};
 pub use frame::{Event, Frame, Kind};
 pub use history::{Error, History};
 pub use hub::{Counters, Hub, Options};
 pub use memory::MemoryHistory;
 pub use range::Range;
-pub use watcher::{Filters, Interest};
+pub use watcher::{Filters, WatchSpec};
 
 /// Tests watchers with random writes, compactions, snapshots and slow clients, and compares the received events with
 /// those that were written.
@@ -118,22 +118,22 @@ mod tests {
     }
 
     /// The request of one watcher, and the events that it has received.
-    struct Seen {
-        interest: Interest,
+    struct WatcherRecord {
+        spec: WatchSpec,
         from: i64,
         events: Vec<(i64, Event)>,
         /// The last revision in the watcher's previous batch.
         last_revision: i64,
     }
 
-    struct World {
+    struct Harness {
         store: Arc<MemoryHistory>,
         hub: Hub,
         unpublished: Vec<Arc<Frame>>,
-        streams: Vec<(Cursor, HashMap<i64, Seen>)>,
+        streams: Vec<(Cursor, HashMap<i64, WatcherRecord>)>,
     }
 
-    impl World {
+    impl Harness {
         fn new() -> Self {
             let options = Options { ring_bytes: 1500, chunk_bytes: 700, batch_bytes: 300, ..Options::default() };
             let store = Arc::new(MemoryHistory::default());
@@ -174,17 +174,17 @@ mod tests {
                         Start::Future(ahead) => self.store.revision() + i64::from(ahead),
                     };
                     let range = range(keys);
-                    let interest =
-                        Interest { range, start_revision, filters, prev_kv, fragment: false, progress_notify: true };
-                    self.watch(stream, id, interest);
+                    let spec =
+                        WatchSpec { range, start_revision, filters, prev_kv, fragment: false, progress_notify: true };
+                    self.watch(stream, id, spec);
                 }
                 Step::Cancel { stream, nth } => {
-                    let (cursor, seen) = &mut self.streams[stream];
-                    let mut ids: Vec<i64> = seen.keys().copied().collect();
+                    let (cursor, received) = &mut self.streams[stream];
+                    let mut ids: Vec<i64> = received.keys().copied().collect();
                     ids.sort_unstable();
                     if let Some(id) = ids.get(nth) {
                         assert!(cursor.cancel(*id));
-                        seen.remove(id);
+                        received.remove(id);
                     }
                 }
                 Step::Advance { stream, times } => {
@@ -196,32 +196,32 @@ mod tests {
             }
         }
 
-        fn watch(&mut self, stream: usize, id: i64, interest: Interest) {
-            let (cursor, seen) = &mut self.streams[stream];
-            match cursor.watch(id, interest.clone()) {
+        fn watch(&mut self, stream: usize, id: i64, spec: WatchSpec) {
+            let (cursor, received) = &mut self.streams[stream];
+            match cursor.watch(id, spec.clone()) {
                 Ok(created) => {
-                    let start_revision = interest.start_revision;
+                    let start_revision = spec.start_revision;
                     let from = if start_revision == 0 { created.revision + 1 } else { start_revision };
-                    let new = Seen { interest, from, events: Vec::new(), last_revision: 0 };
-                    assert!(seen.insert(created.watch_id, new).is_none(), "a watch ID was assigned twice");
+                    let new = WatcherRecord { spec, from, events: Vec::new(), last_revision: 0 };
+                    assert!(received.insert(created.watch_id, new).is_none(), "a watch ID was assigned twice");
                 }
-                Err(refusal) => assert!(refusal == Refusal::DuplicateId && seen.contains_key(&id)),
+                Err(error) => assert!(error == CreateError::DuplicateId && received.contains_key(&id)),
             }
         }
 
         fn check_progress(&mut self, stream: usize) {
             let log = self.store.log();
-            let (cursor, seen) = &mut self.streams[stream];
+            let (cursor, received) = &mut self.streams[stream];
             if let Some(revision) = cursor.progress() {
-                for seen in seen.values() {
-                    assert!(seen.interest.start_revision <= revision);
-                    assert_eq!(seen.events, seen.expected(&log, revision), "progress was ahead of events");
+                for received in received.values() {
+                    assert!(received.spec.start_revision <= revision);
+                    assert_eq!(received.events, received.expected(&log, revision), "progress was ahead of events");
                 }
             }
-            let due = cursor.tick();
+            let due = cursor.progress_notify_ids();
             let revision = cursor.position();
             for id in due {
-                assert_eq!(seen[&id].events, seen[&id].expected(&log, revision), "a progress notification was ahead of events");
+                assert_eq!(received[&id].events, received[&id].expected(&log, revision), "a progress notification was ahead of events");
             }
         }
 
@@ -234,36 +234,36 @@ mod tests {
                     frame.events.iter().enumerate().map(|(sub, event)| ((frame.revision, sub as i64), event))
                 })
                 .collect();
-            let (cursor, seen) = &mut self.streams[stream];
+            let (cursor, received) = &mut self.streams[stream];
             let batches = cursor.advance().await.unwrap();
             let compact_after = self.store.compact_revision();
             for batch in batches {
                 match batch {
-                    Batch::Events { watch_id, revision, events, .. } => {
-                        let seen = seen.get_mut(&watch_id).expect("events only for a watcher that exists");
+                    WatchBatch::Events { watch_id, revision, events, .. } => {
+                        let received = received.get_mut(&watch_id).expect("events only for a watcher that exists");
                         let (first, last) = (events[0].revision(), events[events.len() - 1].revision());
-                        assert!(first > seen.last_revision, "a revision was split or repeated");
+                        assert!(first > received.last_revision, "a revision was split or repeated");
                         assert!(revision >= last && revision <= self.hub.revision());
-                        seen.last_revision = last;
+                        received.last_revision = last;
                         for delivery in &events {
                             let event = delivery.event();
-                            let wanted = seen.interest.prev_kv && !event.create && delivery.revision() > compact_before;
+                            let wanted = received.spec.prev_kv && !event.create && delivery.revision() > compact_before;
                             let expected = event.prev.filter(|_| wanted).map(|at| &rows[&(at.main, at.sub)].kv);
                             let compacted_meanwhile =
                                 delivery.previous().is_none() && delivery.revision() <= compact_after;
                             assert!(delivery.previous() == expected || compacted_meanwhile);
-                            seen.events.push((delivery.revision(), event.clone()));
+                            received.events.push((delivery.revision(), event.clone()));
                         }
                     }
-                    Batch::Compacted { watch_id, compact_revision } => {
-                        let seen = seen.remove(&watch_id).expect("a cancel only for a watcher that exists");
+                    WatchBatch::Compacted { watch_id, compact_revision } => {
+                        let received = received.remove(&watch_id).expect("a cancel only for a watcher that exists");
                         assert_eq!(compact_revision, compact_after);
-                        assert!(seen.from < compact_revision);
-                        assert!(seen.last_revision < compact_revision, "nothing was missing");
-                        let all = seen.expected(&log, i64::MAX);
-                        assert!(all.starts_with(&seen.events), "a gap before the cancel");
-                        let complete = seen.expected(&log, seen.last_revision);
-                        assert_eq!(seen.events, complete, "a revision was split before the cancel");
+                        assert!(received.from < compact_revision);
+                        assert!(received.last_revision < compact_revision, "nothing was missing");
+                        let all = received.expected(&log, i64::MAX);
+                        assert!(all.starts_with(&received.events), "a gap before the cancel");
+                        let complete = received.expected(&log, received.last_revision);
+                        assert_eq!(received.events, complete, "a revision was split before the cancel");
                     }
                 }
             }
@@ -281,12 +281,12 @@ mod tests {
                 assert_eq!(self.streams[stream].0.position(), self.hub.revision());
             }
             let log = self.store.log();
-            for (_, seen) in &self.streams {
-                for seen in seen.values() {
-                    assert_eq!(seen.events, seen.expected(&log, i64::MAX));
+            for (_, received) in &self.streams {
+                for received in received.values() {
+                    assert_eq!(received.events, received.expected(&log, i64::MAX));
                 }
             }
-            let watchers: usize = self.streams.iter().map(|(_, seen)| seen.len()).sum();
+            let watchers: usize = self.streams.iter().map(|(_, received)| received.len()).sum();
             assert_eq!(self.hub.counters().watchers(), watchers as i64);
             assert_eq!(self.hub.counters().slow_watchers(), 0);
             self.streams.clear();
@@ -294,13 +294,13 @@ mod tests {
         }
     }
 
-    impl Seen {
+    impl WatcherRecord {
         fn expected(&self, log: &[Arc<Frame>], to: i64) -> Vec<(i64, Event)> {
             log.iter()
                 .filter(|frame| frame.revision >= self.from && frame.revision <= to)
                 .flat_map(|frame| frame.events.iter().map(|event| (frame.revision, event.clone())))
                 .filter(|(_, event)| {
-                    self.interest.range.contains(&event.key) && !self.interest.filters.drop(event.kind)
+                    self.spec.range.contains(&event.key) && !self.spec.filters.excludes(event.kind)
                 })
                 .collect()
         }
@@ -312,27 +312,27 @@ mod tests {
         fn watchers_get_every_event_exactly_once_and_in_order(steps in prop::collection::vec(step(), 1..120)) {
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
             runtime.block_on(async {
-                let mut world = World::new();
+                let mut harness = Harness::new();
                 for step in steps {
-                    world.step(step).await;
+                    harness.step(step).await;
                 }
-                world.finish().await;
+                harness.finish().await;
             });
         }
     }
 
     /// Returns everything that a cursor delivers until it has reached `revision`.
     async fn drain(cursor: &mut Cursor, revision: i64) -> Vec<(i64, i64)> {
-        let mut seen = Vec::new();
+        let mut received = Vec::new();
         while cursor.has_work() || cursor.position() < revision {
             // This loop doesn't wait to be woken, so that it often reads while the writer publishes.
             for batch in cursor.advance().await.unwrap() {
-                let Batch::Events { watch_id, events, .. } = batch else { panic!("nothing was compacted") };
-                seen.extend(events.iter().map(|delivery| (watch_id, delivery.revision())));
+                let WatchBatch::Events { watch_id, events, .. } = batch else { panic!("nothing was compacted") };
+                received.extend(events.iter().map(|delivery| (watch_id, delivery.revision())));
             }
             tokio::task::yield_now().await;
         }
-        seen
+        received
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
@@ -360,11 +360,11 @@ mod tests {
                 tokio::spawn(async move {
                     let mut cursor = Cursor::new(&hub, store);
                     let mut starts = HashMap::new();
-                    let mut seen = Vec::new();
+                    let mut received = Vec::new();
                     for round in 0..40i64 {
                         let now = hub.revision();
                         let start_revision = [0, (now / 2).max(1), now, now + 3, (now - 1).max(1)][round as usize % 5];
-                        let interest = Interest {
+                        let spec = WatchSpec {
                             range: Range::Key(Bytes::from_static(b"k")),
                             start_revision,
                             filters: Filters::default(),
@@ -372,17 +372,17 @@ mod tests {
                             fragment: false,
                             progress_notify: false,
                         };
-                        let created = cursor.watch(0, interest).unwrap();
+                        let created = cursor.watch(0, spec).unwrap();
                         starts.insert(
                             created.watch_id,
                             if start_revision == 0 { created.revision + 1 } else { start_revision },
                         );
-                        seen.extend(drain(&mut cursor, (now + 5).min(REVISIONS)).await);
+                        received.extend(drain(&mut cursor, (now + 5).min(REVISIONS)).await);
                     }
-                    seen.extend(drain(&mut cursor, REVISIONS).await);
+                    received.extend(drain(&mut cursor, REVISIONS).await);
                     for (id, start) in starts {
                         let revisions: Vec<i64> =
-                            seen.iter().filter(|(watch_id, _)| *watch_id == id).map(|(_, r)| *r).collect();
+                            received.iter().filter(|(watch_id, _)| *watch_id == id).map(|(_, r)| *r).collect();
                         assert_eq!(revisions, (start.max(2)..=REVISIONS).collect::<Vec<_>>());
                     }
                 })
@@ -394,8 +394,8 @@ mod tests {
         writer.join().unwrap();
     }
 
-    fn of_key(key: &'static [u8], start_revision: i64) -> Interest {
-        Interest {
+    fn watch_key(key: &'static [u8], start_revision: i64) -> WatchSpec {
+        WatchSpec {
             range: Range::Key(Bytes::from_static(key)),
             start_revision,
             filters: Filters::default(),
@@ -411,18 +411,18 @@ mod tests {
         // The stream needs several steps for the events of its first watcher.
         let hub = Hub::new(Options { batch_bytes: 1, ..Options::default() }, store.revision());
         let mut cursor = Cursor::new(&hub, Arc::clone(&store) as _);
-        cursor.watch(1, of_key(b"busy", 0)).unwrap();
+        cursor.watch(1, watch_key(b"busy", 0)).unwrap();
         for key in ["busy", "busy", "late"] {
             hub.publish(vec![store.write(&[(key.as_bytes(), Some(b"v"))]).unwrap()]);
         }
-        cursor.watch(2, of_key(b"late", 1)).unwrap();
+        cursor.watch(2, watch_key(b"late", 1)).unwrap();
         assert_eq!(drain(&mut cursor, 4).await, [(1, 2), (1, 3), (2, 4)]);
     }
 
     /// A history whose events can't be read.
-    struct Unread(Arc<MemoryHistory>);
+    struct UnreadableHistory(Arc<MemoryHistory>);
 
-    impl History for Unread {
+    impl History for UnreadableHistory {
         fn events(&self, _from: i64, _to: i64, _limit_bytes: usize) -> Result<Vec<Arc<Frame>>, Error> {
             Err(Error::storage("the history was read"))
         }
@@ -452,17 +452,17 @@ mod tests {
         (0..100).for_each(|_| drop(write(b"busy")));
         // The member has just started, so the hub has no earlier frames.
         let hub = Hub::new(Options::default(), store.revision());
-        let mut cursor = Cursor::new(&hub, Arc::new(Unread(Arc::clone(&store))));
+        let mut cursor = Cursor::new(&hub, Arc::new(UnreadableHistory(Arc::clone(&store))));
         for id in 1..=3 {
-            cursor.watch(id, of_key(b"quiet", 3)).unwrap();
+            cursor.watch(id, watch_key(b"quiet", 3)).unwrap();
         }
         // All watchers must catch up in one step, because a busy member has little time per stream.
         assert!(cursor.advance().await.unwrap().is_empty() && !cursor.has_work());
         assert!(drain(&mut cursor, store.revision()).await.is_empty());
         hub.publish(vec![write(b"quiet")]);
-        let mut seen = drain(&mut cursor, store.revision()).await;
-        seen.sort_unstable();
-        assert_eq!(seen, [(1, 103), (2, 103), (3, 103)]);
+        let mut received = drain(&mut cursor, store.revision()).await;
+        received.sort_unstable();
+        assert_eq!(received, [(1, 103), (2, 103), (3, 103)]);
     }
 
     #[tokio::test]
@@ -473,13 +473,13 @@ mod tests {
         write();
         assert_eq!(hub.ring_bytes(), 0);
         let mut cursor = Cursor::new(&hub, Arc::clone(&store) as _);
-        cursor.watch(1, of_key(b"k", 2)).unwrap();
+        cursor.watch(1, watch_key(b"k", 2)).unwrap();
         write();
         assert!(hub.ring_bytes() > 0);
         assert_eq!(drain(&mut cursor, 3).await, [(1, 2), (1, 3)]);
         drop(cursor);
-        hub.forget_old();
-        hub.forget_old();
+        hub.evict_old();
+        hub.evict_old();
         assert_eq!(hub.ring_bytes(), 0);
     }
 }

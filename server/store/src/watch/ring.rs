@@ -48,7 +48,7 @@ pub(super) struct Ring {
     previous_bytes: AtomicUsize,
     /// `slots` has all published revisions from this one on.
     complete_from: i64,
-    /// The newest revision at the last call of [`Ring::take_old`].
+    /// The newest revision at the last call of [`Ring::evict_old`].
     old_through: i64,
 }
 
@@ -72,7 +72,7 @@ impl Ring {
         self.slots.push_back(Slot::new(frame));
         while self.bytes() > self.limit_bytes && self.slots.len() > 1 {
             let Some(dropped) = self.slots.pop_front() else { break };
-            self.count_out(&dropped);
+            self.on_evicted(&dropped);
         }
     }
 
@@ -83,18 +83,18 @@ impl Ring {
 
     /// Evicts the frames that were already buffered at the previous call or that precede a gap. Returns them, so that
     /// the caller can free them outside the lock.
-    pub(super) fn take_old(&mut self) -> Vec<Arc<Slot>> {
+    pub(super) fn evict_old(&mut self) -> Vec<Arc<Slot>> {
         let through = self.old_through.max(self.complete_from - 1);
         let count = self.slots.partition_point(|slot| slot.revision() <= through);
         let old: Vec<_> = self.slots.drain(..count).collect();
-        old.iter().for_each(|slot| self.count_out(slot));
+        old.iter().for_each(|slot| self.on_evicted(slot));
         self.slots.shrink_to(2 * self.slots.len());
         self.old_through = self.slots.back().map_or(through, |newest| newest.revision());
         old
     }
 
     /// Updates the accounting after a frame was evicted.
-    fn count_out(&mut self, slot: &Slot) {
+    fn on_evicted(&mut self, slot: &Slot) {
         self.frame_bytes -= slot.frame.cost();
         self.previous_bytes.fetch_sub(slot.previous_bytes.load(Ordering::Relaxed), Ordering::Relaxed);
         self.complete_from = self.complete_from.max(slot.revision() + 1);
@@ -110,16 +110,16 @@ impl Ring {
         if from < self.complete_from {
             return None;
         }
-        let begin = self.slots.partition_point(|slot| slot.revision() < from);
-        Some(self.slots.range(begin..).take_while(|slot| slot.revision() <= to).take(limit).cloned().collect())
+        let start = self.slots.partition_point(|slot| slot.revision() < from);
+        Some(self.slots.range(start..).take_while(|slot| slot.revision() <= to).take(limit).cloned().collect())
     }
 
     /// Stores the previous version of an event. Counts its size if the ring still contains the frame. The caller must
     /// hold the ring's read lock, so that the frame can't be removed in between.
-    pub(super) fn remember(&self, slot: &Slot, event: usize, kv: Option<Bytes>) {
+    pub(super) fn cache_prev_kv(&self, slot: &Slot, event: usize, kv: Option<Bytes>) {
         let grown_bytes = slot.fill(event, kv);
-        let begin = self.slots.partition_point(|held| held.revision() < slot.revision());
-        if self.slots.get(begin).is_some_and(|held| std::ptr::eq(&raw const **held, slot)) {
+        let start = self.slots.partition_point(|held| held.revision() < slot.revision());
+        if self.slots.get(start).is_some_and(|held| std::ptr::eq(&raw const **held, slot)) {
             slot.previous_bytes.fetch_add(grown_bytes, Ordering::Relaxed);
             self.previous_bytes.fetch_add(grown_bytes, Ordering::Relaxed);
         }
@@ -177,12 +177,12 @@ mod tests {
     fn frames_are_evicted_by_second_sweep() {
         let mut ring = Ring::new(1 << 20, 1);
         ring.push(frame(2, 10));
-        assert!(ring.take_old().is_empty());
+        assert!(ring.evict_old().is_empty());
         ring.push(frame(3, 10));
-        assert_eq!(revisions(Some(ring.take_old())), Some(vec![2]));
+        assert_eq!(revisions(Some(ring.evict_old())), Some(vec![2]));
         assert_eq!((revisions(ring.read(2, 3, 10)), revisions(ring.read(3, 3, 10))), (None, Some(vec![3])));
-        assert_eq!(revisions(Some(ring.take_old())), Some(vec![3]));
-        assert_eq!((ring.bytes(), ring.take_old().len()), (0, 0));
+        assert_eq!(revisions(Some(ring.evict_old())), Some(vec![3]));
+        assert_eq!((ring.bytes(), ring.evict_old().len()), (0, 0));
         assert_eq!(revisions(ring.read(4, 9, 10)), Some(vec![]));
     }
 
@@ -193,7 +193,7 @@ mod tests {
         ring.skip_to(6);
         ring.push(frame(7, 1000));
         assert_eq!((revisions(ring.read(4, 7, 10)), revisions(ring.read(7, 7, 10))), (None, Some(vec![7])));
-        assert_eq!(revisions(Some(ring.take_old())), Some(vec![3, 4]));
+        assert_eq!(revisions(Some(ring.evict_old())), Some(vec![3, 4]));
         assert_eq!(ring.bytes(), frame(7, 1000).cost());
     }
 
@@ -203,12 +203,12 @@ mod tests {
         ring.push(frame(2, 10));
         let slot = ring.read(2, 2, 1).unwrap().remove(0);
         let before = ring.bytes();
-        ring.remember(&slot, 0, Some(Bytes::from(vec![0; 500])));
-        ring.remember(&slot, 0, Some(Bytes::from(vec![0; 500])));
+        ring.cache_prev_kv(&slot, 0, Some(Bytes::from(vec![0; 500])));
+        ring.cache_prev_kv(&slot, 0, Some(Bytes::from(vec![0; 500])));
         assert_eq!(ring.bytes(), before + 500);
         ring.push(frame(3, 2 << 20));
         assert_eq!(ring.bytes(), frame(3, 2 << 20).cost());
-        ring.remember(&slot, 0, None);
+        ring.cache_prev_kv(&slot, 0, None);
         assert_eq!(ring.bytes(), frame(3, 2 << 20).cost());
     }
 }

@@ -4,7 +4,7 @@ use super::{Delivery, Frame, Kind, Range};
 
 /// A client's request to watch a range.
 #[derive(Debug, Clone)]
-pub struct Interest {
+pub struct WatchSpec {
     pub range: Range,
     /// The first revision to deliver, which may be in the past or in the future. 0 means the next revision.
     pub start_revision: i64,
@@ -25,7 +25,7 @@ pub struct Filters {
 }
 
 impl Filters {
-    pub fn drop(self, kind: Kind) -> bool {
+    pub fn excludes(self, kind: Kind) -> bool {
         match kind {
             Kind::Put => self.no_put,
             Kind::Delete => self.no_delete,
@@ -35,23 +35,23 @@ impl Filters {
 
 #[derive(Debug)]
 pub(super) struct Watcher {
-    pub(super) interest: Interest,
+    pub(super) spec: WatchSpec,
     /// Events before this revision aren't delivered: the watcher has already received them, or they are before its start.
     pub(super) next_revision: i64,
     /// Whether the watcher lags and reads history. Otherwise, it gets its events from the ring.
-    pub(super) behind: bool,
-    /// Whether no event was delivered since the last call of `Cursor::tick`.
-    pub(super) quiet: bool,
+    pub(super) unsynced: bool,
+    /// Whether no event was delivered since the last call of `Cursor::progress_notify_ids`.
+    pub(super) is_idle: bool,
     /// Events that were found in the current step and aren't delivered yet.
     pub(super) pending: Vec<Delivery>,
 }
 
 impl Watcher {
-    pub(super) fn new(interest: Interest, next_revision: i64, behind: bool) -> Self {
-        Self { interest, next_revision, behind, quiet: true, pending: Vec::new() }
+    pub(super) fn new(spec: WatchSpec, next_revision: i64, unsynced: bool) -> Self {
+        Self { spec, next_revision, unsynced, is_idle: true, pending: Vec::new() }
     }
 
     pub(super) fn wants(&self, frame: &Frame, kind: Kind) -> bool {
-        frame.revision >= self.next_revision && !self.interest.filters.drop(kind)
+        frame.revision >= self.next_revision && !self.spec.filters.excludes(kind)
     }
 }

@@ -5,10 +5,10 @@ use quorate_proto::membershippb;
 
 use super::*;
 
-fn alarm(subject: &mut Subject, action: AlarmAction, member_id: u64, alarm: pb::AlarmType) -> Vec<pb::AlarmMember> {
+fn alarm(subject: &mut TestStore, action: AlarmAction, member_id: u64, alarm: pb::AlarmType) -> Vec<pb::AlarmMember> {
     let request = pb::AlarmRequest { action: action as i32, member_id, alarm: alarm as i32 };
     match subject.apply(pb::InternalRaftRequest { alarm: Some(request), ..Default::default() }) {
-        Ok(Response::Alarm(reply)) => reply.alarms,
+        Ok(Response::Alarm(response)) => response.alarms,
         other => panic!("{other:?}"),
     }
 }
@@ -22,10 +22,10 @@ fn nospace_alarm_rejects_only_requests_that_grow_store() {
     on_each_backend(|mut subject| {
         subject.put("a", "1");
         alarm(&mut subject, AlarmAction::Activate, 1, pb::AlarmType::Nospace);
-        assert_eq!(subject.apply(put("a", "2")), Err(Refusal::NoSpace));
-        assert_eq!(subject.apply(grant(7)), Err(Refusal::NoSpace));
+        assert_eq!(subject.apply(put("a", "2")), Err(RequestError::NoSpace));
+        assert_eq!(subject.apply(grant(7)), Err(RequestError::NoSpace));
         let nested = op(Request::RequestTxn(pb::TxnRequest { failure: vec![put_op("b", "1")], ..Default::default() }));
-        assert_eq!(subject.apply(txn(vec![], vec![nested])), Err(Refusal::NoSpace));
+        assert_eq!(subject.apply(txn(vec![], vec![nested])), Err(RequestError::NoSpace));
         assert!(subject.apply(txn(vec![delete_op("b", "")], vec![])).is_ok());
         assert_eq!(subject.delete("a", "").deleted, 1);
         assert!(subject.apply(compact(2)).is_ok());
@@ -48,7 +48,7 @@ fn corrupt_alarm_rejects_all_kv_and_lease_requests() {
             revoke(7),
             txn(vec![range_op(range("a", ""))], vec![]),
         ] {
-            assert_eq!(subject.apply(request), Err(Refusal::Corrupt));
+            assert_eq!(subject.apply(request), Err(RequestError::Corrupt));
         }
         assert_eq!(subject.store.revision(), 2);
     });
@@ -56,8 +56,8 @@ fn corrupt_alarm_rejects_all_kv_and_lease_requests() {
 
 #[test]
 fn alarms_are_idempotent_persisted_and_listed_by_type() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut subject = Subject::in_folder(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let mut subject = TestStore::in_dir(dir.path());
     use pb::AlarmType::{Corrupt, None, Nospace};
     let member = |member_id, kind: pb::AlarmType| pb::AlarmMember { member_id, alarm: kind as i32 };
     assert_eq!(alarm(&mut subject, AlarmAction::Activate, 1, None), []);
@@ -69,13 +69,13 @@ fn alarms_are_idempotent_persisted_and_listed_by_type() {
     assert_eq!(alarm(&mut subject, AlarmAction::Deactivate, 2, Nospace), []);
     assert_eq!(alarm(&mut subject, AlarmAction::Deactivate, 2, Corrupt), [member(2, Corrupt)]);
     drop(subject);
-    assert_eq!(Subject::in_folder(folder.path()).store.alarms(), [member(1, Nospace)]);
+    assert_eq!(TestStore::in_dir(dir.path()).store.alarms(), [member(1, Nospace)]);
 }
 
 #[test]
 fn cluster_version_downgrade_and_attributes_survive_restart() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut subject = Subject::in_folder(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let mut subject = TestStore::in_dir(dir.path());
     let attributes =
         |name: &str| membershippb::Attributes { name: name.to_owned(), client_urls: vec!["http://a:2379".to_owned()] };
     let attribute_set = |member_id, name| pb::InternalRaftRequest {
@@ -102,7 +102,7 @@ fn cluster_version_downgrade_and_attributes_survive_restart() {
         .unwrap();
     let size = subject.store.size();
     drop(subject);
-    let mut subject = Subject::in_folder(folder.path());
+    let mut subject = TestStore::in_dir(dir.path());
     let store = subject.store.clone();
     assert_eq!(store.member_attributes(), [(3, attributes("second")), (9, attributes("renamed to something longer"))]);
     assert!(store.is_removed_member(7) && !store.is_removed_member(9));

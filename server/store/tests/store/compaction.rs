@@ -7,10 +7,10 @@ use super::{
     *,
 };
 use quorate_store::{
-    backend::{Backend, Batch, Engine, Family, RocksEngine, View, Visit},
+    backend::{Backend, Batch, Engine, Family, RocksEngine, View, RowVisitor},
     kv::{
         hash::HashKv,
-        row::{Pair, RowKey},
+        row::{KeyValueRef, RowKey},
     },
 };
 
@@ -34,21 +34,21 @@ fn compaction_rejects_compacted_or_future_revision() {
         for value in ["1", "2", "3"] {
             subject.put("a", value);
         }
-        assert_eq!(subject.apply(compact(5)), Err(Refusal::FutureRevision));
-        let Ok(Response::Compaction(reply)) = subject.apply(compact(3)) else { panic!() };
-        assert_eq!(reply.header.unwrap().revision, 4);
-        assert_eq!(subject.apply(compact(3)), Err(Refusal::Compacted));
+        assert_eq!(subject.apply(compact(5)), Err(RequestError::FutureRevision));
+        let Ok(Response::Compaction(response)) = subject.apply(compact(3)) else { panic!() };
+        assert_eq!(response.header.unwrap().revision, 4);
+        assert_eq!(subject.apply(compact(3)), Err(RequestError::Compacted));
         assert_eq!(subject.store.compact_revision(), 3);
         let at = |revision| pb::RangeRequest { revision, ..range("a", "") };
-        assert_eq!(refusal(subject.store.range(&at(2))), Refusal::Compacted);
-        assert_eq!(text(&pairs(&subject.range(at(3)).kvs)[0].value), "2");
+        assert_eq!(request_error(subject.store.range(&at(2))), RequestError::Compacted);
+        assert_eq!(string(&pairs(&subject.range(at(3)).kvs)[0].value), "2");
     });
 }
 
 #[test]
 fn compaction_keeps_latest_versions_and_tombstone_at_its_revision() {
-    let memory = Memory::default();
-    let mut subject = Subject::on(&memory);
+    let memory = MemoryBackend::default();
+    let mut subject = TestStore::on(&memory);
     subject.put("stays", "1"); // revision 2
     subject.put("changes", "1"); // revision 3
     subject.put("goes", "1"); // revision 4
@@ -66,12 +66,12 @@ fn compaction_keeps_latest_versions_and_tombstone_at_its_revision() {
 #[test]
 fn compaction_removes_all_rows_of_revoked_lease() {
     let directory = tempfile::tempdir().unwrap();
-    for backend in [RocksEngine.open(directory.path(), &options()).unwrap(), Arc::new(Memory::default())] {
-        let mut subject = Subject::of(Store::open_on(backend.clone(), options()).unwrap());
+    for backend in [RocksEngine.open(directory.path(), &options()).unwrap(), Arc::new(MemoryBackend::default())] {
+        let mut subject = TestStore::new(Store::open_on(backend.clone(), options()).unwrap());
         subject.grant(7);
         for round in 0..3 {
             for key in 0..20 {
-                subject.apply(put_on(&format!("key-{key}"), &format!("{round}"), 7)).unwrap();
+                subject.apply(put_leased(&format!("key-{key}"), &format!("{round}"), 7)).unwrap();
             }
         }
         subject.apply(revoke(7)).unwrap();
@@ -80,15 +80,15 @@ fn compaction_removes_all_rows_of_revoked_lease() {
         assert_eq!(subject.range(range("\0", "\0")).count, 1);
         assert_eq!(rows(&*backend), [format!("{last}_0")]);
         let only = subject.store.size().in_use;
-        assert_eq!(only, Subject::in_memory().store.size().in_use + 4096);
+        assert_eq!(only, TestStore::in_memory().store.size().in_use + 4096);
     }
 }
 
 #[test]
 fn multi_step_compaction_batch_removes_all_rows() {
-    let memory = Memory::default();
+    let memory = MemoryBackend::default();
     let options = Options { compaction_batch_rows: 1000, ..options() };
-    let mut subject = Subject::of(Store::open_on(Arc::new(memory.clone()), options).unwrap());
+    let mut subject = TestStore::new(Store::open_on(Arc::new(memory.clone()), options).unwrap());
     for value in 0..200 {
         subject.put("a", &value.to_string());
     }
@@ -99,9 +99,9 @@ fn multi_step_compaction_batch_removes_all_rows() {
 }
 
 /// A backend that fails to look up rows by their keys.
-struct Unreadable(Memory);
+struct UnreadableBackend(MemoryBackend);
 
-impl View for Unreadable {
+impl View for UnreadableBackend {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
         self.0.get(family, key)
     }
@@ -110,18 +110,18 @@ impl View for Unreadable {
         Err(Error::File { path: "table".into(), source: std::io::Error::other("fails on purpose") })
     }
 
-    fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut Visit<'_>) -> Result<(), Error> {
+    fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut RowVisitor<'_>) -> Result<(), Error> {
         self.0.scan(family, from, to, each)
     }
 }
 
-impl Backend for Unreadable {
+impl Backend for UnreadableBackend {
     fn snapshot(&self) -> Box<dyn View + '_> {
         self.0.snapshot()
     }
 
-    fn make_room(&self) -> Result<(), Error> {
-        self.0.make_room()
+    fn wait_writable(&self) -> Result<(), Error> {
+        self.0.wait_writable()
     }
 
     fn write(&self, batch: Batch) -> Result<(), Error> {
@@ -136,8 +136,8 @@ impl Backend for Unreadable {
         self.0.compact()
     }
 
-    fn checkpoint(&self, folder: &Path) -> Result<u64, Error> {
-        self.0.checkpoint(folder)
+    fn checkpoint(&self, dir: &Path) -> Result<u64, Error> {
+        self.0.checkpoint(dir)
     }
 
     fn discard(&self) {
@@ -147,31 +147,31 @@ impl Backend for Unreadable {
 
 #[test]
 fn compaction_read_error_does_not_resurrect_deleted_key() {
-    let memory = Memory::default();
-    let mut subject = Subject::on(&memory);
+    let memory = MemoryBackend::default();
+    let mut subject = TestStore::on(&memory);
     subject.put("goes", "1"); // revision 2
     subject.put("stays", "1"); // revision 3
     subject.compact(3);
     drop(subject);
 
-    let mut subject = Subject::of(Store::open_on(Arc::new(Unreadable(memory.clone())), options()).unwrap());
+    let mut subject = TestStore::new(Store::open_on(Arc::new(UnreadableBackend(memory.clone())), options()).unwrap());
     subject.txn(pb::TxnRequest { success: vec![delete_op("goes", "")], ..Default::default() }); // revision 4
     subject.put("stays", "2"); // revision 5
     subject.compact(5);
     drop(subject);
 
     assert_eq!(rows(&memory), ["5_0"]);
-    assert_eq!(Subject::on(&memory).get("goes"), None);
+    assert_eq!(TestStore::on(&memory).get("goes"), None);
 }
 
 #[test]
 fn revision_survives_restart_after_last_key_is_compacted() {
-    let memory = Memory::default();
-    let mut subject = Subject::on(&memory);
+    let memory = MemoryBackend::default();
+    let mut subject = TestStore::on(&memory);
     subject.put("a", "1");
     subject.delete("a", "");
     subject.compact(3);
-    let mut subject = Subject::on(&memory);
+    let mut subject = TestStore::on(&memory);
     assert_eq!((subject.store.revision(), subject.store.compact_revision()), (3, 3));
     assert_eq!(subject.put("a", "2"), 4);
     assert_eq!(subject.get("a").unwrap().version, 1);
@@ -186,9 +186,9 @@ fn expected_hash(history: &[(Vec<u8>, Bytes)], compacted: i64, revision: i64) ->
             continue;
         }
         if row.revision().main <= compacted {
-            let name = Pair::parse(value).unwrap().key;
+            let name = KeyValueRef::parse(value).unwrap().key;
             let newest = history.iter().rev().find(|(key, value)| {
-                RowKey::parse(key).unwrap().revision().main <= revision && Pair::parse(value).unwrap().key == name
+                RowKey::parse(key).unwrap().revision().main <= revision && KeyValueRef::parse(value).unwrap().key == name
             });
             if row.is_tombstone() || newest.unwrap().0 != *key {
                 continue;
@@ -202,7 +202,7 @@ fn expected_hash(history: &[(Vec<u8>, Bytes)], compacted: i64, revision: i64) ->
 #[test]
 fn compaction_hash_equals_hash_kv_before_compaction() {
     let hashing = Options { compaction_hashes: true, ..options() };
-    let mut subject = Subject::of(Store::open_on(Arc::new(Memory::default()), hashing).unwrap());
+    let mut subject = TestStore::new(Store::open_on(Arc::new(MemoryBackend::default()), hashing).unwrap());
     let mut expected = Vec::new();
     for round in 0..12 {
         for key in ["a", "b", "c", "d"] {
@@ -213,22 +213,22 @@ fn compaction_hash_equals_hash_kv_before_compaction() {
         expected.insert(0, subject.store.hash_kv(revision).unwrap());
         subject.compact(revision);
     }
-    let kept = subject.store.compaction_hashes();
-    let facts = |hash: &HashKv| (hash.hash, hash.compact_revision, hash.hash_revision);
-    assert_eq!(kept.iter().map(facts).collect::<Vec<_>>(), expected.iter().take(10).map(facts).collect::<Vec<_>>());
+    let stored = subject.store.compaction_hashes();
+    let fields = |hash: &HashKv| (hash.hash, hash.compact_revision, hash.hash_revision);
+    assert_eq!(stored.iter().map(fields).collect::<Vec<_>>(), expected.iter().take(10).map(fields).collect::<Vec<_>>());
 }
 
 #[test]
 fn queued_compactions_are_hashed_separately() {
     let hashing = Options { compaction_hashes: true, ..options() };
-    let memory = Memory::default();
-    let mut subject = Subject::of(Store::open_on(Arc::new(memory), hashing).unwrap());
+    let memory = MemoryBackend::default();
+    let mut subject = TestStore::new(Store::open_on(Arc::new(memory), hashing).unwrap());
     for round in 0..9 {
         subject.put("a", &format!("{round}"));
     }
     // Apply all three in one batch, so that they are waiting when the compactor begins.
     subject.apply_all([3, 5, 8].map(compact).to_vec());
-    subject.wait(8);
+    subject.wait_compaction(8);
     let spans: Vec<_> =
         subject.store.compaction_hashes().iter().map(|hash| (hash.compact_revision, hash.hash_revision)).collect();
     assert_eq!(spans, [(5, 8), (3, 5), (-1, 3)]);
@@ -236,8 +236,8 @@ fn queued_compactions_are_hashed_separately() {
 
 #[test]
 fn hash_kv_matches_etcd_before_and_after_compaction() {
-    let (memory, whole) = (Memory::default(), Memory::default());
-    let (mut subject, mut copy) = (Subject::on(&memory), Subject::on(&whole));
+    let (memory, uncompacted) = (MemoryBackend::default(), MemoryBackend::default());
+    let (mut subject, mut copy) = (TestStore::on(&memory), TestStore::on(&uncompacted));
     let mut both = |request: pb::InternalRaftRequest| {
         copy.apply(request.clone()).unwrap();
         subject.apply(request).unwrap();
@@ -249,7 +249,7 @@ fn hash_kv_matches_etcd_before_and_after_compaction() {
         both(delete("b", ""));
     }
     let mut history = Vec::new();
-    for_each_row(&whole, |key, value| {
+    for_each_row(&uncompacted, |key, value| {
         history.push((key.to_vec(), Bytes::copy_from_slice(value)));
     });
     assert_eq!(history.len(), 16);
@@ -262,7 +262,7 @@ fn hash_kv_matches_etcd_before_and_after_compaction() {
     }
     for (before, compacted) in [(-1, 5), (5, 8), (8, 9), (9, 17)] {
         subject.compact(compacted);
-        assert_eq!(refusal(subject.store.hash_kv(compacted - 1)), Refusal::Compacted);
+        assert_eq!(request_error(subject.store.hash_kv(compacted - 1)), RequestError::Compacted);
         for revision in compacted..=17 {
             let hash = subject.store.hash_kv(revision).unwrap();
             // At the compact revision, the hash is the one from before the compaction.
@@ -276,19 +276,19 @@ fn hash_kv_matches_etcd_before_and_after_compaction() {
         // For the current revision, the hash doesn't include compacted rows.
         assert_eq!(subject.store.hash_kv(0).unwrap().hash, expected_hash(&history, compacted, 17));
     }
-    assert_eq!(refusal(subject.store.hash_kv(18)), Refusal::FutureRevision);
+    assert_eq!(request_error(subject.store.hash_kv(18)), RequestError::FutureRevision);
 }
 
 /// One of several stores that apply the same entries, but remove compacted rows in different steps.
 struct Member {
-    memory: Memory,
+    memory: MemoryBackend,
     options: Options,
-    subject: Option<Subject>,
+    subject: Option<TestStore>,
 }
 
 impl Member {
     fn new(options: Options) -> Self {
-        let mut member = Self { memory: Memory::default(), options, subject: None };
+        let mut member = Self { memory: MemoryBackend::default(), options, subject: None };
         member.restart();
         member
     }
@@ -297,10 +297,10 @@ impl Member {
         // Close the old store first, because two compactors would remove each other's rows.
         self.subject = None;
         let opened = Store::open_on(Arc::new(self.memory.clone()), self.options.clone());
-        self.subject = Some(Subject::of(opened.unwrap()));
+        self.subject = Some(TestStore::new(opened.unwrap()));
     }
 
-    fn subject(&mut self) -> &mut Subject {
+    fn subject(&mut self) -> &mut TestStore {
         self.subject.as_mut().unwrap()
     }
 
@@ -331,7 +331,7 @@ proptest! {
         restarts in proptest::collection::vec(0..4_usize, 60),
     ) {
         let mut members = members();
-        let mut kept = None;
+        let mut stored = None;
         for (action, restarted) in actions.iter().zip(restarts) {
             let store = &members[0].subject().store;
             let (now, compacted) = (store.revision(), store.compact_revision());
@@ -340,20 +340,20 @@ proptest! {
                 _ => None,
             };
             if let Some(revision) = compaction {
-                kept = Some(members[0].hash(revision));
+                stored = Some(members[0].hash(revision));
             }
             for member in &mut members {
                 let _ = member.subject().apply(to_request(action));
             }
             if let Some(revision) = compaction {
-                prop_assert!(members.iter_mut().all(|member| Some(member.hash(revision)) == kept), "at once");
-                members[0].subject().wait(revision);
+                prop_assert!(members.iter_mut().all(|member| Some(member.hash(revision)) == stored), "at once");
+                members[0].subject().wait_compaction(revision);
                 members[0].subject().store.defragment().unwrap();
             }
             members[restarted].restart();
-            if let Some(kept) = kept {
+            if let Some(stored) = stored {
                 for (number, member) in members.iter_mut().enumerate() {
-                    prop_assert_eq!(member.hash(kept.2), kept, "member {}", number);
+                    prop_assert_eq!(member.hash(stored.2), stored, "member {}", number);
                 }
             }
         }

@@ -13,9 +13,9 @@ use super::*;
 const KEYS: usize = 40;
 
 /// Stops the readers when it is dropped, even if the writer panics.
-struct End<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for End<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Release);
     }
@@ -23,7 +23,7 @@ impl Drop for End<'_> {
 
 /// Writes one value to all keys in each transaction, and compacts often. Readers must always see a single value, at the
 /// revision in the header. A read of the current revision must never fail because of a compaction.
-fn readers_see_whole_revisions(mut subject: Subject, rounds: i64) {
+fn check_atomic_reads(mut subject: TestStore, rounds: i64) {
     let all = || range("key-", "key.");
     let write = |round: i64| {
         let puts = (0..KEYS).map(|key| put_op(&format!("key-{key:02}"), &format!("{round}"))).collect();
@@ -34,16 +34,16 @@ fn readers_see_whole_revisions(mut subject: Subject, rounds: i64) {
     };
     subject.apply(write(0)).unwrap();
     let done = AtomicBool::new(false);
-    let check = |reply: &pb::RangeResponse| {
-        let pairs = pairs(&reply.kvs);
+    let check = |response: &pb::RangeResponse| {
+        let pairs = pairs(&response.kvs);
         assert_eq!(pairs.len(), KEYS);
         assert!(pairs.iter().all(|pair| pair.value == pairs[0].value && pair.mod_revision == pairs[0].mod_revision));
-        assert_eq!(pairs[0].mod_revision, reply.header.unwrap().revision);
+        assert_eq!(pairs[0].mod_revision, response.header.unwrap().revision);
     };
     let handle = subject.store.clone();
     thread::scope(|scope| {
         let (store, done) = (&handle, &done);
-        let _end = End(done);
+        let _stop = StopOnDrop(done);
         scope.spawn(move || {
             while !done.load(Ordering::Acquire) {
                 check(&store.range(&all()).unwrap());
@@ -52,14 +52,14 @@ fn readers_see_whole_revisions(mut subject: Subject, rounds: i64) {
         scope.spawn(move || {
             let twice = pb::TxnRequest { success: vec![range_op(all()), range_op(all())], ..Default::default() };
             while !done.load(Ordering::Acquire) {
-                let reply = store.read_txn(&twice).unwrap();
-                assert_eq!(reply.responses[0], reply.responses[1]);
-                let Some(OpResponse::ResponseRange(range)) = &reply.responses[0].response else { panic!() };
+                let response = store.read_txn(&twice).unwrap();
+                assert_eq!(response.responses[0], response.responses[1]);
+                let Some(OpResponse::ResponseRange(range)) = &response.responses[0].response else { panic!() };
                 check(range);
                 let pinned = range.header.unwrap().revision;
                 match store.range(&pb::RangeRequest { revision: pinned, ..all() }) {
                     Ok(again) => assert_eq!(again.kvs, range.kvs),
-                    Err(error) => assert!(matches!(error, Error::Refused(Refusal::Compacted))),
+                    Err(error) => assert!(matches!(error, Error::Rejected(RequestError::Compacted))),
                 }
                 store.hash_kv(0).unwrap();
             }
@@ -71,30 +71,30 @@ fn readers_see_whole_revisions(mut subject: Subject, rounds: i64) {
             }
         }
     });
-    subject.wait(subject.store.compact_revision());
+    subject.wait_compaction(subject.store.compact_revision());
     check(&subject.range(all()));
 }
 
 #[test]
 fn reads_are_atomic_during_writes_and_compaction() {
-    let folder = tempfile::tempdir().unwrap();
-    readers_see_whole_revisions(Subject::in_folder(folder.path()), 1500);
-    readers_see_whole_revisions(Subject::in_memory(), 200);
+    let dir = tempfile::tempdir().unwrap();
+    check_atomic_reads(TestStore::in_dir(dir.path()), 1500);
+    check_atomic_reads(TestStore::in_memory(), 200);
 }
 
 #[test]
 fn reads_succeed_during_snapshot_install() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut leader = Subject::in_folder(&folder.path().join("leader"));
+    let dir = tempfile::tempdir().unwrap();
+    let mut leader = TestStore::in_dir(&dir.path().join("leader"));
     let names: Vec<_> = (0..3000).map(|key| format!("key-{key:04}")).collect();
     leader.apply_all(names.iter().map(|name| put(name, "1")).collect());
-    let mut follower = Subject::in_folder(&folder.path().join("follower"));
+    let mut follower = TestStore::in_dir(&dir.path().join("follower"));
     follower.apply_all(names.iter().map(|name| put(name, "1")).collect());
     let done = AtomicBool::new(false);
     let handle = follower.store.clone();
     thread::scope(|scope| {
         let (store, done, names) = (&handle, &done, &names);
-        let _end = End(done);
+        let _stop = StopOnDrop(done);
         scope.spawn(move || {
             while !done.load(Ordering::Acquire) {
                 assert_eq!(keys(&store.range(&range("key-", "key.")).unwrap().kvs), *names);
@@ -102,9 +102,9 @@ fn reads_succeed_during_snapshot_install() {
         });
         for round in 0..5 {
             leader.put("other", "1");
-            let copy = folder.path().join(format!("copy-{round}"));
+            let copy = dir.path().join(format!("copy-{round}"));
             leader.store.checkpoint(&copy).unwrap();
-            follower.take_in(&copy).unwrap();
+            follower.install_snapshot(&copy).unwrap();
             assert_eq!(follower.store.revision(), leader.store.revision());
         }
     });
@@ -112,16 +112,16 @@ fn reads_succeed_during_snapshot_install() {
 
 #[test]
 fn reads_succeed_after_write_hits_full_disk() {
-    let (disk, patience) = (Memory::default(), DiskFullGate::new());
-    patience.enable_restarts();
-    let options = Options { patience: patience.clone(), ..options() };
-    let mut subject = Subject::of(Store::open_on(Arc::new(disk.clone()), options).unwrap());
+    let (disk, disk_full_gate) = (MemoryBackend::default(), DiskFullGate::new());
+    disk_full_gate.enable_restarts();
+    let options = Options { disk_full_gate: disk_full_gate.clone(), ..options() };
+    let mut subject = TestStore::new(Store::open_on(Arc::new(disk.clone()), options).unwrap());
     subject.put("key", "before");
-    disk.fill();
+    disk.fill_disk();
     let payload = Payload::Request(Box::new(put("other", "after")));
     let failed = subject.writer.apply(vec![Entry { position: Position::new(2, 2), payload }]);
-    assert!(failed.unwrap_err().is_out_of_space() && patience.needs_restart());
+    assert!(failed.unwrap_err().is_out_of_space() && disk_full_gate.needs_restart());
     assert_eq!(subject.value("key").as_deref(), Some("before"));
     // This must not block, so that the writer can shut down even if the compactor hits the full disk too.
-    patience.wait_for_restart();
+    disk_full_gate.wait_for_restart();
 }

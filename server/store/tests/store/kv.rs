@@ -33,8 +33,8 @@ fn recreated_key_restarts_at_version_1() {
 fn deleting_missing_key_does_not_bump_revision() {
     on_each_backend(|mut subject| {
         subject.put("a", "1");
-        let reply = subject.delete("b", "");
-        assert_eq!((reply.deleted, reply.header.unwrap().revision), (0, 2));
+        let response = subject.delete("b", "");
+        assert_eq!((response.deleted, response.header.unwrap().revision), (0, 2));
         assert_eq!(subject.store.revision(), 2);
     });
 }
@@ -45,10 +45,10 @@ fn delete_range_uses_one_revision_and_sorts_prev_kvs() {
         for key in ["c", "a", "b", "d"] {
             subject.put(key, key);
         }
-        let reply = subject.delete("a", "d");
-        assert_eq!(reply.deleted, 3);
-        assert_eq!(keys(&reply.prev_kvs), ["a", "b", "c"]);
-        assert_eq!(reply.header.unwrap().revision, 6);
+        let response = subject.delete("a", "d");
+        assert_eq!(response.deleted, 3);
+        assert_eq!(keys(&response.prev_kvs), ["a", "b", "c"]);
+        assert_eq!(response.header.unwrap().revision, 6);
         assert_eq!(keys(&subject.range(range("\0", "\0")).kvs), ["d"]);
     });
 }
@@ -75,13 +75,13 @@ fn historical_read_has_current_revision_in_header() {
         subject.put("b", "other");
         subject.put("a", "new");
         for (key, end) in [("a", ""), ("a", "z")] {
-            let reply = subject.range(pb::RangeRequest { revision: 2, ..range(key, end) });
-            assert_eq!(reply.header.unwrap().revision, 4);
-            assert_eq!((reply.count, text(&pairs(&reply.kvs)[0].value)), (1, "old".to_owned()));
+            let response = subject.range(pb::RangeRequest { revision: 2, ..range(key, end) });
+            assert_eq!(response.header.unwrap().revision, 4);
+            assert_eq!((response.count, string(&pairs(&response.kvs)[0].value)), (1, "old".to_owned()));
         }
         assert_eq!(
-            refusal(subject.store.range(&pb::RangeRequest { revision: 5, ..range("a", "") })),
-            Refusal::FutureRevision
+            request_error(subject.store.range(&pb::RangeRequest { revision: 5, ..range("a", "") })),
+            RequestError::FutureRevision
         );
         // A revision that isn't positive means the current one.
         assert_eq!(subject.range(pb::RangeRequest { revision: -5, ..range("a", "z") }).count, 2);
@@ -94,17 +94,17 @@ fn limit_truncates_kvs_but_not_count() {
         for key in ["a", "b", "c", "d"] {
             subject.put(key, key);
         }
-        let reply = subject.range(pb::RangeRequest { limit: 2, ..range("a", "z") });
-        assert_eq!((keys(&reply.kvs), reply.more, reply.count), (vec!["a".to_owned(), "b".to_owned()], true, 4));
-        let reply = subject.range(pb::RangeRequest { limit: 4, ..range("a", "z") });
-        assert_eq!((reply.kvs.len(), reply.more, reply.count), (4, false, 4));
-        let reply = subject.range(pb::RangeRequest { limit: 2, revision: 4, ..range("a", "z") });
-        assert_eq!((reply.kvs.len(), reply.more, reply.count), (2, true, 3));
-        let reply = subject.range(pb::RangeRequest { count_only: true, limit: 1, ..range("a", "z") });
-        assert_eq!((reply.kvs.len(), reply.more, reply.count), (0, false, 4));
+        let response = subject.range(pb::RangeRequest { limit: 2, ..range("a", "z") });
+        assert_eq!((keys(&response.kvs), response.more, response.count), (vec!["a".to_owned(), "b".to_owned()], true, 4));
+        let response = subject.range(pb::RangeRequest { limit: 4, ..range("a", "z") });
+        assert_eq!((response.kvs.len(), response.more, response.count), (4, false, 4));
+        let response = subject.range(pb::RangeRequest { limit: 2, revision: 4, ..range("a", "z") });
+        assert_eq!((response.kvs.len(), response.more, response.count), (2, true, 3));
+        let response = subject.range(pb::RangeRequest { count_only: true, limit: 1, ..range("a", "z") });
+        assert_eq!((response.kvs.len(), response.more, response.count), (0, false, 4));
         let descending = pb::RangeRequest { limit: 2, sort_order: SortOrder::Descend as i32, ..range("a", "z") };
-        let reply = subject.range(descending);
-        assert_eq!((keys(&reply.kvs), reply.more, reply.count), (vec!["d".to_owned(), "c".to_owned()], true, 4));
+        let response = subject.range(descending);
+        assert_eq!((keys(&response.kvs), response.more, response.count), (vec!["d".to_owned(), "c".to_owned()], true, 4));
     });
 }
 
@@ -116,8 +116,8 @@ fn revision_filters_apply_before_limit() {
         }
         subject.put("a", "again");
         let filtered = |request: pb::RangeRequest| {
-            let reply = subject.range(request);
-            (keys(&reply.kvs).concat(), reply.more, reply.count)
+            let response = subject.range(request);
+            (keys(&response.kvs).concat(), response.more, response.count)
         };
         let all = || range("a", "z");
         assert_eq!(filtered(pb::RangeRequest { min_mod_revision: 4, limit: 1, ..all() }), ("a".to_owned(), true, 4));
@@ -162,9 +162,9 @@ fn sort_order_none_sorts_only_first_limit_plus_one_keys() {
             subject.put(key, value);
         }
         let request = pb::RangeRequest { sort_target: SortTarget::Value as i32, limit: 2, ..range("a", "z") };
-        let reply = subject.range(request);
+        let response = subject.range(request);
         // Only a, b and c are sorted, one key more than the limit. Of these, c and b have the lowest values.
-        assert_eq!((keys(&reply.kvs).concat(), reply.more, reply.count), ("cb".to_owned(), true, 4));
+        assert_eq!((keys(&response.kvs).concat(), response.more, response.count), ("cb".to_owned(), true, 4));
     });
 }
 
@@ -188,16 +188,16 @@ fn sort_order_none_with_filter_sorts_all_keys_before_limit() {
 fn keys_only_omits_value_and_keeps_lease_only_if_sorted_by_value() {
     on_each_backend(|mut subject| {
         subject.grant(7);
-        subject.apply(put_on("a", "1", 7)).unwrap();
+        subject.apply(put_leased("a", "1", 7)).unwrap();
         let bare = pb::RangeRequest { keys_only: true, ..range("a", "z") };
         let pair = pairs(&subject.range(bare.clone()).kvs).remove(0);
-        assert_eq!((text(&pair.key), pair.version, pair.mod_revision, pair.create_revision), ("a".to_owned(), 1, 2, 2));
+        assert_eq!((string(&pair.key), pair.version, pair.mod_revision, pair.create_revision), ("a".to_owned(), 1, 2, 2));
         assert!(pair.value.is_empty() && pair.lease == 0);
         let pair =
             pairs(&subject.range(pb::RangeRequest { sort_target: SortTarget::Value as i32, ..bare }).kvs).remove(0);
         assert!(pair.value.is_empty() && pair.lease == 7);
         let pair = pairs(&subject.range(pb::RangeRequest { keys_only: true, ..range("a", "") }).kvs).remove(0);
-        assert_eq!(text(&pair.key), "a");
+        assert_eq!(string(&pair.key), "a");
     });
 }
 
@@ -205,24 +205,24 @@ fn keys_only_omits_value_and_keeps_lease_only_if_sorted_by_value() {
 fn put_honors_ignore_value_ignore_lease_and_prev_kv() {
     on_each_backend(|mut subject| {
         subject.grant(7);
-        subject.apply(put_on("a", "1", 7)).unwrap();
+        subject.apply(put_leased("a", "1", 7)).unwrap();
         let kept_value = pb::PutRequest { key: bytes("a"), ignore_value: true, prev_kv: true, ..Default::default() };
-        let Ok(Response::Put(reply)) = subject.apply(put_with(kept_value)) else { panic!() };
-        assert_eq!(reply.prev_kv.unwrap().decode().unwrap().lease, 7);
+        let Ok(Response::Put(response)) = subject.apply(put_with(kept_value)) else { panic!() };
+        assert_eq!(response.prev_kv.unwrap().decode().unwrap().lease, 7);
         let pair = subject.get("a").unwrap();
-        assert_eq!((text(&pair.value), pair.lease), ("1".to_owned(), 0));
+        assert_eq!((string(&pair.value), pair.lease), ("1".to_owned(), 0));
 
-        subject.apply(put_on("a", "2", 7)).unwrap();
+        subject.apply(put_leased("a", "2", 7)).unwrap();
         let kept_lease =
             pb::PutRequest { key: bytes("a"), value: bytes("3"), ignore_lease: true, ..Default::default() };
         subject.apply(put_with(kept_lease)).unwrap();
         let pair = subject.get("a").unwrap();
-        assert_eq!((text(&pair.value), pair.lease), ("3".to_owned(), 7));
+        assert_eq!((string(&pair.value), pair.lease), ("3".to_owned(), 7));
 
         let missing = pb::PutRequest { key: bytes("b"), ignore_value: true, ..Default::default() };
-        assert_eq!(subject.apply(put_with(missing)), Err(Refusal::KeyNotFound));
+        assert_eq!(subject.apply(put_with(missing)), Err(RequestError::KeyNotFound));
         let missing = pb::PutRequest { key: bytes("b"), ignore_lease: true, ..Default::default() };
-        assert_eq!(subject.apply(put_with(missing)), Err(Refusal::KeyNotFound));
+        assert_eq!(subject.apply(put_with(missing)), Err(RequestError::KeyNotFound));
         assert_eq!(subject.store.revision(), 5);
     });
 }
@@ -235,9 +235,9 @@ fn entries_see_earlier_writes_of_same_batch() {
         };
         let outcomes = subject.apply_all(vec![put("a", "1"), old("a"), delete("a", ""), old("a")]);
         let Ok(Response::Put(second)) = &outcomes[1] else { panic!() };
-        assert_eq!(text(&second.prev_kv.as_ref().unwrap().decode().unwrap().value), "1");
+        assert_eq!(string(&second.prev_kv.as_ref().unwrap().decode().unwrap().value), "1");
         let Ok(Response::DeleteRange(deleted)) = &outcomes[2] else { panic!() };
-        assert_eq!(text(&deleted.prev_kvs[0].decode().unwrap().value), "2");
+        assert_eq!(string(&deleted.prev_kvs[0].decode().unwrap().value), "2");
         let Ok(Response::Put(last)) = &outcomes[3] else { panic!() };
         assert_eq!((last.prev_kv.is_none(), last.header.unwrap().revision), (true, 5));
     });
@@ -245,7 +245,7 @@ fn entries_see_earlier_writes_of_same_batch() {
 
 #[test]
 fn apply_rejects_already_applied_entry() {
-    let mut subject = Subject::in_memory();
+    let mut subject = TestStore::in_memory();
     subject.put("a", "1");
     let again = Entry { position: Position::new(2, 1), payload: Payload::Request(Box::new(put("a", "2"))) };
     assert!(matches!(subject.writer.apply(vec![again]), Err(Error::OutOfOrder { .. })));
@@ -254,10 +254,10 @@ fn apply_rejects_already_applied_entry() {
 
 #[test]
 fn rejected_request_only_advances_applied_index() {
-    let mut subject = Subject::in_memory();
+    let mut subject = TestStore::in_memory();
     let request = pb::InternalRaftRequest { auth_enable: Some(Default::default()), ..Default::default() };
-    assert_eq!(subject.apply(request), Err(Refusal::Auth(quorate_store::auth::Refusal::RootUserMissing)));
-    assert!(matches!(subject.apply(Default::default()), Err(Refusal::NotSupported(_))));
+    assert_eq!(subject.apply(request), Err(RequestError::Auth(quorate_store::auth::AuthError::RootUserMissing)));
+    assert!(matches!(subject.apply(Default::default()), Err(RequestError::NotSupported(_))));
     assert_eq!((subject.store.revision(), subject.store.applied().index), (1, 2));
 }
 

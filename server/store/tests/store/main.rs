@@ -25,13 +25,13 @@ use quorate_proto::{
     served::etcdserverpb::{self as pb, request_op::Request},
 };
 use quorate_store::{
-    Error, Options, Refusal, Store,
+    Error, Options, RequestError, Store,
     apply::{Entry, Outcome, Payload, Response, Writer},
-    backend::Memory,
+    backend::MemoryBackend,
 };
 
 /// The store under test, and the log index of its last entry.
-struct Subject {
+struct TestStore {
     store: Store,
     writer: Writer,
     index: u64,
@@ -47,20 +47,20 @@ fn options() -> Options {
     }
 }
 
-impl Subject {
+impl TestStore {
     fn in_memory() -> Self {
-        Self::on(&Memory::default())
+        Self::on(&MemoryBackend::default())
     }
 
-    fn on(memory: &Memory) -> Self {
-        Self::of(Store::open_on(Arc::new(memory.clone()), options()).unwrap())
+    fn on(memory: &MemoryBackend) -> Self {
+        Self::new(Store::open_on(Arc::new(memory.clone()), options()).unwrap())
     }
 
-    fn in_folder(folder: &Path) -> Self {
-        Self::of(Store::open(folder, options()).unwrap())
+    fn in_dir(dir: &Path) -> Self {
+        Self::new(Store::open(dir, options()).unwrap())
     }
 
-    fn of((store, writer): (Store, Writer)) -> Self {
+    fn new((store, writer): (Store, Writer)) -> Self {
         let index = store.applied().index;
         Self { store, writer, index }
     }
@@ -79,38 +79,38 @@ impl Subject {
     }
 
     /// Installs a checkpoint as a snapshot.
-    fn take_in(&mut self, folder: &Path) -> Result<(), Error> {
-        let prepared = self.store.prepare(folder)?;
-        self.writer.replace_with(prepared)
+    fn install_snapshot(&mut self, dir: &Path) -> Result<(), Error> {
+        let prepared = self.store.prepare(dir)?;
+        self.writer.install_snapshot(prepared)
     }
 
     fn put(&mut self, key: &str, value: &str) -> i64 {
         match self.apply(put(key, value)) {
-            Ok(Response::Put(reply)) => reply.header.unwrap().revision,
+            Ok(Response::Put(response)) => response.header.unwrap().revision,
             other => panic!("{other:?}"),
         }
     }
 
     fn delete(&mut self, key: &str, range_end: &str) -> pb::DeleteRangeResponse {
         match self.apply(delete(key, range_end)) {
-            Ok(Response::DeleteRange(reply)) => reply,
+            Ok(Response::DeleteRange(response)) => response,
             other => panic!("{other:?}"),
         }
     }
 
     fn txn(&mut self, request: pb::TxnRequest) -> pb::TxnResponse {
         match self.apply(pb::InternalRaftRequest { txn: Some(request), ..Default::default() }) {
-            Ok(Response::Txn(reply)) => reply,
+            Ok(Response::Txn(response)) => response,
             other => panic!("{other:?}"),
         }
     }
 
     fn compact(&mut self, revision: i64) {
         self.apply(compact(revision)).unwrap();
-        self.wait(revision);
+        self.wait_compaction(revision);
     }
 
-    fn wait(&self, revision: i64) {
+    fn wait_compaction(&self, revision: i64) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let done = async { tokio::time::timeout(Duration::from_secs(30), self.store.wait_compaction(revision)).await };
         runtime.block_on(done).expect("the compaction timed out").unwrap();
@@ -129,22 +129,22 @@ impl Subject {
     }
 
     fn value(&self, key: &str) -> Option<String> {
-        self.get(key).map(|pair| text(&pair.value))
+        self.get(key).map(|pair| string(&pair.value))
     }
 }
 
 /// Runs the test on both backends.
-fn on_each_backend(test: impl Fn(Subject)) {
-    test(Subject::in_memory());
-    let folder = tempfile::tempdir().unwrap();
-    test(Subject::in_folder(folder.path()));
+fn on_each_backend(test: impl Fn(TestStore)) {
+    test(TestStore::in_memory());
+    let dir = tempfile::tempdir().unwrap();
+    test(TestStore::in_dir(dir.path()));
 }
 
-fn bytes(text: &str) -> Bytes {
-    Bytes::copy_from_slice(text.as_bytes())
+fn bytes(value: &str) -> Bytes {
+    Bytes::copy_from_slice(value.as_bytes())
 }
 
-fn text(bytes: &[u8]) -> String {
+fn string(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
 }
 
@@ -153,7 +153,7 @@ fn pairs(encoded: &[EncodedKeyValue]) -> Vec<KeyValue> {
 }
 
 fn keys(encoded: &[EncodedKeyValue]) -> Vec<String> {
-    pairs(encoded).iter().map(|pair| text(&pair.key)).collect()
+    pairs(encoded).iter().map(|pair| string(&pair.key)).collect()
 }
 
 fn range(key: &str, range_end: &str) -> pb::RangeRequest {
@@ -168,7 +168,7 @@ fn put_with(request: pb::PutRequest) -> pb::InternalRaftRequest {
     pb::InternalRaftRequest { put: Some(request), ..Default::default() }
 }
 
-fn put_on(key: &str, value: &str, lease: i64) -> pb::InternalRaftRequest {
+fn put_leased(key: &str, value: &str, lease: i64) -> pb::InternalRaftRequest {
     put_with(pb::PutRequest { key: bytes(key), value: bytes(value), lease, ..Default::default() })
 }
 
@@ -211,9 +211,9 @@ fn delete_op(key: &str, range_end: &str) -> pb::RequestOp {
     }))
 }
 
-fn refusal<T: std::fmt::Debug>(result: Result<T, Error>) -> Refusal {
+fn request_error<T: std::fmt::Debug>(result: Result<T, Error>) -> RequestError {
     match result {
-        Err(Error::Refused(refusal)) => refusal,
+        Err(Error::Rejected(error)) => error,
         other => panic!("{other:?}"),
     }
 }

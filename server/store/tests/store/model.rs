@@ -40,32 +40,32 @@ pub(super) fn to_request(action: &Action) -> pb::InternalRaftRequest {
     }
 }
 
-pub(super) fn actions(most: usize) -> impl Strategy<Value = Vec<Action>> {
+pub(super) fn actions(max: usize) -> impl Strategy<Value = Vec<Action>> {
     proptest::collection::vec(
         prop_oneof![
-            6 => a_put().prop_map(Action::Put),
-            2 => a_delete().prop_map(Action::Delete),
-            4 => a_txn(2).prop_filter("a key may change once", once).prop_map(Action::Txn),
+            6 => arb_put().prop_map(Action::Put),
+            2 => arb_delete().prop_map(Action::Delete),
+            4 => arb_txn(2).prop_filter("a key may change once", has_no_duplicate_keys).prop_map(Action::Txn),
             1 => (0i64..40).prop_map(Action::Compact),
             1 => (1i64..3).prop_map(Action::Grant),
             1 => (1i64..3).prop_map(Action::Revoke),
-            4 => a_range().prop_map(Action::Read),
+            4 => arb_range().prop_map(Action::Read),
         ],
-        1..most,
+        1..max,
     )
 }
 
-fn a_key() -> impl Strategy<Value = Bytes> {
+fn arb_key() -> impl Strategy<Value = Bytes> {
     select(vec!["a", "b", "c", "cc", "d"]).prop_map(bytes)
 }
 
-fn an_end() -> impl Strategy<Value = Bytes> {
+fn arb_range_end() -> impl Strategy<Value = Bytes> {
     select(vec!["", "", "b", "c", "d", "z", "\0"]).prop_map(bytes)
 }
 
-fn a_put() -> impl Strategy<Value = pb::PutRequest> {
+fn arb_put() -> impl Strategy<Value = pb::PutRequest> {
     let flag = || prop::bool::weighted(0.15);
-    (a_key(), select(vec!["", "x", "y", "longer"]), select(vec![0i64, 0, 0, 1, 2]), prop::bool::ANY, flag(), flag())
+    (arb_key(), select(vec!["", "x", "y", "longer"]), select(vec![0i64, 0, 0, 1, 2]), prop::bool::ANY, flag(), flag())
         .prop_map(|(key, value, lease, prev_kv, ignore_value, ignore_lease)| pb::PutRequest {
             key,
             value: bytes(value),
@@ -76,17 +76,17 @@ fn a_put() -> impl Strategy<Value = pb::PutRequest> {
         })
 }
 
-fn a_delete() -> impl Strategy<Value = pb::DeleteRangeRequest> {
-    (a_key(), an_end(), prop::bool::ANY).prop_map(|(key, range_end, prev_kv)| pb::DeleteRangeRequest {
+fn arb_delete() -> impl Strategy<Value = pb::DeleteRangeRequest> {
+    (arb_key(), arb_range_end(), prop::bool::ANY).prop_map(|(key, range_end, prev_kv)| pb::DeleteRangeRequest {
         key,
         range_end,
         prev_kv,
     })
 }
 
-fn a_range() -> impl Strategy<Value = pb::RangeRequest> {
+fn arb_range() -> impl Strategy<Value = pb::RangeRequest> {
     let bound = || prop_oneof![3 => Just(0i64), 1 => 1i64..20];
-    let what = (a_key(), an_end(), 0i64..4, prop_oneof![2 => Just(0i64), 1 => -1i64..30]);
+    let what = (arb_key(), arb_range_end(), 0i64..4, prop_oneof![2 => Just(0i64), 1 => -1i64..30]);
     let how = (0i32..3, 0i32..5, prop::bool::ANY, prop::bool::weighted(0.1));
     (what, how, (bound(), bound(), bound(), bound())).prop_map(|(what, how, bounds)| pb::RangeRequest {
         key: what.0,
@@ -105,7 +105,7 @@ fn a_range() -> impl Strategy<Value = pb::RangeRequest> {
     })
 }
 
-fn a_compare() -> impl Strategy<Value = pb::Compare> {
+fn arb_compare() -> impl Strategy<Value = pb::Compare> {
     let union = prop_oneof![
         (0i64..4).prop_map(TargetUnion::Version),
         (0i64..20).prop_map(TargetUnion::CreateRevision),
@@ -113,30 +113,30 @@ fn a_compare() -> impl Strategy<Value = pb::Compare> {
         select(vec!["", "x"]).prop_map(|value| TargetUnion::Value(bytes(value))),
         (0i64..3).prop_map(TargetUnion::Lease),
     ];
-    (0i32..4, 0i32..5, a_key(), an_end(), proptest::option::of(union)).prop_map(
+    (0i32..4, 0i32..5, arb_key(), arb_range_end(), proptest::option::of(union)).prop_map(
         |(result, target, key, range_end, target_union)| pb::Compare { result, target, key, target_union, range_end },
     )
 }
 
-fn a_txn(depth: u32) -> BoxedStrategy<pb::TxnRequest> {
+fn arb_txn(depth: u32) -> BoxedStrategy<pb::TxnRequest> {
     let op = prop_oneof![
-        3 => a_put().prop_map(Request::RequestPut),
-        1 => a_delete().prop_map(Request::RequestDeleteRange),
-        2 => a_range().prop_map(Request::RequestRange),
+        3 => arb_put().prop_map(Request::RequestPut),
+        1 => arb_delete().prop_map(Request::RequestDeleteRange),
+        2 => arb_range().prop_map(Request::RequestRange),
     ];
     let op = match depth {
         0 => op.boxed(),
-        _ => prop_oneof![4 => op, 1 => a_txn(depth - 1).prop_map(Request::RequestTxn)].boxed(),
+        _ => prop_oneof![4 => op, 1 => arb_txn(depth - 1).prop_map(Request::RequestTxn)].boxed(),
     };
     let ops = proptest::collection::vec(op.prop_map(super::op), 0..4);
-    (proptest::collection::vec(a_compare(), 0..2), ops.clone(), ops)
+    (proptest::collection::vec(arb_compare(), 0..2), ops.clone(), ops)
         .prop_map(|(compare, success, failure)| pb::TxnRequest { compare, success, failure })
         .boxed()
 }
 
 /// Returns false if a branch puts a key twice, or both puts and deletes it. The server rejects such transactions before
 /// it proposes them.
-fn once(txn: &pb::TxnRequest) -> bool {
+fn has_no_duplicate_keys(txn: &pb::TxnRequest) -> bool {
     [&txn.success, &txn.failure].into_iter().all(|branch| {
         let (mut puts, mut deletes) = (Vec::new(), Vec::new());
         gather(branch, &mut puts, &mut deletes);
@@ -192,14 +192,14 @@ impl Model {
     }
 
     fn apply(&mut self, action: &Action) -> Outcome {
-        let outcome = self.carry_out(action);
+        let outcome = self.execute(action);
         if std::mem::take(&mut self.changed) {
             self.history.push(self.now.clone());
         }
         outcome
     }
 
-    fn carry_out(&mut self, action: &Action) -> Outcome {
+    fn execute(&mut self, action: &Action) -> Outcome {
         Ok(match action {
             Action::Put(request) => {
                 self.check_put(request)?;
@@ -207,25 +207,25 @@ impl Model {
             }
             Action::Delete(request) => Response::DeleteRange(self.delete(request)),
             Action::Txn(request) => {
-                let taken = self.taken(request);
-                self.check(request, &mut taken.iter())?;
-                let reply = self.txn(request, &mut taken.iter());
-                Response::Txn(pb::TxnResponse { header: header(self.revision()), ..reply })
+                let txn_path = self.txn_path(request);
+                self.check(request, &mut txn_path.iter())?;
+                let response = self.txn(request, &mut txn_path.iter());
+                Response::Txn(pb::TxnResponse { header: header(self.revision()), ..response })
             }
-            Action::Compact(revision) if *revision <= self.compacted => return Err(Refusal::Compacted),
-            Action::Compact(revision) if *revision > self.revision() => return Err(Refusal::FutureRevision),
+            Action::Compact(revision) if *revision <= self.compacted => return Err(RequestError::Compacted),
+            Action::Compact(revision) if *revision > self.revision() => return Err(RequestError::FutureRevision),
             Action::Compact(revision) => {
                 self.compacted = *revision;
                 Response::Compaction(pb::CompactionResponse { header: header(self.revision()) })
             }
-            Action::Grant(id) if !self.leases.insert(*id) => return Err(Refusal::LeaseExists),
+            Action::Grant(id) if !self.leases.insert(*id) => return Err(RequestError::LeaseExists),
             Action::Grant(id) => Response::LeaseGrant(pb::LeaseGrantResponse {
                 header: header(self.revision()),
                 id: *id,
                 ttl: 60,
                 ..Default::default()
             }),
-            Action::Revoke(id) if !self.leases.remove(id) => return Err(Refusal::LeaseNotFound),
+            Action::Revoke(id) if !self.leases.remove(id) => return Err(RequestError::LeaseNotFound),
             Action::Revoke(id) => {
                 let before = self.now.len();
                 self.now.retain(|_, pair| pair.lease != *id);
@@ -236,12 +236,12 @@ impl Model {
         })
     }
 
-    fn check_put(&self, request: &pb::PutRequest) -> Result<(), Refusal> {
+    fn check_put(&self, request: &pb::PutRequest) -> Result<(), RequestError> {
         if request.lease != 0 && !self.leases.contains(&request.lease) {
-            return Err(Refusal::LeaseNotFound);
+            return Err(RequestError::LeaseNotFound);
         }
         if (request.ignore_value || request.ignore_lease) && !self.now.contains_key(&request.key) {
-            return Err(Refusal::KeyNotFound);
+            return Err(RequestError::KeyNotFound);
         }
         Ok(())
     }
@@ -268,24 +268,24 @@ impl Model {
     }
 
     fn delete(&mut self, request: &pb::DeleteRangeRequest) -> pb::DeleteRangeResponse {
-        let gone: Vec<_> =
+        let deleted: Vec<_> =
             self.now.values().filter(|pair| within(&pair.key, &request.key, &request.range_end)).cloned().collect();
-        for pair in &gone {
+        for pair in &deleted {
             self.now.remove(&pair.key);
         }
-        self.changed |= !gone.is_empty();
-        let prev_kvs = if request.prev_kv { gone.iter().map(EncodedKeyValue::from).collect() } else { vec![] };
-        pb::DeleteRangeResponse { header: header(self.revision()), deleted: gone.len() as i64, prev_kvs }
+        self.changed |= !deleted.is_empty();
+        let prev_kvs = if request.prev_kv { deleted.iter().map(EncodedKeyValue::from).collect() } else { vec![] };
+        pb::DeleteRangeResponse { header: header(self.revision()), deleted: deleted.len() as i64, prev_kvs }
     }
 
-    fn taken(&self, request: &pb::TxnRequest) -> Vec<bool> {
-        let mut taken = vec![request.compare.iter().all(|compare| self.holds(compare))];
-        for op in if taken[0] { &request.success } else { &request.failure } {
+    fn txn_path(&self, request: &pb::TxnRequest) -> Vec<bool> {
+        let mut txn_path = vec![request.compare.iter().all(|compare| self.holds(compare))];
+        for op in if txn_path[0] { &request.success } else { &request.failure } {
             if let Some(Request::RequestTxn(nested)) = &op.request {
-                taken.extend(self.taken(nested));
+                txn_path.extend(self.txn_path(nested));
             }
         }
-        taken
+        txn_path
     }
 
     fn holds(&self, compare: &pb::Compare) -> bool {
@@ -331,32 +331,32 @@ impl Model {
         }
     }
 
-    fn check(&self, request: &pb::TxnRequest, taken: &mut std::slice::Iter<'_, bool>) -> Result<(), Refusal> {
-        for op in if *taken.next().unwrap() { &request.success } else { &request.failure } {
+    fn check(&self, request: &pb::TxnRequest, txn_path: &mut std::slice::Iter<'_, bool>) -> Result<(), RequestError> {
+        for op in if *txn_path.next().unwrap() { &request.success } else { &request.failure } {
             match op.request.as_ref().unwrap() {
                 Request::RequestRange(range) if range.revision > self.revision() => {
-                    return Err(Refusal::FutureRevision);
+                    return Err(RequestError::FutureRevision);
                 }
                 Request::RequestRange(range) if range.revision != 0 && range.revision < self.compacted => {
-                    return Err(Refusal::Compacted);
+                    return Err(RequestError::Compacted);
                 }
                 Request::RequestPut(put) => self.check_put(put)?,
-                Request::RequestTxn(nested) => self.check(nested, taken)?,
+                Request::RequestTxn(nested) => self.check(nested, txn_path)?,
                 _ => {}
             }
         }
         Ok(())
     }
 
-    fn txn(&mut self, request: &pb::TxnRequest, taken: &mut std::slice::Iter<'_, bool>) -> pb::TxnResponse {
-        let succeeded = *taken.next().unwrap();
+    fn txn(&mut self, request: &pb::TxnRequest, txn_path: &mut std::slice::Iter<'_, bool>) -> pb::TxnResponse {
+        let succeeded = *txn_path.next().unwrap();
         let mut responses = Vec::new();
         for op in if succeeded { &request.success } else { &request.failure } {
             let response = match op.request.as_ref().unwrap() {
                 Request::RequestRange(range) => OpResponse::ResponseRange(self.range(range).unwrap()),
                 Request::RequestPut(put) => OpResponse::ResponsePut(self.put(put)),
                 Request::RequestDeleteRange(delete) => OpResponse::ResponseDeleteRange(self.delete(delete)),
-                Request::RequestTxn(nested) => OpResponse::ResponseTxn(self.txn(nested, taken)),
+                Request::RequestTxn(nested) => OpResponse::ResponseTxn(self.txn(nested, txn_path)),
             };
             responses.push(pb::ResponseOp { response: Some(response) });
         }
@@ -364,13 +364,13 @@ impl Model {
     }
 
     /// Serves a range in the same steps as etcd: find, filter, sort and apply the limit.
-    fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Refusal> {
+    fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, RequestError> {
         let at = if request.revision > 0 { request.revision } else { self.revision() };
         if at > self.revision() {
-            return Err(Refusal::FutureRevision);
+            return Err(RequestError::FutureRevision);
         }
         if at < self.compacted {
-            return Err(Refusal::Compacted);
+            return Err(RequestError::Compacted);
         }
         let keys = if request.revision > 0 && at <= self.history.len() as i64 {
             &self.history[at as usize - 1]
@@ -379,10 +379,10 @@ impl Model {
         };
         let mut found: Vec<KeyValue> =
             keys.values().filter(|pair| within(&pair.key, &request.key, &request.range_end)).cloned().collect();
-        let mut reply =
+        let mut response =
             pb::RangeResponse { header: header(self.revision()), count: found.len() as i64, ..Default::default() };
         if request.count_only {
-            return Ok(reply);
+            return Ok(response);
         }
         let limit = request.limit as usize;
         let filters = [
@@ -396,10 +396,10 @@ impl Model {
         if limit > 0 && natural && filters == [0; 4] {
             found.truncate(limit + 1);
         }
-        let most = |bound: i64| if bound == 0 { i64::MAX } else { bound };
+        let max = |bound: i64| if bound == 0 { i64::MAX } else { bound };
         found.retain(|pair| {
-            (request.min_mod_revision..=most(request.max_mod_revision)).contains(&pair.mod_revision)
-                && (request.min_create_revision..=most(request.max_create_revision)).contains(&pair.create_revision)
+            (request.min_mod_revision..=max(request.max_mod_revision)).contains(&pair.mod_revision)
+                && (request.min_create_revision..=max(request.max_create_revision)).contains(&pair.create_revision)
         });
         if order == SortOrder::None {
             order = SortOrder::Ascend;
@@ -417,7 +417,7 @@ impl Model {
         }
         if limit > 0 && found.len() > limit {
             found.truncate(limit);
-            reply.more = true;
+            response.more = true;
         }
         for pair in &mut found {
             if request.keys_only {
@@ -427,27 +427,27 @@ impl Model {
                 }
             }
         }
-        reply.kvs = found.iter().map(EncodedKeyValue::from).collect();
-        Ok(reply)
+        response.kvs = found.iter().map(EncodedKeyValue::from).collect();
+        Ok(response)
     }
 }
 
-fn check(actions: &[Action], mut subject: Subject) -> Result<(), TestCaseError> {
+fn check(actions: &[Action], mut subject: TestStore) -> Result<(), TestCaseError> {
     let mut model = Model::new();
     for action in actions {
         if let Action::Read(request) = action {
             let expected = model.range(request);
             match subject.store.range(request) {
-                Ok(reply) => prop_assert_eq!(Ok(reply), expected, "{:?}", request),
-                Err(Error::Refused(refusal)) => prop_assert_eq!(Err(refusal), expected, "{:?}", request),
+                Ok(response) => prop_assert_eq!(Ok(response), expected, "{:?}", request),
+                Err(Error::Rejected(error)) => prop_assert_eq!(Err(error), expected, "{:?}", request),
                 Err(error) => prop_assert!(false, "{}", error),
             }
             // The same range must give the same result in a transaction, and below as a Raft entry.
             let txn = pb::TxnRequest { success: vec![range_op(request.clone())], ..Default::default() };
             let expected = model.apply(&Action::Txn(txn.clone()));
             match subject.store.read_txn(&txn) {
-                Ok(reply) => prop_assert_eq!(Ok(Response::Txn(reply)), expected),
-                Err(Error::Refused(refusal)) => prop_assert_eq!(Err(refusal), expected),
+                Ok(response) => prop_assert_eq!(Ok(Response::Txn(response)), expected),
+                Err(Error::Rejected(error)) => prop_assert_eq!(Err(error), expected),
                 Err(error) => prop_assert!(false, "{}", error),
             }
         }
@@ -462,7 +462,7 @@ fn check(actions: &[Action], mut subject: Subject) -> Result<(), TestCaseError> 
         }
     }
     // Compare all readable revisions after the rows of the compacted ones are removed.
-    subject.wait(subject.store.compact_revision());
+    subject.wait_compaction(subject.store.compact_revision());
     for revision in model.compacted.max(1)..=model.revision() {
         let all = pb::RangeRequest { revision, ..range("\0", "\0") };
         prop_assert_eq!(subject.range(all.clone()), model.range(&all).unwrap());
@@ -475,7 +475,7 @@ proptest! {
 
     #[test]
     fn memory_store_matches_reference_model(actions in actions(80)) {
-        check(&actions, Subject::in_memory())?;
+        check(&actions, TestStore::in_memory())?;
     }
 }
 
@@ -484,7 +484,7 @@ proptest! {
 
     #[test]
     fn rocksdb_store_matches_reference_model(actions in actions(120)) {
-        let folder = tempfile::tempdir().unwrap();
-        check(&actions, Subject::in_folder(folder.path()))?;
+        let dir = tempfile::tempdir().unwrap();
+        check(&actions, TestStore::in_dir(dir.path()))?;
     }
 }

@@ -3,22 +3,22 @@
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
 use super::*;
-use quorate_store::repair::{Flip, Whole, repair};
+use quorate_store::repair::{BitFlip, VerifiedStore, repair};
 
 type Files = BTreeMap<PathBuf, Vec<u8>>;
 
 /// Writes a store with two SST files of keys, and closes it. Returns its state and its files.
-fn closed(dir: &Path) -> (Whole, Files) {
-    let mut subject = Subject::in_folder(dir);
+fn create_closed_store(dir: &Path) -> (VerifiedStore, Files) {
+    let mut subject = TestStore::in_dir(dir);
     for key in 0..60 {
         subject.put(&format!("key {key}"), &format!("value {key}").repeat(10));
         if key % 50 == 9 {
             subject.store.flush().unwrap();
         }
     }
-    let whole = Whole { applied: subject.store.applied(), revision: subject.store.revision() };
+    let expected = VerifiedStore { applied: subject.store.applied(), revision: subject.store.revision() };
     drop(subject);
-    (whole, files(dir))
+    (expected, files(dir))
 }
 
 fn files(dir: &Path) -> Files {
@@ -26,27 +26,27 @@ fn files(dir: &Path) -> Files {
     paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
 }
 
-fn flip(path: &Path, byte: usize, bit: u8) -> Flip {
+fn flip(path: &Path, byte: usize, bit: u8) -> BitFlip {
     let mut content = fs::read(path).unwrap();
     content[byte] ^= 1 << bit;
     fs::write(path, content).unwrap();
-    Flip { path: path.to_owned(), byte: byte as u64, bit }
+    BitFlip { path: path.to_owned(), byte: byte as u64, bit }
 }
 
-fn repaired(dir: &Path) -> Result<(Whole, Vec<Flip>), Error> {
+fn repaired(dir: &Path) -> Result<(VerifiedStore, Vec<BitFlip>), Error> {
     let mut flips = Vec::new();
     Ok((repair(dir, &mut |flip| flips.push(flip.clone()))?, flips))
 }
 
-fn named<'a>(files: &'a Files, parts: &'a [&str]) -> impl Iterator<Item = (&'a PathBuf, &'a Vec<u8>)> {
+fn files_matching<'a>(files: &'a Files, parts: &'a [&str]) -> impl Iterator<Item = (&'a PathBuf, &'a Vec<u8>)> {
     files.iter().filter(|(path, _)| parts.iter().any(|part| path.file_name().unwrap().to_string_lossy().contains(part)))
 }
 
 #[test]
 fn repair_leaves_intact_store_unchanged() {
     let dir = tempfile::tempdir().unwrap();
-    let (whole, before) = closed(dir.path());
-    assert_eq!(repaired(dir.path()).unwrap(), (whole, Vec::new()));
+    let (expected, before) = create_closed_store(dir.path());
+    assert_eq!(repaired(dir.path()).unwrap(), (expected, Vec::new()));
     assert!(files(dir.path()) == before);
 }
 
@@ -54,14 +54,14 @@ fn repair_leaves_intact_store_unchanged() {
 #[test]
 fn repair_corrects_flipped_bit_anywhere_in_store() {
     let dir = tempfile::tempdir().unwrap();
-    let (whole, before) = closed(dir.path());
-    let table = named(&before, &[".sst"]).max_by_key(|(_, content)| content.len()).unwrap();
-    let others = named(&before, &["MANIFEST-", "CURRENT"]).map(|file| (file, 97));
-    for ((path, content), step) in others.chain([(table, 29)]) {
+    let (expected, before) = create_closed_store(dir.path());
+    let sst_file = files_matching(&before, &[".sst"]).max_by_key(|(_, content)| content.len()).unwrap();
+    let others = files_matching(&before, &["MANIFEST-", "CURRENT"]).map(|file| (file, 97));
+    for ((path, content), step) in others.chain([(sst_file, 29)]) {
         for byte in (0..content.len()).rev().step_by(step) {
             let flipped = flip(path, byte, (byte % 8) as u8);
             let found = repaired(dir.path()).unwrap_or_else(|error| panic!("{flipped:?}: {error:?}"));
-            assert_eq!(found, (whole, vec![flipped]));
+            assert_eq!(found, (expected, vec![flipped]));
         }
     }
     assert!(files(dir.path()) == before);
@@ -70,21 +70,21 @@ fn repair_corrects_flipped_bit_anywhere_in_store() {
 #[test]
 fn repair_corrects_flipped_bits_in_several_files() {
     let dir = tempfile::tempdir().unwrap();
-    let (whole, before) = closed(dir.path());
+    let (expected, before) = create_closed_store(dir.path());
     let mut flipped = Vec::new();
-    for (path, content) in named(&before, &[".sst", "MANIFEST-"]) {
+    for (path, content) in files_matching(&before, &[".sst", "MANIFEST-"]) {
         flipped.extend([flip(path, 10, 1), flip(path, content.len() - 20, 2)]);
     }
     let (found, flips) = repaired(dir.path()).unwrap();
-    assert_eq!((found, flips.len()), (whole, flipped.len()));
+    assert_eq!((found, flips.len()), (expected, flipped.len()));
     assert!(files(dir.path()) == before);
 }
 
 #[test]
 fn repair_fails_on_multi_bit_corruption_or_missing_file() {
     let dir = tempfile::tempdir().unwrap();
-    let (_, before) = closed(dir.path());
-    for (path, content) in named(&before, &[".sst", "MANIFEST-", "CURRENT"]) {
+    let (_, before) = create_closed_store(dir.path());
+    for (path, content) in files_matching(&before, &[".sst", "MANIFEST-", "CURRENT"]) {
         for byte in [7, 8] {
             flip(path, byte, 1);
         }

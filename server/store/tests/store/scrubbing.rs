@@ -8,13 +8,13 @@ use super::*;
 use quorate_store::backend::{Backend, Engine};
 
 /// Runs a full scrub and returns its number of steps.
-fn parts(store: &Store, folder: &Path) -> Result<usize, Error> {
-    let mut scrub = store.scrub(folder)?;
-    let mut parts = 1;
+fn scrub_steps(store: &Store, dir: &Path) -> Result<usize, Error> {
+    let mut scrub = store.scrub(dir)?;
+    let mut steps = 1;
     while scrub.read(1000)? {
-        parts += 1;
+        steps += 1;
     }
-    Ok(parts)
+    Ok(steps)
 }
 
 /// Returns the store's files whose path contains `part`, smallest first.
@@ -27,51 +27,51 @@ fn files(store: &Path, part: &str) -> Vec<PathBuf> {
 
 #[test]
 fn scrub_detects_corruption_hidden_by_block_cache() {
-    let folder = tempfile::tempdir().unwrap();
-    let copy = folder.path().join("copy");
-    let mut subject = Subject::in_folder(&folder.path().join("store"));
+    let dir = tempfile::tempdir().unwrap();
+    let copy = dir.path().join("copy");
+    let mut subject = TestStore::in_dir(&dir.path().join("store"));
     for key in 0..200 {
         subject.put(&format!("key {key}"), &format!("value {key}").repeat(10));
     }
     // Each step reads about ten rows.
-    let read = parts(&subject.store, &copy).unwrap();
+    let read = scrub_steps(&subject.store, &copy).unwrap();
     assert!((15..60).contains(&read), "{read} steps");
-    assert!(!copy.exists() && subject.store.damage().found().is_none());
+    assert!(!copy.exists() && subject.store.corruption().reason().is_none());
     // Puts all rows into the cache.
     assert_eq!(subject.range(range("key ", "key!")).kvs.len(), 200);
 
-    let largest = files(&folder.path().join("store"), ".sst").pop().unwrap();
+    let largest = files(&dir.path().join("store"), ".sst").pop().unwrap();
     let middle = largest.metadata().unwrap().len() / 3;
     std::fs::File::options().write(true).open(largest).unwrap().write_all_at(&[0; 200], middle).unwrap();
     assert_eq!(subject.value("key 70"), Some("value 70".repeat(10)));
-    assert!(parts(&subject.store, &copy).unwrap_err().is_loss());
-    assert!(subject.store.damage().found().is_some() && !copy.exists());
+    assert!(scrub_steps(&subject.store, &copy).unwrap_err().is_data_loss());
+    assert!(subject.store.corruption().reason().is_some() && !copy.exists());
 }
 
 /// Flips bits in an SST block, an SST footer and the `MANIFEST`.
 #[test]
 fn verify_detects_flipped_bit_without_repairing_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let (place, copy) = (folder.path().join("store"), folder.path().join("copy"));
-    let mut subject = Subject::in_folder(&place);
+    let dir = tempfile::tempdir().unwrap();
+    let (store_dir, copy) = (dir.path().join("store"), dir.path().join("copy"));
+    let mut subject = TestStore::in_dir(&store_dir);
     for key in 0..200 {
         subject.put(&format!("key {key}"), &format!("value {key}").repeat(10));
     }
     subject.store.flush().unwrap();
-    let (table, manifest) = (files(&place, ".sst").pop().unwrap(), files(&place, "MANIFEST-").pop().unwrap());
-    let bytes = table.metadata().unwrap().len();
-    for (path, at) in [(&table, bytes / 3), (&table, bytes - 20), (&manifest, 9)] {
+    let (sst_file, manifest) = (files(&store_dir, ".sst").pop().unwrap(), files(&store_dir, "MANIFEST-").pop().unwrap());
+    let bytes = sst_file.metadata().unwrap().len();
+    for (path, at) in [(&sst_file, bytes / 3), (&sst_file, bytes - 20), (&manifest, 9)] {
         let file = std::fs::File::options().read(true).write(true).open(path).unwrap();
         let byte = || {
             let mut byte = [0];
             file.read_exact_at(&mut byte, at).unwrap();
             byte[0]
         };
-        let right = byte();
-        file.write_all_at(&[right ^ 4], at).unwrap();
-        assert!(subject.store.verify(&copy).unwrap_err().is_loss(), "{at} of {}", path.display());
-        assert_eq!(byte(), right ^ 4, "{at} of {}", path.display());
-        file.write_all_at(&[right], at).unwrap();
+        let original = byte();
+        file.write_all_at(&[original ^ 4], at).unwrap();
+        assert!(subject.store.verify(&copy).unwrap_err().is_data_loss(), "{at} of {}", path.display());
+        assert_eq!(byte(), original ^ 4, "{at} of {}", path.display());
+        file.write_all_at(&[original], at).unwrap();
         subject.store.verify(&copy).unwrap();
         assert!(!copy.exists());
     }
@@ -79,9 +79,9 @@ fn verify_detects_flipped_bit_without_repairing_it() {
 
 /// An engine whose disk is full.
 #[derive(Debug)]
-struct Full;
+struct FullDiskEngine;
 
-impl Engine for Full {
+impl Engine for FullDiskEngine {
     fn disk(&self) -> Arc<dyn Disk> {
         let disk = MemoryDisk::default();
         disk.set_full(true);
@@ -89,19 +89,19 @@ impl Engine for Full {
     }
 
     fn open(&self, _: &Path, _: &Options) -> Result<Arc<dyn Backend>, Error> {
-        Ok(Arc::new(Memory::default()))
+        Ok(Arc::new(MemoryBackend::default()))
     }
 
-    fn open_for_reading(&self, _: &Path, _: &Options) -> Result<Arc<dyn Backend>, Error> {
-        Ok(Arc::new(Memory::default()))
+    fn open_read_only(&self, _: &Path, _: &Options) -> Result<Arc<dyn Backend>, Error> {
+        Ok(Arc::new(MemoryBackend::default()))
     }
 }
 
 /// The checkpoint would need space, and would keep obsolete SST files on disk.
 #[test]
 fn scrub_does_not_start_on_full_disk() {
-    let options = Options { engine: Arc::new(Full), ..options() };
-    let (store, _writer) = Store::open_on(Arc::new(Memory::default()), options).unwrap();
-    let refused = store.scrub(Path::new("/copy")).err().unwrap().to_string();
-    assert!(refused.contains("not enough free disk space") && store.damage().found().is_none(), "{refused}");
+    let options = Options { engine: Arc::new(FullDiskEngine), ..options() };
+    let (store, _writer) = Store::open_on(Arc::new(MemoryBackend::default()), options).unwrap();
+    let error = store.scrub(Path::new("/copy")).err().unwrap().to_string();
+    assert!(error.contains("not enough free disk space") && store.corruption().reason().is_none(), "{error}");
 }

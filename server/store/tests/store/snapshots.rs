@@ -9,11 +9,11 @@ use quorate_store::snapshot::{
     import::import,
 };
 
-fn filled(folder: &Path, value: &str) -> Subject {
-    let mut subject = Subject::in_folder(folder);
+fn filled(dir: &Path, value: &str) -> TestStore {
+    let mut subject = TestStore::in_dir(dir);
     subject.grant(7);
     for key in ["a", "b", "c"] {
-        subject.apply(put_on(key, value, 7)).unwrap();
+        subject.apply(put_leased(key, value, 7)).unwrap();
         subject.put(key, value);
     }
     subject.delete("c", "");
@@ -29,15 +29,15 @@ fn filled(folder: &Path, value: &str) -> Subject {
 
 #[test]
 fn checkpoint_opens_as_point_in_time_copy() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut subject = filled(&folder.path().join("store"), "1");
-    let copy = folder.path().join("copy");
+    let dir = tempfile::tempdir().unwrap();
+    let mut subject = filled(&dir.path().join("store"), "1");
+    let copy = dir.path().join("copy");
     let Checkpoint { applied: position, membership, .. } = subject.store.checkpoint(&copy).unwrap();
     assert_eq!(position, subject.store.applied());
     assert_eq!(membership, Some((position, bytes("members"))));
     let hash = subject.store.hash_kv(0).unwrap();
     subject.put("later", "1");
-    let copy = Subject::in_folder(&copy);
+    let copy = TestStore::in_dir(&copy);
     assert_eq!(copy.store.applied(), position);
     assert_eq!(copy.store.hash_kv(0).unwrap(), hash);
     assert_eq!(copy.value("later"), None);
@@ -45,64 +45,64 @@ fn checkpoint_opens_as_point_in_time_copy() {
 
 #[test]
 fn open_without_current_file_fails_and_keeps_sst_files() {
-    let folder = tempfile::tempdir().unwrap();
-    let subject = filled(folder.path(), "1");
+    let dir = tempfile::tempdir().unwrap();
+    let subject = filled(dir.path(), "1");
     subject.store.flush().unwrap();
     let hash = subject.store.hash_kv(0).unwrap();
     drop(subject);
-    let [current, away] = ["CURRENT", "away"].map(|name| folder.path().join("rows-1").join(name));
+    let [current, away] = ["CURRENT", "away"].map(|name| dir.path().join("rows-1").join(name));
     fs::rename(&current, &away).unwrap();
     for _ in 0..2 {
-        assert!(matches!(Store::open(folder.path(), options()), Err(Error::Damaged(_))));
+        assert!(matches!(Store::open(dir.path(), options()), Err(Error::Corrupt(_))));
     }
     fs::rename(&away, &current).unwrap();
-    assert_eq!(Subject::in_folder(folder.path()).store.hash_kv(0).unwrap(), hash);
+    assert_eq!(TestStore::in_dir(dir.path()).store.hash_kv(0).unwrap(), hash);
 }
 
 #[test]
 fn installed_snapshot_is_visible_to_all_handles() {
-    let folder = tempfile::tempdir().unwrap();
-    let leader = filled(&folder.path().join("leader"), "leader's");
-    let received = folder.path().join("received");
+    let dir = tempfile::tempdir().unwrap();
+    let leader = filled(&dir.path().join("leader"), "leader's");
+    let received = dir.path().join("received");
     let position = leader.store.checkpoint(&received).unwrap().applied;
 
-    let place = folder.path().join("follower");
-    let mut follower = Subject::in_folder(&place);
+    let store_dir = dir.path().join("follower");
+    let mut follower = TestStore::in_dir(&store_dir);
     follower.put("old", "1");
     let handle = follower.store.clone();
-    follower.take_in(&received).unwrap();
+    follower.install_snapshot(&received).unwrap();
     assert!(!received.exists());
     assert_eq!((handle.applied(), handle.flushed(), handle.revision()), (position, position, leader.store.revision()));
     assert_eq!(handle.hash_kv(0).unwrap(), leader.store.hash_kv(0).unwrap());
     assert_eq!(handle.watch().revision(), leader.store.revision());
     assert_eq!(handle.lease(7).unwrap(), leader.store.lease(7).unwrap());
     assert_eq!(handle.size().in_use, leader.store.size().in_use);
-    assert_eq!(fs::read_dir(&place).unwrap().count(), 1, "the old rows are gone");
+    assert_eq!(fs::read_dir(&store_dir).unwrap().count(), 1, "the old rows are gone");
 
     follower.index = position.index;
     follower.put("new", "1");
     drop((follower, handle));
-    let follower = Subject::in_folder(&place);
+    let follower = TestStore::in_dir(&store_dir);
     assert_eq!(follower.value("new").unwrap(), "1");
     assert_eq!(follower.value("a").unwrap(), "leader's");
 }
 
 #[test]
 fn snapshot_with_diverged_history_is_rejected() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut leader = Subject::in_folder(&folder.path().join("leader"));
+    let dir = tempfile::tempdir().unwrap();
+    let mut leader = TestStore::in_dir(&dir.path().join("leader"));
     for key in ["a", "b", "c"] {
         leader.put(key, "1");
     }
-    let received = folder.path().join("received");
+    let received = dir.path().join("received");
     leader.store.checkpoint(&received).unwrap();
-    let check = |name: &str, is_refused: bool, prepare: &dyn Fn(&mut Subject)| {
-        let mut follower = Subject::in_folder(&folder.path().join(name));
+    let check = |name: &str, is_refused: bool, prepare: &dyn Fn(&mut TestStore)| {
+        let mut follower = TestStore::in_dir(&dir.path().join(name));
         prepare(&mut follower);
         let prepared = follower.store.prepare(&received);
-        assert_eq!(matches!(prepared, Err(Error::OtherHistory)), is_refused, "{name}: {prepared:?}");
+        assert_eq!(matches!(prepared, Err(Error::DivergedHistory)), is_refused, "{name}: {prepared:?}");
     };
-    let blank = |follower: &mut Subject, term| {
+    let blank = |follower: &mut TestStore, term| {
         let entry = Entry { position: Position::new(term, 1), payload: Payload::Blank };
         follower.writer.apply(vec![entry]).unwrap();
     };
@@ -115,9 +115,9 @@ fn snapshot_with_diverged_history_is_rejected() {
 
 #[test]
 fn corrupt_snapshot_leaves_store_unchanged() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut subject = filled(&folder.path().join("store"), "1");
-    let broken = folder.path().join("broken");
+    let dir = tempfile::tempdir().unwrap();
+    let mut subject = filled(&dir.path().join("store"), "1");
+    let broken = dir.path().join("broken");
     subject.store.checkpoint(&broken).unwrap();
     for file in fs::read_dir(&broken).unwrap() {
         let file = file.unwrap().path();
@@ -127,30 +127,30 @@ fn corrupt_snapshot_leaves_store_unchanged() {
             fs::write(file, b"not a table").unwrap();
         }
     }
-    assert!(subject.take_in(&broken).is_err());
+    assert!(subject.install_snapshot(&broken).is_err());
     assert_eq!(subject.value("a").unwrap(), "1");
     subject.put("a", "2");
 }
 
 #[test]
 fn open_removes_old_database_after_interrupted_install() {
-    let folder = tempfile::tempdir().unwrap();
-    let leader = filled(&folder.path().join("leader"), "leader's");
-    let place = folder.path().join("follower");
-    let mut follower = Subject::in_folder(&place);
+    let dir = tempfile::tempdir().unwrap();
+    let leader = filled(&dir.path().join("leader"), "leader's");
+    let store_dir = dir.path().join("follower");
+    let mut follower = TestStore::in_dir(&store_dir);
     follower.put("old", "1");
     drop(follower);
     // Give the directory the state that a crash directly after the rename would leave.
-    leader.store.checkpoint(&place.join("rows-2")).unwrap();
-    let follower = Subject::in_folder(&place);
+    leader.store.checkpoint(&store_dir.join("rows-2")).unwrap();
+    let follower = TestStore::in_dir(&store_dir);
     assert_eq!(follower.value("a").unwrap(), "leader's");
-    assert_eq!(fs::read_dir(&place).unwrap().count(), 1);
+    assert_eq!(fs::read_dir(&store_dir).unwrap().count(), 1);
 }
 
 #[test]
 fn export_and_import_round_trip() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut subject = filled(&folder.path().join("store"), "1");
+    let dir = tempfile::tempdir().unwrap();
+    let mut subject = filled(&dir.path().join("store"), "1");
     let version = quorate_proto::membershippb::ClusterVersionSetRequest { ver: "3.7.0".to_owned() };
     subject.apply(pb::InternalRaftRequest { cluster_version_set: Some(version), ..Default::default() }).unwrap();
 
@@ -172,8 +172,8 @@ fn export_and_import_round_trip() {
     assert_eq!(exported.applied, subject.store.applied());
     assert!(rows.is_sorted_by(|a, b| (a.0, &a.1) < (b.0, &b.1)));
 
-    let place = folder.path().join("imported");
-    let mut into = import(&place, &options()).unwrap();
+    let store_dir = dir.path().join("imported");
+    let mut into = import(&store_dir, &options()).unwrap();
     for (bucket, key, value) in &rows {
         into.row(*bucket, key, value).unwrap();
     }
@@ -182,9 +182,9 @@ fn export_and_import_round_trip() {
     assert_eq!(imported.applied, subject.store.applied());
     assert_eq!((&exported.removed, &imported.removed_members), (&vec![9], &vec![9]));
     assert_eq!(imported.members[0].peer_urls, ["http://a:2380"]);
-    assert!(import(&place, &options()).is_err());
+    assert!(import(&store_dir, &options()).is_err());
 
-    let copy = Subject::in_folder(&place);
+    let copy = TestStore::in_dir(&store_dir);
     assert_eq!(copy.store.hash_kv(0).unwrap(), subject.store.hash_kv(0).unwrap());
     assert_eq!((copy.store.applied(), copy.store.revision()), (imported.applied, subject.store.revision()));
     assert_eq!(copy.store.membership(), Some((imported.applied, bytes("members"))));
@@ -196,8 +196,8 @@ fn export_and_import_round_trip() {
 
 #[test]
 fn exported_storage_version_follows_cluster_version() {
-    let mut subject = Subject::in_memory();
-    let format = |subject: &Subject| {
+    let mut subject = TestStore::in_memory();
+    let format = |subject: &TestStore| {
         let mut found = None;
         let row = |bucket: Bucket, key: &[u8], value: &[u8]| {
             if bucket == Bucket::Meta && key == b"storageVersion" {

@@ -21,19 +21,19 @@ fn version_is(key: &str, version: i64) -> pb::Compare {
     compare(key, CompareTarget::Version, CompareResult::Equal, TargetUnion::Version(version))
 }
 
-fn when(compare: Vec<pb::Compare>, success: Vec<pb::RequestOp>, failure: Vec<pb::RequestOp>) -> pb::TxnRequest {
+fn txn_request(compare: Vec<pb::Compare>, success: Vec<pb::RequestOp>, failure: Vec<pb::RequestOp>) -> pb::TxnRequest {
     pb::TxnRequest { compare, success, failure }
 }
 
-fn holds(subject: &Subject, compare: pb::Compare) -> bool {
-    subject.store.read_txn(&when(vec![compare], vec![], vec![])).unwrap().succeeded
+fn holds(subject: &TestStore, compare: pb::Compare) -> bool {
+    subject.store.read_txn(&txn_request(vec![compare], vec![], vec![])).unwrap().succeeded
 }
 
 #[test]
 fn txn_uses_one_revision_and_reads_its_own_writes() {
     on_each_backend(|mut subject| {
         subject.put("a", "old");
-        let reply = subject.txn(when(
+        let response = subject.txn(txn_request(
             vec![],
             vec![
                 range_op(range("a", "z")),
@@ -47,13 +47,13 @@ fn txn_uses_one_revision_and_reads_its_own_writes() {
             ],
             vec![],
         ));
-        assert_eq!(reply.header.unwrap().revision, 3);
-        let ranges: Vec<_> = reply
+        assert_eq!(response.header.unwrap().revision, 3);
+        let ranges: Vec<_> = response
             .responses
             .iter()
             .filter_map(|op| match op.response.as_ref().unwrap() {
                 OpResponse::ResponseRange(range) => {
-                    let values: Vec<_> = pairs(&range.kvs).iter().map(|pair| text(&pair.value)).collect();
+                    let values: Vec<_> = pairs(&range.kvs).iter().map(|pair| string(&pair.value)).collect();
                     Some((range.header.unwrap().revision, values.join(","), range.count))
                 }
                 _ => None,
@@ -61,7 +61,7 @@ fn txn_uses_one_revision_and_reads_its_own_writes() {
             .collect();
         let expected = [(2, "old", 1), (3, "new,new", 2), (3, "old", 1), (3, "new", 1)];
         assert!(ranges.iter().map(|(a, b, c)| (*a, b.as_str(), *c)).eq(expected), "{ranges:?}");
-        let Some(OpResponse::ResponseDeleteRange(nothing)) = &reply.responses[5].response else { panic!() };
+        let Some(OpResponse::ResponseDeleteRange(nothing)) = &response.responses[5].response else { panic!() };
         assert_eq!((nothing.deleted, nothing.header.unwrap().revision), (0, 3));
         assert_eq!(subject.get("b").unwrap().mod_revision, 3);
         assert_eq!(subject.get("a"), None);
@@ -71,10 +71,10 @@ fn txn_uses_one_revision_and_reads_its_own_writes() {
 #[test]
 fn nested_compares_see_state_before_txn() {
     on_each_backend(|mut subject| {
-        let nested = when(vec![version_is("a", 0)], vec![put_op("b", "was missing")], vec![put_op("b", "was there")]);
-        let reply = subject.txn(when(vec![], vec![put_op("a", "1"), op(Request::RequestTxn(nested))], vec![]));
+        let nested = txn_request(vec![version_is("a", 0)], vec![put_op("b", "was missing")], vec![put_op("b", "was there")]);
+        let response = subject.txn(txn_request(vec![], vec![put_op("a", "1"), op(Request::RequestTxn(nested))], vec![]));
         assert_eq!(subject.value("b").unwrap(), "was missing");
-        let Some(OpResponse::ResponseTxn(nested)) = &reply.responses[1].response else { panic!() };
+        let Some(OpResponse::ResponseTxn(nested)) = &response.responses[1].response else { panic!() };
         assert!(nested.succeeded);
         assert_eq!(nested.header.unwrap().revision, 0);
         let Some(OpResponse::ResponsePut(put)) = &nested.responses[0].response else { panic!() };
@@ -84,17 +84,17 @@ fn nested_compares_see_state_before_txn() {
 
 #[test]
 fn nested_txns_each_take_their_own_branch() {
-    let mut subject = Subject::in_memory();
+    let mut subject = TestStore::in_memory();
     subject.put("x", "1");
     let inner = |name: &str, version| {
-        let leaf = when(vec![version_is("x", 1)], vec![put_op(&format!("{name}-leaf"), "1")], vec![]);
-        when(
+        let leaf = txn_request(vec![version_is("x", 1)], vec![put_op(&format!("{name}-leaf"), "1")], vec![]);
+        txn_request(
             vec![version_is("x", version)],
             vec![put_op(name, "then"), op(Request::RequestTxn(leaf.clone()))],
             vec![op(Request::RequestTxn(leaf)), put_op(name, "else")],
         )
     };
-    subject.txn(when(
+    subject.txn(txn_request(
         vec![],
         vec![
             op(Request::RequestTxn(inner("a", 1))),
@@ -112,28 +112,28 @@ fn rejected_txn_changes_nothing() {
     on_each_backend(|mut subject| {
         subject.put("a", "1");
         let bad_ops = [
-            (range_op(pb::RangeRequest { revision: 9, ..range("a", "") }), Refusal::FutureRevision),
+            (range_op(pb::RangeRequest { revision: 9, ..range("a", "") }), RequestError::FutureRevision),
             (
                 op(Request::RequestPut(pb::PutRequest { key: bytes("b"), lease: 5, ..Default::default() })),
-                Refusal::LeaseNotFound,
+                RequestError::LeaseNotFound,
             ),
             (
                 op(Request::RequestPut(pb::PutRequest { key: bytes("b"), ignore_value: true, ..Default::default() })),
-                Refusal::KeyNotFound,
+                RequestError::KeyNotFound,
             ),
         ];
-        for (bad, refusal) in bad_ops {
-            let nested = op(Request::RequestTxn(when(vec![], vec![put_op("c", "1"), bad], vec![])));
-            let request = when(vec![], vec![put_op("a", "2"), nested], vec![]);
+        for (bad, error) in bad_ops {
+            let nested = op(Request::RequestTxn(txn_request(vec![], vec![put_op("c", "1"), bad], vec![])));
+            let request = txn_request(vec![], vec![put_op("a", "2"), nested], vec![]);
             assert_eq!(
                 subject.apply(pb::InternalRaftRequest { txn: Some(request), ..Default::default() }),
-                Err(refusal)
+                Err(error)
             );
             assert_eq!((subject.value("a").unwrap().as_str(), subject.store.revision()), ("1", 2));
         }
         // Operations in the branch that isn't taken aren't checked.
         let bad = range_op(pb::RangeRequest { revision: 9, ..range("a", "") });
-        assert!(subject.txn(when(vec![], vec![put_op("a", "2")], vec![bad])).succeeded);
+        assert!(subject.txn(txn_request(vec![], vec![put_op("a", "2")], vec![bad])).succeeded);
     });
 }
 
@@ -144,10 +144,10 @@ fn txn_rejects_read_at_compacted_or_future_revision() {
             subject.put("a", value);
         }
         subject.compact(3);
-        let at = |revision| when(vec![], vec![range_op(pb::RangeRequest { revision, ..range("a", "") })], vec![]);
-        assert_eq!(refusal(subject.store.read_txn(&at(2))), Refusal::Compacted);
-        assert_eq!(refusal(subject.store.read_txn(&at(-1))), Refusal::Compacted);
-        assert_eq!(refusal(subject.store.read_txn(&at(5))), Refusal::FutureRevision);
+        let at = |revision| txn_request(vec![], vec![range_op(pb::RangeRequest { revision, ..range("a", "") })], vec![]);
+        assert_eq!(request_error(subject.store.read_txn(&at(2))), RequestError::Compacted);
+        assert_eq!(request_error(subject.store.read_txn(&at(-1))), RequestError::Compacted);
+        assert_eq!(request_error(subject.store.read_txn(&at(5))), RequestError::FutureRevision);
         assert!(subject.store.read_txn(&at(3)).is_ok());
     });
 }
@@ -177,7 +177,7 @@ fn compare_supports_every_target_and_operator() {
     on_each_backend(|mut subject| {
         subject.grant(7);
         subject.put("a", "m");
-        subject.apply(put_on("a", "m", 7)).unwrap();
+        subject.apply(put_leased("a", "m", 7)).unwrap();
         use CompareTarget::*;
         let union = |target, offset: i64| match target {
             Version => TargetUnion::Version(2 + offset),
@@ -229,12 +229,12 @@ fn range_compare_must_hold_for_every_key() {
 fn read_only_txn_does_not_bump_revision() {
     on_each_backend(|mut subject| {
         subject.put("a", "1");
-        let request = when(vec![version_is("a", 1)], vec![range_op(range("a", ""))], vec![]);
+        let request = txn_request(vec![version_is("a", 1)], vec![range_op(range("a", ""))], vec![]);
         assert_eq!(subject.txn(request.clone()), subject.store.read_txn(&request).unwrap());
         assert_eq!(subject.store.revision(), 2);
-        let writes = when(vec![], vec![put_op("a", "2")], vec![]);
-        assert!(matches!(refusal(subject.store.read_txn(&writes)), Refusal::NotSupported(_)));
-        let unset = when(vec![], vec![pb::RequestOp { request: None }], vec![]);
+        let writes = txn_request(vec![], vec![put_op("a", "2")], vec![]);
+        assert!(matches!(request_error(subject.store.read_txn(&writes)), RequestError::NotSupported(_)));
+        let unset = txn_request(vec![], vec![pb::RequestOp { request: None }], vec![]);
         assert_eq!(subject.txn(unset).responses, [pb::ResponseOp { response: None }]);
     });
 }

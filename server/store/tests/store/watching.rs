@@ -3,7 +3,7 @@
 use super::*;
 use quorate_store::{
     kv::revision::Revision,
-    watch::{Batch, Cursor, Filters, History, Interest, Kind, Range},
+    watch::{WatchBatch, Cursor, Filters, History, WatchSpec, Kind, Range},
 };
 
 #[test]
@@ -31,7 +31,7 @@ fn history_returns_events_grouped_by_revision() {
         assert_eq!(pair, KeyValue { key: bytes("a"), mod_revision: 4, ..Default::default() });
         assert!(third.create);
         let old = subject.store.kv_at(deleted.prev.unwrap()).unwrap().unwrap();
-        assert_eq!(text(&EncodedKeyValue::from(old).decode().unwrap().value), "2");
+        assert_eq!(string(&EncodedKeyValue::from(old).decode().unwrap().value), "2");
 
         // The result has whole revisions and at least one, even if the limit is lower.
         assert_eq!(subject.store.events(2, 4, 1).unwrap().len(), 1);
@@ -44,7 +44,7 @@ fn history_returns_events_grouped_by_revision() {
 fn live_and_historical_events_match_for_put_and_delete_in_txn() {
     on_each_backend(|mut subject| {
         let mut cursor = Cursor::new(subject.store.watch(), Arc::new(subject.store.clone()));
-        let interest = Interest {
+        let spec = WatchSpec {
             range: Range::Key(bytes("a")),
             start_revision: 0,
             filters: Filters::default(),
@@ -52,13 +52,13 @@ fn live_and_historical_events_match_for_put_and_delete_in_txn() {
             fragment: false,
             progress_notify: false,
         };
-        cursor.watch(0, interest).unwrap();
+        cursor.watch(0, spec).unwrap();
         subject.put("a", "1"); // revision 2
         let success = vec![put_op("a", "2"), delete_op("a", "")];
         subject.txn(pb::TxnRequest { success, ..Default::default() }); // revision 3
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let batches = runtime.block_on(cursor.advance()).unwrap();
-        let [Batch::Events { events, .. }] = &batches[..] else { panic!() };
+        let [WatchBatch::Events { events, .. }] = &batches[..] else { panic!() };
         let live: Vec<_> = events.iter().map(|delivery| delivery.event().clone()).collect();
         let before = Some(Revision::new(2, 0));
         assert_eq!(live.iter().map(|event| event.prev).collect::<Vec<_>>(), [None, before, before]);
@@ -84,7 +84,7 @@ fn history_keeps_delete_at_compact_revision_without_prev_kv() {
 
 #[test]
 fn apply_publishes_new_revisions_to_watchers() {
-    let mut subject = Subject::in_memory();
+    let mut subject = TestStore::in_memory();
     let hub = subject.store.watch().clone();
     assert_eq!(hub.revision(), 1);
     subject.apply_all(vec![put("a", "1"), delete("missing", ""), put("b", "1")]);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorate_config::{AuthToken, Config};
 use quorate_consensus as consensus;
 use quorate_proto::served::etcdserverpb as pb;
-use quorate_store::auth::{Caller, Refusal, Registry, Tokens};
+use quorate_store::auth::{Caller, AuthError, AuthStore, Tokens};
 use quorate_store::{Store, apply};
 use tonic::Status;
 
@@ -94,7 +94,7 @@ impl Authenticator {
             };
             return caller.ok_or_else(|| {
                 tracing::warn!("invalid auth token");
-                status::auth(Refusal::InvalidToken)
+                status::auth(AuthError::InvalidToken)
             });
         }
         match &credentials.common_name {
@@ -144,23 +144,23 @@ impl Authenticator {
             }
             tracing::info!("revision when password checked became stale; retrying");
         }
-        Err(status::auth(Refusal::OldRevision))
+        Err(status::auth(AuthError::OldRevision))
     }
 
-    async fn check_password(&self, name: &str, password: &str, registry: &Registry) -> Result<(), Status> {
+    async fn check_password(&self, name: &str, password: &str, registry: &AuthStore) -> Result<(), Status> {
         if !registry.enabled() {
-            return Err(status::auth(Refusal::NotEnabled));
+            return Err(status::auth(AuthError::NotEnabled));
         }
         let user = registry.user(name);
         if user.is_some_and(|user| user.options.is_some_and(|options| options.no_password)) {
-            return Err(status::auth(Refusal::NoPasswordUser));
+            return Err(status::auth(AuthError::NoPasswordUser));
         }
         let hash = user.and_then(|user| String::from_utf8(user.password.to_vec()).ok());
         if self.passwords.check(password.to_owned(), hash).await? {
             return Ok(());
         }
         tracing::warn!("user-name" = name, "invalid authentication was requested");
-        Err(status::auth(Refusal::Failed))
+        Err(status::auth(AuthError::Failed))
     }
 
     /// Returns the bcrypt hash of a new password.

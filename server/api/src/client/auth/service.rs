@@ -7,7 +7,7 @@ use quorate_proto::authpb::Permission;
 use quorate_proto::authpb::permission::Type;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::auth_server::Auth;
-use quorate_store::auth::{Caller, ROOT, Refusal, Registry};
+use quorate_store::auth::{Caller, ROOT, AuthError, AuthStore};
 use tonic::{Request, Response, Status};
 
 use super::credentials::Credentials;
@@ -33,7 +33,7 @@ impl Service {
     async fn read<T>(
         &self,
         credentials: &Credentials,
-        read: impl FnOnce(&Caller, &Registry) -> Result<T, Refusal>,
+        read: impl FnOnce(&Caller, &AuthStore) -> Result<T, AuthError>,
     ) -> Result<(Header, T), Status> {
         self.member.raft().read_barrier().await.map_err(status::raft)?;
         let caller = self.member.identify(credentials).await?;
@@ -45,7 +45,7 @@ impl Service {
     /// the whole request is rejected later.
     fn check_name(&self, name: &str) -> Result<(), Status> {
         let is_too_long = (KEY_BYTES_MAX + 1..self.member.limits().max_request_bytes).contains(&name.len());
-        if is_too_long { Err(status::auth(Refusal::NameTooLong)) } else { Ok(()) }
+        if is_too_long { Err(status::auth(AuthError::NameTooLong)) } else { Ok(()) }
     }
 
     fn header(&self) -> Header {
@@ -55,7 +55,7 @@ impl Service {
     /// Hashes a password, so that the Raft log never contains plaintext. Hashing is expensive and delays
     /// logins, so the caller's permission is checked first.
     async fn hash_password(&self, credentials: &Credentials, password: String) -> Result<String, Status> {
-        self.read(credentials, |caller, registry| caller.may_administer(registry)).await?;
+        self.read(credentials, |caller, registry| caller.check_admin(registry)).await?;
         Ok(STANDARD.encode(self.member.authenticator().hash(password).await?))
     }
 }
@@ -126,9 +126,9 @@ impl Auth for Service {
         let read = self.read(&credentials, |caller, registry| {
             // Users may read their own roles.
             caller
-                .may_administer(registry)
+                .check_admin(registry)
                 .or_else(|refusal| (caller.name == request.name).then_some(()).ok_or(refusal))?;
-            registry.user(&request.name).map(|user| user.roles.clone()).ok_or(Refusal::UserNotFound)
+            registry.user(&request.name).map(|user| user.roles.clone()).ok_or(AuthError::UserNotFound)
         });
         let (header, roles) = read.await?;
         Ok(Response::new(pb::AuthUserGetResponse { header, roles }))
@@ -140,7 +140,7 @@ impl Auth for Service {
     ) -> Result<Response<pb::AuthUserListResponse>, Status> {
         let (credentials, _) = Credentials::split(request);
         let read = self.read(&credentials, |caller, registry| {
-            caller.may_administer(registry)?;
+            caller.check_admin(registry)?;
             Ok(registry.users().cloned().collect())
         });
         let (header, users) = read.await?;
@@ -212,8 +212,8 @@ impl Auth for Service {
         let read = self.read(&credentials, |caller, registry| {
             // Users may read the permissions of their own roles.
             let has_role = |name: &str| registry.user(name).is_some_and(|user| user.roles.contains(&request.role));
-            caller.may_administer(registry).or_else(|refusal| has_role(&caller.name).then_some(()).ok_or(refusal))?;
-            let role = registry.role(&request.role).ok_or(Refusal::RoleNotFound)?;
+            caller.check_admin(registry).or_else(|refusal| has_role(&caller.name).then_some(()).ok_or(refusal))?;
+            let role = registry.role(&request.role).ok_or(AuthError::RoleNotFound)?;
             Ok(if request.role == ROOT { vec![root_permission()] } else { role.key_permission.clone() })
         });
         let (header, perm) = read.await?;
@@ -226,7 +226,7 @@ impl Auth for Service {
     ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
         let (credentials, _) = Credentials::split(request);
         let read = self.read(&credentials, |caller, registry| {
-            caller.may_administer(registry)?;
+            caller.check_admin(registry)?;
             Ok(registry.roles().cloned().collect())
         });
         let (header, roles) = read.await?;

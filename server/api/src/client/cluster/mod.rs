@@ -25,7 +25,7 @@ impl Service {
     /// Returns the message of a request if the caller is an administrator.
     async fn require_admin<T>(&self, request: Request<T>) -> Result<T, Status> {
         let (credentials, message) = Credentials::split(request);
-        self.member.authorize(&credentials, Caller::may_administer).await?.confirm(&self.member)?;
+        self.member.authorize(&credentials, Caller::check_admin).await?.confirm(&self.member)?;
         Ok(message)
     }
 }
@@ -40,7 +40,7 @@ impl Cluster for Service {
         if request.linearizable {
             self.member.raft().read_barrier().await.map_err(status::raft)?;
         }
-        self.member.authorize(&credentials, Caller::may_call).await?.confirm(&self.member)?;
+        self.member.authorize(&credentials, Caller::check_authenticated).await?.confirm(&self.member)?;
         // As in etcd, headers of this service have no revision.
         let header = Some(self.member.header(0));
         Ok(Response::new(pb::MemberListResponse { header, members: members::list(&self.member) }))

@@ -73,7 +73,7 @@ pub fn routes(member: Member) -> Router {
 async fn authorize(State(member): State<Member>, request: axum::extract::Request, next: Next) -> Response {
     let metadata = MetadataMap::from_headers(request.headers().clone());
     let credentials = Credentials::from_parts(&metadata, request.extensions());
-    let authorize = if request.method() == Method::GET { Caller::may_call } else { Caller::may_administer };
+    let authorize = if request.method() == Method::GET { Caller::check_authenticated } else { Caller::check_admin };
     match member.authorize(&credentials, authorize).await.and_then(|permit| permit.confirm(&member)) {
         Ok(()) => next.run(request).await,
         Err(_) => error_response(&member, StatusCode::UNAUTHORIZED, "Insufficient credentials"),

@@ -15,7 +15,7 @@ use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::kv_server::Kv;
 use quorate_proto::served::etcdserverpb::request_op::Request as Op;
 use quorate_store::apply;
-use quorate_store::auth::{Caller, Registry};
+use quorate_store::auth::{Caller, AuthStore};
 use quorate_store::operation::Operation;
 use quorate_telemetry::traces;
 use read_timer::ReadTimer;
@@ -45,7 +45,7 @@ impl Service {
         if !request.serializable {
             self.member.raft().read_barrier().await.map_err(status::raft)?;
         }
-        let authorize = |caller: &Caller, registry: &Registry| caller.may_read(registry, &request.key, &request.range_end);
+        let authorize = |caller: &Caller, registry: &AuthStore| caller.check_read(registry, &request.key, &request.range_end);
         let permit = self.member.authorize(credentials, authorize).await?;
         let response = self.reads.time_store_read(pin!(self.read(request))).await?;
         permit.confirm(&self.member)?;
@@ -62,7 +62,7 @@ impl Service {
             self.member.raft().read_barrier().await.map_err(status::raft)?;
         }
         // A read-only transaction attaches no keys to leases, so the check doesn't need the keys of any lease.
-        let authorize = |caller: &Caller, registry: &Registry| caller.may_txn(registry, &request, &|_| Vec::new());
+        let authorize = |caller: &Caller, registry: &AuthStore| caller.check_txn(registry, &request, &|_| Vec::new());
         let permit = self.member.authorize(credentials, authorize).await?;
         let (store, is_long) = (self.member.store().clone(), self.has_long_range(&request));
         let response = self.spawn_read(is_long, move || store.read_txn(&request)).await?.map_err(status::store)?;
@@ -98,7 +98,7 @@ impl Service {
 
     async fn read(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
         if check::is_short(request)
-            && let Some(response) = self.member.store().range_soon(request)
+            && let Some(response) = self.member.store().try_range(request)
         {
             return response.map_err(status::store);
         }
@@ -120,7 +120,7 @@ impl Service {
 
     /// Returns true if the range may scan many keys.
     fn is_long(&self, range: &pb::RangeRequest) -> bool {
-        let keys = || self.member.store().count_soon(&range.key, &range.range_end);
+        let keys = || self.member.store().try_count(&range.key, &range.range_end);
         !check::is_short(range) && keys().is_none_or(|keys| keys as i64 > check::SHORT_RANGE_KEYS)
     }
 
@@ -193,7 +193,7 @@ impl Kv for Service {
         if !request.serializable {
             self.member.raft().read_barrier().await.map_err(status::raft)?;
         }
-        let authorize = |caller: &Caller, registry: &Registry| caller.may_read(registry, &request.key, &request.range_end);
+        let authorize = |caller: &Caller, registry: &AuthStore| caller.check_read(registry, &request.key, &request.range_end);
         let permit = self.member.authorize(&credentials, authorize).await?;
         Ok(Response::new(range_stream::start(self.member.clone(), permit, request)))
     }

@@ -35,14 +35,14 @@ impl Service {
     /// Returns the message of a request if the caller is an administrator.
     async fn require_admin<T>(&self, request: Request<T>) -> Result<T, Status> {
         let (credentials, message) = Credentials::split(request);
-        self.member.authorize(&credentials, Caller::may_administer).await?.confirm(&self.member)?;
+        self.member.authorize(&credentials, Caller::check_admin).await?.confirm(&self.member)?;
         Ok(message)
     }
 
     /// Returns the message of a request if the caller is authenticated.
     async fn require_user<T>(&self, request: Request<T>) -> Result<T, Status> {
         let (credentials, message) = Credentials::split(request);
-        self.member.authorize(&credentials, Caller::may_call).await?.confirm(&self.member)?;
+        self.member.authorize(&credentials, Caller::check_authenticated).await?.confirm(&self.member)?;
         Ok(message)
     }
 

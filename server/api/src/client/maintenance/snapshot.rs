@@ -20,7 +20,7 @@ use quorate_machine::background::{self, YieldTimer};
 use quorate_member::data_dir::OUTGOING_PREFIX;
 use quorate_member::full_disk;
 use quorate_proto::served::etcdserverpb as pb;
-use quorate_store::{self as store, Bucket, Exported, MemberRows};
+use quorate_store::{self as store, Bucket, ExportMeta, MemberRows};
 use quorate_telemetry::metrics::Metrics;
 use sha2::{Digest, Sha256};
 use tokio_stream::wrappers::ReceiverStream;
@@ -128,7 +128,7 @@ fn export(member: &Member) -> Result<File, ExportError> {
 }
 
 /// Converts the stored Raft membership to etcd's `members` bucket and `confState`.
-fn member_rows(exported: &Exported) -> MemberRows {
+fn member_rows(exported: &ExportMeta) -> MemberRows {
     let members = exported.membership.as_ref().map(|(_, data)| consensus::members_of(data));
     let members = match members {
         Some(Ok(members)) => members,

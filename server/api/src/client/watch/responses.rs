@@ -5,7 +5,7 @@ use quorate_proto::EncodedKeyValue;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::mvccpb::Event;
 use quorate_proto::served::mvccpb::event::EventType;
-use quorate_store::watch::{Batch, Delivery, Kind};
+use quorate_store::watch::{WatchBatch, Delivery, Kind};
 
 use super::HeaderFn;
 
@@ -32,13 +32,13 @@ pub(super) fn canceled(header: &HeaderFn, watch_id: i64, revision: i64) -> pb::W
 
 /// Returns the messages for a batch. There is only one, unless the watcher accepts fragments and the batch reaches
 /// `limit_bytes`.
-pub(super) fn batch(header: &HeaderFn, batch: Batch, limit_bytes: usize) -> Vec<pb::WatchResponse> {
+pub(super) fn batch(header: &HeaderFn, batch: WatchBatch, limit_bytes: usize) -> Vec<pb::WatchResponse> {
     match batch {
         // etcd's clients expect revision 0 here, and no reason.
-        Batch::Compacted { watch_id, compact_revision } => {
+        WatchBatch::Compacted { watch_id, compact_revision } => {
             vec![pb::WatchResponse { compact_revision, ..canceled(header, watch_id, 0) }]
         }
-        Batch::Events { watch_id, revision, fragment, events } => {
+        WatchBatch::Events { watch_id, revision, fragment, events } => {
             let events = events.iter().map(event).collect();
             let response = pb::WatchResponse { events, ..progress(header, watch_id, revision) };
             if fragment { into_fragments(response, limit_bytes) } else { vec![response] }

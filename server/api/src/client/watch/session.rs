@@ -11,7 +11,7 @@ use quorate_proto::go_status;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::served::etcdserverpb::watch_request::RequestUnion;
-use quorate_store::watch::{Batch, Cursor, Filters, Interest, Range, Refusal};
+use quorate_store::watch::{WatchBatch, Cursor, Filters, WatchSpec, Range, CreateError};
 use tokio::time::{Instant, Sleep};
 use tonic::{Status, Streaming};
 
@@ -151,7 +151,7 @@ impl Session {
         Ok(())
     }
 
-    fn queue(&mut self, batches: Vec<Batch>) {
+    fn queue(&mut self, batches: Vec<WatchBatch>) {
         let limit_bytes = self.shared.options.max_request_bytes + MESSAGE_OVERHEAD_BYTES;
         for batch in batches {
             let responses = responses::batch(&self.shared.header, batch, limit_bytes);
@@ -198,15 +198,15 @@ impl Session {
         self.responses.push_back(response);
     }
 
-    fn reject(&self, refusal: &Refusal) -> pb::WatchResponse {
-        if *refusal != Refusal::DuplicateId {
+    fn reject(&self, refusal: &CreateError) -> pb::WatchResponse {
+        if *refusal != CreateError::DuplicateId {
             tracing::warn!(%refusal, "refusing a watcher");
         }
         responses::refused(&self.shared.header, self.cursor.hub().revision(), refusal.to_string())
     }
 
     /// Checks a request in etcd's order. The error is the cancel reason for the watcher.
-    async fn validate(&mut self, create: pb::WatchCreateRequest) -> Result<(i64, Interest), String> {
+    async fn validate(&mut self, create: pb::WatchCreateRequest) -> Result<(i64, WatchSpec), String> {
         if create.start_revision < 0 {
             return Err("etcdserver: mvcc: required revision has been compacted".to_owned());
         }
@@ -217,7 +217,7 @@ impl Session {
             return Err("mvcc: watcher range is empty".to_owned());
         };
         let drops = |kind: FilterType| create.filters.contains(&i32::from(kind));
-        let interest = Interest {
+        let interest = WatchSpec {
             range,
             start_revision: create.start_revision,
             filters: Filters { no_put: drops(FilterType::Noput), no_delete: drops(FilterType::Nodelete) },
@@ -249,7 +249,7 @@ impl Session {
             return false;
         }
         timer.sleep.as_mut().reset(now + timer.interval);
-        let due = self.cursor.tick();
+        let due = self.cursor.progress_notify_ids();
         let revision = self.cursor.position();
         self.responses.extend(due.into_iter().map(|id| responses::progress(&self.shared.header, id, revision)));
         !self.responses.is_empty()

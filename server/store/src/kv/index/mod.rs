@@ -24,7 +24,7 @@ use std::ops::ControlFlow;
 
 pub use range::KeyRange;
 pub use row::{RestoredRow, Row, Version};
-use tree::{Bounds, Node, Written};
+use tree::{Bounds, Node, WriteEffect};
 
 use super::revision::Revision;
 
@@ -76,7 +76,7 @@ impl Index {
 
     /// Returns the number of keys in the range that exist at the newest revision. Searches the tree twice, in O(log n).
     pub fn count(&self, range: &KeyRange) -> usize {
-        self.count_at(range, NOW)
+        self.count_at(range, LATEST)
     }
 
     /// Returns the number of keys in the range that existed at the main revision `at`, which must not be compacted.
@@ -101,7 +101,7 @@ impl Index {
         order: Order,
         mut f: impl FnMut(&[u8], Version) -> ControlFlow<()>,
     ) {
-        let at = at.unwrap_or(NOW);
+        let at = at.unwrap_or(LATEST);
         // The caller already knows whether `f` has returned `Break`.
         let _ = match range.single() {
             Some(key) => self.get(key, at).map_or(ControlFlow::Continue(()), |version| f(key, version)),
@@ -114,7 +114,7 @@ impl Index {
     /// the last compaction. Returns `None` if the range has more than `limit` keys.
     pub fn next_change(&self, range: &KeyRange, from: i64, mut limit: usize) -> Option<i64> {
         match range.single() {
-            Some(key) => Some(self.root.find(key).map_or(i64::MAX, |(leaf, slot)| leaf.change_of(slot, from))),
+            Some(key) => Some(self.root.find(key).map_or(i64::MAX, |(leaf, slot)| leaf.next_change_at(slot, from))),
             None if range.is_empty() => Some(i64::MAX),
             None => self.root.next_change(bounds(range), from, &mut limit),
         }
@@ -124,8 +124,8 @@ impl Index {
     /// `revision` except the newest of them, which is removed only if it is a tombstone. Passes their revisions to
     /// `dropped`, oldest first. Removes the key if it has no rows left.
     pub fn compact_key(&mut self, key: &[u8], revision: i64, dropped: impl FnMut(Revision)) {
-        let gone = self.root.compact_root(key, revision, dropped);
-        self.keys -= usize::from(gone);
+        let removed = self.root.compact_root(key, revision, dropped);
+        self.keys -= usize::from(removed);
     }
 
     /// Returns true if a compaction at `compacted` keeps the row that was written to this key at `row`. This is the
@@ -152,7 +152,7 @@ impl Index {
         size_of::<Self>() + self.root.heap_bytes()
     }
 
-    fn write(&mut self, key: &[u8], decide: impl FnOnce(Option<Row>) -> Option<Row>) -> Option<Written> {
+    fn write(&mut self, key: &[u8], decide: impl FnOnce(Option<Row>) -> Option<Row>) -> Option<WriteEffect> {
         let written = self.root.write_root(key, decide)?;
         self.keys += usize::from(written.before.is_none());
         Some(written)
@@ -160,7 +160,7 @@ impl Index {
 }
 
 /// Sentinel revision that selects the latest version.
-const NOW: i64 = i64::MAX;
+const LATEST: i64 = i64::MAX;
 
 fn bounds(range: &KeyRange) -> Bounds<'_> {
     let (from, to) = range.bounds();
@@ -235,7 +235,7 @@ mod tests {
 
     /// The tree and the model, which get the same operations.
     #[derive(Default)]
-    struct Pair {
+    struct IndexAndModel {
         index: Index,
         model: Model,
         now: Revision,
@@ -243,7 +243,7 @@ mod tests {
         rows: Vec<(Vec<u8>, Revision)>,
     }
 
-    impl Pair {
+    impl IndexAndModel {
         fn next(&mut self) {
             self.now = Revision::new(self.now.main + 1, 0);
         }
@@ -329,10 +329,10 @@ mod tests {
             assert_eq!(self.index.next_change(&range, at + 1, usize::MAX), Some(next));
             for order in [Order::Ascending, Order::Descending] {
                 for at in [None, Some(at)] {
-                    let (mut seen, mut expected) = (Vec::new(), Vec::new());
-                    self.index.visit(&range, at, order, collect(&mut seen, read.limit));
+                    let (mut actual, mut expected) = (Vec::new(), Vec::new());
+                    self.index.visit(&range, at, order, collect(&mut actual, read.limit));
                     self.model.visit(&range, at, order, collect(&mut expected, read.limit));
-                    assert_eq!(seen, expected);
+                    assert_eq!(actual, expected);
                 }
             }
         }
@@ -349,11 +349,11 @@ mod tests {
             for index in [&self.index, &restored] {
                 assert_eq!(index.len_keys(), self.model.len_keys());
                 for age in [0, 90, 200, 255] {
-                    let (mut seen, mut expected) = (Vec::new(), Vec::new());
+                    let (mut actual, mut expected) = (Vec::new(), Vec::new());
                     let at = Some(self.revision(age));
-                    index.visit(&KeyRange::all(), at, Order::Ascending, collect(&mut seen, u16::MAX));
+                    index.visit(&KeyRange::all(), at, Order::Ascending, collect(&mut actual, u16::MAX));
                     self.model.visit(&KeyRange::all(), at, Order::Ascending, collect(&mut expected, u16::MAX));
-                    assert_eq!(seen, expected);
+                    assert_eq!(actual, expected);
                     assert_eq!(index.count_at(&KeyRange::all(), self.revision(age)), expected.len());
                 }
             }
@@ -372,7 +372,7 @@ mod tests {
 
         #[test]
         fn index_matches_reference_model(ops in prop::collection::vec(op(), 1..120)) {
-            let mut pair = Pair::default();
+            let mut pair = IndexAndModel::default();
             ops.into_iter().for_each(|op| pair.run(op));
             pair.compare_all();
             // If all keys are deleted and compacted, the index must be empty.
@@ -450,11 +450,11 @@ mod tests {
         for order in [Order::Ascending, Order::Descending] {
             let mut expected = Vec::new();
             index.visit(&KeyRange::all(), Some(2), order, collect(&mut expected, u16::MAX));
-            let (mut seen, mut range, mut revision) = (Vec::new(), KeyRange::all(), 3);
+            let (mut actual, mut range, mut revision) = (Vec::new(), KeyRange::all(), 3);
             loop {
-                let before = seen.len();
-                index.visit(&range, Some(2), order, collect(&mut seen, before as u16 + 99));
-                let Some((last, _)) = seen.last().filter(|_| seen.len() > before) else {
+                let before = actual.len();
+                index.visit(&range, Some(2), order, collect(&mut actual, before as u16 + 99));
+                let Some((last, _)) = actual.last().filter(|_| actual.len() > before) else {
                     break;
                 };
                 range = if order == Order::Ascending { range.after(last) } else { range.before(last) };
@@ -464,7 +464,7 @@ mod tests {
                 index.delete(&key(before as u16), at(revision + 1, 0));
                 revision += 2;
             }
-            assert_eq!(seen, expected);
+            assert_eq!(actual, expected);
         }
     }
 
@@ -480,15 +480,15 @@ mod tests {
         let mut revision = count + 2;
         for step in 0..25 {
             let left: Vec<_> = (step * count / 25..count).map(name).collect();
-            let (gone, kept) = left.split_at(count as usize / 25);
-            for key in gone {
+            let (removed, kept) = left.split_at(count as usize / 25);
+            for key in removed {
                 assert!(index.delete(key, at(revision, 0)).is_some());
                 index.compact_key(key, revision, |_| {});
                 revision += 1;
             }
             index.root.check(Bounds { from: None, to: None });
             assert_eq!(index.count(&KeyRange::all()), kept.len());
-            assert!(kept.iter().all(|key| index.get(key, NOW).is_some()));
+            assert!(kept.iter().all(|key| index.get(key, LATEST).is_some()));
         }
         assert!(matches!(&index.root, Node::Leaf(leaf) if leaf.len() == 0));
     }

@@ -9,12 +9,12 @@ use crate::kv::revision::Revision;
 ///
 /// Compaction removes these rows, so only keys that have changed since then take memory here.
 #[derive(Debug, Default)]
-pub struct Older {
+pub struct OlderVersions {
     /// Sorted by the position of the key in the leaf. There are no empty lists.
     keys: Vec<(u32, PackedRows)>,
 }
 
-impl Older {
+impl OlderVersions {
     pub fn rows(&self, slot: usize) -> Option<&PackedRows> {
         let i = self.find(slot).ok()?;
         Some(&self.keys[i].1)

@@ -12,13 +12,13 @@ use super::growth;
 #[derive(Debug, Default)]
 pub struct PackedKeys {
     bytes: Vec<u8>,
-    rests: Vec<Rest>,
+    suffixes: Vec<Suffix>,
     shared: u32,
 }
 
 /// Locates a key's suffix in the buffer. It starts where the previous suffix ends, or after the common prefix.
 #[derive(Debug, Clone, Copy)]
-struct Rest {
+struct Suffix {
     /// The first bytes after the common prefix. Most of a search needs only this small array.
     head: u32,
     /// 32 bits are enough, because a node has at most `leaf::MAX_BYTES` of keys and a few longer ones, and the maximum
@@ -28,7 +28,7 @@ struct Rest {
 
 impl PackedKeys {
     pub fn len(&self) -> usize {
-        self.rests.len()
+        self.suffixes.len()
     }
 
     /// Returns the number of bytes in the buffer.
@@ -37,12 +37,12 @@ impl PackedKeys {
     }
 
     /// Returns the total length of all keys. They never take more memory than this, however they are packed.
-    pub fn plain_bytes(&self) -> usize {
+    pub fn unpacked_bytes(&self) -> usize {
         self.bytes.len() + self.shared().len() * self.len()
     }
 
     pub fn heap_bytes(&self) -> usize {
-        self.bytes.capacity() + self.rests.capacity() * size_of::<Rest>()
+        self.bytes.capacity() + self.suffixes.capacity() * size_of::<Suffix>()
     }
 
     /// Returns the common prefix of all keys.
@@ -51,81 +51,81 @@ impl PackedKeys {
     }
 
     /// Returns key `i` without the common prefix.
-    pub fn rest(&self, i: usize) -> &[u8] {
-        &self.bytes[self.start(i)..self.rests[i].end as usize]
+    pub fn suffix(&self, i: usize) -> &[u8] {
+        &self.bytes[self.start(i)..self.suffixes[i].end as usize]
     }
 
     pub fn key(&self, i: usize) -> Vec<u8> {
-        [self.shared(), self.rest(i)].concat()
+        [self.shared(), self.suffix(i)].concat()
     }
 
     /// Returns the position of `key` as `Ok`. If it isn't here, returns the position for inserting it as `Err`.
     pub fn search(&self, key: &[u8]) -> Result<usize, usize> {
         let shared = self.shared();
-        let Some(rest) = key.strip_prefix(shared) else {
+        let Some(suffix) = key.strip_prefix(shared) else {
             return Err(if key < shared { 0 } else { self.len() });
         };
         // This loop has no early exit, so that it compiles to conditional moves. A branch misprediction costs more than one more comparison.
-        let head = head(rest);
+        let head = head(suffix);
         let (mut low, mut len) = (0, self.len());
         while len > 0 {
             let half = len / 2;
             let middle = low + half;
-            let below = match self.rests[middle].head.cmp(&head) {
-                Ordering::Equal => self.rest(middle) < rest,
+            let below = match self.suffixes[middle].head.cmp(&head) {
+                Ordering::Equal => self.suffix(middle) < suffix,
                 order => order.is_lt(),
             };
             low = if below { middle + 1 } else { low };
             len = if below { len - half - 1 } else { half };
         }
-        if low < self.len() && self.rest(low) == rest { Ok(low) } else { Err(low) }
+        if low < self.len() && self.suffix(low) == suffix { Ok(low) } else { Err(low) }
     }
 
     /// Returns the number of keys that are less than `bound`.
-    pub fn below(&self, bound: &[u8]) -> usize {
+    pub fn lower_bound(&self, bound: &[u8]) -> usize {
         self.search(bound).unwrap_or_else(|at| at)
     }
 
     /// Inserts `key` at position `i`, which must be the result of `search`.
     pub fn insert(&mut self, i: usize, key: &[u8]) {
-        if self.rests.is_empty() {
+        if self.suffixes.is_empty() {
             // A single key is stored as the common prefix. Later keys shorten the prefix to the part that they share.
             let end = key.len() as u32;
-            *self = Self { bytes: key.to_vec(), rests: vec![Rest { head: 0, end }], shared: end };
+            *self = Self { bytes: key.to_vec(), suffixes: vec![Suffix { head: 0, end }], shared: end };
             return;
         }
         let common = common_prefix(key, self.shared());
         if common < self.shared().len() {
             *self = Self::gather(&[(self, 0..self.len())], common);
         }
-        let rest = &key[common..];
+        let suffix = &key[common..];
         let (start, old_len) = (self.start(i), self.bytes.len());
-        growth::reserve(&mut self.bytes, rest.len());
-        self.bytes.resize(old_len + rest.len(), 0);
-        self.bytes.copy_within(start..old_len, start + rest.len());
-        self.bytes[start..start + rest.len()].copy_from_slice(rest);
-        growth::reserve(&mut self.rests, 1);
-        self.rests.insert(i, Rest { head: head(rest), end: start as u32 });
-        for later in &mut self.rests[i..] {
-            later.end += rest.len() as u32;
+        growth::reserve(&mut self.bytes, suffix.len());
+        self.bytes.resize(old_len + suffix.len(), 0);
+        self.bytes.copy_within(start..old_len, start + suffix.len());
+        self.bytes[start..start + suffix.len()].copy_from_slice(suffix);
+        growth::reserve(&mut self.suffixes, 1);
+        self.suffixes.insert(i, Suffix { head: head(suffix), end: start as u32 });
+        for later in &mut self.suffixes[i..] {
+            later.end += suffix.len() as u32;
         }
     }
 
     pub fn remove(&mut self, i: usize) {
-        let (start, end) = (self.start(i), self.rests[i].end);
+        let (start, end) = (self.start(i), self.suffixes[i].end);
         self.bytes.drain(start..end as usize);
-        self.rests.remove(i);
-        for later in &mut self.rests[i..] {
+        self.suffixes.remove(i);
+        for later in &mut self.suffixes[i..] {
             later.end -= end - start as u32;
         }
     }
 
     /// Returns a copy of the keys in `range`. It has the longest possible prefix and no unused memory.
-    pub fn part(&self, range: Range<usize>) -> Self {
+    pub fn slice(&self, range: Range<usize>) -> Self {
         if range.is_empty() {
             return Self::default();
         }
-        let (first, last) = (self.rest(range.start), self.rest(range.end - 1));
+        let (first, last) = (self.suffix(range.start), self.suffix(range.end - 1));
         Self::gather(&[(self, range)], self.shared().len() + common_prefix(first, last))
     }
 
@@ -135,7 +135,7 @@ impl PackedKeys {
             return;
         }
         if self.len() == 0 {
-            *self = next.part(0..next.len());
+            *self = next.slice(0..next.len());
             return;
         }
         let common = common_prefix(&self.key(0), &next.key(next.len() - 1));
@@ -145,32 +145,32 @@ impl PackedKeys {
     /// Returns the position at which a split gives two parts of about the same size in bytes. Both parts have at least one key.
     pub fn middle_by_bytes(&self) -> usize {
         let half = (self.bytes.len() + self.shared().len()) / 2;
-        self.rests.partition_point(|rest| rest.end as usize <= half).clamp(1, self.len() - 1)
+        self.suffixes.partition_point(|suffix| suffix.end as usize <= half).clamp(1, self.len() - 1)
     }
 
     fn start(&self, i: usize) -> usize {
         match i {
             0 => self.shared as usize,
-            _ => self.rests[i - 1].end as usize,
+            _ => self.suffixes[i - 1].end as usize,
         }
     }
 
     /// Packs keys from several lists under a common prefix of `shared` bytes. All keys must have this prefix. The first
     /// range must not be empty.
     fn gather(parts: &[(&Self, Range<usize>)], shared: usize) -> Self {
-        let keys = || parts.iter().flat_map(|(from, range)| range.clone().map(|i| [from.shared(), from.rest(i)]));
-        let plain: usize = keys().map(|[prefix, rest]| prefix.len() + rest.len() - shared).sum();
+        let keys = || parts.iter().flat_map(|(from, range)| range.clone().map(|i| [from.shared(), from.suffix(i)]));
+        let plain: usize = keys().map(|[prefix, suffix]| prefix.len() + suffix.len() - shared).sum();
         let mut packed = Self {
             bytes: Vec::with_capacity(shared + plain),
-            rests: Vec::with_capacity(parts.iter().map(|(_, range)| range.len()).sum()),
+            suffixes: Vec::with_capacity(parts.iter().map(|(_, range)| range.len()).sum()),
             shared: shared as u32,
         };
-        for [prefix, rest] in keys() {
+        for [prefix, suffix] in keys() {
             let skip = if packed.bytes.is_empty() { 0 } else { shared };
             packed.bytes.extend_from_slice(prefix.get(skip..).unwrap_or_default());
-            packed.bytes.extend_from_slice(&rest[skip.saturating_sub(prefix.len())..]);
-            let start = packed.rests.last().map_or(shared, |before| before.end as usize);
-            packed.rests.push(Rest { head: head(&packed.bytes[start..]), end: packed.bytes.len() as u32 });
+            packed.bytes.extend_from_slice(&suffix[skip.saturating_sub(prefix.len())..]);
+            let start = packed.suffixes.last().map_or(shared, |before| before.end as usize);
+            packed.suffixes.push(Suffix { head: head(&packed.bytes[start..]), end: packed.bytes.len() as u32 });
         }
         packed
     }

@@ -101,7 +101,7 @@ impl PackedRows {
     }
 
     /// Returns a copy of the rows in `range` without unused memory. It is narrow if all rows fit.
-    pub fn part(&self, range: Range<usize>) -> Self {
+    pub fn slice(&self, range: Range<usize>) -> Self {
         let rows = range.map(|i| self.get(i));
         match rows.clone().map(pack).collect() {
             Some(narrow) => PackedRows::Narrow(exact(narrow)),
@@ -118,7 +118,7 @@ impl PackedRows {
     /// Returns the number of rows at or before the main revision `at`. The list must be in the order of revisions.
     pub fn up_to(&self, at: i64) -> usize {
         match self {
-            PackedRows::Narrow(rows) => rows.partition_point(|&[place, _]| (place >> SUB_BITS) as i64 <= at),
+            PackedRows::Narrow(rows) => rows.partition_point(|&[revision_bits, _]| (revision_bits >> SUB_BITS) as i64 <= at),
             PackedRows::Wide(rows) => rows.partition_point(|row| row.at().main <= at),
         }
     }
@@ -142,22 +142,22 @@ fn shrink<T>(items: &mut Vec<T>) {
 
 fn pack(row: Row) -> Option<[u64; 2]> {
     let Revision { main, sub } = row.at();
-    let place = fit(main, MAIN_BITS)? << SUB_BITS | fit(sub, SUB_BITS)?;
-    let life = match row {
+    let revision_bits = fit(main, MAIN_BITS)? << SUB_BITS | fit(sub, SUB_BITS)?;
+    let version_bits = match row {
         Row::Tombstone(_) => 0,
         Row::Put(Version { version: 0, .. }) => return None,
         Row::Put(Version { created, version, .. }) => {
             fit(main.checked_sub(created)?, AGE_BITS)? << VERSION_BITS | fit(version, VERSION_BITS)?
         }
     };
-    Some([place, life])
+    Some([revision_bits, version_bits])
 }
 
-fn unpack([place, life]: [u64; 2]) -> Row {
-    let modified = Revision { main: (place >> SUB_BITS) as i64, sub: (place & ((1 << SUB_BITS) - 1)) as i64 };
-    match (life & ((1 << VERSION_BITS) - 1)) as i64 {
+fn unpack([revision_bits, version_bits]: [u64; 2]) -> Row {
+    let modified = Revision { main: (revision_bits >> SUB_BITS) as i64, sub: (revision_bits & ((1 << SUB_BITS) - 1)) as i64 };
+    match (version_bits & ((1 << VERSION_BITS) - 1)) as i64 {
         0 => Row::Tombstone(modified),
-        version => Row::Put(Version { modified, created: modified.main - (life >> VERSION_BITS) as i64, version }),
+        version => Row::Put(Version { modified, created: modified.main - (version_bits >> VERSION_BITS) as i64, version }),
     }
 }
 
@@ -183,7 +183,7 @@ mod tests {
         for row in fits {
             assert_eq!(unpack(pack(row).unwrap()), row);
         }
-        let refused = [
+        let oversized = [
             put(1 << 48, 0, 1 << 48, 1),
             put(1 << 41, 0, 1, 1),
             put(5, 65_536, 5, 1),
@@ -192,7 +192,7 @@ mod tests {
             put(5, 0, 5, 0),
             Row::Tombstone(Revision { main: 7, sub: 65_536 }),
         ];
-        assert!(refused.into_iter().all(|row| pack(row).is_none()));
+        assert!(oversized.into_iter().all(|row| pack(row).is_none()));
     }
 
     #[test]
@@ -203,8 +203,8 @@ mod tests {
         assert!(matches!(rows, PackedRows::Wide(_)));
         assert_eq!(rows.iter().collect::<Vec<_>>(), given);
         assert_eq!([2, 3, 9, 11].map(|at| rows.up_to(at)), [0, 1, 2, 3]);
-        assert!(matches!(rows.part(2..3), PackedRows::Narrow(_)));
+        assert!(matches!(rows.slice(2..3), PackedRows::Narrow(_)));
         rows.set(1, put(9, 1, 3, 2));
-        assert_eq!(rows.part(0..3).get(1), put(9, 1, 3, 2));
+        assert_eq!(rows.slice(0..3).get(1), put(9, 1, 3, 2));
     }
 }

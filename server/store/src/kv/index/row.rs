@@ -39,7 +39,7 @@ impl Row {
     }
 
     /// Returns the main revision at which the key was created or, if this row is a tombstone, deleted.
-    pub(super) fn turned(&self) -> i64 {
+    pub(super) fn liveness_revision(&self) -> i64 {
         match self {
             Row::Put(version) => version.created,
             Row::Tombstone(at) => at.main,

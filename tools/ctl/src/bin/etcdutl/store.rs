@@ -8,7 +8,7 @@ use quorate_format::error_chain;
 use quorate_restore::Error;
 use quorate_restore::database::Rows;
 use quorate_restore::store::Store;
-use quorate_store::repair::{Flip, Whole};
+use quorate_store::repair::{BitFlip, VerifiedStore};
 use quorate_store::{Bucket, Import, Options};
 
 struct NewStore(Import);
@@ -22,10 +22,10 @@ pub(crate) fn begin(folder: &Path) -> Result<Box<dyn Store>, Error> {
 /// Corrects the flipped bits of the store in a directory.
 pub(crate) fn repair(directory: &Path) -> Result<Repaired, String> {
     let mut corrections = Vec::new();
-    let mut note = |Flip { path, byte, bit }: &Flip| {
+    let mut note = |BitFlip { path, byte, bit }: &BitFlip| {
         corrections.push(Correction { path: path.clone(), byte: *byte, bit: *bit });
     };
-    let Whole { applied, revision } =
+    let VerifiedStore { applied, revision } =
         quorate_store::repair::repair(directory, &mut note).map_err(|error| error_chain(&error))?;
     Ok(Repaired { corrections, applied, revision })
 }
@@ -36,7 +36,7 @@ impl Rows for NewStore {
     }
 
     fn put(&mut self, bucket: &str, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        match Bucket::named(bucket) {
+        match Bucket::from_name(bucket) {
             Some(bucket) => self.0.row(bucket, key, value).map_err(failed),
             // The server uses no other buckets.
             None => Ok(()),
@@ -118,7 +118,7 @@ mod tests {
         assert_eq!(store.range(&old).unwrap().kvs[0].decode().unwrap().value, "value 3");
         // The Raft log has one entry per member, and the store has applied them all.
         let last = Position::new(1, 2);
-        assert_eq!((store.applied(), store.revision(), store.keys()), (last, 9, 1));
+        assert_eq!((store.applied(), store.revision(), store.key_count()), (last, 9, 1));
         assert_eq!(store.membership().unwrap().0, last);
         let mut names: Vec<String> = store.member_attributes().into_iter().map(|(_, member)| member.name).collect();
         names.sort();

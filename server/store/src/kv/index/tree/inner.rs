@@ -6,14 +6,14 @@ use super::super::Order;
 use super::super::growth;
 use super::super::packed_keys::PackedKeys;
 use super::super::row::{Row, Version};
-use super::leaf::FEW_KEYS;
-use super::{Bounds, Node, Split, Written};
+use super::leaf::MIN_KEYS;
+use super::{Bounds, Node, Split, WriteEffect};
 use crate::kv::revision::Revision;
 
 /// Maximum number of children of an inner node.
 pub const MAX_CHILDREN: usize = 64;
 /// A node with fewer children is merged with a sibling if both together have at most three quarters of the maximum.
-pub const FEW_CHILDREN: usize = MAX_CHILDREN / 4;
+pub const MIN_CHILDREN: usize = MAX_CHILDREN / 4;
 
 #[derive(Debug)]
 pub struct Inner {
@@ -24,7 +24,7 @@ pub struct Inner {
     /// For each child, the number of keys that exist at the newest revision.
     live: Vec<usize>,
     /// For each child, a main revision after which no key in it was created or deleted.
-    turned: Vec<i64>,
+    liveness_revision: Vec<i64>,
 }
 
 impl Inner {
@@ -32,7 +32,7 @@ impl Inner {
     pub fn new(left: Node, split: Split) -> Self {
         let mut separators = PackedKeys::default();
         separators.insert(0, &split.separator);
-        Self::over(separators, vec![left, split.right])
+        Self::from_children(separators, vec![left, split.right])
     }
 
     pub fn len(&self) -> usize {
@@ -40,19 +40,19 @@ impl Inner {
     }
 
     pub fn child(&self, key: &[u8]) -> &Node {
-        &self.children[self.place(key)]
+        &self.children[self.child_index(key)]
     }
 
-    pub fn write(&mut self, key: &[u8], decide: impl FnOnce(Option<Row>) -> Option<Row>) -> Option<Written> {
-        let i = self.place(key);
+    pub fn write(&mut self, key: &[u8], decide: impl FnOnce(Option<Row>) -> Option<Row>) -> Option<WriteEffect> {
+        let i = self.child_index(key);
         let mut written = self.children[i].write(key, decide)?;
         if let Some(split) = written.split.take() {
-            self.adopt(i, split);
+            self.insert_split(i, split);
             written.split = (self.len() > MAX_CHILDREN).then(|| self.split(i + 1));
         } else {
             let was_live = written.before.is_some_and(|row| row.live().is_some());
             self.live[i] = self.live[i] + usize::from(written.after.live().is_some()) - usize::from(was_live);
-            self.turned[i] = self.turned[i].max(written.after.turned());
+            self.liveness_revision[i] = self.liveness_revision[i].max(written.after.liveness_revision());
         }
         Some(written)
     }
@@ -62,7 +62,7 @@ impl Inner {
         let count = |i: usize| {
             let bounds = self.clip(bounds, i, first, last);
             let whole = bounds.from.is_none() && bounds.to.is_none();
-            if whole && self.turned[i] <= at { self.live[i] } else { self.children[i].count(bounds, at) }
+            if whole && self.liveness_revision[i] <= at { self.live[i] } else { self.children[i].count(bounds, at) }
         };
         (first..=last).map(count).sum()
     }
@@ -73,8 +73,8 @@ impl Inner {
     {
         let (first, last) = self.span(bounds);
         let mut visit = |i: usize| {
-            let nothing_there = self.live[i] == 0 && self.turned[i] <= at;
-            if nothing_there {
+            let is_empty = self.live[i] == 0 && self.liveness_revision[i] <= at;
+            if is_empty {
                 return ControlFlow::Continue(());
             }
             self.children[i].visit(self.clip(bounds, i, first, last), at, order, key, f)
@@ -95,16 +95,16 @@ impl Inner {
     }
 
     pub fn compact(&mut self, key: &[u8], revision: i64, dropped: impl FnMut(Revision)) -> bool {
-        let i = self.place(key);
-        let gone = self.children[i].compact(key, revision, dropped);
-        if gone {
-            self.tend(i);
+        let i = self.child_index(key);
+        let removed = self.children[i].compact(key, revision, dropped);
+        if removed {
+            self.rebalance(i);
         }
-        gone
+        removed
     }
 
-    pub fn tally(&self) -> (usize, i64) {
-        (self.live.iter().sum(), self.turned.iter().copied().max().unwrap_or(i64::MIN))
+    pub fn summary(&self) -> (usize, i64) {
+        (self.live.iter().sum(), self.liveness_revision.iter().copied().max().unwrap_or(i64::MIN))
     }
 
     /// Removes and returns the only child. Returns `None` if there are no children.
@@ -118,16 +118,16 @@ impl Inner {
             + self.separators.heap_bytes()
             + self.children.capacity() * size_of::<Node>()
             + self.live.capacity() * size_of::<usize>()
-            + self.turned.capacity() * size_of::<i64>()
+            + self.liveness_revision.capacity() * size_of::<i64>()
     }
 
-    fn over(separators: PackedKeys, children: Vec<Node>) -> Self {
-        let (live, turned) = children.iter().map(Node::tally).unzip();
-        Self { separators, children, live, turned }
+    fn from_children(separators: PackedKeys, children: Vec<Node>) -> Self {
+        let (live, liveness_revision) = children.iter().map(Node::summary).unzip();
+        Self { separators, children, live, liveness_revision }
     }
 
     /// Returns the position of the child to which the key belongs.
-    fn place(&self, key: &[u8]) -> usize {
+    fn child_index(&self, key: &[u8]) -> usize {
         match self.separators.search(key) {
             Ok(i) => i + 1,
             Err(i) => i,
@@ -137,8 +137,8 @@ impl Inner {
     /// Returns the positions of the first and the last child that have keys within the bounds. The first isn't after
     /// the last if the bounds are in order.
     fn span(&self, bounds: Bounds<'_>) -> (usize, usize) {
-        let first = bounds.from.map_or(0, |from| self.place(from));
-        (first, bounds.to.map_or(self.len() - 1, |to| self.separators.below(to)))
+        let first = bounds.from.map_or(0, |from| self.child_index(from));
+        (first, bounds.to.map_or(self.len() - 1, |to| self.separators.lower_bound(to)))
     }
 
     /// Returns the bounds for child `i`. A bound that lies in another child is `None`.
@@ -147,53 +147,53 @@ impl Inner {
     }
 
     /// Adds the part that child `i` has split off as the next child.
-    fn adopt(&mut self, i: usize, Split { separator, right }: Split) {
+    fn insert_split(&mut self, i: usize, Split { separator, right }: Split) {
         self.separators.insert(i, &separator);
         growth::reserve(&mut self.children, 1);
         growth::reserve(&mut self.live, 1);
-        growth::reserve(&mut self.turned, 1);
+        growth::reserve(&mut self.liveness_revision, 1);
         self.children.insert(i + 1, right);
         self.live.insert(i + 1, 0);
-        self.turned.insert(i + 1, 0);
-        self.retally(i);
-        self.retally(i + 1);
+        self.liveness_revision.insert(i + 1, 0);
+        self.update_summary(i);
+        self.update_summary(i + 1);
     }
 
     /// Splits off the upper half of the children. If the new child is the last one, splits off only a quarter, because
     /// the keys probably arrive in order.
-    fn split(&mut self, adopted: usize) -> Split {
-        let at = if adopted + 1 == self.len() { MAX_CHILDREN / 4 * 3 } else { self.len() / 2 };
-        let right = Self::over(self.separators.part(at..self.separators.len()), self.children.split_off(at));
+    fn split(&mut self, inserted: usize) -> Split {
+        let at = if inserted + 1 == self.len() { MAX_CHILDREN / 4 * 3 } else { self.len() / 2 };
+        let right = Self::from_children(self.separators.slice(at..self.separators.len()), self.children.split_off(at));
         let separator = self.separators.key(at - 1);
         let mut left = std::mem::take(&mut self.children);
         left.shrink_to_fit();
-        *self = Self::over(self.separators.part(0..at - 1), left);
+        *self = Self::from_children(self.separators.slice(0..at - 1), left);
         Split { separator, right: Node::Inner(right) }
     }
 
     /// Must be called after child `i` has lost an entry. Removes the child if it is empty, or merges it with a sibling
     /// if it has few entries.
-    fn tend(&mut self, i: usize) {
+    fn rebalance(&mut self, i: usize) {
         let len = self.children[i].len();
         if len == 0 {
             self.remove(i);
-        } else if self.has_few(i) {
-            if i + 1 < self.len() && self.can_join(i) {
-                self.join(i);
-            } else if i > 0 && self.can_join(i - 1) {
-                self.join(i - 1);
+        } else if self.is_underfull(i) {
+            if i + 1 < self.len() && self.can_merge(i) {
+                self.merge_children(i);
+            } else if i > 0 && self.can_merge(i - 1) {
+                self.merge_children(i - 1);
             }
         }
     }
 
-    fn has_few(&self, i: usize) -> bool {
+    fn is_underfull(&self, i: usize) -> bool {
         match &self.children[i] {
-            Node::Leaf(leaf) => leaf.len() < FEW_KEYS,
-            Node::Inner(inner) => inner.len() < FEW_CHILDREN,
+            Node::Leaf(leaf) => leaf.len() < MIN_KEYS,
+            Node::Inner(inner) => inner.len() < MIN_CHILDREN,
         }
     }
 
-    fn can_join(&self, i: usize) -> bool {
+    fn can_merge(&self, i: usize) -> bool {
         match (&self.children[i], &self.children[i + 1]) {
             (Node::Leaf(left), Node::Leaf(right)) => left.can_absorb(right),
             (Node::Inner(left), Node::Inner(right)) => left.len() + right.len() <= MAX_CHILDREN / 4 * 3,
@@ -203,7 +203,7 @@ impl Inner {
     }
 
     /// Merges child `i` with the next one.
-    fn join(&mut self, i: usize) {
+    fn merge_children(&mut self, i: usize) {
         let separator = self.separators.key(i);
         let right = self.remove(i + 1);
         match (&mut self.children[i], right) {
@@ -211,7 +211,7 @@ impl Inner {
             (Node::Inner(left), Node::Inner(right)) => left.absorb(&separator, right),
             _ => {}
         }
-        self.retally(i);
+        self.update_summary(i);
     }
 
     /// Adds the children of the next node. `separator` separates the two nodes.
@@ -220,7 +220,7 @@ impl Inner {
         self.separators.append(&next.separators);
         self.children.extend(next.children);
         self.live.extend(next.live);
-        self.turned.extend(next.turned);
+        self.liveness_revision.extend(next.liveness_revision);
     }
 
     fn remove(&mut self, i: usize) -> Node {
@@ -228,25 +228,25 @@ impl Inner {
             self.separators.remove(i.saturating_sub(1));
         }
         self.live.remove(i);
-        self.turned.remove(i);
+        self.liveness_revision.remove(i);
         self.children.remove(i)
     }
 
-    fn retally(&mut self, i: usize) {
-        (self.live[i], self.turned[i]) = self.children[i].tally();
+    fn update_summary(&mut self, i: usize) {
+        (self.live[i], self.liveness_revision[i]) = self.children[i].summary();
     }
 
     #[cfg(test)]
     pub fn check(&self, bounds: Bounds<'_>) -> usize {
         let len = self.len();
         assert!((1..=MAX_CHILDREN).contains(&len));
-        assert_eq!([self.separators.len() + 1, self.live.len(), self.turned.len()], [len; 3]);
+        assert_eq!([self.separators.len() + 1, self.live.len(), self.liveness_revision.len()], [len; 3]);
         let separators: Vec<_> = (0..len - 1).map(|i| self.separators.key(i)).collect();
         let mut depths = Vec::new();
         for i in 0..len {
             assert!(self.children[i].len() > 0);
-            let (live, turned) = self.children[i].tally();
-            assert!(self.live[i] == live && self.turned[i] >= turned);
+            let (live, liveness_revision) = self.children[i].summary();
+            assert!(self.live[i] == live && self.liveness_revision[i] >= liveness_revision);
             let from = if i == 0 { bounds.from } else { Some(&*separators[i - 1]) };
             let to = if i == len - 1 { bounds.to } else { Some(&*separators[i]) };
             depths.push(self.children[i].check(Bounds { from, to }));

@@ -3,11 +3,11 @@
 use std::ops::{ControlFlow, Range};
 
 use super::super::Order;
-use super::super::older::Older;
+use super::super::older::OlderVersions;
 use super::super::packed_keys::{PackedKeys, separator};
 use super::super::packed_rows::PackedRows;
 use super::super::row::{Row, Version};
-use super::{Bounds, Node, Split, Written};
+use super::{Bounds, Node, Split, WriteEffect};
 use crate::kv::revision::Revision;
 
 /// Maximum number of keys in a leaf. It is low enough to shift the keys on each insert, and high enough that the fixed
@@ -16,16 +16,16 @@ pub const MAX_KEYS: usize = 64;
 /// Maximum number of bytes of the keys in a leaf, unless it has only one key. It prevents slow inserts between long keys.
 pub const MAX_BYTES: usize = 16 << 10;
 /// A leaf with fewer keys is merged with a sibling if both together have at most three quarters of the maximum.
-pub const FEW_KEYS: usize = MAX_KEYS / 4;
+pub const MIN_KEYS: usize = MAX_KEYS / 4;
 /// Number of consecutive ascending inserts after which the leaf assumes a sequential workload.
-const SERIES: u8 = 8;
+const SEQUENTIAL_INSERTS: u8 = 8;
 
 #[derive(Debug, Default)]
 pub struct Leaf {
     keys: PackedKeys,
     /// The newest row of each key.
     rows: PackedRows,
-    older: Older,
+    older: OlderVersions,
     /// Slot of the latest insert. `series` is the length of the run of sequential inserts that ends there; 0 means that
     /// `latest` is invalid.
     latest: u8,
@@ -47,21 +47,21 @@ impl Leaf {
         if newest.at().main <= at { Some(newest) } else { self.older.newest(slot, at) }
     }
 
-    pub fn write(&mut self, key: &[u8], decide: impl FnOnce(Option<Row>) -> Option<Row>) -> Option<Written> {
+    pub fn write(&mut self, key: &[u8], decide: impl FnOnce(Option<Row>) -> Option<Row>) -> Option<WriteEffect> {
         match self.search(key) {
             Ok(slot) => {
                 let before = self.rows.get(slot);
                 let after = decide(Some(before))?;
                 self.older.push(slot, before);
                 self.rows.set(slot, after);
-                Some(Written { before: Some(before), after, split: None })
+                Some(WriteEffect { before: Some(before), after, split: None })
             }
             Err(slot) => {
                 let after = decide(None)?;
                 self.insert(slot, key, after);
                 let full = self.len() > MAX_KEYS || (self.len() > 1 && self.keys.packed_bytes() > MAX_BYTES);
                 let split = full.then(|| self.split(slot));
-                Some(Written { before: None, after, split })
+                Some(WriteEffect { before: None, after, split })
             }
         }
     }
@@ -69,7 +69,7 @@ impl Leaf {
     pub fn count(&self, bounds: Bounds<'_>, at: i64) -> usize {
         let live = |&slot: &usize| {
             let newest = self.rows.get(slot);
-            if newest.turned() <= at {
+            if newest.liveness_revision() <= at {
                 newest.live().is_some()
             } else {
                 self.row(slot, at).is_some_and(|row| row.live().is_some())
@@ -88,7 +88,7 @@ impl Leaf {
         let mut visit = |slot| match self.row(slot, at) {
             Some(Row::Put(version)) => {
                 key.truncate(shared.len());
-                key.extend_from_slice(self.keys.rest(slot));
+                key.extend_from_slice(self.keys.suffix(slot));
                 f(key, version)
             }
             _ => ControlFlow::Continue(()),
@@ -102,11 +102,11 @@ impl Leaf {
     pub fn next_change(&self, bounds: Bounds<'_>, from: i64, left: &mut usize) -> Option<i64> {
         let slots = self.slots(bounds);
         *left = left.checked_sub(slots.len())?;
-        Some(slots.map(|slot| self.change_of(slot, from)).min().unwrap_or(i64::MAX))
+        Some(slots.map(|slot| self.next_change_at(slot, from)).min().unwrap_or(i64::MAX))
     }
 
     /// Returns the first main revision `>= from` that changed the key at `slot`, or `i64::MAX`.
-    pub fn change_of(&self, slot: usize, from: i64) -> i64 {
+    pub fn next_change_at(&self, slot: usize, from: i64) -> i64 {
         let newest = self.rows.get(slot).at().main;
         if newest < from {
             return i64::MAX;
@@ -123,26 +123,26 @@ impl Leaf {
         let newest = self.rows.get(slot);
         let is_newer = newest.at().main > revision;
         self.older.compact(slot, revision, is_newer, &mut dropped);
-        let gone = !is_newer && newest.live().is_none();
-        if gone {
+        let removed = !is_newer && newest.live().is_none();
+        if removed {
             dropped(newest.at());
             self.keys.remove(slot);
             self.rows.remove(slot..slot + 1);
             self.older.key_removed(slot);
             self.series = 0;
         }
-        gone
+        removed
     }
 
-    pub fn tally(&self) -> (usize, i64) {
+    pub fn summary(&self) -> (usize, i64) {
         let live = self.rows.iter().filter(|row| row.live().is_some()).count();
-        (live, self.rows.iter().map(|row| row.turned()).max().unwrap_or(i64::MIN))
+        (live, self.rows.iter().map(|row| row.liveness_revision()).max().unwrap_or(i64::MIN))
     }
 
     /// Returns true if merging with the next leaf would leave spare capacity.
     pub fn can_absorb(&self, next: &Self) -> bool {
         self.len() + next.len() <= MAX_KEYS / 4 * 3
-            && self.keys.plain_bytes() + next.keys.plain_bytes() <= MAX_BYTES / 2
+            && self.keys.unpacked_bytes() + next.keys.unpacked_bytes() <= MAX_BYTES / 2
     }
 
     /// Adds the keys of the next leaf.
@@ -158,16 +158,16 @@ impl Leaf {
     }
 
     fn slots(&self, bounds: Bounds<'_>) -> Range<usize> {
-        let from = bounds.from.map_or(0, |from| self.keys.below(from));
-        from..bounds.to.map_or(self.len(), |to| self.keys.below(to))
+        let from = bounds.from.map_or(0, |from| self.keys.lower_bound(from));
+        from..bounds.to.map_or(self.len(), |to| self.keys.lower_bound(to))
     }
 
     fn insert(&mut self, slot: usize, key: &[u8], row: Row) {
         self.keys.insert(slot, key);
         self.rows.insert(slot, row);
         self.older.key_inserted(slot);
-        let goes_on = self.series > 0 && slot == usize::from(self.latest) + 1;
-        self.series = if goes_on { self.series.saturating_add(1) } else { 1 };
+        let is_sequential = self.series > 0 && slot == usize::from(self.latest) + 1;
+        self.series = if is_sequential { self.series.saturating_add(1) } else { 1 };
         self.latest = slot as u8;
     }
 
@@ -176,7 +176,7 @@ impl Leaf {
     /// would leave leaves almost empty.
     fn split(&mut self, inserted: usize) -> Split {
         let len = self.len();
-        let series = self.series >= SERIES;
+        let series = self.series >= SEQUENTIAL_INSERTS;
         let at = match inserted + 1 {
             _ if self.keys.packed_bytes() > MAX_BYTES => self.keys.middle_by_bytes(),
             next if series && next == len => inserted,
@@ -184,14 +184,14 @@ impl Leaf {
             _ => len / 2,
         };
         let mut right = Leaf {
-            keys: self.keys.part(at..len),
-            rows: self.rows.part(at..len),
+            keys: self.keys.slice(at..len),
+            rows: self.rows.slice(at..len),
             older: self.older.split_off(at),
             ..Leaf::default()
         };
         let separator = separator(&self.keys.key(at - 1), &self.keys.key(at));
-        self.keys = self.keys.part(0..at);
-        self.rows = self.rows.part(0..at);
+        self.keys = self.keys.slice(0..at);
+        self.rows = self.rows.slice(0..at);
         if series && inserted >= at {
             (right.latest, right.series) = ((inserted - at) as u8, self.series);
             self.series = 0;

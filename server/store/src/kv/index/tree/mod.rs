@@ -21,7 +21,7 @@ pub enum Node {
 }
 
 /// The effect of a write on a node. The parent updates its counts with it.
-pub struct Written {
+pub struct WriteEffect {
     pub before: Option<Row>,
     pub after: Row,
     /// The upper part of the node, if it became too large. The parent must add it.
@@ -61,7 +61,7 @@ impl Node {
 
     /// Calls `decide` with the newest row of the key, and writes the row that it returns. Returns `None` and writes
     /// nothing if `decide` returns `None`.
-    pub fn write(&mut self, key: &[u8], decide: impl FnOnce(Option<Row>) -> Option<Row>) -> Option<Written> {
+    pub fn write(&mut self, key: &[u8], decide: impl FnOnce(Option<Row>) -> Option<Row>) -> Option<WriteEffect> {
         match self {
             Node::Inner(inner) => inner.write(key, decide),
             Node::Leaf(leaf) => leaf.write(key, decide),
@@ -69,7 +69,7 @@ impl Node {
     }
 
     /// Calls [`Node::write`] on the root. If the root is split, the tree grows by one level.
-    pub fn write_root(&mut self, key: &[u8], decide: impl FnOnce(Option<Row>) -> Option<Row>) -> Option<Written> {
+    pub fn write_root(&mut self, key: &[u8], decide: impl FnOnce(Option<Row>) -> Option<Row>) -> Option<WriteEffect> {
         let mut written = self.write(key, decide)?;
         if let Some(split) = written.split.take() {
             let left = std::mem::take(self);
@@ -117,13 +117,13 @@ impl Node {
 
     /// Calls [`Node::compact`] on the root. If the root has only one child left, the child becomes the root.
     pub fn compact_root(&mut self, key: &[u8], revision: i64, dropped: impl FnMut(Revision)) -> bool {
-        let gone = self.compact(key, revision, dropped);
+        let removed = self.compact(key, revision, dropped);
         while let Node::Inner(inner) = self
             && inner.len() <= 1
         {
             *self = inner.take_only_child().unwrap_or_default();
         }
-        gone
+        removed
     }
 
     pub fn heap_bytes(&self) -> usize {
@@ -143,10 +143,10 @@ impl Node {
 
     /// Returns the number of keys in this subtree that exist at the newest revision, and the last main revision at
     /// which one of its keys was created or deleted.
-    fn tally(&self) -> (usize, i64) {
+    fn summary(&self) -> (usize, i64) {
         match self {
-            Node::Inner(inner) => inner.tally(),
-            Node::Leaf(leaf) => leaf.tally(),
+            Node::Inner(inner) => inner.summary(),
+            Node::Leaf(leaf) => leaf.summary(),
         }
     }
 

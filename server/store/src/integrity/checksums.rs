@@ -15,7 +15,7 @@ use crate::kv::row::RowKey;
 use crate::state::meta;
 
 /// Number of recent checksums that are retained, so that members at different applied indexes can compare a common one.
-const REMEMBERED: usize = 1 << 16;
+const MAX_RETAINED: usize = 1 << 16;
 
 /// Lineage of stores that started empty.
 const FIRST_LINEAGE: u64 = 1;
@@ -24,14 +24,14 @@ const NO_LINEAGE: u64 = 0;
 
 /// The checksum of a member after it applied the entry at `index`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Sum {
+pub struct Checksum {
     pub index: u64,
     pub lineage: u64,
-    pub sum: u64,
+    pub value: u64,
 }
 
 #[derive(Debug)]
-pub struct Sums {
+pub struct Checksums {
     lineage: u64,
     /// Index of the last applied entry.
     index: u64,
@@ -40,58 +40,58 @@ pub struct Sums {
 }
 
 /// Returns the amount by which an entry that wrote `rows` increases the checksum.
-pub(crate) fn of_rows(rows: &[(RowKey, Bytes)]) -> u64 {
+pub(crate) fn hash_rows(rows: &[(RowKey, Bytes)]) -> u64 {
     let each =
         rows.iter().map(|(key, value)| XxHash3_64::oneshot_with_seed(XxHash3_64::oneshot(key.as_bytes()), value));
     each.fold(0, u64::wrapping_add)
 }
 
-impl Sums {
+impl Checksums {
     /// Reads the stored checksum. Ignores a checksum that doesn't belong to the last applied entry.
     pub(crate) fn restore(view: &(impl View + ?Sized), applied: u64) -> Result<Self, Error> {
-        let stored = view.get(Family::Meta, meta::SUM.as_bytes())?.map(|row| meta::decode_sum(&row)).transpose()?;
+        let stored = view.get(Family::Meta, meta::CHECKSUM.as_bytes())?.map(|row| meta::decode_checksum(&row)).transpose()?;
         let known = stored.filter(|stored| stored.index == applied);
-        let Sum { index, lineage, sum } = known.unwrap_or(Sum {
+        let Checksum { index, lineage, value } = known.unwrap_or(Checksum {
             index: applied,
             lineage: if applied == 0 { FIRST_LINEAGE } else { NO_LINEAGE },
-            sum: 0,
+            value: 0,
         });
-        Ok(Self { lineage, index, recent: VecDeque::from([sum]) })
+        Ok(Self { lineage, index, recent: VecDeque::from([value]) })
     }
 
     pub(crate) fn add(&mut self, index: u64, rows: u64) {
-        let sum = self.last().sum.wrapping_add(rows);
+        let checksum = self.last().value.wrapping_add(rows);
         if index != self.index + 1 {
             self.recent.clear();
-        } else if self.recent.len() == REMEMBERED {
+        } else if self.recent.len() == MAX_RETAINED {
             self.recent.pop_front();
         }
-        self.recent.push_back(sum);
+        self.recent.push_back(checksum);
         self.index = index;
     }
 
-    pub fn last(&self) -> Sum {
-        Sum { index: self.index, lineage: self.lineage, sum: self.recent.back().copied().unwrap_or_default() }
+    pub fn last(&self) -> Checksum {
+        Checksum { index: self.index, lineage: self.lineage, value: self.recent.back().copied().unwrap_or_default() }
     }
 
     /// Returns the checksum after the entry at `index`. `None` if the entry isn't applied yet, or if its checksum was dropped.
-    fn at(&self, index: u64) -> Option<Sum> {
+    fn at(&self, index: u64) -> Option<Checksum> {
         let back = usize::try_from(self.index.checked_sub(index)?).ok()?;
-        let place = self.recent.len().checked_sub(back + 1)?;
-        Some(Sum { index, lineage: self.lineage, sum: self.recent[place] })
+        let offset = self.recent.len().checked_sub(back + 1)?;
+        Some(Checksum { index, lineage: self.lineage, value: self.recent[offset] })
     }
 
-    /// Returns this member's checksum at the same index as the leader's checksum `theirs`, or `None` if it isn't known.
+    /// Returns this member's checksum at the same index as the leader's checksum `leader`, or `None` if it isn't known.
     /// If the lineages differ, first adopts the leader's value and lineage.
-    pub fn compare(&mut self, theirs: Sum) -> Option<Sum> {
-        let own = self.at(theirs.index)?;
-        if own.lineage == theirs.lineage || theirs.lineage == NO_LINEAGE {
+    pub fn compare(&mut self, leader: Checksum) -> Option<Checksum> {
+        let own = self.at(leader.index)?;
+        if own.lineage == leader.lineage || leader.lineage == NO_LINEAGE {
             return Some(own);
         }
-        let difference = theirs.sum.wrapping_sub(own.sum);
-        self.recent.iter_mut().for_each(|sum| *sum = sum.wrapping_add(difference));
-        self.lineage = theirs.lineage;
-        Some(theirs)
+        let difference = leader.value.wrapping_sub(own.value);
+        self.recent.iter_mut().for_each(|checksum| *checksum = checksum.wrapping_add(difference));
+        self.lineage = leader.lineage;
+        Some(leader)
     }
 
     pub fn has_lineage(&self) -> bool {
@@ -99,7 +99,7 @@ impl Sums {
     }
 
     /// Starts a new lineage, so that the other members adopt this member's checksum. No other member may use the same `lineage`.
-    pub fn begin_lineage(&mut self, lineage: u64) {
+    pub fn start_lineage(&mut self, lineage: u64) {
         self.lineage = lineage.max(FIRST_LINEAGE + 1);
     }
 }
@@ -108,29 +108,29 @@ impl Sums {
 mod tests {
     use super::*;
 
-    fn sums(lineage: u64) -> Sums {
-        Sums { lineage, index: 0, recent: VecDeque::from([0]) }
+    fn checksums(lineage: u64) -> Checksums {
+        Checksums { lineage, index: 0, recent: VecDeque::from([0]) }
     }
 
     #[test]
     fn checksums_match_at_retained_indexes_until_writes_diverge() {
-        let (mut ahead, mut behind) = (sums(FIRST_LINEAGE), sums(FIRST_LINEAGE));
-        for index in 1..=REMEMBERED as u64 + 10 {
+        let (mut ahead, mut lagging) = (checksums(FIRST_LINEAGE), checksums(FIRST_LINEAGE));
+        for index in 1..=MAX_RETAINED as u64 + 10 {
             ahead.add(index, index * 7);
         }
         for index in 1..=500 {
-            behind.add(index, index * 7);
+            lagging.add(index, index * 7);
         }
-        assert_eq!(ahead.at(500), behind.at(500));
-        assert_eq!((ahead.at(9), behind.at(501)), (None, None));
-        assert_eq!(behind.compare(ahead.at(499).unwrap()), ahead.at(499));
-        behind.add(501, 1);
-        assert_ne!(behind.compare(ahead.at(501).unwrap()), ahead.at(501));
+        assert_eq!(ahead.at(500), lagging.at(500));
+        assert_eq!((ahead.at(9), lagging.at(501)), (None, None));
+        assert_eq!(lagging.compare(ahead.at(499).unwrap()), ahead.at(499));
+        lagging.add(501, 1);
+        assert_ne!(lagging.compare(ahead.at(501).unwrap()), ahead.at(501));
     }
 
     #[test]
     fn follower_adopts_leader_lineage_then_detects_divergence() {
-        let (mut leader, mut follower) = (sums(7), sums(NO_LINEAGE));
+        let (mut leader, mut follower) = (checksums(7), checksums(NO_LINEAGE));
         leader.add(1, 100);
         follower.add(1, 3);
         follower.add(2, 5);

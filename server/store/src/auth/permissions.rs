@@ -5,21 +5,21 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_proto::authpb::{Permission, Role, User, permission::Type};
 
-use super::registry::ROOT;
+use super::store::ROOT;
 
 /// The permissions of one user.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Rights {
+pub(super) struct Permissions {
     pub is_root: bool,
     pub read: Ranges,
     pub write: Ranges,
 }
 
-impl Rights {
-    pub fn of(user: &User, roles: &BTreeMap<String, Role>) -> Self {
+impl Permissions {
+    pub fn new(user: &User, roles: &BTreeMap<String, Role>) -> Self {
         let (mut read, mut write) = (Vec::new(), Vec::new());
         for permission in user.roles.iter().filter_map(|role| roles.get(role)).flat_map(|role| &role.key_permission) {
-            let range = Range::of(&permission.key, &permission.range_end);
+            let range = Range::new(&permission.key, &permission.range_end);
             match Type::try_from(permission.perm_type) {
                 Ok(Type::Read) => read.push(range),
                 Ok(Type::Write) => write.push(range),
@@ -47,7 +47,7 @@ struct Range {
 }
 
 impl Range {
-    fn of(key: &Bytes, range_end: &[u8]) -> Self {
+    fn new(key: &Bytes, range_end: &[u8]) -> Self {
         let end = match range_end {
             // A single key: the range ends at the next possible key.
             [] => Some([key, &[0][..]].concat().into()),
@@ -89,10 +89,10 @@ impl Ranges {
 
     /// Returns true if these ranges contain every key of a request's range.
     pub fn cover(&self, key: &Bytes, range_end: &[u8]) -> bool {
-        let wanted = Range::of(key, range_end);
-        let before = self.0.partition_point(|range| range.start <= wanted.start);
-        let Some(range) = before.checked_sub(1).and_then(|place| self.0.get(place)) else { return false };
-        range.end.as_ref().is_none_or(|end| *end > wanted.start) && range.reaches(wanted.end.as_ref())
+        let requested = Range::new(key, range_end);
+        let before = self.0.partition_point(|range| range.start <= requested.start);
+        let Some(range) = before.checked_sub(1).and_then(|index| self.0.get(index)) else { return false };
+        range.end.as_ref().is_none_or(|end| *end > requested.start) && range.reaches(requested.end.as_ref())
     }
 }
 
@@ -108,7 +108,7 @@ mod tests {
 
     fn ranges(given: &[(&'static str, &'static str)]) -> Ranges {
         Ranges::merged(
-            given.iter().map(|(key, end)| Range::of(&Bytes::from_static(key.as_bytes()), end.as_bytes())).collect(),
+            given.iter().map(|(key, end)| Range::new(&Bytes::from_static(key.as_bytes()), end.as_bytes())).collect(),
         )
     }
 
@@ -116,13 +116,13 @@ mod tests {
     fn check(
         given: &[(&'static str, &'static str)],
         covered: &[(&'static str, &'static str)],
-        not: &[(&'static str, &'static str)],
+        uncovered: &[(&'static str, &'static str)],
     ) {
         let ranges = ranges(given);
         for (key, end) in covered {
             assert!(ranges.cover(&Bytes::from_static(key.as_bytes()), end.as_bytes()), "[{key}, {end})");
         }
-        for (key, end) in not {
+        for (key, end) in uncovered {
             assert!(!ranges.cover(&Bytes::from_static(key.as_bytes()), end.as_bytes()), "[{key}, {end})");
         }
     }

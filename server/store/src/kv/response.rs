@@ -11,28 +11,28 @@ use quorate_proto::{
     },
 };
 
-use super::{Selection, Source, row::Pair, selection::Selected};
+use super::{Selection, ReadSource, row::KeyValueRef, selection::SelectedVersion};
 use crate::{
     apply::header,
-    error::{Error, Refusal},
+    error::{Error, RequestError},
 };
 
 /// Serves a range request. Sorts and filters by the data in the index, and then reads only the rows that the response
 /// contains. To sort by value, it must read all rows in the range.
-pub(crate) fn range_reply(source: &impl Source, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
+pub(crate) fn range_response(source: &impl ReadSource, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
     let now = source.revision();
     let at = if request.revision > 0 { request.revision } else { now };
     if at > now {
-        return Err(Refusal::FutureRevision.into());
+        return Err(RequestError::FutureRevision.into());
     }
     if at < source.compacted() {
-        return Err(Refusal::Compacted.into());
+        return Err(RequestError::Compacted.into());
     }
     let mut selection = Selection::new(request);
     let count = source.select(&mut selection)?;
-    let mut reply = pb::RangeResponse { header: header(now), kvs: Vec::new(), more: false, count };
+    let mut response = pb::RangeResponse { header: header(now), kvs: Vec::new(), more: false, count };
     if request.count_only {
-        return Ok(reply);
+        return Ok(response);
     }
     let mut found = selection.into_found();
     let by_value = request.sort_target() == SortTarget::Value;
@@ -48,9 +48,9 @@ pub(crate) fn range_reply(source: &impl Source, request: &pb::RangeRequest) -> R
     {
         found.truncate(limit);
         rows.truncate(limit);
-        reply.more = true;
+        response.more = true;
     }
-    reply.kvs = match (request.keys_only, by_value) {
+    response.kvs = match (request.keys_only, by_value) {
         // As in etcd since release 3.7, this response comes from the index alone. The lease isn't in the index and stays 0.
         (true, false) => found.iter().map(key_only).collect(),
         (true, true) => rows.iter().map(without_value).collect::<Result<_, _>>()?,
@@ -60,12 +60,12 @@ pub(crate) fn range_reply(source: &impl Source, request: &pb::RangeRequest) -> R
             source.rows(&revisions)?.into_iter().map(EncodedKeyValue::from).collect()
         }
     };
-    Ok(reply)
+    Ok(response)
 }
 
 /// Sorts by the requested field. Keys with equal fields stay in key order.
-fn sort(found: &mut [Selected], request: &pb::RangeRequest) {
-    let by = |field: fn(&Selected) -> i64| move |a: &Selected, b: &Selected| field(a).cmp(&field(b));
+fn sort(found: &mut [SelectedVersion], request: &pb::RangeRequest) {
+    let by = |field: fn(&SelectedVersion) -> i64| move |a: &SelectedVersion, b: &SelectedVersion| field(a).cmp(&field(b));
     match request.sort_target() {
         SortTarget::Key | SortTarget::Value => {}
         SortTarget::Version => sort_by(found, request.sort_order(), by(|found| found.version.version)),
@@ -82,7 +82,7 @@ fn sort_by<T>(items: &mut [T], order: SortOrder, by: impl Fn(&T, &T) -> Ordering
     }
 }
 
-fn rows_sorted_by_value(source: &impl Source, found: &[Selected], order: SortOrder) -> Result<Vec<Bytes>, Error> {
+fn rows_sorted_by_value(source: &impl ReadSource, found: &[SelectedVersion], order: SortOrder) -> Result<Vec<Bytes>, Error> {
     let revisions: Vec<_> = found.iter().map(|found| found.version.modified).collect();
     let mut rows = Vec::with_capacity(found.len());
     for row in source.rows(&revisions)? {
@@ -93,21 +93,21 @@ fn rows_sorted_by_value(source: &impl Source, found: &[Selected], order: SortOrd
     Ok(rows.into_iter().map(|(_, row)| row).collect())
 }
 
-fn key_only(found: &Selected) -> EncodedKeyValue {
-    let pair = Pair {
+fn key_only(found: &SelectedVersion) -> EncodedKeyValue {
+    let pair = KeyValueRef {
         key: &found.key,
         create_revision: found.version.created,
         mod_revision: found.version.modified.main,
         version: found.version.version,
-        ..Pair::default()
+        ..KeyValueRef::default()
     };
     pair.encode().into()
 }
 
 fn without_value(row: &Bytes) -> Result<EncodedKeyValue, Error> {
-    Ok(Pair { value: &[], ..parse(row)? }.encode().into())
+    Ok(KeyValueRef { value: &[], ..parse(row)? }.encode().into())
 }
 
-fn parse(row: &[u8]) -> Result<Pair<'_>, Error> {
-    Pair::parse(row).ok_or_else(|| Error::Damaged("a key's row cannot be read".to_owned()))
+fn parse(row: &[u8]) -> Result<KeyValueRef<'_>, Error> {
+    KeyValueRef::parse(row).ok_or_else(|| Error::Corrupt("a key's row cannot be read".to_owned()))
 }

@@ -2,7 +2,7 @@
 
 /// An auth error. Variants are named after the corresponding etcd errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum AuthError {
     #[error("authentication is not enabled")]
     NotEnabled,
     #[error("root user does not exist")]

@@ -8,14 +8,14 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::{backend::write_table, error::Error, kv::row::RowKey, options::Options};
+use crate::{backend::write_sst_file, error::Error, kv::row::RowKey, options::Options};
 
 /// Maximum number of SST files that are written at the same time: one is compressed while the disk syncs another one.
-const AT_ONCE: usize = 2;
+const MAX_THREADS: usize = 2;
 
 /// Writes the SST files of an import. Dropping it joins its threads, so that the directory can be removed.
-pub(super) struct Tables {
-    folder: PathBuf,
+pub(super) struct SstWriter {
+    dir: PathBuf,
     options: Options,
     /// The paths of all SST files, in the order of their rows.
     paths: Vec<PathBuf>,
@@ -23,9 +23,9 @@ pub(super) struct Tables {
     threads: VecDeque<JoinHandle<Result<(), Error>>>,
 }
 
-impl Tables {
-    pub(super) fn new(folder: PathBuf, options: Options) -> Self {
-        Self { folder, options, paths: Vec::new(), threads: VecDeque::new() }
+impl SstWriter {
+    pub(super) fn new(dir: PathBuf, options: Options) -> Self {
+        Self { dir, options, paths: Vec::new(), threads: VecDeque::new() }
     }
 
     /// Starts writing an SST file. Waits while too many others are being written. Returns an error if one of them has failed.
@@ -33,14 +33,14 @@ impl Tables {
         if rows.is_empty() {
             return Ok(());
         }
-        if self.threads.len() == AT_ONCE {
+        if self.threads.len() == MAX_THREADS {
             self.wait_for_oldest()?;
         }
-        let path = self.folder.join(format!("imported-{}.sst", self.paths.len()));
+        let path = self.dir.join(format!("imported-{}.sst", self.paths.len()));
         self.paths.push(path.clone());
         let options = self.options.clone();
         let thread = thread::Builder::new().name("import".to_owned());
-        let thread = thread.spawn(move || write_table(&path, &rows, &options));
+        let thread = thread.spawn(move || write_sst_file(&path, &rows, &options));
         self.threads.push_back(thread.map_err(Error::file("import thread"))?);
         Ok(())
     }
@@ -55,11 +55,11 @@ impl Tables {
 
     fn wait_for_oldest(&mut self) -> Result<(), Error> {
         let Some(oldest) = self.threads.pop_front() else { return Ok(()) };
-        oldest.join().unwrap_or_else(|_| Err(Error::Folder("an SST writer thread panicked".to_owned())))
+        oldest.join().unwrap_or_else(|_| Err(Error::Dir("an SST writer thread panicked".to_owned())))
     }
 }
 
-impl Drop for Tables {
+impl Drop for SstWriter {
     fn drop(&mut self) {
         for thread in self.threads.drain(..) {
             // The import has failed already.
@@ -73,7 +73,7 @@ mod tests {
     use std::ops::ControlFlow;
 
     use super::*;
-    use crate::backend::{Family, Rocks, View};
+    use crate::backend::{Family, RocksBackend, View};
     use crate::kv::revision::Revision;
 
     fn row(main: i64) -> (RowKey, Bytes) {
@@ -82,28 +82,28 @@ mod tests {
 
     #[test]
     fn sst_files_written_in_parallel_are_ingested_in_order() {
-        let folder = tempfile::tempdir().unwrap();
-        let (rows, options) = (folder.path().join("rows"), Options::default());
-        let backend = Rocks::open(&rows, &options).unwrap();
-        let mut tables = Tables::new(rows, options);
+        let dir = tempfile::tempdir().unwrap();
+        let (rows, options) = (dir.path().join("rows"), Options::default());
+        let backend = RocksBackend::open(&rows, &options).unwrap();
+        let mut writer = SstWriter::new(rows, options);
         for first in (2..12).step_by(2) {
-            tables.write(vec![row(first), row(first + 1)]).unwrap();
+            writer.write(vec![row(first), row(first + 1)]).unwrap();
         }
-        backend.take_in(tables.finish().unwrap()).unwrap();
+        backend.ingest_sst_files(writer.finish().unwrap()).unwrap();
         let mut found = Vec::new();
-        let mut take = |key: &[u8], _: &[u8]| {
+        let mut collect = |key: &[u8], _: &[u8]| {
             found.push(RowKey::parse(key).unwrap().revision().main);
             ControlFlow::Continue(())
         };
-        backend.scan(Family::Key, &[], None, &mut take).unwrap();
+        backend.scan(Family::Key, &[], None, &mut collect).unwrap();
         assert_eq!(found, (2..12).collect::<Vec<_>>());
     }
 
     #[test]
     fn finish_fails_when_rows_are_unsorted() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut tables = Tables::new(folder.path().to_owned(), Options::default());
-        tables.write(vec![row(3), row(2)]).unwrap();
-        assert!(tables.finish().is_err());
+        let dir = tempfile::tempdir().unwrap();
+        let mut writer = SstWriter::new(dir.path().to_owned(), Options::default());
+        writer.write(vec![row(3), row(2)]).unwrap();
+        assert!(writer.finish().is_err());
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_proto::authpb::{Role, User};
 
-use super::rights::Rights;
+use super::permissions::Permissions;
 
 /// Name of the user that must exist while authentication is enabled, and of the role that has all permissions.
 pub const ROOT: &str = "root";
@@ -14,28 +14,28 @@ const FIRST_REVISION: u64 = 1;
 
 /// Users and roles, and whether authentication is enabled.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Registry {
+pub struct AuthStore {
     pub(crate) enabled: bool,
     pub(crate) revision: u64,
     pub(crate) users: BTreeMap<String, User>,
     pub(crate) roles: BTreeMap<String, Role>,
     /// The permissions of each user, derived from `users` and `roles`.
-    rights: BTreeMap<String, Rights>,
+    permissions: BTreeMap<String, Permissions>,
 }
 
-impl Default for Registry {
+impl Default for AuthStore {
     fn default() -> Self {
         Self {
             enabled: false,
             revision: FIRST_REVISION,
             users: BTreeMap::new(),
             roles: BTreeMap::new(),
-            rights: BTreeMap::new(),
+            permissions: BTreeMap::new(),
         }
     }
 }
 
-impl Registry {
+impl AuthStore {
     pub fn enabled(&self) -> bool {
         self.enabled
     }
@@ -63,14 +63,14 @@ impl Registry {
         self.roles.keys()
     }
 
-    pub(super) fn rights(&self, user: &str) -> Option<&Rights> {
-        self.rights.get(user)
+    pub(super) fn permissions(&self, user: &str) -> Option<&Permissions> {
+        self.permissions.get(user)
     }
 
     /// Rebuilds the per-user permission cache. Must be called after every change of users or roles.
-    pub(crate) fn derive_rights(&mut self) {
-        let Self { users, roles, rights, .. } = self;
-        *rights = users.iter().map(|(name, user)| (name.clone(), Rights::of(user, roles))).collect();
+    pub(crate) fn rebuild_permissions(&mut self) {
+        let Self { users, roles, permissions, .. } = self;
+        *permissions = users.iter().map(|(name, user)| (name.clone(), Permissions::new(user, roles))).collect();
     }
 }
 

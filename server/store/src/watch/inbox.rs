@@ -8,8 +8,8 @@ use tokio::sync::Notify;
 /// The revisions that may have events for one stream. The hub adds revisions, and the stream takes them. Only the first
 /// and the last revision are stored, so the size doesn't grow.
 #[derive(Debug, Default)]
-pub(super) struct Mark {
-    span: Mutex<Option<Span>>,
+pub(super) struct Inbox {
+    span: Mutex<Option<RevisionSpan>>,
     notify: Notify,
     /// Number of the last publication with an event for the stream. It is used to wake the stream only once per publication.
     publication: AtomicU64,
@@ -19,20 +19,20 @@ pub(super) struct Mark {
 
 /// The first and the last revision with events for the stream. Not every revision in between must have one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Span {
+pub(super) struct RevisionSpan {
     pub(super) first: i64,
     pub(super) last: i64,
 }
 
-impl Span {
+impl RevisionSpan {
     pub(super) fn join(self, other: Option<Self>) -> Self {
         other.map_or(self, |other| Self { first: self.first.min(other.first), last: self.last.max(other.last) })
     }
 }
 
-impl Mark {
+impl Inbox {
     /// Adds a span. Returns true on the first call for this `publication`, when the stream must be woken.
-    pub(super) fn touch(&self, span: Span, publication: u64) -> bool {
+    pub(super) fn add(&self, span: RevisionSpan, publication: u64) -> bool {
         {
             let mut held = self.span.lock();
             *held = Some(span.join(*held));
@@ -40,11 +40,11 @@ impl Mark {
         self.publication.swap(publication, Ordering::Relaxed) != publication
     }
 
-    pub(super) fn take(&self) -> Option<Span> {
+    pub(super) fn take(&self) -> Option<RevisionSpan> {
         self.span.lock().take()
     }
 
-    pub(super) fn is_touched(&self) -> bool {
+    pub(super) fn has_unread(&self) -> bool {
         self.span.lock().is_some()
     }
 

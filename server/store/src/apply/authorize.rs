@@ -4,37 +4,37 @@ use bytes::Bytes;
 use quorate_proto::served::etcdserverpb as pb;
 
 use super::execution::Execution;
-use crate::auth::{Caller, Refusal};
+use crate::auth::{Caller, AuthError};
 
 /// Returns an error if `caller` may not make this request. Requests that members propose by themselves (versions,
 /// attributes, lease checkpoints, alarms) have no caller and are always allowed.
-pub(super) fn permit(on: &Execution<'_>, caller: &Caller, request: &pb::InternalRaftRequest) -> Result<(), Refusal> {
-    let registry = &*on.state.auth;
-    if !registry.enabled() {
+pub(super) fn authorize(exec: &Execution<'_>, caller: &Caller, request: &pb::InternalRaftRequest) -> Result<(), AuthError> {
+    let auth_store = &*exec.state.auth;
+    if !auth_store.enabled() {
         return Ok(());
     }
-    let keys_of = |lease: i64| -> Vec<Bytes> { on.state.leases.keys(lease) };
+    let keys_of = |lease: i64| -> Vec<Bytes> { exec.state.leases.keys(lease) };
     if let Some(request) = &request.put {
-        return caller.may_put(registry, request, &keys_of);
+        return caller.check_put(auth_store, request, &keys_of);
     }
     if let Some(request) = &request.txn {
-        return caller.may_txn(registry, request, &keys_of);
+        return caller.check_txn(auth_store, request, &keys_of);
     }
     if let Some(request) = &request.delete_range {
-        return caller.may_delete(registry, request);
+        return caller.check_delete(auth_store, request);
     }
     if let Some(request) = &request.range {
-        return caller.may_read(registry, &request.key, &request.range_end);
+        return caller.check_read(auth_store, &request.key, &request.range_end);
     }
     if request.lease_grant.is_some() {
-        return caller.may_call(registry);
+        return caller.check_authenticated(auth_store);
     }
     if let Some(request) = &request.lease_revoke {
-        caller.may_call(registry)?;
-        return caller.may_write_all(registry, &keys_of(request.id));
+        caller.check_authenticated(auth_store)?;
+        return caller.check_write_all(auth_store, &keys_of(request.id));
     }
     if request.compaction.is_some() || changes_auth(request) {
-        return caller.may_administer(registry);
+        return caller.check_admin(auth_store);
     }
     Ok(())
 }
