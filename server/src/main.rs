@@ -74,7 +74,7 @@ fn report_config_error(notices: &[Notice], error: &ConfigError) -> ExitCode {
         eprintln!("{failure}");
     }
     notices.iter().for_each(Notice::log);
-    command_line::announce(std::env::args_os());
+    command_line::log(std::env::args_os());
     match error {
         ConfigError::EnvConflict { .. } => error.log(),
         _ => tracing::warn!(target: LOG_TARGET, error = error as &dyn std::error::Error, "failed to verify flags"),
@@ -126,7 +126,7 @@ fn serve(config: Config, notices: &[Notice], threads: usize) -> i32 {
     };
     exit_on_panic();
     notices.iter().for_each(Notice::log);
-    command_line::announce(std::env::args_os());
+    command_line::log(std::env::args_os());
     let runtime = match runtime(threads) {
         Ok(runtime) => runtime,
         Err(error) => {

@@ -142,7 +142,7 @@ impl Handle {
     ///
     /// Hot paths should pass a `Box`. A request has a field for every kind of request, and each nested future would hold a copy.
     pub async fn propose(&self, request: impl Into<Box<pb::InternalRaftRequest>>) -> Result<apply::Response, Error> {
-        let _span = traces::within("propose", Vec::new);
+        let _span = traces::child_span("propose", Vec::new);
         let mut is_stalled = self.0.health.is_stalled.subscribe();
         if *is_stalled.borrow() {
             return Err(self.disk_full_error());
@@ -174,7 +174,7 @@ impl Handle {
 
     /// Read barrier for linearizable reads: waits until the local store has every write acknowledged before this call.
     pub async fn read_barrier(&self) -> Result<(), Error> {
-        let _span = traces::within("read_barrier", Vec::new);
+        let _span = traces::child_span("read_barrier", Vec::new);
         let barrier = tokio::time::timeout(self.0.core.request_timeout, self.0.reads.barrier()).await;
         if barrier.is_err() {
             self.0.core.observer.read_barrier_failed(true);

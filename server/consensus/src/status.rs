@@ -145,7 +145,7 @@ mod tests {
         let (own, leader_changes) = (Identity { cluster_id: 1, member_id: 1 }, AtomicU64::new(0));
         let read = move || assert_eq!(receiver.borrow().leader, 1);
         // Three lines: "became leader", "elected leader" and "added member".
-        assert_eq!(capture::during_lines(read, || update(&status, now, own, &leader_changes)), 3);
+        assert_eq!(capture::on_each_line(read, || update(&status, now, own, &leader_changes)), 3);
         assert_eq!(leader_changes.into_inner(), 1);
     }
 }

@@ -183,7 +183,7 @@ mod tests {
 
     /// Runs the startup logging for a configuration. Returns the output that would go to stderr.
     fn log_startup(args: Vec<String>, env: Vec<(String, String)>, file: String) -> String {
-        command_line::announce(args.iter().map(OsString::from));
+        command_line::log(args.iter().map(OsString::from));
         let command = Command::read(&Sources {
             args,
             env,

@@ -87,7 +87,7 @@ mod tests {
     async fn bootstrap_defrag_is_logged_like_etcd() {
         let dir = tempfile::tempdir().unwrap();
         let (store, _writer) = Store::open(&dir.path().join("store"), store::Options::default()).unwrap();
-        let capture = Capture::begin();
+        let capture = Capture::start();
         defragment_at_start(&store, Some(1)).await.unwrap();
         store.defragment().unwrap();
         let lines = capture.lines().join("\n");

@@ -19,61 +19,61 @@ fn subscribe(layer: impl Layer<Registry> + Send + Sync) -> DefaultGuard {
     // tracing caches interest per callsite. With only one subscriber in the process, it consults the thread that hits
     // the callsite first. Another test's thread has no subscriber and would disable the callsite, so register a second,
     // dummy dispatcher.
-    static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::default()));
-    LazyLock::force(&SECOND);
+    static DUMMY: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::default()));
+    LazyLock::force(&DUMMY);
     tracing::subscriber::set_default(Registry::default().with(layer))
 }
 
 /// Captures what one thread logs, until it is dropped.
 pub struct Capture {
-    folder: TempDir,
+    dir: TempDir,
     pub handle: Handle,
     _subscriber: DefaultGuard,
 }
 
 impl Capture {
     /// Captures this thread's lines as JSON.
-    pub fn begin() -> Self {
-        Self::of(LogLevel::Info, LogFormat::Json)
+    pub fn start() -> Self {
+        Self::new(LogLevel::Info, LogFormat::Json)
     }
 
-    pub fn of(level: LogLevel, format: LogFormat) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let outputs = vec![LogOutput::File(folder.path().join("log"))];
+    pub fn new(level: LogLevel, format: LogFormat) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let outputs = vec![LogOutput::File(dir.path().join("log"))];
         let layer = EtcdLayer::new(&Log { level, format, outputs, rotation: None }).unwrap();
         let handle = Handle { level: Arc::clone(&layer.level) };
-        Self { folder, handle, _subscriber: subscribe(layer) }
+        Self { dir, handle, _subscriber: subscribe(layer) }
     }
 
     /// Returns the lines so far, without time and caller.
     pub fn lines(&self) -> Vec<String> {
-        let text = std::fs::read_to_string(self.folder.path().join("log")).unwrap();
-        text.lines().map(|line| without(without(line, "\"ts\":\"", "\","), "\"caller\":\"", "\",")).collect()
+        let text = std::fs::read_to_string(self.dir.path().join("log")).unwrap();
+        text.lines().map(|line| remove_between(remove_between(line, "\"ts\":\"", "\","), "\"caller\":\"", "\",")).collect()
     }
 }
 
-/// Returns the JSON lines that `scene` writes on this thread, without time and caller.
-pub fn lines(scene: impl FnOnce()) -> Vec<String> {
-    let capture = Capture::begin();
-    scene();
+/// Returns the JSON lines that `action` writes on this thread, without time and caller.
+pub fn lines(action: impl FnOnce()) -> Vec<String> {
+    let capture = Capture::start();
+    action();
     capture.lines()
 }
 
-/// Runs `check` on another thread for each line that `scene` logs, and blocks `scene` until it finishes. This detects
+/// Runs `check` on another thread for each line that `action` logs, and blocks `action` until it finishes. This detects
 /// logging while holding a lock that `check` needs. Returns the number of lines.
-pub fn during_lines(check: impl Fn() + Send + Sync + 'static, scene: impl FnOnce()) -> usize {
+pub fn on_each_line(check: impl Fn() + Send + Sync + 'static, action: impl FnOnce()) -> usize {
     let lines = Arc::new(AtomicUsize::new(0));
-    let _subscriber = subscribe(During { check: Arc::new(check), lines: lines.clone() });
-    scene();
+    let _subscriber = subscribe(CheckLayer { check: Arc::new(check), lines: lines.clone() });
+    action();
     lines.load(Ordering::Relaxed)
 }
 
-struct During {
+struct CheckLayer {
     check: Arc<dyn Fn() + Send + Sync>,
     lines: Arc<AtomicUsize>,
 }
 
-impl<S: Subscriber> Layer<S> for During {
+impl<S: Subscriber> Layer<S> for CheckLayer {
     fn on_event(&self, _: &Event<'_>, _: Context<'_, S>) {
         let (check, (done, ended)) = (self.check.clone(), sync_channel(1));
         std::thread::spawn(move || {
@@ -85,7 +85,7 @@ impl<S: Subscriber> Layer<S> for During {
     }
 }
 
-fn without(line: impl AsRef<str>, from: &str, to: &str) -> String {
+fn remove_between(line: impl AsRef<str>, from: &str, to: &str) -> String {
     let line = line.as_ref();
     match line.split_once(from) {
         Some((before, rest)) => format!("{before}{}", rest.split_once(to).unwrap().1),

@@ -5,11 +5,11 @@ use std::ffi::OsString;
 use quorate_format::secret;
 
 /// Logs the arguments, including `argv[0]`, with secrets redacted.
-pub fn announce(arguments: impl IntoIterator<Item = OsString>) {
-    tracing::info!(args = ?shown(arguments), "Running: ");
+pub fn log(arguments: impl IntoIterator<Item = OsString>) {
+    tracing::info!(args = ?redacted(arguments), "Running: ");
 }
 
-pub fn shown(arguments: impl IntoIterator<Item = OsString>) -> Vec<String> {
+pub fn redacted(arguments: impl IntoIterator<Item = OsString>) -> Vec<String> {
     secret::arguments(arguments.into_iter().map(|argument| argument.to_string_lossy().into_owned()))
 }
 
@@ -30,7 +30,7 @@ mod tests {
             "--discovery-proxy=http://me:secret@proxy:3128",
             "--debug",
         ];
-        let lines = capture::lines(|| announce(arguments.map(OsString::from)));
+        let lines = capture::lines(|| log(arguments.map(OsString::from)));
         assert_eq!(
             lines,
             [concat!(

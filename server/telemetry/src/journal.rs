@@ -13,7 +13,7 @@ pub(crate) struct Journal {
     /// Left unconnected, so that it survives a journald restart.
     socket: UnixDatagram,
     address: PathBuf,
-    program: String,
+    identifier: String,
 }
 
 impl Journal {
@@ -22,24 +22,24 @@ impl Journal {
         UnixDatagram::unbound()?.connect(address)?;
         let socket = UnixDatagram::unbound()?;
         socket.set_nonblocking(true)?;
-        let program = std::env::args_os().next().map(PathBuf::from).unwrap_or_default();
-        let program = program.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        Ok(Self { socket, address: address.to_owned(), program })
+        let identifier = std::env::args_os().next().map(PathBuf::from).unwrap_or_default();
+        let identifier = identifier.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        Ok(Self { socket, address: address.to_owned(), identifier })
     }
 
     /// Writes a line. Fails if journald's queue is full, or if journald has stopped.
     pub(crate) fn write(&self, line: &Line) -> io::Result<()> {
-        self.socket.send_to(&entry(line, &self.program), &self.address).map(drop)
+        self.socket.send_to(&entry(line, &self.identifier), &self.address).map(drop)
     }
 }
 
 /// Returns the journal entry for a line, with the fields that etcd sets.
-fn entry(line: &Line, program: &str) -> Vec<u8> {
+fn entry(line: &Line, identifier: &str) -> Vec<u8> {
     let mut entry = Vec::with_capacity(line.text.len() + 128);
     push(&mut entry, "PRIORITY", priority(line.level));
     push(&mut entry, "MESSAGE", line.text.trim_end_matches('\n'));
-    push(&mut entry, "PACKAGE", line.caller.split_once('/').map_or("", |(folder, _)| folder));
-    push(&mut entry, "SYSLOG_IDENTIFIER", program);
+    push(&mut entry, "PACKAGE", line.caller.split_once('/').map_or("", |(dir, _)| dir));
+    push(&mut entry, "SYSLOG_IDENTIFIER", identifier);
     entry
 }
 
@@ -77,8 +77,8 @@ mod tests {
 
     #[test]
     fn journal_entry_has_priority_package_and_identifier() {
-        let folder = tempfile::tempdir().unwrap();
-        let address = folder.path().join("socket");
+        let dir = tempfile::tempdir().unwrap();
+        let address = dir.path().join("socket");
         let journald = UnixDatagram::bind(&address).unwrap();
         let journal = Journal::open(&address).unwrap();
         for (level, priority) in [("debug", 7), ("info", 6), ("warn", 4), ("error", 3), ("fatal", 2)] {
@@ -86,9 +86,9 @@ mod tests {
             let mut entry = [0; 512];
             let length = journald.recv(&mut entry).unwrap();
             let text = std::str::from_utf8(&entry[..length]).unwrap();
-            let (fields, program) = text.split_once("SYSLOG_IDENTIFIER=").unwrap();
+            let (fields, identifier) = text.split_once("SYSLOG_IDENTIFIER=").unwrap();
             assert_eq!(fields, format!("PRIORITY={priority}\nMESSAGE={{\"msg\":\"ready\"}}\nPACKAGE=node\n"));
-            assert!(program.len() > 1 && program.ends_with('\n') && !program.contains('/'), "{program}");
+            assert!(identifier.len() > 1 && identifier.ends_with('\n') && !identifier.contains('/'), "{identifier}");
         }
     }
 
@@ -101,8 +101,8 @@ mod tests {
 
     #[test]
     fn journal_needs_journald_to_open_and_survives_its_restart() {
-        let folder = tempfile::tempdir().unwrap();
-        let address = folder.path().join("socket");
+        let dir = tempfile::tempdir().unwrap();
+        let address = dir.path().join("socket");
         assert!(Journal::open(&address).is_err());
         let first = UnixDatagram::bind(&address).unwrap();
         let journal = Journal::open(&address).unwrap();

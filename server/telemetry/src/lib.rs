@@ -44,11 +44,11 @@ const OWN_TARGETS: &str = "quorate";
 
 /// openraft's target prefix. Its warnings are hidden, because it repeats one at every heartbeat to an unreachable
 /// member, which Quorate logs once.
-const REPEATING_TARGET: &str = "openraft";
+const OPENRAFT_TARGET: &str = "openraft";
 
 /// Modules where openraft logs an error for every call made after it has stopped, even during a graceful shutdown. The
 /// callers get these errors too.
-const CALL_TARGETS: [&str; 2] = ["openraft::raft", "openraft::raft::raft_inner"];
+const OPENRAFT_API_TARGETS: [&str; 2] = ["openraft::raft", "openraft::raft::raft_inner"];
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -57,7 +57,7 @@ pub enum Error {
     #[error("can't find journal ({} of --log-outputs=systemd/journal)", journal::SOCKET)]
     Journal(#[source] std::io::Error),
     #[error("logging is already initialized")]
-    Twice,
+    AlreadyInitialized,
 }
 
 /// Handle to read and change the log level of the running process.
@@ -70,16 +70,16 @@ pub struct Handle {
 pub fn init(log: &Log) -> Result<Handle, Error> {
     let layer = EtcdLayer::new(log)?;
     let handle = Handle { level: Arc::clone(&layer.level) };
-    tracing::subscriber::set_global_default(tracing_subscriber::registry().with(layer)).map_err(|_| Error::Twice)?;
+    tracing::subscriber::set_global_default(tracing_subscriber::registry().with(layer)).map_err(|_| Error::AlreadyInitialized)?;
     Ok(handle)
 }
 
 /// Writes panics to the log. By default, Rust prints them to standard error, in a format that log collectors can't parse.
 pub fn log_panics() {
     std::panic::set_hook(Box::new(|panic| {
-        let place = panic.location().map(ToString::to_string).unwrap_or_default();
+        let location = panic.location().map(ToString::to_string).unwrap_or_default();
         let reason = panic.payload_as_str().unwrap_or("panic");
-        tracing::error!(fatal = true, place, reason, "panicked");
+        tracing::error!(fatal = true, place = location, reason, "panicked");
     }));
 }
 
@@ -108,19 +108,19 @@ impl EtcdLayer {
         Ok(Self { level, format: log.format, sampler: Sampler::default(), sinks })
     }
 
-    fn lets_through(&self, metadata: &Metadata<'_>) -> bool {
+    fn is_enabled(&self, metadata: &Metadata<'_>) -> bool {
         let own = metadata.target().starts_with(OWN_TARGETS);
-        let least = match self.level.load(Ordering::Relaxed) {
+        let threshold = match self.level.load(Ordering::Relaxed) {
             0 if own => Level::DEBUG,
             1 if own => Level::INFO,
-            1..=3 if CALL_TARGETS.contains(&metadata.target()) => return false,
-            1..=2 if metadata.target().starts_with(REPEATING_TARGET) => Level::ERROR,
+            1..=3 if OPENRAFT_API_TARGETS.contains(&metadata.target()) => return false,
+            1..=2 if metadata.target().starts_with(OPENRAFT_TARGET) => Level::ERROR,
             0..=2 => Level::WARN,
             3 => Level::ERROR,
             // `Panic` and `Fatal`: only fatal errors.
             _ => return *metadata.level() == Level::ERROR && metadata.fields().field("fatal").is_some(),
         };
-        *metadata.level() <= least
+        *metadata.level() <= threshold
     }
 }
 
@@ -149,11 +149,11 @@ fn decode(level: u8) -> LogLevel {
 impl<S: Subscriber> Layer<S> for EtcdLayer {
     /// Called once for each call site. `tracing` keeps the result until the level changes.
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        if metadata.is_event() && self.lets_through(metadata) { Interest::always() } else { Interest::never() }
+        if metadata.is_event() && self.is_enabled(metadata) { Interest::always() } else { Interest::never() }
     }
 
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
-        metadata.is_event() && self.lets_through(metadata)
+        metadata.is_event() && self.is_enabled(metadata)
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
@@ -193,9 +193,9 @@ mod tests {
     use super::capture::Capture;
     use super::*;
 
-    fn lines_of(level: LogLevel, format: LogFormat, scene: impl FnOnce(&Handle)) -> Vec<String> {
-        let capture = Capture::of(level, format);
-        scene(&capture.handle);
+    fn lines_of(level: LogLevel, format: LogFormat, action: impl FnOnce(&Handle)) -> Vec<String> {
+        let capture = Capture::new(level, format);
+        action(&capture.handle);
         capture.lines()
     }
 
@@ -370,7 +370,7 @@ mod tests {
         let unknown = pb::AuthUserDeleteRequest { name: "ann".to_owned() };
         let request = pb::InternalRaftRequest { auth_user_delete: Some(unknown), ..Default::default() };
         let entry = Entry { position: Position::new(1, 1), payload: Payload::Request(Box::new(request)) };
-        let lines = capture::during_lines(move || drop(store.leases()), || drop(writer.apply(vec![entry]).unwrap()));
+        let lines = capture::on_each_line(move || drop(store.leases()), || drop(writer.apply(vec![entry]).unwrap()));
         assert!(lines > 0);
     }
 
@@ -384,7 +384,7 @@ mod tests {
             Notice::NoEffect { flag: "max-snapshots".to_owned(), reason: "one is kept" },
             Notice::Ignored { flag: "proxy".to_owned() },
         ];
-        let texts = [
+        let messages = [
             "--experimental-compact-hash-check-enabled is deprecated in 3.6 and will be decommissioned in 3.7. \
          Use '--feature-gates=CompactHashCheck=true' instead.",
             "--experimental-corrupt-check-time is deprecated in 3.6 and will be decommissioned in 3.7. \
@@ -402,8 +402,8 @@ mod tests {
             "flag is no longer supported, so it was ignored",
         ];
         let lines = capture::lines(|| notices.iter().for_each(Notice::log));
-        assert_eq!(lines.len(), texts.len());
-        for (line, (text, note)) in lines.iter().zip(texts.into_iter().zip(notes)) {
+        assert_eq!(lines.len(), messages.len());
+        for (line, (text, note)) in lines.iter().zip(messages.into_iter().zip(notes)) {
             let line: Value = serde_json::from_str(line).unwrap();
             assert_eq!((&line["msg"], &line["note"]), (&json!(text), &json!(note)));
         }

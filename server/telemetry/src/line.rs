@@ -34,12 +34,12 @@ pub(crate) fn render(event: &Event<'_>, format: LogFormat, now: jiff::Timestamp)
     match format {
         LogFormat::Json => {
             let _ = write!(line, r#"{{"level":"{level}","ts":"{time}","caller":"#);
-            push(&mut line, &Value::String(caller.clone()), "");
+            push_json(&mut line, &Value::String(caller.clone()), "");
             line.push_str(r#","msg":"#);
-            push(&mut line, &Value::String(fields.message), "");
+            push_json(&mut line, &Value::String(fields.message), "");
             for (name, value) in &fields.others {
                 let _ = write!(line, r#","{name}":"#);
-                push(&mut line, value, "");
+                push_json(&mut line, value, "");
             }
             line.push('}');
         }
@@ -47,7 +47,7 @@ pub(crate) fn render(event: &Event<'_>, format: LogFormat, now: jiff::Timestamp)
             let _ = write!(line, "{time}\t{level}\t{caller}\t{}", fields.message);
             for (at, (name, value)) in fields.others.iter().enumerate() {
                 let _ = write!(line, "{}\"{name}\": ", if at == 0 { "\t{" } else { ", " });
-                push(&mut line, value, " ");
+                push_json(&mut line, value, " ");
             }
             if !fields.others.is_empty() {
                 line.push('}');
@@ -62,13 +62,13 @@ pub(crate) fn render(event: &Event<'_>, format: LogFormat, now: jiff::Timestamp)
 fn short_path(path: &str) -> String {
     let mut parts = path.rsplit('/').filter(|part| *part != "src");
     match (parts.next(), parts.next()) {
-        (Some(file), Some(folder)) => format!("{folder}/{file}"),
+        (Some(file), Some(dir)) => format!("{dir}/{file}"),
         _ => path.to_owned(),
     }
 }
 
 /// Writes a JSON value, with `space` after commas and colons.
-fn push(line: &mut String, value: &Value, space: &str) {
+fn push_json(line: &mut String, value: &Value, space: &str) {
     match value {
         Value::Array(items) => {
             line.push('[');
@@ -77,7 +77,7 @@ fn push(line: &mut String, value: &Value, space: &str) {
                     line.push(',');
                     line.push_str(space);
                 }
-                push(line, item, space);
+                push_json(line, item, space);
             }
             line.push(']');
         }
@@ -88,10 +88,10 @@ fn push(line: &mut String, value: &Value, space: &str) {
                     line.push(',');
                     line.push_str(space);
                 }
-                push(line, &Value::String(name.clone()), space);
+                push_json(line, &Value::String(name.clone()), space);
                 line.push(':');
                 line.push_str(space);
-                push(line, item, space);
+                push_json(line, item, space);
             }
             line.push('}');
         }

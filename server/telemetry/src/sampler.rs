@@ -6,34 +6,34 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tracing::callsite::Identifier;
 
-/// Lines logged per callsite and second before sampling starts. After that, one in [`RATE`] is logged.
-const FIRST: u32 = 100;
-const RATE: u32 = 100;
+/// Lines logged per callsite and second before sampling starts. After that, one in [`THEREAFTER`] is logged.
+const INITIAL: u32 = 100;
+const THEREAFTER: u32 = 100;
 
 /// Tracks the current one-second window of each callsite.
 #[derive(Default)]
-pub(crate) struct Sampler(Mutex<HashMap<Identifier, Second>>);
+pub(crate) struct Sampler(Mutex<HashMap<Identifier, Window>>);
 
-struct Second {
-    begun: Instant,
+struct Window {
+    started: Instant,
     lines: u32,
 }
 
 impl Sampler {
     /// Returns true if a line from this callsite should be logged.
-    pub(crate) fn admits(&self, place: Identifier) -> bool {
+    pub(crate) fn admits(&self, callsite: Identifier) -> bool {
         let now = Instant::now();
-        self.0.lock().entry(place).or_insert(Second { begun: now, lines: 0 }).admits(now)
+        self.0.lock().entry(callsite).or_insert(Window { started: now, lines: 0 }).admits(now)
     }
 }
 
-impl Second {
+impl Window {
     fn admits(&mut self, now: Instant) -> bool {
-        if now.duration_since(self.begun) >= Duration::from_secs(1) {
-            *self = Self { begun: now, lines: 0 };
+        if now.duration_since(self.started) >= Duration::from_secs(1) {
+            *self = Self { started: now, lines: 0 };
         }
         self.lines = self.lines.saturating_add(1);
-        self.lines <= FIRST || (self.lines - FIRST).is_multiple_of(RATE)
+        self.lines <= INITIAL || (self.lines - INITIAL).is_multiple_of(THEREAFTER)
     }
 }
 
@@ -43,11 +43,11 @@ mod tests {
 
     #[test]
     fn sampler_logs_first_100_lines_per_second_then_every_100th() {
-        let begun = Instant::now();
-        let mut second = Second { begun, lines: 0 };
-        let mut admitted = |now| (1..=350).filter(|_| second.admits(now)).collect::<Vec<_>>();
+        let started = Instant::now();
+        let mut window = Window { started, lines: 0 };
+        let mut admitted = |now| (1..=350).filter(|_| window.admits(now)).collect::<Vec<_>>();
         let expected: Vec<i32> = (1..=100).chain([200, 300]).collect();
-        assert_eq!(admitted(begun), expected);
-        assert_eq!(admitted(begun + Duration::from_secs(1)), expected);
+        assert_eq!(admitted(started), expected);
+        assert_eq!(admitted(started + Duration::from_secs(1)), expected);
     }
 }

@@ -18,11 +18,11 @@ use super::journal::{self, Journal};
 use super::line::Line;
 
 /// Suffix of compressed log files.
-const COMPRESSED: &str = ".gz";
+const GZIP_SUFFIX: &str = ".gz";
 /// How long to wait for stderr or stdout to become writable.
-const PATIENCE_MS: i32 = 50;
+const WRITE_TIMEOUT_MS: i32 = 50;
 /// Largest write that can't block once a pipe is writable (`PIPE_BUF`).
-const PIECE_BYTES: usize = 4096;
+const CHUNK_BYTES: usize = 4096;
 
 pub(crate) enum Sink {
     Stderr,
@@ -46,35 +46,35 @@ impl Sink {
     }
 
     pub(crate) fn write(&self, line: &Line) {
-        static STDERR_HANGS: AtomicBool = AtomicBool::new(false);
-        static STDOUT_HANGS: AtomicBool = AtomicBool::new(false);
+        static STDERR_STALLED: AtomicBool = AtomicBool::new(false);
+        static STDOUT_STALLED: AtomicBool = AtomicBool::new(false);
         let text = line.text.as_bytes();
-        let to_stderr = || write_in_time(&mut io::stderr().lock(), &STDERR_HANGS, text);
+        let to_stderr = || write_with_timeout(&mut io::stderr().lock(), &STDERR_STALLED, text);
         let _ = match self {
             Self::Stderr => to_stderr(),
             // If journald doesn't accept the line, it goes to standard error, as in etcd.
             Self::Journal(journal) => journal.write(line).or_else(|_| to_stderr()),
-            Self::Stdout => write_in_time(&mut io::stdout().lock(), &STDOUT_HANGS, text),
+            Self::Stdout => write_with_timeout(&mut io::stdout().lock(), &STDOUT_STALLED, text),
             Self::File(file) => file.lock().write(text),
         };
     }
 }
 
-/// Writes a line to a pipe or terminal. If the reader stalls, fails after [`PATIENCE_MS`], because the calling thread
-/// may also handle Raft heartbeats. While `hangs` is set, fails without waiting.
-fn write_in_time(output: &mut (impl Write + AsFd), hangs: &AtomicBool, text: &[u8]) -> io::Result<()> {
-    for piece in text.chunks(PIECE_BYTES) {
-        let patience_ms = if hangs.load(Ordering::Relaxed) { 0 } else { PATIENCE_MS };
-        let mut room = libc::pollfd { fd: output.as_fd().as_raw_fd(), events: libc::POLLOUT, revents: 0 };
+/// Writes a line to a pipe or terminal. If the reader stalls, fails after [`WRITE_TIMEOUT_MS`], because the calling thread
+/// may also handle Raft heartbeats. While `stalled` is set, fails without waiting.
+fn write_with_timeout(output: &mut (impl Write + AsFd), stalled: &AtomicBool, text: &[u8]) -> io::Result<()> {
+    for chunk in text.chunks(CHUNK_BYTES) {
+        let timeout_ms = if stalled.load(Ordering::Relaxed) { 0 } else { WRITE_TIMEOUT_MS };
+        let mut pollfd = libc::pollfd { fd: output.as_fd().as_raw_fd(), events: libc::POLLOUT, revents: 0 };
         // SAFETY: the pointer refers to one `pollfd`, which outlives the call.
-        unsafe { libc::poll(&raw mut room, 1, patience_ms) };
+        unsafe { libc::poll(&raw mut pollfd, 1, timeout_ms) };
         // Check `revents` rather than the return value: after `EINTR`, the output may still be full.
-        let is_full = room.revents == 0;
-        hangs.store(is_full, Ordering::Relaxed);
+        let is_full = pollfd.revents == 0;
+        stalled.store(is_full, Ordering::Relaxed);
         if is_full {
             return Err(io::ErrorKind::TimedOut.into());
         }
-        output.write_all(piece)?;
+        output.write_all(chunk)?;
     }
     output.flush()
 }
@@ -113,33 +113,33 @@ impl RotatedFile {
         let (stem, extension) = self.name_parts();
         let zone = if rotation.in_local_time { TimeZone::system() } else { TimeZone::UTC };
         let time = jiff::Timestamp::now().to_zoned(zone).strftime("%Y-%m-%dT%H-%M-%S%.3f").to_string();
-        let aside = self.path.with_file_name(format!("{stem}-{time}{extension}"));
-        match std::fs::rename(&self.path, &aside) {
+        let rotated = self.path.with_file_name(format!("{stem}-{time}{extension}"));
+        match std::fs::rename(&self.path, &rotated) {
             // Another process has moved the file, or an earlier rotation failed after this step.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             renamed => renamed?,
         }
         *self = Self::open(&self.path, Some(rotation))?;
-        if rotation.compresses && aside.exists() {
+        if rotation.compresses && rotated.exists() {
             // Runs in the background, so that log lines don't wait.
-            std::thread::Builder::new().name("log-compression".to_owned()).spawn(move || compress(&aside))?;
+            std::thread::Builder::new().name("log-compression".to_owned()).spawn(move || compress(&rotated))?;
         }
         self.delete_old(rotation)
     }
 
     fn delete_old(&self, rotation: LogRotation) -> io::Result<()> {
         let (stem, extension) = self.name_parts();
-        let folder = match self.path.parent() {
-            Some(folder) if !folder.as_os_str().is_empty() => folder,
+        let dir = match self.path.parent() {
+            Some(dir) if !dir.as_os_str().is_empty() => dir,
             _ => Path::new("."),
         };
         let prefix = format!("{stem}-");
-        let mut old: Vec<(String, PathBuf)> = std::fs::read_dir(folder)?
+        let mut old: Vec<(String, PathBuf)> = std::fs::read_dir(dir)?
             .filter_map(Result::ok)
             .map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()))
             .filter(|(name, _)| {
-                let name = name.strip_suffix(COMPRESSED).unwrap_or(name);
-                name.strip_prefix(&prefix).and_then(|rest| rest.strip_suffix(&extension)).is_some_and(is_time)
+                let name = name.strip_suffix(GZIP_SUFFIX).unwrap_or(name);
+                name.strip_prefix(&prefix).and_then(|rest| rest.strip_suffix(&extension)).is_some_and(is_timestamp)
             })
             .collect();
         // The names end with the time, so the reverse order by name puts the newest first.
@@ -149,8 +149,8 @@ impl RotatedFile {
             // The compression may have replaced the file.
             let Ok(age) = std::fs::metadata(path).and_then(|file| file.modified()) else { continue };
             let age = now.duration_since(age).unwrap_or_default();
-            let too_many = rotation.max_backups.is_some_and(|most| at >= most);
-            if too_many || rotation.max_age.is_some_and(|most| age > most) {
+            let too_many = rotation.max_backups.is_some_and(|max| at >= max);
+            if too_many || rotation.max_age.is_some_and(|max| age > max) {
                 std::fs::remove_file(path)?;
             }
         }
@@ -166,17 +166,17 @@ impl RotatedFile {
 
 /// Replaces a file with a gzipped copy. On failure the original stays, so no lines are lost.
 fn compress(path: &Path) {
-    let named = |suffix: &str| {
+    let with_suffix = |suffix: &str| {
         let mut name = path.as_os_str().to_owned();
         name.push(suffix);
         PathBuf::from(name)
     };
-    let part = named(".part");
+    let part = with_suffix(".part");
     let written = || -> io::Result<()> {
         let mut file = GzEncoder::new(File::create(&part)?, Compression::default());
         io::copy(&mut File::open(path)?, &mut file)?;
         file.finish()?.sync_all()?;
-        std::fs::rename(&part, named(COMPRESSED))?;
+        std::fs::rename(&part, with_suffix(GZIP_SUFFIX))?;
         std::fs::remove_file(path)
     };
     if let Err(error) = written() {
@@ -185,7 +185,7 @@ fn compress(path: &Path) {
     }
 }
 
-fn is_time(text: &str) -> bool {
+fn is_timestamp(text: &str) -> bool {
     text.len() == "2006-01-02T15-04-05.000".len()
         && text.bytes().all(|byte| byte.is_ascii_digit() || matches!(byte, b'-' | b'T' | b'.'))
 }
@@ -200,23 +200,23 @@ mod tests {
     #[test]
     fn stalled_log_reader_does_not_block_writer_and_can_resume() {
         let (mut reader, mut writer) = io::pipe().unwrap();
-        let (hangs, line) = (AtomicBool::new(false), [b'x'; 1000]);
+        let (stalled, line) = (AtomicBool::new(false), [b'x'; 1000]);
         let mut written = 0;
-        while write_in_time(&mut writer, &hangs, &line).is_ok() {
+        while write_with_timeout(&mut writer, &stalled, &line).is_ok() {
             written += line.len();
         }
-        let begun = Instant::now();
-        assert!((0..1000).all(|_| write_in_time(&mut writer, &hangs, &line).is_err()));
-        assert!(begun.elapsed() < Duration::from_secs(25), "each line has waited");
+        let started = Instant::now();
+        assert!((0..1000).all(|_| write_with_timeout(&mut writer, &stalled, &line).is_err()));
+        assert!(started.elapsed() < Duration::from_secs(25), "each line has waited");
         reader.read_exact(&mut vec![0; written]).unwrap();
-        write_in_time(&mut writer, &hangs, &line).unwrap();
+        write_with_timeout(&mut writer, &stalled, &line).unwrap();
     }
 
     #[test]
     fn log_rotation_keeps_max_backups_and_unrelated_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("etcd.log");
-        std::fs::write(folder.path().join("etcd-notes.log"), "not ours").unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("etcd.log");
+        std::fs::write(dir.path().join("etcd-notes.log"), "not ours").unwrap();
         let rotation = LogRotation {
             max_size_bytes: 10,
             max_age: None,
@@ -231,7 +231,7 @@ mod tests {
             file.write(b"12345678").unwrap();
             rotated += u32::from(before == 8);
         }
-        let names: Vec<String> = std::fs::read_dir(folder.path())
+        let names: Vec<String> = std::fs::read_dir(dir.path())
             .unwrap()
             .map(|entry| entry.unwrap().file_name().to_string_lossy().into_owned())
             .collect();
@@ -241,8 +241,8 @@ mod tests {
 
     #[test]
     fn rotation_loses_no_line_when_log_file_was_moved() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("etcd.log");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("etcd.log");
         let rotation = LogRotation {
             max_size_bytes: 10,
             max_age: None,
@@ -252,21 +252,21 @@ mod tests {
         };
         let mut file = RotatedFile::open(&path, Some(rotation)).unwrap();
         file.write(b"12345678").unwrap();
-        std::fs::rename(&path, folder.path().join("moved")).unwrap();
+        std::fs::rename(&path, dir.path().join("moved")).unwrap();
         file.write(b"next line").unwrap();
         assert_eq!(std::fs::read(&path).unwrap(), b"next line");
     }
 
     #[test]
     fn rotated_log_is_replaced_by_gzipped_copy() {
-        let folder = tempfile::tempdir().unwrap();
-        let old = folder.path().join("etcd-2026-01-02T03-04-05.678.log");
+        let dir = tempfile::tempdir().unwrap();
+        let old = dir.path().join("etcd-2026-01-02T03-04-05.678.log");
         std::fs::write(&old, "a line\n".repeat(1000)).unwrap();
         compress(&old);
-        let packed = std::fs::read(folder.path().join("etcd-2026-01-02T03-04-05.678.log.gz")).unwrap();
+        let packed = std::fs::read(dir.path().join("etcd-2026-01-02T03-04-05.678.log.gz")).unwrap();
         let mut text = String::new();
         Read::read_to_string(&mut flate2::read::GzDecoder::new(packed.as_slice()), &mut text).unwrap();
         assert_eq!(text, "a line\n".repeat(1000));
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "the file itself is gone");
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "the file itself is gone");
     }
 }

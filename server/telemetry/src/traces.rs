@@ -21,7 +21,7 @@ use quorate_config::Tracing;
 use tonic::Code;
 
 /// Timeout for flushing the remaining spans at shutdown.
-const LAST_EXPORT: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot export traces to {address} of --distributed-tracing-address")]
@@ -38,7 +38,7 @@ pub struct Traces {
 }
 
 /// Tracer stored in an RPC's context, for creating child spans.
-struct Within(SdkTracer);
+struct ChildTracer(SdkTracer);
 
 impl Traces {
     /// Starts exporting spans. Needs a Tokio runtime, because it exports in the background. Spans are dropped if the
@@ -54,7 +54,7 @@ impl Traces {
         if !instance_id.is_empty() {
             resource = resource.with_attribute(KeyValue::new("service.instance.id", instance_id.clone()));
         }
-        let exporter = Announced { exporter, address: address.clone(), fails: AtomicBool::new(false) };
+        let exporter = LoggingExporter { exporter, address: address.clone(), is_failing: AtomicBool::new(false) };
         let provider = SdkTracerProvider::builder()
             .with_batch_exporter(exporter)
             .with_resource(resource.build())
@@ -68,28 +68,28 @@ impl Traces {
             note = "distributed tracing enabled",
             "distributed tracing setup enabled"
         );
-        Ok(Self::of(provider))
+        Ok(Self::from_provider(provider))
     }
 
-    fn of(provider: SdkTracerProvider) -> Self {
+    fn from_provider(provider: SdkTracerProvider) -> Self {
         let scope = InstrumentationScope::builder("quorate").with_version(env!("CARGO_PKG_VERSION")).build();
         Self { tracer: provider.tracer_with_scope(scope), provider }
     }
 
     /// Starts the span of an RPC. `path` is its HTTP path, such as `/etcdserverpb.KV/Put`. A `traceparent` header sets
     /// the parent span.
-    pub fn call(&self, path: &str, headers: &HeaderMap) -> Call {
+    pub fn start_rpc(&self, path: &str, headers: &HeaderMap) -> RpcSpan {
         let method = path.trim_start_matches('/').to_owned();
         let parent = TraceContextPropagator::new().extract_with_context(&Context::new(), &Headers(headers));
         let attributes = [KeyValue::new("rpc.system.name", "grpc"), KeyValue::new("rpc.method", method.clone())];
         let builder = self.tracer.span_builder(method).with_kind(SpanKind::Server).with_attributes(attributes);
         let span = builder.start_with_context(&self.tracer, &parent);
-        Call(parent.with_span(span).with_value(Within(self.tracer.clone())))
+        RpcSpan(parent.with_span(span).with_value(ChildTracer(self.tracer.clone())))
     }
 
     /// Exports the remaining spans.
     pub async fn stop(self) {
-        let last = tokio::task::spawn_blocking(move || self.provider.shutdown_with_timeout(LAST_EXPORT));
+        let last = tokio::task::spawn_blocking(move || self.provider.shutdown_with_timeout(SHUTDOWN_TIMEOUT));
         if let Ok(Err(error)) = last.await {
             tracing::debug!(%error, "the last traces were not exported");
         }
@@ -98,17 +98,17 @@ impl Traces {
 
 /// Returns etcd's parent-based sampler: it follows the caller's decision, and samples other RPCs at `rate_per_million`.
 fn sampler(rate_per_million: u32) -> Sampler {
-    let own = match rate_per_million {
+    let root = match rate_per_million {
         0 => Sampler::AlwaysOff,
         rate => Sampler::TraceIdRatioBased(f64::from(rate) / 1e6),
     };
-    Sampler::ParentBased(Box::new(own))
+    Sampler::ParentBased(Box::new(root))
 }
 
-/// Span of a call. [`Call::end`] ends it.
-pub struct Call(Context);
+/// Span of a call. [`RpcSpan::end`] ends it.
+pub struct RpcSpan(Context);
 
-impl Call {
+impl RpcSpan {
     /// Returns the context that the call's future has to run in.
     pub fn context(&self) -> Context {
         self.0.clone()
@@ -116,7 +116,7 @@ impl Call {
 
     pub fn end(&self, code: Code) {
         let span = self.0.span();
-        span.set_attribute(KeyValue::new("rpc.response.status_code", name(code)));
+        span.set_attribute(KeyValue::new("rpc.response.status_code", code_name(code)));
         if is_failure(code) {
             // The description stays empty, because the error message may contain keys of the request.
             span.set_status(Status::Error { description: Cow::Borrowed("") });
@@ -126,9 +126,9 @@ impl Call {
 }
 
 /// Starts a child span of the current RPC, which ends when dropped. Returns `None` outside a traced RPC.
-pub fn within(name: &'static str, attributes: impl FnOnce() -> Vec<KeyValue>) -> Option<Span> {
+pub fn child_span(name: &'static str, attributes: impl FnOnce() -> Vec<KeyValue>) -> Option<Span> {
     Context::map_current(|context| {
-        let Within(tracer) = context.get()?;
+        let ChildTracer(tracer) = context.get()?;
         if !context.span().is_recording() {
             return None;
         }
@@ -143,7 +143,7 @@ fn is_failure(code: Code) -> bool {
     matches!(code, Unknown | DeadlineExceeded | Unimplemented | Internal | Unavailable | DataLoss)
 }
 
-fn name(code: Code) -> &'static str {
+fn code_name(code: Code) -> &'static str {
     match code {
         Code::Ok => "OK",
         Code::Cancelled => "CANCELLED",
@@ -179,16 +179,16 @@ impl Extractor for Headers<'_> {
 
 /// Exporter that logs once when exports start failing, and once when they recover.
 #[derive(Debug)]
-struct Announced {
+struct LoggingExporter {
     exporter: opentelemetry_otlp::SpanExporter,
     address: String,
-    fails: AtomicBool,
+    is_failing: AtomicBool,
 }
 
-impl SpanExporter for Announced {
+impl SpanExporter for LoggingExporter {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         let exported = self.exporter.export(batch).await;
-        let failed = self.fails.swap(exported.is_err(), Ordering::Relaxed);
+        let failed = self.is_failing.swap(exported.is_err(), Ordering::Relaxed);
         let address = self.address.as_str();
         match &exported {
             Err(error) if !failed => tracing::warn!(address, %error, "failed to export traces; they are dropped"),
@@ -219,9 +219,9 @@ mod tests {
 
     /// Exporter that collects spans in memory.
     #[derive(Debug, Clone, Default)]
-    struct Kept(Arc<Mutex<Vec<SpanData>>>);
+    struct MemoryExporter(Arc<Mutex<Vec<SpanData>>>);
 
-    impl SpanExporter for Kept {
+    impl SpanExporter for MemoryExporter {
         async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
             self.0.lock().extend(batch);
             Ok(())
@@ -232,13 +232,13 @@ mod tests {
     const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
     const PARENT: &str = "b7ad6b7169203331";
 
-    fn traces(rate_per_million: u32) -> (Traces, Kept) {
-        let kept = Kept::default();
+    fn traces(rate_per_million: u32) -> (Traces, MemoryExporter) {
+        let exporter = MemoryExporter::default();
         let provider = SdkTracerProvider::builder()
-            .with_simple_exporter(kept.clone())
+            .with_simple_exporter(exporter.clone())
             .with_sampler(sampler(rate_per_million))
             .build();
-        (Traces::of(provider), kept)
+        (Traces::from_provider(provider), exporter)
     }
 
     /// Returns the headers of a caller with these trace flags. `01` means that the caller records the trace. Empty flags
@@ -256,17 +256,17 @@ mod tests {
         for (rate, flags, exported) in
             [(0, "", 0), (1_000_000, "", 1), (0, "01", 1), (1_000_000, "01", 1), (1_000_000, "00", 0), (0, "zz", 0)]
         {
-            let (traces, kept) = traces(rate);
-            traces.call(PATH, &headers(flags)).end(Code::Ok);
-            assert_eq!(kept.0.lock().len(), exported, "{rate} {flags}");
+            let (traces, exporter) = traces(rate);
+            traces.start_rpc(PATH, &headers(flags)).end(Code::Ok);
+            assert_eq!(exporter.0.lock().len(), exported, "{rate} {flags}");
         }
     }
 
     #[test]
     fn rpc_span_joins_trace_from_traceparent_header() {
-        let (traces, kept) = traces(0);
-        traces.call(PATH, &headers("01")).end(Code::Ok);
-        let spans = kept.0.lock();
+        let (traces, exporter) = traces(0);
+        traces.start_rpc(PATH, &headers("01")).end(Code::Ok);
+        let spans = exporter.0.lock();
         assert_eq!(spans[0].name, "etcdserverpb.KV/Put");
         assert_eq!(spans[0].span_kind, SpanKind::Server);
         assert_eq!(spans[0].span_context.trace_id(), TraceId::from_hex(TRACE).unwrap());
@@ -278,9 +278,9 @@ mod tests {
         for (code, name, is_error) in
             [(Code::Ok, "OK", false), (Code::NotFound, "NOT_FOUND", false), (Code::Unavailable, "UNAVAILABLE", true)]
         {
-            let (traces, kept) = traces(1_000_000);
-            traces.call(PATH, &headers("")).end(code);
-            let spans = kept.0.lock();
+            let (traces, exporter) = traces(1_000_000);
+            traces.start_rpc(PATH, &headers("")).end(code);
+            let spans = exporter.0.lock();
             assert_eq!(matches!(spans[0].status, Status::Error { .. }), is_error, "{name}");
             assert!(spans[0].attributes.contains(&KeyValue::new("rpc.response.status_code", name)), "{name}");
         }
@@ -288,18 +288,18 @@ mod tests {
 
     #[tokio::test]
     async fn child_spans_are_created_only_inside_rpc_context() {
-        let (traces, kept) = traces(1_000_000);
-        let call = traces.call(PATH, &headers(""));
+        let (traces, exporter) = traces(1_000_000);
+        let call = traces.start_rpc(PATH, &headers(""));
         async {
-            let span = within("propose", || vec![KeyValue::new("rev", 7)]);
+            let span = child_span("propose", || vec![KeyValue::new("rev", 7)]);
             tokio::task::yield_now().await;
             drop(span);
         }
         .with_context(call.context())
         .await;
-        assert!(within("elsewhere", || unreachable!("attributes must not be evaluated")).is_none());
+        assert!(child_span("elsewhere", || unreachable!("attributes must not be evaluated")).is_none());
         call.end(Code::Ok);
-        let spans = kept.0.lock();
+        let spans = exporter.0.lock();
         assert_eq!(spans.iter().map(|span| span.name.as_ref()).collect::<Vec<_>>(), ["propose", "etcdserverpb.KV/Put"]);
         assert_eq!(spans[0].parent_span_id, spans[1].span_context.span_id());
         assert_eq!(spans[0].span_context.trace_id(), spans[1].span_context.trace_id());
@@ -307,10 +307,10 @@ mod tests {
 
     #[tokio::test]
     async fn unsampled_rpc_has_no_child_spans() {
-        let (traces, kept) = traces(0);
-        let call = traces.call(PATH, &headers(""));
-        let inner = async { within("propose", Vec::new).is_none() }.with_context(call.context()).await;
+        let (traces, exporter) = traces(0);
+        let call = traces.start_rpc(PATH, &headers(""));
+        let inner = async { child_span("propose", Vec::new).is_none() }.with_context(call.context()).await;
         call.end(Code::Ok);
-        assert!(inner && kept.0.lock().is_empty());
+        assert!(inner && exporter.0.lock().is_empty());
     }
 }

@@ -73,7 +73,7 @@ async fn index() -> Html<String> {
 }
 
 async fn cmdline() -> Response {
-    plain(command_line::shown(std::env::args_os()).join("\0"))
+    plain(command_line::redacted(std::env::args_os()).join("\0"))
 }
 
 async fn cpu(uri: Uri) -> Response {

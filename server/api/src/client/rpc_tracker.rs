@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Response};
 use http_body::{Frame, SizeHint};
 use quorate_telemetry::metrics::Rpc;
-use quorate_telemetry::traces::Call;
+use quorate_telemetry::traces::RpcSpan;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
@@ -20,11 +20,11 @@ pub struct RpcTracker {
     /// Unary calls that take longer are logged.
     slow_threshold: Duration,
     /// `None` if the call isn't traced.
-    span: Option<Call>,
+    span: Option<RpcSpan>,
 }
 
 impl RpcTracker {
-    pub fn start(rpc: Option<&Arc<Rpc>>, slow_threshold: Duration, span: Option<Call>) -> Self {
+    pub fn start(rpc: Option<&Arc<Rpc>>, slow_threshold: Duration, span: Option<RpcSpan>) -> Self {
         if let Some(rpc) = rpc {
             rpc.started.inc();
             rpc.msg_received.inc();

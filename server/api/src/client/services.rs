@@ -20,7 +20,7 @@ use quorate_proto::served::etcdserverpb::watch_server::WatchServer;
 use quorate_proto::served::v3electionpb::election_server::ElectionServer;
 use quorate_proto::served::v3lockpb::lock_server::LockServer;
 use quorate_telemetry::metrics::Metrics;
-use quorate_telemetry::traces::{Call, Traces};
+use quorate_telemetry::traces::{RpcSpan, Traces};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
@@ -140,8 +140,8 @@ impl Services {
         let path = request.uri().path();
         let rpc = self.metrics.rpcs.get(path);
         // Don't trace unknown methods: clients could create an unbounded number of span names.
-        let span = self.traces.as_ref().filter(|_| rpc.is_some()).map(|traces| traces.call(path, request.headers()));
-        let context = span.as_ref().map(Call::context);
+        let span = self.traces.as_ref().filter(|_| rpc.is_some()).map(|traces| traces.start_rpc(path, request.headers()));
+        let context = span.as_ref().map(RpcSpan::context);
         let tracker = RpcTracker::start(rpc, self.member.limits().slow_call, span);
         let admitted = check_timeout(request.headers())
             .and_then(|()| self.count_version(request.headers(), rpc.is_some_and(|rpc| rpc.streams)));

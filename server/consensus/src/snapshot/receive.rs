@@ -444,7 +444,7 @@ mod tests {
         assert_eq!(names(dir.path()), [RESUME_DIR]);
         // Only complete SST files are reused.
         clean_up(&RealDisk::default(), dir.path()).unwrap();
-        let capture = Capture::begin();
+        let capture = Capture::start();
         let (reused, whole) = transfer(dir.path(), vec![head(7), data(1), data(2)]).await;
         assert_eq!(reused, [0]);
         let line = r#"{"level":"info","msg":"received and saved database snapshot","incoming-snapshot-index":0,"#;

@@ -223,7 +223,7 @@ mod tests {
 
     #[tokio::test]
     async fn storage_passes_openraft_test_suite() {
-        let capture = Capture::begin();
+        let capture = Capture::start();
         Suite::test_all(RealStorage).await.unwrap();
         let lines = capture.lines();
         let line = r#"{"level":"info","msg":"applied snapshot","current-applied-index":"#;

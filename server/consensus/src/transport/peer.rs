@@ -538,7 +538,7 @@ mod tests {
     #[tokio::test]
     async fn read_without_quorum_is_logged_like_etcd() {
         let fixture = Fixture::new();
-        let capture = Capture::begin();
+        let capture = Capture::start();
         let member = fixture.start(fixture.create_wal(&[OWN_ID, PEER_ID])).await;
         let read = tokio::time::timeout(Duration::from_millis(700), member.read_barrier()).await;
         assert!(read.is_err(), "there is no leader");
@@ -574,7 +574,7 @@ mod tests {
     fn peer_activity_lock_is_not_held_while_logging() {
         let transport = transport(TEST_TIMEOUT);
         let other = transport.clone();
-        let lines = capture::during_lines(
+        let lines = capture::on_each_line(
             move || _ = other.is_responsive(PEER_ID),
             || {
                 transport.record_rpc_result(PEER_ID, None);
@@ -606,7 +606,7 @@ mod tests {
         let offline = types::Peer { peer_urls: vec![Fixture::refusing_url()], wants_vote: false };
         let mut network = transport.new_snapshot_client(PEER_ID, &offline).await;
         let leader = types::vote(2, OWN_ID, true).unwrap();
-        let capture = Capture::begin();
+        let capture = Capture::start();
 
         // openraft creates a new checkpoint as soon as this returns.
         let sending = network.full_snapshot(leader, snapshot, std::future::pending(), RPCOption::new(TEST_TIMEOUT));

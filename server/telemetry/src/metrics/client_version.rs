@@ -9,9 +9,9 @@ use prometheus_client::metrics::family::Family;
 use super::families::{Builder, Labels};
 
 /// Cardinality limit for the version label. Clients may send any string, and series are never removed.
-const VERSIONS: usize = 64;
+const MAX_VERSIONS: usize = 64;
 /// Maximum length of a version. Longer ones are counted as `OTHER`.
-const VERSION_BYTES: usize = 64;
+const MAX_VERSION_BYTES: usize = 64;
 /// Label for all versions that exceed one of these limits.
 const OTHER: &str = "other";
 /// Label for clients that send no version, as in etcd.
@@ -20,11 +20,11 @@ const UNKNOWN: &str = "unknown";
 /// `etcd_server_client_requests_total`.
 pub struct ClientVersions {
     family: Family<Labels<2>, Counter>,
-    seen: RwLock<HashMap<String, Calls>>,
+    by_version: RwLock<HashMap<String, RequestCounters>>,
 }
 
 #[derive(Clone, Default)]
-struct Calls {
+struct RequestCounters {
     unary: Counter,
     stream: Counter,
 }
@@ -32,33 +32,33 @@ struct Calls {
 impl ClientVersions {
     pub(super) fn new(b: &mut Builder) -> Self {
         let family = b.counters("etcd_server_client_requests_total", "Client requests by client version");
-        Self { family, seen: RwLock::default() }
+        Self { family, by_version: RwLock::default() }
     }
 
     /// Counts a call when it starts.
     pub fn count(&self, version: Option<&str>, streams: bool) {
         let version = version.filter(|version| !version.is_empty()).unwrap_or(UNKNOWN);
-        if let Some(calls) = self.seen.read().get(version) {
+        if let Some(calls) = self.by_version.read().get(version) {
             return calls.count(streams);
         }
         self.add(version).count(streams);
     }
 
-    fn add(&self, version: &str) -> Calls {
-        let mut seen = self.seen.write();
-        let is_other = version.len() > VERSION_BYTES || (seen.len() >= VERSIONS && !seen.contains_key(version));
+    fn add(&self, version: &str) -> RequestCounters {
+        let mut by_version = self.by_version.write();
+        let is_other = version.len() > MAX_VERSION_BYTES || (by_version.len() >= MAX_VERSIONS && !by_version.contains_key(version));
         let version = if is_other { OTHER } else { version };
         let counter = |kind: &str| {
             let labels = [("type", kind.to_owned()), ("client_api_version", version.to_owned())];
             self.family.get_or_create(&labels).clone()
         };
-        seen.entry(version.to_owned())
-            .or_insert_with(|| Calls { unary: counter("unary"), stream: counter("stream") })
+        by_version.entry(version.to_owned())
+            .or_insert_with(|| RequestCounters { unary: counter("unary"), stream: counter("stream") })
             .clone()
     }
 }
 
-impl Calls {
+impl RequestCounters {
     fn count(&self, streams: bool) {
         if streams {
             self.stream.inc()
@@ -105,7 +105,7 @@ mod tests {
         }
         metrics.server.client_versions.count(Some(&"9".repeat(4096)), false);
         let found = lines(&metrics);
-        assert!(found.len() <= 2 * (super::VERSIONS + 1), "{}", found.len());
+        assert!(found.len() <= 2 * (super::MAX_VERSIONS + 1), "{}", found.len());
         let other = r#"etcd_server_client_requests_total{type="unary",client_api_version="other"} 937"#;
         assert!(found.iter().any(|line| line == other), "{found:?}");
     }

@@ -7,8 +7,8 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry};
 
 use super::client_version::ClientVersions;
-use super::operations::Operations;
-use super::text::Text;
+use super::operations::OpHistograms;
+use super::text::TextEncoder;
 use super::{Disk, Lease, Mvcc, Network, Proxy, Server, WatchSendLoop};
 
 /// Label names and values, in the order in which they are printed.
@@ -40,13 +40,13 @@ impl MetricConstructor<Histogram> for Buckets {
 #[derive(Default)]
 pub(super) struct Builder {
     registry: Registry,
-    /// Counters whose name doesn't end in `_total`. The library appends it, and `Text` removes it.
+    /// Counters whose name doesn't end in `_total`. The library appends it, and `TextEncoder` removes it.
     bare_counters: Vec<&'static str>,
 }
 
 impl Builder {
-    pub(super) fn finish(self) -> Text {
-        Text::new(self.registry, self.bare_counters)
+    pub(super) fn finish(self) -> TextEncoder {
+        TextEncoder::new(self.registry, self.bare_counters)
     }
 
     pub(super) fn gauge(&mut self, name: &'static str, help: &str) -> Gauge {
@@ -118,21 +118,21 @@ pub(super) fn server(b: &mut Builder) -> Server {
         health_success: b.counter("etcd_server_health_success", "Health checks that passed"),
         health_failures: b.counter("etcd_server_health_failures", "Health checks that failed"),
         alarms: b.gauges("etcd_debugging_server_alarms", "1 for each alarm that is raised, by member and type"),
-        request_duration: Operations::new(
+        request_duration: OpHistograms::new(
             b,
             "etcd_server_request_duration_seconds",
             "Time to handle a request, by type",
             FROM_1_MS,
             |name, success| [("success", success.to_string()), ("type", name.to_owned())],
         ),
-        apply_duration: Operations::new(
+        apply_duration: OpHistograms::new(
             b,
             "etcd_server_apply_duration_seconds",
             "Time to apply an entry, by operation",
             buckets(0.0001, 20),
             |name, success| [("op", name.to_owned()), ("success", success.to_string()), ("version", "v3".to_owned())],
         ),
-        range_duration: Operations::new(
+        range_duration: OpHistograms::new(
             b,
             "etcd_server_range_duration_seconds",
             "Time to execute a range request in the store",

@@ -17,7 +17,7 @@ use std::sync::atomic::AtomicU64;
 pub use client_version::ClientVersions;
 use families::Builder;
 pub use families::{HistogramFamily, Labels};
-pub use operations::Operations;
+pub use operations::OpHistograms;
 use parking_lot::Mutex;
 pub use peer::{Peer, Peers};
 use process::Process;
@@ -42,7 +42,7 @@ pub struct Metrics {
     pub rpcs: Rpcs,
     pub peers: Peers,
     process: Process,
-    text: text::Text,
+    text: text::TextEncoder,
     hooks: Mutex<Vec<Hook>>,
 }
 
@@ -71,9 +71,9 @@ pub struct Server {
     pub health_failures: Counter,
     pub alarms: Family<Labels<2>, Gauge>,
     /// End-to-end latency of reads and writes.
-    pub request_duration: Operations<2>,
-    pub apply_duration: Operations<3>,
-    pub range_duration: Operations<1>,
+    pub request_duration: OpHistograms<2>,
+    pub apply_duration: OpHistograms<3>,
+    pub range_duration: OpHistograms<1>,
     pub client_versions: ClientVersions,
     healthcheck: Family<Labels<2>, Gauge>,
     healthchecks: Family<Labels<3>, Counter>,
@@ -205,17 +205,17 @@ impl Metrics {
 impl Server {
     /// Sets `etcd_server_version` to 1 for the running version, and removes any other series.
     pub fn set_version(&self, version: &str) {
-        only(&self.version, "server_version", version);
+        set_info_gauge(&self.version, "server_version", version);
     }
 
     pub fn set_id(&self, member_id: u64) {
-        only(&self.id, "server_id", &format!("{member_id:x}"));
+        set_info_gauge(&self.id, "server_id", &format!("{member_id:x}"));
     }
 
     /// Reports the cluster version with major and minor only, as in etcd: `3.7`.
     pub fn set_cluster_version(&self, version: &str) {
         let major_minor: Vec<&str> = version.split('.').take(2).collect();
-        only(&self.cluster_version, "cluster_version", &major_minor.join("."));
+        set_info_gauge(&self.cluster_version, "cluster_version", &major_minor.join("."));
     }
 
     pub fn set_feature(&self, name: &str, stage: &str, enabled: bool) {
@@ -247,7 +247,7 @@ pub fn set_counter(counter: &Counter<u64, AtomicU64>, value: u64) {
     counter.inner().fetch_max(value, std::sync::atomic::Ordering::Relaxed);
 }
 
-fn only(family: &Family<Labels<1>, Gauge>, label: &'static str, value: &str) {
+fn set_info_gauge(family: &Family<Labels<1>, Gauge>, label: &'static str, value: &str) {
     family.clear();
     family.get_or_create(&[(label, value.to_owned())]).set(1);
 }

@@ -47,14 +47,14 @@ impl Process {
             self.os_fd_limit.set(limit);
         }
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        if let Some(bytes) = kilobytes(&status, "VmRSS:") {
+        if let Some(bytes) = status_bytes(&status, "VmRSS:") {
             self.resident_bytes.set(bytes);
         }
-        if let Some(bytes) = kilobytes(&status, "VmSize:") {
+        if let Some(bytes) = status_bytes(&status, "VmSize:") {
             self.virtual_bytes.set(bytes);
         }
         let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-        if let Some((ticks, started_ticks)) = times(&stat) {
+        if let Some((ticks, started_ticks)) = cpu_and_start_ticks(&stat) {
             self.cpu_seconds.inner().store((ticks / TICKS_PER_SECOND).to_bits(), Ordering::Relaxed);
             if let Some(boot) = boot_seconds() {
                 self.start_seconds.set(boot + started_ticks / TICKS_PER_SECOND);
@@ -69,14 +69,14 @@ fn open_fds() -> Option<i64> {
     i64::try_from(count.saturating_sub(1)).ok()
 }
 
-fn kilobytes(status: &str, key: &str) -> Option<i64> {
+fn status_bytes(status: &str, key: &str) -> Option<i64> {
     let line = status.lines().find(|line| line.starts_with(key))?;
     line.split_whitespace().nth(1)?.parse::<i64>().ok().map(|kilobytes| kilobytes * 1024)
 }
 
 /// Returns the CPU ticks used, and the ticks between boot and start. The fields are counted from the end of the process
 /// name, because the name may contain spaces.
-fn times(stat: &str) -> Option<(f64, f64)> {
+fn cpu_and_start_ticks(stat: &str) -> Option<(f64, f64)> {
     let (_, fields) = stat.rsplit_once(") ")?;
     let fields: Vec<&str> = fields.split_whitespace().collect();
     let field = |number: usize| fields.get(number - 3)?.parse::<f64>().ok();

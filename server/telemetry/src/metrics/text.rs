@@ -7,12 +7,12 @@ use prometheus_client::registry::Registry;
 
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
 
-pub(super) struct Text {
+pub(super) struct TextEncoder {
     registry: Registry,
     bare_counters: Vec<&'static str>,
 }
 
-impl Text {
+impl TextEncoder {
     pub(super) fn new(registry: Registry, bare_counters: Vec<&'static str>) -> Self {
         Self { registry, bare_counters }
     }

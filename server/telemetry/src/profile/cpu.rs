@@ -7,7 +7,7 @@ use quorate_machine::background;
 use tokio::sync::SemaphorePermit;
 
 use super::message::{self, Stack};
-use super::{Error, TURN, nanos, zip};
+use super::{Error, PROFILE_PERMIT, nanos, encode_gzipped};
 
 /// Sampling frequency, the same as Go's.
 const FREQUENCY_HZ: i32 = 100;
@@ -15,27 +15,27 @@ const PERIOD_NANOS: i64 = 1_000_000_000 / FREQUENCY_HZ as i64;
 /// Number of frames above the interrupted function: the signal handler, and the signal trampoline.
 const HANDLER_FRAMES: usize = 2;
 
-struct Running {
-    // Must be before `_turn`. Fields are dropped in order, and this profiler must have stopped before another one starts.
+struct ActiveProfile {
+    // Must be before `_permit`. Fields are dropped in order, and this profiler must have stopped before another one starts.
     profiler: ProfilerGuard<'static>,
-    _turn: SemaphorePermit<'static>,
+    _permit: SemaphorePermit<'static>,
 }
 
 /// Records a CPU profile for the given time. Stops early if the future is dropped.
-pub async fn cpu(time: Duration) -> Result<Vec<u8>, Error> {
-    let turn = TURN.try_acquire().map_err(|_| Error::InUse)?;
-    let running = background::run("profile-start", move || start(turn)).await.map_err(Error::Thread)??;
-    tokio::time::sleep(time).await;
-    background::run("profile", move || finish(&running.profiler, time)).await.map_err(Error::Thread)?
+pub async fn cpu(duration: Duration) -> Result<Vec<u8>, Error> {
+    let permit = PROFILE_PERMIT.try_acquire().map_err(|_| Error::InUse)?;
+    let running = background::run("profile-start", move || start(permit)).await.map_err(Error::Thread)??;
+    tokio::time::sleep(duration).await;
+    background::run("profile", move || finish(&running.profiler, duration)).await.map_err(Error::Thread)?
 }
 
-fn start(turn: SemaphorePermit<'static>) -> Result<Running, Error> {
+fn start(permit: SemaphorePermit<'static>) -> Result<ActiveProfile, Error> {
     // A sample taken in the unwinder would make the unwinder unwind itself.
     let profiler = ProfilerGuardBuilder::default().frequency(FREQUENCY_HZ).blocklist(&["libgcc"]).build();
-    Ok(Running { profiler: profiler.map_err(Error::Start)?, _turn: turn })
+    Ok(ActiveProfile { profiler: profiler.map_err(Error::Start)?, _permit: permit })
 }
 
-fn finish(profiler: &ProfilerGuard<'_>, time: Duration) -> Result<Vec<u8>, Error> {
+fn finish(profiler: &ProfilerGuard<'_>, duration: Duration) -> Result<Vec<u8>, Error> {
     let handler = signal_handler();
     let samples = profiler.report().build_unresolved().map_err(Error::Read)?;
     let stacks = samples.data.iter().map(|(sample, count)| {
@@ -47,8 +47,8 @@ fn finish(profiler: &ProfilerGuard<'_>, time: Duration) -> Result<Vec<u8>, Error
         Stack { addresses, value: *count as i64 * PERIOD_NANOS }
     });
     let mut profile = message::profile(stacks.collect(), ("cpu", "nanoseconds"), |_, _| true);
-    (profile.duration_nanos, profile.period) = (nanos(time), PERIOD_NANOS);
-    zip(&profile)
+    (profile.duration_nanos, profile.period) = (nanos(duration), PERIOD_NANOS);
+    encode_gzipped(&profile)
 }
 
 /// Returns the address of the current `SIGPROF` handler, which takes the samples. Returns 0 if no handler is set.
@@ -70,21 +70,21 @@ mod tests {
 
     /// Function that must appear in the profile.
     #[inline(never)]
-    fn spins_until_told(stop: &AtomicBool) -> u64 {
-        let mut turns = 0_u64;
+    fn spin_until_stopped(stop: &AtomicBool) -> u64 {
+        let mut iterations = 0_u64;
         while !stop.load(Ordering::Relaxed) {
-            turns = std::hint::black_box(turns.wrapping_add(1));
+            iterations = std::hint::black_box(iterations.wrapping_add(1));
         }
-        turns
+        iterations
     }
 
     /// One test checks both, because a process can have only one profiler.
     #[tokio::test]
     async fn cpu_profile_names_busy_function_and_rejects_concurrent_run() {
-        let _alone = crate::profile::TEST.lock().await;
+        let _guard = crate::profile::TEST_LOCK.lock().await;
         let stop = Arc::new(AtomicBool::new(false));
         let spinning = stop.clone();
-        let thread = std::thread::spawn(move || spins_until_told(&spinning));
+        let thread = std::thread::spawn(move || spin_until_stopped(&spinning));
 
         let (first, second) = futures::future::join(cpu(Duration::from_secs(1)), cpu(Duration::from_secs(1))).await;
         let profile = first.unwrap();

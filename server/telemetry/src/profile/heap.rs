@@ -15,13 +15,13 @@ use quorate_machine::background;
 use tokio::sync::SemaphorePermit;
 
 use super::message::{self, Stack};
-use super::{Error, TURN, nanos, zip};
+use super::{Error, PROFILE_PERMIT, nanos, encode_gzipped};
 
 /// Number of bytes that a thread allocates between two samples. Go's interval is eight times as long, because Go
 /// samples all the time.
 const PERIOD_BYTES: usize = 64 << 10;
 /// Maximum number of frames recorded for a stack, starting with the innermost.
-const MOST_FRAMES: usize = 128;
+const MAX_FRAMES: usize = 128;
 
 /// Wraps the allocator `A` with heap sampling.
 pub struct Profiled<A>(pub A);
@@ -30,40 +30,40 @@ static IS_RUNNING: AtomicBool = AtomicBool::new(false);
 static SAMPLES: LazyLock<Mutex<HashMap<usize, Stack>>> = LazyLock::new(Mutex::default);
 /// Counting filter over sampled addresses. A zero count proves that a freed address wasn't sampled, without locking
 /// `SAMPLES`.
-static SAMPLED: [AtomicU8; 1 << 16] = [const { AtomicU8::new(0) }; 1 << 16];
+static SAMPLE_FILTER: [AtomicU8; 1 << 16] = [const { AtomicU8::new(0) }; 1 << 16];
 
 thread_local! {
     /// Bytes allocated since the last sample. `None` while a sample is taken, because that allocates memory too.
-    static UNSEEN: Cell<Option<usize>> = const { Cell::new(Some(0)) };
+    static UNSAMPLED_BYTES: Cell<Option<usize>> = const { Cell::new(Some(0)) };
 }
 
 /// Records a heap profile for the given time. Stops early if the future is dropped.
-pub async fn heap(time: Duration) -> Result<Vec<u8>, Error> {
-    let running = Running::start(TURN.try_acquire().map_err(|_| Error::Busy)?);
-    tokio::time::sleep(time).await;
+pub async fn heap(duration: Duration) -> Result<Vec<u8>, Error> {
+    let running = ActiveProfile::start(PROFILE_PERMIT.try_acquire().map_err(|_| Error::Busy)?);
+    tokio::time::sleep(duration).await;
     let stacks = running.finish();
     let written = background::run("profile", move || {
-        let mut profile = message::profile(stacks, ("inuse_space", "bytes"), is_told);
-        (profile.duration_nanos, profile.period) = (nanos(time), PERIOD_BYTES as i64);
-        zip(&profile)
+        let mut profile = message::profile(stacks, ("inuse_space", "bytes"), keep_frame);
+        (profile.duration_nanos, profile.period) = (nanos(duration), PERIOD_BYTES as i64);
+        encode_gzipped(&profile)
     });
     written.await.map_err(Error::Thread)?
 }
 
 /// Returns false for the standard library's functions, so that the profile shows their callers. The names of inlined
 /// functions lack the module path, so the file is checked too.
-fn is_told(function: &str, file: &str) -> bool {
+fn keep_frame(function: &str, file: &str) -> bool {
     !file.starts_with("/rustc/") && !function.starts_with("alloc::")
 }
 
-struct Running {
-    _turn: SemaphorePermit<'static>,
+struct ActiveProfile {
+    _permit: SemaphorePermit<'static>,
 }
 
-impl Running {
-    fn start(turn: SemaphorePermit<'static>) -> Self {
+impl ActiveProfile {
+    fn start(permit: SemaphorePermit<'static>) -> Self {
         IS_RUNNING.store(true, Ordering::Relaxed);
-        Self { _turn: turn }
+        Self { _permit: permit }
     }
 
     fn finish(self) -> Vec<Stack> {
@@ -72,12 +72,12 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for ActiveProfile {
     fn drop(&mut self) {
         IS_RUNNING.store(false, Ordering::Relaxed);
         let mut samples = samples();
         samples.clear();
-        SAMPLED.iter().for_each(|count| count.store(0, Ordering::Relaxed));
+        SAMPLE_FILTER.iter().for_each(|count| count.store(0, Ordering::Relaxed));
     }
 }
 
@@ -86,43 +86,43 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Profiled<A> {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller guarantees what the inner allocator requires.
         let memory = unsafe { self.0.alloc(layout) };
-        allocated(memory, layout.size());
+        on_alloc(memory, layout.size());
         memory
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: as above.
         let memory = unsafe { self.0.alloc_zeroed(layout) };
-        allocated(memory, layout.size());
+        on_alloc(memory, layout.size());
         memory
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
         // Must happen before `dealloc`, because then another thread may get the same address.
-        freed(memory);
+        on_free(memory);
         // SAFETY: as above.
         unsafe { self.0.dealloc(memory, layout) }
     }
 
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
-        freed(memory);
+        on_free(memory);
         // SAFETY: as above.
         let memory = unsafe { self.0.realloc(memory, layout, new_size) };
-        allocated(memory, new_size);
+        on_alloc(memory, new_size);
         memory
     }
 }
 
 #[inline]
-fn allocated(memory: *mut u8, bytes: usize) {
+fn on_alloc(memory: *mut u8, bytes: usize) {
     if IS_RUNNING.load(Ordering::Relaxed) && !memory.is_null() {
         count(memory as usize, bytes);
     }
 }
 
 #[inline]
-fn freed(memory: *mut u8) {
-    if IS_RUNNING.load(Ordering::Relaxed) && sampled(memory as usize).load(Ordering::Relaxed) > 0 {
+fn on_free(memory: *mut u8) {
+    if IS_RUNNING.load(Ordering::Relaxed) && filter_slot(memory as usize).load(Ordering::Relaxed) > 0 {
         forget(memory as usize);
     }
 }
@@ -131,38 +131,38 @@ fn samples() -> MutexGuard<'static, HashMap<usize, Stack>> {
     SAMPLES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn sampled(address: usize) -> &'static AtomicU8 {
+fn filter_slot(address: usize) -> &'static AtomicU8 {
     // Addresses are multiples of at least 8, and their upper halves hardly differ.
-    &SAMPLED[(address >> 3 ^ address >> 19) % SAMPLED.len()]
+    &SAMPLE_FILTER[(address >> 3 ^ address >> 19) % SAMPLE_FILTER.len()]
 }
 
 /// Reentrancy guard: runs `call` to update the unsampled byte count, unless this thread is already in the profiler or
 /// is exiting.
-fn once(call: impl FnOnce(usize) -> usize) {
-    let unseen = UNSEEN.try_with(Cell::take).ok().flatten();
-    if let Some(unseen) = unseen {
-        let left = call(unseen);
-        let _ = UNSEEN.try_with(|cell| cell.set(Some(left)));
+fn non_reentrant(call: impl FnOnce(usize) -> usize) {
+    let unsampled = UNSAMPLED_BYTES.try_with(Cell::take).ok().flatten();
+    if let Some(unsampled) = unsampled {
+        let left = call(unsampled);
+        let _ = UNSAMPLED_BYTES.try_with(|cell| cell.set(Some(left)));
     }
 }
 
 #[cold]
 #[inline(never)]
 fn count(address: usize, bytes: usize) {
-    once(|unseen| {
-        let unseen = unseen.saturating_add(bytes);
-        if unseen < PERIOD_BYTES {
-            return unseen;
+    non_reentrant(|unsampled| {
+        let unsampled = unsampled.saturating_add(bytes);
+        if unsampled < PERIOD_BYTES {
+            return unsampled;
         }
         // The sample represents all bytes since the previous sample.
-        let stack = Stack { addresses: callers(), value: i64::try_from(unseen).unwrap_or(i64::MAX) };
+        let stack = Stack { addresses: callers(), value: i64::try_from(unsampled).unwrap_or(i64::MAX) };
         let mut samples = samples();
         // The profile may have ended in the meantime. The sample would then appear in the next profile, even if its
         // memory was freed before that.
         if IS_RUNNING.load(Ordering::Relaxed) && samples.insert(address, stack).is_none() {
             // A count that has reached its maximum never changes again. This costs some needless lookups, but the
             // profile stays correct.
-            let _ = sampled(address).fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_add(1));
+            let _ = filter_slot(address).fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_add(1));
         }
         0
     });
@@ -170,20 +170,20 @@ fn count(address: usize, bytes: usize) {
 
 #[cold]
 fn forget(address: usize) {
-    once(|unseen| {
+    non_reentrant(|unsampled| {
         let mut samples = samples();
         if samples.remove(&address).is_some() {
-            let _ = sampled(address)
+            let _ = filter_slot(address)
                 .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| (count < u8::MAX).then(|| count - 1));
         }
-        unseen
+        unsampled
     });
 }
 
 /// Returns the addresses of the calls that led to the allocator, innermost first. Skips the frame of [`count`] and that
 /// of the allocator.
 fn callers() -> Vec<usize> {
-    let mut addresses = Vec::with_capacity(MOST_FRAMES);
+    let mut addresses = Vec::with_capacity(MAX_FRAMES);
     let mut own_frames = None;
     // SAFETY: the omitted lock protects only the lookup of function names on Windows, and this call looks up no names.
     unsafe {
@@ -195,7 +195,7 @@ fn callers() -> Vec<usize> {
                 None if frame.symbol_address() == count as *mut c_void => own_frames = Some(1),
                 None => {}
             }
-            addresses.len() < MOST_FRAMES
+            addresses.len() < MAX_FRAMES
         });
     }
     addresses
@@ -234,13 +234,13 @@ mod tests {
 
     #[tokio::test]
     async fn heap_profile_includes_only_live_allocations() {
-        let _alone = crate::profile::TEST.lock().await;
+        let _guard = crate::profile::TEST_LOCK.lock().await;
         let work = async {
             tokio::task::yield_now().await;
             (keeps_what_it_allocates(), frees_what_it_allocates())
         };
-        let (profile, kept) = tokio::join!(heap(Duration::from_millis(200)), work);
-        assert_eq!(kept.0.len(), BYTES >> 10);
+        let (profile, retained) = tokio::join!(heap(Duration::from_millis(200)), work);
+        assert_eq!(retained.0.len(), BYTES >> 10);
         let mut message = Vec::new();
         flate2::read::MultiGzDecoder::new(profile.unwrap().as_slice()).read_to_end(&mut message).unwrap();
         let has = |text: &str| message.windows(text.len()).any(|part| part == text.as_bytes());
@@ -251,7 +251,7 @@ mod tests {
 
     #[tokio::test]
     async fn heap_samples_do_not_leak_into_next_profile() {
-        let _alone = crate::profile::TEST.lock().await;
+        let _guard = crate::profile::TEST_LOCK.lock().await;
         let is_over = AtomicBool::new(false);
         std::thread::scope(|scope| {
             for _ in 0..2 {
@@ -262,7 +262,7 @@ mod tests {
                 });
             }
             for _ in 0..1000 {
-                let running = Running::start(TURN.try_acquire().unwrap());
+                let running = ActiveProfile::start(PROFILE_PERMIT.try_acquire().unwrap());
                 while samples().is_empty() {
                     std::thread::yield_now();
                 }
@@ -271,6 +271,6 @@ mod tests {
             is_over.store(true, Ordering::Relaxed);
         });
         assert!(samples().is_empty());
-        assert!(SAMPLED.iter().all(|count| count.load(Ordering::Relaxed) == 0));
+        assert!(SAMPLE_FILTER.iter().all(|count| count.load(Ordering::Relaxed) == 0));
     }
 }

@@ -105,19 +105,19 @@ struct Function {
     filename: i64,
 }
 
-const PROGRAM: u64 = 1;
+const MAPPING_ID: u64 = 1;
 
 /// Builds and symbolizes a profile, which takes seconds the first time. `kind` and `unit` describe the values. The
-/// innermost frames at an address are dropped as long as `is_told` returns false.
-pub fn profile(stacks: Vec<Stack>, (kind, unit): (&str, &str), is_told: fn(&str, &str) -> bool) -> Profile {
-    let mut named = Named::new(is_told);
+/// innermost frames at an address are dropped as long as `keep_frame` returns false.
+pub fn profile(stacks: Vec<Stack>, (kind, unit): (&str, &str), keep_frame: fn(&str, &str) -> bool) -> Profile {
+    let mut tables = SymbolTables::new(keep_frame);
     // pprof requires the string table to start with the empty string.
-    named.text("");
-    let value_type = ValueType { kind: named.text(kind), unit: named.text(unit) };
-    let program = std::env::current_exe().unwrap_or_default();
-    let filename = named.text(&program.to_string_lossy());
+    tables.intern("");
+    let value_type = ValueType { kind: tables.intern(kind), unit: tables.intern(unit) };
+    let binary = std::env::current_exe().unwrap_or_default();
+    let filename = tables.intern(&binary.to_string_lossy());
     let sample = stacks.into_iter().map(|stack| Sample {
-        location_id: stack.addresses.into_iter().filter_map(|address| named.location(address)).collect(),
+        location_id: stack.addresses.into_iter().filter_map(|address| tables.location(address)).collect(),
         value: vec![stack.value],
     });
     let sample = sample.collect();
@@ -126,7 +126,7 @@ pub fn profile(stacks: Vec<Stack>, (kind, unit): (&str, &str), is_told: fn(&str,
         sample_type: vec![value_type],
         sample,
         mapping: vec![Mapping {
-            id: PROGRAM,
+            id: MAPPING_ID,
             memory_limit: u64::MAX,
             filename,
             has_functions: true,
@@ -134,9 +134,9 @@ pub fn profile(stacks: Vec<Stack>, (kind, unit): (&str, &str), is_told: fn(&str,
             has_line_numbers: true,
             has_inline_frames: true,
         }],
-        location: named.locations,
-        function: named.functions,
-        string_table: named.texts,
+        location: tables.locations,
+        function: tables.functions,
+        string_table: tables.strings,
         time_nanos: super::nanos(now),
         period_type: Some(value_type),
         ..Profile::default()
@@ -144,38 +144,38 @@ pub fn profile(stacks: Vec<Stack>, (kind, unit): (&str, &str), is_told: fn(&str,
 }
 
 /// Deduplicated string, function and location tables of a profile.
-struct Named {
-    is_told: fn(&str, &str) -> bool,
-    texts: Vec<String>,
+struct SymbolTables {
+    keep_frame: fn(&str, &str) -> bool,
+    strings: Vec<String>,
     functions: Vec<Function>,
     locations: Vec<Location>,
-    text_places: HashMap<String, i64>,
+    string_ids: HashMap<String, i64>,
     function_ids: HashMap<i64, u64>,
     /// `None` if all functions at the address are left out.
     location_ids: HashMap<usize, Option<u64>>,
 }
 
-impl Named {
-    fn new(is_told: fn(&str, &str) -> bool) -> Self {
+impl SymbolTables {
+    fn new(keep_frame: fn(&str, &str) -> bool) -> Self {
         Self {
-            is_told,
-            texts: Vec::new(),
+            keep_frame,
+            strings: Vec::new(),
             functions: Vec::new(),
             locations: Vec::new(),
-            text_places: HashMap::new(),
+            string_ids: HashMap::new(),
             function_ids: HashMap::new(),
             location_ids: HashMap::new(),
         }
     }
 
-    fn text(&mut self, text: &str) -> i64 {
-        if let Some(place) = self.text_places.get(text) {
-            return *place;
+    fn intern(&mut self, text: &str) -> i64 {
+        if let Some(index) = self.string_ids.get(text) {
+            return *index;
         }
-        let place = self.texts.len() as i64;
-        self.texts.push(text.to_owned());
-        self.text_places.insert(text.to_owned(), place);
-        place
+        let index = self.strings.len() as i64;
+        self.strings.push(text.to_owned());
+        self.string_ids.insert(text.to_owned(), index);
+        index
     }
 
     fn location(&mut self, address: usize) -> Option<u64> {
@@ -188,7 +188,7 @@ impl Named {
             let Some(name) = symbol.name() else { return };
             let name = format!("{name:#}");
             let file = symbol.filename().map(|file| file.to_string_lossy().into_owned()).unwrap_or_default();
-            if line.is_empty() && !(self.is_told)(&name, &file) {
+            if line.is_empty() && !(self.keep_frame)(&name, &file) {
                 is_left_out = true;
                 return;
             }
@@ -196,15 +196,15 @@ impl Named {
             line.push(Line { function_id, line: symbol.lineno().map_or(0, i64::from) });
         });
         // An address without any function name stays in the profile.
-        let is_told = !(line.is_empty() && is_left_out);
-        let id = is_told.then_some(self.locations.len() as u64 + 1);
-        self.locations.extend(id.map(|id| Location { id, mapping_id: PROGRAM, address: address as u64, line }));
+        let keep_frame = !(line.is_empty() && is_left_out);
+        let id = keep_frame.then_some(self.locations.len() as u64 + 1);
+        self.locations.extend(id.map(|id| Location { id, mapping_id: MAPPING_ID, address: address as u64, line }));
         self.location_ids.insert(address, id);
         id
     }
 
     fn function(&mut self, name: &str, file: &str) -> u64 {
-        let (name, filename) = (self.text(name), self.text(file));
+        let (name, filename) = (self.intern(name), self.intern(file));
         let next = self.functions.len() as u64 + 1;
         let id = *self.function_ids.entry(name).or_insert(next);
         if id == next {

@@ -17,10 +17,10 @@ use crate::gzip::gzip;
 
 /// Allows one profile at a time, of either kind. Both kinds unwind stacks, and would deadlock if one interrupted the
 /// other. The CPU profiler also rejects a second start, but only after unwinding the caller's stack.
-static TURN: Semaphore = Semaphore::const_new(1);
+static PROFILE_PERMIT: Semaphore = Semaphore::const_new(1);
 /// Lock for tests that take a profile, because tests run in parallel in one process.
 #[cfg(test)]
-static TEST: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+static TEST_LOCK: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -39,10 +39,10 @@ pub enum Error {
     Thread(#[source] std::io::Error),
 }
 
-fn zip(profile: &Profile) -> Result<Vec<u8>, Error> {
+fn encode_gzipped(profile: &Profile) -> Result<Vec<u8>, Error> {
     gzip(&profile.encode_to_vec()).map_err(Error::Write)
 }
 
-fn nanos(time: Duration) -> i64 {
-    i64::try_from(time.as_nanos()).unwrap_or(i64::MAX)
+fn nanos(duration: Duration) -> i64 {
+    i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
 }

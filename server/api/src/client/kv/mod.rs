@@ -74,7 +74,7 @@ impl Service {
     pub async fn execute(&self, request: Request<pb::TxnRequest>) -> Result<pb::TxnResponse, Status> {
         let (credentials, request) = Credentials::split(request);
         let request = validate_txn(request, self.member.limits().max_txn_ops).await?;
-        let _span = traces::within("txn", || txn_attributes(&request));
+        let _span = traces::child_span("txn", || txn_attributes(&request));
         let mut response = if check::is_read_only(&request) {
             let describe = read_timer::describe_txn(&request);
             let read = pin!(self.authorized_read_txn(&credentials, request));
@@ -172,7 +172,7 @@ impl Kv for Service {
     async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
         let (credentials, request) = Credentials::split(request);
         check::range(&request)?;
-        let _span = traces::within("range", || range_attributes(&request));
+        let _span = traces::child_span("range", || range_attributes(&request));
         if !request.serializable && self.member.raft().is_learner() {
             return Err(status::not_for_learner());
         }
@@ -189,7 +189,7 @@ impl Kv for Service {
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
         let (credentials, request) = Credentials::split(request);
         check::range_stream(&request)?;
-        let _span = traces::within("range_streaming", || range_attributes(&request));
+        let _span = traces::child_span("range_streaming", || range_attributes(&request));
         if !request.serializable {
             self.member.raft().read_barrier().await.map_err(status::raft)?;
         }
@@ -201,7 +201,7 @@ impl Kv for Service {
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
         let (credentials, request) = Credentials::split(request);
         check::put(&request)?;
-        let _span = traces::within("put", Vec::new);
+        let _span = traces::child_span("put", Vec::new);
         self.member.check_quota(quota::put(&request)).await?;
         let request = Box::new(pb::InternalRaftRequest { put: Some(request), ..Default::default() });
         let response = self.member.propose(&credentials, request).await?;
@@ -216,7 +216,7 @@ impl Kv for Service {
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
         let (credentials, request) = Credentials::split(request);
         check::delete_range(&request)?;
-        let _span = traces::within("delete_range", Vec::new);
+        let _span = traces::child_span("delete_range", Vec::new);
         let request = Box::new(pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() });
         let response = self.member.propose(&credentials, request).await?;
         let apply::Response::DeleteRange(mut response) = response else { return Err(unexpected_response()) };
@@ -233,7 +233,7 @@ impl Kv for Service {
         request: Request<pb::CompactionRequest>,
     ) -> Result<Response<pb::CompactionResponse>, Status> {
         let (credentials, request) = Credentials::split(request);
-        let _span = traces::within("compact", || {
+        let _span = traces::child_span("compact", || {
             vec![KeyValue::new("is_physical", request.physical), KeyValue::new("rev", request.revision)]
         });
         let internal = pb::InternalRaftRequest { compaction: Some(request), ..Default::default() };

@@ -145,7 +145,7 @@ mod tests {
 
     #[tokio::test]
     async fn slow_read_is_logged_like_etcd() {
-        let capture = Capture::begin();
+        let capture = Capture::start();
         let reads = ReadTimer::new(Arc::new(Metrics::new(false)), Duration::ZERO);
         let read = pin!(async { Ok(7) });
         reads.timed(Operation::Range, read, || "key".to_owned(), |response| format!("size:{response}")).await.unwrap();
