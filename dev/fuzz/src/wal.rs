@@ -74,7 +74,7 @@ pub fn log(input: &[u8]) -> Verdict {
 
 fn open(disk: &MemoryDisk) -> Option<Recovered> {
     let options = Options { segment_bytes: SEGMENT_BYTES as u64, disk: Arc::new(disk.clone()), ..Options::default() };
-    match Wal::open_by_hand(Path::new(FOLDER), options) {
+    match Wal::open_without_thread(Path::new(FOLDER), options) {
         Ok((log, recovered, _)) => {
             let entries = log.read(recovered.first_index()..recovered.last.index + 1, usize::MAX);
             assert_eq!(

@@ -93,7 +93,7 @@ mod tests {
             assert!(!data_dir.join("member/snap/db").exists());
             let log = wal_dir.map_or_else(|| data_dir.join("member/wal"), Path::to_owned);
             // Open without background threads, which could still use the directory while it is removed.
-            let (wal, recovered, _writer) = Wal::open_by_hand(&log, Options::default()).unwrap();
+            let (wal, recovered, _writer) = Wal::open_without_thread(&log, Options::default()).unwrap();
             assert_eq!(recovered.metadata, Metadata { node_id: cluster.local_id, cluster_id: cluster.id });
             assert_eq!((wal.purged(), wal.last()), (Position::new(1, 1), Position::new(1, 1)));
             fs::remove_dir_all(&data_dir).unwrap();

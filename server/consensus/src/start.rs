@@ -155,7 +155,7 @@ async fn replay(
     forwarded: Arc<ForwardedProposals>,
 ) -> io::Result<StateMachine> {
     let logged = wal.clone();
-    writer.set_wal_index_source(move || logged.last_on_disk());
+    writer.set_wal_index_source(move || logged.durable_index());
     let mut machine = StateMachine::new(store, writer, forwarded, options.snapshot_dir.clone())?;
     machine.set_observer(options.observer.clone());
     let commit = wal.state().map(|state| state.commit).unwrap_or_default();

@@ -22,7 +22,7 @@ use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
 use quorate_store::{self as store, Bucket};
 use quorate_tls::net::dial::Dialer;
-use quorate_wal::{self as wal, PUT_ASIDE, Wal};
+use quorate_wal::{self as wal, PRE_IMPORT_NAME, Wal};
 
 use super::Error;
 use super::etcd_cluster::{EtcdCluster, members_in};
@@ -68,7 +68,7 @@ impl<'a> Import<'a> {
         }
         // Older releases wrote the new WAL to a separate directory, and then swapped the two.
         remove_dir(&with_suffix(wal_dir, "importing"))?;
-        let renamed = with_suffix(wal_dir, PUT_ASIDE);
+        let renamed = with_suffix(wal_dir, PRE_IMPORT_NAME);
         let log = if renamed.exists() && !Wal::exists(wal_dir, options)? { &renamed } else { wal_dir };
         let summary = marker.read().map_or_else(|| read_etcd_wal(log), Ok)?;
         tracing::info!(database = %database.display(), "importing the database of etcd");
@@ -105,7 +105,7 @@ impl<'a> Import<'a> {
     /// over.
     pub fn complete(self) -> Result<(), Error> {
         let Self { marker, database, wal_dir, options, summary, applied, .. } = &self;
-        let backup_dir = wal_dir.join(PUT_ASIDE);
+        let backup_dir = wal_dir.join(PRE_IMPORT_NAME);
         if marker.read().is_none() {
             // With `--wal-dir`, these directories may be left from an import into a different data directory.
             remove_dir(&backup_dir)?;
@@ -139,7 +139,7 @@ fn new_store(data_dir: &DataDir) -> PathBuf {
 /// Cleans up after a committed import: moves etcd's database aside, and deletes the marker.
 fn finish(data_dir: &DataDir, database: &Path) -> Result<(), Error> {
     // Under its original name, the database would look as if etcd had run again since the import.
-    rename(database, &with_suffix(database, PUT_ASIDE))?;
+    rename(database, &with_suffix(database, PRE_IMPORT_NAME))?;
     // Delete the marker last: until the rename, it identifies the database as already imported.
     Ok(data_dir.clear_import_marker()?)
 }
@@ -379,7 +379,7 @@ mod tests {
         assert_eq!(imported(&data_dir, &wal_dir), 1);
         // Simulate a rollback to etcd that leaves the store in place.
         let database = data_dir.etcd_database();
-        fs::rename(with_suffix(&database, PUT_ASIDE), &database).unwrap();
+        fs::rename(with_suffix(&database, PRE_IMPORT_NAME), &database).unwrap();
         let held = File::open(&database).unwrap();
         held.lock().unwrap();
         assert!(matches!(import(&data_dir, &wal_dir, &options()), Err(Error::EtcdRunning(_))));
@@ -454,11 +454,11 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let wal_dir = dir.path().join("wal");
             let data_dir = restore(&dir.path().join("data"), &wal_dir, 1);
-            let (database, backup_dir) = (data_dir.etcd_database(), wal_dir.join(PUT_ASIDE));
+            let (database, backup_dir) = (data_dir.etcd_database(), wal_dir.join(PRE_IMPORT_NAME));
             let (marker, summary) = (ImportMarker::new(&data_dir, &database).unwrap(), read_etcd_wal(&wal_dir).unwrap());
             if step == 0 {
                 // An older release crashed halfway through swapping the WAL directories.
-                fs::rename(&wal_dir, with_suffix(&wal_dir, PUT_ASIDE)).unwrap();
+                fs::rename(&wal_dir, with_suffix(&wal_dir, PRE_IMPORT_NAME)).unwrap();
                 fs::create_dir(with_suffix(&wal_dir, "importing")).unwrap();
             } else {
                 marker.write(summary).unwrap();
@@ -477,7 +477,7 @@ mod tests {
             if step > 4 {
                 // Crash after the commit, but before the database was moved aside.
                 imported(&data_dir, &wal_dir);
-                fs::rename(with_suffix(&database, PUT_ASIDE), &database).unwrap();
+                fs::rename(with_suffix(&database, PRE_IMPORT_NAME), &database).unwrap();
             }
             if step > 5 {
                 marker.write(summary).unwrap();

@@ -5,7 +5,7 @@ use quorate_config::{Config, InitialClusterState};
 use quorate_consensus as consensus;
 use quorate_format::position::Position;
 use quorate_tls::net::dial::Dialer;
-use quorate_wal::{Entry, EntryKind, Wal, receipt};
+use quorate_wal::{Entry, EntryKind, Wal, completion};
 
 use super::{Error, BootstrapInfo, first_start};
 
@@ -35,7 +35,7 @@ pub async fn ensure_first_entry(config: &Config, dial: &Dialer, wal: &Wal, info:
         }
     };
     let Some(entry) = entry else { return Ok(()) };
-    let (done, written) = receipt();
+    let (done, written) = completion();
     wal.append(vec![entry], done).await?;
     written.await.map_err(|source| Error::FirstEntry { source })
 }

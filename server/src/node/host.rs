@@ -28,7 +28,7 @@ impl recovery::Host for Host<'_> {
         wal::Options {
             observer: Arc::new(WalObserver(self.metrics.clone())),
             disk: Arc::new(RealDisk { no_fsync: self.config.unsafe_no_fsync }),
-            patience: self.disk_full_gate.clone(),
+            disk_full_gate: self.disk_full_gate.clone(),
             ..wal::Options::default()
         }
     }

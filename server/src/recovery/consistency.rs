@@ -13,7 +13,7 @@ use std::path::Path;
 
 use quorate_format::position::Position;
 use quorate_store::Store;
-use quorate_wal::{Wal, receipt};
+use quorate_wal::{Wal, completion};
 
 use super::Error;
 
@@ -43,7 +43,7 @@ fn wal_lagged_store(wal: &Wal, store: &Store) -> Result<bool, Error> {
 }
 
 async fn fast_forward(wal: &Wal, applied: Position) -> io::Result<()> {
-    let (done, purged) = receipt();
+    let (done, purged) = completion();
     wal.purge_through(applied, done).await.map_err(io::Error::other)?;
     purged.await
 }
@@ -57,7 +57,7 @@ mod tests {
 
     async fn append(wal: &Wal, term: u64, index: u64) {
         let entry = Entry { kind: EntryKind::Normal, position: Position::new(term, index), data: Default::default() };
-        let (done, appended) = receipt();
+        let (done, appended) = completion();
         wal.append(vec![entry], done).await.unwrap();
         appended.await.unwrap();
     }
@@ -114,7 +114,7 @@ mod tests {
         let wal = wal_through(&dir.path().join("wal"), 5).await;
         let (store, mut writer) = store_at(&dir.path().join("store"), Position::new(1, 4));
         let logged = wal.clone();
-        writer.set_wal_index_source(move || logged.last_on_disk());
+        writer.set_wal_index_source(move || logged.durable_index());
         writer.apply(vec![apply::Entry { position: Position::new(1, 9), payload: apply::Payload::Blank }]).unwrap();
         ensure(&wal, &store, dir.path()).await.unwrap();
         assert_eq!(wal.last(), Position::new(1, 9));
@@ -128,7 +128,7 @@ mod tests {
         let (store, mut writer) = store_at(&dir.path().join("store"), Position::new(1, 4));
         wal.truncate_after(5).unwrap();
         let logged = wal.clone();
-        writer.set_wal_index_source(move || logged.last_on_disk());
+        writer.set_wal_index_source(move || logged.durable_index());
         let applied = Position::new(2, 7);
         writer.apply(vec![apply::Entry { position: applied, payload: apply::Payload::Blank }]).unwrap();
         wal.close().await.unwrap();
@@ -146,10 +146,10 @@ mod tests {
         let path = dir.path().join("wal");
         wal_through(&path, 9).await.close().await.unwrap();
         let (store, mut writer) = store_at(&dir.path().join("store"), Position::new(2, 5));
-        let (wal, _, waiting) = Wal::open_by_hand(&path, wal::Options::default()).unwrap();
+        let (wal, _, waiting) = Wal::open_without_thread(&path, wal::Options::default()).unwrap();
         wal.purge_through(Position::new(2, 12), |_| {}).await.unwrap();
         let logged = wal.clone();
-        writer.set_wal_index_source(move || logged.last_on_disk());
+        writer.set_wal_index_source(move || logged.durable_index());
         let applied = Position::new(2, 13);
         writer.apply(vec![apply::Entry { position: applied, payload: apply::Payload::Blank }]).unwrap();
         drop(waiting);

@@ -92,7 +92,7 @@ impl Error {
     /// Returns whether the member's data is missing or corrupt. False for fixable errors, such as a missing permission.
     pub fn is_loss(&self) -> bool {
         match self {
-            Self::Wal(error) => error.is_loss(),
+            Self::Wal(error) => error.is_data_loss(),
             Self::Store(error) => error.is_data_loss(),
             Self::Bootstrap(error) => matches!(error, bootstrap::Error::AlreadyBootstrapped(_)),
             Self::WalCorrupt(_)

@@ -8,7 +8,7 @@ use quorate_config::url::to_strings;
 use quorate_consensus as consensus;
 use quorate_format::position::Position;
 use quorate_member::identity::Identity;
-use quorate_wal::{self as wal, EntryKind, HardState, Wal, receipt};
+use quorate_wal::{self as wal, EntryKind, HardState, Wal, completion};
 
 use super::decision::ForceNewCluster;
 use super::{Error, Host, Recovery};
@@ -103,7 +103,7 @@ async fn force_new_cluster(
         let data =
             consensus::membership_entry(vec![(member_id, own.map_or(peer_urls, |own| own.peer_urls.clone()), false)])?;
         let position = Position::new(term, wal.last().index + 1);
-        let (done, written) = receipt();
+        let (done, written) = completion();
         wal.append(vec![wal::Entry { kind: EntryKind::ConfChangeV2, position, data }], done).await?;
         written.await.map_err(Error::Force)?;
         let removed = members.iter().filter(|member| member.id != member_id).map(|member| format!("{:x}", member.id));
@@ -119,7 +119,7 @@ async fn force_new_cluster(
 }
 
 async fn save_state(wal: &Wal, state: HardState) -> Result<(), Error> {
-    let (done, written) = receipt();
+    let (done, written) = completion();
     wal.save_state(state, done).await?;
     written.await.map_err(Error::Force)
 }

@@ -11,7 +11,7 @@ use quorate_member::data_dir::{self, Loss};
 use quorate_member::identity::Identity;
 use quorate_member::termination_log;
 use quorate_store::{self as store, Store, Writer};
-use quorate_wal::{self as wal, EntryKind, Readable, Wal};
+use quorate_wal::{self as wal, EntryKind, SalvagePreview, Wal};
 
 use super::decision::{Fault, PeerPresence};
 use super::{Error, Host, Recovery, consistency};
@@ -115,14 +115,14 @@ impl<H: Host> Recovery<'_, H> {
         }
         let (wal, recovered) = match self.host.open_wal(&dir) {
             Ok(opened) => opened,
-            Err(error) if error.is_loss() || error.is_unreadable() => {
+            Err(error) if error.is_data_loss() || error.is_unreadable() => {
                 // Release 82d7c89 didn't write the IDs to the marker file.
                 if self.data_dir.identity()?.is_none()
                     && let Some(owner) = Wal::owner(&dir, &options)
                 {
                     self.data_dir.mark_initialized(Identity { cluster_id: owner.cluster_id, member_id: owner.node_id })?;
                 }
-                let fault = if error.is_loss() { Fault::WalCorrupt } else { Fault::WalUnreadable };
+                let fault = if error.is_data_loss() { Fault::WalCorrupt } else { Fault::WalUnreadable };
                 let store = self.open_store().await.ok();
                 return self
                     .faulty(fault, Error::WalCorrupt(error), None, store.as_ref().map(|(store, _)| store))
@@ -200,13 +200,13 @@ impl<H: Host> Recovery<'_, H> {
     fn surviving_state(&self, wal: Option<&Wal>, store: Option<&Store>) -> Result<Option<SurvivingState>, Error> {
         let Some(identity) = self.data_dir.identity()? else { return Ok(None) };
         let applied = store.map(Store::applied).unwrap_or_default();
-        let Readable { last, members: changed } = match wal {
-            Some(wal) => Readable { last: wal.last(), members: None },
+        let SalvagePreview { last, members: changed } = match wal {
+            Some(wal) => SalvagePreview { last: wal.last(), members: None },
             None => {
                 let owner = wal::Metadata { node_id: identity.member_id, cluster_id: identity.cluster_id };
                 // A WAL that fails to open may still have a readable prefix. An error means that it has nothing after
                 // the applied index.
-                Wal::readable(&self.config.wal_path(), owner, applied, &self.host.wal_options()).unwrap_or_default()
+                Wal::preview_salvage(&self.config.wal_path(), owner, applied, &self.host.wal_options()).unwrap_or_default()
             }
         };
         let members = match changed {

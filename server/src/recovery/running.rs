@@ -83,8 +83,8 @@ impl<'a, H: Host> Supervisor<'a, H> {
         let replacement_requested = Cell::new(recovery.data_dir.successor(raft.identity().member_id)?.is_some());
         let read = wal.clone();
         let verify_wal: VerifyWal = Arc::new(move |first, bytes| match read.verify(first, bytes) {
-            Err(error) if error.is_loss() || error.is_unreadable() => {
-                Err(WalFault { first, reason: termination_log::chain(&error), is_transient: !error.is_loss() })
+            Err(error) if error.is_data_loss() || error.is_unreadable() => {
+                Err(WalFault { first, reason: termination_log::chain(&error), is_transient: !error.is_data_loss() })
             }
             // Other errors don't indicate a WAL fault.
             found => Ok(found.unwrap_or_default()),

@@ -467,7 +467,7 @@ mod tests {
         let OpenedMember { wal, .. } = start(&data_dir, dir.path(), &list).await;
         // Record the peers, as a running member would.
         data_dir.record_peers(std::slice::from_ref(&other));
-        let (last, (done, written)) = (Position::new(1, 2), wal::receipt());
+        let (last, (done, written)) = (Position::new(1, 2), wal::completion());
         let entry = wal::Entry { kind: wal::EntryKind::Normal, position: last, data: Default::default() };
         wal.append(vec![entry], done).await.unwrap();
         written.await.unwrap();

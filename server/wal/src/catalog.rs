@@ -16,7 +16,7 @@ use super::disk::File;
 pub(super) struct Catalog {
     segments: VecDeque<Segment>,
     /// Seek points in ascending index order. Each covers the entries up to the next one, all in the same segment.
-    marks: VecDeque<Mark>,
+    seek_points: VecDeque<SeekPoint>,
 }
 
 #[derive(Clone)]
@@ -31,19 +31,19 @@ pub(super) struct Segment {
 
 /// An offset in a segment at which decoding can start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Mark {
+pub(super) struct SeekPoint {
     pub(super) first_index: u64,
     pub(super) sequence: u64,
     /// Byte offset of the entry's frame.
     pub(super) offset: u64,
     /// The rolling CRC before that frame, needed to verify the records from there on.
-    pub(super) chain: u32,
+    pub(super) prev_crc: u32,
 }
 
 /// Consecutive entries to read from one segment.
-pub(super) struct Run {
+pub(super) struct EntryRun {
     pub(super) segment: Segment,
-    pub(super) mark: Mark,
+    pub(super) seek_point: SeekPoint,
     /// Exclusive end of the range.
     pub(super) end_index: u64,
 }
@@ -53,30 +53,30 @@ impl Catalog {
         self.segments.push_back(segment);
     }
 
-    pub(super) fn push_mark(&mut self, mark: Mark) {
-        while self.marks.back().is_some_and(|last| last.first_index >= mark.first_index) {
-            self.marks.pop_back();
+    pub(super) fn push_seek_point(&mut self, seek_point: SeekPoint) {
+        while self.seek_points.back().is_some_and(|last| last.first_index >= seek_point.first_index) {
+            self.seek_points.pop_back();
         }
-        self.marks.push_back(mark);
+        self.seek_points.push_back(seek_point);
     }
 
     /// Raises a segment's highest index to `index`.
-    pub(super) fn raise(&mut self, sequence: u64, index: u64) {
+    pub(super) fn raise_highest_index(&mut self, sequence: u64, index: u64) {
         if let Some(segment) = self.segments.iter_mut().rev().find(|segment| segment.name.sequence == sequence) {
             segment.highest_index = segment.highest_index.max(index);
         }
     }
 
     /// Returns where to read the entries `start..end`, in order. `None` if some of them were never written.
-    pub(super) fn runs(&self, start: u64, end: u64) -> Option<Vec<Run>> {
-        let first = self.marks.partition_point(|mark| mark.first_index <= start).checked_sub(1)?;
-        let marks = self.marks.range(first..).take_while(|mark| mark.first_index < end);
-        let ends = self.marks.range(first + 1..).map(|next| next.first_index.min(end)).chain([end]);
-        marks
+    pub(super) fn runs(&self, start: u64, end: u64) -> Option<Vec<EntryRun>> {
+        let first = self.seek_points.partition_point(|seek_point| seek_point.first_index <= start).checked_sub(1)?;
+        let seek_points = self.seek_points.range(first..).take_while(|seek_point| seek_point.first_index < end);
+        let ends = self.seek_points.range(first + 1..).map(|next| next.first_index.min(end)).chain([end]);
+        seek_points
             .zip(ends)
-            .map(|(mark, end_index)| {
-                let segment = self.segments.iter().find(|segment| segment.name.sequence == mark.sequence)?.clone();
-                Some(Run { segment, mark: *mark, end_index })
+            .map(|(seek_point, end_index)| {
+                let segment = self.segments.iter().find(|segment| segment.name.sequence == seek_point.sequence)?.clone();
+                Some(EntryRun { segment, seek_point: *seek_point, end_index })
             })
             .collect()
     }
@@ -88,8 +88,8 @@ impl Catalog {
 
     pub(super) fn remove_oldest(&mut self) {
         if let Some(segment) = self.segments.pop_front() {
-            while self.marks.front().is_some_and(|mark| mark.sequence <= segment.name.sequence) {
-                self.marks.pop_front();
+            while self.seek_points.front().is_some_and(|seek_point| seek_point.sequence <= segment.name.sequence) {
+                self.seek_points.pop_front();
             }
         }
     }
@@ -101,29 +101,29 @@ impl Catalog {
 
 /// Decides which entries get a seek point.
 #[derive(Default)]
-pub(super) struct Marking {
+pub(super) struct SeekPointSampler {
     /// The next index that the last seek point would cover, and that seek point. `None` if the next entry needs a new
     /// one.
-    last: Option<(u64, Mark)>,
+    last: Option<(u64, SeekPoint)>,
 }
 
 /// Approximate distance between seek points, which bounds the bytes decoded to reach an entry.
-const MARK_DISTANCE_BYTES: u64 = 64 << 10;
+const SEEK_POINT_INTERVAL_BYTES: u64 = 64 << 10;
 
-impl Marking {
+impl SeekPointSampler {
     /// Returns a seek point for an entry written at this offset, if it needs one.
-    pub(super) fn entry(&mut self, index: u64, sequence: u64, offset: u64, chain: u32) -> Option<Mark> {
-        if let Some((next_index, mark)) = &mut self.last
+    pub(super) fn entry(&mut self, index: u64, sequence: u64, offset: u64, prev_crc: u32) -> Option<SeekPoint> {
+        if let Some((next_index, seek_point)) = &mut self.last
             && *next_index == index
-            && mark.sequence == sequence
-            && offset - mark.offset < MARK_DISTANCE_BYTES
+            && seek_point.sequence == sequence
+            && offset - seek_point.offset < SEEK_POINT_INTERVAL_BYTES
         {
             *next_index += 1;
             return None;
         }
-        let mark = Mark { first_index: index, sequence, offset, chain };
-        self.last = Some((index + 1, mark));
-        Some(mark)
+        let seek_point = SeekPoint { first_index: index, sequence, offset, prev_crc };
+        self.last = Some((index + 1, seek_point));
+        Some(seek_point)
     }
 
     /// Forces a seek point at the next entry, because it isn't contiguous with the previous ones.

@@ -33,19 +33,19 @@ pub enum Error {
     #[error("WAL segment {missing:#018x} is missing before {}", before.display())]
     MissingSegment { missing: u64, before: PathBuf },
     #[error("{} is corrupt at byte {offset}: {reason}", file.display())]
-    Damaged { file: PathBuf, offset: u64, reason: String },
+    Corrupt { file: PathBuf, offset: u64, reason: String },
     #[error(
         "{} ends at byte {end}, but the WAL was fsynced through byte {offset} of segment {sequence:#018x}: the disk has lost the last \
          writes, which may have been acknowledged",
         file.display()
     )]
-    EndLost { file: PathBuf, end: u64, sequence: u64, offset: u64 },
+    SyncedDataLost { file: PathBuf, end: u64, sequence: u64, offset: u64 },
     #[error("the WAL in {} has no snapshot marker to start from", .0.display())]
-    NoStart(PathBuf),
+    NoSnapshotMarker(PathBuf),
 
     /// A write or fsync has failed. The WAL writes nothing more, and the process should stop.
     #[error("the write-ahead log has failed")]
-    Failed(#[from] Failure),
+    Failed(#[from] WriteFailure),
     #[error("the write-ahead log is closed")]
     Closed,
 
@@ -54,11 +54,11 @@ pub enum Error {
     )]
     NotConsecutive { last: Position, found: Position },
     #[error("entry {found} has a lower term than {last} before it")]
-    TermWentBack { last: Position, found: Position },
+    TermRegressed { last: Position, found: Position },
     #[error("configuration change {0} is empty")]
     EmptyConfChange(Position),
     #[error("the term of the hard state would decrease from {last} to {found}")]
-    StateWentBack { last: u64, found: u64 },
+    HardStateRegressed { last: u64, found: u64 },
     /// Happens only if a leader sends entries that conflict with committed ones.
     #[error(
         "the other members have lost entries that this one knows to be committed, {} to {committed}. Keep this data directory: it may be the only \
@@ -74,8 +74,8 @@ pub enum Error {
 
 impl Error {
     /// Returns whether data that was once durable is missing or has changed.
-    pub fn is_loss(&self) -> bool {
-        matches!(self, Self::Damaged { .. } | Self::EndLost { .. } | Self::MissingSegment { .. } | Self::NoStart(_))
+    pub fn is_data_loss(&self) -> bool {
+        matches!(self, Self::Corrupt { .. } | Self::SyncedDataLost { .. } | Self::MissingSegment { .. } | Self::NoSnapshotMarker(_))
     }
 
     /// Returns whether reading a WAL file failed with `EIO`. Unlike corruption, this may be transient.
@@ -97,13 +97,13 @@ impl Error {
 /// An fsync is never retried: after a failure, the kernel may have marked the lost pages clean (Rebello et al., "Can
 /// Applications Recover from fsync Failures?", ATC 2020).
 #[derive(Debug, Clone)]
-pub struct Failure {
+pub struct WriteFailure {
     action: &'static str,
     path: PathBuf,
     source: Arc<io::Error>,
 }
 
-impl Failure {
+impl WriteFailure {
     pub(super) fn new(action: &'static str, path: &Path, source: io::Error) -> Self {
         Self { action, path: path.to_owned(), source: Arc::new(source) }
     }
@@ -119,14 +119,14 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for WriteFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let advice = if self.is_out_of_space() { " (free some space)" } else { "" };
         write!(f, "{} {}{advice}", self.action, self.path.display())
     }
 }
 
-impl std::error::Error for Failure {
+impl std::error::Error for WriteFailure {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         Some(&*self.source)
     }
@@ -138,13 +138,13 @@ mod tests {
 
     #[test]
     fn only_eio_on_read_counts_as_unreadable() {
-        const INPUT_OUTPUT: i32 = 5;
-        const INTERRUPTED: i32 = 4;
+        const EIO: i32 = 5;
+        const EINTR: i32 = 4;
         for (action, code, expected) in [
-            ("read", INPUT_OUTPUT, true),
-            ("rewrite the end of", INPUT_OUTPUT, true),
-            ("sync", INPUT_OUTPUT, false),
-            ("read", INTERRUPTED, false),
+            ("read", EIO, true),
+            ("rewrite the end of", EIO, true),
+            ("sync", EIO, false),
+            ("read", EINTR, false),
         ] {
             let error = Error::io(action, Path::new("0.wal"))(io::Error::from_raw_os_error(code));
             assert_eq!(error.is_unreadable(), expected, "{action} {code}");

@@ -17,7 +17,7 @@
 mod catalog;
 mod entry;
 mod error;
-mod log;
+mod handle;
 mod options;
 mod read;
 mod recovery;
@@ -27,11 +27,11 @@ mod terms;
 mod writer;
 
 pub use entry::{ConfState, Entry, EntryKind, HardState, Metadata};
-pub use error::{Error, Failure};
-pub use log::Wal;
+pub use error::{Error, WriteFailure};
+pub use handle::Wal;
 pub use options::{ENTRY_OVERHEAD_BYTES, Observer, Options};
 use quorate_machine::disk;
-pub use recovery::salvage::Readable;
-pub use recovery::{PUT_ASIDE, Recovered};
-pub use writer::receipt::receipt;
+pub use recovery::salvage::SalvagePreview;
+pub use recovery::{PRE_IMPORT_NAME, Recovered};
+pub use writer::completion::completion;
 pub use writer::{Step, Writer};

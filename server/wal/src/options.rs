@@ -25,7 +25,7 @@ pub struct Options {
     /// The file system that holds the WAL.
     pub disk: Arc<dyn Disk>,
     /// Whether to wait for space when the disk is full. By default the WAL fails at once.
-    pub patience: DiskFullGate,
+    pub disk_full_gate: DiskFullGate,
 }
 
 /// Memory that an entry takes besides its data: its slot, its share of an allocation, and the allocator's overhead. Because of it,
@@ -39,9 +39,9 @@ impl Default for Options {
             tail_bytes: 16 << 20,
             queue_bytes: 16 << 20,
             queue_commands: 4096,
-            observer: Arc::new(Unobserved),
+            observer: Arc::new(NoopObserver),
             disk: Arc::new(RealDisk::default()),
-            patience: DiskFullGate::default(),
+            disk_full_gate: DiskFullGate::default(),
         }
     }
 }
@@ -49,11 +49,11 @@ impl Default for Options {
 /// Metrics hooks. They run on the writer thread, so they must be fast.
 pub trait Observer: Send + Sync + 'static {
     /// Reports the latency of a WAL fsync.
-    fn fsync(&self, _took: Duration) {}
+    fn on_fsync(&self, _took: Duration) {}
     /// Reports the size and latency of a write.
-    fn written(&self, _bytes: usize, _took: Duration) {}
+    fn on_write(&self, _bytes: usize, _took: Duration) {}
 }
 
-struct Unobserved;
+struct NoopObserver;
 
-impl Observer for Unobserved {}
+impl Observer for NoopObserver {}

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use quorate_format::wal::{self as format, Decoder, Record};
 use quorate_machine::background::YieldTimer;
 
-use super::catalog::Run;
+use super::catalog::EntryRun;
 use super::disk::File;
 use super::entry::Entry;
 use super::error::Error;
@@ -17,7 +17,7 @@ use super::shared::Shared;
 pub(super) const READ_BYTES: usize = 128 << 10;
 
 pub(super) fn read(shared: &Shared, range: Range<u64>, limit_bytes: usize) -> Result<Vec<Entry>, Error> {
-    let mut budget = Budget { limit_bytes, taken_bytes: 0, full: false };
+    let mut limit = SizeLimit { limit_bytes, used_bytes: 0, full: false };
     let mut entries = Vec::new();
 
     // Look up the on-disk and cached parts under one lock, so that a truncation or purge can't come between them.
@@ -32,28 +32,28 @@ pub(super) fn read(shared: &Shared, range: Range<u64>, limit_bytes: usize) -> Re
             return Err(Error::Purged { index: range.start, first_index });
         }
         let memory_from = state.tail.first_index().unwrap_or(end).max(range.start);
-        let recent = |budget: &mut Budget| -> Vec<Entry> {
+        let recent = |limit: &mut SizeLimit| -> Vec<Entry> {
             let wanted = usize::try_from(end.saturating_sub(memory_from)).unwrap_or(usize::MAX);
-            state.tail.entries_from(memory_from).take(wanted).take_while(|entry| budget.take(entry)).cloned().collect()
+            state.tail.entries_from(memory_from).take(wanted).take_while(|entry| limit.admit(entry)).cloned().collect()
         };
         if memory_from == range.start {
-            return Ok(recent(&mut budget));
+            return Ok(recent(&mut limit));
         }
         let disk_end = memory_from.min(end);
         let runs =
             state.catalog.runs(range.start, disk_end).ok_or(Error::Purged { index: range.start, first_index })?;
         // It isn't known yet how much of the size limit the entries on disk will use, so this may clone too many cached
         // entries. That is cheap, because clones share their data.
-        (runs, recent(&mut budget.clone()))
+        (runs, recent(&mut limit.clone()))
     };
 
     for run in runs {
-        read_run(&run, range.start, &mut budget, &mut entries)?;
-        if budget.full {
+        read_run(&run, range.start, &mut limit, &mut entries)?;
+        if limit.full {
             return Ok(entries);
         }
     }
-    entries.extend(recent.into_iter().take_while(|entry| budget.take(entry)));
+    entries.extend(recent.into_iter().take_while(|entry| limit.admit(entry)));
     Ok(entries)
 }
 
@@ -63,48 +63,48 @@ pub(super) fn verify(shared: &Shared, start: u64, limit_bytes: usize) -> Result<
     let (start, runs) = {
         let state = shared.state.lock();
         let start = start.max(state.purged.index + 1);
-        let end = state.last_on_disk.min(state.last.index) + 1;
+        let end = state.durable_index.min(state.last.index) + 1;
         (start, if start < end { state.catalog.runs(start, end) } else { None })
     };
-    let mut budget = Budget { limit_bytes, taken_bytes: 0, full: false };
-    let (mut entries, mut slices) = (Vec::new(), YieldTimer::start());
+    let mut limit = SizeLimit { limit_bytes, used_bytes: 0, full: false };
+    let (mut entries, mut yield_timer) = (Vec::new(), YieldTimer::start());
     for run in runs.unwrap_or_default() {
-        read_run(&run, start, &mut budget, &mut entries)?;
-        if budget.full {
+        read_run(&run, start, &mut limit, &mut entries)?;
+        if limit.full {
             break;
         }
-        slices.maybe_yield();
+        yield_timer.maybe_yield();
     }
     Ok(entries.last().map(|entry| entry.position.index + 1))
 }
 
 /// Reads the entries of a run, beginning with index `start`.
-fn read_run(run: &Run, start: u64, budget: &mut Budget, entries: &mut Vec<Entry>) -> Result<(), Error> {
-    let Run { segment, mark, end_index } = run;
+fn read_run(run: &EntryRun, start: u64, limit: &mut SizeLimit, entries: &mut Vec<Entry>) -> Result<(), Error> {
+    let EntryRun { segment, seek_point, end_index } = run;
     let size = segment.file.size().map_err(Error::io("read", &segment.path))?;
-    let reader = BufReader::with_capacity(READ_BYTES, FileReader::new(segment.file.clone(), mark.offset));
-    let mut decoder = Decoder::resume(reader, size, mark.offset, mark.chain);
-    let damaged = |offset, reason: String| Error::Damaged { file: segment.path.clone(), offset, reason };
+    let reader = BufReader::with_capacity(READ_BYTES, FileReader::new(segment.file.clone(), seek_point.offset));
+    let mut decoder = Decoder::resume(reader, size, seek_point.offset, seek_point.prev_crc);
+    let corrupt = |offset, reason: String| Error::Corrupt { file: segment.path.clone(), offset, reason };
 
-    let mut next_index = mark.first_index;
+    let mut next_index = seek_point.first_index;
     while next_index < *end_index {
         let offset = decoder.offset();
         let record = match decoder.next() {
             Ok(Some(record)) => record,
-            Ok(None) => return Err(damaged(offset, format!("the WAL ends before entry {next_index}"))),
+            Ok(None) => return Err(corrupt(offset, format!("the WAL ends before entry {next_index}"))),
             Err(format::Error::Read { source, .. }) => return Err(Error::io("read", &segment.path)(source)),
             Err(format::Error::Torn { offset, reason } | format::Error::Damaged { offset, reason }) => {
-                return Err(damaged(offset, reason.to_owned()));
+                return Err(corrupt(offset, reason.to_owned()));
             }
         };
         let Record::Entry(entry) = record else { continue };
         if entry.index != next_index {
-            return Err(damaged(offset, format!("entry {} where {next_index} should be", entry.index)));
+            return Err(corrupt(offset, format!("entry {} where {next_index} should be", entry.index)));
         }
         next_index += 1;
         if entry.index >= start {
             let entry = Entry::from_record(entry);
-            if !budget.take(&entry) {
+            if !limit.admit(&entry) {
                 return Ok(());
             }
             entries.push(entry);
@@ -115,21 +115,21 @@ fn read_run(run: &Run, start: u64, budget: &mut Budget, entries: &mut Vec<Entry>
 
 /// Tracks the bytes read against the caller's limit.
 #[derive(Clone)]
-struct Budget {
+struct SizeLimit {
     limit_bytes: usize,
-    taken_bytes: usize,
+    used_bytes: usize,
     full: bool,
 }
 
-impl Budget {
+impl SizeLimit {
     /// Returns whether the limit still allows this entry. Always true for the first one.
-    fn take(&mut self, entry: &Entry) -> bool {
+    fn admit(&mut self, entry: &Entry) -> bool {
         let bytes = entry.data.len();
         // Counts empty entries as one byte, so that the limit also bounds the number of entries.
-        let total = self.taken_bytes.saturating_add(bytes.max(1));
-        self.full = self.full || self.taken_bytes > 0 && total > self.limit_bytes;
+        let total = self.used_bytes.saturating_add(bytes.max(1));
+        self.full = self.full || self.used_bytes > 0 && total > self.limit_bytes;
         if !self.full {
-            self.taken_bytes = total;
+            self.used_bytes = total;
         }
         !self.full
     }

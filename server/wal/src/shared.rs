@@ -10,22 +10,22 @@ use tokio::sync::{Notify, watch};
 
 use super::catalog::Catalog;
 use super::entry::{Entry, HardState};
-use super::error::{Error, Failure};
-use super::tail::Tail;
-use super::terms::Terms;
+use super::error::{Error, WriteFailure};
+use super::tail::TailCache;
+use super::terms::TermIndex;
 
 /// Callback of a command. The writer thread calls it once, in the order of the commands, with `Ok` when the command is
 /// durable.
-pub(super) type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+pub(super) type Callback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// State that the handles and the writer thread share.
 pub(super) struct Shared {
     pub(super) state: Mutex<State>,
     /// Notified when a command is queued or the WAL is closed. The writer thread waits on it.
-    pub(super) work: Condvar,
+    pub(super) not_empty: Condvar,
     /// Notified when the queue is drained. Blocked callers wait on it.
-    pub(super) room: Notify,
-    pub(super) failure: watch::Sender<Option<Failure>>,
+    pub(super) not_full: Notify,
+    pub(super) failure: watch::Sender<Option<WriteFailure>>,
     pub(super) queue_bytes_max: usize,
     pub(super) queue_commands_max: usize,
 }
@@ -36,31 +36,31 @@ pub(super) struct State {
     pub(super) purged: Position,
     /// Position of the last entry, or `purged` if the WAL is empty.
     pub(super) last: Position,
-    pub(super) terms: Terms,
-    pub(super) tail: Tail,
+    pub(super) terms: TermIndex,
+    pub(super) tail: TailCache,
     pub(super) hard_state: Option<HardState>,
     /// Index of the newest snapshot. The entries up to it are committed, even if `hard_state` has a lower commit index.
-    pub(super) marked_index: u64,
+    pub(super) snapshot_index: u64,
     pub(super) catalog: Catalog,
     /// Index of the last entry on disk. Truncated entries don't count, although the disk may still have them.
-    pub(super) last_on_disk: u64,
+    pub(super) durable_index: u64,
     /// Whether the segments still contain every entry from index 1, including purged ones.
     pub(super) is_complete: bool,
     pub(super) queue: VecDeque<Command>,
     pub(super) queued_bytes: usize,
     /// Sequence number of the latest append.
-    pub(super) ticket: u64,
+    pub(super) append_seq: u64,
     pub(super) closed: bool,
-    pub(super) failure: Option<Failure>,
+    pub(super) failure: Option<WriteFailure>,
 }
 
 /// A request to the writer thread. Requests become durable in order.
 pub(super) enum Command {
-    Append { entries: Vec<Entry>, ticket: u64, done: Done },
-    State { state: HardState, done: Done },
-    Snapshot { snapshot: Snapshot, done: Done },
-    Purge { position: Position, reset: bool, done: Done },
-    Close { done: Done },
+    Append { entries: Vec<Entry>, append_seq: u64, done: Callback },
+    State { state: HardState, done: Callback },
+    Snapshot { snapshot: Snapshot, done: Callback },
+    Purge { position: Position, reset: bool, done: Callback },
+    Close { done: Callback },
 }
 
 impl Shared {
@@ -68,7 +68,7 @@ impl Shared {
     /// readers, under the lock.
     pub(super) async fn enqueue(&self, change: impl FnOnce(&mut State) -> Result<Command, Error>) -> Result<(), Error> {
         loop {
-            let mut freed = std::pin::pin!(self.room.notified());
+            let mut freed = std::pin::pin!(self.not_full.notified());
             // Registers before checking, so that a notification in between isn't missed.
             freed.as_mut().enable();
             {
@@ -80,7 +80,7 @@ impl Shared {
                     state.queued_bytes += command.bytes();
                     state.queue.push_back(command);
                     drop(state);
-                    self.work.notify_one();
+                    self.not_empty.notify_one();
                     return Ok(());
                 }
             }
@@ -99,12 +99,12 @@ impl State {
     }
 
     /// Returns the highest index that must not be truncated.
-    pub(super) fn settled_index(&self) -> u64 {
-        self.hard_state.map_or(0, |state| state.commit).max(self.purged.index).max(self.marked_index)
+    pub(super) fn committed_index(&self) -> u64 {
+        self.hard_state.map_or(0, |state| state.commit).max(self.purged.index).max(self.snapshot_index)
     }
 
     /// Returns whether the WAL has this position. The one directly before the first entry counts too.
-    pub(super) fn has(&self, position: Position) -> bool {
+    pub(super) fn contains(&self, position: Position) -> bool {
         position == self.purged
             || position.index > self.purged.index && self.terms.term_of(position.index) == Some(position.term)
     }
@@ -112,13 +112,13 @@ impl State {
     /// Moves the start of the WAL after `position`. If `reset` is set, also deletes all later entries.
     pub(super) fn start_after(&mut self, position: Position, reset: bool) {
         if reset {
-            self.tail.forget_through(u64::MAX);
-            self.terms = Terms::new(position);
+            self.tail.purge_through(u64::MAX);
+            self.terms = TermIndex::new(position);
             self.last = position;
-            self.marked_index = position.index;
+            self.snapshot_index = position.index;
             self.is_complete = false;
         } else {
-            self.tail.forget_through(position.index);
+            self.tail.purge_through(position.index);
             self.terms.start_at(position);
         }
         self.purged = position;
@@ -133,7 +133,7 @@ impl Command {
         }
     }
 
-    pub(super) fn into_done(self) -> Done {
+    pub(super) fn into_callback(self) -> Callback {
         match self {
             Self::Append { done, .. }
             | Self::State { done, .. }

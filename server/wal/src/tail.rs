@@ -8,23 +8,23 @@ use super::entry::Entry;
 ///
 /// Its size in bytes is bounded, except that entries that aren't durable yet are never evicted, because they can't be
 /// read from disk.
-pub(super) struct Tail {
+pub(super) struct TailCache {
     slots: VecDeque<Slot>,
     bytes: usize,
     bytes_max: usize,
-    /// Sequence number of the last durable append at the previous call of [`Tail::take_old`].
-    old_ticket: Option<u64>,
+    /// Sequence number of the last durable append at the previous call of [`TailCache::evict_old`].
+    old_seq: Option<u64>,
 }
 
 struct Slot {
     entry: Entry,
-    /// Sequence number of the append that added the entry; see [`Tail::shrink`].
-    ticket: u64,
+    /// Sequence number of the append that added the entry; see [`TailCache::shrink`].
+    append_seq: u64,
 }
 
-impl Tail {
+impl TailCache {
     pub(super) fn new(bytes_max: usize) -> Self {
-        Self { slots: VecDeque::new(), bytes: 0, bytes_max, old_ticket: None }
+        Self { slots: VecDeque::new(), bytes: 0, bytes_max, old_seq: None }
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -37,9 +37,9 @@ impl Tail {
     }
 
     /// Adds `entry`, which must directly follow the last one held.
-    pub(super) fn push(&mut self, entry: Entry, ticket: u64) {
+    pub(super) fn push(&mut self, entry: Entry, append_seq: u64) {
         self.bytes += entry.memory_bytes();
-        self.slots.push_back(Slot { entry, ticket });
+        self.slots.push_back(Slot { entry, append_seq });
     }
 
     /// Returns the entries from `index` on. `index` must not be lower than that of the first entry held.
@@ -49,9 +49,9 @@ impl Tail {
         self.slots.range(skip..).map(|slot| &slot.entry)
     }
 
-    /// Returns the index of the first entry that isn't durable yet, see [`Tail::shrink`].
-    pub(super) fn first_volatile(&self, durable_ticket: u64) -> Option<u64> {
-        let durable = self.slots.partition_point(|slot| slot.ticket <= durable_ticket);
+    /// Returns the index of the first entry that isn't durable yet, see [`TailCache::shrink`].
+    pub(super) fn first_unsynced(&self, durable_seq: u64) -> Option<u64> {
+        let durable = self.slots.partition_point(|slot| slot.append_seq <= durable_seq);
         self.slots.get(durable).map(|slot| slot.entry.position.index)
     }
 
@@ -62,7 +62,7 @@ impl Tail {
     }
 
     /// Drops the entries through `index`, durable or not, because they are purged.
-    pub(super) fn forget_through(&mut self, index: u64) {
+    pub(super) fn purge_through(&mut self, index: u64) {
         while self.slots.front().is_some_and(|slot| slot.entry.position.index <= index) {
             self.pop(VecDeque::pop_front);
         }
@@ -70,22 +70,22 @@ impl Tail {
 
     /// Evicts the oldest durable entries until the cache fits its limit. Durability is tracked by append sequence
     /// number, because an index can be written, truncated and written again.
-    pub(super) fn shrink(&mut self, durable_ticket: u64) {
-        while self.bytes > self.bytes_max && self.slots.front().is_some_and(|slot| slot.ticket <= durable_ticket) {
+    pub(super) fn shrink(&mut self, durable_seq: u64) {
+        while self.bytes > self.bytes_max && self.slots.front().is_some_and(|slot| slot.append_seq <= durable_seq) {
             self.pop(VecDeque::pop_front);
         }
     }
 
     /// Evicts the entries that were already durable at the previous call, except the last entry. Returns them, so that
     /// the caller can free them outside the lock.
-    pub(super) fn take_old(&mut self, durable_ticket: u64) -> Vec<Entry> {
-        let old_ticket = self.old_ticket.replace(durable_ticket);
-        let old = old_ticket.map_or(0, |old| self.slots.partition_point(|slot| slot.ticket <= old));
+    pub(super) fn evict_old(&mut self, durable_seq: u64) -> Vec<Entry> {
+        let old_seq = self.old_seq.replace(durable_seq);
+        let old = old_seq.map_or(0, |old| self.slots.partition_point(|slot| slot.append_seq <= old));
         let count = old.min(self.slots.len().saturating_sub(1));
-        let taken: Vec<Entry> = self.slots.drain(..count).map(|slot| slot.entry).collect();
-        self.bytes -= taken.iter().map(Entry::memory_bytes).sum::<usize>();
+        let evicted: Vec<Entry> = self.slots.drain(..count).map(|slot| slot.entry).collect();
+        self.bytes -= evicted.iter().map(Entry::memory_bytes).sum::<usize>();
         self.slots.shrink_to(2 * self.slots.len());
-        taken
+        evicted
     }
 
     fn pop(&mut self, take: fn(&mut VecDeque<Slot>) -> Option<Slot>) {

@@ -4,14 +4,14 @@ use quorate_format::position::Position;
 
 /// The term of every index in the Raft log, run-length encoded.
 #[derive(Debug, Clone)]
-pub(super) struct Terms {
+pub(super) struct TermIndex {
     /// First position of each term's entries, in order. The first item may be the position directly before the first
     /// entry.
     runs: Vec<Position>,
     last_index: u64,
 }
 
-impl Terms {
+impl TermIndex {
     /// Creates a list that has only the term of `start`.
     pub(super) fn new(start: Position) -> Self {
         Self { runs: vec![start], last_index: start.index }
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn term_lookup_follows_append_truncate_and_purge() {
-        let mut terms = Terms::new(at(0, 0));
+        let mut terms = TermIndex::new(at(0, 0));
         for position in [at(1, 1), at(1, 2), at(3, 3), at(3, 4), at(4, 5)] {
             terms.push(position);
         }

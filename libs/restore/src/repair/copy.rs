@@ -67,7 +67,7 @@ impl<'a> MemberCopy<'a> {
     /// without the WAL.
     pub fn check_no_wal_gap(&self, applied: Position) -> Result<(), Error> {
         let (wal, options) = (self.member.join(WAL), Options::default());
-        match Wal::owner(&wal, &options).map(|owner| Wal::readable(&wal, owner, applied, &options)) {
+        match Wal::owner(&wal, &options).map(|owner| Wal::preview_salvage(&wal, owner, applied, &options)) {
             Some(Err(quorate_wal::Error::Purged { first_index: first, .. })) => {
                 Err(Error::StoreTooOld { applied: applied.index, first })
             }

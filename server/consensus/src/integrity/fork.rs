@@ -36,7 +36,7 @@ pub async fn checksum_at(wal: &Wal, position: Position) -> Option<peer::EntrySum
 /// Returns the checksum of the last entry, if that is in memory: a heartbeat must not wait for the disk.
 pub async fn last_checksum(wal: &Wal) -> Option<peer::EntrySum> {
     let last = wal.last();
-    if wal.is_recent(last.index) { checksum_at(wal, last).await } else { None }
+    if wal.is_cached(last.index) { checksum_at(wal, last).await } else { None }
 }
 
 /// Returns the append's term if this member has followed a different leader in that term. Raft would reject such
@@ -77,7 +77,7 @@ fn checksum(term: u64, index: u64, data: &[u8]) -> peer::EntrySum {
 
 #[cfg(test)]
 mod tests {
-    use quorate_wal::{self as wal, EntryKind, receipt};
+    use quorate_wal::{self as wal, EntryKind, completion};
 
     use super::*;
 
@@ -89,7 +89,7 @@ mod tests {
             position: Position::new(2, index),
             data: (*payload).into(),
         };
-        let (done, appended) = receipt();
+        let (done, appended) = completion();
         wal.append((1..).zip(payloads).map(entry).collect(), done).await.unwrap();
         appended.await.unwrap();
         wal

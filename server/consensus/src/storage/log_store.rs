@@ -9,7 +9,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
 use quorate_machine::threads;
 use quorate_store::Store;
-use quorate_wal::{self as wal, EntryKind, HardState, Wal, receipt};
+use quorate_wal::{self as wal, EntryKind, HardState, Wal, completion};
 
 use crate::membership::convert;
 use crate::types::{self, Entry, LogId, Proposal, TypeConfig, Vote};
@@ -44,7 +44,7 @@ impl LogStore {
 
     /// Like [`read`](Self::read), but uses a blocking thread unless the entries are cached in memory.
     pub async fn read_async(&self, first: u64, end: u64, limit_bytes: usize) -> io::Result<Vec<Entry>> {
-        if self.wal.is_recent(first) {
+        if self.wal.is_cached(first) {
             return self.read(first, end, limit_bytes);
         }
         let log = self.clone();
@@ -114,7 +114,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             state.term > before.term || is_same_vote || vote.committed,
             "a member gives one vote in each term: {before:?}, then {state:?}"
         );
-        let (done, saved) = receipt();
+        let (done, saved) = completion();
         self.wal.save_state(state, done).await.map_err(io::Error::other)?;
         if is_same_vote { Ok(()) } else { saved.await }
     }

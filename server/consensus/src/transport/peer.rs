@@ -379,7 +379,7 @@ mod tests {
         LogStore::new(wal.clone()).save_vote(&wire::vote_from_wire(Some(leader)).unwrap()).await.unwrap();
         wal.close().await.unwrap();
         // The WAL writer is never run, which simulates a hung disk.
-        let (wal, _, _writer) = Wal::open_by_hand(&fixture.dir.path().join("wal"), wal::Options::default()).unwrap();
+        let (wal, _, _writer) = Wal::open_without_thread(&fixture.dir.path().join("wal"), wal::Options::default()).unwrap();
         let member = fixture.start(wal).await;
 
         let first = peer::LogId { term: 1, index: 1 };

@@ -64,7 +64,7 @@ impl Checks {
     /// Checks that the WAL contains every entry that it reports as durable, and that no such entry is lost in a
     /// restart.
     fn check_wal(&mut self, member: Id, Components { raft, wal, .. }: &Components) -> Result<(), String> {
-        let (durable, last) = (wal.last_on_disk(), wal.last().index);
+        let (durable, last) = (wal.durable_index(), wal.last().index);
         if durable > last {
             return Err(format!("its WAL ends at entry {last}, but reports entry {durable} as durable"));
         }

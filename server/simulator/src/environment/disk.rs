@@ -134,7 +134,7 @@ impl Disk {
     /// Returns the Raft hard state that would survive a power loss right now.
     pub fn durable_state(&self) -> Result<HardState, wal::Error> {
         let files = self.files.crash(|| false);
-        let (_, recovered, _) = Wal::open_by_hand(Path::new(WAL_DIR), wal_options(Arc::new(files)))?;
+        let (_, recovered, _) = Wal::open_without_thread(Path::new(WAL_DIR), wal_options(Arc::new(files)))?;
         Ok(recovered.state.unwrap_or_default())
     }
 
@@ -409,7 +409,7 @@ mod tests {
 
     impl Disk {
         fn open_wal(&mut self) -> Result<Wal, wal::Error> {
-            let (wal, _, writer) = Wal::open_by_hand(Path::new(WAL_DIR), wal_options(Arc::new(self.files.clone())))?;
+            let (wal, _, writer) = Wal::open_without_thread(Path::new(WAL_DIR), wal_options(Arc::new(self.files.clone())))?;
             self.writer.replace(Some(writer));
             Ok(wal)
         }
@@ -449,7 +449,7 @@ mod tests {
             match disk.open_wal() {
                 // The flip may hit an unused bit, such as padding.
                 Ok(wal) => assert_eq!(wal.last().index, 3, "{seed}"),
-                Err(error) => detected += u64::from(error.is_loss()),
+                Err(error) => detected += u64::from(error.is_data_loss()),
             }
         }
         assert!(detected > 200, "{detected}");

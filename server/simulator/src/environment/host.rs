@@ -85,7 +85,7 @@ impl recovery::Host for Host {
     }
 
     fn open_wal(&self, dir: &Path) -> Result<(Wal, wal::Recovered), wal::Error> {
-        let (log, recovered, writer) = Wal::open_by_hand(dir, self.wal_options())?;
+        let (log, recovered, writer) = Wal::open_without_thread(dir, self.wal_options())?;
         *self.wal_writer.borrow_mut() = Some(writer);
         Ok((log, recovered))
     }

@@ -12,7 +12,7 @@
 //! match its type. [`Replay`] rejects what Raft never writes: a gap between entries, a decreasing term or commit index,
 //! an overwritten committed entry, and a commit index beyond the last entry.
 
-pub(crate) mod leftovers;
+pub(crate) mod trailing;
 pub(crate) mod replay;
 pub(crate) mod rewrite;
 pub(crate) mod salvage;
@@ -21,15 +21,15 @@ use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use leftovers::Leftovers;
+use trailing::TrailingBytes;
 use parking_lot::{Condvar, Mutex};
 use quorate_format::position::Position;
 use quorate_format::wal::{self as format, Decoder, Encoder, Record, SegmentName};
 use replay::{Replay, Replayed};
-use rewrite::Unproven;
+use rewrite::RecoveryMarker;
 use tokio::sync::{Notify, watch};
 
-use super::catalog::{Catalog, Marking, Segment};
+use super::catalog::{Catalog, SeekPointSampler, Segment};
 use super::disk::{Disk, File};
 use super::entry::{HardState, Metadata};
 use super::error::Error;
@@ -37,9 +37,9 @@ use super::options::Options;
 use super::read::FileReader;
 use super::shared::{Shared, State};
 use super::writer::segment::TEMPORARY_SUFFIX;
-use super::writer::spare::Spare;
-use super::writer::synced::{self, Place, Synced};
-use super::writer::{Active, Writer, create};
+use super::writer::pipeline::SegmentPipeline;
+use super::writer::synced::{self, WalOffset, SyncWatermark};
+use super::writer::{ActiveSegment, Writer, create};
 
 /// The state recovered by opening a WAL.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,9 +65,9 @@ impl Recovered {
 }
 
 /// Every segment begins with a CRC record and its metadata.
-const HEAD_RECORDS_MIN: usize = 2;
+const MIN_HEADER_RECORDS: usize = 2;
 /// Subdirectory that keeps etcd's original WAL after a migration. etcd's database file gets this name as a suffix.
-pub const PUT_ASIDE: &str = "before-import";
+pub const PRE_IMPORT_NAME: &str = "before-import";
 /// Present if the WAL directory is a mount point.
 const LOST_AND_FOUND: &str = "lost+found";
 /// Read buffer size during replay.
@@ -79,23 +79,23 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<(Recovered, Arc<Shar
     let lock = disk.lock(dir).map_err(|_| Error::InUse(dir.to_owned()))?;
     let names = segment_names(disk, dir)?;
     let Some(first) = names.first() else { return Err(Error::Missing(dir.to_owned())) };
-    let synced = Place::read(disk, dir)?;
-    let unproven = Unproven::note(disk, dir)?;
+    let synced = WalOffset::read(disk, dir)?;
+    let marker = RecoveryMarker::create(disk, dir)?;
 
     let mut replay = Replay::new(first.first_index, options.tail_bytes);
     let mut catalog = Catalog::default();
-    let mut marking = Marking::default();
-    let newest = scan_segments(disk, dir, &names, &unproven, &mut replay, &mut catalog, &mut marking)?;
-    let metadata = replay.metadata().ok_or_else(|| Error::NoStart(dir.to_owned()))?;
+    let mut sampler = SeekPointSampler::default();
+    let newest = scan_segments(disk, dir, &names, &marker, &mut replay, &mut catalog, &mut sampler)?;
+    let metadata = replay.metadata().ok_or_else(|| Error::NoSnapshotMarker(dir.to_owned()))?;
     newest.check_size(options.segment_bytes)?;
     newest.check_end(synced)?;
-    let torn_bytes = cut(&newest.path, &*newest.file, &newest.scanned)?;
-    newest.reserve_space(options.segment_bytes);
-    newest.make_durable(disk, dir)?;
-    unproven.end(disk);
+    let torn_bytes = discard_torn_write(&newest.path, &*newest.file, &newest.scanned)?;
+    newest.preallocate(options.segment_bytes);
+    newest.sync(disk, dir)?;
+    marker.remove(disk);
 
     let last_index = replay.last_index();
-    let replayed = replay.finish().ok_or_else(|| Error::NoStart(dir.to_owned()))?;
+    let replayed = replay.finish().ok_or_else(|| Error::NoSnapshotMarker(dir.to_owned()))?;
     let recovered = Recovered {
         metadata,
         state: replayed.state,
@@ -104,28 +104,28 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<(Recovered, Arc<Shar
         snapshot: replayed.snapshot,
         torn_bytes,
     };
-    let shared = Arc::new(share(replayed, catalog, options));
-    let Newest { name, path, file, scanned } = newest;
+    let shared = Arc::new(shared_state(replayed, catalog, options));
+    let LastSegment { name, path, file, scanned } = newest;
     let mut writer = Writer {
         _lock: lock,
         shared: shared.clone(),
-        spare: Spare::new(options.disk.clone(), options.patience.clone(), dir.to_owned(), options.segment_bytes),
+        pipeline: SegmentPipeline::new(options.disk.clone(), options.disk_full_gate.clone(), dir.to_owned(), options.segment_bytes),
         options: options.clone(),
         dir: dir.to_owned(),
         metadata,
-        active: Active { name, path, file, offset: scanned.end, begun: true, highest_index: scanned.highest_index },
+        active: ActiveSegment { name, path, file, offset: scanned.end, has_records: true, highest_index: scanned.highest_index },
         encoder: Encoder::new(scanned.crc),
         buffer: Vec::new(),
-        marking,
-        marks: Vec::new(),
+        sampler,
+        seek_points: Vec::new(),
         state: recovered.state,
         last_index,
-        durable_ticket: 0,
+        durable_seq: 0,
         sealed: scanned.sealed,
-        synced: Synced::open(disk, dir),
+        synced: SyncWatermark::open(disk, dir),
         purge_sequence: 0,
     };
-    writer.note_start(scanned.size)?;
+    writer.finish_recovery(scanned.size)?;
     Ok((recovered, shared, writer))
 }
 
@@ -134,30 +134,30 @@ fn scan_segments(
     disk: &dyn Disk,
     dir: &Path,
     names: &[SegmentName],
-    unproven: &Unproven,
+    marker: &RecoveryMarker,
     replay: &mut Replay,
     catalog: &mut Catalog,
-    marking: &mut Marking,
-) -> Result<Newest, Error> {
-    let mut chain = None;
+    sampler: &mut SeekPointSampler,
+) -> Result<LastSegment, Error> {
+    let mut prev_crc = None;
     let mut newest = None;
     for (at, name) in names.iter().enumerate() {
         let path = dir.join(name.to_string());
         let file = disk.open(&path).map_err(Error::io("open", &path))?;
         let last_segment = at + 1 == names.len();
         if last_segment {
-            unproven.rewrite(&file, chain).map_err(Error::io("rewrite the end of", &path))?;
+            marker.rewrite(&file, prev_crc).map_err(Error::io("rewrite the end of", &path))?;
         }
-        let mut scan = Scan { path, file, name: *name, last_segment, catalog: &mut *catalog, marking: &mut *marking };
-        let scanned = scan.run(replay, chain)?;
-        chain = Some(scanned.crc);
-        newest = Some(Newest { name: *name, path: scan.path, file: scan.file, scanned });
+        let mut scan = SegmentScan { path, file, name: *name, last_segment, catalog: &mut *catalog, sampler: &mut *sampler };
+        let scanned = scan.run(replay, prev_crc)?;
+        prev_crc = Some(scanned.crc);
+        newest = Some(LastSegment { name: *name, path: scan.path, file: scan.file, scanned });
     }
     newest.ok_or_else(|| Error::Missing(dir.to_owned()))
 }
 
 /// Builds the state shared by the handles and the writer thread.
-fn share(replayed: Replayed, catalog: Catalog, options: &Options) -> Shared {
+fn shared_state(replayed: Replayed, catalog: Catalog, options: &Options) -> Shared {
     Shared {
         state: Mutex::new(State {
             purged: replayed.purged,
@@ -165,18 +165,18 @@ fn share(replayed: Replayed, catalog: Catalog, options: &Options) -> Shared {
             terms: replayed.terms,
             tail: replayed.tail,
             hard_state: replayed.state,
-            marked_index: replayed.snapshot.index,
+            snapshot_index: replayed.snapshot.index,
             catalog,
-            last_on_disk: replayed.last.index,
+            durable_index: replayed.last.index,
             is_complete: replayed.purged.index == 0,
             queue: Default::default(),
             queued_bytes: 0,
-            ticket: 0,
+            append_seq: 0,
             closed: false,
             failure: None,
         }),
-        work: Condvar::new(),
-        room: Notify::new(),
+        not_empty: Condvar::new(),
+        not_full: Notify::new(),
         failure: watch::Sender::new(None),
         queue_bytes_max: options.queue_bytes,
         queue_commands_max: options.queue_commands,
@@ -184,34 +184,34 @@ fn share(replayed: Replayed, catalog: Catalog, options: &Options) -> Shared {
 }
 
 /// The last segment, to which new records are appended.
-struct Newest {
+struct LastSegment {
     name: SegmentName,
     path: PathBuf,
     file: Arc<dyn File>,
-    scanned: Scanned,
+    scanned: ScanResult,
 }
 
-impl Newest {
+impl LastSegment {
     /// Checks that the segment isn't truncated. Segments are preallocated before they are renamed into place, so a
     /// short one means data loss, not a crash.
     fn check_size(&self, segment_bytes: u64) -> Result<(), Error> {
-        let Scanned { end, size, .. } = self.scanned;
+        let ScanResult { end, size, .. } = self.scanned;
         if size < segment_bytes {
             let reason = format!("it has {size} bytes, but was created with {segment_bytes}");
-            return Err(Error::Damaged { file: self.path.clone(), offset: end, reason });
+            return Err(Error::Corrupt { file: self.path.clone(), offset: end, reason });
         }
         Ok(())
     }
 
     /// Checks that the WAL reaches the end of the last fsync.
-    fn check_end(&self, synced: Option<Place>) -> Result<(), Error> {
-        let found = Place { sequence: self.name.sequence, offset: self.scanned.end };
-        let Some(Place { sequence, offset }) = synced.filter(|synced| *synced > found) else { return Ok(()) };
-        Err(Error::EndLost { file: self.path.clone(), end: found.offset, sequence, offset })
+    fn check_end(&self, synced: Option<WalOffset>) -> Result<(), Error> {
+        let found = WalOffset { sequence: self.name.sequence, offset: self.scanned.end };
+        let Some(WalOffset { sequence, offset }) = synced.filter(|synced| *synced > found) else { return Ok(()) };
+        Err(Error::SyncedDataLost { file: self.path.clone(), end: found.offset, sequence, offset })
     }
 
     /// Extends the segment to its full size. This can fail on a full disk, which only makes fsyncs slower.
-    fn reserve_space(&self, segment_bytes: u64) {
+    fn preallocate(&self, segment_bytes: u64) {
         if let Err(error) = self.file.allocate(segment_bytes) {
             tracing::warn!(path = %self.path.display(), %error, "cannot reserve space for the current WAL segment");
         }
@@ -219,11 +219,11 @@ impl Newest {
 
     /// Fsyncs the segment, the WAL directory and its parent. Raft relies on everything that was replayed, even if the
     /// previous process never fsynced it.
-    fn make_durable(&self, disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
+    fn sync(&self, disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
         self.file.sync_all().map_err(Error::io("sync", &self.path))?;
         disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
         // The process that created the WAL may have crashed before this fsync.
-        create::sync_name(disk, dir)
+        create::sync_parent(disk, dir)
     }
 }
 
@@ -240,11 +240,11 @@ fn segment_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error>
             names.push(name);
         } else if file.ends_with(".wal") {
             return Err(Error::BadName(path));
-        } else if rewrite::is_note(&file) || synced::is_note(&file) {
+        } else if rewrite::is_marker_file(&file) || synced::is_watermark_file(&file) {
             // These files have the temporary suffix, but are in use.
         } else if file.ends_with(TEMPORARY_SUFFIX) {
             disk.remove_file(&path).map_err(Error::io("remove unfinished WAL segment", &path))?;
-        } else if ![PUT_ASIDE, salvage::DAMAGED, LOST_AND_FOUND].contains(&file.as_str()) {
+        } else if ![PRE_IMPORT_NAME, salvage::QUARANTINE_DIR, LOST_AND_FOUND].contains(&file.as_str()) {
             tracing::warn!(path = %path.display(), "ignoring a file in the WAL directory that is not a WAL segment");
         }
     }
@@ -260,16 +260,16 @@ fn segment_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error>
 }
 
 /// Scan of one segment.
-struct Scan<'a> {
+struct SegmentScan<'a> {
     path: PathBuf,
     file: Arc<dyn File>,
     name: SegmentName,
     last_segment: bool,
     catalog: &'a mut Catalog,
-    marking: &'a mut Marking,
+    sampler: &'a mut SeekPointSampler,
 }
 
-struct Scanned {
+struct ScanResult {
     /// End of the last whole record.
     end: u64,
     size: u64,
@@ -281,8 +281,8 @@ struct Scanned {
     torn: Option<&'static str>,
 }
 
-impl Scan<'_> {
-    fn run(&mut self, replay: &mut Replay, chain: Option<u32>) -> Result<Scanned, Error> {
+impl SegmentScan<'_> {
+    fn run(&mut self, replay: &mut Replay, prev_crc: Option<u32>) -> Result<ScanResult, Error> {
         let size = self.file.size().map_err(Error::io("read", &self.path))?;
         let mut highest_index = replay.last_index();
         self.catalog.push_segment(Segment {
@@ -293,7 +293,7 @@ impl Scan<'_> {
         });
 
         let reader = BufReader::with_capacity(size.min(SCAN_BYTES) as usize, FileReader::new(self.file.clone(), 0));
-        let mut decoder = Decoder::new(reader, size, chain, self.last_segment);
+        let mut decoder = Decoder::new(reader, size, prev_crc, self.last_segment);
         let (mut torn, mut sealed) = (None, false);
         let mut records = 0;
         loop {
@@ -305,57 +305,57 @@ impl Scan<'_> {
                     torn = Some(reason);
                     break;
                 }
-                Err(format::Error::Damaged { offset, reason }) => return Err(self.damaged(offset, reason.to_owned())),
+                Err(format::Error::Damaged { offset, reason }) => return Err(self.corrupt(offset, reason.to_owned())),
                 Err(format::Error::Read { source, .. }) => return Err(Error::io("read", &self.path)(source)),
             };
             records += 1;
             sealed = matches!(record, Record::Crc(_));
             if let Record::Entry(entry) = &record {
                 highest_index = highest_index.max(entry.index);
-                if let Some(mark) = self.marking.entry(entry.index, self.name.sequence, offset, crc) {
-                    self.catalog.push_mark(mark);
+                if let Some(mark) = self.sampler.entry(entry.index, self.name.sequence, offset, crc) {
+                    self.catalog.push_seek_point(mark);
                 }
             }
             match replay.record(record) {
                 Ok(false) => {}
                 // A snapshot marker has discarded all earlier entries.
-                Ok(true) => self.marking.reset(),
-                Err(reason) => return Err(self.damaged(offset, reason)),
+                Ok(true) => self.sampler.reset(),
+                Err(reason) => return Err(self.corrupt(offset, reason)),
             }
         }
         // A segment is renamed into place only after its header is fsynced, so a crash can't tear the header.
-        if records < HEAD_RECORDS_MIN {
-            return Err(self.damaged(decoder.offset(), torn.unwrap_or("its header is missing").to_owned()));
+        if records < MIN_HEADER_RECORDS {
+            return Err(self.corrupt(decoder.offset(), torn.unwrap_or("its header is missing").to_owned()));
         }
-        self.catalog.raise(self.name.sequence, highest_index);
-        Ok(Scanned { end: decoder.offset(), size, crc: decoder.crc(), highest_index, sealed, torn })
+        self.catalog.raise_highest_index(self.name.sequence, highest_index);
+        Ok(ScanResult { end: decoder.offset(), size, crc: decoder.crc(), highest_index, sealed, torn })
     }
 
-    fn damaged(&self, offset: u64, reason: String) -> Error {
-        Error::Damaged { file: self.path.clone(), offset, reason }
+    fn corrupt(&self, offset: u64, reason: String) -> Error {
+        Error::Corrupt { file: self.path.clone(), offset, reason }
     }
 }
 
 /// Zeroes a torn write after the last complete record and returns its size in bytes. Returns an error if a later sync
 /// marker proves that the data was durable.
-fn cut(path: &Path, file: &dyn File, scanned: &Scanned) -> Result<u64, Error> {
-    let Scanned { end, size, torn, .. } = scanned;
-    let leftovers = Leftovers::find(file, *end, *size).map_err(Error::io("read", path))?;
-    if let Some(mark) = leftovers.sync_mark {
+fn discard_torn_write(path: &Path, file: &dyn File, scanned: &ScanResult) -> Result<u64, Error> {
+    let ScanResult { end, size, torn, .. } = scanned;
+    let trailing = TrailingBytes::find(file, *end, *size).map_err(Error::io("read", path))?;
+    if let Some(mark) = trailing.sync_marker {
         let reason = torn.unwrap_or("its length field is zero");
         let reason = format!(
             "{reason}, and this is not a torn write: the sync marker at byte {mark} shows that the data was fsynced"
         );
-        return Err(Error::Damaged { file: path.to_owned(), offset: *end, reason });
+        return Err(Error::Corrupt { file: path.to_owned(), offset: *end, reason });
     }
-    if leftovers.end == *end {
+    if trailing.end == *end {
         return Ok(0);
     }
-    let torn_bytes = leftovers.end - end;
+    let torn_bytes = trailing.end - end;
     tracing::warn!(
         path = %path.display(), offset = end, bytes = torn_bytes, reason = torn.unwrap_or("its first sector is missing"),
         "discarding a torn write that a crash left at the end of the WAL",
     );
-    leftovers.zero(file).map_err(Error::io("write", path))?;
+    trailing.zero(file).map_err(Error::io("write", path))?;
     Ok(torn_bytes)
 }

@@ -4,12 +4,12 @@ use quorate_format::position::Position;
 use quorate_format::wal::{self as format, ConfState, Record};
 
 use crate::entry::{Entry, HardState, Metadata};
-use crate::tail::Tail;
-use crate::terms::Terms;
+use crate::tail::TailCache;
+use crate::terms::TermIndex;
 
 /// Returns the empty `ConfState`, which flags a snapshot marker as a reset that discards all earlier entries. etcd's
 /// tools ignore it.
-pub(crate) fn reset_mark() -> ConfState {
+pub(crate) fn reset_conf_state() -> ConfState {
     ConfState::default()
 }
 
@@ -20,8 +20,8 @@ pub(crate) struct Replay {
     /// Index of the first entry, or of the next one if there are no entries.
     first_index: u64,
     last_index: u64,
-    terms: Terms,
-    tail: Tail,
+    terms: TermIndex,
+    tail: TailCache,
     /// Position where the WAL can start: the oldest marker after which all entries exist.
     start: Option<Position>,
     /// Position of the newest marker.
@@ -34,8 +34,8 @@ pub(crate) struct Replayed {
     pub(crate) purged: Position,
     pub(crate) last: Position,
     pub(crate) snapshot: Position,
-    pub(crate) terms: Terms,
-    pub(crate) tail: Tail,
+    pub(crate) terms: TermIndex,
+    pub(crate) tail: TailCache,
 }
 
 impl Replay {
@@ -47,8 +47,8 @@ impl Replay {
             state: None,
             first_index,
             last_index: first_index - 1,
-            terms: Terms::unknown_before(first_index),
-            tail: Tail::new(tail_bytes),
+            terms: TermIndex::unknown_before(first_index),
+            tail: TailCache::new(tail_bytes),
             start: None,
             snapshot: None,
         }
@@ -67,13 +67,13 @@ impl Replay {
     pub(crate) fn record(&mut self, record: Record) -> Result<bool, String> {
         match record {
             Record::Metadata { node_id, cluster_id } => {
-                self.take_metadata(Metadata { node_id, cluster_id }).map(|()| false)
+                self.apply_metadata(Metadata { node_id, cluster_id }).map(|()| false)
             }
-            Record::Entry(entry) => self.take_entry(entry).map(|()| false),
-            Record::State(state) => self.take_state(state).map(|()| false),
+            Record::Entry(entry) => self.apply_entry(entry).map(|()| false),
+            Record::State(state) => self.apply_state(state).map(|()| false),
             Record::Snapshot(snapshot) => {
-                let resets = snapshot.conf_state.is_some_and(|members| members == reset_mark());
-                Ok(self.take_snapshot(Position { term: snapshot.term, index: snapshot.index }, resets))
+                let resets = snapshot.conf_state.is_some_and(|members| members == reset_conf_state());
+                Ok(self.apply_snapshot(Position { term: snapshot.term, index: snapshot.index }, resets))
             }
             Record::Crc(_) => Ok(false),
         }
@@ -82,14 +82,14 @@ impl Replay {
     /// Returns `None` if the WAL has no marker to start from.
     pub(crate) fn finish(mut self) -> Option<Replayed> {
         let purged = self.start?;
-        self.tail.forget_through(purged.index);
+        self.tail.purge_through(purged.index);
         self.terms.start_at(purged);
         let term = self.terms.term_of(self.last_index)?;
         let last = Position { term, index: self.last_index };
         Some(Replayed { state: self.state, purged, last, snapshot: self.snapshot?, terms: self.terms, tail: self.tail })
     }
 
-    fn take_metadata(&mut self, metadata: Metadata) -> Result<(), String> {
+    fn apply_metadata(&mut self, metadata: Metadata) -> Result<(), String> {
         match self.metadata {
             Some(first) if first != metadata => Err(format!(
                 "it belongs to member {:x} in cluster {:x}, but the earlier segments belong to member {:x} in cluster {:x}",
@@ -102,7 +102,7 @@ impl Replay {
         }
     }
 
-    fn take_entry(&mut self, record: format::Entry) -> Result<(), String> {
+    fn apply_entry(&mut self, record: format::Entry) -> Result<(), String> {
         let entry = Entry::from_record(record);
         let Position { term, index } = entry.position;
         if index > self.last_index + 1 {
@@ -129,7 +129,7 @@ impl Replay {
         Ok(())
     }
 
-    fn take_state(&mut self, state: HardState) -> Result<(), String> {
+    fn apply_state(&mut self, state: HardState) -> Result<(), String> {
         if let Some(before) = self.state
             && (state.term < before.term || state.commit < before.commit)
         {
@@ -150,12 +150,12 @@ impl Replay {
     ///
     /// The flag is needed because the conflicting entry may have been purged with its segment, while later stale
     /// entries remain.
-    fn take_snapshot(&mut self, marker: Position, resets: bool) -> bool {
+    fn apply_snapshot(&mut self, marker: Position, resets: bool) -> bool {
         self.snapshot = Some(marker);
         let conflicts = marker.index >= self.first_index && self.terms.term_of(marker.index) != Some(marker.term);
         if resets || marker.index > self.last_index || conflicts {
-            self.tail.forget_through(u64::MAX);
-            self.terms = Terms::new(marker);
+            self.tail.purge_through(u64::MAX);
+            self.terms = TermIndex::new(marker);
             self.first_index = marker.index + 1;
             self.last_index = marker.index;
             self.start = Some(marker);

@@ -7,7 +7,7 @@
 //! created.
 //!
 //! Recovery's own fsync can fail too. A torn write that it zeroed then reads as zeros, but may still be on disk. The
-//! marker file [`NOTE`] makes the next recovery rewrite those zeros. It needs no fsync, because a reboot drops the page
+//! marker file [`MARKER_FILE`] makes the next recovery rewrite those zeros. It needs no fsync, because a reboot drops the page
 //! cache anyway.
 
 use std::io::{self, BufReader};
@@ -17,51 +17,51 @@ use std::sync::Arc;
 use quorate_format::wal::{Decoder, Record};
 use quorate_machine::full_disk;
 
-use super::leftovers::{CHUNK_BYTES, Leftovers, fill};
+use super::trailing::{CHUNK_BYTES, TrailingBytes, fill};
 use crate::disk::{Disk, File};
 use crate::error::Error;
 use crate::read::FileReader;
 
 /// Marker file that exists during recovery. It has the temporary suffix, so every release removes it.
-const NOTE: &str = "starting.tmp";
+const MARKER_FILE: &str = "starting.tmp";
 
 /// Marks a recovery in progress, during which the last segment may exist only in the page cache.
-pub(crate) struct Unproven {
-    note: PathBuf,
+pub(crate) struct RecoveryMarker {
+    path: PathBuf,
     /// Whether the previous recovery was interrupted.
-    is_repeated: bool,
+    was_interrupted: bool,
 }
 
-impl Unproven {
+impl RecoveryMarker {
     /// Creates the marker file. Must be called before anything is written or removed.
-    pub(crate) fn note(disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
-        let note = dir.join(NOTE);
-        let is_repeated = match disk.open(&note) {
+    pub(crate) fn create(disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
+        let path = dir.join(MARKER_FILE);
+        let was_interrupted = match disk.open(&path) {
             Ok(_) => true,
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
-            Err(error) => return Err(Error::io("open", &note)(error)),
+            Err(error) => return Err(Error::io("open", &path)(error)),
         };
         // Creating the file also changes the directory, so the next fsync writes the directory again. A failed fsync may have marked the
         // directory's pages clean as well.
-        match disk.create(&note) {
+        match disk.create(&path) {
             Ok(_) => {}
             // A WAL must open on a full disk. The file matters only if a second fsync in a row fails.
             Err(error) if full_disk::is_out_of_space(&error) => {
-                tracing::warn!(path = %note.display(), %error, "no space for the WAL recovery marker file");
+                tracing::warn!(path = %path.display(), %error, "no space for the WAL recovery marker file");
             }
-            Err(error) => return Err(Error::io("create", &note)(error)),
+            Err(error) => return Err(Error::io("create", &path)(error)),
         }
-        Ok(Self { note, is_repeated })
+        Ok(Self { path, was_interrupted })
     }
 
     /// Writes the last segment again, beginning with its last sync marker. The caller fsyncs it. Later reads return the rewritten
     /// bytes, so the caller must read the segment only afterwards.
     ///
-    /// `chain` is the CRC at the end of the previous segment.
-    pub(crate) fn rewrite(&self, file: &Arc<dyn File>, chain: Option<u32>) -> io::Result<()> {
+    /// `prev_crc` is the CRC at the end of the previous segment.
+    pub(crate) fn rewrite(&self, file: &Arc<dyn File>, prev_crc: Option<u32>) -> io::Result<()> {
         let size = file.size()?;
-        let start = last_sync_mark(file, size, chain);
-        let end = if self.is_repeated { size } else { Leftovers::find(&**file, start, size)?.end };
+        let start = last_sync_marker(file, size, prev_crc);
+        let end = if self.was_interrupted { size } else { TrailingBytes::find(&**file, start, size)?.end };
         let mut chunk = vec![0; (end - start).min(CHUNK_BYTES as u64) as usize];
         let mut at = start;
         while at < end {
@@ -82,11 +82,11 @@ impl Unproven {
     }
 
     /// Removes the marker file. Call it after everything is fsynced.
-    pub(crate) fn end(self, disk: &dyn Disk) {
+    pub(crate) fn remove(self, disk: &dyn Disk) {
         // If the file remains, the next startup only writes more than necessary.
-        if let Err(error) = disk.remove_file(&self.note) {
+        if let Err(error) = disk.remove_file(&self.path) {
             tracing::debug!(
-                path = %self.note.display(),
+                path = %self.path.display(),
                 %error,
                 "cannot remove the WAL recovery marker file"
             );
@@ -94,17 +94,17 @@ impl Unproven {
     }
 }
 
-pub(crate) fn is_note(file_name: &str) -> bool {
-    file_name == NOTE
+pub(crate) fn is_marker_file(file_name: &str) -> bool {
+    file_name == MARKER_FILE
 }
 
 /// Returns the offset of the last sync marker, before which everything is durable. A segment's first record counts as
 /// one, because its header is fsynced before the rename.
 ///
 /// The search stops at the first unreadable record. The caller decides whether that is corruption.
-fn last_sync_mark(file: &Arc<dyn File>, size: u64, chain: Option<u32>) -> u64 {
+fn last_sync_marker(file: &Arc<dyn File>, size: u64, prev_crc: Option<u32>) -> u64 {
     let reader = BufReader::with_capacity(size.min(CHUNK_BYTES as u64) as usize, FileReader::new(file.clone(), 0));
-    let mut decoder = Decoder::new(reader, size, chain, true);
+    let mut decoder = Decoder::new(reader, size, prev_crc, true);
     let mut mark = 0;
     loop {
         let offset = decoder.offset();

@@ -1,7 +1,7 @@
 //! Salvage: rebuilds a corrupt, truncated or missing WAL from its readable entries, at an administrator's request.
 //!
 //! The new WAL starts after the store's applied position. It is a single segment, numbered after the old ones and
-//! renamed into place when complete. The old segments are then moved to [`DAMAGED`]. Until that is done, the WAL fails
+//! renamed into place when complete. The old segments are then moved to [`QUARANTINE_DIR`]. Until that is done, the WAL fails
 //! to open, and a retry gives the same result.
 
 use std::io::BufReader;
@@ -11,24 +11,24 @@ use bytes::Bytes;
 use quorate_format::position::Position;
 use quorate_format::wal::{Decoder, Encoder, Record, SegmentName, Snapshot};
 
-use super::replay::reset_mark;
+use super::replay::reset_conf_state;
 use crate::disk::Disk;
 use crate::entry::{Entry, EntryKind, HardState, Metadata};
 use crate::error::Error;
 use crate::options::Options;
 use crate::read::{FileReader, READ_BYTES};
 use crate::writer::create;
-use crate::writer::segment::{self, Blank};
-use crate::writer::synced::Place;
+use crate::writer::segment::{self, TempSegment};
+use crate::writer::synced::WalOffset;
 
 /// Subdirectory to which salvage moves the original segments.
-pub(crate) const DAMAGED: &str = "damaged";
+pub(crate) const QUARANTINE_DIR: &str = "damaged";
 
-type Segment = Decoder<BufReader<FileReader>>;
+type SegmentDecoder = Decoder<BufReader<FileReader>>;
 
 /// Summary of the entries that a salvage would recover.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Readable {
+pub struct SalvagePreview {
     /// Position of the last readable entry, or the store's applied position if there is no later one.
     pub last: Position,
     /// Data of the last configuration change.
@@ -42,20 +42,20 @@ pub(crate) fn salvage(dir: &Path, owner: Metadata, start: Position, options: &Op
     disk.create_dir(dir).map_err(Error::io("create WAL directory", dir))?;
     let _lock = disk.lock(dir).map_err(|_| Error::InUse(dir.to_owned()))?;
     let old = names(disk, dir)?;
-    let rest = Rest::of(disk, dir, &old, owner, start)?;
-    let last = rest.last();
+    let salvaged = SalvagedEntries::from_segments(disk, dir, &old, owner, start)?;
+    let last = salvaged.last();
     if last.index == 0 {
         return Ok(false);
     }
     // Number the segment after the last fsynced one too, even if that is missing. Otherwise recovery would report lost
     // writes.
-    let synced = Place::read(disk, dir)?.map(|synced| synced.sequence);
+    let synced = WalOffset::read(disk, dir)?.map(|synced| synced.sequence);
     let newest = old.last().map(|name| name.sequence).max(synced);
     let name = SegmentName { sequence: newest.map_or(0, |newest| newest + 1), first_index: start.index + 1 };
-    let blank = Blank::prepare(disk, dir, "0", options.segment_bytes)?;
-    blank.publish(disk, dir, name, &rest.encode(owner))?;
-    create::sync_name(disk, dir)?;
-    put_aside(disk, dir, &old)?;
+    let temp = TempSegment::preallocate(disk, dir, "0", options.segment_bytes)?;
+    temp.publish(disk, dir, name, &salvaged.encode(owner))?;
+    create::sync_parent(disk, dir)?;
+    quarantine(disk, dir, &old)?;
     tracing::warn!(
         path = %dir.display(),
         store_ends_at = %start,
@@ -66,12 +66,12 @@ pub(crate) fn salvage(dir: &Path, owner: Metadata, start: Position, options: &Op
 }
 
 /// Returns what [`salvage`] would recover, as a dry run.
-pub(crate) fn readable(dir: &Path, owner: Metadata, start: Position, options: &Options) -> Result<Readable, Error> {
+pub(crate) fn preview(dir: &Path, owner: Metadata, start: Position, options: &Options) -> Result<SalvagePreview, Error> {
     let disk = &*options.disk;
-    let rest = Rest::of(disk, dir, &names(disk, dir)?, owner, start)?;
-    let last = rest.last();
+    let salvaged = SalvagedEntries::from_segments(disk, dir, &names(disk, dir)?, owner, start)?;
+    let last = salvaged.last();
     let is_change = |entry: &Entry| matches!(entry.kind, EntryKind::ConfChange | EntryKind::ConfChangeV2);
-    Ok(Readable { last, members: rest.entries.into_iter().rfind(is_change).map(|entry| entry.data) })
+    Ok(SalvagePreview { last, members: salvaged.entries.into_iter().rfind(is_change).map(|entry| entry.data) })
 }
 
 /// Returns the member that the WAL belongs to, according to the first segment whose header can be read.
@@ -94,67 +94,67 @@ fn names(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error> {
     Ok(names)
 }
 
-fn open(disk: &dyn Disk, path: &Path) -> Result<Segment, Error> {
+fn open(disk: &dyn Disk, path: &Path) -> Result<SegmentDecoder, Error> {
     let file = disk.open(path).map_err(Error::io("open", path))?;
     let size = file.size().map_err(Error::io("read", path))?;
     let reader = BufReader::with_capacity(READ_BYTES, FileReader::new(file, 0));
     Ok(Decoder::new(reader, size, None, false))
 }
 
-/// Moves segments to the directory [`DAMAGED`]. Begins with the newest, so that the WAL has a gap until all are moved.
-fn put_aside(disk: &dyn Disk, dir: &Path, segments: &[SegmentName]) -> Result<(), Error> {
+/// Moves segments to the directory [`QUARANTINE_DIR`]. Begins with the newest, so that the WAL has a gap until all are moved.
+fn quarantine(disk: &dyn Disk, dir: &Path, segments: &[SegmentName]) -> Result<(), Error> {
     if segments.is_empty() {
         return Ok(());
     }
-    let folder = dir.join(DAMAGED);
-    disk.create_dir(&folder).map_err(Error::io("create directory", &folder))?;
-    let kept = disk.list(&folder).map_err(Error::io("list directory", &folder))?;
+    let target_dir = dir.join(QUARANTINE_DIR);
+    disk.create_dir(&target_dir).map_err(Error::io("create directory", &target_dir))?;
+    let existing = disk.list(&target_dir).map_err(Error::io("list directory", &target_dir))?;
     for name in segments.iter().rev().map(SegmentName::to_string) {
         // The directory may have a segment of the same name from an earlier WAL.
-        let (mut place, mut number) = (name.clone(), 0);
-        while kept.contains(&place) {
+        let (mut target, mut number) = (name.clone(), 0);
+        while existing.contains(&target) {
             number += 1;
-            place = format!("{name}.{number}");
+            target = format!("{name}.{number}");
         }
         let segment = dir.join(&name);
-        disk.rename(&segment, &folder.join(place)).map_err(Error::io("move", &segment))?;
+        disk.rename(&segment, &target_dir.join(target)).map_err(Error::io("move", &segment))?;
     }
-    disk.sync_dir(&folder).map_err(Error::io("sync directory", &folder))?;
+    disk.sync_dir(&target_dir).map_err(Error::io("sync directory", &target_dir))?;
     disk.sync_dir(dir).map_err(Error::io("sync directory", dir))
 }
 
 /// The readable entries after the store's applied position. They fit in memory, because the store held them there too.
-struct Rest {
+struct SalvagedEntries {
     /// The store's applied position.
     start: Position,
     entries: Vec<Entry>,
     /// Whether the next entry can be appended to `entries` without a gap.
-    is_whole: bool,
+    is_contiguous: bool,
     /// Term of the WAL's entry at the index of `start`, if it was read with no gap since.
     term_at_start: Option<u64>,
     /// The last saved hard state.
     state: Option<HardState>,
     /// The rolling CRC so far. `None` after a corrupt record.
-    chain: Option<u32>,
+    prev_crc: Option<u32>,
 }
 
-impl Rest {
+impl SalvagedEntries {
     fn new(start: Position) -> Self {
-        Self { start, entries: Vec::new(), is_whole: false, term_at_start: None, state: None, chain: None }
+        Self { start, entries: Vec::new(), is_contiguous: false, term_at_start: None, state: None, prev_crc: None }
     }
 
     /// Reads the segments with these names.
-    fn of(disk: &dyn Disk, dir: &Path, names: &[SegmentName], owner: Metadata, start: Position) -> Result<Self, Error> {
+    fn from_segments(disk: &dyn Disk, dir: &Path, names: &[SegmentName], owner: Metadata, start: Position) -> Result<Self, Error> {
         let first_index = names.iter().map(|name| name.first_index).min();
         if let Some(first_index) = first_index.filter(|first_index| *first_index > start.index + 1) {
             return Err(Error::Purged { index: start.index + 1, first_index });
         }
-        let mut rest = Self::new(start);
+        let mut salvaged = Self::new(start);
         for name in names {
             let path = dir.join(name.to_string());
-            rest.read(open(disk, &path)?, &path, owner)?;
+            salvaged.read(open(disk, &path)?, &path, owner)?;
         }
-        Ok(rest)
+        Ok(salvaged)
     }
 
     /// Returns the position of the last entry.
@@ -163,28 +163,28 @@ impl Rest {
     }
 
     /// Reads a segment up to its end or its first corrupt record.
-    fn read(&mut self, mut segment: Segment, path: &Path, owner: Metadata) -> Result<(), Error> {
+    fn read(&mut self, mut segment: SegmentDecoder, path: &Path, owner: Metadata) -> Result<(), Error> {
         loop {
             let record = match segment.next() {
                 Ok(Some(record)) => record,
                 Ok(None) => return Ok(()),
-                Err(damage) => {
-                    tracing::warn!(path = %path.display(), error = &damage as &dyn std::error::Error, "the WAL is corrupt");
-                    self.chain = None;
+                Err(corruption) => {
+                    tracing::warn!(path = %path.display(), error = &corruption as &dyn std::error::Error, "the WAL is corrupt");
+                    self.prev_crc = None;
                     return Ok(());
                 }
             };
             match record {
                 // A segment begins with the checksum of everything before it.
-                Record::Crc(crc) if self.chain != Some(crc) => (self.is_whole, self.term_at_start) = (false, None),
+                Record::Crc(crc) if self.prev_crc != Some(crc) => (self.is_contiguous, self.term_at_start) = (false, None),
                 Record::Metadata { node_id, cluster_id } if (Metadata { node_id, cluster_id }) != owner => {
                     tracing::warn!(path = %path.display(), "the segment belongs to another member");
-                    self.chain = None;
+                    self.prev_crc = None;
                     return Ok(());
                 }
-                Record::Entry(entry) => self.take(Entry::from_record(entry)),
+                Record::Entry(entry) => self.push(Entry::from_record(entry)),
                 Record::State(state) => self.state = Some(state),
-                Record::Snapshot(Snapshot { index, conf_state: Some(members), .. }) if members == reset_mark() => {
+                Record::Snapshot(Snapshot { index, conf_state: Some(members), .. }) if members == reset_conf_state() => {
                     // The WAL was reset to a snapshot that the store doesn't have.
                     if index > self.start.index {
                         return Err(Error::Purged { index: self.start.index + 1, first_index: index + 1 });
@@ -193,27 +193,27 @@ impl Rest {
                 }
                 Record::Crc(_) | Record::Metadata { .. } | Record::Snapshot(_) => {}
             }
-            self.chain = Some(segment.crc());
+            self.prev_crc = Some(segment.crc());
         }
     }
 
     /// Appends an entry unless there is a gap before it. As on replay, it overwrites entries with the same or a higher
     /// index.
-    fn take(&mut self, entry: Entry) {
+    fn push(&mut self, entry: Entry) {
         let Position { term, index } = entry.position;
-        let Some(place) = index.checked_sub(self.start.index + 1) else {
+        let Some(offset) = index.checked_sub(self.start.index + 1) else {
             self.entries.clear();
             self.term_at_start = (index == self.start.index).then_some(term);
             return;
         };
-        if place == 0 {
+        if offset == 0 {
             // The store may have applied an entry that never reached this WAL. The WAL's conflicting entries from that
             // index on were never committed.
-            self.is_whole = self.term_at_start.unwrap_or(self.start.term) == self.start.term && term >= self.start.term;
+            self.is_contiguous = self.term_at_start.unwrap_or(self.start.term) == self.start.term && term >= self.start.term;
         }
-        self.is_whole &= place <= self.entries.len() as u64;
-        if self.is_whole {
-            self.entries.truncate(place as usize);
+        self.is_contiguous &= offset <= self.entries.len() as u64;
+        if self.is_contiguous {
+            self.entries.truncate(offset as usize);
             self.entries.push(entry);
         }
     }
@@ -226,8 +226,8 @@ impl Rest {
         let own = HardState { term: self.last().term, vote: owner.node_id, ..HardState::default() };
         let state = self.state.filter(|state| state.term >= own.term).unwrap_or(own);
         let mut encoder = Encoder::new(0);
-        let mut segment = segment::head(&mut encoder, owner, Some(HardState { commit: index, ..state }));
-        let marker = Snapshot { index, term, conf_state: Some(reset_mark()) };
+        let mut segment = segment::header(&mut encoder, owner, Some(HardState { commit: index, ..state }));
+        let marker = Snapshot { index, term, conf_state: Some(reset_conf_state()) };
         encoder.append(&Record::Snapshot(marker), &mut segment);
         for entry in &self.entries {
             encoder.append_entry(&entry.to_record(), &mut segment);

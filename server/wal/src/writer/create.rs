@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use quorate_format::position::Position;
 use quorate_format::wal::{Encoder, Record, SegmentName, Snapshot};
 
-use super::segment::{self, Blank};
+use super::segment::{self, TempSegment};
 use crate::disk::Disk;
 use crate::entry::{Entry, HardState, Metadata};
 use crate::error::Error;
 use crate::options::Options;
-use crate::recovery::replay::reset_mark;
+use crate::recovery::replay::reset_conf_state;
 
 pub(crate) fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, Error> {
     match disk.list(dir) {
@@ -38,7 +38,7 @@ pub(crate) fn remove(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
 }
 
 pub(crate) fn create_with(dir: &Path, metadata: Metadata, first: &[Entry], options: &Options) -> Result<(), Error> {
-    let (mut encoder, mut content) = begin(metadata);
+    let (mut encoder, mut content) = initial_records(metadata);
     for entry in first {
         encoder.append_entry(&entry.to_record(), &mut content);
     }
@@ -48,9 +48,9 @@ pub(crate) fn create_with(dir: &Path, metadata: Metadata, first: &[Entry], optio
 /// Creates a WAL that begins after `start`, the last entry of a store. The member votes for itself in the term of that entry.
 pub(crate) fn create_after(dir: &Path, metadata: Metadata, start: Position, options: &Options) -> Result<(), Error> {
     let Position { term, index } = start;
-    let (mut encoder, mut content) = begin(metadata);
+    let (mut encoder, mut content) = initial_records(metadata);
     if index > 0 {
-        encoder.append(&Record::Snapshot(Snapshot { index, term, conf_state: Some(reset_mark()) }), &mut content);
+        encoder.append(&Record::Snapshot(Snapshot { index, term, conf_state: Some(reset_conf_state()) }), &mut content);
     }
     // The state must come after the marker, because replay rejects a commit index without an entry.
     let state = HardState { term, vote: metadata.node_id, commit: index, vote_committed: false };
@@ -59,9 +59,9 @@ pub(crate) fn create_after(dir: &Path, metadata: Metadata, start: Position, opti
 }
 
 /// Returns the records with which every WAL begins, and the encoder for those that follow.
-fn begin(metadata: Metadata) -> (Encoder, Vec<u8>) {
+fn initial_records(metadata: Metadata) -> (Encoder, Vec<u8>) {
     let mut encoder = Encoder::new(0);
-    let mut content = segment::head(&mut encoder, metadata, None);
+    let mut content = segment::header(&mut encoder, metadata, None);
     // Replay begins at a snapshot marker, so a new WAL has one before its first entry.
     encoder.append(&Record::Snapshot(Snapshot::default()), &mut content);
     (encoder, content)
@@ -77,23 +77,23 @@ fn write(dir: &Path, content: &[u8], options: &Options) -> Result<(), Error> {
         return Err(Error::Exists(dir.to_owned()));
     }
     remove_leftovers(disk, dir)?;
-    let blank = Blank::prepare(disk, dir, "0", options.segment_bytes)?;
-    blank.publish(disk, dir, SegmentName::default(), content)?;
-    sync_name(disk, dir)
+    let temp = TempSegment::preallocate(disk, dir, "0", options.segment_bytes)?;
+    temp.publish(disk, dir, SegmentName::default(), content)?;
+    sync_parent(disk, dir)
 }
 
 /// Removes the remains of earlier WALs. A stale `synced.tmp` would make the new WAL look corrupt, and older releases
 /// built the WAL in a sibling `.tmp` directory.
 fn remove_leftovers(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
-    let mut beside = dir.as_os_str().to_owned();
-    beside.push(segment::TEMPORARY_SUFFIX);
-    let beside = PathBuf::from(beside);
-    disk.remove_dir_all(&beside).map_err(Error::io("remove unfinished WAL", &beside))?;
+    let mut sibling = dir.as_os_str().to_owned();
+    sibling.push(segment::TEMPORARY_SUFFIX);
+    let sibling = PathBuf::from(sibling);
+    disk.remove_dir_all(&sibling).map_err(Error::io("remove unfinished WAL", &sibling))?;
     remove(disk, dir)
 }
 
 /// Fsyncs the parent of the WAL directory.
-pub(crate) fn sync_name(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
+pub(crate) fn sync_parent(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     use io::ErrorKind;
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     match disk.sync_dir(parent).map_err(|error| (error.kind(), error)) {

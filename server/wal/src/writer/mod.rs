@@ -1,9 +1,9 @@
 //! The WAL writer thread: group commit, segment rotation and purging.
 
 pub(crate) mod create;
-pub(crate) mod receipt;
+pub(crate) mod completion;
 pub(crate) mod segment;
-pub(crate) mod spare;
+pub(crate) mod pipeline;
 pub(crate) mod synced;
 
 use std::collections::VecDeque;
@@ -12,16 +12,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_format::wal::{Encoder, FRAME_OVERHEAD_BYTES_MAX, Record, SegmentName, Snapshot};
-use segment::Blank;
-use spare::Spare;
-use synced::{Place, Synced};
+use segment::TempSegment;
+use pipeline::SegmentPipeline;
+use synced::{WalOffset, SyncWatermark};
 
-use super::catalog::{Mark, Marking, Segment};
+use super::catalog::{SeekPoint, SeekPointSampler, Segment};
 use super::disk::File;
 use super::entry::{Entry, HardState, Metadata};
-use super::error::Failure;
+use super::error::WriteFailure;
 use super::options::Options;
-use super::recovery::replay::reset_mark;
+use super::recovery::replay::reset_conf_state;
 use super::shared::{Command, Shared, State};
 
 /// The single writer of the WAL. It does group commit: it encodes all queued commands into one buffer, writes and
@@ -40,54 +40,54 @@ pub struct Writer {
     pub(super) options: Options,
     pub(super) dir: PathBuf,
     pub(super) metadata: Metadata,
-    pub(super) spare: Spare,
-    pub(super) active: Active,
+    pub(super) pipeline: SegmentPipeline,
+    pub(super) active: ActiveSegment,
     pub(super) encoder: Encoder,
     /// Encoded records that aren't written yet. Reused for each batch.
     pub(super) buffer: Vec<u8>,
-    pub(super) marking: Marking,
+    pub(super) sampler: SeekPointSampler,
     /// Seek points of the current batch, added to the catalog once it is durable.
-    pub(super) marks: Vec<Mark>,
+    pub(super) seek_points: Vec<SeekPoint>,
     /// The last hard state written.
     pub(super) state: Option<HardState>,
     /// Index of the entry written last, or of the snapshot to which the WAL was reset.
     pub(super) last_index: u64,
     /// Sequence number of the last durable append.
-    pub(super) durable_ticket: u64,
+    pub(super) durable_seq: u64,
     /// Whether the last record is a sync marker.
     pub(super) sealed: bool,
-    pub(super) synced: Synced,
+    pub(super) synced: SyncWatermark,
     /// Number of the segment that contains the marker of the last purge.
     pub(super) purge_sequence: u64,
 }
 
 /// The segment that is being written.
-pub(super) struct Active {
+pub(super) struct ActiveSegment {
     pub(super) name: SegmentName,
     pub(super) path: PathBuf,
     pub(super) file: Arc<dyn File>,
     /// Offset of the next write.
     pub(super) offset: u64,
     /// Whether the segment has records besides its header.
-    pub(super) begun: bool,
+    pub(super) has_records: bool,
     pub(super) highest_index: u64,
 }
 
-impl Active {
+impl ActiveSegment {
     /// Returns the offset of the next write.
-    fn place(&self) -> Place {
-        Place { sequence: self.name.sequence, offset: self.offset }
+    fn wal_offset(&self) -> WalOffset {
+        WalOffset { sequence: self.name.sequence, offset: self.offset }
     }
 }
 
 /// Durable entries stay cached for one to two of these intervals, unless newer entries evict them first.
-const MEMORY_INTERVAL: Duration = Duration::from_secs(10);
+const EVICTION_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Maximum buffer capacity retained between batches.
-const BUFFER_KEPT_BYTES: usize = 4 << 20;
+const MAX_RETAINED_BUFFER_BYTES: usize = 4 << 20;
 
 /// Size of a CRC record's frame. It stays free at the end of a segment, for the sync marker after the last batch.
-const SYNC_MARK_BYTES: usize = 16;
+const SYNC_MARKER_BYTES: usize = 16;
 
 /// Result of [`Writer::step`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,52 +97,52 @@ pub enum Step {
     /// Nothing was queued.
     Idle,
     /// The WAL is closed or has failed, and writes nothing more.
-    Ended,
+    Stopped,
 }
 
 impl Writer {
     /// Starts preallocating segments on another thread.
-    pub(super) fn prepare_ahead(&mut self) {
-        self.spare.start();
+    pub(super) fn start_preallocating(&mut self) {
+        self.pipeline.start();
     }
 
     /// Writes batches until the WAL is closed or fails.
     pub(super) fn run(mut self) {
         let guard = PoisonOnUnwind { shared: self.shared.clone(), path: self.dir.clone() };
-        let mut freed = Instant::now();
+        let mut last_eviction = Instant::now();
         loop {
             match self.step() {
                 Step::Wrote => {}
                 Step::Idle => self.wait(),
-                Step::Ended => break,
+                Step::Stopped => break,
             }
-            if freed.elapsed() >= MEMORY_INTERVAL {
-                self.free_old();
-                freed = Instant::now();
+            if last_eviction.elapsed() >= EVICTION_INTERVAL {
+                self.evict_old();
+                last_eviction = Instant::now();
             }
         }
-        self.spare.stop();
+        self.pipeline.stop();
         std::mem::forget(guard);
     }
 
     /// Records after recovery that the whole WAL is durable. `size` is the size of the active segment.
-    pub(super) fn note_start(&mut self, size: u64) -> Result<(), Failure> {
-        self.synced.note_segment(self.active.place());
+    pub(super) fn finish_recovery(&mut self, size: u64) -> Result<(), WriteFailure> {
+        self.synced.record_new_segment(self.active.wal_offset());
         // After an oversized record, the marker would extend the file. Skip it then, so that a full disk can't prevent
         // startup.
-        if self.active.offset + SYNC_MARK_BYTES as u64 <= size { self.seal() } else { Ok(()) }
+        if self.active.offset + SYNC_MARKER_BYTES as u64 <= size { self.seal() } else { Ok(()) }
     }
 
     /// Waits for commands, or until the next cache eviction is due.
     fn wait(&self) {
         let mut state = self.shared.state.lock();
         let is_idle = |state: &mut State| state.queue.is_empty() && !state.closed && state.failure.is_none();
-        self.shared.work.wait_while_for(&mut state, is_idle, MEMORY_INTERVAL);
+        self.shared.not_empty.wait_while_for(&mut state, is_idle, EVICTION_INTERVAL);
     }
 
     /// Evicts cached entries that were already durable at the previous call. Later reads of them go to disk.
-    fn free_old(&mut self) {
-        let old = self.shared.state.lock().tail.take_old(self.durable_ticket);
+    fn evict_old(&mut self) {
+        let old = self.shared.state.lock().tail.evict_old(self.durable_seq);
         // Free the entries outside the lock.
         drop(old);
         self.buffer.shrink_to_fit();
@@ -163,10 +163,10 @@ impl Writer {
         let (batch, commit) = {
             let mut state = self.shared.state.lock();
             if state.failure.is_some() {
-                return Step::Ended;
+                return Step::Stopped;
             }
             if state.queue.is_empty() {
-                return if state.closed { Step::Ended } else { Step::Idle };
+                return if state.closed { Step::Stopped } else { Step::Idle };
             }
             state.queued_bytes = 0;
             // Takes the queue and the commit index under one lock, so that the commit index refers to an entry in this batch or an
@@ -174,21 +174,21 @@ impl Writer {
             // one at that index.
             (std::mem::take(&mut state.queue), state.hard_state.map_or(0, |state| state.commit))
         };
-        self.shared.room.notify_waiters();
+        self.shared.not_full.notify_waiters();
 
         match self.persist(&batch, commit) {
             Ok(()) => self.finish(batch),
             Err(failure) => {
                 fail(&self.shared, failure, batch);
-                Step::Ended
+                Step::Stopped
             }
         }
     }
 
     /// Writes and fsyncs a batch.
-    fn persist(&mut self, batch: &VecDeque<Command>, commit: u64) -> Result<(), Failure> {
+    fn persist(&mut self, batch: &VecDeque<Command>, commit: u64) -> Result<(), WriteFailure> {
         if !self.sealed {
-            self.put_sync_mark();
+            self.put_sync_marker();
         }
         for command in batch {
             match command {
@@ -203,13 +203,13 @@ impl Writer {
                 }
                 Command::Snapshot { snapshot, .. } => self.put(&Record::Snapshot(snapshot.clone()))?,
                 Command::Purge { position, reset, .. } => {
-                    let conf_state = reset.then(reset_mark);
+                    let conf_state = reset.then(reset_conf_state);
                     let snapshot = Snapshot { index: position.index, term: position.term, conf_state };
                     self.put(&Record::Snapshot(snapshot))?;
                     self.purge_sequence = self.active.name.sequence;
                     if *reset {
                         self.last_index = position.index;
-                        self.marking.reset();
+                        self.sampler.reset();
                     }
                 }
                 Command::Close { .. } => {}
@@ -223,14 +223,14 @@ impl Writer {
         self.write()?;
         // If there is no space for the next segment, the last quarter of this one is reserved for deletes and
         // compactions.
-        self.options.patience.set_segment_almost_full(self.active.offset > self.options.segment_bytes / 4 * 3);
+        self.options.disk_full_gate.set_segment_almost_full(self.active.offset > self.options.segment_bytes / 4 * 3);
         self.sync()
     }
 
     /// Updates the readers' state after a batch has become durable, and then calls the callbacks.
     fn finish(&mut self, batch: VecDeque<Command>) -> Step {
-        let durable_ticket = batch.iter().rev().find_map(|command| match command {
-            Command::Append { ticket, .. } => Some(*ticket),
+        let durable_seq = batch.iter().rev().find_map(|command| match command {
+            Command::Append { append_seq, .. } => Some(*append_seq),
             _ => None,
         });
         let purged = batch.iter().rev().find_map(|command| match command {
@@ -240,33 +240,33 @@ impl Writer {
         let mut closing = false;
         {
             let mut state = self.shared.state.lock();
-            for mark in self.marks.drain(..) {
-                state.catalog.push_mark(mark);
+            for seek_point in self.seek_points.drain(..) {
+                state.catalog.push_seek_point(seek_point);
             }
-            state.catalog.raise(self.active.name.sequence, self.active.highest_index);
-            self.durable_ticket = durable_ticket.unwrap_or(self.durable_ticket);
+            state.catalog.raise_highest_index(self.active.name.sequence, self.active.highest_index);
+            self.durable_seq = durable_seq.unwrap_or(self.durable_seq);
             // Entries of this batch may have been truncated meanwhile, and replaced by entries that aren't written yet.
-            let volatile = state.tail.first_volatile(self.durable_ticket);
-            let kept = volatile.map_or(state.last.index, |first| first.saturating_sub(1));
-            state.last_on_disk = self.last_index.min(kept);
-            state.tail.shrink(self.durable_ticket);
+            let volatile = state.tail.first_unsynced(self.durable_seq);
+            let last_valid = volatile.map_or(state.last.index, |first| first.saturating_sub(1));
+            state.durable_index = self.last_index.min(last_valid);
+            state.tail.shrink(self.durable_seq);
         }
         for command in batch {
             closing |= matches!(command, Command::Close { .. });
             if !closing {
-                command.into_done()(Ok(()));
+                command.into_callback()(Ok(()));
                 continue;
             }
             // Everything before the close is durable. Fsync a final sync marker to prove it.
             let sealed = self.seal().and_then(|()| self.sync());
-            self.spare.stop();
-            command.into_done()(sealed.as_ref().map_err(Failure::to_io).copied());
+            self.pipeline.stop();
+            command.into_callback()(sealed.as_ref().map_err(WriteFailure::to_io).copied());
             if let Err(failure) = sealed {
                 fail(&self.shared, failure, VecDeque::new());
             }
         }
         if closing {
-            return Step::Ended;
+            return Step::Stopped;
         }
         if let Some(index) = purged {
             self.remove_segments(index);
@@ -274,16 +274,16 @@ impl Writer {
         let idle = self.shared.state.lock().queue.is_empty();
         if idle && let Err(failure) = self.seal() {
             fail(&self.shared, failure, VecDeque::new());
-            return Step::Ended;
+            return Step::Stopped;
         }
         Step::Wrote
     }
 
-    fn put_entry(&mut self, entry: &Entry) -> Result<(), Failure> {
-        self.make_room(entry.data.len())?;
+    fn put_entry(&mut self, entry: &Entry) -> Result<(), WriteFailure> {
+        self.cut_if_full(entry.data.len())?;
         let index = entry.position.index;
         let offset = self.active.offset + self.buffer.len() as u64;
-        self.marks.extend(self.marking.entry(index, self.active.name.sequence, offset, self.encoder.crc()));
+        self.seek_points.extend(self.sampler.entry(index, self.active.name.sequence, offset, self.encoder.crc()));
         self.encoder.append_entry(&entry.to_record(), &mut self.buffer);
         self.last_index = index;
         self.active.highest_index = self.active.highest_index.max(index);
@@ -291,7 +291,7 @@ impl Writer {
         Ok(())
     }
 
-    fn put(&mut self, record: &Record) -> Result<(), Failure> {
+    fn put(&mut self, record: &Record) -> Result<(), WriteFailure> {
         let members = match record {
             Record::Snapshot(Snapshot { conf_state: Some(state), .. }) => {
                 // Each ID takes at most 11 bytes.
@@ -302,46 +302,46 @@ impl Writer {
             }
             _ => 0,
         };
-        self.make_room(members)?;
+        self.cut_if_full(members)?;
         self.encoder.append(record, &mut self.buffer);
         self.sealed = false;
         Ok(())
     }
 
-    fn put_sync_mark(&mut self) {
+    fn put_sync_marker(&mut self) {
         self.encoder.append(&Record::Crc(self.encoder.crc()), &mut self.buffer);
         self.sealed = true;
     }
 
     /// Rotates to a new segment if the record doesn't fit into this one. A record that is larger than a whole segment gets its own segment,
     /// which grows.
-    fn make_room(&mut self, data_bytes: usize) -> Result<(), Failure> {
+    fn cut_if_full(&mut self, data_bytes: usize) -> Result<(), WriteFailure> {
         let end =
-            self.active.offset + (self.buffer.len() + data_bytes + FRAME_OVERHEAD_BYTES_MAX + SYNC_MARK_BYTES) as u64;
-        if end > self.options.segment_bytes && self.active.begun {
+            self.active.offset + (self.buffer.len() + data_bytes + FRAME_OVERHEAD_BYTES_MAX + SYNC_MARKER_BYTES) as u64;
+        if end > self.options.segment_bytes && self.active.has_records {
             self.cut()?;
         }
-        self.active.begun = true;
+        self.active.has_records = true;
         Ok(())
     }
 
     /// Fsyncs the active segment and rotates to the next one, like etcd's `cut`.
-    fn cut(&mut self) -> Result<(), Failure> {
+    fn cut(&mut self) -> Result<(), WriteFailure> {
         self.write()?;
         self.sync()?;
         let name = SegmentName { sequence: self.active.name.sequence + 1, first_index: self.last_index + 1 };
-        let blank = self.next_blank()?;
-        let head = segment::head(&mut self.encoder, self.metadata, self.state);
-        let begun = Instant::now();
-        let (path, file) = blank.publish(&*self.options.disk, &self.dir, name, &head)?;
-        self.options.observer.written(head.len(), begun.elapsed());
+        let temp = self.next_segment()?;
+        let header = segment::header(&mut self.encoder, self.metadata, self.state);
+        let started = Instant::now();
+        let (path, file) = temp.publish(&*self.options.disk, &self.dir, name, &header)?;
+        self.options.observer.on_write(header.len(), started.elapsed());
         tracing::info!(path = %path.display(), note = "rotated to a new WAL segment", "created a new WAL segment");
 
         let mut state = self.shared.state.lock();
-        state.catalog.raise(self.active.name.sequence, self.active.highest_index);
+        state.catalog.raise_highest_index(self.active.name.sequence, self.active.highest_index);
         self.active =
-            Active { name, path, file, offset: head.len() as u64, begun: false, highest_index: self.last_index };
-        let Active { name, path, file, highest_index, .. } = &self.active;
+            ActiveSegment { name, path, file, offset: header.len() as u64, has_records: false, highest_index: self.last_index };
+        let ActiveSegment { name, path, file, highest_index, .. } = &self.active;
         state.catalog.push_segment(Segment {
             name: *name,
             path: path.clone(),
@@ -349,58 +349,58 @@ impl Writer {
             highest_index: *highest_index,
         });
         drop(state);
-        self.synced.note_segment(self.active.place());
-        self.put_sync_mark();
+        self.synced.record_new_segment(self.active.wal_offset());
+        self.put_sync_marker();
         Ok(())
     }
 
     /// Returns the next preallocated segment. On a full disk, waits and retries, which is safe because no write has
     /// failed.
-    fn next_blank(&mut self) -> Result<Blank, Failure> {
-        let patience = &self.options.patience;
+    fn next_segment(&mut self) -> Result<TempSegment, WriteFailure> {
+        let gate = &self.options.disk_full_gate;
         loop {
-            match self.spare.take() {
-                Err(failure) if failure.is_out_of_space() && patience.wait() => {
-                    if !patience.is_wal_blocked() {
+            match self.pipeline.take() {
+                Err(failure) if failure.is_out_of_space() && gate.wait() => {
+                    if !gate.is_wal_blocked() {
                         tracing::error!(error = %failure, "no space for the WAL: writes are paused until disk space is freed");
-                        patience.set_wal_blocked(true);
+                        gate.set_wal_blocked(true);
                     }
                 }
-                taken => {
-                    patience.set_wal_blocked(false);
-                    return taken;
+                result => {
+                    gate.set_wal_blocked(false);
+                    return result;
                 }
             }
         }
     }
 
-    fn write(&mut self) -> Result<(), Failure> {
+    fn write(&mut self) -> Result<(), WriteFailure> {
         if self.buffer.is_empty() {
             return Ok(());
         }
-        let begun = Instant::now();
-        let Active { file, path, offset, .. } = &mut self.active;
-        file.write_all_at(&self.buffer, *offset).map_err(|source| Failure::new("write", path, source))?;
+        let started = Instant::now();
+        let ActiveSegment { file, path, offset, .. } = &mut self.active;
+        file.write_all_at(&self.buffer, *offset).map_err(|source| WriteFailure::new("write", path, source))?;
         *offset += self.buffer.len() as u64;
-        self.options.observer.written(self.buffer.len(), begun.elapsed());
+        self.options.observer.on_write(self.buffer.len(), started.elapsed());
         self.buffer.clear();
-        self.buffer.shrink_to(BUFFER_KEPT_BYTES);
+        self.buffer.shrink_to(MAX_RETAINED_BUFFER_BYTES);
         Ok(())
     }
 
-    fn sync(&self) -> Result<(), Failure> {
-        let began = Instant::now();
+    fn sync(&self) -> Result<(), WriteFailure> {
+        let started = Instant::now();
         let result = self.active.file.sync_data();
-        self.options.observer.fsync(began.elapsed());
-        result.map_err(|source| Failure::new("sync", &self.active.path, source))?;
-        self.synced.note(self.active.place());
+        self.options.observer.on_fsync(started.elapsed());
+        result.map_err(|source| WriteFailure::new("sync", &self.active.path, source))?;
+        self.synced.record(self.active.wal_offset());
         Ok(())
     }
 
     /// Writes a sync marker after the fsynced records.
-    fn seal(&mut self) -> Result<(), Failure> {
+    fn seal(&mut self) -> Result<(), WriteFailure> {
         if !self.sealed {
-            self.put_sync_mark();
+            self.put_sync_marker();
             self.write()?;
         }
         Ok(())
@@ -434,7 +434,7 @@ impl Writer {
 }
 
 /// Poisons the WAL after a failure. The batch and all queued commands fail, in order, and no more are accepted.
-fn fail(shared: &Shared, failure: Failure, batch: VecDeque<Command>) {
+fn fail(shared: &Shared, failure: WriteFailure, batch: VecDeque<Command>) {
     tracing::error!(error = %failure, source = ?std::error::Error::source(&failure), "the write-ahead log has failed");
     let queued = {
         let mut state = shared.state.lock();
@@ -443,9 +443,9 @@ fn fail(shared: &Shared, failure: Failure, batch: VecDeque<Command>) {
         std::mem::take(&mut state.queue)
     };
     shared.failure.send_replace(Some(failure.clone()));
-    shared.room.notify_waiters();
+    shared.not_full.notify_waiters();
     for command in batch.into_iter().chain(queued) {
-        command.into_done()(Err(failure.to_io()));
+        command.into_callback()(Err(failure.to_io()));
     }
 }
 
@@ -458,7 +458,7 @@ struct PoisonOnUnwind {
 impl Drop for PoisonOnUnwind {
     fn drop(&mut self) {
         let source = std::io::Error::other("its thread has panicked");
-        fail(&self.shared, Failure::new("write", &self.path, source), VecDeque::new());
+        fail(&self.shared, WriteFailure::new("write", &self.path, source), VecDeque::new());
     }
 }
 
@@ -476,7 +476,7 @@ mod tests {
         disk.create_dir("/member".as_ref()).unwrap();
         let options = Options { segment_bytes: 1 << 20, tail_bytes, disk: Arc::new(disk), ..Options::default() };
         Wal::write_new(&dir, Metadata { node_id: 1, cluster_id: 2 }, &[], &options).unwrap();
-        let (wal, _, writer) = Wal::open_by_hand(&dir, options).unwrap();
+        let (wal, _, writer) = Wal::open_without_thread(&dir, options).unwrap();
         let entry =
             |index| Entry { kind: EntryKind::Normal, position: Position::new(1, index), data: "v".repeat(100).into() };
         (wal, writer, (1..=count).map(entry).collect())
@@ -498,15 +498,15 @@ mod tests {
         let (wal, mut writer, entries) = open(1 << 20, 10);
         wal.append(entries[..5].to_vec(), drop).await.unwrap();
         writer.step();
-        writer.free_old();
-        assert!(wal.is_recent(1));
+        writer.evict_old();
+        assert!(wal.is_cached(1));
         wal.append(entries[5..9].to_vec(), drop).await.unwrap();
         writer.step();
         wal.append(entries[9..].to_vec(), drop).await.unwrap();
-        writer.free_old();
-        assert!(wal.is_recent(6) && !wal.is_recent(5));
-        writer.free_old();
-        assert!(wal.is_recent(10) && !wal.is_recent(9));
+        writer.evict_old();
+        assert!(wal.is_cached(6) && !wal.is_cached(5));
+        writer.evict_old();
+        assert!(wal.is_cached(10) && !wal.is_cached(9));
         assert_eq!(wal.read(1..u64::MAX, usize::MAX).unwrap(), entries);
     }
 }

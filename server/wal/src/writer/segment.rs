@@ -7,10 +7,10 @@ use quorate_format::wal::{Encoder, Record, SegmentName};
 
 use crate::disk::{Disk, File};
 use crate::entry::{HardState, Metadata};
-use crate::error::Failure;
+use crate::error::WriteFailure;
 
 /// An empty, preallocated segment under a temporary name. Replay ignores it.
-pub(crate) struct Blank {
+pub(crate) struct TempSegment {
     pub(crate) path: PathBuf,
     file: Arc<dyn File>,
 }
@@ -18,17 +18,17 @@ pub(crate) struct Blank {
 /// Suffix of temporary files, which recovery removes.
 pub(crate) const TEMPORARY_SUFFIX: &str = ".tmp";
 
-impl Blank {
+impl TempSegment {
     /// Creates and preallocates `<stem>.tmp`. An existing file is truncated, so the name must not belong to an
     /// unpublished segment. Leaves no file behind on failure.
-    pub(crate) fn prepare(disk: &dyn Disk, dir: &Path, stem: &str, bytes: u64) -> Result<Self, Failure> {
+    pub(crate) fn preallocate(disk: &dyn Disk, dir: &Path, stem: &str, bytes: u64) -> Result<Self, WriteFailure> {
         let path = dir.join(format!("{stem}{TEMPORARY_SUFFIX}"));
-        let file = disk.create(&path).map_err(|source| Failure::new("create WAL segment", &path, source))?;
+        let file = disk.create(&path).map_err(|source| WriteFailure::new("create WAL segment", &path, source))?;
         if let Err(source) = file.allocate(bytes) {
             // A partial allocation may hold the last free space, which the store needs. If the removal fails, recovery
             // removes the file.
             let _ = disk.remove_file(&path);
-            return Err(Failure::new("reserve space for WAL segment", &path, source));
+            return Err(WriteFailure::new("reserve space for WAL segment", &path, source));
         }
         Ok(Self { path, file })
     }
@@ -40,27 +40,27 @@ impl Blank {
         disk: &dyn Disk,
         dir: &Path,
         name: SegmentName,
-        head: &[u8],
-    ) -> Result<(PathBuf, Arc<dyn File>), Failure> {
+        header: &[u8],
+    ) -> Result<(PathBuf, Arc<dyn File>), WriteFailure> {
         let Self { path, file } = self;
-        file.write_all_at(head, 0).map_err(|source| Failure::new("write WAL segment", &path, source))?;
-        file.sync_all().map_err(|source| Failure::new("sync WAL segment", &path, source))?;
+        file.write_all_at(header, 0).map_err(|source| WriteFailure::new("write WAL segment", &path, source))?;
+        file.sync_all().map_err(|source| WriteFailure::new("sync WAL segment", &path, source))?;
         let named = dir.join(name.to_string());
-        disk.rename(&path, &named).map_err(|source| Failure::new("rename WAL segment", &named, source))?;
-        disk.sync_dir(dir).map_err(|source| Failure::new("sync WAL directory", dir, source))?;
+        disk.rename(&path, &named).map_err(|source| WriteFailure::new("rename WAL segment", &named, source))?;
+        disk.sync_dir(dir).map_err(|source| WriteFailure::new("sync WAL directory", dir, source))?;
         Ok((named, file))
     }
 }
 
 /// Encodes a segment header: the rolling CRC, the member and cluster IDs, and the hard state. It makes the segment
 /// readable without the earlier ones.
-pub(crate) fn head(encoder: &mut Encoder, metadata: Metadata, state: Option<HardState>) -> Vec<u8> {
+pub(crate) fn header(encoder: &mut Encoder, metadata: Metadata, state: Option<HardState>) -> Vec<u8> {
     let Metadata { node_id, cluster_id } = metadata;
-    let mut head = Vec::new();
-    encoder.append(&Record::Crc(encoder.crc()), &mut head);
-    encoder.append(&Record::Metadata { node_id, cluster_id }, &mut head);
+    let mut header = Vec::new();
+    encoder.append(&Record::Crc(encoder.crc()), &mut header);
+    encoder.append(&Record::Metadata { node_id, cluster_id }, &mut header);
     if let Some(state) = state {
-        encoder.append(&Record::State(state), &mut head);
+        encoder.append(&Record::State(state), &mut header);
     }
-    head
+    header
 }

@@ -11,25 +11,25 @@ use std::sync::Arc;
 
 use crate::disk::{Disk, File};
 use crate::error::Error;
-use crate::recovery::leftovers::fill;
+use crate::recovery::trailing::fill;
 
 /// Has the temporary suffix, so that releases that don't maintain this file remove it.
-const NAME: &str = "synced.tmp";
+const FILE_NAME: &str = "synced.tmp";
 
 /// Three 8-byte words: segment, offset, and the checksum of both.
 const RECORD_BYTES: usize = 24;
 
 /// A byte offset in the WAL: a segment's sequence number and an offset in that segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
+pub(crate) struct WalOffset {
     pub(crate) sequence: u64,
     pub(crate) offset: u64,
 }
 
 /// The watermark file. `None` if it couldn't be opened, in which case nothing is recorded.
-pub(crate) struct Synced(Option<Arc<dyn File>>);
+pub(crate) struct SyncWatermark(Option<Arc<dyn File>>);
 
-impl Place {
+impl WalOffset {
     fn encode(self) -> [u8; RECORD_BYTES] {
         let mut record = [0; RECORD_BYTES];
         let (words, checksum) = record.split_at_mut(16);
@@ -41,13 +41,13 @@ impl Place {
 
     fn decode(record: &[u8; RECORD_BYTES]) -> Option<Self> {
         let ([sequence, offset, _], []) = record.as_chunks::<8>() else { return None };
-        let place = Self { sequence: u64::from_le_bytes(*sequence), offset: u64::from_le_bytes(*offset) };
-        (place.encode() == *record).then_some(place)
+        let wal_offset = Self { sequence: u64::from_le_bytes(*sequence), offset: u64::from_le_bytes(*offset) };
+        (wal_offset.encode() == *record).then_some(wal_offset)
     }
 
     /// Reads the file. Returns `None` if it doesn't exist, if the disk can't read it, or if its checksum is wrong.
     pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, Error> {
-        let path = dir.join(NAME);
+        let path = dir.join(FILE_NAME);
         let file = match disk.open(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file.map_err(Error::io("open", &path))?,
@@ -57,10 +57,10 @@ impl Place {
     }
 }
 
-impl Synced {
+impl SyncWatermark {
     /// Opens the file, or creates it.
     pub(crate) fn open(disk: &dyn Disk, dir: &Path) -> Self {
-        let path = dir.join(NAME);
+        let path = dir.join(FILE_NAME);
         match disk.open(&path).or_else(|_| disk.create(&path)) {
             Ok(file) => Self(Some(file)),
             // Not an error, because a WAL must open on a full disk.
@@ -71,27 +71,27 @@ impl Synced {
         }
     }
 
-    /// Records `place`. Call it after a successful fsync.
-    pub(crate) fn note(&self, place: Place) {
+    /// Records `wal_offset`. Call it after a successful fsync.
+    pub(crate) fn record(&self, wal_offset: WalOffset) {
         let Some(file) = &self.0 else { return };
         // On failure, the file keeps an earlier offset, which is still a valid lower bound.
-        if let Err(error) = file.write_all_at(&place.encode(), 0) {
+        if let Err(error) = file.write_all_at(&wal_offset.encode(), 0) {
             tracing::debug!(%error, "cannot record the WAL's fsync watermark");
         }
     }
 
     /// Records and fsyncs the first offset of a new segment. The loss of that segment would otherwise be undetectable,
     /// because earlier segments don't refer to it.
-    pub(crate) fn note_segment(&self, place: Place) {
-        self.note(place);
+    pub(crate) fn record_new_segment(&self, wal_offset: WalOffset) {
+        self.record(wal_offset);
         if let Some(Err(error)) = self.0.as_ref().map(|file| file.sync_data()) {
             tracing::warn!(%error, "cannot record the WAL's fsync watermark");
         }
     }
 }
 
-pub(crate) fn is_note(file_name: &str) -> bool {
-    file_name == NAME
+pub(crate) fn is_watermark_file(file_name: &str) -> bool {
+    file_name == FILE_NAME
 }
 
 #[cfg(test)]
@@ -102,22 +102,22 @@ mod tests {
     /// An unreadable watermark must not prevent an intact WAL from opening.
     #[test]
     fn unreadable_watermark_is_ignored() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         // Reading this file at offset 0 fails with `EIO`, like a bad sector.
-        std::os::unix::fs::symlink("/proc/self/mem", folder.path().join(NAME)).unwrap();
-        assert_eq!(Place::read(&RealDisk::default(), folder.path()).unwrap(), None);
+        std::os::unix::fs::symlink("/proc/self/mem", dir.path().join(FILE_NAME)).unwrap();
+        assert_eq!(WalOffset::read(&RealDisk::default(), dir.path()).unwrap(), None);
     }
 
     #[test]
     fn watermark_with_any_flipped_bit_is_ignored() {
-        let place = Place { sequence: 3, offset: 4096 };
-        let record = place.encode();
-        assert_eq!(Place::decode(&record), Some(place));
+        let wal_offset = WalOffset { sequence: 3, offset: 4096 };
+        let record = wal_offset.encode();
+        assert_eq!(WalOffset::decode(&record), Some(wal_offset));
         for bit in 0..RECORD_BYTES * 8 {
             let mut flipped = record;
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(Place::decode(&flipped), None);
+            assert_eq!(WalOffset::decode(&flipped), None);
         }
-        assert_eq!(Place::decode(&[0; RECORD_BYTES]), None);
+        assert_eq!(WalOffset::decode(&[0; RECORD_BYTES]), None);
     }
 }

@@ -17,18 +17,18 @@ enum Action {
     },
     Write,
     /// An operation fails while the queue is written.
-    FailWriting(Failing),
+    FailWriting(InjectedFault),
     /// The process restarts.
     Restart,
     /// The process restarts, and an operation fails during recovery.
-    FailStarting(Failing),
+    FailStarting(InjectedFault),
     PowerLoss {
         seed: u64,
     },
 }
 
 #[derive(Debug, Clone)]
-struct Failing {
+struct InjectedFault {
     operation: Operation,
     after: u64,
 }
@@ -37,7 +37,7 @@ fn action() -> impl Strategy<Value = Action> {
     let failing = || {
         let operation =
             prop_oneof![4 => Just(Operation::Sync), 1 => Just(Operation::SyncDir), 1 => Just(Operation::Write)];
-        (operation, 0..4_u64).prop_map(|(operation, after)| Failing { operation, after })
+        (operation, 0..4_u64).prop_map(|(operation, after)| InjectedFault { operation, after })
     };
     prop_oneof![
         6 => (1..5_u64, 0..900_usize).prop_map(|(count, bytes)| Action::Append { count, bytes }),
@@ -50,26 +50,26 @@ fn action() -> impl Strategy<Value = Action> {
 }
 
 /// A WAL, and the entries that it must keep.
-struct Subject {
-    log: Log,
-    asked: BTreeMap<u64, Vec<Entry>>,
-    promised: BTreeMap<u64, Entry>,
+struct Harness {
+    log: TestWal,
+    pending: BTreeMap<u64, Vec<Entry>>,
+    durable: BTreeMap<u64, Entry>,
 }
 
-impl Subject {
+impl Harness {
     fn start(&mut self, disk: &MemoryDisk) -> Result<(), TestCaseError> {
         disk.set_fault(None);
-        let opened = Log::open(disk, SEGMENT_BYTES, 0);
+        let opened = TestWal::open(disk, SEGMENT_BYTES, 0);
         prop_assert!(opened.is_ok(), "{:?}", opened.err());
         self.log = opened?;
         let found: BTreeMap<u64, Entry> =
             self.log.all().into_iter().map(|entry| (entry.position.index, entry)).collect();
-        for (index, entry) in &self.promised {
+        for (index, entry) in &self.durable {
             prop_assert_eq!(found.get(index), Some(entry), "entry {} is lost", index);
         }
-        self.asked.clear();
+        self.pending.clear();
         // Raft treats all recovered entries as durable.
-        self.promised = found;
+        self.durable = found;
         Ok(())
     }
 
@@ -77,57 +77,57 @@ impl Subject {
         let next = self.log.wal.last().index + 1;
         let entries: Vec<Entry> = (next..next + count).map(|index| entry(term, index, &"d".repeat(bytes))).collect();
         // Fails if the WAL has failed.
-        let number = self.log.next_answer;
+        let number = self.log.next_command;
         if self.log.append(&entries).is_ok() {
-            self.asked.insert(number, entries);
+            self.pending.insert(number, entries);
         }
     }
 
     fn write(&mut self) {
         self.log.writer.step();
-        for (number, result) in self.log.answers.lock().drain(..) {
-            let entries = self.asked.remove(&number).unwrap_or_default();
+        for (number, result) in self.log.acks.lock().drain(..) {
+            let entries = self.pending.remove(&number).unwrap_or_default();
             if result.is_ok() {
-                self.promised.extend(entries.into_iter().map(|entry| (entry.position.index, entry)));
+                self.durable.extend(entries.into_iter().map(|entry| (entry.position.index, entry)));
             }
         }
     }
 }
 
-fn fail(disk: &MemoryDisk, Failing { operation, after }: Failing) {
+fn fail(disk: &MemoryDisk, InjectedFault { operation, after }: InjectedFault) {
     disk.set_fault(Some(Fault { operation, after, error: std::io::ErrorKind::Other }));
 }
 
 fn check(seed: u64, actions: Vec<Action>) -> Result<(), TestCaseError> {
-    let log = Log::new(SEGMENT_BYTES, 0);
-    log.disk.set_survivors(model::sectors(seed));
-    let mut subject = Subject { log, asked: BTreeMap::new(), promised: BTreeMap::new() };
+    let log = TestWal::new(SEGMENT_BYTES, 0);
+    log.disk.set_survivors(model::random_survivors(seed));
+    let mut harness = Harness { log, pending: BTreeMap::new(), durable: BTreeMap::new() };
     for (term, action) in (1..).zip(actions) {
-        let disk = subject.log.disk.clone();
+        let disk = harness.log.disk.clone();
         match action {
-            Action::Append { count, bytes } => subject.append(term, count, bytes),
-            Action::Write => subject.write(),
+            Action::Append { count, bytes } => harness.append(term, count, bytes),
+            Action::Write => harness.write(),
             Action::FailWriting(failing) => {
                 fail(&disk, failing);
-                subject.write();
+                harness.write();
                 disk.set_fault(None);
             }
-            Action::Restart => subject.start(&disk)?,
+            Action::Restart => harness.start(&disk)?,
             Action::FailStarting(failing) => {
                 fail(&disk, failing);
                 // The start may succeed before the fault occurs.
-                drop(Log::open(&disk, SEGMENT_BYTES, 0));
-                subject.start(&disk)?;
+                drop(TestWal::open(&disk, SEGMENT_BYTES, 0));
+                harness.start(&disk)?;
             }
             Action::PowerLoss { seed } => {
-                let disk = disk.crash(model::sectors(seed));
-                disk.set_survivors(model::sectors(seed.rotate_left(7)));
-                subject.start(&disk)?;
+                let disk = disk.crash(model::random_survivors(seed));
+                disk.set_survivors(model::random_survivors(seed.rotate_left(7)));
+                harness.start(&disk)?;
             }
         }
     }
-    let disk = subject.log.disk.crash(|| false);
-    subject.start(&disk)
+    let disk = harness.log.disk.crash(|| false);
+    harness.start(&disk)
 }
 
 proptest! {
@@ -141,24 +141,24 @@ proptest! {
 
 #[test]
 fn recovery_rewrites_data_left_in_page_cache_by_failed_fsync() {
-    let mut log = Log::new(1 << 20, 0);
+    let mut log = TestWal::new(1 << 20, 0);
     log.append(&[entry(1, 1, "a")]).unwrap();
     log.disk.set_fault(Some(Fault { operation: Operation::Sync, after: 0, error: std::io::ErrorKind::Other }));
-    assert_eq!(log.writer.step(), Step::Ended);
-    let log = Log::open(&log.disk, 1 << 20, 0).unwrap();
+    assert_eq!(log.writer.step(), Step::Stopped);
+    let log = TestWal::open(&log.disk, 1 << 20, 0).unwrap();
     assert_eq!(log.recovered.last, at(1, 1));
-    assert_eq!(Log::open(&log.disk.crash(|| false), 1 << 20, 0).unwrap().recovered.last, at(1, 1));
+    assert_eq!(TestWal::open(&log.disk.crash(|| false), 1 << 20, 0).unwrap().recovered.last, at(1, 1));
 }
 
 #[test]
 fn recovery_rewrites_only_from_last_sync_marker() {
-    let mut log = Log::new(1 << 20, 0);
+    let mut log = TestWal::new(1 << 20, 0);
     for index in 1..=50 {
         log.append(&[entry(1, index, &"v".repeat(1000))]).unwrap();
         log.writer.step();
     }
     let before = log.disk.written_bytes();
-    let log = Log::open(&log.disk, 1 << 20, 0).unwrap();
+    let log = TestWal::open(&log.disk, 1 << 20, 0).unwrap();
     assert_eq!(log.recovered.last, at(1, 50));
     let written = log.disk.written_bytes() - before;
     // One sync marker and the fsync watermark.

@@ -13,49 +13,49 @@ fn fault(operation: Operation, error: ErrorKind) -> Option<Fault> {
 
 #[test]
 fn failed_fsync_poisons_wal_permanently() {
-    let mut log = Log::new(1 << 20, 1 << 20);
+    let mut log = TestWal::new(1 << 20, 1 << 20);
     log.append(&[entry(1, 1, "a")]).unwrap();
     log.writer.step();
     log.append(&[entry(1, 2, "b")]).unwrap();
     log.append(&[entry(1, 3, "c")]).unwrap();
     log.disk.set_fault(fault(Operation::Sync, ErrorKind::Other));
-    assert_eq!(log.writer.step(), Step::Ended);
+    assert_eq!(log.writer.step(), Step::Stopped);
 
-    assert_eq!(log.answered(), [0, 1, 2]);
-    assert!(log.answers.lock()[1..].iter().all(|(_, result)| result.is_err()));
+    assert_eq!(log.acked(), [0, 1, 2]);
+    assert!(log.acks.lock()[1..].iter().all(|(_, result)| result.is_err()));
     assert!(log.wal.failed().borrow().is_some());
     // The disk works again, but a later fsync wouldn't write what the failed one has lost.
     assert!(matches!(log.append(&[entry(1, 4, "d")]), Err(Error::Failed(_))));
     assert!(matches!(log.save_state(state(1, 7, 0)), Err(Error::Failed(_))));
     assert!(matches!(log.wal.truncate_after(3), Err(Error::Failed(_))));
-    assert_eq!(log.writer.step(), Step::Ended);
+    assert_eq!(log.writer.step(), Step::Stopped);
     assert!(matches!(block_on(log.wal.clone().close()), Err(Error::Failed(_))));
     // The acknowledged entry must be there. The others may be.
-    assert_eq!(Log::open(&log.disk.crash(|| false), 1 << 20, 0).unwrap().recovered.last, at(1, 1));
+    assert_eq!(TestWal::open(&log.disk.crash(|| false), 1 << 20, 0).unwrap().recovered.last, at(1, 1));
 }
 
 #[test]
 fn failed_write_poisons_wal_and_recovery_discards_torn_write() {
-    let mut log = Log::new(1 << 20, 1 << 20);
+    let mut log = TestWal::new(1 << 20, 1 << 20);
     log.append(&[entry(1, 1, "a")]).unwrap();
     log.writer.step();
     log.append(&[entry(1, 2, &"b".repeat(3000))]).unwrap();
     log.disk.set_fault(fault(Operation::Write, ErrorKind::Other));
-    assert_eq!(log.writer.step(), Step::Ended);
+    assert_eq!(log.writer.step(), Step::Stopped);
     assert!(!log.wal.failed().borrow().as_ref().unwrap().is_out_of_space());
-    let mut again = Log::open(&log.disk, 1 << 20, 0).unwrap();
-    assert!(again.recovered.torn_bytes > 0);
-    assert_eq!(again.recovered.last, at(1, 1));
-    again.append(&[entry(1, 2, "c")]).unwrap();
-    again.writer.step();
-    assert_eq!(Log::open(&log.disk, 1 << 20, 0).unwrap().all(), [entry(1, 1, "a"), entry(1, 2, "c")]);
+    let mut reopened = TestWal::open(&log.disk, 1 << 20, 0).unwrap();
+    assert!(reopened.recovered.torn_bytes > 0);
+    assert_eq!(reopened.recovered.last, at(1, 1));
+    reopened.append(&[entry(1, 2, "c")]).unwrap();
+    reopened.writer.step();
+    assert_eq!(TestWal::open(&log.disk, 1 << 20, 0).unwrap().all(), [entry(1, 1, "a"), entry(1, 2, "c")]);
 }
 
 #[test]
 fn append_blocked_on_full_queue_sees_fsync_failure() {
     let disk = new_disk(1 << 20);
     let options = Options { queue_commands: 1, ..options(&disk, 1 << 20, 0) };
-    let (wal, _, mut writer) = Wal::open_by_hand(&dir(), options).unwrap();
+    let (wal, _, mut writer) = Wal::open_without_thread(&dir(), options).unwrap();
     disk.set_fault(fault(Operation::Sync, ErrorKind::Other));
     block_on(async {
         wal.append(vec![entry(1, 1, "a")], drop).await.unwrap();
@@ -70,74 +70,74 @@ fn append_blocked_on_full_queue_sees_fsync_failure() {
 
 #[test]
 fn full_disk_is_reported_and_does_not_prevent_reopen() {
-    let mut log = Log::new(1024, 0);
+    let mut log = TestWal::new(1024, 0);
     log.append(&[entry(1, 1, &"a".repeat(500))]).unwrap();
     log.writer.step();
     let files = log.disk.list(&dir()).unwrap();
     log.disk.set_fault(fault(Operation::Allocate, ErrorKind::StorageFull));
     log.append(&[entry(1, 2, &"b".repeat(500))]).unwrap();
-    assert_eq!(log.writer.step(), Step::Ended);
+    assert_eq!(log.writer.step(), Step::Stopped);
     assert_eq!(log.disk.list(&dir()).unwrap(), files, "the partly allocated segment must be removed");
     let failure = log.wal.failed().borrow().clone().unwrap();
     assert!(failure.is_out_of_space());
     assert!(failure.to_string().contains("free some space"), "{failure}");
 
-    let mut again = Log::open(&log.disk, 1024, 0).unwrap();
-    assert_eq!(again.recovered.last, at(1, 1));
-    again.append(&[entry(1, 2, "small")]).unwrap();
-    assert_eq!(again.writer.step(), Step::Wrote);
-    assert!(again.answers.lock()[0].1.is_ok());
+    let mut reopened = TestWal::open(&log.disk, 1024, 0).unwrap();
+    assert_eq!(reopened.recovered.last, at(1, 1));
+    reopened.append(&[entry(1, 2, "small")]).unwrap();
+    assert_eq!(reopened.writer.step(), Step::Wrote);
+    assert!(reopened.acks.lock()[0].1.is_ok());
 }
 
 #[test]
 fn wal_reports_blocked_until_space_is_freed() {
-    let (disk, patience) = (new_disk(1024), DiskFullGate::new());
-    let options = Options { patience: patience.clone(), ..options(&disk, 1024, 0) };
-    let (wal, _, mut writer) = Wal::open_by_hand(&dir(), options).unwrap();
+    let (disk, gate) = (new_disk(1024), DiskFullGate::new());
+    let options = Options { disk_full_gate: gate.clone(), ..options(&disk, 1024, 0) };
+    let (wal, _, mut writer) = Wal::open_without_thread(&dir(), options).unwrap();
     disk.set_full(true);
     // The second entry needs a new segment.
     let entries = (1..=2).map(|index| entry(1, index, &"v".repeat(500))).collect();
     block_on(wal.append(entries, drop)).unwrap();
     std::thread::scope(|scope| {
         let written = scope.spawn(|| writer.step());
-        while !patience.is_wal_blocked() {
+        while !gate.is_wal_blocked() {
             assert!(!written.is_finished());
             std::thread::yield_now();
         }
         disk.set_full(false);
         assert_eq!(written.join().unwrap(), Step::Wrote);
     });
-    assert!(!patience.is_wal_blocked());
+    assert!(!gate.is_wal_blocked());
 }
 
 #[test]
 fn wal_reports_almost_full_when_next_segment_has_no_space() {
-    let (disk, patience) = (new_disk(1024), DiskFullGate::default());
-    let options = Options { patience: patience.clone(), ..options(&disk, 1024, 0) };
-    let (wal, _, mut writer) = Wal::open_by_hand(&dir(), options).unwrap();
+    let (disk, gate) = (new_disk(1024), DiskFullGate::default());
+    let options = Options { disk_full_gate: gate.clone(), ..options(&disk, 1024, 0) };
+    let (wal, _, mut writer) = Wal::open_without_thread(&dir(), options).unwrap();
     let mut append = |index, bytes| {
         block_on(wal.append(vec![entry(1, index, &"v".repeat(bytes))], drop)).unwrap();
         assert_eq!(writer.step(), Step::Wrote);
     };
-    patience.set_lacks_next_segment(true);
+    gate.set_lacks_next_segment(true);
     append(1, 100);
-    assert!(!patience.is_wal_almost_full());
+    assert!(!gate.is_wal_almost_full());
     append(2, 560);
-    assert!(patience.is_wal_almost_full());
-    patience.set_lacks_next_segment(false);
-    assert!(!patience.is_wal_almost_full());
+    assert!(gate.is_wal_almost_full());
+    gate.set_lacks_next_segment(false);
+    assert!(!gate.is_wal_almost_full());
 }
 
 #[test]
 fn failed_segment_removal_is_retried_on_next_purge() {
-    let mut log = Log::new(1024, 0);
+    let mut log = TestWal::new(1024, 0);
     log.append(&(1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();
     log.writer.step();
     let before = log.segments().len();
     log.disk.set_fault(fault(Operation::Remove, ErrorKind::PermissionDenied));
     log.purge(at(1, 30));
     assert_eq!(log.writer.step(), Step::Wrote);
-    assert!(log.answers.lock()[1].1.is_ok());
+    assert!(log.acks.lock()[1].1.is_ok());
     assert_eq!(log.segments().len(), before);
     log.purge(at(1, 31));
     log.writer.step();
@@ -152,15 +152,15 @@ fn create_is_atomic_under_io_errors() {
             disk.create_dir(Path::new("/member")).unwrap();
             disk.sync_dir(Path::new("/")).unwrap();
             disk.set_fault(Some(Fault { operation, after, error: ErrorKind::Other }));
-            let made = Wal::write_new(&dir(), METADATA, &[], &options(&disk, 1024, 0));
+            let created = Wal::write_new(&dir(), METADATA, &[], &options(&disk, 1024, 0));
             for disk in [disk.crash(|| false), disk.crash(|| true), disk] {
                 disk.set_fault(None);
                 let options = options(&disk, 1024, 0);
                 if !Wal::exists(&dir(), &options).unwrap() {
-                    assert!(made.is_err());
+                    assert!(created.is_err());
                     Wal::write_new(&dir(), METADATA, &[], &options).unwrap();
                 }
-                Log::open(&disk, 1024, 0).unwrap();
+                TestWal::open(&disk, 1024, 0).unwrap();
             }
         }
     }
@@ -168,32 +168,32 @@ fn create_is_atomic_under_io_errors() {
 
 #[test]
 fn create_is_atomic_under_power_loss() {
-    let mut made = 0;
+    let mut created = 0;
     for operations in 0..40 {
         for seed in 0..20 {
             let disk = MemoryDisk::default();
             disk.create_dir(Path::new("/member")).unwrap();
             disk.sync_dir(Path::new("/")).unwrap();
-            disk.set_survivors(model::sectors(seed * 7));
+            disk.set_survivors(model::random_survivors(seed * 7));
             disk.set_fault(Some(Fault { operation: Operation::Any, after: operations, error: ErrorKind::Other }));
-            let is_made = Wal::write_new(&dir(), METADATA, &[], &options(&disk, 1024, 0)).is_ok();
-            made += u64::from(is_made);
-            let disk = disk.crash(model::sectors(seed));
+            let is_created = Wal::write_new(&dir(), METADATA, &[], &options(&disk, 1024, 0)).is_ok();
+            created += u64::from(is_created);
+            let disk = disk.crash(model::random_survivors(seed));
             let options = options(&disk, 1024, 0);
             if !Wal::exists(&dir(), &options).unwrap() {
-                assert!(!is_made, "{operations} {seed}");
+                assert!(!is_created, "{operations} {seed}");
                 Wal::write_new(&dir(), METADATA, &[], &options).unwrap();
             }
-            Log::open(&disk, 1024, 0).unwrap();
+            TestWal::open(&disk, 1024, 0).unwrap();
         }
     }
-    assert!((20..20 * 40).contains(&made), "{made}");
+    assert!((20..20 * 40).contains(&created), "{created}");
 }
 
 /// An administrator may delete only the segments, and an older release may have left a partly created `wal.tmp`.
 #[test]
 fn create_removes_leftovers_of_earlier_wal() {
-    let mut log = Log::new(4096, 1 << 20);
+    let mut log = TestWal::new(4096, 1 << 20);
     log.append(&[entry(1, 1, "a")]).unwrap();
     assert_eq!(log.writer.step(), Step::Wrote);
     let disk = log.disk.clone();
@@ -203,6 +203,6 @@ fn create_removes_leftovers_of_earlier_wal() {
     }
     disk.create_dir(Path::new("/member/wal.tmp")).unwrap();
     Wal::write_new(&dir(), METADATA, &[], &options(&disk, 4096, 0)).unwrap();
-    assert_eq!(Log::open(&disk, 4096, 0).unwrap().recovered.last, at(0, 0));
+    assert_eq!(TestWal::open(&disk, 4096, 0).unwrap().recovered.last, at(0, 0));
     assert_eq!(disk.list(Path::new("/member")).unwrap(), ["wal"]);
 }

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "in a test, that is the report")]
 
 mod commands;
-mod damage;
+mod corruption;
 mod failed_syncs;
 mod faults;
 mod model;
@@ -21,18 +21,18 @@ use quorate_wal::*;
 const METADATA: Metadata = Metadata { node_id: 0x8e9e_05c5_2164_694d, cluster_id: 0xcdf8_18194e3a8c32 };
 
 /// An in-memory WAL whose writer the test steps manually.
-struct Log {
+struct TestWal {
     disk: MemoryDisk,
     wal: Wal,
     writer: Writer,
     recovered: Recovered,
     /// Results of the callbacks, in the order of their calls.
-    answers: Arc<Mutex<Vec<Answer>>>,
-    next_answer: u64,
+    acks: Arc<Mutex<Vec<Ack>>>,
+    next_command: u64,
 }
 
 /// Number of the command, and the result that its callback received.
-type Answer = (u64, Result<(), String>);
+type Ack = (u64, Result<(), String>);
 
 fn dir() -> PathBuf {
     PathBuf::from("/member/wal")
@@ -67,41 +67,41 @@ fn new_disk(segment_bytes: u64) -> MemoryDisk {
     disk
 }
 
-impl Log {
+impl TestWal {
     fn new(segment_bytes: u64, tail_bytes: usize) -> Self {
         Self::open(&new_disk(segment_bytes), segment_bytes, tail_bytes).unwrap()
     }
 
     fn open(disk: &MemoryDisk, segment_bytes: u64, tail_bytes: usize) -> Result<Self, Error> {
-        let (wal, recovered, writer) = Wal::open_by_hand(&dir(), options(disk, segment_bytes, tail_bytes))?;
-        Ok(Self { disk: disk.clone(), wal, writer, recovered, answers: Arc::default(), next_answer: 0 })
+        let (wal, recovered, writer) = Wal::open_without_thread(&dir(), options(disk, segment_bytes, tail_bytes))?;
+        Ok(Self { disk: disk.clone(), wal, writer, recovered, acks: Arc::default(), next_command: 0 })
     }
 
     /// Returns a callback that records its number and result.
-    fn answer(&mut self) -> impl FnOnce(std::io::Result<()>) + Send + 'static {
-        let number = self.next_answer;
-        self.next_answer += 1;
-        let answers = self.answers.clone();
-        move |result| answers.lock().push((number, result.map_err(|error| error.to_string())))
+    fn callback(&mut self) -> impl FnOnce(std::io::Result<()>) + Send + 'static {
+        let number = self.next_command;
+        self.next_command += 1;
+        let acks = self.acks.clone();
+        move |result| acks.lock().push((number, result.map_err(|error| error.to_string())))
     }
 
     fn append(&mut self, entries: &[Entry]) -> Result<(), Error> {
-        let done = self.answer();
+        let done = self.callback();
         block_on(self.wal.append(entries.to_vec(), done))
     }
 
     fn save_state(&mut self, state: HardState) -> Result<(), Error> {
-        let done = self.answer();
+        let done = self.callback();
         block_on(self.wal.save_state(state, done))
     }
 
     fn purge(&mut self, position: Position) {
-        let done = self.answer();
+        let done = self.callback();
         block_on(self.wal.purge_through(position, done)).unwrap();
     }
 
     fn mark(&mut self, position: Position) {
-        let done = self.answer();
+        let done = self.callback();
         block_on(self.wal.mark_snapshot(position, None, done)).unwrap();
     }
 
@@ -109,8 +109,8 @@ impl Log {
         self.wal.read(self.wal.first_index()..u64::MAX, usize::MAX).unwrap()
     }
 
-    fn answered(&self) -> Vec<u64> {
-        self.answers.lock().iter().map(|(number, _)| *number).collect()
+    fn acked(&self) -> Vec<u64> {
+        self.acks.lock().iter().map(|(number, _)| *number).collect()
     }
 
     fn segments(&self) -> Vec<String> {

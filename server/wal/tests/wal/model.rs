@@ -19,19 +19,19 @@ enum Action {
         dropped: u64,
     },
     Commit {
-        behind: u64,
+        lag: u64,
     },
     Vote {
         member: u64,
     },
     Mark {
-        behind: u64,
+        lag: u64,
     },
     Purge {
         kept: u64,
     },
     /// A snapshot from another member, which is newer than the WAL.
-    Jump {
+    InstallSnapshot {
         ahead: u64,
     },
     Write,
@@ -46,7 +46,7 @@ enum Action {
         seed: u64,
     },
     /// A power loss at an fsync while the queue is written, after `synced` successful fsyncs.
-    Tear {
+    TornWrite {
         seed: u64,
         synced: u64,
     },
@@ -61,30 +61,30 @@ fn action() -> impl Strategy<Value = Action> {
     prop_oneof![
         8 => (1..6_u64, 0..900_usize, any::<bool>()).prop_map(|(count, bytes, new_term)| Action::Append { count, bytes, new_term }),
         2 => (0..6_u64).prop_map(|dropped| Action::Truncate { dropped }),
-        2 => (0..4_u64).prop_map(|behind| Action::Commit { behind }),
+        2 => (0..4_u64).prop_map(|lag| Action::Commit { lag }),
         1 => (1..4_u64).prop_map(|member| Action::Vote { member }),
-        1 => (0..9_u64).prop_map(|behind| Action::Mark { behind }),
+        1 => (0..9_u64).prop_map(|lag| Action::Mark { lag }),
         1 => (0..20_u64).prop_map(|kept| Action::Purge { kept }),
-        1 => (1..20_u64).prop_map(|ahead| Action::Jump { ahead }),
+        1 => (1..20_u64).prop_map(|ahead| Action::InstallSnapshot { ahead }),
         6 => Just(Action::Write),
         4 => (0..40_u64, 0..40_u64, 0..5000_usize).prop_map(|(from, count, limit_bytes)| Action::Read { from, count, limit_bytes }),
         1 => Just(Action::Close),
         1 => any::<u64>().prop_map(|seed| Action::Crash { seed }),
-        2 => (any::<u64>(), 0..3_u64).prop_map(|(seed, synced)| Action::Tear { seed, synced }),
+        2 => (any::<u64>(), 0..3_u64).prop_map(|(seed, synced)| Action::TornWrite { seed, synced }),
         2 => (any::<u64>(), 0..30_u64).prop_map(|(seed, operations)| Action::PowerCut { seed, operations }),
     ]
 }
 
 /// Reference model of the Raft log.
 #[derive(Debug, Clone, Default, PartialEq)]
-struct Plain {
+struct ModelLog {
     /// Position directly before the first entry.
     start: Position,
     entries: Vec<Entry>,
     state: Option<HardState>,
 }
 
-impl Plain {
+impl ModelLog {
     fn last(&self) -> Position {
         self.entries.last().map_or(self.start, |entry| entry.position)
     }
@@ -98,7 +98,7 @@ impl Plain {
         self.entries.push(entry.clone());
     }
 
-    fn forget(&mut self, start: Position, reset: bool) {
+    fn purge(&mut self, start: Position, reset: bool) {
         self.entries.retain(|entry| !reset && entry.position.index > start.index);
         self.start = start;
     }
@@ -113,16 +113,16 @@ impl Plain {
 
 /// Expected content of the WAL, both for callers and on disk.
 struct Model {
-    seen: Plain,
+    visible: ModelLog,
     /// Index of the newest snapshot.
     marked: u64,
     /// The states that recovery may find. The first is durable, and each later one has one more record. Entries are
     /// never purged here, only reset.
-    replays: Vec<Plain>,
+    replays: Vec<ModelLog>,
 }
 
 impl Model {
-    fn record(&mut self, change: impl FnOnce(&mut Plain)) {
+    fn record(&mut self, change: impl FnOnce(&mut ModelLog)) {
         let mut next = self.replays.last().cloned().unwrap_or_default();
         change(&mut next);
         self.replays.push(next);
@@ -133,30 +133,30 @@ impl Model {
     }
 
     /// Continues from the recovered WAL, which must equal one of the possible states on disk.
-    fn recover(&mut self, log: &Log) -> Result<(), TestCaseError> {
-        let found = Plain { start: log.recovered.purged, entries: log.all(), state: log.recovered.state };
+    fn recover(&mut self, log: &TestWal) -> Result<(), TestCaseError> {
+        let found = ModelLog { start: log.recovered.purged, entries: log.all(), state: log.recovered.state };
         prop_assert_eq!(found.last(), log.recovered.last);
-        let fits = |replay: &Plain| {
+        let fits = |replay: &ModelLog| {
             let mut replay = replay.clone();
             // Purged entries may still be on disk.
-            replay.forget(found.start, false);
+            replay.purge(found.start, false);
             // The commit index is written after its batch, so it may be older than the entries.
-            let committed = |plain: &Plain| plain.state.map(|state| HardState { commit: 0, ..state });
+            let committed = |log_state: &ModelLog| log_state.state.map(|state| HardState { commit: 0, ..state });
             replay.entries == found.entries && committed(&replay) == committed(&found) && replay.last() == found.last()
         };
         prop_assert!(self.replays.iter().any(fits), "found {:?}\nof {:?}", found, self.replays);
-        prop_assert!(found.start.index <= self.seen.start.index);
+        prop_assert!(found.start.index <= self.visible.start.index);
         // Entries up to the recovered commit index must be those that were committed, even if truncated entries have come back.
         let commit = found.state.map_or(0, |state| state.commit);
-        prop_assert!(commit <= self.seen.state.map_or(0, |state| state.commit));
-        let of = |plain: &Plain| -> Vec<Entry> {
-            let settled = self.seen.start.index + 1..=commit;
-            plain.entries.iter().filter(|entry| settled.contains(&entry.position.index)).cloned().collect()
+        prop_assert!(commit <= self.visible.state.map_or(0, |state| state.commit));
+        let committed_entries = |log_state: &ModelLog| -> Vec<Entry> {
+            let settled = self.visible.start.index + 1..=commit;
+            log_state.entries.iter().filter(|entry| settled.contains(&entry.position.index)).cloned().collect()
         };
-        prop_assert_eq!(of(&found), of(&self.seen));
+        prop_assert_eq!(committed_entries(&found), committed_entries(&self.visible));
         let history = self.replays.iter().rev().find(|replay| fits(replay)).cloned().unwrap_or_default();
-        self.replays = vec![Plain { state: found.state, ..history }];
-        self.seen = found;
+        self.replays = vec![ModelLog { state: found.state, ..history }];
+        self.visible = found;
         self.marked = log.recovered.snapshot.index;
         Ok(())
     }
@@ -166,7 +166,7 @@ const SEGMENT_BYTES: u64 = 4096;
 const TAIL_BYTES: usize = 2000;
 
 /// Returns a function that decides pseudo-randomly, from a seed, which sectors survive.
-pub(super) fn sectors(seed: u64) -> impl FnMut() -> bool {
+pub(super) fn random_survivors(seed: u64) -> impl FnMut() -> bool {
     let mut state = seed | 1;
     move || {
         // xorshift64
@@ -179,55 +179,55 @@ pub(super) fn sectors(seed: u64) -> impl FnMut() -> bool {
 }
 
 /// A WAL, and the model that it must equal.
-struct Compared {
-    log: Log,
+struct Harness {
+    log: TestWal,
     model: Model,
     term: u64,
 }
 
-impl Compared {
+impl Harness {
     fn act(&mut self, action: Action) -> Result<(), TestCaseError> {
-        let Position { index: last, .. } = self.model.seen.last();
+        let Position { index: last, .. } = self.model.visible.last();
         match action {
             Action::Append { count, bytes, new_term } => {
                 self.term += u64::from(new_term);
                 self.append(last + 1..=last + count, bytes);
             }
             Action::Truncate { dropped } => self.truncate(last.saturating_sub(dropped)),
-            Action::Commit { behind } => self.commit(last.saturating_sub(behind))?,
+            Action::Commit { lag } => self.commit(last.saturating_sub(lag))?,
             Action::Vote { member } => self.vote(member),
-            Action::Mark { behind } => {
-                if let Some(position) = self.model.seen.position_of(last.saturating_sub(behind)) {
+            Action::Mark { lag } => {
+                if let Some(position) = self.model.visible.position_of(last.saturating_sub(lag)) {
                     self.log.mark(position);
                     self.model.marked = self.model.marked.max(position.index);
                 }
             }
             Action::Purge { kept } => {
-                if let Some(position) = self.model.seen.position_of(last.saturating_sub(kept)) {
+                if let Some(position) = self.model.visible.position_of(last.saturating_sub(kept)) {
                     self.log.purge(position);
-                    self.model.seen.forget(position, false);
+                    self.model.visible.purge(position, false);
                 }
             }
-            Action::Jump { ahead } => {
+            Action::InstallSnapshot { ahead } => {
                 let position = at(self.term, last + ahead);
                 self.log.purge(position);
-                self.model.seen.forget(position, true);
-                self.model.record(|replay| replay.forget(position, true));
+                self.model.visible.purge(position, true);
+                self.model.record(|replay| replay.purge(position, true));
             }
             Action::Write => {
                 self.log.writer.step();
                 self.model.durable();
             }
             Action::Read { from, count, limit_bytes } => {
-                let start = self.model.seen.start.index + 1 + from;
+                let start = self.model.visible.start.index + 1 + from;
                 self.read(start..start + count, limit_bytes)?;
             }
             Action::Close => self.close()?,
             Action::Crash { seed } => {
                 self.model.replays.truncate(1);
-                self.reopen(&self.log.disk.crash(sectors(seed)))?;
+                self.reopen(&self.log.disk.crash(random_survivors(seed)))?;
             }
-            Action::Tear { seed, synced } => self.tear(seed, synced)?,
+            Action::TornWrite { seed, synced } => self.tear(seed, synced)?,
             Action::PowerCut { seed, operations } => self.cut_power(seed, operations)?,
         }
         Ok(())
@@ -237,44 +237,44 @@ impl Compared {
         let entries: Vec<Entry> = indexes.map(|index| entry(self.term, index, &"d".repeat(bytes))).collect();
         self.log.append(&entries).unwrap();
         for entry in &entries {
-            self.model.seen.put(entry);
+            self.model.visible.put(entry);
             self.model.record(|replay| replay.put(entry));
         }
     }
 
     fn truncate(&mut self, index: u64) {
-        let Model { seen, marked, .. } = &mut self.model;
-        let committed = seen.state.map_or(0, |state| state.commit).max(seen.start.index).max(*marked);
+        let Model { visible, marked, .. } = &mut self.model;
+        let committed = visible.state.map_or(0, |state| state.commit).max(visible.start.index).max(*marked);
         if committed > 0 {
             self.log.wal.truncate_after(committed - 1).unwrap_err();
         }
         let index = index.max(committed);
         self.log.wal.truncate_after(index).unwrap();
-        seen.truncate(index);
+        visible.truncate(index);
         // Truncated entries are replaced by the leader of a newer term.
         self.term += 1;
     }
 
     fn commit(&mut self, index: u64) -> Result<(), TestCaseError> {
         self.log.wal.save_commit_lazily(index);
-        if let Some(state) = &mut self.model.seen.state {
+        if let Some(state) = &mut self.model.visible.state {
             state.commit = state.commit.max(index);
         }
-        prop_assert_eq!(self.log.wal.state(), self.model.seen.state);
+        prop_assert_eq!(self.log.wal.state(), self.model.visible.state);
         Ok(())
     }
 
     fn vote(&mut self, member: u64) {
-        let commit = self.model.seen.state.map_or(0, |state| state.commit);
+        let commit = self.model.visible.state.map_or(0, |state| state.commit);
         let state = HardState { term: self.term, vote: member, commit, vote_committed: false };
         self.log.save_state(state).unwrap();
-        self.model.seen.state = Some(state);
+        self.model.visible.state = Some(state);
         self.model.record(|replay| replay.state = Some(state));
     }
 
     fn read(&self, range: Range<u64>, limit_bytes: usize) -> Result<(), TestCaseError> {
         let found = self.log.wal.read(range.clone(), limit_bytes).unwrap();
-        let entries = self.model.seen.entries.iter();
+        let entries = self.model.visible.entries.iter();
         let wanted: Vec<Entry> = entries.filter(|entry| range.contains(&entry.position.index)).cloned().collect();
         prop_assert_eq!(&found[..], &wanted[..found.len()]);
         let bytes: usize = found.iter().map(|entry| entry.data.len().max(1)).sum();
@@ -292,42 +292,42 @@ impl Compared {
     }
 
     fn tear(&mut self, seed: u64, synced: u64) -> Result<(), TestCaseError> {
-        self.plan_fault(Operation::Sync, synced);
+        self.inject_fault(Operation::Sync, synced);
         // The writes of the failed fsync are lost, as if the power had failed then.
         let before = self.log.disk.clone();
         self.log.writer.step();
-        self.reopen(&before.crash(sectors(seed)))
+        self.reopen(&before.crash(random_survivors(seed)))
     }
 
     fn cut_power(&mut self, seed: u64, operations: u64) -> Result<(), TestCaseError> {
-        self.log.disk.set_survivors(sectors(seed.rotate_left(7)));
-        self.plan_fault(Operation::Any, operations);
+        self.log.disk.set_survivors(random_survivors(seed.rotate_left(7)));
+        self.inject_fault(Operation::Any, operations);
         self.log.writer.step();
-        if self.log.answers.lock().iter().all(|(_, result)| result.is_ok()) {
+        if self.log.acks.lock().iter().all(|(_, result)| result.is_ok()) {
             self.model.durable();
         }
-        self.reopen(&self.log.disk.crash(sectors(seed)))
+        self.reopen(&self.log.disk.crash(random_survivors(seed)))
     }
 
-    fn plan_fault(&self, operation: Operation, after: u64) {
+    fn inject_fault(&self, operation: Operation, after: u64) {
         self.log.disk.set_fault(Some(Fault { operation, after, error: std::io::ErrorKind::Other }));
     }
 
     fn reopen(&mut self, disk: &MemoryDisk) -> Result<(), TestCaseError> {
-        self.log = Log::open(disk, SEGMENT_BYTES, TAIL_BYTES).unwrap();
+        self.log = TestWal::open(disk, SEGMENT_BYTES, TAIL_BYTES).unwrap();
         self.model.recover(&self.log)
     }
 }
 
 fn check(actions: Vec<Action>) -> Result<(), TestCaseError> {
-    let model = Model { seen: Plain::default(), marked: 0, replays: vec![Plain::default()] };
-    let mut compared = Compared { log: Log::new(SEGMENT_BYTES, TAIL_BYTES), model, term: 1 };
+    let model = Model { visible: ModelLog::default(), marked: 0, replays: vec![ModelLog::default()] };
+    let mut harness = Harness { log: TestWal::new(SEGMENT_BYTES, TAIL_BYTES), model, term: 1 };
     for action in actions {
-        compared.act(action)?;
-        let Compared { log, model, .. } = &compared;
-        prop_assert_eq!(log.wal.last(), model.seen.last());
-        prop_assert_eq!(log.wal.first_index(), model.seen.start.index + 1);
-        prop_assert_eq!(log.all(), model.seen.entries.clone());
+        harness.act(action)?;
+        let Harness { log, model, .. } = &harness;
+        prop_assert_eq!(log.wal.last(), model.visible.last());
+        prop_assert_eq!(log.wal.first_index(), model.visible.start.index + 1);
+        prop_assert_eq!(log.all(), model.visible.entries.clone());
     }
     Ok(())
 }
@@ -347,7 +347,7 @@ proptest! {
 fn stale_entries_stay_discarded_after_snapshot_and_purge() {
     let append = |count, bytes| Action::Append { count, bytes, new_term: false };
     let fill = [append(4, 421), append(4, 325), append(3, 309), append(4, 318), append(5, 437)];
-    let jump = [Action::Truncate { dropped: 5 }, Action::Jump { ahead: 3 }, Action::Write, Action::Close];
+    let jump = [Action::Truncate { dropped: 5 }, Action::InstallSnapshot { ahead: 3 }, Action::Write, Action::Close];
     check(fill.into_iter().chain(jump).collect()).unwrap();
 }
 
@@ -357,7 +357,7 @@ fn entries_before_snapshot_marker_are_never_overwritten() {
     let append = |count, bytes| Action::Append { count, bytes, new_term: false };
     let fill = [append(3, 733), append(3, 517), append(5, 525), append(4, 588)];
     let replace = [
-        Action::Mark { behind: 1 },
+        Action::Mark { lag: 1 },
         append(2, 0),
         Action::Truncate { dropped: 4 },
         append(2, 0),
@@ -372,9 +372,9 @@ fn entries_before_snapshot_marker_are_never_overwritten() {
 #[test]
 fn acked_entries_survive_power_loss_at_any_operation() {
     let append = |count, bytes| Action::Append { count, bytes, new_term: false };
-    let fill = [append(5, 800), append(5, 800), Action::Write, append(5, 800), Action::Commit { behind: 2 }];
+    let fill = [append(5, 800), append(5, 800), Action::Write, append(5, 800), Action::Commit { lag: 2 }];
     let purge = [append(5, 700), Action::Purge { kept: 2 }, append(3, 500)];
-    let jump = [Action::Purge { kept: 1 }, Action::Jump { ahead: 7 }, append(5, 800), append(2, 10)];
+    let jump = [Action::Purge { kept: 1 }, Action::InstallSnapshot { ahead: 7 }, append(5, 800), append(2, 10)];
     for tail in [&fill[..], &purge, &jump, &[&purge[..], &jump].concat()] {
         for operations in 0..60 {
             for seed in [0, 8, 16, 0x5eed] {

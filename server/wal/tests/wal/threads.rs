@@ -13,20 +13,20 @@ struct Counts {
 }
 
 impl Observer for Counts {
-    fn fsync(&self, _took: Duration) {
+    fn on_fsync(&self, _took: Duration) {
         self.syncs.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn written(&self, bytes: usize, _took: Duration) {
+    fn on_write(&self, bytes: usize, _took: Duration) {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 }
 
 #[test]
 fn wal_on_real_disk_survives_restarts() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("member/wal");
-    std::fs::create_dir(folder.path().join("member")).unwrap();
+    let temp_dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir.path().join("member/wal");
+    std::fs::create_dir(temp_dir.path().join("member")).unwrap();
     let options = Options { segment_bytes: 64 << 10, tail_bytes: 10_000, ..Options::default() };
     assert!(!Wal::exists(&dir, &options).unwrap());
     let mut wal = Wal::create(&dir, METADATA, options.clone()).unwrap();
@@ -44,11 +44,11 @@ fn wal_on_real_disk_survives_restarts() {
             wal.clone().close().await.unwrap();
         });
         assert!(matches!(block_on(wal.append(vec![], drop)), Err(Error::Closed)));
-        let (again, recovered) = Wal::open(&dir, options.clone()).unwrap();
+        let (reopened, recovered) = Wal::open(&dir, options.clone()).unwrap();
         assert_eq!(recovered.last, at(round + 1, 100 * (round + 1)));
         assert_eq!((recovered.torn_bytes, recovered.state.unwrap().term), (0, round + 1));
-        assert_eq!(again.read(1..u64::MAX, usize::MAX).unwrap(), written);
-        wal = again;
+        assert_eq!(reopened.read(1..u64::MAX, usize::MAX).unwrap(), written);
+        wal = reopened;
     }
     let names: Vec<_> =
         std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
@@ -57,23 +57,23 @@ fn wal_on_real_disk_survives_restarts() {
 
 #[test]
 fn wal_can_be_created_at_mount_point() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("volume");
+    let temp_dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir.path().join("volume");
     std::fs::create_dir_all(dir.join("lost+found")).unwrap();
-    let number = || std::fs::metadata(&dir).unwrap().ino();
-    let before = number();
+    let inode = || std::fs::metadata(&dir).unwrap().ino();
+    let before = inode();
     let options = Options { segment_bytes: 64 << 10, ..Options::default() };
     block_on(Wal::create(&dir, METADATA, options.clone()).unwrap().close()).unwrap();
     block_on(Wal::open(&dir, options).unwrap().0.close()).unwrap();
     assert!(dir.join("lost+found").exists());
     // The inode must be the same, because a mount point can't be replaced.
-    assert_eq!(number(), before);
+    assert_eq!(inode(), before);
 }
 
 #[test]
 fn locked_wal_cannot_be_opened_or_modified() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("wal");
+    let temp_dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir.path().join("wal");
     let options = Options { segment_bytes: 64 << 10, ..Options::default() };
     let wal = Wal::create(&dir, METADATA, options.clone()).unwrap();
     // Any open would remove this file.
@@ -89,15 +89,15 @@ fn locked_wal_cannot_be_opened_or_modified() {
 
 #[test]
 fn dropping_last_handle_flushes_queued_commands() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("wal");
+    let temp_dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir.path().join("wal");
     let counts = Arc::new(Counts::default());
     let options = Options { segment_bytes: 64 << 10, observer: counts.clone(), ..Options::default() };
     let wal = Wal::create(&dir, METADATA, options.clone()).unwrap();
-    let (sender, answers) = std::sync::mpsc::sync_channel(10);
+    let (sender, acks) = std::sync::mpsc::sync_channel(10);
     block_on(wal.append(vec![entry(1, 1, "a")], move |result| sender.send(result.is_ok()).unwrap())).unwrap();
     drop(wal);
-    assert!(answers.recv().unwrap());
+    assert!(acks.recv().unwrap());
     // Waits until the writer threads have removed their preallocated segment. A server needn't wait, because it opens a WAL
     // only after the previous process has exited.
     while Arc::strong_count(&counts) > 2 {
@@ -108,14 +108,14 @@ fn dropping_last_handle_flushes_queued_commands() {
 
 #[test]
 fn reads_are_consistent_during_append_truncate_and_purge() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("wal");
+    let temp_dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir.path().join("wal");
     let counts = Arc::new(Counts::default());
     let options =
         Options { segment_bytes: 32 << 10, tail_bytes: 5_000, observer: counts.clone(), ..Options::default() };
     let wal = Wal::create(&dir, METADATA, options.clone()).unwrap();
     let done = AtomicUsize::new(0);
-    let answered = Arc::new(AtomicU64::new(0));
+    let acked = Arc::new(AtomicU64::new(0));
     std::thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
@@ -126,8 +126,8 @@ fn reads_are_consistent_during_append_truncate_and_purge() {
                         Err(Error::Purged { .. }) => {}
                         Err(other) => panic!("{other}"),
                         Ok(entries) => {
-                            for (place, entry) in entries.iter().enumerate() {
-                                assert_eq!(entry.position.index, start + place as u64);
+                            for (offset, entry) in entries.iter().enumerate() {
+                                assert_eq!(entry.position.index, start + offset as u64);
                                 assert_eq!(entry.data, format!("{}", entry.position).repeat(20));
                             }
                         }
@@ -149,12 +149,12 @@ fn reads_are_consistent_during_append_truncate_and_purge() {
                     wal.truncate_after(wal.last().index - 7).unwrap();
                 }
                 let next = wal.last().index + 1;
-                let some = (next..next + 20)
+                let chunk = (next..next + 20)
                     .map(|index| entry(round, index, &at(round, index).to_string().repeat(20)))
                     .collect();
-                let answered = answered.clone();
+                let acked = acked.clone();
                 // Callbacks come in the order of the commands.
-                wal.append(some, move |_| assert_eq!(answered.fetch_add(1, Ordering::Relaxed) + 1, round))
+                wal.append(chunk, move |_| assert_eq!(acked.fetch_add(1, Ordering::Relaxed) + 1, round))
                     .await
                     .unwrap();
                 if round % 10 == 0 {
@@ -167,11 +167,11 @@ fn reads_are_consistent_during_append_truncate_and_purge() {
         });
         done.store(1, Ordering::Release);
     });
-    assert_eq!(answered.load(Ordering::Relaxed), 60);
+    assert_eq!(acked.load(Ordering::Relaxed), 60);
     assert!(counts.syncs.load(Ordering::Relaxed) > 0);
     assert!(counts.bytes.load(Ordering::Relaxed) > 60 * 20 * 60);
     let before = wal.read(wal.first_index()..u64::MAX, usize::MAX).unwrap();
-    let (again, recovered) = Wal::open(&dir, options).unwrap();
+    let (reopened, recovered) = Wal::open(&dir, options).unwrap();
     assert_eq!(recovered.last, wal.last());
-    assert_eq!(again.read(wal.first_index()..u64::MAX, usize::MAX).unwrap(), before);
+    assert_eq!(reopened.read(wal.first_index()..u64::MAX, usize::MAX).unwrap(), before);
 }

@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 
 /// Returns a command's `done` callback, and a future that resolves when it is called. For callers that wait until their
 /// command is durable.
-pub fn receipt() -> (impl FnOnce(io::Result<()>) + Send + 'static, impl Future<Output = io::Result<()>> + Send) {
+pub fn completion() -> (impl FnOnce(io::Result<()>) + Send + 'static, impl Future<Output = io::Result<()>> + Send) {
     let (done, written) = oneshot::channel();
     let done = move |result| {
         // The caller may have stopped waiting.

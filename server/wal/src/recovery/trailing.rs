@@ -9,23 +9,23 @@ use crate::disk::File;
 
 /// The bytes after the last valid record of the last segment. They are all zero after a clean shutdown.
 #[derive(Debug)]
-pub(crate) struct Leftovers {
+pub(crate) struct TrailingBytes {
     start: u64,
     /// End of the last byte that isn't zero.
     pub(crate) end: u64,
     /// Offset of the first sync marker after `start`.
-    pub(crate) sync_mark: Option<u64>,
+    pub(crate) sync_marker: Option<u64>,
 }
 
 /// Alignment of frames: they begin at multiples of this.
 const ALIGNMENT: usize = 8;
 /// The longest frame of a CRC record: length field, type, tag and five bytes of CRC.
-const MARK_BYTES_MAX: usize = 16;
+const MAX_MARKER_BYTES: usize = 16;
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 
-impl Leftovers {
+impl TrailingBytes {
     pub(crate) fn find(file: &dyn File, start: u64, size: u64) -> io::Result<Self> {
-        let mut found = Self { start, end: start, sync_mark: None };
+        let mut found = Self { start, end: start, sync_marker: None };
         let mut chunk = vec![0; size.saturating_sub(start).min(CHUNK_BYTES as u64) as usize];
         let mut at = start;
         while at < size {
@@ -33,11 +33,11 @@ impl Leftovers {
             let bytes = &chunk[..filled];
             if let Some(last) = bytes.iter().rposition(|byte| *byte != 0) {
                 found.end = at + last as u64 + 1;
-                if found.sync_mark.is_none() {
+                if found.sync_marker.is_none() {
                     let offsets = (0..=last).step_by(ALIGNMENT).filter(|offset| at + *offset as u64 > start);
-                    found.sync_mark = offsets
+                    found.sync_marker = offsets
                         .into_iter()
-                        .find(|offset| is_sync_mark(&bytes[*offset..]))
+                        .find(|offset| is_sync_marker(&bytes[*offset..]))
                         .map(|offset| at + offset as u64);
                 }
             }
@@ -45,7 +45,7 @@ impl Leftovers {
                 break;
             }
             // Chunks overlap, so that the next one contains a marker that crosses the boundary.
-            at += (filled - MARK_BYTES_MAX) as u64;
+            at += (filled - MAX_MARKER_BYTES) as u64;
         }
         Ok(found)
     }
@@ -64,12 +64,12 @@ impl Leftovers {
 
 /// Returns whether the bytes begin with the frame of a CRC record. A client could store such bytes in a value. If the write of exactly that
 /// value is torn, the member refuses to start, which is safe.
-fn is_sync_mark(bytes: &[u8]) -> bool {
+fn is_sync_marker(bytes: &[u8]) -> bool {
     // Checks the fixed bytes first, because that is fast: a length field of 4 to 8, then type 4 and the tag of the CRC.
     let [4..=8, 0, 0, 0, 0, 0, 0, _, 8, 4, 16, crc @ ..] = bytes else { return false };
     let mut rest = crc;
     let Some(crc) = take_varint(&mut rest).and_then(|crc| u32::try_from(crc).ok()) else { return false };
-    let mut frame = Vec::with_capacity(MARK_BYTES_MAX);
+    let mut frame = Vec::with_capacity(MAX_MARKER_BYTES);
     Encoder::new(crc).append(&Record::Crc(crc), &mut frame);
     bytes.starts_with(&frame)
 }

@@ -12,10 +12,10 @@ use quorate_format::wal::Snapshot;
 use tokio::sync::{oneshot, watch};
 
 use super::entry::{ConfState, Entry, EntryKind, HardState, Metadata};
-use super::error::{Error, Failure};
+use super::error::{Error, WriteFailure};
 use super::options::Options;
 use super::read;
-use super::recovery::salvage::{self, Readable};
+use super::recovery::salvage::{self, SalvagePreview};
 use super::recovery::{self, Recovered};
 use super::shared::{Command, Shared};
 use super::writer::{Writer, create};
@@ -59,12 +59,12 @@ impl Wal {
 
     /// Returns whether [`salvage`](Self::salvage) has ever replaced the segments in this directory.
     pub fn was_salvaged(dir: &Path, options: &Options) -> bool {
-        options.disk.exists(&dir.join(salvage::DAMAGED))
+        options.disk.exists(&dir.join(salvage::QUARANTINE_DIR))
     }
 
     /// Returns what [`salvage`](Self::salvage) would recover, as a dry run.
-    pub fn readable(dir: &Path, owner: Metadata, start: Position, options: &Options) -> Result<Readable, Error> {
-        salvage::readable(dir, owner, start, options)
+    pub fn preview_salvage(dir: &Path, owner: Metadata, start: Position, options: &Options) -> Result<SalvagePreview, Error> {
+        salvage::preview(dir, owner, start, options)
     }
 
     /// Returns the member that a WAL belongs to, even if the WAL is corrupt. `None` if that can't be read.
@@ -80,7 +80,7 @@ impl Wal {
     /// Creates a WAL as [`create`](Self::create) does, with the entries `first`.
     pub fn create_with(dir: &Path, metadata: Metadata, first: &[Entry], options: Options) -> Result<Self, Error> {
         Self::write_new(dir, metadata, first, &options)?;
-        Self::open(dir, options).map(|(log, _)| log)
+        Self::open(dir, options).map(|(wal, _)| wal)
     }
 
     /// Creates a WAL as [`create_with`](Self::create_with) does, but doesn't open it.
@@ -98,18 +98,18 @@ impl Wal {
     ///
     /// Discards a torn write at the end. Returns an error for any other corruption.
     pub fn open(dir: &Path, options: Options) -> Result<(Self, Recovered), Error> {
-        let (log, recovered, mut writer) = Self::open_by_hand(dir, options)?;
-        writer.prepare_ahead();
+        let (wal, recovered, mut writer) = Self::open_without_thread(dir, options)?;
+        writer.start_preallocating();
         let thread = thread::Builder::new()
             .name("wal".to_owned())
             .spawn(move || writer.run())
             .map_err(Error::io("start the thread of", dir))?;
-        *log.owner.thread.lock() = Some(thread);
-        Ok((log, recovered))
+        *wal.owner.thread.lock() = Some(thread);
+        Ok((wal, recovered))
     }
 
     /// Like [`open`](Self::open), but without a writer thread: a test or simulation calls [`Writer::step`] itself.
-    pub fn open_by_hand(dir: &Path, options: Options) -> Result<(Self, Recovered, Writer), Error> {
+    pub fn open_without_thread(dir: &Path, options: Options) -> Result<(Self, Recovered, Writer), Error> {
         let (recovered, shared, writer) = recovery::open(dir, &options)?;
         Ok((Self { owner: Arc::new(Owner { shared, thread: Mutex::new(None) }) }, recovered, writer))
     }
@@ -129,7 +129,7 @@ impl Wal {
                         return Err(Error::NotConsecutive { last, found });
                     }
                     if found.term < last.term {
-                        return Err(Error::TermWentBack { last, found });
+                        return Err(Error::TermRegressed { last, found });
                     }
                     // An empty configuration change has the same encoding as a hard state, so replay couldn't detect a
                     // corrupt record type.
@@ -138,14 +138,14 @@ impl Wal {
                     }
                     last = found;
                 }
-                state.ticket += 1;
-                let ticket = state.ticket;
+                state.append_seq += 1;
+                let append_seq = state.append_seq;
                 for entry in &entries {
                     state.terms.push(entry.position);
-                    state.tail.push(entry.clone(), ticket);
+                    state.tail.push(entry.clone(), append_seq);
                 }
                 state.last = last;
-                Ok(Command::Append { entries, ticket, done: Box::new(done) })
+                Ok(Command::Append { entries, append_seq, done: Box::new(done) })
             })
             .await
     }
@@ -161,7 +161,7 @@ impl Wal {
             .enqueue(|shared| {
                 let before = shared.hard_state.unwrap_or_default();
                 if state.term < before.term || state.term == 0 {
-                    return Err(Error::StateWentBack { last: before.term.max(1), found: state.term });
+                    return Err(Error::HardStateRegressed { last: before.term.max(1), found: state.term });
                 }
                 let state = HardState {
                     commit: state.commit.max(before.commit).min(shared.last.index.max(before.commit)),
@@ -192,7 +192,7 @@ impl Wal {
     pub fn truncate_after(&self, index: u64) -> Result<(), Error> {
         let mut state = self.shared().state.lock();
         state.check_open()?;
-        let committed = state.settled_index();
+        let committed = state.committed_index();
         if index < committed {
             return Err(Error::TruncatesCommitted { index, committed });
         }
@@ -200,7 +200,7 @@ impl Wal {
             state.last = Position { term, index };
             state.tail.truncate_after(index);
             state.terms.truncate_after(index);
-            state.last_on_disk = state.last_on_disk.min(index);
+            state.durable_index = state.durable_index.min(index);
         }
         Ok(())
     }
@@ -216,10 +216,10 @@ impl Wal {
     ) -> Result<(), Error> {
         self.shared()
             .enqueue(|state| {
-                if !state.has(position) {
+                if !state.contains(position) {
                     return Err(Error::NotInLog(position));
                 }
-                state.marked_index = state.marked_index.max(position.index);
+                state.snapshot_index = state.snapshot_index.max(position.index);
                 let snapshot = Snapshot { index: position.index, term: position.term, conf_state: members };
                 Ok(Command::Snapshot { snapshot, done: Box::new(done) })
             })
@@ -239,7 +239,7 @@ impl Wal {
         self.shared()
             .enqueue(|state| {
                 let position = if position.index <= state.purged.index { state.purged } else { position };
-                let reset = !state.has(position);
+                let reset = !state.contains(position);
                 state.start_after(position, reset);
                 Ok(Command::Purge { position, reset, done: Box::new(done) })
             })
@@ -260,7 +260,7 @@ impl Wal {
     }
 
     /// Returns whether [`read`](Self::read) finds all entries from `index` on in memory.
-    pub fn is_recent(&self, index: u64) -> bool {
+    pub fn is_cached(&self, index: u64) -> bool {
         self.shared().state.lock().tail.first_index().is_none_or(|first| index >= first)
     }
 
@@ -291,10 +291,10 @@ impl Wal {
     }
 
     /// Returns the index of the last entry that is durable, or 0 if the disk has only purged entries.
-    pub fn last_on_disk(&self) -> u64 {
+    pub fn durable_index(&self) -> u64 {
         let state = self.shared().state.lock();
         // A snapshot from another member may have replaced the entries on disk, and they may contradict it.
-        if state.last_on_disk < state.purged.index { 0 } else { state.last_on_disk }
+        if state.durable_index < state.purged.index { 0 } else { state.durable_index }
     }
 
     /// Returns the term of an entry, or of the position directly before the first entry. `None` if the WAL doesn't have the index.
@@ -305,7 +305,7 @@ impl Wal {
 
     /// Returns a receiver that becomes `Some` when a write or fsync has failed. Then all commands fail, including queued ones, and the
     /// process must stop.
-    pub fn failed(&self) -> watch::Receiver<Option<Failure>> {
+    pub fn failed(&self) -> watch::Receiver<Option<WriteFailure>> {
         self.shared().failure.subscribe()
     }
 
@@ -340,6 +340,6 @@ impl Drop for Owner {
     /// Makes the writer thread drain its queue and exit.
     fn drop(&mut self) {
         self.shared.state.lock().closed = true;
-        self.shared.work.notify_one();
+        self.shared.not_empty.notify_one();
     }
 }

@@ -6,25 +6,25 @@ use super::*;
 
 /// Result of opening a corrupt WAL.
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
-    Refused,
+enum OpenOutcome {
+    Rejected,
     /// The WAL opened with this many of the original entries, all intact.
     Prefix(usize),
 }
 
 const SEGMENT_BYTES: u64 = 2048;
-const SYNC_MARK_BYTES: usize = 16;
+const SYNC_MARKER_BYTES: usize = 16;
 
 /// Returns a WAL with two segments, several batches, votes and markers. `sealed`: whether a sync marker follows the last batch.
 fn sample(sealed: bool) -> (MemoryDisk, Vec<Entry>) {
-    let mut log = Log::new(SEGMENT_BYTES, 0);
+    let mut log = TestWal::new(SEGMENT_BYTES, 0);
     let mut entries: Vec<Entry> = (1..=9).map(|index| entry(1, index, &"v".repeat(7 * index as usize))).collect();
     entries[0].data = Bytes::new();
     entries[3] = Entry { kind: EntryKind::ConfChangeV2, ..entries[3].clone() };
     entries[8].data = Bytes::from(vec![0; 1200]);
     log.save_state(state(1, 7, 0)).unwrap();
-    for (batch, some) in entries.chunks(2).enumerate() {
-        log.append(some).unwrap();
+    for (batch, chunk) in entries.chunks(2).enumerate() {
+        log.append(chunk).unwrap();
         log.wal.save_commit_lazily(batch as u64);
         if batch == 2 {
             log.mark(at(1, 3));
@@ -41,14 +41,14 @@ fn sample(sealed: bool) -> (MemoryDisk, Vec<Entry>) {
             log.writer.step();
         }
     }
-    let answers = log.answers.lock().clone();
-    assert!(answers.len() == 7 && answers.iter().all(|(_, result)| result.is_ok()), "{answers:?}");
+    let acks = log.acks.lock().clone();
+    assert!(acks.len() == 7 && acks.iter().all(|(_, result)| result.is_ok()), "{acks:?}");
     assert_eq!(log.segments().len(), 2);
     (log.disk.crash(|| sealed), entries)
 }
 
-fn judge(disk: &MemoryDisk, entries: &[Entry]) -> Verdict {
-    let Ok(log) = Log::open(disk, SEGMENT_BYTES, 0) else { return Verdict::Refused };
+fn open_and_check(disk: &MemoryDisk, entries: &[Entry]) -> OpenOutcome {
+    let Ok(log) = TestWal::open(disk, SEGMENT_BYTES, 0) else { return OpenOutcome::Rejected };
     let found = log.all();
     assert_eq!(found, entries[..found.len()], "different data");
     assert_eq!(log.recovered.metadata, METADATA);
@@ -60,12 +60,12 @@ fn judge(disk: &MemoryDisk, entries: &[Entry]) -> Verdict {
     assert!(saved.commit as usize <= found.len());
     // A WAL that was opened once must open again and accept new entries.
     drop(log);
-    let mut log = Log::open(disk, SEGMENT_BYTES, 0).unwrap();
+    let mut log = TestWal::open(disk, SEGMENT_BYTES, 0).unwrap();
     assert_eq!(log.recovered.torn_bytes, 0);
     log.append(&[entry(1, found.len() as u64 + 1, "more")]).unwrap();
     log.writer.step();
-    assert_eq!(Log::open(disk, SEGMENT_BYTES, 0).unwrap().all().len(), found.len() + 1);
-    Verdict::Prefix(found.len())
+    assert_eq!(TestWal::open(disk, SEGMENT_BYTES, 0).unwrap().all().len(), found.len() + 1);
+    OpenOutcome::Prefix(found.len())
 }
 
 /// Returns the path and content of each segment.
@@ -77,7 +77,7 @@ fn files(disk: &MemoryDisk) -> Vec<(PathBuf, Vec<u8>)> {
         .collect()
 }
 
-fn with(disk: &MemoryDisk, path: &Path, bytes: Vec<u8>) -> MemoryDisk {
+fn with_file(disk: &MemoryDisk, path: &Path, bytes: Vec<u8>) -> MemoryDisk {
     let disk = disk.crash(|| true);
     disk.overwrite(path, bytes).unwrap();
     disk
@@ -86,20 +86,20 @@ fn with(disk: &MemoryDisk, path: &Path, bytes: Vec<u8>) -> MemoryDisk {
 #[test]
 fn bit_flip_in_closed_wal_is_detected_or_harmless() {
     let (disk, entries) = sample(true);
-    assert_eq!(judge(&disk.crash(|| true), &entries), Verdict::Prefix(9));
+    assert_eq!(open_and_check(&disk.crash(|| true), &entries), OpenOutcome::Prefix(9));
     for (path, bytes) in files(&disk) {
         let used = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 64;
-        let mut refused = 0;
+        let mut rejected = 0;
         for bit in 0..used.min(bytes.len()) * 8 {
             let mut bytes = bytes.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            match judge(&with(&disk, &path, bytes), &entries) {
-                Verdict::Refused => refused += 1,
-                Verdict::Prefix(9) => {}
-                verdict => panic!("bit {bit} of {}: {verdict:?}", path.display()),
+            match open_and_check(&with_file(&disk, &path, bytes), &entries) {
+                OpenOutcome::Rejected => rejected += 1,
+                OpenOutcome::Prefix(9) => {}
+                outcome => panic!("bit {bit} of {}: {outcome:?}", path.display()),
             }
         }
-        assert!(refused > used * 4, "{refused} of {} flips seen in {}", used * 8, path.display());
+        assert!(rejected > used * 4, "{rejected} of {} flips seen in {}", used * 8, path.display());
     }
 }
 
@@ -110,9 +110,9 @@ fn bit_flip_after_crash_loses_at_most_last_batch() {
         for bit in 0..bytes.len() * 8 {
             let mut bytes = bytes.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            match judge(&with(&disk, &path, bytes), &entries) {
-                Verdict::Refused | Verdict::Prefix(8 | 9) => {}
-                verdict => panic!("bit {bit} of {}: {verdict:?}", path.display()),
+            match open_and_check(&with_file(&disk, &path, bytes), &entries) {
+                OpenOutcome::Rejected | OpenOutcome::Prefix(8 | 9) => {}
+                outcome => panic!("bit {bit} of {}: {outcome:?}", path.display()),
             }
         }
     }
@@ -122,12 +122,12 @@ fn bit_flip_after_crash_loses_at_most_last_batch() {
 #[test]
 fn corruption_of_last_batch_is_detected_after_recovery() {
     let (disk, entries) = sample(false);
-    drop(Log::open(&disk, SEGMENT_BYTES, 0).unwrap());
+    drop(TestWal::open(&disk, SEGMENT_BYTES, 0).unwrap());
     let (path, bytes) = files(&disk).pop().unwrap();
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     let check = |bytes: Vec<u8>, what: &str, at: usize| {
-        let verdict = judge(&with(&disk, &path, bytes), &entries);
-        assert!(matches!(verdict, Verdict::Refused | Verdict::Prefix(9)), "{what} {at} of {used}: {verdict:?}");
+        let outcome = open_and_check(&with_file(&disk, &path, bytes), &entries);
+        assert!(matches!(outcome, OpenOutcome::Rejected | OpenOutcome::Prefix(9)), "{what} {at} of {used}: {outcome:?}");
     };
     for bit in 0..used * 8 {
         let mut flipped = bytes.clone();
@@ -146,9 +146,9 @@ fn open_rejects_truncated_last_segment() {
     let (disk, entries) = sample(true);
     let (path, bytes) = files(&disk).pop().unwrap();
     for cut in 0..bytes.len() {
-        assert_eq!(judge(&with(&disk, &path, bytes[..cut].to_vec()), &entries), Verdict::Refused, "cut at {cut}");
+        assert_eq!(open_and_check(&with_file(&disk, &path, bytes[..cut].to_vec()), &entries), OpenOutcome::Rejected, "cut at {cut}");
     }
-    assert_eq!(judge(&with(&disk, &path, bytes), &entries), Verdict::Prefix(9));
+    assert_eq!(open_and_check(&with_file(&disk, &path, bytes), &entries), OpenOutcome::Prefix(9));
 }
 
 #[test]
@@ -157,11 +157,11 @@ fn open_rejects_truncated_older_segment_unless_only_padding_is_lost() {
     let (path, bytes) = files(&disk).remove(0);
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     for cut in 0..bytes.len() {
-        let verdict = judge(&with(&disk, &path, bytes[..cut].to_vec()), &entries);
+        let outcome = open_and_check(&with_file(&disk, &path, bytes[..cut].to_vec()), &entries);
         if cut < used.next_multiple_of(8) - 16 {
-            assert_eq!(verdict, Verdict::Refused, "cut at {cut}");
+            assert_eq!(outcome, OpenOutcome::Rejected, "cut at {cut}");
         } else if cut >= used && cut % 8 == 0 {
-            assert_eq!(verdict, Verdict::Prefix(9), "cut at {cut}");
+            assert_eq!(outcome, OpenOutcome::Prefix(9), "cut at {cut}");
         }
     }
 }
@@ -174,11 +174,11 @@ fn open_rejects_zeroed_sector_before_later_batch() {
         for sector in 0..used / 512 {
             let mut bytes = bytes.clone();
             bytes[sector * 512..(sector + 1) * 512].fill(0);
-            let verdict = judge(&with(&disk, &path, bytes), &entries);
+            let outcome = open_and_check(&with_file(&disk, &path, bytes), &entries);
             // A sector that held only zeros is unchanged.
             assert!(
-                matches!(verdict, Verdict::Refused | Verdict::Prefix(9)),
-                "sector {sector} of {}: {verdict:?}",
+                matches!(outcome, OpenOutcome::Rejected | OpenOutcome::Prefix(9)),
+                "sector {sector} of {}: {outcome:?}",
                 path.display()
             );
         }
@@ -194,17 +194,17 @@ fn open_rejects_loss_of_fsynced_tail() {
     for start in (0..used).step_by(8) {
         let mut bytes = bytes.clone();
         bytes[start..].fill(0);
-        let verdict = judge(&with(&disk, &path, bytes), &entries);
+        let outcome = open_and_check(&with_file(&disk, &path, bytes), &entries);
         // The sync marker after the last batch isn't fsynced yet, so the WAL is intact without it.
-        let is_whole = verdict == Verdict::Prefix(9) && start + SYNC_MARK_BYTES >= used;
-        assert!(verdict == Verdict::Refused || is_whole, "zero from {start} of {used}: {verdict:?}");
+        let is_intact = outcome == OpenOutcome::Prefix(9) && start + SYNC_MARKER_BYTES >= used;
+        assert!(outcome == OpenOutcome::Rejected || is_intact, "zero from {start} of {used}: {outcome:?}");
     }
-    assert_eq!(judge(&with(&disk, &path, bytes), &entries), Verdict::Prefix(9));
+    assert_eq!(open_and_check(&with_file(&disk, &path, bytes), &entries), OpenOutcome::Prefix(9));
 }
 
 #[test]
 fn verify_detects_corruption_in_open_wal() {
-    let mut log = Log::new(SEGMENT_BYTES, 1 << 20);
+    let mut log = TestWal::new(SEGMENT_BYTES, 1 << 20);
     log.append(&(1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();
     assert_eq!(log.wal.verify(0, 500).unwrap(), None);
     log.writer.step();
@@ -220,8 +220,8 @@ fn verify_detects_corruption_in_open_wal() {
     let (path, mut bytes) = files(&log.disk).remove(1);
     bytes[1000..1010].iter_mut().for_each(|byte| *byte ^= 1);
     log.disk.overwrite(&path, bytes).unwrap();
-    let damage = check().unwrap_err();
-    assert!(damage.is_loss() && damage.to_string().contains(&path.display().to_string()), "{damage}");
+    let corruption = check().unwrap_err();
+    assert!(corruption.is_data_loss() && corruption.to_string().contains(&path.display().to_string()), "{corruption}");
     // The cached entries are unaffected.
     assert_eq!(log.all().len(), 60);
 }
@@ -231,14 +231,14 @@ fn corruption_error_names_file_and_offset() {
     let (disk, _) = sample(true);
     let (path, mut bytes) = files(&disk).remove(0);
     bytes[300] ^= 4;
-    let disk = with(&disk, &path, bytes);
-    let text = Log::open(&disk, SEGMENT_BYTES, 0).err().unwrap().to_string();
-    assert!(text.starts_with(&format!("{} is corrupt at byte ", path.display())), "{text}");
+    let disk = with_file(&disk, &path, bytes);
+    let message = TestWal::open(&disk, SEGMENT_BYTES, 0).err().unwrap().to_string();
+    assert!(message.starts_with(&format!("{} is corrupt at byte ", path.display())), "{message}");
 }
 
 #[test]
 fn open_rejects_missing_segment_even_after_power_loss() {
-    let mut log = Log::new(1024, 0);
+    let mut log = TestWal::new(1024, 0);
     log.append(&(1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();
     log.writer.step();
     let names = log.segments();
@@ -246,10 +246,10 @@ fn open_rejects_missing_segment_even_after_power_loss() {
     for (at, name, survives) in names.iter().enumerate().flat_map(|(at, name)| [(at, name, true), (at, name, false)]) {
         let disk = log.disk.crash(|| survives);
         disk.remove_file(&dir().join(name)).unwrap();
-        match Log::open(&disk, 1024, 0) {
+        match TestWal::open(&disk, 1024, 0) {
             Err(Error::MissingSegment { missing, .. }) => assert_eq!(missing, at as u64),
-            Err(Error::NoStart(_)) => assert_eq!(at, 0),
-            Err(Error::EndLost { sequence, .. }) => assert_eq!((at, at as u64), (names.len() - 1, sequence)),
+            Err(Error::NoSnapshotMarker(_)) => assert_eq!(at, 0),
+            Err(Error::SyncedDataLost { sequence, .. }) => assert_eq!((at, at as u64), (names.len() - 1, sequence)),
             Err(other) => panic!("{other}"),
             Ok(_) => panic!("the missing segment {name} wasn't detected"),
         }
@@ -261,7 +261,7 @@ fn salvaged(disk: &MemoryDisk, start: Position, entries: &[Entry]) -> Option<u64
     if !Wal::salvage(&dir(), METADATA, start, &options(disk, SEGMENT_BYTES, 0)).unwrap() {
         return None;
     }
-    let mut log = Log::open(disk, SEGMENT_BYTES, 0).unwrap();
+    let mut log = TestWal::open(disk, SEGMENT_BYTES, 0).unwrap();
     let last = log.recovered.last;
     assert_eq!((log.recovered.purged, log.all()), (start, entries[start.index as usize..last.index as usize].to_vec()));
     assert!(log.recovered.state.unwrap().term >= last.term);
@@ -273,38 +273,38 @@ fn salvaged(disk: &MemoryDisk, start: Position, entries: &[Entry]) -> Option<u64
 #[test]
 fn salvage_keeps_entries_before_corruption_and_original_segments() {
     let (disk, entries) = sample(true);
-    let (mut longest, mut kept) = (None, 0);
+    let (mut longest, mut quarantined) = (None, 0);
     for (path, bytes) in files(&disk) {
         let used = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
         let copy = dir().join("damaged").join(path.file_name().unwrap());
         for at in (0..used).step_by(16) {
-            let mut damaged = bytes.clone();
-            damaged[at] ^= 0x55;
-            let disk = with(&disk, &path, damaged.clone());
-            if Log::open(&disk, SEGMENT_BYTES, 0).is_ok() {
+            let mut corrupt = bytes.clone();
+            corrupt[at] ^= 0x55;
+            let disk = with_file(&disk, &path, corrupt.clone());
+            if TestWal::open(&disk, SEGMENT_BYTES, 0).is_ok() {
                 continue;
             }
             let last = salvaged(&disk, Position::default(), &entries);
             assert!(last >= longest, "{last:?} entries before byte {at} of {}, {longest:?} before", path.display());
             longest = last;
             if last.is_some() {
-                assert!(disk.content(&copy).unwrap() == damaged, "the copy of {} differs", path.display());
-                kept += 1;
+                assert!(disk.content(&copy).unwrap() == corrupt, "the copy of {} differs", path.display());
+                quarantined += 1;
             }
         }
     }
-    assert!(longest >= Some(8) && kept > 20, "{longest:?} entries, {kept} copies");
+    assert!(longest >= Some(8) && quarantined > 20, "{longest:?} entries, {quarantined} copies");
 }
 
 #[test]
 fn salvage_preview_reports_last_entry_and_membership() {
     let (disk, entries) = sample(true);
     let (path, bytes) = files(&disk).pop().unwrap();
-    let disk = with(&disk, &path, bytes[..1000].to_vec());
-    let readable = |start| Wal::readable(&dir(), METADATA, start, &options(&disk, SEGMENT_BYTES, 0)).unwrap();
+    let disk = with_file(&disk, &path, bytes[..1000].to_vec());
+    let readable = |start| Wal::preview_salvage(&dir(), METADATA, start, &options(&disk, SEGMENT_BYTES, 0)).unwrap();
     let members = Some(entries[3].data.clone());
-    assert_eq!(readable(Position::default()), Readable { last: at(1, 8), members });
-    assert_eq!(readable(at(1, 8)), Readable { last: at(1, 8), members: None });
+    assert_eq!(readable(Position::default()), SalvagePreview { last: at(1, 8), members });
+    assert_eq!(readable(at(1, 8)), SalvagePreview { last: at(1, 8), members: None });
     assert_eq!(disk.content(&path).unwrap().len(), 1000);
 }
 
@@ -313,9 +313,9 @@ fn salvage_skips_corrupt_segment_that_is_already_applied() {
     let (disk, entries) = sample(true);
     let (path, bytes) = files(&disk).remove(0);
     for byte in (0..bytes.len()).step_by(16) {
-        let mut damaged = bytes.clone();
-        damaged[byte] ^= 0x55;
-        assert_eq!(salvaged(&with(&disk, &path, damaged), at(1, 8), &entries), Some(9), "byte {byte}");
+        let mut corrupt = bytes.clone();
+        corrupt[byte] ^= 0x55;
+        assert_eq!(salvaged(&with_file(&disk, &path, corrupt), at(1, 8), &entries), Some(9), "byte {byte}");
     }
 }
 
@@ -324,14 +324,14 @@ fn salvage_recovers_entries_of_truncated_segment() {
     let (disk, entries) = sample(true);
     let (path, bytes) = files(&disk).pop().unwrap();
     for size in (0..bytes.len()).step_by(96) {
-        let last = salvaged(&with(&disk, &path, bytes[..size].to_vec()), Position::default(), &entries);
+        let last = salvaged(&with_file(&disk, &path, bytes[..size].to_vec()), Position::default(), &entries);
         assert!(matches!(last, Some(8 | 9)), "{last:?} after a cut at {size}");
     }
 }
 
 /// Returns a WAL with several segments, their names, and the entries.
-fn long() -> (Log, Vec<SegmentName>, Vec<Entry>) {
-    let mut log = Log::new(SEGMENT_BYTES, 0);
+fn multi_segment_wal() -> (TestWal, Vec<SegmentName>, Vec<Entry>) {
+    let mut log = TestWal::new(SEGMENT_BYTES, 0);
     let entries: Vec<Entry> = (1..=150).map(|index| entry(1, index, &"v".repeat(50))).collect();
     log.append(&entries).unwrap();
     log.writer.step();
@@ -342,7 +342,7 @@ fn long() -> (Log, Vec<SegmentName>, Vec<Entry>) {
 
 #[test]
 fn salvage_continues_past_missing_segment_only_if_it_is_applied() {
-    let (log, names, entries) = long();
+    let (log, names, entries) = multi_segment_wal();
     let [missing, next] = [2, 3].map(|number: usize| names[number].first_index - 1);
     for (start, expected) in [(Position::default(), missing), (at(1, next - 1), next - 1), (at(1, next), 150)] {
         let disk = log.disk.crash(|| true);
@@ -353,12 +353,12 @@ fn salvage_continues_past_missing_segment_only_if_it_is_applied() {
 
 #[test]
 fn salvage_fails_on_gap_between_store_and_wal() {
-    let (mut log, ..) = long();
+    let (mut log, ..) = multi_segment_wal();
     log.purge(at(1, 150));
     log.writer.step();
     let before = log.segments();
-    let refused = Wal::salvage(&dir(), METADATA, at(1, 5), &options(&log.disk, SEGMENT_BYTES, 0));
-    assert!(matches!(refused, Err(Error::Purged { index: 6, .. })), "{refused:?}");
+    let rejected = Wal::salvage(&dir(), METADATA, at(1, 5), &options(&log.disk, SEGMENT_BYTES, 0));
+    assert!(matches!(rejected, Err(Error::Purged { index: 6, .. })), "{rejected:?}");
     assert_eq!(log.segments(), before);
 }
 
@@ -376,15 +376,15 @@ fn interrupted_salvage_is_atomic_and_can_be_retried() {
     let (disk, entries) = sample(true);
     let (path, mut bytes) = files(&disk).remove(0);
     bytes[300] ^= 4;
-    let damaged = with(&disk, &path, bytes);
+    let corrupt = with_file(&disk, &path, bytes);
     let mut interrupted = 0;
     for operations in 0..40 {
-        let disk = damaged.crash(|| true);
+        let disk = corrupt.crash(|| true);
         disk.kill_after(Some(operations));
         interrupted += u64::from(Wal::salvage(&dir(), METADATA, at(1, 8), &options(&disk, SEGMENT_BYTES, 0)).is_err());
         disk.kill_after(None);
         for disk in [disk.crash(|| false), disk.crash(|| true), disk] {
-            if let Ok(log) = Log::open(&disk, SEGMENT_BYTES, 0) {
+            if let Ok(log) = TestWal::open(&disk, SEGMENT_BYTES, 0) {
                 assert_eq!(log.all(), entries[8..], "after {operations} operations");
             }
             assert_eq!(salvaged(&disk, at(1, 8), &entries), Some(9), "after {operations} operations");
@@ -411,8 +411,8 @@ fn member_id_is_readable_from_corrupt_wal() {
     let (disk, _) = sample(true);
     let (path, mut bytes) = files(&disk).remove(0);
     bytes[20] ^= 4;
-    let disk = with(&disk, &path, bytes);
-    assert!(Log::open(&disk, SEGMENT_BYTES, 0).is_err());
+    let disk = with_file(&disk, &path, bytes);
+    assert!(TestWal::open(&disk, SEGMENT_BYTES, 0).is_err());
     assert_eq!(Wal::owner(&dir(), &options(&disk, SEGMENT_BYTES, 0)), Some(METADATA));
 }
 
@@ -422,11 +422,11 @@ fn open_removes_temp_files_and_rejects_misnamed_segments() {
     for name in ["0.tmp", "1.tmp", "notes.txt"] {
         disk.create(&dir().join(name)).unwrap();
     }
-    assert_eq!(judge(&disk, &entries), Verdict::Prefix(9));
+    assert_eq!(open_and_check(&disk, &entries), OpenOutcome::Prefix(9));
     assert!(disk.list(&dir()).unwrap().contains(&"notes.txt".to_owned()));
     assert!(!disk.list(&dir()).unwrap().contains(&"0.tmp".to_owned()));
     disk.create(&dir().join("copy of 1.wal")).unwrap();
-    assert!(matches!(Log::open(&disk, SEGMENT_BYTES, 0), Err(Error::BadName(_))));
+    assert!(matches!(TestWal::open(&disk, SEGMENT_BYTES, 0), Err(Error::BadName(_))));
 }
 
 #[test]
@@ -437,14 +437,14 @@ fn open_rejects_segment_of_another_member() {
     other.create_dir(Path::new("/member")).unwrap();
     Wal::write_new(&dir(), Metadata { node_id: 1, cluster_id: 2 }, &[], &options(&other, SEGMENT_BYTES, 0)).unwrap();
     let foreign = files(&other).remove(0).1;
-    assert!(matches!(Log::open(&with(&disk, &path, foreign), SEGMENT_BYTES, 0), Err(Error::Damaged { .. })));
+    assert!(matches!(TestWal::open(&with_file(&disk, &path, foreign), SEGMENT_BYTES, 0), Err(Error::Corrupt { .. })));
 }
 
 #[test]
 fn open_reports_missing_wal() {
     let disk = MemoryDisk::default();
-    assert!(matches!(Log::open(&disk, 1024, 0), Err(Error::Missing(_))));
+    assert!(matches!(TestWal::open(&disk, 1024, 0), Err(Error::Missing(_))));
     disk.create_dir(&dir()).unwrap();
-    assert!(matches!(Log::open(&disk, 1024, 0), Err(Error::Missing(_))));
+    assert!(matches!(TestWal::open(&disk, 1024, 0), Err(Error::Missing(_))));
     assert!(!Wal::exists(&dir(), &options(&disk, 1024, 0)).unwrap());
 }
