@@ -8,7 +8,7 @@ use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore};
 use serde::{Deserialize, Serialize};
 
-use crate::changes::Name;
+use crate::changes::ChunkName;
 use crate::manifest::{self, BYTES_MAX, FORMAT, Manifest};
 use crate::report::{Failure, Reason};
 use crate::retention::{self, Retention};
@@ -18,9 +18,9 @@ use crate::{layout, store};
 const BACKUPS_MAX: usize = 50_000;
 /// Maximum number of concurrent chunk deletions. At its default interval, the recorder stores up to 29,000 chunks a
 /// day, and one backup job may have to prune a week or a month of them before it times out.
-const DELETIONS_MAX: usize = 32;
+const CONCURRENT_DELETES_MAX: usize = 32;
 /// A backup without a manifest counts as abandoned if nothing was written to it for this long.
-const UNFINISHED: SignedDuration = SignedDuration::from_hours(24);
+const ABANDONED_AFTER: SignedDuration = SignedDuration::from_hours(24);
 /// Tolerated clock skew between the backup host and the object store.
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(1);
 
@@ -29,13 +29,13 @@ pub enum Error {
     #[error(transparent)]
     Store(#[from] store::Error),
     #[error("the store can't be listed")]
-    List(#[source] store::Cause),
+    List(#[source] store::ClientError),
     #[error("backup {id} has a manifest that can't be read")]
     Manifest { id: String, source: manifest::Error },
     #[error("the directory of backup {id} has the manifest of another backup, {other}")]
-    Foreign { id: String, other: String },
+    IdMismatch { id: String, other: String },
     #[error("backup {id} has format {format}, which needs a newer version of quorate-backup")]
-    Newer { id: String, format: u32 },
+    UnsupportedFormat { id: String, format: u32 },
     #[error("there is no backup {0} in this store; `quorate-backup list` shows the available backups")]
     Missing(String),
     #[error(
@@ -50,7 +50,7 @@ impl Error {
         match self {
             Self::Store(error) => error.reason(),
             Self::List(error) => store::reason(&error.0),
-            Self::Manifest { .. } | Self::Foreign { .. } | Self::Newer { .. } => Reason::BackupDamaged,
+            Self::Manifest { .. } | Self::IdMismatch { .. } | Self::UnsupportedFormat { .. } => Reason::BackupDamaged,
             Self::Missing(_) => Reason::BackupMissing,
             Self::TooMany => Reason::Other,
         }
@@ -63,7 +63,7 @@ impl From<Error> for Failure {
     }
 }
 
-fn listing(error: object_store::Error) -> Error {
+fn list_error(error: object_store::Error) -> Error {
     Error::List(error.into())
 }
 
@@ -85,13 +85,13 @@ fn is_zero(number: &usize) -> bool {
 }
 
 #[derive(Deserialize)]
-struct Format {
+struct FormatHeader {
     format: u32,
 }
 
 /// Result of [`list`].
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Listed {
+pub struct Listing {
     /// Sorted by time, newest first.
     pub entries: Vec<Entry>,
     /// Number of backups with an unreadable manifest. Their IDs are logged.
@@ -119,24 +119,24 @@ pub async fn read(store: &dyn ObjectStore, id: &str) -> Result<Manifest, Error> 
     };
     let id = id.to_owned();
     // Checks the format first, because a newer one may lack fields that this release requires.
-    match serde_json::from_slice::<Format>(&text) {
-        Ok(Format { format }) if format > FORMAT => return Err(Error::Newer { id, format }),
+    match serde_json::from_slice::<FormatHeader>(&text) {
+        Ok(FormatHeader { format }) if format > FORMAT => return Err(Error::UnsupportedFormat { id, format }),
         _ => {}
     }
-    let manifest = match Manifest::read(&text) {
+    let manifest = match Manifest::from_json(&text) {
         Ok(manifest) => manifest,
         Err(source) => return Err(Error::Manifest { id, source }),
     };
-    if manifest.id == id { Ok(manifest) } else { Err(Error::Foreign { id, other: manifest.id }) }
+    if manifest.id == id { Ok(manifest) } else { Err(Error::IdMismatch { id, other: manifest.id }) }
 }
 
 /// Lists the backups of one cluster, or of all. Unreadable manifests are counted and don't cause an error.
-pub async fn list(store: &dyn ObjectStore, cluster_id: Option<&str>) -> Result<Listed, Error> {
+pub async fn list(store: &dyn ObjectStore, cluster_id: Option<&str>) -> Result<Listing, Error> {
     let mut listed = store.list(Some(&Path::from(layout::BACKUPS)));
     let mut entries = Vec::new();
     let mut unreadable = 0;
     let mut found_bytes: BTreeMap<String, u64> = BTreeMap::new();
-    while let Some(object) = listed.try_next().await.map_err(listing)? {
+    while let Some(object) = listed.try_next().await.map_err(list_error)? {
         let Some(id) = id_of_manifest(&object) else {
             if let Some(id) = object.location.parts().nth(1) {
                 *found_bytes.entry(id.as_ref().to_owned()).or_default() += object.size;
@@ -174,7 +174,7 @@ pub async fn list(store: &dyn ObjectStore, cluster_id: Option<&str>) -> Result<L
         let key = |entry: &Entry| (entry.time, entry.manifest.taken, entry.manifest.id.clone());
         key(other).cmp(&key(one))
     });
-    Ok(Listed { entries, unreadable })
+    Ok(Listing { entries, unreadable })
 }
 
 fn modified(object: &ObjectMeta) -> Option<Timestamp> {
@@ -191,7 +191,7 @@ fn id_of_manifest(object: &ObjectMeta) -> Option<String> {
     }
 }
 
-impl Listed {
+impl Listing {
     pub fn summary(&self) -> Summary {
         let id = |entry: Option<&Entry>| entry.map(|entry| entry.manifest.id.clone()).unwrap_or_default();
         let Self { entries, unreadable } = self;
@@ -207,19 +207,19 @@ impl Listed {
 
 /// Result of [`prune`].
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Pruned {
+pub struct PruneOutcome {
     /// The deleted backups, oldest first within each series.
     pub ids: Vec<String>,
     /// The remaining backups of the cluster, in all its branches.
-    pub left: Listed,
+    pub remaining: Listing,
     /// The last deletion error, caused for example by an object lock.
-    pub trouble: Option<Failure>,
+    pub failure: Option<Failure>,
 }
 
-impl Pruned {
+impl PruneOutcome {
     /// Records the error if a deletion failed. Returns whether it succeeded.
-    fn note(&mut self, deleted: Result<(), Error>) -> bool {
-        deleted.map_err(|error| self.trouble = Some(error.into())).is_ok()
+    fn record_result(&mut self, deleted: Result<(), Error>) -> bool {
+        deleted.map_err(|error| self.failure = Some(error.into())).is_ok()
     }
 }
 
@@ -242,7 +242,7 @@ pub async fn prune(
     scope: Scope<'_>,
     retention: Retention,
     now: Timestamp,
-) -> Result<Pruned, Error> {
+) -> Result<PruneOutcome, Error> {
     let (cluster_id, branch) = match scope {
         Scope::All => (None, None),
         Scope::Cluster(cluster_id) => (Some(cluster_id), None),
@@ -250,9 +250,9 @@ pub async fn prune(
     };
     let is_in_scope = |entry: &&Entry| branch.is_none_or(|branch| branch == entry.manifest.branch.as_deref());
     let mut listed = list(store, cluster_id).await?;
-    let mut pruned = Pruned::default();
-    for id in surplus(listed.entries.iter().filter(is_in_scope), &retention, now) {
-        if pruned.note(delete(store, &id).await) {
+    let mut pruned = PruneOutcome::default();
+    for id in expired_ids(listed.entries.iter().filter(is_in_scope), &retention, now) {
+        if pruned.record_result(delete(store, &id).await) {
             listed.entries.retain(|entry| entry.manifest.id != id);
             pruned.ids.push(id);
         }
@@ -266,17 +266,17 @@ pub async fn prune(
     // deletions that failed in an earlier run.
     if listed.unreadable == 0 {
         for ((cluster_id, branch), revision) in oldest {
-            pruned.note(forget_changes(store, layout::changes_of(cluster_id, branch), revision).await);
+            pruned.record_result(delete_changes_up_to(store, layout::changes_prefix(cluster_id, branch), revision).await);
         }
     }
-    for id in unfinished(store, now).await? {
-        pruned.note(delete(store, &id).await);
+    for id in abandoned_ids(store, now).await? {
+        pruned.record_result(delete(store, &id).await);
     }
-    Ok(Pruned { left: listed, ..pruned })
+    Ok(PruneOutcome { remaining: listed, ..pruned })
 }
 
 /// Returns the IDs of the backups that `retention` doesn't keep.
-fn surplus<'a>(newest_first: impl Iterator<Item = &'a Entry>, retention: &Retention, now: Timestamp) -> Vec<String> {
+fn expired_ids<'a>(newest_first: impl Iterator<Item = &'a Entry>, retention: &Retention, now: Timestamp) -> Vec<String> {
     let mut groups: BTreeMap<_, Vec<&Entry>> = BTreeMap::new();
     for entry in newest_first.filter(|entry| retention.applies_to(entry.manifest.series.as_deref())) {
         let series = entry.manifest.series.as_deref().or(retention.series.as_deref());
@@ -289,7 +289,7 @@ fn surplus<'a>(newest_first: impl Iterator<Item = &'a Entry>, retention: &Retent
     let mut ids = Vec::new();
     for entries in groups.values() {
         let backups: Vec<_> = entries.iter().map(backup).collect();
-        let numbers = retention.surplus(&backups, now).into_iter().rev();
+        let numbers = retention.expired(&backups, now).into_iter().rev();
         ids.extend(numbers.map(|number| entries[number].manifest.id.clone()));
     }
     ids
@@ -298,37 +298,37 @@ fn surplus<'a>(newest_first: impl Iterator<Item = &'a Entry>, retention: &Retent
 /// Returns whether any object exists under the backup's prefix, even if the backup is incomplete or corrupt.
 pub async fn exists(store: &dyn ObjectStore, id: &str) -> Result<bool, Error> {
     let mut listed = store.list(Some(&Path::from(format!("{}/{id}", layout::BACKUPS))));
-    Ok(listed.try_next().await.map_err(listing)?.is_some())
+    Ok(listed.try_next().await.map_err(list_error)?.is_some())
 }
 
 /// Deletes a backup. Its manifest is deleted first, so that an interrupted deletion doesn't leave a manifest without
 /// parts.
 pub async fn delete(store: &dyn ObjectStore, id: &str) -> Result<(), Error> {
     store::delete(store, &Path::from(layout::manifest(id))).await?;
-    clear(store, &format!("{}/{id}", layout::BACKUPS)).await
+    delete_prefix(store, &format!("{}/{id}", layout::BACKUPS)).await
 }
 
 /// Deletes all objects under a prefix.
-pub async fn clear(store: &dyn ObjectStore, below: &str) -> Result<(), Error> {
-    clear_but(store, below, |_| false).await
+pub async fn delete_prefix(store: &dyn ObjectStore, prefix: &str) -> Result<(), Error> {
+    delete_prefix_except(store, prefix, |_| false).await
 }
 
 /// Deletes the parts uploaded by other attempts with the same backup ID. They can never be committed, because the ID
 /// already has a manifest.
-pub async fn clear_attempts(store: &dyn ObjectStore, manifest: &Manifest) -> Result<(), Error> {
+pub async fn delete_other_attempts(store: &dyn ObjectStore, manifest: &Manifest) -> Result<(), Error> {
     let id = &manifest.id;
     let mut attempts: Vec<&str> = manifest.parts.iter().filter_map(|part| part.name.split('/').next()).collect();
     attempts.dedup();
     attempts.push(layout::MANIFEST);
-    let kept: Vec<Path> = attempts.into_iter().map(|name| Path::from(layout::below(id, name))).collect();
+    let kept: Vec<Path> = attempts.into_iter().map(|name| Path::from(layout::backup_object(id, name))).collect();
     let is_kept = |location: &Path| kept.iter().any(|kept| location.prefix_matches(kept));
-    clear_but(store, &format!("{}/{id}", layout::BACKUPS), is_kept).await
+    delete_prefix_except(store, &format!("{}/{id}", layout::BACKUPS), is_kept).await
 }
 
-async fn clear_but(store: &dyn ObjectStore, below: &str, is_kept: impl Fn(&Path) -> bool) -> Result<(), Error> {
-    let path = Path::from(below);
+async fn delete_prefix_except(store: &dyn ObjectStore, prefix: &str, is_kept: impl Fn(&Path) -> bool) -> Result<(), Error> {
+    let path = Path::from(prefix);
     let mut listed = store.list(Some(&path));
-    while let Some(object) = listed.try_next().await.map_err(listing)? {
+    while let Some(object) = listed.try_next().await.map_err(list_error)? {
         if !is_kept(&object.location) {
             store::delete(store, &object.location).await?;
         }
@@ -336,21 +336,21 @@ async fn clear_but(store: &dyn ObjectStore, below: &str, is_kept: impl Fn(&Path)
     Ok(())
 }
 
-/// Returns the IDs of backups that have no manifest and no write within [`UNFINISHED`].
-async fn unfinished(store: &dyn ObjectStore, now: Timestamp) -> Result<Vec<String>, Error> {
+/// Returns the IDs of backups that have no manifest and no write within [`ABANDONED_AFTER`].
+async fn abandoned_ids(store: &dyn ObjectStore, now: Timestamp) -> Result<Vec<String>, Error> {
     let root = Path::from(layout::BACKUPS);
-    let folders = store.list_with_delimiter(Some(&root)).await.map_err(listing)?.common_prefixes;
+    let prefixes = store.list_with_delimiter(Some(&root)).await.map_err(list_error)?.common_prefixes;
     let mut left = Vec::new();
-    for folder in folders {
-        let id = folder.filename().unwrap_or_default().to_owned();
-        let mut objects = store.list(Some(&folder));
+    for prefix in prefixes {
+        let id = prefix.filename().unwrap_or_default().to_owned();
+        let mut objects = store.list(Some(&prefix));
         let mut has_manifest = false;
         let mut newest = Timestamp::MIN;
-        while let Some(object) = objects.try_next().await.map_err(listing)? {
+        while let Some(object) = objects.try_next().await.map_err(list_error)? {
             has_manifest |= id_of_manifest(&object).is_some();
             newest = newest.max(modified(&object).unwrap_or(now));
         }
-        if !has_manifest && now.duration_since(newest) > UNFINISHED {
+        if !has_manifest && now.duration_since(newest) > ABANDONED_AFTER {
             left.push(id);
         }
     }
@@ -358,15 +358,15 @@ async fn unfinished(store: &dyn ObjectStore, now: Timestamp) -> Result<Vec<Strin
 }
 
 /// Deletes the chunks that end at or before `revision`, the revision of the oldest remaining backup.
-async fn forget_changes(store: &dyn ObjectStore, folder: String, revision: i64) -> Result<(), Error> {
-    let path = Path::from(folder);
-    let forget = |object: ObjectMeta| async move {
-        match object.location.filename().and_then(Name::parse) {
+async fn delete_changes_up_to(store: &dyn ObjectStore, prefix: String, revision: i64) -> Result<(), Error> {
+    let path = Path::from(prefix);
+    let delete_if_obsolete = |object: ObjectMeta| async move {
+        match object.location.filename().and_then(ChunkName::parse) {
             Some(name) if name.last <= revision => store::delete(store, &object.location).await.map_err(Error::Store),
             _ => Ok(()),
         }
     };
-    store.list(Some(&path)).map_err(listing).try_for_each_concurrent(DELETIONS_MAX, forget).await
+    store.list(Some(&path)).map_err(list_error).try_for_each_concurrent(CONCURRENT_DELETES_MAX, delete_if_obsolete).await
 }
 
 #[cfg(test)]
@@ -379,9 +379,9 @@ mod tests {
     use object_store::throttle::{ThrottleConfig, ThrottledStore};
 
     use super::*;
-    use crate::carry;
+    use crate::transfer;
     use crate::manifest::Compression;
-    use crate::seal::Seal;
+    use crate::codec::Encoding;
 
     fn now() -> Timestamp {
         Timestamp::from_second(1_700_000_000).unwrap()
@@ -396,28 +396,28 @@ mod tests {
     async fn add_named(store: &InMemory, id: &str, cluster_id: &str, taken: Timestamp, revision: i64) -> Manifest {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), revision.to_string()).unwrap();
-        let seal = Seal { compression: Compression::None, recipients: Vec::new() };
-        let arrived = carry::up(store, id, "one", file.path(), &seal).await.unwrap();
+        let encoding = Encoding { compression: Compression::None, recipients: Vec::new() };
+        let uploaded = transfer::upload(store, id, "one", file.path(), &encoding).await.unwrap();
         let manifest = Manifest {
             cluster_id: cluster_id.to_owned(),
             revision,
             taken,
-            ..carry::tests::manifest(id, arrived, &seal)
+            ..transfer::tests::manifest(id, uploaded, &encoding)
         };
-        write(store, id, text(&manifest)).await;
+        write(store, id, to_json(&manifest)).await;
         manifest
     }
 
-    fn text(manifest: &Manifest) -> String {
-        String::from_utf8(manifest.clone().write().unwrap()).unwrap()
+    fn to_json(manifest: &Manifest) -> String {
+        String::from_utf8(manifest.clone().into_json().unwrap()).unwrap()
     }
 
     async fn write(store: &InMemory, id: &str, text: String) {
         store.put(&Path::from(layout::manifest(id)), text.into()).await.unwrap();
     }
 
-    async fn names(store: &InMemory, below: &str) -> Vec<String> {
-        let listed: Vec<_> = store.list(Some(&Path::from(below))).try_collect().await.unwrap();
+    async fn names(store: &InMemory, prefix: &str) -> Vec<String> {
+        let listed: Vec<_> = store.list(Some(&Path::from(prefix))).try_collect().await.unwrap();
         listed.into_iter().map(|object| object.location.to_string()).collect()
     }
 
@@ -425,7 +425,7 @@ mod tests {
         list(store, cluster_id).await.unwrap().entries.into_iter().map(|entry| entry.manifest.id).collect()
     }
 
-    fn last(number: u64) -> Retention {
+    fn keep_last(number: u64) -> Retention {
         Retention { keep_last: Some(number), ..Retention::default() }
     }
 
@@ -434,14 +434,14 @@ mod tests {
         let store = InMemory::new();
         let manifest = add(&store, "c1", 2, 20).await;
         assert_eq!(read(&store, &manifest.id).await.unwrap(), manifest);
-        let text = text(&manifest);
+        let text = to_json(&manifest);
         for (field, other) in
             [("\"revision\": 20", "\"revision\": 21"), ("\"keys\": 6", "\"keys\": 7"), ("\"c1\"", "\"c2\"")]
         {
             assert!(text.contains(field), "{text}");
             write(&store, &manifest.id, text.replace(field, other)).await;
             let error = read(&store, &manifest.id).await.unwrap_err();
-            assert!(matches!(error, Error::Manifest { source: manifest::Error::Altered, .. }), "{error:?}");
+            assert!(matches!(error, Error::Manifest { source: manifest::Error::ChecksumMismatch, .. }), "{error:?}");
             assert_eq!(error.reason(), Reason::BackupDamaged);
         }
     }
@@ -454,16 +454,16 @@ mod tests {
         let other = add(&store, "c2", 3, 10).await;
         write(&store, "newer", "{\"format\": 3, \"id\": \"newer\"}".to_owned()).await;
         write(&store, "broken", "{".to_owned()).await;
-        write(&store, "foreign", text(&old)).await;
+        write(&store, "foreign", to_json(&old)).await;
         store.put(&Path::from("backups/unfinished/a/00000"), "x".into()).await.unwrap();
         assert_eq!(ids(&store, None).await, [&*new.id, &*old.id, &*other.id]);
         assert_eq!(ids(&store, Some("c2")).await, [&*other.id]);
         let summary = list(&store, Some("c1")).await.unwrap().summary();
         let stored_bytes = old.stored_bytes() + new.stored_bytes();
         assert_eq!(summary, Summary { count: 2, oldest: old.id, newest: new.id, stored_bytes, unreadable: 3 });
-        assert!(matches!(read(&store, "newer").await, Err(Error::Newer { format: 3, .. })));
+        assert!(matches!(read(&store, "newer").await, Err(Error::UnsupportedFormat { format: 3, .. })));
         assert!(matches!(read(&store, "broken").await, Err(Error::Manifest { .. })));
-        assert!(matches!(read(&store, "foreign").await, Err(Error::Foreign { .. })));
+        assert!(matches!(read(&store, "foreign").await, Err(Error::IdMismatch { .. })));
         assert!(matches!(read(&store, "unfinished").await, Err(Error::Missing(_))));
     }
 
@@ -481,15 +481,15 @@ mod tests {
         let before = names(&store, "").await.len();
         // The unreadable backup may need any of the changes, so all are kept.
         write(&store, "broken", "{".to_owned()).await;
-        assert_eq!(prune(&store, Scope::Cluster("c1"), Retention::default(), now()).await.unwrap().left.unreadable, 1);
+        assert_eq!(prune(&store, Scope::Cluster("c1"), Retention::default(), now()).await.unwrap().remaining.unreadable, 1);
         assert_eq!(names(&store, "").await.len(), before + 1);
         delete(&store, "broken").await.unwrap();
         // Chunks that precede the oldest backup are deleted.
         let pruned = prune(&store, Scope::Cluster("c1"), Retention::default(), now()).await.unwrap();
-        assert_eq!((pruned.ids.len(), pruned.trouble), (0, None));
+        assert_eq!((pruned.ids.len(), pruned.failure), (0, None));
         assert_eq!(names(&store, "").await.len(), before - 1);
-        let pruned = prune(&store, Scope::Cluster("c1"), last(2), now()).await.unwrap();
-        assert_eq!((pruned.ids.len(), pruned.trouble, pruned.left.summary().count), (1, None, 2));
+        let pruned = prune(&store, Scope::Cluster("c1"), keep_last(2), now()).await.unwrap();
+        assert_eq!((pruned.ids.len(), pruned.failure, pruned.remaining.summary().count), (1, None, 2));
         assert_eq!(ids(&store, Some("c1")).await.len(), 2);
         assert_eq!(ids(&store, Some("c2")).await, [other.id]);
         let changes = names(&store, "changes/c1").await;
@@ -505,12 +505,12 @@ mod tests {
             let name = layout::changes("c1", last - 1, last, &"0".repeat(64));
             store.put(&Path::from(name), "x".into()).await.unwrap();
         }
-        let pause = Duration::from_millis(100);
+        let latency = Duration::from_millis(100);
         let slow =
-            ThrottledStore::new(store, ThrottleConfig { wait_delete_per_call: pause, ..ThrottleConfig::default() });
-        let begun = Instant::now();
-        assert_eq!(prune(&slow, Scope::Cluster("c1"), Retention::default(), now()).await.unwrap().trouble, None);
-        assert!(begun.elapsed() < 32 * pause, "{:?}", begun.elapsed());
+            ThrottledStore::new(store, ThrottleConfig { wait_delete_per_call: latency, ..ThrottleConfig::default() });
+        let started = Instant::now();
+        assert_eq!(prune(&slow, Scope::Cluster("c1"), Retention::default(), now()).await.unwrap().failure, None);
+        assert!(started.elapsed() < 32 * latency, "{:?}", started.elapsed());
         let left: Vec<ObjectMeta> = slow.list(Some(&Path::from("changes"))).try_collect().await.unwrap();
         assert!(left.is_empty(), "{left:?}");
     }
@@ -521,7 +521,7 @@ mod tests {
         for (cluster, hours) in [("c1", 2), ("c1", 1), ("c2", 9), ("c2", 8)] {
             add(&store, cluster, hours, 10).await;
         }
-        assert_eq!(prune(&store, Scope::All, last(1), now()).await.unwrap().ids.len(), 2);
+        assert_eq!(prune(&store, Scope::All, keep_last(1), now()).await.unwrap().ids.len(), 2);
         let left: Vec<_> = list(&store, None).await.unwrap().entries.into_iter().map(|entry| entry.manifest).collect();
         let left: Vec<_> = left.iter().map(|manifest| &*manifest.cluster_id).collect();
         assert_eq!(left, ["c1", "c2"]);
@@ -535,16 +535,16 @@ mod tests {
         {
             let manifest = add(&store, "c1", hours, revision).await;
             let manifest = Manifest { series: series.map(str::to_owned), ..manifest };
-            write(&store, &manifest.id, text(&manifest)).await;
+            write(&store, &manifest.id, to_json(&manifest)).await;
         }
         let name = layout::changes("c1", 10, 20, &"0".repeat(64));
         store.put(&Path::from(name), "x".into()).await.unwrap();
-        let hourly = Retention { series: Some("hourly".to_owned()), ..last(2) };
+        let hourly = Retention { series: Some("hourly".to_owned()), ..keep_last(2) };
         let pruned = prune(&store, Scope::Cluster("c1"), hourly, now()).await.unwrap();
-        let left: Vec<i64> = pruned.left.entries.iter().map(|entry| entry.manifest.revision).collect();
+        let left: Vec<i64> = pruned.remaining.entries.iter().map(|entry| entry.manifest.revision).collect();
         assert_eq!((pruned.ids.len(), left), (2, vec![50, 40, 10]));
         assert_eq!(names(&store, "changes").await.len(), 1, "the other schedule's backup needs them");
-        let pruned = prune(&store, Scope::Cluster("c1"), last(1), now()).await.unwrap();
+        let pruned = prune(&store, Scope::Cluster("c1"), keep_last(1), now()).await.unwrap();
         assert_eq!(pruned.ids, [""; 0], "each series keeps its newest");
     }
 
@@ -555,15 +555,15 @@ mod tests {
         for (hours, revision, branch) in [(4, 10, None), (3, 20, None), (2, 30, Some("drill")), (1, 40, Some("drill"))]
         {
             let manifest = Manifest { branch: branch.map(str::to_owned), ..add(&store, "c1", hours, revision).await };
-            write(&store, &manifest.id, text(&manifest)).await;
+            write(&store, &manifest.id, to_json(&manifest)).await;
             ids.push(manifest.id);
         }
         for cluster in ["c1", "c1.drill"] {
             store.put(&Path::from(layout::changes(cluster, 20, 35, &"0".repeat(64))), "x".into()).await.unwrap();
         }
-        let pruned = prune(&store, Scope::Branch("c1", Some("drill")), last(1), now()).await.unwrap();
+        let pruned = prune(&store, Scope::Branch("c1", Some("drill")), keep_last(1), now()).await.unwrap();
         assert_eq!(pruned.ids, [&*ids[2]]);
-        assert_eq!(prune(&store, Scope::All, last(1), now()).await.unwrap().ids, [&*ids[0]]);
+        assert_eq!(prune(&store, Scope::All, keep_last(1), now()).await.unwrap().ids, [&*ids[0]]);
         assert_eq!((names(&store, "changes/c1").await.len(), names(&store, "changes").await.len()), (1, 1));
     }
 
@@ -572,8 +572,8 @@ mod tests {
         let store = InMemory::new();
         add(&store, "c1", 2, 20).await;
         let newest = add(&store, "c1", 1, 30).await;
-        clear(&store, &layout::below(&newest.id, "one")).await.unwrap();
-        assert_eq!(prune(&store, Scope::All, last(1), now()).await.unwrap().ids, [""; 0]);
+        delete_prefix(&store, &layout::backup_object(&newest.id, "one")).await.unwrap();
+        assert_eq!(prune(&store, Scope::All, keep_last(1), now()).await.unwrap().ids, [""; 0]);
     }
 
     #[tokio::test]
@@ -592,7 +592,7 @@ mod tests {
         add_named(&store, "zzz", "c1", now().checked_sub(5.hours()).unwrap(), 10).await;
         let newest = add(&store, "c1", 1, 20).await;
         assert_eq!(list(&store, None).await.unwrap().summary().newest, newest.id);
-        prune(&store, Scope::All, last(1), now()).await.unwrap();
+        prune(&store, Scope::All, keep_last(1), now()).await.unwrap();
         assert_eq!(ids(&store, None).await, [newest.id]);
     }
 
@@ -629,7 +629,7 @@ mod tests {
         for attempt in ["two", "one2"] {
             store.put(&Path::from(format!("backups/{}/{attempt}/00000", manifest.id)), "x".into()).await.unwrap();
         }
-        clear_attempts(&store, &manifest).await.unwrap();
+        delete_other_attempts(&store, &manifest).await.unwrap();
         let mut left = names(&store, "backups").await;
         left.sort();
         assert_eq!(left, [layout::manifest(&manifest.id), part]);

@@ -4,7 +4,7 @@ use quorate_format::bbolt::{self, Reader};
 use quorate_format::hash_kv::{self, Hasher};
 use quorate_format::revision::{self, RevisionKey};
 
-use crate::kept::{KEYS_MAX, Kept};
+use crate::live_rows::{KEYS_MAX, LiveRows};
 
 pub use quorate_format::contents::{Contents, of};
 
@@ -34,12 +34,12 @@ impl From<quorate_format::contents::Error> for Error {
 pub fn hash(reader: &Reader, revision: i64, compact_revision: i64) -> Result<(u32, u64), Error> {
     let mut hasher = Hasher::new(compact_revision, revision);
     let Some(keys) = reader.bucket(b"key")? else { return Ok((hasher.finish(), 0)) };
-    // `Kept` matters only for rows up to the last compaction, so it stays empty without one.
-    let kept = if compact_revision > 0 { Kept::find(&keys, revision, KEYS_MAX)? } else { Kept::default() };
+    // `LiveRows` matters only for rows up to the last compaction, so it stays empty without one.
+    let kept = if compact_revision > 0 { LiveRows::find(&keys, revision, KEYS_MAX)? } else { LiveRows::default() };
     let mut rows = keys.rows();
     let mut count: u32 = 0;
     while let Some(row) = rows.next()? {
-        hasher.row(RevisionKey::parse(&row.key)?, &row.key, &row.value, |_| kept.has(count));
+        hasher.row(RevisionKey::parse(&row.key)?, &row.key, &row.value, |_| kept.contains(count));
         count = count.checked_add(1).ok_or(Error::TooMany)?;
     }
     Ok((hasher.finish(), count.into()))

@@ -20,8 +20,8 @@ use tonic::{Code, Request, Status};
 
 use crate::report::Reason;
 
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-const LOGIN_LIMIT: Duration = Duration::from_secs(8);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(8);
 /// Hint appended to authentication and permission errors.
 const ACCESS_ADVICE: &str = "use --user or a client certificate of a user with the role root";
 
@@ -74,7 +74,7 @@ pub fn parse_id(text: &str) -> Result<u64, std::num::ParseIntError> {
 }
 
 /// Normalizes a cluster ID to the manifest's format: lowercase hexadecimal without leading zeros.
-pub fn plain_id(text: &str) -> Result<String, std::num::ParseIntError> {
+pub fn normalize_id(text: &str) -> Result<String, std::num::ParseIntError> {
     parse_id(text).map(|id| format!("{id:x}"))
 }
 
@@ -93,29 +93,29 @@ impl fmt::Debug for User {
 
 /// The endpoints of a cluster and the credentials for connecting to it.
 #[derive(Clone, Debug, Default)]
-pub struct Members {
+pub struct ClusterAccess {
     /// Addresses in the formats that etcdctl accepts.
     pub endpoints: Vec<String>,
-    pub authorities: Option<PathBuf>,
+    pub ca_file: Option<PathBuf>,
     /// Client certificate and its private key.
-    pub pair: Option<(PathBuf, PathBuf)>,
+    pub key_pair: Option<(PathBuf, PathBuf)>,
     pub user: Option<User>,
 }
 
-impl Members {
+impl ClusterAccess {
     /// Connects to one of the members, without logging in.
     pub async fn connect(&self, endpoint: &str) -> Result<Channel, Error> {
         // As in etcdctl, an address without a scheme uses TLS if a CA or client certificate is set.
-        let address = Address::parse(endpoint, self.pair.is_some() || self.authorities.is_some());
+        let address = Address::parse(endpoint, self.key_pair.is_some() || self.ca_file.is_some());
         let address = address.map_err(|_| Error::Address { endpoint: secret::address(endpoint) })?;
         let dial = match address.is_tls() {
             true => {
-                let (pair, authorities) = (self.pair.clone(), self.authorities.clone());
-                Dialer::new(Connector::new(Settings { pair, ca_file: authorities, ..Settings::default() })?)
+                let (key_pair, ca_file) = (self.key_pair.clone(), self.ca_file.clone());
+                Dialer::new(Connector::new(Settings { pair: key_pair, ca_file, ..Settings::default() })?)
             }
             false => Dialer::default(),
         };
-        let target = grpc::endpoint(&address).connect_timeout(CONNECT_LIMIT);
+        let target = grpc::endpoint(&address).connect_timeout(CONNECT_TIMEOUT);
         let connected = target.connect_with_connector(dial.connector(address)).await;
         connected.map_err(|source| Error::Connect { endpoint: secret::address(endpoint), source })
     }
@@ -123,7 +123,7 @@ impl Members {
     /// Connects to one of the members, and logs in if there is a user.
     pub async fn session(&self, endpoint: &str) -> Result<Session, Error> {
         let channel = self.connect(endpoint).await?;
-        let mut session = Session { channel, user: self.user.clone(), token: Token(None) };
+        let mut session = Session { channel, user: self.user.clone(), token: TokenInterceptor(None) };
         session.log_in().await?;
         Ok(session)
     }
@@ -134,14 +134,14 @@ impl Members {
 pub struct Session {
     channel: Channel,
     user: Option<User>,
-    token: Token,
+    token: TokenInterceptor,
 }
 
 /// Adds the token to each request.
 #[derive(Clone)]
-pub struct Token(Option<AsciiMetadataValue>);
+pub struct TokenInterceptor(Option<AsciiMetadataValue>);
 
-impl Interceptor for Token {
+impl Interceptor for TokenInterceptor {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(token) = &self.0 {
             request.metadata_mut().insert("token", token.clone());
@@ -152,7 +152,7 @@ impl Interceptor for Token {
 
 impl Session {
     /// Returns the transport for a gRPC client, with the current token.
-    pub fn transport(&self) -> InterceptedService<Channel, Token> {
+    pub fn transport(&self) -> InterceptedService<Channel, TokenInterceptor> {
         InterceptedService::new(self.channel.clone(), self.token.clone())
     }
 
@@ -161,12 +161,12 @@ impl Session {
         let Some(User { name, password }) = &self.user else { return Ok(()) };
         let request = AuthenticateRequest { name: name.clone(), password: password.clone() };
         let mut client = AuthClient::new(self.channel.clone());
-        let answer = tokio::time::timeout(LOGIN_LIMIT, client.authenticate(request)).await;
-        let silent = || Status::deadline_exceeded("timed out; password authentication needs a quorum, a client certificate doesn't");
-        self.token = match answer.unwrap_or_else(|_| Err(silent())) {
-            Ok(answer) => Token(answer.into_inner().token.parse().ok()),
+        let response = tokio::time::timeout(LOGIN_TIMEOUT, client.authenticate(request)).await;
+        let timed_out = || Status::deadline_exceeded("timed out; password authentication needs a quorum, a client certificate doesn't");
+        self.token = match response.unwrap_or_else(|_| Err(timed_out())) {
+            Ok(response) => TokenInterceptor(response.into_inner().token.parse().ok()),
             // Continue without a token, so that the same command works before and after `etcdctl auth enable`.
-            Err(status) if EtcdError::of(status.message()) == Some(EtcdError::AuthNotEnabled) => Token(None),
+            Err(status) if EtcdError::of(status.message()) == Some(EtcdError::AuthNotEnabled) => TokenInterceptor(None),
             Err(status) => return Err(Error::Login { user: name.clone(), status: Box::new(status) }),
         };
         Ok(())

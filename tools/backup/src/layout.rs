@@ -57,7 +57,7 @@ pub fn part(attempt: &str, number: usize) -> String {
 }
 
 /// Returns the prefix of a cluster's change log.
-pub fn changes_of(cluster_id: &str, branch: Option<&str>) -> String {
+pub fn changes_prefix(cluster_id: &str, branch: Option<&str>) -> String {
     match branch {
         Some(branch) => format!("{CHANGES}/{cluster_id}.{branch}"),
         None => format!("{CHANGES}/{cluster_id}"),
@@ -66,12 +66,12 @@ pub fn changes_of(cluster_id: &str, branch: Option<&str>) -> String {
 
 /// Returns the name of an object with the changes of the revisions `after + 1` to `last`.
 pub fn changes(cluster_id: &str, after: i64, last: i64, sha256: &str) -> String {
-    let begin = sha256.get(..16).unwrap_or(sha256);
-    format!("{}/{after:019}-{last:019}-{begin}", changes_of(cluster_id, None))
+    let short_sha = sha256.get(..16).unwrap_or(sha256);
+    format!("{}/{after:019}-{last:019}-{short_sha}", changes_prefix(cluster_id, None))
 }
 
 /// Returns the name of a part's object. `part` is the part's name in the manifest.
-pub fn below(id: &str, part: &str) -> String {
+pub fn backup_object(id: &str, part: &str) -> String {
     format!("{BACKUPS}/{id}/{part}")
 }
 

@@ -1,32 +1,32 @@
 //! `quorate-backup`: backup to an object store, restore, point-in-time recovery (PITR) and live migration.
 //!
-//! - [`program`] and [`command`]: the CLI. [`report`]: its JSON result. [`progress`]: progress logging.
-//! - [`mod@take`]: uploads and verifies a member's snapshot. [`contents`] and [`kept`] compute its KV hash.
+//! - [`cli`] and [`command`]: the CLI. [`report`]: its JSON result. [`progress`]: progress logging.
+//! - [`mod@take`]: uploads and verifies a member's snapshot. [`contents`] and [`live_rows`] compute its KV hash.
 //! - [`manifest`]: a backup's metadata, written last to commit it. [`layout`]: object names.
 //! - [`catalogue`]: lists and deletes backups. [`retention`]: the retention policy.
-//! - [`store`]: object store access. [`seal`]: compression and encryption. [`carry`]: upload and download.
+//! - [`store`]: object store access. [`codec`]: compression and encryption. [`transfer`]: upload and download.
 //! - [`changes`]: the change log for PITR. [`record`]: the recorder that writes it.
 //! - [`restore`]: creates data directories. [`mirror`]: replicates a running cluster to a copy of it.
 //! - [`etcd`]: connections to cluster members.
 //!
 //! This crate is internal to Quorate's binaries.
 
-pub mod carry;
+pub mod transfer;
 pub mod catalogue;
 pub mod changes;
 pub mod command;
 pub mod contents;
 pub mod etcd;
-pub mod kept;
+pub mod live_rows;
 pub mod layout;
 pub mod manifest;
 pub mod mirror;
-pub mod program;
+pub mod cli;
 pub mod progress;
 pub mod record;
 pub mod report;
 pub mod restore;
 pub mod retention;
-pub mod seal;
+pub mod codec;
 pub mod store;
 pub mod take;

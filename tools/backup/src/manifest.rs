@@ -41,7 +41,7 @@ pub struct Manifest {
     pub compact_revision: i64,
     pub raft_term: u64,
     pub keys: u64,
-    pub hash: Hash,
+    pub hash: KvHash,
     /// Size of the database, without the checksum that etcd appends to a snapshot.
     pub database_bytes: u64,
     /// SHA-256 of the database, in hexadecimal.
@@ -60,7 +60,7 @@ pub struct Manifest {
 /// The member's `HashKV` response, which matched the hash computed from the snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Hash {
+pub struct KvHash {
     pub hash: u32,
     pub revision: i64,
     /// The member's compact revision when it computed the hash.
@@ -95,7 +95,7 @@ pub struct Part {
 /// The stored representation: a manifest plus its checksum.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Written {
+struct StoredManifest {
     #[serde(flatten)]
     manifest: Manifest,
     /// SHA-256 of the other fields as compact JSON, in hexadecimal.
@@ -105,20 +105,20 @@ struct Written {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("the file isn't a manifest")]
-    Form(#[from] serde_json::Error),
+    Json(#[from] serde_json::Error),
     #[error("its checksum is wrong: the manifest was modified or corrupted")]
-    Altered,
+    ChecksumMismatch,
 }
 
 impl Manifest {
-    pub fn write(self) -> Result<Vec<u8>, serde_json::Error> {
+    pub fn into_json(self) -> Result<Vec<u8>, serde_json::Error> {
         let manifest_sha256 = self.sha256()?;
-        serde_json::to_vec_pretty(&Written { manifest: self, manifest_sha256 })
+        serde_json::to_vec_pretty(&StoredManifest { manifest: self, manifest_sha256 })
     }
 
-    pub fn read(text: &[u8]) -> Result<Manifest, Error> {
-        let Written { manifest, manifest_sha256 } = serde_json::from_slice(text)?;
-        if manifest.sha256()? == manifest_sha256 { Ok(manifest) } else { Err(Error::Altered) }
+    pub fn from_json(text: &[u8]) -> Result<Manifest, Error> {
+        let StoredManifest { manifest, manifest_sha256 } = serde_json::from_slice(text)?;
+        if manifest.sha256()? == manifest_sha256 { Ok(manifest) } else { Err(Error::ChecksumMismatch) }
     }
 
     fn sha256(&self) -> Result<String, serde_json::Error> {

@@ -4,37 +4,37 @@ use jiff::Timestamp;
 use quorate_format::revision::{Revision, RevisionKey};
 
 use super::chunk::follows;
-use super::{Chunk, Lease, Link, Moment, Name, Row};
+use super::{Chunk, Lease, RowDigest, Watermark, ChunkName, Row};
 
 /// Stitches chunks into a gapless sequence of MVCC rows after a backup. Chunks must be fed in name order.
 ///
 /// Chunks may overlap. If the cluster was rolled back to an earlier revision, chunks of the abandoned history are
 /// skipped.
 #[derive(Clone, Debug)]
-pub struct Chain {
+pub struct ChunkChain {
     cluster_id: u64,
-    goal: Goal,
-    at: Revision,
+    target: RecoveryTarget,
+    position: Revision,
     /// The last complete revision.
-    done: i64,
-    /// Digests of the last row of revision `done` and of the last row accepted so far.
-    links: [Option<Link>; 2],
-    last_moment: Option<Moment>,
+    last_complete: i64,
+    /// Digests of the last row of revision `last_complete` and of the last row accepted so far.
+    links: [Option<RowDigest>; 2],
+    last_watermark: Option<Watermark>,
     /// The revision to stop at. For a time target, it is unknown until a watermark at or after that time is read.
     until: Option<i64>,
 }
 
 /// The target of a point-in-time recovery (PITR).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Goal {
+pub enum RecoveryTarget {
     Revision(i64),
     /// The last revision that the recorder had received at this Unix time.
     UnixMs(i64),
 }
 
-impl Goal {
+impl RecoveryTarget {
     /// Returns whether the named chunk may be needed to reach this target from a backup at `revision`.
-    pub fn may_need(self, name: &Name, revision: i64) -> bool {
+    pub fn may_need(self, name: &ChunkName, revision: i64) -> bool {
         let is_beyond = matches!(self, Self::Revision(until) if name.after >= until);
         name.last >= revision && !is_beyond
     }
@@ -42,87 +42,87 @@ impl Goal {
 
 /// Whether a restore needs a chunk, judging by its name alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
-    No,
-    Yes,
+pub enum ChunkRelevance {
+    Skip,
+    Needed,
     /// The change log has a gap before this chunk, and no later chunk can fill it.
-    Beyond,
+    AfterGap,
 }
 
 /// The latest state that can be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reached {
+pub struct RecoveryPoint {
     pub revision: i64,
     /// Latest time at which `revision` was still the newest revision that the recorder had received.
     pub unix_ms: Option<i64>,
 }
 
-impl Reached {
+impl RecoveryPoint {
     pub fn time(&self) -> Option<Timestamp> {
         self.unix_ms.and_then(|ms| Timestamp::from_millisecond(ms).ok())
     }
 }
 
-impl Chain {
+impl ChunkChain {
     /// Starts after a backup at `revision`. `link` is the digest of that revision's last row, if the backup has it.
-    pub fn new(cluster_id: u64, revision: i64, link: Option<Link>, goal: Goal) -> Self {
-        let until = match goal {
-            Goal::Revision(until) => Some(until),
-            Goal::UnixMs(_) => None,
+    pub fn new(cluster_id: u64, revision: i64, link: Option<RowDigest>, target: RecoveryTarget) -> Self {
+        let until = match target {
+            RecoveryTarget::Revision(until) => Some(until),
+            RecoveryTarget::UnixMs(_) => None,
         };
         // The backup has all rows of this revision.
-        let at = Revision::new(revision, i64::MAX - 1);
-        Self { cluster_id, goal, at, done: revision, links: [link.clone(), link], last_moment: None, until }
+        let position = Revision::new(revision, i64::MAX - 1);
+        Self { cluster_id, target, position, last_complete: revision, links: [link.clone(), link], last_watermark: None, until }
     }
 
     /// Returns whether the recovery target has been reached.
     pub fn is_complete(&self) -> bool {
-        self.until.is_some_and(|until| self.done >= until)
+        self.until.is_some_and(|until| self.last_complete >= until)
     }
 
-    pub fn reached(&self) -> Reached {
-        Reached { revision: self.done, unix_ms: self.last_moment.map(|moment| moment.unix_ms) }
+    pub fn reached(&self) -> RecoveryPoint {
+        RecoveryPoint { revision: self.last_complete, unix_ms: self.last_watermark.map(|watermark| watermark.unix_ms) }
     }
 
-    pub fn wants(&self, name: &Name) -> Wanted {
-        if name.after > self.done {
-            return Wanted::Beyond;
+    pub fn relevance(&self, name: &ChunkName) -> ChunkRelevance {
+        if name.after > self.last_complete {
+            return ChunkRelevance::AfterGap;
         }
-        if name.last < self.done || self.is_complete() {
-            return Wanted::No;
+        if name.last < self.last_complete || self.is_complete() {
+            return ChunkRelevance::Skip;
         }
         // A chunk without new rows may still carry a later watermark, which matters for a time target.
-        let is_old = name.last == self.done && !matches!(self.goal, Goal::UnixMs(_));
-        if is_old { Wanted::No } else { Wanted::Yes }
+        let is_old = name.last == self.last_complete && !matches!(self.target, RecoveryTarget::UnixMs(_));
+        if is_old { ChunkRelevance::Skip } else { ChunkRelevance::Needed }
     }
 
     /// Returns the leases and rows that the chunk adds. Both are empty if it belongs to a divergent history.
-    pub fn take(&mut self, chunk: Chunk) -> (Vec<Lease>, Vec<Row>) {
+    pub fn append(&mut self, chunk: Chunk) -> (Vec<Lease>, Vec<Row>) {
         let nothing = (Vec::new(), Vec::new());
-        if chunk.cluster_id != self.cluster_id || chunk.after > self.done || !self.is_same_history(&chunk) {
+        if chunk.cluster_id != self.cluster_id || chunk.after > self.last_complete || !self.is_same_history(&chunk) {
             return nothing;
         }
-        let at = self.at;
+        let at = self.position;
         let new = chunk.rows.into_iter().filter_map(|row| row.revision().ok().map(|revision| (revision, row)));
         let mut new = new.skip_while(|(revision, _)| *revision <= at).peekable();
         // Skip the chunk if there is a gap before its first new row.
         if new.peek().is_some_and(|(revision, _)| !follows(at, *revision)) {
             return nothing;
         }
-        self.take_moments(&chunk.moments);
+        self.apply_watermarks(&chunk.watermarks);
         let (last, unfinished, until) = (chunk.last, chunk.unfinished, self.until);
         let mut added = Vec::new();
         for (revision, row) in new.take_while(|(revision, _)| until.is_none_or(|until| revision.main <= until)) {
-            if revision.main > self.at.main {
-                self.done = self.at.main;
+            if revision.main > self.position.main {
+                self.last_complete = self.position.main;
                 self.links[0] = self.links[1].take();
             }
-            self.links[1] = Some(row.link());
-            self.at = revision;
+            self.links[1] = Some(row.digest());
+            self.position = revision;
             added.push(row);
         }
-        if self.at.main < last || (self.at.main == last && !unfinished) {
-            self.done = self.at.main;
+        if self.position.main < last || (self.position.main == last && !unfinished) {
+            self.last_complete = self.position.main;
             self.links[0] = self.links[1].clone();
         }
         (chunk.leases, added)
@@ -132,45 +132,45 @@ impl Chain {
     /// is accepted.
     fn is_same_history(&self, chunk: &Chunk) -> bool {
         self.links.iter().flatten().all(|link| {
-            let main = main_of(link);
+            let main = main_revision(link);
             if let Ok(at) = chunk.rows.binary_search_by(|row| row.key.cmp(&link.key)) {
                 let next = chunk.rows.get(at + 1).and_then(|row| row.revision().ok());
-                let is_longer = main <= self.done && next.is_some_and(|next| next.main == main);
-                return chunk.rows[at].link() == *link && !is_longer;
+                let is_longer = main <= self.last_complete && next.is_some_and(|next| next.main == main);
+                return chunk.rows[at].digest() == *link && !is_longer;
             }
             let first_whole = chunk.after + if chunk.first_sub() > 0 { 2 } else { 1 };
             // The chunk covers this whole revision but lacks the row, so the histories differ.
-            if (first_whole..=chunk.done()).contains(&main) {
+            if (first_whole..=chunk.last_complete()).contains(&main) {
                 return false;
             }
             match &chunk.link {
                 Some(other) if other.key == link.key => other == link,
-                Some(other) => main_of(other) != main || chunk.first_sub() > 0,
+                Some(other) => main_revision(other) != main || chunk.first_sub() > 0,
                 None => true,
             }
         })
     }
 
-    fn take_moments(&mut self, moments: &[Moment]) {
+    fn apply_watermarks(&mut self, watermarks: &[Watermark]) {
         // Ignore watermarks of revisions that are already processed: a second recorder may have received those
         // revisions later.
-        let (done, is_done) = (self.done, self.is_complete());
-        for moment in moments.iter().filter(|moment| moment.revision >= done && !is_done) {
-            match self.goal {
-                Goal::Revision(until) => {
-                    self.last_moment = Some(*moment);
-                    if moment.revision >= until {
+        let (done, is_done) = (self.last_complete, self.is_complete());
+        for watermark in watermarks.iter().filter(|watermark| watermark.revision >= done && !is_done) {
+            match self.target {
+                RecoveryTarget::Revision(until) => {
+                    self.last_watermark = Some(*watermark);
+                    if watermark.revision >= until {
                         return;
                     }
                 }
-                Goal::UnixMs(goal_ms) => {
+                RecoveryTarget::UnixMs(target_ms) => {
                     // Consecutive empty chunks share a revision range, so their names don't sort chronologically.
-                    let order = |moment: Moment| (moment.revision, moment.unix_ms);
-                    if moment.unix_ms <= goal_ms && self.last_moment.is_none_or(|last| order(last) < order(*moment)) {
-                        self.last_moment = Some(*moment);
+                    let order = |watermark: Watermark| (watermark.revision, watermark.unix_ms);
+                    if watermark.unix_ms <= target_ms && self.last_watermark.is_none_or(|last| order(last) < order(*watermark)) {
+                        self.last_watermark = Some(*watermark);
                     }
-                    if moment.unix_ms >= goal_ms {
-                        self.until = Some(self.last_moment.map_or(done, |last| last.revision));
+                    if watermark.unix_ms >= target_ms {
+                        self.until = Some(self.last_watermark.map_or(done, |last| last.revision));
                         return;
                     }
                 }
@@ -179,7 +179,7 @@ impl Chain {
     }
 }
 
-fn main_of(link: &Link) -> i64 {
+fn main_revision(link: &RowDigest) -> i64 {
     RevisionKey::parse(&link.key).map_or(0, |key| key.revision.main)
 }
 
@@ -190,21 +190,21 @@ mod tests {
     use super::super::chunk::tests::{chunk, row};
     use super::*;
 
-    fn name(chunk: &Chunk, number: u8) -> Name {
+    fn name(chunk: &Chunk, number: u8) -> ChunkName {
         let Chunk { after, last, unfinished, .. } = *chunk;
-        Name { after, first_sub: chunk.first_sub(), last, unfinished, sha256: [number; 8] }
+        ChunkName { after, first_sub: chunk.first_sub(), last, unfinished, sha256: [number; 8] }
     }
 
     /// Replays the chunks on top of a backup at revision 4.
-    fn follow(mut chunks: Vec<Chunk>, goal: Goal) -> (Chain, Vec<Row>) {
+    fn replay(mut chunks: Vec<Chunk>, target: RecoveryTarget) -> (ChunkChain, Vec<Row>) {
         chunks.sort_by_key(|chunk| name(chunk, 0));
-        let mut chain = Chain::new(7, 4, Some(row(4, 0, "v").link()), goal);
+        let mut chain = ChunkChain::new(7, 4, Some(row(4, 0, "v").digest()), target);
         let mut rows = Vec::new();
         for (chunk, number) in chunks.into_iter().zip(0..) {
-            match chain.wants(&name(&chunk, number)) {
-                Wanted::No => {}
-                Wanted::Yes => rows.extend(chain.take(chunk).1),
-                Wanted::Beyond => break,
+            match chain.relevance(&name(&chunk, number)) {
+                ChunkRelevance::Skip => {}
+                ChunkRelevance::Needed => rows.extend(chain.append(chunk).1),
+                ChunkRelevance::AfterGap => break,
             }
         }
         (chain, rows)
@@ -214,20 +214,20 @@ mod tests {
         mains.map(|main| row(main, 0, "v")).collect()
     }
 
-    fn check(chunks: Vec<Chunk>, goal: Goal, is_complete: bool, wanted: Vec<Row>) {
-        let (chain, rows) = follow(chunks, goal);
+    fn check(chunks: Vec<Chunk>, target: RecoveryTarget, is_complete: bool, expected: Vec<Row>) {
+        let (chain, rows) = replay(chunks, target);
         assert_eq!(
             (chain.is_complete(), chain.reached().revision),
-            (is_complete, wanted.len() as i64 + 4),
+            (is_complete, expected.len() as i64 + 4),
             "{chain:?}"
         );
-        assert_eq!(rows, wanted);
+        assert_eq!(rows, expected);
     }
 
     /// Returns a chunk of a divergent history: the same revisions with different values.
-    fn other(after: i64, last: i64) -> Chunk {
+    fn divergent_chunk(after: i64, last: i64) -> Chunk {
         let mut chunk = chunk(after, last);
-        chunk.link = Some(row(after, 0, "w").link());
+        chunk.link = Some(row(after, 0, "w").digest());
         chunk.rows = (after + 1..=last).map(|main| row(main, 0, "w")).collect();
         chunk
     }
@@ -236,55 +236,55 @@ mod tests {
     fn replay_reaches_every_recorded_revision() {
         for until in 5..=12 {
             let chunks = vec![chunk(4, 6), chunk(6, 6), chunk(6, 9), chunk(9, 12)];
-            check(chunks, Goal::Revision(until), true, rows(5..=until));
+            check(chunks, RecoveryTarget::Revision(until), true, rows(5..=until));
         }
-        check(Vec::new(), Goal::Revision(4), true, Vec::new());
+        check(Vec::new(), RecoveryTarget::Revision(4), true, Vec::new());
     }
 
     #[test]
     fn replay_stops_at_last_revision_before_gap() {
-        let (chain, _) = follow(vec![chunk(4, 6), chunk(7, 9)], Goal::Revision(8));
-        assert_eq!((chain.is_complete(), chain.reached()), (false, Reached { revision: 6, unix_ms: Some(6000) }));
-        check(vec![chunk(5, 9)], Goal::Revision(8), false, Vec::new());
-        check(vec![chunk(4, 9)], Goal::Revision(10), false, rows(5..=9));
+        let (chain, _) = replay(vec![chunk(4, 6), chunk(7, 9)], RecoveryTarget::Revision(8));
+        assert_eq!((chain.is_complete(), chain.reached()), (false, RecoveryPoint { revision: 6, unix_ms: Some(6000) }));
+        check(vec![chunk(5, 9)], RecoveryTarget::Revision(8), false, Vec::new());
+        check(vec![chunk(4, 9)], RecoveryTarget::Revision(10), false, rows(5..=9));
     }
 
     #[test]
     fn overlapping_chunks_yield_each_row_once() {
-        check(vec![chunk(2, 6), chunk(3, 8), chunk(4, 7), chunk(7, 12)], Goal::Revision(11), true, rows(5..=11));
+        check(vec![chunk(2, 6), chunk(3, 8), chunk(4, 7), chunk(7, 12)], RecoveryTarget::Revision(11), true, rows(5..=11));
     }
 
     #[test]
     fn time_target_resolves_to_last_revision_received_by_then() {
         for (ms, until) in [(4000, 4), (5999, 5), (6000, 6), (6001, 6), (9000, 9)] {
-            check(vec![chunk(4, 6), chunk(6, 9)], Goal::UnixMs(ms), true, rows(5..=until));
+            check(vec![chunk(4, 6), chunk(6, 9)], RecoveryTarget::UnixMs(ms), true, rows(5..=until));
         }
         // A time after the last watermark can't be reached.
-        check(vec![chunk(4, 6), chunk(6, 9)], Goal::UnixMs(9001), false, rows(5..=9));
+        check(vec![chunk(4, 6), chunk(6, 9)], RecoveryTarget::UnixMs(9001), false, rows(5..=9));
         let mut idle = chunk(9, 9);
-        idle.moments = vec![Moment { revision: 9, unix_ms: 60_000 }];
-        check(vec![chunk(4, 9), idle], Goal::UnixMs(59_000), true, rows(5..=9));
+        idle.watermarks = vec![Watermark { revision: 9, unix_ms: 60_000 }];
+        check(vec![chunk(4, 9), idle], RecoveryTarget::UnixMs(59_000), true, rows(5..=9));
     }
 
     #[test]
     fn replay_skips_chunks_of_divergent_history() {
-        check(vec![other(4, 9), chunk(4, 7)], Goal::Revision(6), true, rows(5..=6));
-        check(vec![chunk(4, 7), other(7, 9)], Goal::Revision(8), false, rows(5..=7));
-        check(vec![chunk(4, 7), other(6, 9), chunk(7, 9)], Goal::Revision(8), true, rows(5..=8));
+        check(vec![divergent_chunk(4, 9), chunk(4, 7)], RecoveryTarget::Revision(6), true, rows(5..=6));
+        check(vec![chunk(4, 7), divergent_chunk(7, 9)], RecoveryTarget::Revision(8), false, rows(5..=7));
+        check(vec![chunk(4, 7), divergent_chunk(6, 9), chunk(7, 9)], RecoveryTarget::Revision(8), true, rows(5..=8));
         let mut more_writes = chunk(6, 9);
         more_writes.rows.insert(1, row(7, 1, "v"));
-        check(vec![chunk(4, 7), more_writes], Goal::Revision(8), false, rows(5..=7));
+        check(vec![chunk(4, 7), more_writes], RecoveryTarget::Revision(8), false, rows(5..=7));
         let foreign = Chunk { cluster_id: 8, ..chunk(4, 9) };
-        check(vec![foreign], Goal::Revision(6), false, Vec::new());
+        check(vec![foreign], RecoveryTarget::Revision(6), false, Vec::new());
     }
 
     /// Returns chunks in which the five rows of revision 6 span three chunks. The last chunk also holds revision 7.
-    fn pieces() -> Vec<Chunk> {
-        let piece = |rows: Vec<Row>, link: Row, unfinished, moments: &[(i64, i64)]| {
+    fn split_revision_chunks() -> Vec<Chunk> {
+        let piece = |rows: Vec<Row>, link: Row, unfinished, watermarks: &[(i64, i64)]| {
             let last = rows.last().unwrap().revision().unwrap().main;
-            let moments =
-                moments.iter().map(|(revision, unix_ms)| Moment { revision: *revision, unix_ms: *unix_ms }).collect();
-            Chunk { after: 5, last, unfinished, link: Some(link.link()), moments, rows, ..chunk(5, 6) }
+            let watermarks =
+                watermarks.iter().map(|(revision, unix_ms)| Watermark { revision: *revision, unix_ms: *unix_ms }).collect();
+            Chunk { after: 5, last, unfinished, link: Some(link.digest()), watermarks, rows, ..chunk(5, 6) }
         };
         vec![
             chunk(4, 5),
@@ -296,17 +296,17 @@ mod tests {
 
     #[test]
     fn revision_split_across_chunks_is_restored_only_if_complete() {
-        for goal in [Goal::Revision(6), Goal::UnixMs(6100), Goal::UnixMs(6950)] {
-            let (chain, rows) = follow(pieces(), goal);
-            assert_eq!((chain.is_complete(), chain.done, rows.len()), (true, 6, 6), "{goal:?}");
+        for target in [RecoveryTarget::Revision(6), RecoveryTarget::UnixMs(6100), RecoveryTarget::UnixMs(6950)] {
+            let (chain, rows) = replay(split_revision_chunks(), target);
+            assert_eq!((chain.is_complete(), chain.last_complete, rows.len()), (true, 6, 6), "{target:?}");
             for missing in 1..4 {
-                let mut pieces = pieces();
+                let mut pieces = split_revision_chunks();
                 pieces.remove(missing);
-                let (chain, _) = follow(pieces, goal);
-                assert_eq!((chain.is_complete(), chain.reached().revision), (false, 5), "{goal:?} without {missing}");
+                let (chain, _) = replay(pieces, target);
+                assert_eq!((chain.is_complete(), chain.reached().revision), (false, 5), "{target:?} without {missing}");
             }
         }
-        let (chain, rows) = follow(pieces(), Goal::UnixMs(5500));
+        let (chain, rows) = replay(split_revision_chunks(), RecoveryTarget::UnixMs(5500));
         assert_eq!((chain.is_complete(), rows), (true, self::rows(5..=5)));
     }
 
@@ -322,8 +322,8 @@ mod tests {
             while let Some(further) = chunks.iter().filter(|c| c.after <= reachable).map(|c| c.last).max().filter(|l| *l > reachable) {
                 reachable = further;
             }
-            chunks.extend(cuts.iter().map(|(after, more)| other(4 + after, 4 + after + more)));
-            let (chain, rows) = follow(chunks, Goal::Revision(until));
+            chunks.extend(cuts.iter().map(|(after, more)| divergent_chunk(4 + after, 4 + after + more)));
+            let (chain, rows) = replay(chunks, RecoveryTarget::Revision(until));
             prop_assert_eq!(chain.is_complete(), reachable >= until);
             prop_assert_eq!(rows, self::rows(5..=until.min(reachable)));
         }

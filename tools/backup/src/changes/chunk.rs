@@ -29,13 +29,13 @@ pub struct Chunk {
     pub unfinished: bool,
     /// Digest of the last row before this chunk, if the recorder received that row.
     #[prost(message, optional, tag = "6")]
-    pub link: Option<Link>,
+    pub link: Option<RowDigest>,
     #[prost(uint64, tag = "7")]
     pub raft_term: u64,
     /// Ascending in both revision and time. Two watermarks with the same revision mean that the cluster had no writes
     /// in between.
     #[prost(message, repeated, tag = "8")]
-    pub moments: Vec<Moment>,
+    pub watermarks: Vec<Watermark>,
     /// Leases referenced by the rows, unless the same recorder process has stored them in an earlier chunk.
     #[prost(message, repeated, tag = "9")]
     pub leases: Vec<Lease>,
@@ -45,7 +45,7 @@ pub struct Chunk {
 
 /// Maps wall-clock time to a revision: at `unix_ms`, the newest revision that the recorder had received was `revision`.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct Moment {
+pub struct Watermark {
     #[prost(int64, tag = "1")]
     pub revision: i64,
     #[prost(int64, tag = "2")]
@@ -73,7 +73,7 @@ pub struct Row {
 /// Digest of a row, used to detect divergent histories: adjacent chunks must agree on the row at their boundary. A
 /// cluster recovered from quorum loss may have rolled back and reused revision numbers for different writes.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct Link {
+pub struct RowDigest {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
     #[prost(bytes = "bytes", tag = "2")]
@@ -82,32 +82,32 @@ pub struct Link {
 
 /// An error from decoding or validating a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Malformed {
+pub enum ChunkError {
     #[error("the object isn't a change log chunk")]
     Encoding,
     #[error("it has format {0}, which needs a newer version of quorate-backup")]
-    Newer(u32),
+    UnsupportedFormat(u32),
     #[error("revisions are missing, malformed or out of order")]
     Rows,
     #[error("its timestamps are out of order")]
-    Moments,
+    Watermarks,
 }
 
 impl Chunk {
     /// Decodes a chunk, and checks the order of its rows and watermarks.
-    pub fn open(bytes: Bytes) -> Result<Self, Malformed> {
-        let chunk = Self::decode(bytes).map_err(|_| Malformed::Encoding)?;
+    pub fn parse(bytes: Bytes) -> Result<Self, ChunkError> {
+        let chunk = Self::decode(bytes).map_err(|_| ChunkError::Encoding)?;
         if chunk.format > FORMAT {
-            return Err(Malformed::Newer(chunk.format));
+            return Err(ChunkError::UnsupportedFormat(chunk.format));
         }
         chunk.check_rows()?;
-        let in_order = chunk.moments.is_sorted_by(|a, b| a.revision <= b.revision && a.unix_ms <= b.unix_ms);
-        let in_range = chunk.moments.iter().all(|moment| (chunk.after..=chunk.last).contains(&moment.revision));
-        if in_order && in_range { Ok(chunk) } else { Err(Malformed::Moments) }
+        let in_order = chunk.watermarks.is_sorted_by(|a, b| a.revision <= b.revision && a.unix_ms <= b.unix_ms);
+        let in_range = chunk.watermarks.iter().all(|watermark| (chunk.after..=chunk.last).contains(&watermark.revision));
+        if in_order && in_range { Ok(chunk) } else { Err(ChunkError::Watermarks) }
     }
 
     /// Checks that no row is missing between the first and the last.
-    fn check_rows(&self) -> Result<(), Malformed> {
+    fn check_rows(&self) -> Result<(), ChunkError> {
         let mut before: Option<Revision> = None;
         for row in &self.rows {
             let revision = row.revision()?;
@@ -116,16 +116,16 @@ impl Chunk {
                 Some(before) => follows(before, revision),
             };
             if !follows {
-                return Err(Malformed::Rows);
+                return Err(ChunkError::Rows);
             }
             before = Some(revision);
         }
         let last = before.map_or(self.after, |revision| revision.main);
-        if last == self.last && (self.last > self.after || !self.unfinished) { Ok(()) } else { Err(Malformed::Rows) }
+        if last == self.last && (self.last > self.after || !self.unfinished) { Ok(()) } else { Err(ChunkError::Rows) }
     }
 
     /// Returns the last revision whose rows are all in this chunk or earlier ones.
-    pub fn done(&self) -> i64 {
+    pub fn last_complete(&self) -> i64 {
         if self.unfinished { self.last - 1 } else { self.last }
     }
 
@@ -143,16 +143,16 @@ pub(super) fn follows(before: Revision, revision: Revision) -> bool {
 }
 
 impl Row {
-    pub fn revision(&self) -> Result<Revision, Malformed> {
-        RevisionKey::parse(&self.key).map(|key| key.revision).map_err(|_| Malformed::Rows)
+    pub fn revision(&self) -> Result<Revision, ChunkError> {
+        RevisionKey::parse(&self.key).map(|key| key.revision).map_err(|_| ChunkError::Rows)
     }
 
-    pub fn link(&self) -> Link {
-        Link::new(self.key.clone(), &self.value)
+    pub fn digest(&self) -> RowDigest {
+        RowDigest::new(self.key.clone(), &self.value)
     }
 }
 
-impl Link {
+impl RowDigest {
     pub fn new(key: Bytes, value: &[u8]) -> Self {
         let value_sha256: [u8; 32] = Sha256::digest(value).into();
         Self { key, value_sha256: Bytes::copy_from_slice(&value_sha256) }
@@ -178,14 +178,14 @@ pub(super) mod tests {
     pub(in crate::changes) fn chunk(after: i64, last: i64) -> Chunk {
         let mains = after + 1..=last;
         let mut chunk = Chunk { format: FORMAT, cluster_id: 7, after, last, raft_term: 2, ..Chunk::default() };
-        chunk.link = Some(row(after, 0, "v").link());
-        chunk.moments = mains.clone().map(|revision| Moment { revision, unix_ms: revision * 1000 }).collect();
+        chunk.link = Some(row(after, 0, "v").digest());
+        chunk.watermarks = mains.clone().map(|revision| Watermark { revision, unix_ms: revision * 1000 }).collect();
         chunk.rows = mains.map(|main| row(main, 0, "v")).collect();
         chunk
     }
 
-    fn open(chunk: &Chunk) -> Result<Chunk, Malformed> {
-        Chunk::open(chunk.encode_to_vec().into())
+    fn open(chunk: &Chunk) -> Result<Chunk, ChunkError> {
+        Chunk::parse(chunk.encode_to_vec().into())
     }
 
     #[test]
@@ -201,19 +201,19 @@ pub(super) mod tests {
         for at in 0..5 {
             let mut missing = chunk(4, 9);
             missing.rows.remove(at);
-            assert_eq!(open(&missing), Err(Malformed::Rows), "without {at}");
+            assert_eq!(open(&missing), Err(ChunkError::Rows), "without {at}");
             let mut twice = chunk(4, 9);
             twice.rows.insert(at, twice.rows[at].clone());
-            assert_eq!(open(&twice), Err(Malformed::Rows), "{at} twice");
+            assert_eq!(open(&twice), Err(ChunkError::Rows), "{at} twice");
         }
     }
 
     #[test]
     fn decode_rejects_garbage_newer_format_and_unordered_timestamps() {
-        assert_eq!(Chunk::open(Bytes::from_static(b"\xff\xff")), Err(Malformed::Encoding));
-        assert_eq!(open(&Chunk { format: 2, ..chunk(4, 9) }), Err(Malformed::Newer(2)));
+        assert_eq!(Chunk::parse(Bytes::from_static(b"\xff\xff")), Err(ChunkError::Encoding));
+        assert_eq!(open(&Chunk { format: 2, ..chunk(4, 9) }), Err(ChunkError::UnsupportedFormat(2)));
         let mut swapped = chunk(4, 9);
-        swapped.moments.swap(0, 1);
-        assert_eq!(open(&swapped), Err(Malformed::Moments));
+        swapped.watermarks.swap(0, 1);
+        assert_eq!(open(&swapped), Err(ChunkError::Watermarks));
     }
 }

@@ -8,11 +8,11 @@ use object_store::{ObjectStore, ObjectStoreExt, path::Path};
 use prost::Message;
 use sha2::{Digest, Sha256};
 
-use super::{Chunk, Goal, Malformed, Name};
+use super::{Chunk, RecoveryTarget, ChunkError, ChunkName};
 use crate::layout;
 use crate::manifest::{BYTES_MAX, Compression, Encryption, Manifest};
 use crate::report::Reason;
-use crate::seal::{self, Keys, Seal};
+use crate::codec::{self, DecryptionKeys, Encoding};
 use crate::store;
 
 /// Maximum size of a chunk's object. One revision can have more rows than a chunk normally holds.
@@ -24,13 +24,13 @@ const NAMES_MAX: usize = 6_000_000;
 #[derive(Debug, thiserror::Error)]
 pub enum ChunkStoreError {
     #[error("can't access the store")]
-    Store(#[source] store::Cause),
+    Store(#[source] store::ClientError),
     #[error("the recorded changes in {name} can't be read")]
-    Chunk { name: Name, source: Malformed },
+    Chunk { name: ChunkName, source: ChunkError },
     #[error("the recorded changes in {0} were modified or corrupted in the store: the checksum is wrong")]
-    Altered(Name),
+    ChecksumMismatch(ChunkName),
     #[error("can't encode or decode recorded changes {name}")]
-    Seal { name: String, source: seal::Error },
+    Codec { name: String, source: codec::Error },
     #[error(
         "the store has more than {NAMES_MAX} objects with changes after this backup: choose a later backup, or an \
          earlier revision"
@@ -42,9 +42,9 @@ impl ChunkStoreError {
     pub fn reason(&self) -> Reason {
         match self {
             Self::Store(error) => store::reason(&error.0),
-            Self::Seal { source: seal::Error::KeyMissing | seal::Error::KeyWrong(_), .. } => Reason::KeyMissing,
-            Self::Seal { .. } => Reason::BackupDamaged,
-            Self::Chunk { .. } | Self::Altered(_) => Reason::BackupDamaged,
+            Self::Codec { source: codec::Error::KeyMissing | codec::Error::KeyWrong(_), .. } => Reason::KeyMissing,
+            Self::Codec { .. } => Reason::BackupDamaged,
+            Self::Chunk { .. } | Self::ChecksumMismatch(_) => Reason::BackupDamaged,
             Self::TooMany => Reason::Other,
         }
     }
@@ -62,66 +62,66 @@ pub struct ChunkStore {
     store: Arc<dyn ObjectStore>,
     cluster_id: u64,
     branch: Option<String>,
-    seal: Seal,
-    keys: Keys,
+    encoding: Encoding,
+    keys: DecryptionKeys,
 }
 
 impl ChunkStore {
     pub fn new(store: Arc<dyn ObjectStore>, cluster_id: u64) -> Self {
-        let seal = Seal { compression: Compression::Zstd, recipients: Vec::new() };
-        Self { store, cluster_id, branch: None, seal, keys: Keys::default() }
+        let encoding = Encoding { compression: Compression::Zstd, recipients: Vec::new() };
+        Self { store, cluster_id, branch: None, encoding, keys: DecryptionKeys::default() }
     }
 
     /// Opens the change log of a backup's cluster and branch, for reading only.
-    pub fn after(manifest: &Manifest, store: Arc<dyn ObjectStore>, keys: Keys) -> Self {
+    pub fn for_backup(manifest: &Manifest, store: Arc<dyn ObjectStore>, keys: DecryptionKeys) -> Self {
         let cluster_id = crate::etcd::parse_id(&manifest.cluster_id).unwrap_or_default();
-        Self::new(store, cluster_id).of_branch(manifest.branch.clone()).encrypted(Vec::new(), keys)
+        Self::new(store, cluster_id).with_branch(manifest.branch.clone()).with_encryption(Vec::new(), keys)
     }
 
-    pub fn of_branch(self, branch: Option<String>) -> Self {
+    pub fn with_branch(self, branch: Option<String>) -> Self {
         Self { branch, ..self }
     }
 
     /// Sets the recipients for whom new chunks are encrypted, and the keys that decrypt existing chunks.
-    pub fn encrypted(self, recipients: Vec<age::x25519::Recipient>, keys: Keys) -> Self {
-        Self { seal: Seal { recipients, ..self.seal }, keys, ..self }
+    pub fn with_encryption(self, recipients: Vec<age::x25519::Recipient>, keys: DecryptionKeys) -> Self {
+        Self { encoding: Encoding { recipients, ..self.encoding }, keys, ..self }
     }
 
-    fn folder(&self) -> String {
-        layout::changes_of(&format!("{:x}", self.cluster_id), self.branch.as_deref())
+    fn prefix(&self) -> String {
+        layout::changes_prefix(&format!("{:x}", self.cluster_id), self.branch.as_deref())
     }
 
     pub fn cluster_id(&self) -> u64 {
         self.cluster_id
     }
 
-    /// Calls `each` with the name and size of every chunk, in any order. A cluster can have millions of them.
-    pub async fn each(&self, mut each: impl FnMut(Name, u64)) -> Result<(), ChunkStoreError> {
-        let mut listed = self.store.list(Some(&Path::from(self.folder())));
+    /// Calls `for_each` with the name and size of every chunk, in any order. A cluster can have millions of them.
+    pub async fn for_each(&self, mut each: impl FnMut(ChunkName, u64)) -> Result<(), ChunkStoreError> {
+        let mut listed = self.store.list(Some(&Path::from(self.prefix())));
         while let Some(object) = listed.try_next().await? {
-            if let Some(name) = object.location.filename().and_then(Name::parse) {
+            if let Some(name) = object.location.filename().and_then(ChunkName::parse) {
                 each(name, object.size);
             }
         }
         Ok(())
     }
 
-    /// Returns the names and sizes of the chunks that may be needed to reach `goal` from a backup at `revision`, in
+    /// Returns the names and sizes of the chunks that may be needed to reach `target` from a backup at `revision`, in
     /// replay order.
-    pub async fn objects(&self, revision: i64, goal: Goal) -> Result<Vec<(Name, u64)>, ChunkStoreError> {
-        self.objects_up_to(NAMES_MAX, revision, goal).await
+    pub async fn objects(&self, revision: i64, target: RecoveryTarget) -> Result<Vec<(ChunkName, u64)>, ChunkStoreError> {
+        self.objects_up_to(NAMES_MAX, revision, target).await
     }
 
     async fn objects_up_to(
         &self,
         names_max: usize,
         revision: i64,
-        goal: Goal,
-    ) -> Result<Vec<(Name, u64)>, ChunkStoreError> {
+        target: RecoveryTarget,
+    ) -> Result<Vec<(ChunkName, u64)>, ChunkStoreError> {
         let mut objects = Vec::new();
         let mut count = 0;
-        self.each(|name, bytes| {
-            if goal.may_need(&name, revision) {
+        self.for_each(|name, bytes| {
+            if target.may_need(&name, revision) {
                 count += 1;
                 if count <= names_max {
                     objects.push((name, bytes));
@@ -136,8 +136,8 @@ impl ChunkStore {
         Ok(objects)
     }
 
-    /// Returns the revision of this cluster's newest backup at or before `not_beyond`.
-    pub async fn newest_backup(&self, not_beyond: i64) -> Result<Option<i64>, ChunkStoreError> {
+    /// Returns the revision of this cluster's newest backup at or before `max_revision`.
+    pub async fn newest_backup(&self, max_revision: i64) -> Result<Option<i64>, ChunkStoreError> {
         let cluster_id = format!("{:x}", self.cluster_id);
         let mut listed = self.store.list(Some(&Path::from(layout::BACKUPS)));
         let mut newest = None;
@@ -147,57 +147,57 @@ impl ChunkStore {
             }
             let text = self.store.get(&object.location).await?.bytes().await?;
             // [`crate::catalogue::list`] reports unreadable manifests.
-            let Ok(manifest) = Manifest::read(&text) else { continue };
-            if manifest.history() == (cluster_id.as_str(), self.branch.as_deref()) && manifest.revision <= not_beyond {
+            let Ok(manifest) = Manifest::from_json(&text) else { continue };
+            if manifest.history() == (cluster_id.as_str(), self.branch.as_deref()) && manifest.revision <= max_revision {
                 newest = newest.max(Some(manifest.revision));
             }
         }
         Ok(newest)
     }
 
-    pub fn seal(&self, chunk: &Chunk) -> Result<(Name, Bytes), ChunkStoreError> {
-        let sealed = self.seal.seal(chunk.encode_to_vec().as_slice(), Vec::new());
+    pub fn encode(&self, chunk: &Chunk) -> Result<(ChunkName, Bytes), ChunkStoreError> {
+        let encoded = self.encoding.encode(chunk.encode_to_vec().as_slice(), Vec::new());
         let (_, _, bytes) =
-            sealed.map_err(|source| ChunkStoreError::Seal { name: "before their upload".to_owned(), source })?;
+            encoded.map_err(|source| ChunkStoreError::Codec { name: "before their upload".to_owned(), source })?;
         let sha256: [u8; 32] = Sha256::digest(&bytes).into();
-        Ok((Name::of(chunk, &sha256), bytes.into()))
+        Ok((ChunkName::from_chunk(chunk, &sha256), bytes.into()))
     }
 
-    pub async fn write(&self, name: &Name, bytes: Bytes) -> Result<(), ChunkStoreError> {
-        let path = Path::from(format!("{}/{name}", self.folder()));
+    pub async fn write(&self, name: &ChunkName, bytes: Bytes) -> Result<(), ChunkStoreError> {
+        let path = Path::from(format!("{}/{name}", self.prefix()));
         match store::put_once(&*self.store, &path, &bytes).await {
-            Err(object_store::Error::AlreadyExists { .. }) => Err(ChunkStoreError::Altered(*name)),
+            Err(object_store::Error::AlreadyExists { .. }) => Err(ChunkStoreError::ChecksumMismatch(*name)),
             result => Ok(result?),
         }
     }
 
-    pub async fn read(&self, name: &Name) -> Result<Chunk, ChunkStoreError> {
-        let path = Path::from(format!("{}/{name}", self.folder()));
+    pub async fn read(&self, name: &ChunkName) -> Result<Chunk, ChunkStoreError> {
+        let path = Path::from(format!("{}/{name}", self.prefix()));
         let found = self.store.get(&path).await?;
         if found.meta.size > CHUNK_BYTES_MAX {
-            return Err(ChunkStoreError::Altered(*name));
+            return Err(ChunkStoreError::ChecksumMismatch(*name));
         }
         let bytes = found.bytes().await?;
-        if !name.is_of(&Sha256::digest(&bytes).into()) {
-            return Err(ChunkStoreError::Altered(*name));
+        if !name.matches_checksum(&Sha256::digest(&bytes).into()) {
+            return Err(ChunkStoreError::ChecksumMismatch(*name));
         }
         // Encrypted objects start with age's header.
         let encryption = if bytes.starts_with(b"age-encryption.org/") { Encryption::Age } else { Encryption::None };
-        let mut opened = Vec::new();
+        let mut decoded = Vec::new();
         self.keys
-            .open(self.seal.compression, encryption, bytes.as_ref(), &mut opened)
-            .map_err(|source| ChunkStoreError::Seal { name: name.to_string(), source })?;
-        Chunk::open(opened.into()).map_err(|source| ChunkStoreError::Chunk { name: *name, source })
+            .decode(self.encoding.compression, encryption, bytes.as_ref(), &mut decoded)
+            .map_err(|source| ChunkStoreError::Codec { name: name.to_string(), source })?;
+        Chunk::parse(decoded.into()).map_err(|source| ChunkStoreError::Chunk { name: *name, source })
     }
 
     /// Reads a chunk, or returns `None` if it is corrupt or can't be decrypted. The recorder may hold only the public
     /// key, and a corrupt chunk must not stop it.
-    pub async fn read_if_able(&self, name: &Name) -> Result<Option<Chunk>, ChunkStoreError> {
+    pub async fn try_read(&self, name: &ChunkName) -> Result<Option<Chunk>, ChunkStoreError> {
         match self.read(name).await {
             Ok(chunk) => Ok(Some(chunk)),
             Err(error @ (ChunkStoreError::Store(_) | ChunkStoreError::TooMany)) => Err(error),
             Err(
-                error @ (ChunkStoreError::Chunk { .. } | ChunkStoreError::Altered(_) | ChunkStoreError::Seal { .. }),
+                error @ (ChunkStoreError::Chunk { .. } | ChunkStoreError::ChecksumMismatch(_) | ChunkStoreError::Codec { .. }),
             ) => {
                 tracing::warn!(%name, %error, "can't read the newest recorded changes to compare them");
                 Ok(None)
@@ -213,9 +213,9 @@ mod tests {
     use super::super::chunk::tests::chunk;
     use super::*;
 
-    async fn chunk_store(chunk: &Chunk) -> (ChunkStore, Name, Bytes) {
+    async fn chunk_store(chunk: &Chunk) -> (ChunkStore, ChunkName, Bytes) {
         let chunk_store = ChunkStore::new(Arc::new(InMemory::new()), 7);
-        let (name, bytes) = chunk_store.seal(chunk).unwrap();
+        let (name, bytes) = chunk_store.encode(chunk).unwrap();
         chunk_store.write(&name, bytes.clone()).await.unwrap();
         (chunk_store, name, bytes)
     }
@@ -224,42 +224,42 @@ mod tests {
     async fn stored_chunk_is_listed_only_for_its_cluster_and_branch() {
         let written = chunk(4, 9);
         let (chunk_store, name, bytes) = chunk_store(&written).await;
-        let goal = Goal::Revision(9);
-        assert_eq!(chunk_store.objects(4, goal).await.unwrap(), [(name, bytes.len() as u64)]);
+        let target = RecoveryTarget::Revision(9);
+        assert_eq!(chunk_store.objects(4, target).await.unwrap(), [(name, bytes.len() as u64)]);
         assert_eq!(chunk_store.read(&name).await.unwrap(), written);
-        assert!(chunk_store.clone().of_branch(Some("drill".to_owned())).objects(4, goal).await.unwrap().is_empty());
+        assert!(chunk_store.clone().with_branch(Some("drill".to_owned())).objects(4, target).await.unwrap().is_empty());
         let of_another_cluster = ChunkStore::new(chunk_store.store.clone(), 8);
-        assert!(of_another_cluster.objects(4, goal).await.unwrap().is_empty());
+        assert!(of_another_cluster.objects(4, target).await.unwrap().is_empty());
     }
 
     #[tokio::test]
     async fn listing_limit_counts_only_chunks_between_backup_and_target() {
         let (chunk_store, _, _) = chunk_store(&chunk(4, 9)).await;
         for (after, last) in [(9, 12), (12, 15), (15, 18)] {
-            let (name, bytes) = chunk_store.seal(&chunk(after, last)).unwrap();
+            let (name, bytes) = chunk_store.encode(&chunk(after, last)).unwrap();
             chunk_store.write(&name, bytes).await.unwrap();
         }
-        let needed = async |names_max, revision, goal| {
-            let objects = chunk_store.objects_up_to(names_max, revision, goal).await;
+        let needed = async |names_max, revision, target| {
+            let objects = chunk_store.objects_up_to(names_max, revision, target).await;
             objects.map(|objects| objects.iter().map(|(name, _)| name.after).collect::<Vec<_>>())
         };
-        assert_eq!(needed(2, 10, Goal::Revision(15)).await.unwrap(), [9, 12]);
-        assert_eq!(needed(2, 13, Goal::UnixMs(0)).await.unwrap(), [12, 15]);
-        assert!(matches!(needed(2, 10, Goal::UnixMs(0)).await, Err(ChunkStoreError::TooMany)));
+        assert_eq!(needed(2, 10, RecoveryTarget::Revision(15)).await.unwrap(), [9, 12]);
+        assert_eq!(needed(2, 13, RecoveryTarget::UnixMs(0)).await.unwrap(), [12, 15]);
+        assert!(matches!(needed(2, 10, RecoveryTarget::UnixMs(0)).await, Err(ChunkStoreError::TooMany)));
     }
 
     #[tokio::test]
     async fn flipped_bit_at_any_offset_fails_chunk_checksum() {
         let (chunk_store, name, bytes) = chunk_store(&chunk(4, 9)).await;
-        let path = Path::from(format!("{}/{name}", chunk_store.folder()));
+        let path = Path::from(format!("{}/{name}", chunk_store.prefix()));
         for at in 0..bytes.len() {
             let mut altered = bytes.to_vec();
             altered[at] ^= 1;
             chunk_store.store.put(&path, altered.into()).await.unwrap();
-            assert!(matches!(chunk_store.read(&name).await, Err(ChunkStoreError::Altered(_))), "{at}");
+            assert!(matches!(chunk_store.read(&name).await, Err(ChunkStoreError::ChecksumMismatch(_))), "{at}");
         }
         // `write` neither mistakes the corrupt object for an earlier successful write nor overwrites it.
-        assert!(matches!(chunk_store.write(&name, bytes).await, Err(ChunkStoreError::Altered(_))));
-        assert_eq!(chunk_store.read_if_able(&name).await.unwrap(), None);
+        assert!(matches!(chunk_store.write(&name, bytes).await, Err(ChunkStoreError::ChecksumMismatch(_))));
+        assert_eq!(chunk_store.try_read(&name).await.unwrap(), None);
     }
 }

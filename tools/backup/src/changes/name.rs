@@ -11,7 +11,7 @@ use super::Chunk;
 ///
 /// Names sort in replay order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Name {
+pub struct ChunkName {
     pub after: i64,
     /// Sub-revision of the first row. It is nonzero if that revision started in an earlier chunk.
     pub first_sub: i64,
@@ -21,7 +21,7 @@ pub struct Name {
     pub sha256: [u8; 8],
 }
 
-impl Name {
+impl ChunkName {
     pub fn parse(text: &str) -> Option<Self> {
         let (text, unfinished) = text.strip_suffix('+').map_or((text, false), |text| (text, true));
         let mut parts = text.split('-');
@@ -39,24 +39,24 @@ impl Name {
     }
 
     /// Builds the name of `chunk`. `sha256` is the checksum of the stored object.
-    pub fn of(chunk: &Chunk, sha256: &[u8; 32]) -> Self {
+    pub fn from_chunk(chunk: &Chunk, sha256: &[u8; 32]) -> Self {
         let Chunk { after, last, unfinished, .. } = *chunk;
         let sha256 = sha256.first_chunk().copied().unwrap_or_default();
         Self { after, first_sub: chunk.first_sub(), last, unfinished, sha256 }
     }
 
     /// Returns the last revision whose rows are all in this chunk or earlier ones.
-    pub fn done(&self) -> i64 {
+    pub fn last_complete(&self) -> i64 {
         if self.unfinished { self.last - 1 } else { self.last }
     }
 
     /// Returns whether `sha256` matches the checksum prefix in this name.
-    pub fn is_of(&self, sha256: &[u8; 32]) -> bool {
+    pub fn matches_checksum(&self, sha256: &[u8; 32]) -> bool {
         sha256.starts_with(&self.sha256)
     }
 }
 
-impl fmt::Display for Name {
+impl fmt::Display for ChunkName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { after, first_sub, last, unfinished, sha256 } = self;
         write!(f, "{after:019}-{last:019}-{:016x}", u64::from_be_bytes(*sha256))?;
@@ -74,11 +74,11 @@ mod tests {
 
     #[test]
     fn chunk_name_round_trips_and_matches_store_layout() {
-        let plain = Name { after: 4, first_sub: 0, last: 9, unfinished: false, sha256: *b"\x01234567\xff" };
+        let plain = ChunkName { after: 4, first_sub: 0, last: 9, unfinished: false, sha256: *b"\x01234567\xff" };
         let whole = crate::layout::changes("7", 4, 9, "01323334353637ff00");
         assert_eq!(whole, format!("changes/7/{plain}"));
-        for name in [plain, Name { first_sub: 12, ..plain }, Name { unfinished: true, ..plain }] {
-            assert_eq!(Name::parse(&name.to_string()), Some(name));
+        for name in [plain, ChunkName { first_sub: 12, ..plain }, ChunkName { unfinished: true, ..plain }] {
+            assert_eq!(ChunkName::parse(&name.to_string()), Some(name));
         }
     }
 
@@ -94,7 +94,7 @@ mod tests {
             &format!("4-9-{sha}-0-0"),
             "4-9-12",
         ] {
-            assert_eq!(Name::parse(text), None, "{text}");
+            assert_eq!(ChunkName::parse(text), None, "{text}");
         }
     }
 }

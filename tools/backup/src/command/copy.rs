@@ -4,8 +4,8 @@ use jiff::Timestamp;
 use quorate_format::bbolt::Reader;
 use serde::Serialize;
 
-use crate::etcd::Members;
-use crate::restore::{Error, Folder, Made, Prepared, refuse_authentication, snapshot};
+use crate::etcd::ClusterAccess;
+use crate::restore::{Error, NewMember, RestoreOutcome, LockedDataDir, refuse_authentication, snapshot};
 
 /// Remaining TTL of all leases in the copy: one day. No lease may expire before the clients have migrated to the copy
 /// and renew it there.
@@ -15,13 +15,13 @@ const REMAINING_TTL_S: i64 = 86_400;
 #[derive(Clone, Debug, clap::Args)]
 pub struct Copy {
     #[command(flatten)]
-    pub folder: Folder,
+    pub member: NewMember,
 }
 
 /// Result of a copy. The copy has the same revision as the source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Copied {
+pub struct CopyReport {
     /// ID of the source cluster, in hexadecimal.
     pub cluster_id: String,
     /// ID of the copy, in hexadecimal.
@@ -35,9 +35,9 @@ pub struct Copied {
 impl Copy {
     /// Restores the snapshot of the first member that serves one. Returns `None` if the data directory is already
     /// initialized.
-    pub async fn run(self, source: &Members) -> Result<Option<Copied>, Error> {
-        let Some(prepared) = self.folder.prepare()? else { return Ok(None) };
-        let mut last = Err(Error::Cut);
+    pub async fn run(self, source: &ClusterAccess) -> Result<Option<CopyReport>, Error> {
+        let Some(prepared) = self.member.prepare()? else { return Ok(None) };
+        let mut last = Err(Error::Incomplete);
         for endpoint in &source.endpoints {
             match fetch(source, endpoint, &prepared).await {
                 Ok(fetched) => {
@@ -55,19 +55,19 @@ impl Copy {
             &snapshot,
             "disable it in the source (`etcdctl auth disable`) until the new cluster has taken over",
         )?;
-        let Made { written, cluster_id: new_id, database_bytes, .. } =
-            prepared.make(snapshot, None, Some(REMAINING_TTL_S), None).await?;
+        let RestoreOutcome { written, cluster_id: new_id, database_bytes, .. } =
+            prepared.restore(snapshot, None, Some(REMAINING_TTL_S), None).await?;
         let revision = written.latest.max(written.compacted).max(1);
         let (cluster_id, new_cluster_id) = (format!("{cluster_id:x}"), format!("{new_id:x}"));
-        Ok(Some(Copied { cluster_id, new_cluster_id, revision, time, keys: written.rows, database_bytes }))
+        Ok(Some(CopyReport { cluster_id, new_cluster_id, revision, time, keys: written.rows, database_bytes }))
     }
 }
 
-async fn fetch(source: &Members, endpoint: &str, prepared: &Prepared) -> Result<(Reader, u64, Timestamp), Error> {
+async fn fetch(source: &ClusterAccess, endpoint: &str, prepared: &LockedDataDir) -> Result<(Reader, u64, Timestamp), Error> {
     let member = source.session(endpoint).await?;
-    let about = snapshot::about(&member).await?;
-    prepared.check_space(about.database_bytes, 0)?;
-    let path = prepared.spool.join(format!("{:x}.db", about.member_id));
+    let info = snapshot::member_info(&member).await?;
+    prepared.check_space(info.database_bytes, 0)?;
+    let path = prepared.spool.join(format!("{:x}.db", info.member_id));
     snapshot::fetch(&member, &path).await?;
-    Ok((Reader::open(&path)?, about.cluster_id, Timestamp::now()))
+    Ok((Reader::open(&path)?, info.cluster_id, Timestamp::now()))
 }

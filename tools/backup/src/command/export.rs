@@ -10,10 +10,10 @@ use quorate_format::snapshot_file::Appender;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
-use crate::carry;
+use crate::transfer;
 use crate::manifest::Manifest;
 use crate::report::Reason;
-use crate::seal::Keys;
+use crate::codec::DecryptionKeys;
 
 /// Writes a backup to a snapshot file for `etcdutl snapshot restore`
 #[derive(Clone, Debug, clap::Args)]
@@ -27,7 +27,7 @@ pub struct Export {
     pub id: Option<String>,
 
     /// Use only backups of this cluster (ID in hexadecimal)
-    #[arg(long, value_name = "HEX", value_parser = crate::etcd::plain_id)]
+    #[arg(long, value_name = "HEX", value_parser = crate::etcd::normalize_id)]
     pub cluster_id: Option<String>,
 }
 
@@ -38,7 +38,7 @@ pub enum Error {
     #[error("{} can't be written", path.display())]
     Write { path: PathBuf, source: io::Error },
     #[error(transparent)]
-    Carry(#[from] carry::Error),
+    Transfer(#[from] transfer::Error),
 }
 
 impl Error {
@@ -47,56 +47,56 @@ impl Error {
             Self::Exists(_) => Reason::InvalidArguments,
             Self::Write { source, .. } if source.kind() == io::ErrorKind::StorageFull => Reason::NoSpace,
             Self::Write { .. } => Reason::Other,
-            Self::Carry(error) => error.reason(),
+            Self::Transfer(error) => error.reason(),
         }
     }
 }
 
 impl Export {
     /// Writes the file under a temporary name, and renames it when it is complete.
-    pub async fn run(&self, store: &dyn ObjectStore, manifest: &Manifest, keys: &Keys) -> Result<(), Error> {
+    pub async fn run(&self, store: &dyn ObjectStore, manifest: &Manifest, keys: &DecryptionKeys) -> Result<(), Error> {
         let output = &self.output;
         if fs::symlink_metadata(output).is_ok() {
             return Err(Error::Exists(output.clone()));
         }
-        let unfinished = unfinished(output);
-        let written = write(store, manifest, keys, &unfinished).await.and_then(|()| publish(&unfinished, output));
+        let temp_path = temp_path(output);
+        let written = write(store, manifest, keys, &temp_path).await.and_then(|()| publish(&temp_path, output));
         if written.is_err()
-            && let Err(error) = fs::remove_file(&unfinished)
+            && let Err(error) = fs::remove_file(&temp_path)
         {
-            tracing::warn!(path = %unfinished.display(), %error, "can't delete the incomplete file");
+            tracing::warn!(path = %temp_path.display(), %error, "can't delete the incomplete file");
         }
         written
     }
 }
 
-fn unfinished(output: &Path) -> PathBuf {
+fn temp_path(output: &Path) -> PathBuf {
     let mut name = output.as_os_str().to_owned();
     name.push(".unfinished");
     name.into()
 }
 
-async fn write(store: &dyn ObjectStore, manifest: &Manifest, keys: &Keys, path: &Path) -> Result<(), Error> {
-    let failed = |source| Error::Write { path: path.to_owned(), source };
-    let file = private_file::create(path).map_err(failed)?;
-    let out = carry::down(store, manifest, keys, Appender::new(BufWriter::new(file))).await?;
-    let file = out.finish().and_then(|out| Ok(out.into_inner()?)).map_err(failed)?;
-    file.sync_all().map_err(failed)
+async fn write(store: &dyn ObjectStore, manifest: &Manifest, keys: &DecryptionKeys, path: &Path) -> Result<(), Error> {
+    let to_error = |source| Error::Write { path: path.to_owned(), source };
+    let file = private_file::create(path).map_err(to_error)?;
+    let out = transfer::download(store, manifest, keys, Appender::new(BufWriter::new(file))).await?;
+    let file = out.finish().and_then(|out| Ok(out.into_inner()?)).map_err(to_error)?;
+    file.sync_all().map_err(to_error)
 }
 
 fn publish(from: &Path, output: &Path) -> Result<(), Error> {
-    let failed = |source| Error::Write { path: output.to_owned(), source };
+    let to_error = |source| Error::Write { path: output.to_owned(), source };
     match renameat_with(CWD, from, CWD, output, RenameFlags::NOREPLACE) {
         Err(Errno::EXIST) => return Err(Error::Exists(output.to_owned())),
         // NFS and some other file systems don't support `RENAME_NOREPLACE`.
         Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => match fs::symlink_metadata(output) {
             Ok(_) => return Err(Error::Exists(output.to_owned())),
-            Err(_) => fs::rename(from, output).map_err(failed)?,
+            Err(_) => fs::rename(from, output).map_err(to_error)?,
         },
-        renamed => renamed.map_err(|error| failed(error.into()))?,
+        renamed => renamed.map_err(|error| to_error(error.into()))?,
     }
-    let folder = output.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed)
+    let dir = output.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    File::open(dir).and_then(|dir| dir.sync_all()).map_err(to_error)
 }
 
 #[cfg(test)]
@@ -110,37 +110,37 @@ mod tests {
     use super::*;
     use crate::layout;
     use crate::manifest::Compression;
-    use crate::seal::Seal;
+    use crate::codec::Encoding;
 
     async fn backup(store: &InMemory) -> Manifest {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(file.path(), [7; 8192]).unwrap();
-        let seal = Seal { compression: Compression::Zstd, recipients: Vec::new() };
-        let arrived = carry::up(store, "id", "one", file.path(), &seal).await.unwrap();
-        carry::tests::manifest("id", arrived, &seal)
+        let encoding = Encoding { compression: Compression::Zstd, recipients: Vec::new() };
+        let uploaded = transfer::upload(store, "id", "one", file.path(), &encoding).await.unwrap();
+        transfer::tests::manifest("id", uploaded, &encoding)
     }
 
     #[tokio::test]
     async fn export_writes_valid_snapshot_and_never_overwrites_file() {
-        let (store, keys, folder) = (InMemory::new(), Keys::default(), tempfile::tempdir().unwrap());
+        let (store, keys, dir) = (InMemory::new(), DecryptionKeys::default(), tempfile::tempdir().unwrap());
         let manifest = backup(&store).await;
-        let export = Export { output: folder.path().join("a.db"), id: None, cluster_id: None };
+        let export = Export { output: dir.path().join("a.db"), id: None, cluster_id: None };
         export.run(&store, &manifest, &keys).await.unwrap();
         let file = fs::read(&export.output).unwrap();
         assert_eq!(snapshot_file::verify(&mut file.as_slice(), file.len() as u64).unwrap(), 8192);
         assert_eq!(fs::metadata(&export.output).unwrap().permissions().mode() & 0o777, 0o600);
         assert!(matches!(export.run(&store, &manifest, &keys).await, Err(Error::Exists(_))));
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 
     #[tokio::test]
     async fn export_of_corrupt_backup_leaves_no_file() {
-        let (store, keys, folder) = (InMemory::new(), Keys::default(), tempfile::tempdir().unwrap());
+        let (store, keys, dir) = (InMemory::new(), DecryptionKeys::default(), tempfile::tempdir().unwrap());
         let manifest = backup(&store).await;
-        let part = object_store::path::Path::from(layout::below("id", &manifest.parts[0].name));
+        let part = object_store::path::Path::from(layout::backup_object("id", &manifest.parts[0].name));
         store.put(&part, "altered".into()).await.unwrap();
-        let export = Export { output: folder.path().join("a.db"), id: None, cluster_id: None };
+        let export = Export { output: dir.path().join("a.db"), id: None, cluster_id: None };
         assert_eq!(export.run(&store, &manifest, &keys).await.unwrap_err().reason(), Reason::BackupDamaged);
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 }

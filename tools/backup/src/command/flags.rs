@@ -7,11 +7,11 @@ use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use object_store::ObjectStore;
 
-use crate::etcd::{self, Members, User};
+use crate::etcd::{self, ClusterAccess, User};
 use crate::layout;
 use crate::manifest::Compression;
 use crate::report::{Failure, Reason};
-use crate::seal::{Keys, Seal};
+use crate::codec::{DecryptionKeys, Encoding};
 use crate::store::{self, IfMissing, StoreArguments};
 
 /// etcdctl's default endpoint.
@@ -24,13 +24,13 @@ pub struct MemberArguments {
     #[arg(long, env = "ETCDCTL_ENDPOINTS", hide_env_values = true, value_name = "URLS", value_delimiter = ',')]
     endpoints: Vec<String>,
     /// CA certificates to verify the members with
-    #[arg(long, env = "ETCDCTL_CACERT", value_name = "FILE", value_parser = path())]
+    #[arg(long, env = "ETCDCTL_CACERT", value_name = "FILE", value_parser = path_parser())]
     cacert: Option<PathBuf>,
     /// Client certificate for mTLS
-    #[arg(long, env = "ETCDCTL_CERT", value_name = "FILE", value_parser = path(), requires = "key")]
+    #[arg(long, env = "ETCDCTL_CERT", value_name = "FILE", value_parser = path_parser(), requires = "key")]
     cert: Option<PathBuf>,
     /// Private key of --cert
-    #[arg(long, env = "ETCDCTL_KEY", value_name = "FILE", value_parser = path(), requires = "cert")]
+    #[arg(long, env = "ETCDCTL_KEY", value_name = "FILE", value_parser = path_parser(), requires = "cert")]
     key: Option<PathBuf>,
     /// User with the role root, if authentication is enabled
     #[arg(long, env = "ETCDCTL_USER", hide_env_values = true, value_name = "NAME[:PASSWORD]")]
@@ -41,19 +41,19 @@ pub struct MemberArguments {
 }
 
 /// A path parser that accepts the empty string, which templates render for an unset value.
-fn path() -> impl TypedValueParser<Value = PathBuf> {
+fn path_parser() -> impl TypedValueParser<Value = PathBuf> {
     OsStringValueParser::new().map(PathBuf::from)
 }
 
 impl MemberArguments {
-    pub fn members(&self) -> Result<Members, Failure> {
+    pub fn members(&self) -> Result<ClusterAccess, Failure> {
         let is_empty = |path: &PathBuf| path.as_os_str().is_empty();
-        let pair = self.cert.clone().zip(self.key.clone()).filter(|(cert, key)| !is_empty(cert) || !is_empty(key));
-        let authorities = self.cacert.clone().filter(|path| !is_empty(path));
+        let key_pair = self.cert.clone().zip(self.key.clone()).filter(|(cert, key)| !is_empty(cert) || !is_empty(key));
+        let ca_file = self.cacert.clone().filter(|path| !is_empty(path));
         // The operator passes an empty list while a cluster has no members. That must not select the default.
         let endpoints =
             if self.endpoints.is_empty() { vec![DEFAULT_ENDPOINT.to_owned()] } else { self.endpoints.clone() };
-        Ok(Members { endpoints, authorities, pair, user: self.user()? })
+        Ok(ClusterAccess { endpoints, ca_file, key_pair, user: self.user()? })
     }
 
     fn user(&self) -> Result<Option<User>, Failure> {
@@ -74,15 +74,15 @@ impl MemberArguments {
 
 /// Flags for the object store and the keys that decrypt its backups.
 #[derive(Args)]
-pub struct At {
+pub struct StoreAccess {
     #[command(flatten)]
     store: StoreArguments,
     /// File with age private keys (AGE-SECRET-KEY-…), to decrypt backups
-    #[arg(long, value_name = "FILE", value_parser = path())]
+    #[arg(long, value_name = "FILE", value_parser = path_parser())]
     identity_file: Option<PathBuf>,
 }
 
-impl At {
+impl StoreAccess {
     pub fn open(&self) -> Result<Arc<dyn ObjectStore>, Failure> {
         self.open_or_create(false)
     }
@@ -92,17 +92,17 @@ impl At {
         store::open(&self.store, if_missing).map_err(|error| Failure::new(error.reason(), &error))
     }
 
-    pub fn keys(&self) -> Result<Keys, Failure> {
+    pub fn keys(&self) -> Result<DecryptionKeys, Failure> {
         let path = self.identity_file.as_deref().filter(|path| !path.as_os_str().is_empty());
-        Keys::read(path).map_err(|error| Failure::new(Reason::InvalidArguments, &error))
+        DecryptionKeys::read(path).map_err(|error| Failure::new(Reason::InvalidArguments, &error))
     }
 }
 
 /// Flags for the cluster to back up and the object store to write to.
 #[derive(Args)]
-pub struct Target {
+pub struct BackupArguments {
     #[command(flatten)]
-    pub at: At,
+    pub access: StoreAccess,
     /// Create the directory of a file:// store if it doesn't exist
     #[arg(long)]
     create_store: bool,
@@ -120,15 +120,15 @@ pub struct Target {
     recipient: Vec<String>,
 }
 
-impl Target {
+impl BackupArguments {
     /// Opens the store. Under the operator, a missing directory is always created, because Kubernetes guarantees that
     /// the PVC is mounted.
     pub fn open(&self, is_operator: bool) -> Result<Arc<dyn ObjectStore>, Failure> {
-        self.at.open_or_create(self.create_store || is_operator)
+        self.access.open_or_create(self.create_store || is_operator)
     }
 
-    pub fn seal(&self, compression: Compression) -> Result<Seal, Failure> {
-        Seal::new(compression, &self.recipient).map_err(|error| Failure::new(Reason::InvalidArguments, &error))
+    pub fn encoding(&self, compression: Compression) -> Result<Encoding, Failure> {
+        Encoding::new(compression, &self.recipient).map_err(|error| Failure::new(Reason::InvalidArguments, &error))
     }
 }
 
@@ -139,21 +139,21 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Line {
+    struct Cli {
         #[command(flatten)]
-        target: Target,
+        target: BackupArguments,
     }
 
-    fn parse(flags: &[&str]) -> Target {
-        Line::try_parse_from([&["backup", "--store=memory:"], flags].concat()).unwrap().target
+    fn parse(flags: &[&str]) -> BackupArguments {
+        Cli::try_parse_from([&["backup", "--store=memory:"], flags].concat()).unwrap().target
     }
 
     #[test]
     fn empty_path_flag_is_treated_as_unset() {
         let target = parse(&["--cacert=", "--cert=", "--key=", "--identity-file="]);
         let members = target.members.members().unwrap();
-        assert!(members.authorities.is_none() && members.pair.is_none());
-        assert!(target.at.keys().is_ok_and(|keys| keys.identities.is_empty()));
+        assert!(members.ca_file.is_none() && members.key_pair.is_none());
+        assert!(target.access.keys().is_ok_and(|keys| keys.identities.is_empty()));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use crate::etcd::Members;
+use crate::etcd::ClusterAccess;
 use crate::mirror;
 
 /// Replicates all writes of an etcd cluster to a copy of it, until the cut-over
@@ -57,10 +57,10 @@ impl Mirror {
     /// only on a fatal error.
     pub async fn run(self) -> Result<Infallible, Error> {
         let Self { from, from_cacert, from_cert, from_key, to, to_cacert, to_cert, to_key, listen, token_file } = self;
-        let failed = |source| Error::Listen { address: listen, source };
-        let listener = quorate_tls::net::listen::bind(listen, false).map_err(failed)?;
-        let source = Members { endpoints: from, authorities: from_cacert, pair: from_cert.zip(from_key), user: None };
-        let target = Members { endpoints: to, authorities: to_cacert, pair: to_cert.zip(to_key), user: None };
-        Err(mirror::run(source, target, listener, token_file).await.map_err(failed)?.into())
+        let to_error = |source| Error::Listen { address: listen, source };
+        let listener = quorate_tls::net::listen::bind(listen, false).map_err(to_error)?;
+        let source = ClusterAccess { endpoints: from, ca_file: from_cacert, key_pair: from_cert.zip(from_key), user: None };
+        let target = ClusterAccess { endpoints: to, ca_file: to_cacert, key_pair: to_cert.zip(to_key), user: None };
+        Err(mirror::run(source, target, listener, token_file).await.map_err(to_error)?.into())
     }
 }

@@ -3,8 +3,8 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::flags::At;
-use crate::catalogue::{self, Pruned, Scope};
+use super::flags::StoreAccess;
+use crate::catalogue::{self, PruneOutcome, Scope};
 use crate::report::Failure;
 use crate::retention::Retention;
 use crate::{etcd, layout};
@@ -12,15 +12,15 @@ use crate::{etcd, layout};
 /// Size limits for the pruned IDs and the error message, so that the report fits in a termination message. The other
 /// fields of `take`'s report use up to 1,300 bytes, and JSON escaping can double a string's size.
 const IDS_BYTES_MAX: usize = 1600;
-pub(super) const TROUBLE_BYTES_MAX: usize = 500;
+pub(super) const ERROR_BYTES_MAX: usize = 500;
 
 /// Deletes old backups that --keep-last and --keep-for don't keep
 #[derive(clap::Args)]
 pub struct Prune {
     #[command(flatten)]
-    at: At,
+    access: StoreAccess,
     /// Prune only the backups of this cluster (ID in hexadecimal); default: each cluster separately
-    #[arg(long, value_name = "HEX", value_parser = etcd::plain_id)]
+    #[arg(long, value_name = "HEX", value_parser = etcd::normalize_id)]
     cluster_id: Option<String>,
     #[command(flatten)]
     retention: Retention,
@@ -30,7 +30,7 @@ pub struct Prune {
 #[derive(clap::Args)]
 pub struct Delete {
     #[command(flatten)]
-    at: At,
+    access: StoreAccess,
     /// Name of the backup
     #[arg(long, value_parser = layout::parse_id)]
     pub id: String,
@@ -41,18 +41,18 @@ pub struct Delete {
 
 impl Prune {
     pub async fn run(self) -> Result<Value, Failure> {
-        let Self { at, cluster_id, retention } = self;
+        let Self { access, cluster_id, retention } = self;
         let scope = cluster_id.as_deref().map_or(Scope::All, Scope::Cluster);
-        let pruned = catalogue::prune(&*at.open()?, scope, retention, Timestamp::now()).await?;
-        pruned.trouble.clone().map_or_else(|| Ok(report(&pruned)), Err)
+        let pruned = catalogue::prune(&*access.open()?, scope, retention, Timestamp::now()).await?;
+        pruned.failure.clone().map_or_else(|| Ok(report(&pruned)), Err)
     }
 }
 
 impl Delete {
     pub async fn run(self, is_operator: bool) -> Result<Value, Failure> {
-        let Self { at, id, idempotent } = self;
+        let Self { access, id, idempotent } = self;
         // The operator also deletes backups that have failed before they created the directory.
-        let store = at.open_or_create(is_operator)?;
+        let store = access.open_or_create(is_operator)?;
         if !idempotent && !is_operator && !catalogue::exists(&*store, &id).await? {
             return Err(catalogue::Error::Missing(id).into());
         }
@@ -62,8 +62,8 @@ impl Delete {
 }
 
 /// Returns the report's fields about pruning. `prunedIds` has only as many IDs as fit; `pruned` counts all.
-pub(super) fn report(pruned: &Pruned) -> Value {
-    let mut report = json!({"pruned": pruned.ids.len(), "pruneTrouble": null, "catalogue": pruned.left.summary()});
+pub(super) fn report(pruned: &PruneOutcome) -> Value {
+    let mut report = json!({"pruned": pruned.ids.len(), "pruneTrouble": null, "catalogue": pruned.remaining.summary()});
     let mut bytes = 0;
     let fitting = pruned.ids.iter().take_while(|id| {
         bytes += id.len() + r#""","#.len();
@@ -81,9 +81,9 @@ mod tests {
 
     #[test]
     fn prune_report_counts_all_backups_but_truncates_id_list() {
-        assert!(report(&Pruned::default()).get("prunedIds").is_none());
+        assert!(report(&PruneOutcome::default()).get("prunedIds").is_none());
         let ids = vec!["20261128T050000Z-4f3a9c1e".to_owned(); 1000];
-        let report = report(&Pruned { ids, ..Pruned::default() });
+        let report = report(&PruneOutcome { ids, ..PruneOutcome::default() });
         assert_eq!((&report["pruned"], report["prunedIds"].as_array().unwrap().len()), (&json!(1000), 57));
     }
 }

@@ -7,10 +7,10 @@ use quorate_tls::net::listen;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use super::flags::Target;
+use super::flags::BackupArguments;
 use crate::changes::ChunkStore;
 use crate::manifest::Compression;
-use crate::record::{self, Board, Recorder, Settings, serve};
+use crate::record::{self, RecorderMonitor, Recorder, Settings, serve};
 use crate::report::{Failure, Reason};
 
 /// Longest interval between writes: one hour, as in the operator's `spec.recorder.intervalMs`.
@@ -20,7 +20,7 @@ const INTERVAL_MS_MAX: u64 = 3_600_000;
 #[derive(clap::Args)]
 pub struct Record {
     #[command(flatten)]
-    pub target: Target,
+    pub target: BackupArguments,
 
     /// Milliseconds between writes to the store
     #[arg(long, default_value_t = 3000, value_name = "MS",
@@ -43,15 +43,15 @@ impl Record {
     /// Records until `stop` is cancelled, then flushes the buffered changes.
     pub async fn run(self, is_operator: bool, stop: CancellationToken) -> Result<Value, Failure> {
         let Self { target, interval_ms, listen } = self;
-        let failed = |error: record::Error| Failure::new(error.reason(), &error);
-        let (members, seal) = (target.members.members()?, target.seal(Compression::Zstd)?);
-        let (keys, store) = (target.at.keys()?, target.open(is_operator)?);
-        let board = Board::default();
+        let to_error = |error: record::Error| Failure::new(error.reason(), &error);
+        let (members, encoding) = (target.members.members()?, target.encoding(Compression::Zstd)?);
+        let (keys, store) = (target.access.keys()?, target.open(is_operator)?);
+        let monitor = RecorderMonitor::default();
         if let Some(address) = listen {
             let bound = listen::bind(address, false).map_err(|source| ListenError { address, source });
             let listener = bound.map_err(|error| Failure::new(Reason::InvalidArguments, &error))?;
             // axum retries after errors, so this runs until the process exits.
-            tokio::spawn(serve::serve(listener, board.clone()));
+            tokio::spawn(serve::serve(listener, monitor.clone()));
         }
         let cluster_id = match target.cluster_id {
             Some(cluster_id) => cluster_id,
@@ -59,12 +59,12 @@ impl Record {
                 .run_until_cancelled(record::cluster_id(&members))
                 .await
                 .ok_or_else(Failure::stopped)?
-                .map_err(failed)?,
+                .map_err(to_error)?,
         };
-        let chunk_store = ChunkStore::new(store, cluster_id).of_branch(target.branch).encrypted(seal.recipients, keys);
+        let chunk_store = ChunkStore::new(store, cluster_id).with_branch(target.branch).with_encryption(encoding.recipients, keys);
         let settings = Settings { members, cluster_id, interval: Duration::from_millis(interval_ms) };
-        Recorder::new(settings, chunk_store, board.clone(), stop).run().await.map_err(failed)?;
-        Ok(json!({"recorded": {"clusterId": format!("{cluster_id:x}"), "recordedTo": board.status().recorded_to}}))
+        Recorder::new(settings, chunk_store, monitor.clone(), stop).run().await.map_err(to_error)?;
+        Ok(json!({"recorded": {"clusterId": format!("{cluster_id:x}"), "recordedTo": monitor.status().recorded_to}}))
     }
 }
 

@@ -10,12 +10,12 @@ use serde::Serialize;
 
 use crate::changes::ChunkStore;
 use crate::restore::{
-    Base, Choice, Chosen, Error, Folder, Made, Replay, await_recorder, refuse_authentication, snapshot,
+    ReplayBase, BackupSelector, SelectedBackup, Error, NewMember, RestoreOutcome, Replay, await_recorder, refuse_authentication, snapshot,
 };
-use crate::store::Cause;
+use crate::store::ClientError;
 
 /// Name of the snapshot's file in the spool directory.
-const SNAPSHOT: &str = "snapshot.db";
+const SNAPSHOT_FILE: &str = "snapshot.db";
 /// The change log comes from a watch, which reports key changes but no auth changes.
 const USERS_WARNING: &str = "users, roles and passwords are those of the backup, because their changes are not \
     recorded: repeat later changes, such as the deletion of a user";
@@ -24,14 +24,14 @@ const USERS_WARNING: &str = "users, roles and passwords are those of the backup,
 #[derive(Clone, Debug, clap::Args)]
 pub struct Restore {
     #[command(flatten)]
-    pub choice: Choice,
+    pub choice: BackupSelector,
 
     /// Restore this object in the store, a file from `etcdctl snapshot save`, instead of a backup
     #[arg(long, value_name = "OBJECT", conflicts_with_all = ["id", "at", "at_revision", "cluster_id"])]
     pub snapshot: Option<String>,
 
     #[command(flatten)]
-    pub folder: Folder,
+    pub member: NewMember,
 
     /// Increase the latest revision by this amount, so that clients never see the revision decrease
     #[arg(long, value_name = "REVISIONS", requires = "mark_compacted")]
@@ -49,7 +49,7 @@ pub struct Restore {
 /// Result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Restored {
+pub struct RestoreReport {
     /// Name of the backup or of the snapshot file.
     pub id: String,
     /// `None` for a snapshot file, which doesn't contain the cluster ID.
@@ -76,7 +76,7 @@ pub struct Restored {
 }
 
 impl Restore {
-    fn check(&self, snapshot: &Reader) -> Result<(), Error> {
+    fn check_auth(&self, snapshot: &Reader) -> Result<(), Error> {
         match self.refuse_authentication {
             true => refuse_authentication(snapshot, "enable TLS for clients of the new cluster (spec.tls.client)"),
             false => Ok(()),
@@ -89,38 +89,38 @@ impl Restore {
     /// Returns `None` if the data directory is already initialized.
     pub async fn run(
         self,
-        chosen: &Chosen,
+        chosen: &SelectedBackup,
         chunk_store: ChunkStore,
         fetch: impl AsyncFnOnce(&Path) -> Result<(), Error>,
-    ) -> Result<Option<Restored>, Error> {
-        let Some(prepared) = self.folder.prepare()? else { return Ok(None) };
+    ) -> Result<Option<RestoreReport>, Error> {
+        let Some(prepared) = self.member.prepare()? else { return Ok(None) };
         if prepared.has_peers() && self.choice.at.is_some_and(|at| at.is_now) {
-            return Err(Error::Now);
+            return Err(Error::AmbiguousNow);
         }
-        let (manifest, goal) = (&chosen.manifest, self.choice.goal());
-        let objects = match goal {
-            Some(goal) => {
-                await_recorder(&chunk_store, manifest.revision, goal).await;
-                chunk_store.objects(manifest.revision, goal).await?
+        let (manifest, target) = (&chosen.manifest, self.choice.recovery_target());
+        let objects = match target {
+            Some(target) => {
+                await_recorder(&chunk_store, manifest.revision, target).await;
+                chunk_store.objects(manifest.revision, target).await?
             }
             None => Vec::new(),
         };
         let changes = objects.iter().filter(|(name, _)| name.last > manifest.revision);
         prepared.check_space(manifest.database_bytes, changes.map(|(_, bytes)| bytes).sum())?;
 
-        let path = prepared.spool.join(SNAPSHOT);
+        let path = prepared.spool.join(SNAPSHOT_FILE);
         fetch(&path).await?;
         let snapshot = Reader::open(&path)?;
-        self.check(&snapshot)?;
-        let base = Base::of(&snapshot)?;
+        self.check_auth(&snapshot)?;
+        let base = ReplayBase::from_snapshot(&snapshot)?;
         let names = objects.into_iter().map(|(name, _)| name).collect();
         let cluster_id = chunk_store.cluster_id();
-        let replay = goal.map(|goal| Replay::begin(chunk_store, names, cluster_id, &base, goal));
-        let Made { written, cluster_id: new_id, database_bytes, reached } =
-            prepared.make(snapshot, self.bump_revision, None, replay).await?;
+        let replay = target.map(|target| Replay::start(chunk_store, names, cluster_id, &base, target));
+        let RestoreOutcome { written, cluster_id: new_id, database_bytes, reached } =
+            prepared.restore(snapshot, self.bump_revision, None, replay).await?;
         let received = reached.and_then(|reached| reached.time());
-        let warnings: Vec<&str> = goal.map(|_| USERS_WARNING).into_iter().chain(chosen.warning.as_deref()).collect();
-        Ok(Some(Restored {
+        let warnings: Vec<&str> = target.map(|_| USERS_WARNING).into_iter().chain(chosen.warning.as_deref()).collect();
+        Ok(Some(RestoreReport {
             id: manifest.id.clone(),
             cluster_id: Some(manifest.cluster_id.clone()),
             new_cluster_id: format!("{new_id:x}"),
@@ -136,18 +136,18 @@ impl Restore {
     }
 
     /// Restores a snapshot file. Returns `None` if the data directory is already initialized.
-    pub async fn run_of_file(self, store: &dyn ObjectStore, name: &str) -> Result<Option<Restored>, Error> {
-        let Some(prepared) = self.folder.prepare()? else { return Ok(None) };
-        let failed = |error| Error::File { name: name.to_owned(), source: Cause(error) };
-        let found = store.head(&Location::from(name)).await.map_err(failed)?;
+    pub async fn run_from_snapshot(self, store: &dyn ObjectStore, name: &str) -> Result<Option<RestoreReport>, Error> {
+        let Some(prepared) = self.member.prepare()? else { return Ok(None) };
+        let to_error = |error| Error::File { name: name.to_owned(), source: ClientError(error) };
+        let found = store.head(&Location::from(name)).await.map_err(to_error)?;
         prepared.check_space(found.size, 0)?;
-        let path = prepared.spool.join(SNAPSHOT);
-        snapshot::carry(store, name, &path).await?;
+        let path = prepared.spool.join(SNAPSHOT_FILE);
+        snapshot::download(store, name, &path).await?;
         let snapshot = Reader::open(&path)?;
-        self.check(&snapshot)?;
-        let Made { written, cluster_id: new_id, database_bytes, .. } =
-            prepared.make(snapshot, self.bump_revision, None, None).await?;
-        Ok(Some(Restored {
+        self.check_auth(&snapshot)?;
+        let RestoreOutcome { written, cluster_id: new_id, database_bytes, .. } =
+            prepared.restore(snapshot, self.bump_revision, None, None).await?;
+        Ok(Some(RestoreReport {
             id: name.to_owned(),
             cluster_id: None,
             new_cluster_id: format!("{new_id:x}"),

@@ -6,14 +6,14 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use super::flags::Target;
+use super::flags::BackupArguments;
 use super::prune;
 use crate::catalogue::{self, Scope};
 use crate::layout;
 use crate::manifest::Compression;
 use crate::report::Failure;
 use crate::retention::Retention;
-use crate::take::{self, Order, Origin, Taken};
+use crate::take::{self, BackupSpec, Origin, CompletedBackup};
 
 /// Unlike /tmp, /var/tmp is rarely a tmpfs.
 const DEFAULT_SPOOL: &str = "/var/tmp";
@@ -22,7 +22,7 @@ const DEFAULT_SPOOL: &str = "/var/tmp";
 #[derive(clap::Args)]
 pub struct Take {
     #[command(flatten)]
-    target: Target,
+    target: BackupArguments,
     /// Unique name of the backup; default: the time and random digits, such as 20261128T050000Z-4f3a9c1e
     #[arg(long, value_parser = layout::parse_id)]
     pub id: Option<String>,
@@ -36,13 +36,13 @@ pub struct Take {
     #[arg(long, value_name = "DIR")]
     spool: Option<PathBuf>,
     /// Compression: `zstd` or `none`
-    #[arg(long, default_value = "zstd", value_parser = compression)]
+    #[arg(long, default_value = "zstd", value_parser = parse_compression)]
     compression: Compression,
     #[command(flatten)]
     retention: Retention,
 }
 
-fn compression(text: &str) -> Result<Compression, String> {
+fn parse_compression(text: &str) -> Result<Compression, String> {
     match text {
         "zstd" => Ok(Compression::Zstd),
         "none" => Ok(Compression::None),
@@ -54,8 +54,8 @@ impl Take {
     pub async fn run(self, is_operator: bool, stop: CancellationToken) -> Result<Value, Failure> {
         let Self { target, id, idempotent, allow_no_quorum, spool, compression, retention } = self;
         let id = id.unwrap_or_else(|| layout::id(Timestamp::now(), &format!("{:08x}", rand::random::<u32>())));
-        let temporary = || std::env::var_os("TMPDIR").filter(|folder| !folder.is_empty()).map(PathBuf::from);
-        let order = Order {
+        let temporary = || std::env::var_os("TMPDIR").filter(|dir| !dir.is_empty()).map(PathBuf::from);
+        let spec = BackupSpec {
             members: &target.members.members()?,
             cluster_id: target.cluster_id,
             id: &id,
@@ -64,25 +64,25 @@ impl Take {
             is_idempotent: idempotent || is_operator,
             allows_no_quorum: allow_no_quorum,
             spool: &spool.or_else(temporary).unwrap_or_else(|| DEFAULT_SPOOL.into()),
-            seal: target.seal(compression)?,
-            keys: target.at.keys()?,
+            encoding: target.encoding(compression)?,
+            keys: target.access.keys()?,
         };
         let store = target.open(is_operator)?;
-        let taken = take::take(&*store, &order, &stop).await;
-        let Taken { manifest, origin } = taken.map_err(|error| Failure::new(error.reason(), &error))?;
+        let taken = take::take(&*store, &spec, &stop).await;
+        let CompletedBackup { manifest, origin } = taken.map_err(|error| Failure::new(error.reason(), &error))?;
         let (cluster_id, branch) = manifest.history();
         let pruning = catalogue::prune(&*store, Scope::Branch(cluster_id, branch), retention, Timestamp::now());
         // The backup is complete, even if pruning fails.
-        let (mut report, trouble) = match stop.run_until_cancelled(pruning).await {
-            Some(Ok(pruned)) => (prune::report(&pruned), pruned.trouble),
+        let (mut report, prune_failure) = match stop.run_until_cancelled(pruning).await {
+            Some(Ok(pruned)) => (prune::report(&pruned), pruned.failure),
             Some(Err(error)) => (json!({}), Some(error.into())),
             None => (json!({}), Some(Failure::stopped())),
         };
         report["backup"] = manifest.report();
-        if let Some(Failure { error, message }) = trouble {
+        if let Some(Failure { error, message }) = prune_failure {
             tracing::warn!(error = message, "the backup is complete, but old data could not be deleted");
             report["pruneError"] = json!(error);
-            report["pruneTrouble"] = json!(&message[..message.floor_char_boundary(prune::TROUBLE_BYTES_MAX)]);
+            report["pruneTrouble"] = json!(&message[..message.floor_char_boundary(prune::ERROR_BYTES_MAX)]);
         }
         match origin {
             Origin::Member => {}

@@ -12,22 +12,22 @@ use tokio::sync::mpsc;
 
 use super::divergence::Divergence;
 use super::error::{Error, Side};
-use super::fold::{Deletion, Fold, Unfolded};
-use super::lease::{Leases, TTL_GONE_S};
+use super::coalesce::{Deletion, Coalescer, CoalesceError};
+use super::lease::{Leases, FALLBACK_TTL_S};
 use super::member::{Member, has_too_many_operations, is_too_large};
-use super::request::{self, OWN_MAX, Proof, Step};
-use super::revision::Revision;
-use super::status::Board;
+use super::request::{self, PRECONDITIONS_MAX, AppliedGuard, Step};
+use super::revision::SourceRevision;
+use super::status::MirrorMonitor;
 
 /// etcd's default for `--max-txn-ops`.
 const OPERATIONS_MAX: usize = 128;
 /// Maximum number of queued revisions. Their leases are looked up in one batch.
-const WAITING_MAX: usize = 128;
+const QUEUED_MAX: usize = 128;
 /// Maximum number of puts, and of delete runs, that are spot-checked in the revision at which mirroring resumes.
-const COMPARED_MAX: usize = 16;
+const SPOT_CHECKS_MAX: usize = 16;
 
 /// Maximum number of transactions in flight, and of revisions in one transaction.
-const SENT_MAX: usize = 8;
+const IN_FLIGHT_MAX: usize = 8;
 const STEPS_MAX: usize = 8;
 /// Maximum size of the keys and values in a multi-revision transaction. It is low because pipelining resends each
 /// revision in several transactions.
@@ -38,16 +38,16 @@ pub(super) struct Applier {
     pub(super) source: Member,
     pub(super) target: Member,
     pub(super) leases: Leases,
-    pub(super) board: Board,
-    revisions: mpsc::Receiver<Revision>,
+    pub(super) monitor: MirrorMonitor,
+    revisions: mpsc::Receiver<SourceRevision>,
     /// The target has all revisions up to this one.
     applied: i64,
     /// The queue of revisions, starting at the oldest unacknowledged one, whose number is `first`.
-    waiting: VecDeque<Waiting>,
+    queue: VecDeque<QueuedRevision>,
     first: i64,
     /// The target's revision after all transactions in flight, each of which applies one revision.
     sent: i64,
-    answers: FuturesUnordered<BoxFuture<'static, Sent>>,
+    in_flight: FuturesUnordered<BoxFuture<'static, TxnOutcome>>,
     /// Number of in-flight transactions, keyed by the newest revision that each can apply. `sent` must not exceed the
     /// smallest key. Otherwise other transactions could apply that revision first, and the straggler could mistake an
     /// older revision for the next one.
@@ -57,46 +57,46 @@ pub(super) struct Applier {
     operations_max: usize,
 }
 
-struct Waiting {
-    revision: Revision,
+struct QueuedRevision {
+    revision: SourceRevision,
     /// Txn compares that hold once this revision is applied, if such compares exist.
-    proof: Option<Proof>,
-    is_answered: bool,
+    proof: Option<AppliedGuard>,
+    is_acked: bool,
 }
 
 /// A transaction with one step for each revision from `first` to `last`, and its response.
-pub(super) struct Sent {
+pub(super) struct TxnOutcome {
     first: i64,
     last: i64,
-    answer: Result<TxnResponse, Error>,
+    response: Result<TxnResponse, Error>,
 }
 
-/// An event for [`Applier::note`].
+/// An event for [`Applier::handle`].
 pub(super) enum Event {
-    Answer(Box<Sent>),
+    Response(Box<TxnOutcome>),
     /// The next source revision, or `None` if the watch has closed.
-    Revision(Option<Revision>),
+    Revision(Option<SourceRevision>),
 }
 
 impl Applier {
     pub(super) fn new(
         (source, target): (Member, Member),
         leases: Leases,
-        board: Board,
-        revisions: mpsc::Receiver<Revision>,
+        monitor: MirrorMonitor,
+        revisions: mpsc::Receiver<SourceRevision>,
         applied: i64,
     ) -> Self {
         Self {
             source,
             target,
             leases,
-            board,
+            monitor,
             revisions,
             applied,
-            waiting: VecDeque::new(),
+            queue: VecDeque::new(),
             first: applied + 1,
             sent: applied,
-            answers: FuturesUnordered::new(),
+            in_flight: FuturesUnordered::new(),
             newest: BTreeMap::new(),
             has_failed: false,
             operations_max: OPERATIONS_MAX,
@@ -110,42 +110,42 @@ impl Applier {
 
     /// Returns whether transactions may be in flight. The target's state is unknown if the `Applier` is dropped then.
     pub(super) fn is_uncertain(&self) -> bool {
-        self.has_failed || !self.answers.is_empty()
+        self.has_failed || !self.in_flight.is_empty()
     }
 
     /// Returns the next event, or `None` after the deadline. Cancel safe.
     pub(super) async fn next(&mut self, deadline: Option<Instant>) -> Option<Event> {
-        let may_wait = self.waiting.len() < WAITING_MAX;
+        let has_capacity = self.queue.len() < QUEUED_MAX;
         tokio::select! {
-            Some(answer) = self.answers.next(), if !self.answers.is_empty() => Some(Event::Answer(Box::new(answer))),
-            revision = self.revisions.recv(), if may_wait => Some(Event::Revision(revision)),
+            Some(response) = self.in_flight.next(), if !self.in_flight.is_empty() => Some(Event::Response(Box::new(response))),
+            revision = self.revisions.recv(), if has_capacity => Some(Event::Revision(revision)),
             () = sleep_until(deadline) => None,
         }
     }
 
     /// Handles an event. Not cancel safe.
-    pub(super) async fn note(&mut self, event: Option<Event>) -> Result<(), Error> {
+    pub(super) async fn handle(&mut self, event: Option<Event>) -> Result<(), Error> {
         match event {
-            Some(Event::Answer(answer)) => self.note_answer(*answer).await,
+            Some(Event::Response(response)) => self.on_response(*response).await,
             Some(Event::Revision(Some(revision))) => self.receive(revision).await,
-            Some(Event::Revision(None)) => Err(Error::Ended(Side::Source)),
+            Some(Event::Revision(None)) => Err(Error::StreamClosed(Side::Source)),
             None => Ok(()),
         }
     }
 
     /// Queues a revision. If the target already has it, spot-checks its keys instead.
-    async fn receive(&mut self, revision: Revision) -> Result<(), Error> {
+    async fn receive(&mut self, revision: SourceRevision) -> Result<(), Error> {
         if revision.number > self.applied {
-            self.waiting.push_back(Waiting { revision, proof: None, is_answered: false });
+            self.queue.push_back(QueuedRevision { revision, proof: None, is_acked: false });
             return Ok(());
         }
-        let different = Divergence::Different { revision: revision.number };
-        for pair in revision.puts().take(COMPARED_MAX) {
+        let different = Divergence::KeyMismatch { revision: revision.number };
+        for pair in revision.puts().take(SPOT_CHECKS_MAX) {
             if self.target.get(&pair.key).await?.as_ref() != Some(pair) {
                 return Err(different.into());
             }
         }
-        for run in revision.runs().take(COMPARED_MAX) {
+        for run in revision.delete_runs().take(SPOT_CHECKS_MAX) {
             if self.target.get(&run.first).await?.is_some() {
                 return Err(different.into());
             }
@@ -155,23 +155,23 @@ impl Applier {
 
     /// Sends transactions until the pipeline is full or the queue is exhausted.
     pub(super) async fn send(&mut self) -> Result<(), Error> {
-        while self.answers.len() < SENT_MAX
+        while self.in_flight.len() < IN_FLIGHT_MAX
             && self.newest.first_key_value().is_none_or(|(newest, _)| self.sent < *newest)
         {
-            self.grant().await?;
-            let befores = self.befores();
+            self.grant_missing_leases().await?;
+            let guards = self.next_guards();
             let low = self.index(self.applied + 1);
             let first = self.applied + 1;
-            let last = self.applied + i64::try_from(befores.len()).unwrap_or(0);
+            let last = self.applied + i64::try_from(guards.len()).unwrap_or(0);
             if self.sent >= last {
                 break;
             }
             let mut steps = Vec::new();
-            for (waiting, before) in self.waiting.range(low..).zip(&befores) {
-                let revision = &waiting.revision;
+            for (queued, before) in self.queue.range(low..).zip(&guards) {
+                let revision = &queued.revision;
                 let deletions = match revision.operations() <= self.operations_max {
-                    true => request::unfolded(revision),
-                    false => fold(&self.target, revision).await?,
+                    true => request::single_key_deletes(revision),
+                    false => coalescer(&self.target, revision).await?,
                 };
                 steps.push(Step { before, revision, deletions });
             }
@@ -179,7 +179,7 @@ impl Applier {
             self.sent += 1;
             *self.newest.entry(last).or_default() += 1;
             let target = self.target.clone();
-            self.answers.push(Box::pin(async move { Sent { first, last, answer: target.txn(txn).await } }));
+            self.in_flight.push(Box::pin(async move { TxnOutcome { first, last, response: target.txn(txn).await } }));
         }
         Ok(())
     }
@@ -190,14 +190,14 @@ impl Applier {
 
     /// Selects the revisions for the next transaction, starting at the first unapplied one. Returns a guard for each,
     /// which holds once its predecessor is applied.
-    fn befores(&mut self) -> Vec<Proof> {
+    fn next_guards(&mut self) -> Vec<AppliedGuard> {
         let low = self.index(self.applied + 1);
-        let mut befores = Vec::new();
+        let mut guards = Vec::new();
         // The previous revision is known to be applied, so it needs no guard.
-        let mut before = Proof::default();
-        let (mut path, mut operations, mut bytes) = (0, OWN_MAX, 0);
-        for waiting in self.waiting.iter_mut().skip(low).take(STEPS_MAX) {
-            let revision = &waiting.revision;
+        let mut before = AppliedGuard::default();
+        let (mut path, mut operations, mut bytes) = (0, PRECONDITIONS_MAX, 0);
+        for queued in self.queue.iter_mut().skip(low).take(STEPS_MAX) {
+            let revision = &queued.revision;
             path += before.len().max(1);
             operations = operations.max(revision.operations());
             bytes += revision.bytes;
@@ -206,56 +206,56 @@ impl Applier {
                 // An oversized revision is sent alone. If its deletes must be coalesced into ranges, the pipeline has
                 // to drain first, because coalescing reads the target's current keys.
                 let is_plain = revision.operations() <= self.operations_max;
-                if befores.is_empty() && (is_plain || self.answers.is_empty()) {
-                    befores.push(before);
+                if guards.is_empty() && (is_plain || self.in_flight.is_empty()) {
+                    guards.push(before);
                 }
                 break;
             }
-            let proof = waiting.proof.take().or_else(|| Proof::of(revision, &before));
-            waiting.proof.clone_from(&proof);
-            befores.push(before);
+            let proof = queued.proof.take().or_else(|| AppliedGuard::new(revision, &before));
+            queued.proof.clone_from(&proof);
+            guards.push(before);
             let Some(proof) = proof else { break };
             before = proof;
         }
-        befores
+        guards
     }
 
     /// Grants the leases that queued revisions reference and that the target lacks.
-    async fn grant(&mut self) -> Result<(), Error> {
+    async fn grant_missing_leases(&mut self) -> Result<(), Error> {
         let now = Instant::now();
-        let puts = self.waiting.iter().flat_map(|waiting| waiting.revision.puts());
-        let named: BTreeSet<i64> = puts.map(|pair| pair.lease).filter(|id| *id != 0).collect();
-        let unknown: Vec<i64> = named.into_iter().filter(|id| !self.leases.has(*id, now)).collect();
+        let puts = self.queue.iter().flat_map(|queued| queued.revision.puts());
+        let referenced: BTreeSet<i64> = puts.map(|pair| pair.lease).filter(|id| *id != 0).collect();
+        let unknown: Vec<i64> = referenced.into_iter().filter(|id| !self.leases.is_usable(*id, now)).collect();
         if unknown.is_empty() {
             return Ok(());
         }
-        let found = self.source.found(unknown.clone()).await?;
-        let ttl_s = |id| found.iter().find(|found| found.id == id).map_or(TTL_GONE_S, |found| found.granted_s);
+        let found = self.source.lease_ttls(unknown.clone()).await?;
+        let ttl_s = |id| found.iter().find(|found| found.id == id).map_or(FALLBACK_TTL_S, |found| found.granted_s);
         let grants: Vec<(i64, i64)> = unknown.into_iter().map(|id| (id, ttl_s(id))).collect();
         self.target.grant_all(&grants).await?;
         for (id, ttl_s) in grants {
             self.leases.renewed(id, ttl_s, now);
         }
-        self.board.leases(self.leases.len());
+        self.monitor.set_lease_count(self.leases.len());
         Ok(())
     }
 
-    async fn note_answer(&mut self, sent: Sent) -> Result<(), Error> {
-        let Sent { first, last, answer } = sent;
+    async fn on_response(&mut self, sent: TxnOutcome) -> Result<(), Error> {
+        let TxnOutcome { first, last, response } = sent;
         if let Entry::Occupied(mut count) = self.newest.entry(last) {
             *count.get_mut() -= 1;
             if *count.get() == 0 {
                 count.remove();
             }
         }
-        let answer = match answer {
-            Ok(answer) => answer,
-            Err(Error::Call { status, .. }) if has_too_many_operations(&status) => {
-                self.again().await?;
-                return self.allow_fewer(last);
+        let response = match response {
+            Ok(response) => response,
+            Err(Error::Rpc { status, .. }) if has_too_many_operations(&status) => {
+                self.drain_and_rewind().await?;
+                return self.halve_operation_limit(last);
             }
-            Err(Error::Call { status, .. }) if is_too_large(&status) && first == last => {
-                let bytes = self.waiting.front().map_or(0, |waiting| waiting.revision.bytes);
+            Err(Error::Rpc { status, .. }) if is_too_large(&status) && first == last => {
+                let bytes = self.queue.front().map_or(0, |queued| queued.revision.bytes);
                 return Err(Divergence::TooLarge { revision: last, bytes }.into());
             }
             Err(error) => {
@@ -263,42 +263,42 @@ impl Applier {
                 return Err(error);
             }
         };
-        let got = answer.header.unwrap_or_default().revision;
+        let got = response.header.unwrap_or_default().revision;
         let steps = usize::try_from(last - first + 1).unwrap_or(0);
-        let Some((depth, responses)) = request::done(&answer, steps) else {
+        let Some((depth, responses)) = request::applied_step(&response, steps) else {
             return match (first - 1..last).contains(&got) {
                 // The transaction contained the next revision, but its compares failed: the target's keys differ from
                 // the source's.
-                true => Err(Divergence::Different { revision: got }.into()),
+                true => Err(Divergence::KeyMismatch { revision: got }.into()),
                 // Delayed transactions from an earlier connection were applied. Reconnecting verifies the target again.
-                false => Err(Error::Moved),
+                false => Err(Error::DelayedWrites),
             };
         };
         let number = last - i64::try_from(depth).unwrap_or(last);
         let index = self.index(number);
-        let misnumbered = Divergence::Misnumbered { wanted: number, got };
-        let Some(waiting) = self.waiting.get_mut(index).filter(|waiting| got == number && !waiting.is_answered) else {
+        let misnumbered = Divergence::RevisionMismatch { wanted: number, got };
+        let Some(queued) = self.queue.get_mut(index).filter(|queued| got == number && !queued.is_acked) else {
             return Err(misnumbered.into());
         };
-        waiting.is_answered = true;
-        let deletions: usize = waiting.revision.runs().map(|run| run.count).sum();
-        if request::deleted(responses) != deletions {
-            return Err(Divergence::Different { revision: number }.into());
+        queued.is_acked = true;
+        let deletions: usize = queued.revision.delete_runs().map(|run| run.count).sum();
+        if request::deleted_count(responses) != deletions {
+            return Err(Divergence::KeyMismatch { revision: number }.into());
         }
         self.applied = self.applied.max(number);
-        self.board.applied(self.applied, waiting.revision.bytes);
-        while self.waiting.pop_front_if(|waiting| waiting.is_answered).is_some() {
+        self.monitor.on_applied(self.applied, queued.revision.bytes);
+        while self.queue.pop_front_if(|queued| queued.is_acked).is_some() {
             self.first += 1;
         }
         Ok(())
     }
 
     /// Drains the pipeline and rewinds to the last applied revision, so that later ones are resent.
-    async fn again(&mut self) -> Result<(), Error> {
-        while let Some(sent) = self.answers.next().await {
-            let is_refused = matches!(&sent.answer, Err(Error::Call { status, .. }) if has_too_many_operations(status));
+    async fn drain_and_rewind(&mut self) -> Result<(), Error> {
+        while let Some(sent) = self.in_flight.next().await {
+            let is_refused = matches!(&sent.response, Err(Error::Rpc { status, .. }) if has_too_many_operations(status));
             if !is_refused {
-                Box::pin(self.note_answer(sent)).await?;
+                Box::pin(self.on_response(sent)).await?;
             }
         }
         self.sent = self.applied;
@@ -307,8 +307,8 @@ impl Applier {
     }
 
     /// Halves the operation limit after the target rejected a transaction for exceeding `--max-txn-ops`.
-    fn allow_fewer(&mut self, number: i64) -> Result<(), Error> {
-        let operations = self.waiting.front().map_or(0, |waiting| waiting.revision.operations());
+    fn halve_operation_limit(&mut self, number: i64) -> Result<(), Error> {
+        let operations = self.queue.front().map_or(0, |queued| queued.revision.operations());
         // The deletions of this revision are already coalesced into ranges, so it can't get smaller.
         if operations > self.operations_max || self.operations_max <= 1 {
             return Err(Divergence::TooManyOperations { revision: number, operations }.into());
@@ -327,23 +327,23 @@ async fn sleep_until(deadline: Option<Instant>) {
 
 /// Coalesces the deletions of a revision into ranges. All earlier revisions must be applied, because this counts the
 /// target's current keys.
-async fn fold(target: &Member, revision: &Revision) -> Result<Vec<Vec<Deletion>>, Error> {
+async fn coalescer(target: &Member, revision: &SourceRevision) -> Result<Vec<Vec<Deletion>>, Error> {
     let written: BTreeSet<_> = revision.puts().map(|pair| pair.key.clone()).collect();
-    let mut folded = Vec::new();
-    for run in revision.runs() {
-        let mut fold = Fold::new(run, &written);
-        while let Some(asked) = fold.question() {
-            let count = target.count(&asked).await?;
-            fold.answer(asked, count).map_err(|unfolded| match unfolded {
-                Unfolded::Missing => Divergence::Different { revision: revision.number - 1 },
-                Unfolded::Forgotten | Unfolded::TooMany => {
+    let mut ranges = Vec::new();
+    for run in revision.delete_runs() {
+        let mut coalescer = Coalescer::new(run, &written);
+        while let Some(range) = coalescer.next_range() {
+            let count = target.count(&range).await?;
+            coalescer.on_count(range, count).map_err(|error| match error {
+                CoalesceError::Missing => Divergence::KeyMismatch { revision: revision.number - 1 },
+                CoalesceError::KeysDropped | CoalesceError::TooMany => {
                     Divergence::TooManyOperations { revision: revision.number, operations: revision.operations() }
                 }
             })?;
         }
-        folded.push(fold.found());
+        ranges.push(coalescer.into_ranges());
     }
-    Ok(folded)
+    Ok(ranges)
 }
 
 #[cfg(test)]
@@ -359,10 +359,10 @@ mod tests {
         let member = |side| Member { side, channel: channel.clone(), endpoint: String::new(), cluster_id: 7 };
         let (_revisions, receiver) = mpsc::channel(1);
         let members = (member(Side::Source), member(Side::Target));
-        let mut applier = Applier::new(members, Leases::default(), Board::default(), receiver, 5);
+        let mut applier = Applier::new(members, Leases::default(), MirrorMonitor::default(), receiver, 5);
         assert!(!applier.is_uncertain());
-        let sent = Sent { first: 6, last: 6, answer: Err(Error::Silent(Side::Target)) };
-        assert!(applier.note(Some(Event::Answer(Box::new(sent)))).await.is_err());
+        let sent = TxnOutcome { first: 6, last: 6, response: Err(Error::Timeout(Side::Target)) };
+        assert!(applier.handle(Some(Event::Response(Box::new(sent)))).await.is_err());
         assert!(applier.is_uncertain());
     }
 }

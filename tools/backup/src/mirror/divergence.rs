@@ -24,12 +24,12 @@ pub enum Divergence {
          target is a copy of another cluster; save what only the target has, and create it again from a new copy of \
          the source"
     )]
-    Different { revision: i64 },
+    KeyMismatch { revision: i64 },
     #[error(
         "revision {wanted} of the source became revision {got} of the target: another client writes to the target; \
          stop that client, save what only the target has, and create it again from a new copy of the source"
     )]
-    Misnumbered { wanted: i64, got: i64 },
+    RevisionMismatch { wanted: i64, got: i64 },
     #[error(
         "revision {revision} has {operations} operations, more than the target accepts in a transaction: restart its \
          members with --max-txn-ops={operations} or more, then start the mirror again"
@@ -44,5 +44,5 @@ pub enum Divergence {
         "at revision {revision}, the hash of all keys is {source_hash} in the source and {target_hash} in the target, \
          so their data differs: save what only the target has, and create it again from a new copy of the source"
     )]
-    Hash { revision: i64, source_hash: u32, target_hash: u32 },
+    HashMismatch { revision: i64, source_hash: u32, target_hash: u32 },
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use quorate_format::etcd_error::EtcdError;
 
 use super::divergence::Divergence;
-use super::gather::Trouble;
+use super::assembler::AssemblyError;
 use crate::etcd;
 use crate::report::Reason;
 
@@ -31,19 +31,19 @@ pub enum Error {
     #[error("can't connect to the {side}")]
     Connect { side: Side, source: etcd::Error },
     #[error("the {side} returned an error: {}{}", status.message(), advice(status))]
-    Call { side: Side, status: Box<tonic::Status> },
+    Rpc { side: Side, status: Box<tonic::Status> },
     #[error("the {0} does not respond")]
-    Silent(Side),
+    Timeout(Side),
     #[error("the {0} has closed a stream")]
-    Ended(Side),
+    StreamClosed(Side),
     #[error("watching the source failed: {0}")]
     Watch(String),
     #[error("writes from an earlier connection have reached the target late")]
-    Moved,
+    DelayedWrites,
     #[error("source and target are the same cluster")]
-    Same,
+    SameCluster,
     #[error("the endpoints of the {0} now report a different cluster ID")]
-    Other(Side),
+    ClusterIdChanged(Side),
     #[error("no endpoint of the {0} is given")]
     NoEndpoint(Side),
     #[error(transparent)]
@@ -61,11 +61,11 @@ fn advice(status: &tonic::Status) -> &'static str {
     }
 }
 
-impl From<Trouble> for Error {
-    fn from(trouble: Trouble) -> Self {
-        match trouble {
-            Trouble::Diverged(divergence) => Self::Diverged(divergence),
-            trouble @ (Trouble::Cancelled(_) | Trouble::Disordered { .. }) => Self::Watch(trouble.to_string()),
+impl From<AssemblyError> for Error {
+    fn from(error: AssemblyError) -> Self {
+        match error {
+            AssemblyError::Diverged(divergence) => Self::Diverged(divergence),
+            error @ (AssemblyError::Cancelled(_) | AssemblyError::OutOfOrder { .. }) => Self::Watch(error.to_string()),
         }
     }
 }
@@ -74,35 +74,35 @@ impl Error {
     pub fn reason(&self) -> Reason {
         use tonic::Code;
         match self {
-            Self::Call { status, .. } if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) => {
+            Self::Rpc { status, .. } if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) => {
                 Reason::ClusterDenied
             }
             Self::Connect { source: etcd::Error::Address { .. } | etcd::Error::Certificates(_), .. }
-            | Self::Same
+            | Self::SameCluster
             | Self::NoEndpoint(_) => Reason::InvalidArguments,
-            Self::Other(_) => Reason::WrongCluster,
+            Self::ClusterIdChanged(_) => Reason::WrongCluster,
             Self::Diverged(_) => Reason::Diverged,
             Self::Connect { .. }
-            | Self::Call { .. }
-            | Self::Silent(_)
-            | Self::Ended(_)
+            | Self::Rpc { .. }
+            | Self::Timeout(_)
+            | Self::StreamClosed(_)
             | Self::Watch(_)
-            | Self::Moved => Reason::ClusterUnavailable,
+            | Self::DelayedWrites => Reason::ClusterUnavailable,
         }
     }
 
     pub(super) fn side(&self) -> Option<Side> {
         match self {
-            Self::Connect { side, .. } | Self::Call { side, .. } => Some(*side),
-            Self::Silent(side) | Self::Ended(side) | Self::Other(side) | Self::NoEndpoint(side) => Some(*side),
+            Self::Connect { side, .. } | Self::Rpc { side, .. } => Some(*side),
+            Self::Timeout(side) | Self::StreamClosed(side) | Self::ClusterIdChanged(side) | Self::NoEndpoint(side) => Some(*side),
             Self::Watch(_) => Some(Side::Source),
-            Self::Moved => Some(Side::Target),
-            Self::Same | Self::Diverged(_) => None,
+            Self::DelayedWrites => Some(Side::Target),
+            Self::SameCluster | Self::Diverged(_) => None,
         }
     }
 
     /// Returns true if retrying can't help.
-    pub(super) fn is_final(&self) -> bool {
+    pub(super) fn is_fatal(&self) -> bool {
         matches!(self.reason(), Reason::InvalidArguments | Reason::WrongCluster | Reason::Diverged)
     }
 }

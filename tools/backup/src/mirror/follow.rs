@@ -8,40 +8,40 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, sleep};
 
 use super::apply::Applier;
-use super::cut::{self, Cut, Refusal};
+use super::cutover::{self, Cutover, CutoverRejection};
 use super::divergence::Divergence;
 use super::error::{Error, Side};
-use super::lease::{Leases, mark_id};
-use super::lease_keepalive::Keeper;
+use super::lease::{Leases, marker_id};
+use super::lease_keepalive::LeaseRenewer;
 use super::member::Member;
-use super::status::Board;
-use super::watch::Feed;
-use crate::etcd::Members;
+use super::status::MirrorMonitor;
+use super::watch::RevisionFeed;
+use crate::etcd::ClusterAccess;
 use crate::report::sentence;
 
 /// Exponential backoff between connection attempts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 /// A connection that lasted this long resets the backoff.
-const GOOD: Duration = Duration::from_secs(30);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(30);
 /// Time to wait for transactions that an earlier connection has sent.
-const SETTLE: Duration = Duration::from_secs(1);
+const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between comparisons of the leases.
-const COMPARE_LEASES: Duration = Duration::from_secs(10);
+const LEASE_SYNC_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval between reads of the source's revision after the cut-over.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A request for the cut-over. The result is sent back through it.
-pub(super) type Request = oneshot::Sender<Result<Cut, Refusal>>;
+pub(super) type CutoverRequest = oneshot::Sender<Result<Cutover, CutoverRejection>>;
 
 /// Replicates every source revision to the target. It is stateless: it resumes from the target's revision.
 pub struct Mirror {
-    source: Members,
-    target: Members,
-    board: Board,
-    requests: mpsc::Receiver<Request>,
+    source: ClusterAccess,
+    target: ClusterAccess,
+    monitor: MirrorMonitor,
+    requests: mpsc::Receiver<CutoverRequest>,
     /// Round-robin indexes of the next endpoints to try.
-    source_number: usize,
-    target_number: usize,
+    source_index: usize,
+    target_index: usize,
     source_id: Option<u64>,
     target_id: Option<u64>,
     /// Whether transactions may be in flight whose responses won't be received.
@@ -49,14 +49,14 @@ pub struct Mirror {
 }
 
 impl Mirror {
-    pub(super) fn new(source: Members, target: Members, board: Board, requests: mpsc::Receiver<Request>) -> Self {
+    pub(super) fn new(source: ClusterAccess, target: ClusterAccess, monitor: MirrorMonitor, requests: mpsc::Receiver<CutoverRequest>) -> Self {
         Self {
             source,
             target,
-            board,
+            monitor,
             requests,
-            source_number: 0,
-            target_number: 0,
+            source_index: 0,
+            target_index: 0,
             source_id: None,
             target_id: None,
             is_uncertain: true,
@@ -67,101 +67,101 @@ impl Mirror {
     pub async fn run(mut self) -> Error {
         let mut backoff = BACKOFF;
         loop {
-            let begun = Instant::now();
-            let Err(error) = self.with_target().await;
-            if error.is_final() {
+            let started = Instant::now();
+            let Err(error) = self.run_with_target().await;
+            if error.is_fatal() {
                 tracing::error!(error = sentence(&error), "the mirror has stopped, and won't try again");
                 return error;
             }
-            self.target_number += 1;
-            self.wait(&error, begun, &mut backoff).await;
+            self.target_index += 1;
+            self.back_off(&error, started, &mut backoff).await;
         }
     }
 
-    async fn wait(&self, error: &Error, begun: Instant, backoff: &mut Backoff) {
-        let words = sentence(error);
-        tracing::warn!(error = words, "the mirror is interrupted, and will connect again");
-        self.board.waits(words);
-        if begun.elapsed() > GOOD {
+    async fn back_off(&self, error: &Error, started: Instant, backoff: &mut Backoff) {
+        let message = sentence(error);
+        tracing::warn!(error = message, "the mirror is interrupted, and will connect again");
+        self.monitor.on_interrupted(message);
+        if started.elapsed() > BACKOFF_RESET_AFTER {
             backoff.reset();
         }
         backoff.wait().await;
     }
 
-    async fn with_target(&mut self) -> Result<Infallible, Error> {
-        let (target, _) = Member::connect(Side::Target, &self.target, self.target_number).await?;
-        keep_id(&mut self.target_id, &target)?;
+    async fn run_with_target(&mut self) -> Result<Infallible, Error> {
+        let (target, _) = Member::connect(Side::Target, &self.target, self.target_index).await?;
+        pin_cluster_id(&mut self.target_id, &target)?;
         let (ids, _) = target.leases().await?;
-        let mark = mark_id(target.cluster_id);
-        if ids.contains(&mark)
-            && let [mark] = target.found(vec![mark]).await?.as_slice()
+        let marker = marker_id(target.cluster_id);
+        if ids.contains(&marker)
+            && let [marker] = target.lease_ttls(vec![marker]).await?.as_slice()
         {
-            self.board.cut(cut::found(&target, *mark, ids.len() - 1).await?);
+            self.monitor.on_cutover(cutover::recover(&target, *marker, ids.len() - 1).await?);
         }
-        if self.board.status().cut.is_some() {
-            return Ok(self.look().await);
+        if self.monitor.status().cut.is_some() {
+            return Ok(self.monitor_source().await);
         }
         let leases = Leases::default();
-        leases.add_found(&target.found(ids).await?, Instant::now());
-        self.board.leases(leases.len());
+        leases.add_existing(&target.lease_ttls(ids).await?, Instant::now());
+        self.monitor.set_lease_count(leases.len());
         tracing::info!(endpoint = target.endpoint, leases = leases.len(), "connected to the target");
         tokio::select! {
             // Leases are also renewed while the source can't be reached.
-            Err(error) = Keeper::run(target.clone(), leases.clone()) => return Err(error),
-            ended = self.with_sources(&target, &leases) => ended?,
+            Err(error) = LeaseRenewer::run(target.clone(), leases.clone()) => return Err(error),
+            result = self.run_with_failover(&target, &leases) => result?,
         }
-        Ok(self.look().await)
+        Ok(self.monitor_source().await)
     }
 
     /// Mirrors until the cut-over, failing over between the source's members.
-    async fn with_sources(&mut self, target: &Member, leases: &Leases) -> Result<(), Error> {
+    async fn run_with_failover(&mut self, target: &Member, leases: &Leases) -> Result<(), Error> {
         let mut backoff = BACKOFF;
         loop {
-            let begun = Instant::now();
-            match self.with_source(target, leases).await {
+            let started = Instant::now();
+            match self.run_with_source(target, leases).await {
                 Ok(cut) => {
-                    self.board.cut(cut);
+                    self.monitor.on_cutover(cut);
                     return Ok(());
                 }
-                Err(error) if error.is_final() || error.side() != Some(Side::Source) => return Err(error),
+                Err(error) if error.is_fatal() || error.side() != Some(Side::Source) => return Err(error),
                 Err(error) => {
-                    self.source_number += 1;
-                    self.wait(&error, begun, &mut backoff).await;
+                    self.source_index += 1;
+                    self.back_off(&error, started, &mut backoff).await;
                 }
             }
         }
     }
 
-    async fn with_source(&mut self, target: &Member, leases: &Leases) -> Result<Cut, Error> {
-        let (source, now) = Member::connect(Side::Source, &self.source, self.source_number).await?;
-        keep_id(&mut self.source_id, &source)?;
+    async fn run_with_source(&mut self, target: &Member, leases: &Leases) -> Result<Cutover, Error> {
+        let (source, now) = Member::connect(Side::Source, &self.source, self.source_index).await?;
+        pin_cluster_id(&mut self.source_id, &source)?;
         if source.cluster_id == target.cluster_id {
-            return Err(Error::Same);
+            return Err(Error::SameCluster);
         }
-        let revision = self.settled(target).await?;
-        self.board.source_at(now);
+        let revision = self.stable_revision(target).await?;
+        self.monitor.observe_source(now);
         if revision > now {
             return Err(Divergence::Ahead { target: revision, source_revision: now }.into());
         }
         tracing::info!(endpoint = source.endpoint, source = now, target = revision, "connected to the source");
-        self.board.begun(revision);
-        let (feed, revisions) = Feed::new(source.clone(), self.board.clone());
+        self.monitor.on_connected(revision);
+        let (feed, revisions) = RevisionFeed::new(source.clone(), self.monitor.clone());
         let members = (source, target.clone());
-        let mut applier = Applier::new(members, leases.clone(), self.board.clone(), revisions, revision);
-        let ended = tokio::select! {
+        let mut applier = Applier::new(members, leases.clone(), self.monitor.clone(), revisions, revision);
+        let result = tokio::select! {
             // The watch starts at the target's current revision, so that this revision can be compared on both sides.
             Err(error) = feed.run(revision) => Err(error),
-            ended = follow(&mut applier, &mut self.requests) => ended,
+            result = follow(&mut applier, &mut self.requests) => result,
         };
         self.is_uncertain |= applier.is_uncertain();
-        ended
+        result
     }
 
     /// Returns the target's revision, after all transactions sent earlier have arrived.
-    async fn settled(&mut self, target: &Member) -> Result<i64, Error> {
+    async fn stable_revision(&mut self, target: &Member) -> Result<i64, Error> {
         let mut revision = target.revision().await?;
         while self.is_uncertain {
-            sleep(SETTLE).await;
+            sleep(SETTLE_INTERVAL).await;
             let before = std::mem::replace(&mut revision, target.revision().await?);
             self.is_uncertain = before != revision;
         }
@@ -169,30 +169,30 @@ impl Mirror {
     }
 
     /// Monitors the source after the cut-over, to report writes that the target will never get.
-    async fn look(&mut self) -> Infallible {
+    async fn monitor_source(&mut self) -> Infallible {
         let mut source = None;
         let mut tick = tokio::time::interval(CHECK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 Some(request) = self.requests.recv() => {
-                    if let Some(cut) = self.board.status().cut {
+                    if let Some(cut) = self.monitor.status().cut {
                         // The client may have disconnected.
                         let _ = request.send(Ok(cut));
                     }
                 }
                 _ = tick.tick() => {
-                    let looked = match source.take() {
+                    let polled = match source.take() {
                         Some(source) => revision(source).await,
-                        None => Member::connect(Side::Source, &self.source, self.source_number).await,
+                        None => Member::connect(Side::Source, &self.source, self.source_index).await,
                     };
-                    match looked {
+                    match polled {
                         Ok((member, revision)) => {
-                            self.board.source_at(revision);
+                            self.monitor.observe_source(revision);
                             source = Some(member);
                         }
                         // After the cut-over, the source may be shut down.
-                        Err(_) => self.source_number += 1,
+                        Err(_) => self.source_index += 1,
                     }
                 }
             }
@@ -206,14 +206,14 @@ async fn revision(source: Member) -> Result<(Member, i64), Error> {
 }
 
 /// Applies revisions until the cut-over.
-async fn follow(applier: &mut Applier, requests: &mut mpsc::Receiver<Request>) -> Result<Cut, Error> {
-    let mut compare = tokio::time::interval(COMPARE_LEASES);
+async fn follow(applier: &mut Applier, requests: &mut mpsc::Receiver<CutoverRequest>) -> Result<Cutover, Error> {
+    let mut compare = tokio::time::interval(LEASE_SYNC_INTERVAL);
     compare.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         applier.send().await?;
         tokio::select! {
-            event = applier.next(None) => applier.note(event).await?,
-            Some(request) = requests.recv() => match applier.cut().await? {
+            event = applier.next(None) => applier.handle(event).await?,
+            Some(request) = requests.recv() => match applier.cut_over().await? {
                 Ok(cut) => {
                     let _ = request.send(Ok(cut.clone()));
                     return Ok(cut);
@@ -223,14 +223,14 @@ async fn follow(applier: &mut Applier, requests: &mut mpsc::Receiver<Request>) -
                     let _ = request.send(Err(refusal));
                 }
             },
-            _ = compare.tick() => applier.compare_leases().await?,
+            _ = compare.tick() => applier.sync_leases().await?,
         }
     }
 }
 
-fn keep_id(known: &mut Option<u64>, member: &Member) -> Result<(), Error> {
+fn pin_cluster_id(known: &mut Option<u64>, member: &Member) -> Result<(), Error> {
     match *known.get_or_insert(member.cluster_id) == member.cluster_id {
         true => Ok(()),
-        false => Err(Error::Other(member.side)),
+        false => Err(Error::ClusterIdChanged(member.side)),
     }
 }

@@ -8,26 +8,26 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
-use super::member::FoundLease;
+use super::member::LeaseTtl;
 
 /// Fallback TTL for a lease that is already gone from the source. A long TTL is harmless, because the mirror replays
 /// the source's deletion of the lease's keys.
-pub(super) const TTL_GONE_S: i64 = 86_400;
+pub(super) const FALLBACK_TTL_S: i64 = 86_400;
 /// `quorate-backup copy` extends all leases to one day. A keepalive would reset them to their granted TTL, so the first
 /// one is sent only this long before they expire.
-const LAST_HOUR: Duration = Duration::from_secs(3600);
+const EXTENDED_RENEWAL_WINDOW: Duration = Duration::from_secs(3600);
 /// Minimum remaining TTL for a lease to be attached to a put.
-const USABLE: Duration = Duration::from_millis(500);
+const REMAINING_TTL_MIN: Duration = Duration::from_millis(500);
 
 /// Minimum TTL of the marker lease: 115 days.
-const MARK_TTL_S: i64 = 10_000_000;
+const MARKER_TTL_S: i64 = 10_000_000;
 /// Longest TTL that etcd grants.
 const TTL_MAX_S: i64 = 9_000_000_000;
 
 /// Returns the ID of the marker lease, which persists the fact that the cut-over is done. Leases affect neither
 /// revision nor KV hash, so the target stays equal to the source. The ID is derived from the cluster ID, so the marker
 /// has no effect in a copy of the target.
-pub(super) fn mark_id(target_cluster_id: u64) -> i64 {
+pub(super) fn marker_id(target_cluster_id: u64) -> i64 {
     let digest =
         Sha256::new().chain_update(b"cut off by a mirror").chain_update(target_cluster_id.to_be_bytes()).finalize();
     digest.iter().take(8).fold(0, |id, byte| id << 8 | i64::from(*byte)) & i64::MAX
@@ -35,13 +35,13 @@ pub(super) fn mark_id(target_cluster_id: u64) -> i64 {
 
 /// Returns the TTL of the marker lease. It encodes the revision of the cut-over, and is long enough to need no
 /// keepalives.
-pub(super) fn mark_ttl_s(revision: i64) -> i64 {
-    revision.saturating_add(MARK_TTL_S).min(TTL_MAX_S)
+pub(super) fn marker_ttl_s(revision: i64) -> i64 {
+    revision.saturating_add(MARKER_TTL_S).min(TTL_MAX_S)
 }
 
-/// Returns the revision that [`mark_ttl_s`] has encoded.
+/// Returns the revision that [`marker_ttl_s`] has encoded.
 pub(super) fn marked_revision(ttl_s: i64) -> i64 {
-    ttl_s - MARK_TTL_S
+    ttl_s - MARKER_TTL_S
 }
 
 /// The target's leases, at about 40 bytes each. Clones share them.
@@ -50,27 +50,27 @@ pub(super) struct Leases(Arc<Mutex<HashMap<i64, Lease>>>);
 
 #[derive(Clone, Copy, Debug)]
 struct Lease {
-    due: Instant,
-    ends: Instant,
+    renew_at: Instant,
+    expires_at: Instant,
 }
 
 impl Lease {
     fn renewed(granted_s: i64, now: Instant) -> Self {
         let granted = seconds(granted_s);
-        Self { due: now + granted / 3, ends: now + granted }
+        Self { renew_at: now + granted / 3, expires_at: now + granted }
     }
 
-    fn found(found: FoundLease, now: Instant) -> Self {
+    fn from_ttl(found: LeaseTtl, now: Instant) -> Self {
         let (granted, remaining) = (seconds(found.granted_s), seconds(found.remaining_s));
-        let is_extended = remaining > granted + granted / 10 + LAST_HOUR / 2;
-        let due = if is_extended { now + remaining.saturating_sub(LAST_HOUR) } else { now };
-        Self { due, ends: now + remaining }
+        let is_extended = remaining > granted + granted / 10 + EXTENDED_RENEWAL_WINDOW / 2;
+        let renew_at = if is_extended { now + remaining.saturating_sub(EXTENDED_RENEWAL_WINDOW) } else { now };
+        Self { renew_at, expires_at: now + remaining }
     }
 }
 
 impl Leases {
-    pub(super) fn add_found(&self, found: &[FoundLease], now: Instant) {
-        self.0.lock().extend(found.iter().map(|found| (found.id, Lease::found(*found, now))));
+    pub(super) fn add_existing(&self, found: &[LeaseTtl], now: Instant) {
+        self.0.lock().extend(found.iter().map(|found| (found.id, Lease::from_ttl(*found, now))));
     }
 
     /// Records that a lease was granted or renewed for `ttl_s`.
@@ -83,8 +83,8 @@ impl Leases {
     }
 
     /// Returns whether a put can refer to the lease.
-    pub(super) fn has(&self, id: i64, now: Instant) -> bool {
-        self.0.lock().get(&id).is_some_and(|lease| lease.ends > now + USABLE)
+    pub(super) fn is_usable(&self, id: i64, now: Instant) -> bool {
+        self.0.lock().get(&id).is_some_and(|lease| lease.expires_at > now + REMAINING_TTL_MIN)
     }
 
     pub(super) fn ids(&self) -> Vec<i64> {
@@ -98,7 +98,7 @@ impl Leases {
     /// Returns up to `max` leases that are due for renewal, earliest expiry first.
     pub(super) fn due(&self, now: Instant, max: usize) -> Vec<i64> {
         let mut due: Vec<(Instant, i64)> =
-            self.0.lock().iter().filter(|(_, lease)| lease.due <= now).map(|(id, lease)| (lease.ends, *id)).collect();
+            self.0.lock().iter().filter(|(_, lease)| lease.renew_at <= now).map(|(id, lease)| (lease.expires_at, *id)).collect();
         due.sort_unstable();
         due.truncate(max);
         due.into_iter().map(|(_, id)| id).collect()
@@ -123,14 +123,14 @@ mod tests {
         assert_eq!(leases.due(after(10), 10), [1]);
         assert_eq!(leases.due(after(20), 10), [1, 2]);
         assert_eq!(leases.due(after(20), 1), [1]);
-        assert!(leases.has(1, after(29)) && !leases.has(1, after(30)) && !leases.has(3, now));
+        assert!(leases.is_usable(1, after(29)) && !leases.is_usable(1, after(30)) && !leases.is_usable(3, now));
     }
 
     #[test]
     fn lease_extended_by_copy_is_renewed_only_in_its_last_hour() {
         let (leases, now) = (Leases::default(), Instant::now());
-        let day = FoundLease { id: 1, granted_s: 60, remaining_s: 86_400 };
-        leases.add_found(&[day, FoundLease { id: 2, granted_s: 60, remaining_s: 20 }], now);
+        let day = LeaseTtl { id: 1, granted_s: 60, remaining_s: 86_400 };
+        leases.add_existing(&[day, LeaseTtl { id: 2, granted_s: 60, remaining_s: 20 }], now);
         assert_eq!(leases.due(now, 10), [2]);
         assert_eq!(leases.due(now + Duration::from_secs(86_400 - 3601), 10), [2]);
         assert_eq!(leases.due(now + Duration::from_secs(86_400 - 3600), 10), [2, 1]);
@@ -138,6 +138,6 @@ mod tests {
 
     #[test]
     fn marker_lease_ttl_encodes_cutover_revision() {
-        assert_eq!(marked_revision(mark_ttl_s(1234)), 1234);
+        assert_eq!(marked_revision(marker_ttl_s(1234)), 1234);
     }
 }

@@ -15,15 +15,15 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use super::error::{Error, Side};
-use super::fold::Deletion;
-use crate::etcd::Members;
+use super::coalesce::Deletion;
+use crate::etcd::ClusterAccess;
 
 /// RPC timeout. etcd's own request timeout is 7 s.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for `HashKV` and `Compact`.
-const HASH_LIMIT: Duration = Duration::from_secs(120);
+const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum number of concurrent lease RPCs.
-const QUESTIONS_MAX: usize = 32;
+const CONCURRENT_RPCS_MAX: usize = 32;
 /// Maximum size of one response. A list of leases takes 11 bytes per lease.
 pub(super) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
@@ -38,16 +38,16 @@ pub(super) struct Member {
 
 /// The granted and remaining TTL of an existing lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct FoundLease {
+pub(super) struct LeaseTtl {
     pub(super) id: i64,
     pub(super) granted_s: i64,
     pub(super) remaining_s: i64,
 }
 
 impl Member {
-    /// Connects to the endpoint at `number`, modulo the endpoint count. Also returns the cluster's revision.
-    pub(super) async fn connect(side: Side, members: &Members, number: usize) -> Result<(Self, i64), Error> {
-        let endpoint = members.endpoints.get(number % members.endpoints.len().max(1)).ok_or(Error::NoEndpoint(side))?;
+    /// Connects to the endpoint at `index`, modulo the endpoint count. Also returns the cluster's revision.
+    pub(super) async fn connect(side: Side, members: &ClusterAccess, index: usize) -> Result<(Self, i64), Error> {
+        let endpoint = members.endpoints.get(index % members.endpoints.len().max(1)).ok_or(Error::NoEndpoint(side))?;
         let channel = members.connect(endpoint).await.map_err(|source| Error::Connect { side, source })?;
         let mut member = Self { side, channel, endpoint: endpoint.clone(), cluster_id: 0 };
         let ResponseHeader { cluster_id, revision, .. } = member.header().await?;
@@ -61,91 +61,91 @@ impl Member {
     }
 
     async fn header(&self) -> Result<ResponseHeader, Error> {
-        let none = RangeRequest { key: Bytes::from_static(b"\0"), count_only: true, ..RangeRequest::default() };
-        Ok(self.range(none).await?.header.unwrap_or_default())
+        let request = RangeRequest { key: Bytes::from_static(b"\0"), count_only: true, ..RangeRequest::default() };
+        Ok(self.range(request).await?.header.unwrap_or_default())
     }
 
-    async fn range(&self, question: RangeRequest) -> Result<RangeResponse, Error> {
-        self.within(ANSWER_LIMIT, self.kv().range(question)).await
+    async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
+        self.with_timeout(RPC_TIMEOUT, self.kv().range(request)).await
     }
 
     /// Returns the current number of keys in a range.
     pub(super) async fn count(&self, range: &Deletion) -> Result<usize, Error> {
         let (key, range_end) = (range.key.clone(), range.range_end.clone());
-        let question = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
-        Ok(usize::try_from(self.range(question).await?.count).unwrap_or(0))
+        let request = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
+        Ok(usize::try_from(self.range(request).await?.count).unwrap_or(0))
     }
 
     pub(super) async fn get(&self, key: &Bytes) -> Result<Option<KeyValue>, Error> {
-        let question = RangeRequest { key: key.clone(), ..RangeRequest::default() };
-        Ok(self.range(question).await?.kvs.pop())
+        let request = RangeRequest { key: key.clone(), ..RangeRequest::default() };
+        Ok(self.range(request).await?.kvs.pop())
     }
 
     /// Sends a transaction. Without a response, its outcome is unknown, and it may still be applied later.
     pub(super) async fn txn(self, txn: TxnRequest) -> Result<TxnResponse, Error> {
-        self.within(ANSWER_LIMIT, self.kv().txn(txn)).await
+        self.with_timeout(RPC_TIMEOUT, self.kv().txn(txn)).await
     }
 
     pub(super) async fn leases(&self) -> Result<(Vec<i64>, i64), Error> {
-        let answer = self.within(ANSWER_LIMIT, self.lease().lease_leases(LeaseLeasesRequest {})).await?;
-        let ids = answer.leases.into_iter().map(|lease| lease.id).collect();
-        Ok((ids, answer.header.unwrap_or_default().revision))
+        let response = self.with_timeout(RPC_TIMEOUT, self.lease().lease_leases(LeaseLeasesRequest {})).await?;
+        let ids = response.leases.into_iter().map(|lease| lease.id).collect();
+        Ok((ids, response.header.unwrap_or_default().revision))
     }
 
     /// Returns the granted and remaining TTL of each lease that still exists.
-    pub(super) async fn found(&self, ids: Vec<i64>) -> Result<Vec<FoundLease>, Error> {
-        let questions = ids.into_iter().map(|id| async move {
-            let answer = self.time_to_live(id, false).await?;
-            let found = FoundLease { id, granted_s: answer.granted_ttl, remaining_s: answer.ttl };
-            Ok((answer.ttl >= 0).then_some(found))
+    pub(super) async fn lease_ttls(&self, ids: Vec<i64>) -> Result<Vec<LeaseTtl>, Error> {
+        let requests = ids.into_iter().map(|id| async move {
+            let response = self.time_to_live(id, false).await?;
+            let found = LeaseTtl { id, granted_s: response.granted_ttl, remaining_s: response.ttl };
+            Ok((response.ttl >= 0).then_some(found))
         });
-        let found = stream::iter(questions).buffered(QUESTIONS_MAX).try_filter_map(|found| async move { Ok(found) });
+        let found = stream::iter(requests).buffered(CONCURRENT_RPCS_MAX).try_filter_map(|found| async move { Ok(found) });
         found.try_collect().await
     }
 
     /// Returns whether the lease exists and has no keys.
-    pub(super) async fn is_bare(&self, id: i64) -> Result<bool, Error> {
-        let answer = self.time_to_live(id, true).await?;
-        Ok(answer.ttl >= 0 && answer.keys.is_empty())
+    pub(super) async fn is_lease_unused(&self, id: i64) -> Result<bool, Error> {
+        let response = self.time_to_live(id, true).await?;
+        Ok(response.ttl >= 0 && response.keys.is_empty())
     }
 
     async fn time_to_live(&self, id: i64, keys: bool) -> Result<LeaseTimeToLiveResponse, Error> {
-        let question = LeaseTimeToLiveRequest { id, keys };
-        match self.within(ANSWER_LIMIT, self.lease().lease_time_to_live(question)).await {
-            Err(Error::Call { status, .. }) if EtcdError::of(status.message()) == Some(EtcdError::LeaseNotFound) => {
+        let request = LeaseTimeToLiveRequest { id, keys };
+        match self.with_timeout(RPC_TIMEOUT, self.lease().lease_time_to_live(request)).await {
+            Err(Error::Rpc { status, .. }) if EtcdError::of(status.message()) == Some(EtcdError::LeaseNotFound) => {
                 Ok(LeaseTimeToLiveResponse { id, ttl: -1, ..LeaseTimeToLiveResponse::default() })
             }
-            answer => answer,
+            response => response,
         }
     }
 
     /// Grants a lease. Succeeds if it already exists.
     pub(super) async fn grant(&self, id: i64, ttl_s: i64) -> Result<(), Error> {
-        let granted = self.within(ANSWER_LIMIT, self.lease().lease_grant(LeaseGrantRequest { ttl: ttl_s, id })).await;
-        fine_if(EtcdError::LeaseExist, granted)
+        let granted = self.with_timeout(RPC_TIMEOUT, self.lease().lease_grant(LeaseGrantRequest { ttl: ttl_s, id })).await;
+        ignore_error(EtcdError::LeaseExist, granted)
     }
 
     pub(super) async fn grant_all(&self, leases: &[(i64, i64)]) -> Result<(), Error> {
         let grants = leases.iter().map(|(id, ttl_s)| self.grant(*id, *ttl_s));
-        stream::iter(grants).buffered(QUESTIONS_MAX).try_collect().await
+        stream::iter(grants).buffered(CONCURRENT_RPCS_MAX).try_collect().await
     }
 
     /// Revokes a lease. Succeeds if it doesn't exist.
     pub(super) async fn revoke(&self, id: i64) -> Result<(), Error> {
-        let revoked = self.within(ANSWER_LIMIT, self.lease().lease_revoke(LeaseRevokeRequest { id })).await;
-        fine_if(EtcdError::LeaseNotFound, revoked)
+        let revoked = self.with_timeout(RPC_TIMEOUT, self.lease().lease_revoke(LeaseRevokeRequest { id })).await;
+        ignore_error(EtcdError::LeaseNotFound, revoked)
     }
 
     /// Compacts up to `revision`. Succeeds if that revision is already compacted.
     pub(super) async fn compact(&self, revision: i64) -> Result<(), Error> {
         let request = CompactionRequest { revision, physical: false };
-        fine_if(EtcdError::Compacted, self.within(HASH_LIMIT, self.kv().compact(request)).await)
+        ignore_error(EtcdError::Compacted, self.with_timeout(MAINTENANCE_TIMEOUT, self.kv().compact(request)).await)
     }
 
     /// Returns the KV hash up to a revision.
     pub(super) async fn hash(&self, revision: i64) -> Result<HashKvResponse, Error> {
         let mut client = MaintenanceClient::new(self.channel.clone());
-        self.within(HASH_LIMIT, client.hash_kv(HashKvRequest { revision })).await
+        self.with_timeout(MAINTENANCE_TIMEOUT, client.hash_kv(HashKvRequest { revision })).await
     }
 
     fn kv(&self) -> KvClient<Channel> {
@@ -156,25 +156,25 @@ impl Member {
         LeaseClient::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX)
     }
 
-    pub(super) async fn within<T>(
+    pub(super) async fn with_timeout<T>(
         &self,
-        limit: Duration,
-        answer: impl Future<Output = Result<Response<T>, Status>>,
+        timeout: Duration,
+        response: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Error> {
         let side = self.side;
-        let answer = tokio::time::timeout(limit, answer).await.map_err(|_| Error::Silent(side))?;
-        answer.map(Response::into_inner).map_err(|status| self.refused(status))
+        let response = tokio::time::timeout(timeout, response).await.map_err(|_| Error::Timeout(side))?;
+        response.map(Response::into_inner).map_err(|status| self.rpc_error(status))
     }
 
-    pub(super) fn refused(&self, status: Status) -> Error {
-        Error::Call { side: self.side, status: Box::new(status) }
+    pub(super) fn rpc_error(&self, status: Status) -> Error {
+        Error::Rpc { side: self.side, status: Box::new(status) }
     }
 }
 
-fn fine_if<T>(expected: EtcdError, answer: Result<T, Error>) -> Result<(), Error> {
-    match answer {
-        Err(Error::Call { status, .. }) if EtcdError::of(status.message()) == Some(expected) => Ok(()),
-        answer => answer.map(drop),
+fn ignore_error<T>(expected: EtcdError, response: Result<T, Error>) -> Result<(), Error> {
+    match response {
+        Err(Error::Rpc { status, .. }) if EtcdError::of(status.message()) == Some(expected) => Ok(()),
+        response => response.map(drop),
     }
 }
 

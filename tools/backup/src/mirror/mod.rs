@@ -2,20 +2,20 @@
 //! cut-over.
 //!
 //! - [`Mirror`] connects to both clusters and resumes at the target's revision.
-//! - [`watch`] streams the source's events, and [`gather`] assembles them into revisions.
+//! - [`watch`] streams the source's events, and [`assembler`] assembles them into revisions.
 //! - [`apply`] pipelines revisions to the target. [`request`] builds transactions that tolerate reordering, and
-//!   [`fold`] coalesces mass deletes into ranges.
+//!   [`coalesce`] coalesces mass deletes into ranges.
 //! - [`lease`] and [`lease_keepalive`] keep the target's leases alive.
-//! - [`cut`] performs the cut-over. [`Divergence`] describes why the clusters can't converge.
+//! - [`cutover`] performs the cut-over. [`Divergence`] describes why the clusters can't converge.
 //! - [`serve`] exposes the [`Status`] over HTTP.
 
 mod apply;
-mod cut;
+mod cutover;
 mod divergence;
 mod error;
-mod fold;
+mod coalesce;
 mod follow;
-mod gather;
+mod assembler;
 mod lease;
 mod lease_keepalive;
 mod member;
@@ -30,37 +30,37 @@ use std::path::PathBuf;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
-pub use cut::{Cut, Refusal};
+pub use cutover::{Cutover, CutoverRejection};
 pub use divergence::Divergence;
 pub use error::{Error, Side};
 pub use follow::Mirror;
-pub use status::{Board, Phase, Status};
+pub use status::{MirrorMonitor, Phase, Status};
 
-use crate::etcd::Members;
+use crate::etcd::ClusterAccess;
 
 /// Maximum number of queued cut-over requests.
 const REQUESTS_MAX: usize = 4;
 
 /// Runs the mirror and serves its status. After a divergence, the mirror stops, but its status is still served.
 pub async fn run(
-    source: Members,
-    target: Members,
+    source: ClusterAccess,
+    target: ClusterAccess,
     listener: TcpListener,
     token_file: PathBuf,
 ) -> std::io::Result<Error> {
-    let board = Board::default();
+    let monitor = MirrorMonitor::default();
     let (sender, requests) = mpsc::channel(REQUESTS_MAX);
-    let front = serve::Front { board: board.clone(), requests: sender, token_file };
+    let state = serve::HttpState { monitor: monitor.clone(), requests: sender, token_file };
     let mirror = async {
-        let error = Mirror::new(source, target, board.clone(), requests).run().await;
+        let error = Mirror::new(source, target, monitor.clone(), requests).run().await;
         if matches!(error, Error::Diverged(_)) {
-            board.diverged(error.to_string());
+            monitor.on_diverged(error.to_string());
             std::future::pending::<()>().await;
         }
         error
     };
     tokio::select! {
         error = mirror => Ok(error),
-        served = front.serve(listener) => Err(served.err().unwrap_or_else(|| std::io::ErrorKind::BrokenPipe.into())),
+        served = state.serve(listener) => Err(served.err().unwrap_or_else(|| std::io::ErrorKind::BrokenPipe.into())),
     }
 }

@@ -16,38 +16,38 @@ use quorate_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RequestOp, ResponseOp, TxnRequest, TxnResponse,
 };
 
-use super::fold::{Deletion, single};
-use super::revision::{Part, Revision};
+use super::coalesce::{Deletion, single};
+use super::revision::{Operation, SourceRevision};
 
 /// Maximum number of puts, and of delete runs, whose keys are compared before a revision is applied. More compares
 /// would only add latency.
 const COMPARES_MAX: usize = 8;
 /// Maximum number of comparisons of a revision's own keys, for puts and deletions together.
-pub(super) const OWN_MAX: usize = 2 * COMPARES_MAX;
+pub(super) const PRECONDITIONS_MAX: usize = 2 * COMPARES_MAX;
 /// Maximum number of compares in the guard on the previous revision.
-const PROOF_MAX: usize = 8;
+const GUARD_COMPARES_MAX: usize = 8;
 
 /// A guard: txn compares that hold only if the target has applied a given revision.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Proof(Vec<Compare>);
+pub(super) struct AppliedGuard(Vec<Compare>);
 
-impl Proof {
+impl AppliedGuard {
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }
 
     /// Builds the guard for `revision`, or returns `None` if no short one exists. `before` is the previous revision's
     /// guard.
-    pub(super) fn of(revision: &Revision, before: &Self) -> Option<Self> {
+    pub(super) fn new(revision: &SourceRevision, before: &Self) -> Option<Self> {
         if let Some(pair) = revision.puts().next_back() {
             let is_there = compare(&pair.key, CompareResult::Equal, TargetUnion::ModRevision(revision.number));
             return Some(Self(vec![is_there]));
         }
         // An absent key proves that its delete was applied only if all earlier revisions were, so this guard includes
         // the previous one.
-        let key = &revision.runs().next()?.first;
+        let key = &revision.delete_runs().next()?.first;
         let proof = &before.0;
-        if proof.len() >= PROOF_MAX || proof.iter().any(|one| revision.touches(&one.key)) {
+        if proof.len() >= GUARD_COMPARES_MAX || proof.iter().any(|one| revision.touches(&one.key)) {
             return None;
         }
         let is_gone = compare(key, CompareResult::Equal, TargetUnion::Version(0));
@@ -57,48 +57,48 @@ impl Proof {
 
 /// One branch of the nested transaction: a revision, and the guard that its predecessor is applied.
 pub(super) struct Step<'a> {
-    pub(super) before: &'a Proof,
-    pub(super) revision: &'a Revision,
+    pub(super) before: &'a AppliedGuard,
+    pub(super) revision: &'a SourceRevision,
     pub(super) deletions: Vec<Vec<Deletion>>,
 }
 
 /// Builds a nested transaction that applies at most one of `steps`, which must be in revision order. Returns `None` if
 /// there are no steps.
 pub(super) fn txn(steps: Vec<Step<'_>>) -> Option<TxnRequest> {
-    steps.into_iter().fold(None, |lower, step| {
-        let turn = TxnRequest {
-            compare: own(step.revision).collect(),
+    steps.into_iter().fold(None, |older, step| {
+        let apply = TxnRequest {
+            compare: preconditions(step.revision).collect(),
             success: operations(step.revision, step.deletions),
             failure: Vec::new(),
         };
-        let Some(lower) = lower else {
+        let Some(older) = older else {
             // All earlier revisions were already applied when the transaction was sent.
-            let compare = step.before.0.iter().cloned().chain(turn.compare).collect();
-            return Some(TxnRequest { compare, ..turn });
+            let compare = step.before.0.iter().cloned().chain(apply.compare).collect();
+            return Some(TxnRequest { compare, ..apply });
         };
-        Some(TxnRequest { compare: step.before.0.clone(), success: vec![nested(turn)], failure: vec![nested(lower)] })
+        Some(TxnRequest { compare: step.before.0.clone(), success: vec![nested(apply)], failure: vec![nested(older)] })
     })
 }
 
 /// Returns which step was applied, counted from the newest, and its responses. Returns `None` if no step was applied.
 /// `steps` is the number of steps in the transaction.
-pub(super) fn done(answer: &TxnResponse, steps: usize) -> Option<(usize, &[ResponseOp])> {
-    let mut answer = answer;
+pub(super) fn applied_step(response: &TxnResponse, steps: usize) -> Option<(usize, &[ResponseOp])> {
+    let mut response = response;
     for depth in 0..steps {
         let is_last = depth + 1 == steps;
-        if answer.succeeded {
-            let step = if is_last { answer } else { inner(answer)? };
+        if response.succeeded {
+            let step = if is_last { response } else { inner(response)? };
             return step.succeeded.then_some((depth, step.responses.as_slice()));
         }
         if !is_last {
-            answer = inner(answer)?;
+            response = inner(response)?;
         }
     }
     None
 }
 
-fn inner(answer: &TxnResponse) -> Option<&TxnResponse> {
-    match answer.responses.first()?.response.as_ref()? {
+fn inner(response: &TxnResponse) -> Option<&TxnResponse> {
+    match response.responses.first()?.response.as_ref()? {
         Response::ResponseTxn(inner) => Some(inner),
         _ => None,
     }
@@ -108,17 +108,17 @@ fn nested(txn: TxnRequest) -> RequestOp {
     RequestOp { request: Some(Request::RequestTxn(txn)) }
 }
 
-fn operations(revision: &Revision, deletions: Vec<Vec<Deletion>>) -> Vec<RequestOp> {
+fn operations(revision: &SourceRevision, deletions: Vec<Vec<Deletion>>) -> Vec<RequestOp> {
     let mut deletions = deletions.into_iter();
     let mut requests = Vec::new();
     for part in &revision.parts {
         match part {
-            Part::Put(pair) => {
+            Operation::Put(pair) => {
                 let (key, value) = (pair.key.clone(), pair.value.clone());
                 let put = PutRequest { key, value, lease: pair.lease, ..PutRequest::default() };
                 requests.push(Request::RequestPut(put));
             }
-            Part::Delete(_) => requests.extend(deletions.next().into_iter().flatten().map(|one| {
+            Operation::Delete(_) => requests.extend(deletions.next().into_iter().flatten().map(|one| {
                 let Deletion { key, range_end, count: _ } = one;
                 Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false })
             })),
@@ -128,15 +128,15 @@ fn operations(revision: &Revision, deletions: Vec<Vec<Deletion>>) -> Vec<Request
 }
 
 /// Returns one deletion per key, grouped by run, in the source's order.
-pub(super) fn unfolded(revision: &Revision) -> Vec<Vec<Deletion>> {
-    revision.runs().map(|run| run.keys.iter().map(single).collect()).collect()
+pub(super) fn single_key_deletes(revision: &SourceRevision) -> Vec<Vec<Deletion>> {
+    revision.delete_runs().map(|run| run.keys.iter().map(single).collect()).collect()
 }
 
 /// Returns comparisons that succeed only before the revision is applied, so that it isn't applied twice.
-fn own(revision: &Revision) -> impl Iterator<Item = Compare> {
+fn preconditions(revision: &SourceRevision) -> impl Iterator<Item = Compare> {
     let puts =
         revision.puts().map(|pair| compare(&pair.key, CompareResult::Equal, TargetUnion::Version(pair.version - 1)));
-    let deletions = revision.runs().map(|run| compare(&run.first, CompareResult::Greater, TargetUnion::Version(0)));
+    let deletions = revision.delete_runs().map(|run| compare(&run.first, CompareResult::Greater, TargetUnion::Version(0)));
     puts.take(COMPARES_MAX).chain(deletions.take(COMPARES_MAX))
 }
 
@@ -158,9 +158,9 @@ fn compare(key: &Bytes, result: CompareResult, wanted: TargetUnion) -> Compare {
 }
 
 /// Returns the number of deleted keys, according to the responses.
-pub(super) fn deleted(responses: &[ResponseOp]) -> usize {
+pub(super) fn deleted_count(responses: &[ResponseOp]) -> usize {
     let deleted = |one: &ResponseOp| match &one.response {
-        Some(Response::ResponseDeleteRange(answer)) => usize::try_from(answer.deleted).unwrap_or(0),
+        Some(Response::ResponseDeleteRange(response)) => usize::try_from(response.deleted).unwrap_or(0),
         _ => 0,
     };
     responses.iter().map(deleted).sum()
@@ -172,23 +172,23 @@ mod tests {
 
     use super::*;
 
-    fn put(revision: &mut Revision, key: &'static str, version: i64, lease: i64) {
+    fn put(revision: &mut SourceRevision, key: &'static str, version: i64, lease: i64) {
         revision.put(KeyValue { key: key.into(), version, lease, value: "v".into(), ..KeyValue::default() });
     }
 
-    fn keys(proof: &Proof) -> Vec<&[u8]> {
+    fn keys(proof: &AppliedGuard) -> Vec<&[u8]> {
         proof.0.iter().map(|one| &one.key[..]).collect()
     }
 
     #[test]
     fn txn_preserves_operation_order_and_leases() {
-        let mut revision = Revision::new(7);
+        let mut revision = SourceRevision::new(7);
         put(&mut revision, "b", 3, 12);
         revision.delete("a".into());
         revision.delete("c".into());
         put(&mut revision, "d", 1, 0);
-        let deletions = unfolded(&revision);
-        let txn = txn(vec![Step { before: &Proof::default(), revision: &revision, deletions }]).unwrap();
+        let deletions = single_key_deletes(&revision);
+        let txn = txn(vec![Step { before: &AppliedGuard::default(), revision: &revision, deletions }]).unwrap();
         let described = txn.success.iter().map(|one| match one.request.as_ref().unwrap() {
             Request::RequestPut(put) => format!("put {:?} {}", put.key, put.lease),
             Request::RequestDeleteRange(deletion) => format!("delete {:?}", deletion.key),
@@ -204,44 +204,44 @@ mod tests {
 
     #[test]
     fn guard_for_put_compares_mod_revision() {
-        let mut revision = Revision::new(7);
+        let mut revision = SourceRevision::new(7);
         put(&mut revision, "b", 3, 0);
-        let proof = Proof::of(&revision, &Proof::default()).unwrap();
+        let proof = AppliedGuard::new(&revision, &AppliedGuard::default()).unwrap();
         assert_eq!(proof.0[0].target_union, Some(TargetUnion::ModRevision(7)));
     }
 
     #[test]
     fn guard_for_delete_includes_guard_of_previous_revision() {
-        let (mut first, mut second, mut third) = (Revision::new(7), Revision::new(8), Revision::new(9));
+        let (mut first, mut second, mut third) = (SourceRevision::new(7), SourceRevision::new(8), SourceRevision::new(9));
         put(&mut first, "b", 3, 0);
         second.delete("a".into());
         third.delete("b".into());
-        let first = Proof::of(&first, &Proof::default()).unwrap();
-        let both = Proof::of(&second, &first).unwrap();
+        let first = AppliedGuard::new(&first, &AppliedGuard::default()).unwrap();
+        let both = AppliedGuard::new(&second, &first).unwrap();
         assert_eq!(keys(&both), [b"b", b"a"]);
         // Revision 9 deletes the key that the guard on revision 7 compares, so that guard can't be extended to 9.
-        assert_eq!(Proof::of(&third, &both), None);
-        assert_eq!(keys(&Proof::of(&third, &Proof::default()).unwrap()), [b"b"]);
+        assert_eq!(AppliedGuard::new(&third, &both), None);
+        assert_eq!(keys(&AppliedGuard::new(&third, &AppliedGuard::default()).unwrap()), [b"b"]);
     }
 
     #[test]
     fn nested_txn_applies_newest_revision_whose_guard_holds() {
-        let revisions: Vec<Revision> = (7..10)
+        let revisions: Vec<SourceRevision> = (7..10)
             .map(|number| {
-                let mut revision = Revision::new(number);
+                let mut revision = SourceRevision::new(number);
                 put(&mut revision, "a", number, 0);
                 revision
             })
             .collect();
-        let proofs: Vec<Proof> = revisions.iter().map(|one| Proof::of(one, &Proof::default()).unwrap()).collect();
-        let none = Proof::default();
-        let befores = [&none, &proofs[0], &proofs[1]];
+        let proofs: Vec<AppliedGuard> = revisions.iter().map(|one| AppliedGuard::new(one, &AppliedGuard::default()).unwrap()).collect();
+        let none = AppliedGuard::default();
+        let guards = [&none, &proofs[0], &proofs[1]];
         let steps =
-            revisions.iter().zip(befores).map(|(revision, before)| Step { before, revision, deletions: vec![] });
+            revisions.iter().zip(guards).map(|(revision, before)| Step { before, revision, deletions: vec![] });
         let outermost = txn(steps.collect()).unwrap();
         assert_eq!(outermost.compare, proofs[1].0);
         // If 8 is applied, 9 is next, at depth 0. If only 7 is applied, 8 is next, at depth 1. Otherwise 7 is next.
-        let answer = |succeeded, inner: Option<TxnResponse>| TxnResponse {
+        let response = |succeeded, inner: Option<TxnResponse>| TxnResponse {
             succeeded,
             responses: inner
                 .into_iter()
@@ -249,11 +249,11 @@ mod tests {
                 .collect(),
             ..TxnResponse::default()
         };
-        assert_eq!(done(&answer(true, Some(answer(true, None))), 3).unwrap().0, 0);
-        assert_eq!(done(&answer(true, Some(answer(false, None))), 3), None);
-        assert_eq!(done(&answer(false, Some(answer(true, Some(answer(true, None))))), 3).unwrap().0, 1);
-        assert_eq!(done(&answer(false, Some(answer(false, Some(answer(true, None))))), 3).unwrap().0, 2);
-        assert_eq!(done(&answer(false, Some(answer(false, Some(answer(false, None))))), 3), None);
-        assert_eq!(done(&answer(true, None), 1).unwrap().0, 0);
+        assert_eq!(applied_step(&response(true, Some(response(true, None))), 3).unwrap().0, 0);
+        assert_eq!(applied_step(&response(true, Some(response(false, None))), 3), None);
+        assert_eq!(applied_step(&response(false, Some(response(true, Some(response(true, None))))), 3).unwrap().0, 1);
+        assert_eq!(applied_step(&response(false, Some(response(false, Some(response(true, None))))), 3).unwrap().0, 2);
+        assert_eq!(applied_step(&response(false, Some(response(false, Some(response(false, None))))), 3), None);
+        assert_eq!(applied_step(&response(true, None), 1).unwrap().0, 0);
     }
 }

@@ -12,20 +12,20 @@ use sha2::{Digest, Sha256};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 
-use super::cut::{Cut, Refusal};
-use super::follow::Request;
-use super::{Board, Phase, Status};
+use super::cutover::{Cutover, CutoverRejection};
+use super::follow::CutoverRequest;
+use super::{MirrorMonitor, Phase, Status};
 
 /// State of the HTTP handlers.
 #[derive(Clone)]
-pub(super) struct Front {
-    pub(super) board: Board,
-    pub(super) requests: mpsc::Sender<Request>,
+pub(super) struct HttpState {
+    pub(super) monitor: MirrorMonitor,
+    pub(super) requests: mpsc::Sender<CutoverRequest>,
     /// File with the bearer token that `/cut-over` requires.
     pub(super) token_file: PathBuf,
 }
 
-impl Front {
+impl HttpState {
     /// Serves until the future is dropped.
     pub(super) async fn serve(self, listener: TcpListener) -> std::io::Result<()> {
         let router = Router::new()
@@ -39,85 +39,85 @@ impl Front {
         axum::serve(listener, router).await
     }
 
-    async fn knows(&self, headers: &HeaderMap) -> std::io::Result<bool> {
-        let wanted = tokio::fs::read(&self.token_file).await?;
-        let wanted = wanted.trim_ascii();
-        let said = headers.get(header::AUTHORIZATION).map(|value| value.as_bytes()).unwrap_or_default();
-        let said = said.strip_prefix(b"Bearer ").unwrap_or_default();
+    async fn is_authorized(&self, headers: &HeaderMap) -> std::io::Result<bool> {
+        let expected = tokio::fs::read(&self.token_file).await?;
+        let expected = expected.trim_ascii();
+        let presented = headers.get(header::AUTHORIZATION).map(|value| value.as_bytes()).unwrap_or_default();
+        let presented = presented.strip_prefix(b"Bearer ").unwrap_or_default();
         // Compare digests instead of the tokens, to prevent timing attacks.
-        Ok(!wanted.is_empty() && Sha256::digest(said) == Sha256::digest(wanted))
+        Ok(!expected.is_empty() && Sha256::digest(presented) == Sha256::digest(expected))
     }
 }
 
-async fn ready(State(front): State<Front>) -> (StatusCode, String) {
-    if front.board.is_ready() {
+async fn ready(State(state): State<HttpState>) -> (StatusCode, String) {
+    if state.monitor.is_ready() {
         return (StatusCode::OK, "ok".into());
     }
-    let trouble = front.board.status().trouble;
+    let trouble = state.monitor.status().trouble;
     (StatusCode::SERVICE_UNAVAILABLE, trouble.unwrap_or_else(|| "connecting".into()))
 }
 
-async fn status(State(front): State<Front>) -> Json<Status> {
-    Json(front.board.status())
+async fn status(State(state): State<HttpState>) -> Json<Status> {
+    Json(state.monitor.status())
 }
 
-async fn metrics(State(front): State<Front>) -> impl IntoResponse {
-    const KIND: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    match front.board.metrics() {
-        Ok(text) => (StatusCode::OK, [(header::CONTENT_TYPE, KIND)], text),
+async fn metrics(State(state): State<HttpState>) -> impl IntoResponse {
+    const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+    match state.monitor.metrics() {
+        Ok(text) => (StatusCode::OK, [(header::CONTENT_TYPE, OPENMETRICS)], text),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, [(header::CONTENT_TYPE, "text/plain")], error.to_string()),
     }
 }
 
-async fn cut_over(State(front): State<Front>, headers: HeaderMap) -> Response {
-    match front.knows(&headers).await {
+async fn cut_over(State(state): State<HttpState>, headers: HeaderMap) -> Response {
+    match state.is_authorized(&headers).await {
         Ok(true) => {}
-        Ok(false) => return refuse(StatusCode::UNAUTHORIZED, "Unauthorized", "missing or wrong bearer token"),
+        Ok(false) => return error_response(StatusCode::UNAUTHORIZED, "Unauthorized", "missing or wrong bearer token"),
         Err(error) => {
-            let words = format!("the file of --token-file can't be read: {error}");
-            return refuse(StatusCode::INTERNAL_SERVER_ERROR, "Token", &words);
+            let message = format!("the file of --token-file can't be read: {error}");
+            return error_response(StatusCode::INTERNAL_SERVER_ERROR, "Token", &message);
         }
     }
-    let Status { phase, trouble, cut, .. } = front.board.status();
+    let Status { phase, trouble, cut, .. } = state.monitor.status();
     match (phase, cut) {
-        (_, Some(cut)) => return done(cut),
+        (_, Some(cut)) => return success_response(cut),
         (Phase::Diverged, _) => {
-            return refuse(StatusCode::CONFLICT, "Diverged", trouble.as_deref().unwrap_or_default());
+            return error_response(StatusCode::CONFLICT, "Diverged", trouble.as_deref().unwrap_or_default());
         }
         (Phase::Waiting, _) => {
-            let words = trouble.unwrap_or_else(|| "connecting".into());
-            return refuse(StatusCode::SERVICE_UNAVAILABLE, "Waiting", &words);
+            let message = trouble.unwrap_or_else(|| "connecting".into());
+            return error_response(StatusCode::SERVICE_UNAVAILABLE, "Waiting", &message);
         }
         (Phase::Copying | Phase::Following | Phase::Cut, _) => {}
     }
-    let (request, answer) = oneshot::channel();
-    if front.requests.try_send(request).is_err() {
-        return refuse(StatusCode::TOO_MANY_REQUESTS, "Waiting", "other requests for the cut-over are waiting");
+    let (request, response) = oneshot::channel();
+    if state.requests.try_send(request).is_err() {
+        return error_response(StatusCode::TOO_MANY_REQUESTS, "Waiting", "other requests for the cut-over are waiting");
     }
-    match answer.await {
-        Ok(Ok(cut)) => done(cut),
-        Ok(Err(refusal @ Refusal::Busy { lag })) => {
-            let answer = json!({"error": "Busy", "message": refusal.to_string(), "lagRevisions": lag});
-            (StatusCode::CONFLICT, Json(answer)).into_response()
+    match response.await {
+        Ok(Ok(cut)) => success_response(cut),
+        Ok(Err(refusal @ CutoverRejection::Busy { lag })) => {
+            let response = json!({"error": "Busy", "message": refusal.to_string(), "lagRevisions": lag});
+            (StatusCode::CONFLICT, Json(response)).into_response()
         }
-        Ok(Err(refusal @ Refusal::Compacted { .. })) => refuse(StatusCode::CONFLICT, "Compacted", &refusal.to_string()),
+        Ok(Err(refusal @ CutoverRejection::Compacted { .. })) => error_response(StatusCode::CONFLICT, "Compacted", &refusal.to_string()),
         // The mirror has dropped the request because of an error, which is in the status.
         Err(_) => {
-            let Status { phase, trouble, .. } = front.board.status();
-            let words = trouble.unwrap_or_else(|| "a connection was lost; try again".into());
+            let Status { phase, trouble, .. } = state.monitor.status();
+            let message = trouble.unwrap_or_else(|| "a connection was lost; try again".into());
             match phase {
-                Phase::Diverged => refuse(StatusCode::CONFLICT, "Diverged", &words),
-                _ => refuse(StatusCode::SERVICE_UNAVAILABLE, "Waiting", &words),
+                Phase::Diverged => error_response(StatusCode::CONFLICT, "Diverged", &message),
+                _ => error_response(StatusCode::SERVICE_UNAVAILABLE, "Waiting", &message),
             }
         }
     }
 }
 
-fn done(cut: Cut) -> Response {
+fn success_response(cut: Cutover) -> Response {
     (StatusCode::OK, Json(cut)).into_response()
 }
 
-fn refuse(status: StatusCode, error: &str, message: &str) -> Response {
+fn error_response(status: StatusCode, error: &str, message: &str) -> Response {
     (status, Json(json!({"error": error, "message": message}))).into_response()
 }
 
@@ -127,19 +127,19 @@ mod tests {
 
     #[tokio::test]
     async fn cutover_requires_bearer_token() {
-        let folder = tempfile::tempdir().unwrap();
-        let token_file = folder.path().join("token");
+        let dir = tempfile::tempdir().unwrap();
+        let token_file = dir.path().join("token");
         let (requests, _receiver) = mpsc::channel(1);
-        let front = Front { board: Board::default(), requests, token_file: token_file.clone() };
+        let state = HttpState { monitor: MirrorMonitor::default(), requests, token_file: token_file.clone() };
         let headers = |value: &str| HeaderMap::from_iter([(header::AUTHORIZATION, value.parse().unwrap())]);
-        assert!(front.knows(&headers("Bearer a")).await.is_err());
+        assert!(state.is_authorized(&headers("Bearer a")).await.is_err());
         std::fs::write(&token_file, "secret\n").unwrap();
-        assert!(front.knows(&headers("Bearer secret")).await.unwrap());
+        assert!(state.is_authorized(&headers("Bearer secret")).await.unwrap());
         for wrong in ["Bearer secre", "Bearer ", "secret", "Basic secret"] {
-            assert!(!front.knows(&headers(wrong)).await.unwrap(), "{wrong}");
+            assert!(!state.is_authorized(&headers(wrong)).await.unwrap(), "{wrong}");
         }
-        assert!(!front.knows(&HeaderMap::new()).await.unwrap());
+        assert!(!state.is_authorized(&HeaderMap::new()).await.unwrap());
         std::fs::write(&token_file, "\n").unwrap();
-        assert!(!front.knows(&headers("Bearer ")).await.unwrap());
+        assert!(!state.is_authorized(&headers("Bearer ")).await.unwrap());
     }
 }

@@ -10,7 +10,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use serde::Serialize;
 
-use super::cut::Cut;
+use super::cutover::Cutover;
 
 /// A target that lags by more revisions than this goes back from `Following` to `Copying`.
 const LAG_MAX: i64 = 10_000;
@@ -40,7 +40,7 @@ pub struct Status {
     pub lag_revisions: i64,
     /// Time when the last revision was written to the target.
     pub last_applied: Option<Timestamp>,
-    pub cut: Option<Cut>,
+    pub cut: Option<Cutover>,
     /// Number of revisions that were written to the source after the cut-over. The target doesn't get them.
     pub writes_after_cut: i64,
     pub trouble: Option<String>,
@@ -48,7 +48,7 @@ pub struct Status {
 
 /// The mirror's status and metrics. Clones share them.
 #[derive(Clone)]
-pub struct Board {
+pub struct MirrorMonitor {
     status: Arc<Mutex<Status>>,
     metrics: Arc<Metrics>,
 }
@@ -58,7 +58,7 @@ struct Metrics {
     source_revision: Gauge,
     target_revision: Gauge,
     leases: Gauge,
-    has_trouble: Gauge,
+    has_error: Gauge,
     is_diverged: Gauge,
     is_cut: Gauge,
     revisions: Counter,
@@ -66,7 +66,7 @@ struct Metrics {
     failures: Counter,
 }
 
-impl Default for Board {
+impl Default for MirrorMonitor {
     fn default() -> Self {
         let mut registry = Registry::with_prefix("quorate_backup_mirror");
         let mut gauge = |name: &str, help: &str| {
@@ -77,7 +77,7 @@ impl Default for Board {
         let source_revision = gauge("source_revision", "Latest known revision of the source");
         let target_revision = gauge("target_revision", "The target's revision");
         let leases = gauge("leases", "Leases that the mirror keeps alive in the target");
-        let has_trouble = gauge("trouble", "1 while there is a problem, which /status describes");
+        let has_error = gauge("trouble", "1 while there is a problem, which /status describes");
         let is_diverged =
             gauge("diverged", "1 if the target has diverged from the source, so that the mirror has stopped");
         let is_cut = gauge("cut", "1 after the cut-over");
@@ -90,7 +90,7 @@ impl Default for Board {
             source_revision,
             target_revision,
             leases,
-            has_trouble,
+            has_error,
             is_diverged,
             is_cut,
             revisions: counter("revisions", "Revisions written to the target"),
@@ -102,7 +102,7 @@ impl Default for Board {
     }
 }
 
-impl Board {
+impl MirrorMonitor {
     pub fn status(&self) -> Status {
         self.status.lock().clone()
     }
@@ -114,13 +114,13 @@ impl Board {
         Ok(text)
     }
 
-    pub(super) fn source_at(&self, revision: i64) {
-        self.change(|status| status.source_revision = status.source_revision.max(revision));
+    pub(super) fn observe_source(&self, revision: i64) {
+        self.update(|status| status.source_revision = status.source_revision.max(revision));
     }
 
     /// Records that both clusters are connected, with the target at `target_revision`.
-    pub(super) fn begun(&self, target_revision: i64) {
-        self.change(|status| {
+    pub(super) fn on_connected(&self, target_revision: i64) {
+        self.update(|status| {
             status.target_revision = target_revision;
             status.trouble = None;
             if status.phase == Phase::Waiting {
@@ -129,22 +129,22 @@ impl Board {
         });
     }
 
-    pub(super) fn applied(&self, revision: i64, bytes: usize) {
+    pub(super) fn on_applied(&self, revision: i64, bytes: usize) {
         self.metrics.revisions.inc();
         self.metrics.bytes.inc_by(bytes as u64);
-        self.change(|status| {
+        self.update(|status| {
             status.target_revision = revision;
             status.last_applied = Some(Timestamp::now());
         });
     }
 
-    pub(super) fn leases(&self, count: usize) {
+    pub(super) fn set_lease_count(&self, count: usize) {
         self.metrics.leases.set(i64::try_from(count).unwrap_or(i64::MAX));
     }
 
-    pub(super) fn waits(&self, trouble: String) {
+    pub(super) fn on_interrupted(&self, trouble: String) {
         self.metrics.failures.inc();
-        self.change(|status| {
+        self.update(|status| {
             status.trouble = Some(trouble);
             if matches!(status.phase, Phase::Copying | Phase::Following) {
                 status.phase = Phase::Waiting;
@@ -152,8 +152,8 @@ impl Board {
         });
     }
 
-    pub(super) fn cut(&self, cut: Cut) {
-        self.change(|status| {
+    pub(super) fn on_cutover(&self, cut: Cutover) {
+        self.update(|status| {
             status.target_revision = cut.revision;
             status.cut = Some(cut);
             status.phase = Phase::Cut;
@@ -161,8 +161,8 @@ impl Board {
         });
     }
 
-    pub(super) fn diverged(&self, trouble: String) {
-        self.change(|status| {
+    pub(super) fn on_diverged(&self, trouble: String) {
+        self.update(|status| {
             status.phase = Phase::Diverged;
             status.trouble = Some(trouble);
         });
@@ -173,9 +173,9 @@ impl Board {
         matches!(self.status.lock().phase, Phase::Copying | Phase::Following | Phase::Cut)
     }
 
-    fn change(&self, change: impl FnOnce(&mut Status)) {
+    fn update(&self, update: impl FnOnce(&mut Status)) {
         let mut status = self.status.lock();
-        change(&mut status);
+        update(&mut status);
         let lag = (status.source_revision - status.target_revision).max(0);
         status.lag_revisions = lag;
         match (status.phase, &status.cut) {
@@ -189,7 +189,7 @@ impl Board {
         }
         self.metrics.source_revision.set(status.source_revision);
         self.metrics.target_revision.set(status.target_revision);
-        self.metrics.has_trouble.set(status.trouble.is_some().into());
+        self.metrics.has_error.set(status.trouble.is_some().into());
         self.metrics.is_diverged.set((status.phase == Phase::Diverged).into());
         self.metrics.is_cut.set((status.phase == Phase::Cut).into());
     }
@@ -201,35 +201,35 @@ mod tests {
 
     #[test]
     fn phase_becomes_following_once_target_catches_up() {
-        let board = Board::default();
-        assert!(!board.is_ready());
-        board.source_at(20);
-        board.begun(10);
-        assert_eq!((board.status().phase, board.status().lag_revisions), (Phase::Copying, 10));
-        board.applied(20, 1);
-        assert_eq!(board.status().phase, Phase::Following);
-        board.source_at(25);
-        assert_eq!((board.status().phase, board.status().lag_revisions), (Phase::Following, 5));
-        board.waits("away".into());
-        assert_eq!(board.status().phase, Phase::Waiting);
-        assert!(!board.is_ready());
+        let monitor = MirrorMonitor::default();
+        assert!(!monitor.is_ready());
+        monitor.observe_source(20);
+        monitor.on_connected(10);
+        assert_eq!((monitor.status().phase, monitor.status().lag_revisions), (Phase::Copying, 10));
+        monitor.on_applied(20, 1);
+        assert_eq!(monitor.status().phase, Phase::Following);
+        monitor.observe_source(25);
+        assert_eq!((monitor.status().phase, monitor.status().lag_revisions), (Phase::Following, 5));
+        monitor.on_interrupted("away".into());
+        assert_eq!(monitor.status().phase, Phase::Waiting);
+        assert!(!monitor.is_ready());
     }
 
     #[test]
     fn status_reports_source_writes_after_cutover() {
-        let board = Board::default();
-        board.source_at(20);
-        board.begun(20);
-        board.cut(Cut { revision: 20, hash: Some(7), compact_revision: 3, leases: 1, took_ms: 9 });
-        board.source_at(22);
-        board.waits("away".into());
-        let status = serde_json::to_value(board.status()).unwrap();
+        let monitor = MirrorMonitor::default();
+        monitor.observe_source(20);
+        monitor.on_connected(20);
+        monitor.on_cutover(Cutover { revision: 20, hash: Some(7), compact_revision: 3, leases: 1, took_ms: 9 });
+        monitor.observe_source(22);
+        monitor.on_interrupted("away".into());
+        let status = serde_json::to_value(monitor.status()).unwrap();
         let wanted = serde_json::json!({
             "phase": "Cut", "sourceRevision": 22, "targetRevision": 20, "lagRevisions": 0, "lastApplied": null,
             "cut": {"revision": 20, "hash": 7, "compactRevision": 3, "leases": 1, "tookMs": 9},
             "writesAfterCut": 2, "trouble": "away",
         });
         assert_eq!(status, wanted);
-        assert!(board.metrics().unwrap().contains("quorate_backup_mirror_cut 1\n"));
+        assert!(monitor.metrics().unwrap().contains("quorate_backup_mirror_cut 1\n"));
     }
 }

@@ -1,6 +1,6 @@
 //! Errors of the recorder.
 
-use crate::changes::{ChunkStoreError, Trouble};
+use crate::changes::{ChunkStoreError, WatchError};
 use crate::etcd;
 use crate::report::Reason;
 
@@ -10,17 +10,17 @@ pub enum Error {
     #[error(transparent)]
     Connect(#[from] etcd::Error),
     #[error("the member returned an error: {}", etcd::explain(.0))]
-    Call(tonic::Status),
+    Rpc(tonic::Status),
     #[error("the member does not respond")]
-    Silent,
+    Timeout,
     #[error("the member closed the watch")]
-    Ended,
+    StreamClosed,
     #[error("the endpoints belong to cluster {found:x}, not to {wanted:x}")]
     WrongCluster { wanted: u64, found: u64 },
     #[error("the recorder stopped before it could store the changes after revision {stored}")]
-    Unstored { stored: i64, source: Option<ChunkStoreError> },
+    Unflushed { stored: i64, source: Option<ChunkStoreError> },
     #[error(transparent)]
-    Watch(#[from] Trouble),
+    Watch(#[from] WatchError),
     #[error(transparent)]
     ChunkStore(#[from] ChunkStoreError),
 }
@@ -29,11 +29,11 @@ impl Error {
     pub fn reason(&self) -> Reason {
         match self {
             Self::Connect(error) => error.reason(),
-            Self::Call(status) => etcd::reason(status),
-            Self::Silent | Self::Ended => Reason::ClusterUnavailable,
-            Self::Unstored { source, .. } => source.as_ref().map_or(Reason::StoreUnavailable, ChunkStoreError::reason),
+            Self::Rpc(status) => etcd::reason(status),
+            Self::Timeout | Self::StreamClosed => Reason::ClusterUnavailable,
+            Self::Unflushed { source, .. } => source.as_ref().map_or(Reason::StoreUnavailable, ChunkStoreError::reason),
             Self::WrongCluster { .. } => Reason::WrongCluster,
-            Self::Watch(trouble) if trouble.is_gap() => Reason::ChangesMissing,
+            Self::Watch(error) if error.is_gap() => Reason::ChangesMissing,
             Self::Watch(_) => Reason::ClusterUnavailable,
             Self::ChunkStore(error) => error.reason(),
         }

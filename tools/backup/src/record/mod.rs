@@ -1,13 +1,13 @@
 //! The recorder: watches a cluster and archives every write in the change log ([`crate::changes`]) for point-in-time
 //! recovery.
 //!
-//! - [`Recorder`] cuts a chunk every few seconds from the events of a [`watch`], and [`outbox`] uploads it.
-//! - [`begin`] finds the revision at which to resume after a restart.
+//! - [`Recorder`] cuts a chunk every few seconds from the events of a [`watch`], and [`upload_queue`] uploads it.
+//! - [`resume`] finds the revision at which to resume after a restart.
 //! - [`serve`] exposes the [`Status`] over HTTP.
 
-mod begin;
+mod resume;
 mod error;
-mod outbox;
+mod upload_queue;
 mod recorder;
 pub mod serve;
 mod status;
@@ -18,7 +18,7 @@ use std::time::Duration;
 pub use error::Error;
 use quorate_backoff::Backoff;
 pub use recorder::{Recorder, Settings};
-pub use status::{Board, Gap, RecordedTo, Status};
+pub use status::{RecorderMonitor, Gap, RecordedTo, Status};
 pub use watch::cluster_id;
 
 /// Exponential backoff after a cluster or object store error.

@@ -8,28 +8,28 @@ use tokio_util::sync::CancellationToken;
 
 use super::BACKOFF;
 use super::Error;
-use super::begin::{self, Begin, Recorded};
-use super::outbox::{BYTES_MAX, LAST_LIMIT, Letter, Outbox};
-use super::status::{Board, Gap, RecordedTo, Source};
+use super::resume::{self, ResumePoint, StoreScan};
+use super::upload_queue::{BYTES_MAX, SHUTDOWN_TIMEOUT, PendingChunk, UploadQueue};
+use super::status::{RecorderMonitor, Gap, RecordedTo, Component};
 use super::watch::{Member, Watch};
-use crate::changes::{Chunk, ChunkStore, ChunkStoreError, Gatherer, Start, Trouble};
-use crate::etcd::Members;
+use crate::changes::{Chunk, ChunkStore, ChunkStoreError, ChunkBuilder, WatchStart, WatchError};
+use crate::etcd::ClusterAccess;
 use crate::report::sentence;
 
 /// After this long or this many intervals without writes, the recorder stores an empty chunk as a heartbeat.
-const IDLE_LIMIT: Duration = Duration::from_secs(60);
+const IDLE_PERIOD: Duration = Duration::from_secs(60);
 const IDLE_INTERVALS: u32 = 10;
 /// How long to flush buffered changes before reconnecting.
-const FLUSH_LIMIT: Duration = Duration::from_secs(5);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a watch that stays unresponsive despite a progress request at every interval. It is long because etcd
 /// can take a minute to fragment a very large revision, and sends nothing meanwhile. Keepalive pings detect a dead
 /// connection sooner.
-const SILENCE_LIMIT: Duration = Duration::from_secs(180);
+const STALL_TIMEOUT: Duration = Duration::from_secs(180);
 const NO_BACKUP: &str = "there is no backup yet, and without one the recorded changes can't be restored";
 
 #[derive(Clone, Debug)]
 pub struct Settings {
-    pub members: Members,
+    pub members: ClusterAccess,
     pub cluster_id: u64,
     /// Interval between chunks and between watch progress requests. It determines the RPO.
     pub interval: Duration,
@@ -40,38 +40,38 @@ pub struct Settings {
 pub struct Recorder {
     settings: Settings,
     chunk_store: ChunkStore,
-    board: Board,
+    monitor: RecorderMonitor,
     stop: CancellationToken,
-    outbox: Outbox,
-    gatherer: Option<Gatherer>,
+    uploads: UploadQueue,
+    builder: Option<ChunkBuilder>,
     /// Round-robin index of the next endpoint to try.
-    endpoint: usize,
+    endpoint_index: usize,
     /// When the last chunk was cut. The first chunk is written even without changes, to show that a recorder is
     /// running.
     last_cut: Option<Instant>,
     /// When to check again for a backup. Set only while the store has no backup.
-    look_for_backup_at: Option<Instant>,
+    next_backup_check: Option<Instant>,
 }
 
 /// Why a watch ends without an error.
-enum End {
+enum WatchExit {
     Stopped,
     /// The upload queue is full: the cluster writes faster than the object store accepts.
-    Full,
+    QueueFull,
 }
 
 impl Recorder {
-    pub fn new(settings: Settings, chunk_store: ChunkStore, board: Board, stop: CancellationToken) -> Self {
+    pub fn new(settings: Settings, chunk_store: ChunkStore, monitor: RecorderMonitor, stop: CancellationToken) -> Self {
         Self {
             settings,
-            outbox: Outbox::new(chunk_store.clone()),
+            uploads: UploadQueue::new(chunk_store.clone()),
             chunk_store,
-            board,
+            monitor,
             stop,
-            gatherer: None,
-            endpoint: 0,
+            builder: None,
+            endpoint_index: 0,
             last_cut: None,
-            look_for_backup_at: None,
+            next_backup_check: None,
         }
     }
 
@@ -80,26 +80,26 @@ impl Recorder {
     pub async fn run(mut self) -> Result<(), Error> {
         let mut backoff = BACKOFF;
         loop {
-            let begun = Instant::now();
+            let started = Instant::now();
             match self.record().await {
-                Ok(End::Stopped) => break,
-                Ok(End::Full) => {
-                    tracing::warn!(bytes = self.outbox.bytes(), "pausing the watch until the store has caught up");
-                    self.write_until(|outbox| outbox.is_empty(), None).await;
+                Ok(WatchExit::Stopped) => break,
+                Ok(WatchExit::QueueFull) => {
+                    tracing::warn!(bytes = self.uploads.bytes(), "pausing the watch until the store has caught up");
+                    self.write_until(|uploads| uploads.is_empty(), None).await;
                 }
-                Err(error @ Error::WrongCluster { .. }) => return self.finish(LAST_LIMIT).await.and(Err(error)),
+                Err(error @ Error::WrongCluster { .. }) => return self.finish(SHUTDOWN_TIMEOUT).await.and(Err(error)),
                 Err(error) => {
-                    let words = sentence(&error);
-                    tracing::warn!(error = words, "recording is interrupted, retrying");
-                    self.board.watch_failed();
-                    self.board.trouble(Source::Cluster, Some(words));
-                    self.endpoint += 1;
+                    let message = sentence(&error);
+                    tracing::warn!(error = message, "recording is interrupted, retrying");
+                    self.monitor.watch_failed();
+                    self.monitor.set_error(Component::Cluster, Some(message));
+                    self.endpoint_index += 1;
                     // Flush first: if the cluster is lost, the recorder holds the only copy of these changes.
                     self.push_without_ttls();
-                    self.write_until(Outbox::is_empty, Some(Instant::now() + FLUSH_LIMIT)).await;
+                    self.write_until(UploadQueue::is_empty, Some(Instant::now() + FLUSH_TIMEOUT)).await;
                 }
             }
-            if begun.elapsed() > IDLE_LIMIT {
+            if started.elapsed() > IDLE_PERIOD {
                 backoff.reset();
             }
             self.write_until(|_| false, Some(Instant::now() + backoff.next_delay())).await;
@@ -107,15 +107,15 @@ impl Recorder {
                 break;
             }
         }
-        self.finish(LAST_LIMIT).await
+        self.finish(SHUTDOWN_TIMEOUT).await
     }
 
     /// Records from a single watch until it fails, the upload queue fills up or the recorder is stopped.
-    async fn record(&mut self) -> Result<End, Error> {
+    async fn record(&mut self) -> Result<WatchExit, Error> {
         let stop = self.stop.clone();
         let mut watch = tokio::select! {
-            () = stop.cancelled() => return Ok(End::Stopped),
-            watch = self.begin() => watch?,
+            () = stop.cancelled() => return Ok(WatchExit::Stopped),
+            watch = self.start_watch() => watch?,
         };
         let interval = self.settings.interval;
         let mut tick = tokio::time::interval(interval);
@@ -128,34 +128,34 @@ impl Recorder {
                     if let Err(error) = self.cut(&mut watch).await {
                         tracing::warn!(error = sentence(&error), "storing the last changes without TTLs of leases");
                     }
-                    return Ok(End::Stopped);
+                    return Ok(WatchExit::Stopped);
                 }
-                written = self.outbox.step() => self.note(&written),
+                written = self.uploads.upload_next() => self.on_upload_result(&written),
                 _ = tick.tick() => {
-                    if last_response.elapsed() > SILENCE_LIMIT.max(3 * interval) {
-                        return Err(Error::Silent);
+                    if last_response.elapsed() > STALL_TIMEOUT.max(3 * interval) {
+                        return Err(Error::Timeout);
                     }
                     if self.is_cut_due() {
                         self.cut(&mut watch).await?;
                     }
-                    self.look_for_backup().await;
-                    watch.ask_progress();
+                    self.check_for_backup().await;
+                    watch.request_progress();
                 }
                 response = watch.next() => {
                     let response = response?;
                     last_response = Instant::now();
-                    self.board.received(response.header.as_ref().map_or(0, |header| header.revision));
-                    let Some(gatherer) = &mut self.gatherer else { return Ok(End::Full) };
-                    if let Err(trouble) = gatherer.take(response, Timestamp::now().as_millisecond()) {
-                        self.lose(&trouble, watch.revision);
-                        return Err(trouble.into());
+                    self.monitor.on_received(response.header.as_ref().map_or(0, |header| header.revision));
+                    let Some(builder) = &mut self.builder else { return Ok(WatchExit::QueueFull) };
+                    if let Err(error) = builder.push(response, Timestamp::now().as_millisecond()) {
+                        self.handle_gap(&error, watch.revision);
+                        return Err(error.into());
                     }
-                    self.board.trouble(Source::Cluster, None);
-                    if gatherer.is_full() {
+                    self.monitor.set_error(Component::Cluster, None);
+                    if builder.is_full() {
                         self.cut(&mut watch).await?;
                     }
-                    if self.outbox.bytes() > BYTES_MAX {
-                        return Ok(End::Full);
+                    if self.uploads.bytes() > BYTES_MAX {
+                        return Ok(WatchExit::QueueFull);
                     }
                 }
             }
@@ -163,40 +163,40 @@ impl Recorder {
     }
 
     fn is_cut_due(&self) -> bool {
-        let idle_limit = IDLE_LIMIT.min(IDLE_INTERVALS * self.settings.interval);
-        self.gatherer.as_ref().is_some_and(Gatherer::has_rows)
-            || self.last_cut.is_none_or(|last_cut| last_cut.elapsed() >= idle_limit)
+        let idle_period = IDLE_PERIOD.min(IDLE_INTERVALS * self.settings.interval);
+        self.builder.as_ref().is_some_and(ChunkBuilder::has_rows)
+            || self.last_cut.is_none_or(|last_cut| last_cut.elapsed() >= idle_period)
     }
 
     /// Starts a watch at the end of the change log.
-    async fn begin(&mut self) -> Result<Watch, Error> {
+    async fn start_watch(&mut self) -> Result<Watch, Error> {
         let Settings { members, cluster_id, .. } = &self.settings;
         let endpoint =
-            members.endpoints.get(self.endpoint % members.endpoints.len().max(1)).ok_or(Error::Ended)?.clone();
+            members.endpoints.get(self.endpoint_index % members.endpoints.len().max(1)).ok_or(Error::StreamClosed)?.clone();
         let member = Member::connect(members, &endpoint).await?;
         if member.cluster_id != *cluster_id {
             return Err(Error::WrongCluster { wanted: *cluster_id, found: member.cluster_id });
         }
-        if self.gatherer.is_none() {
-            self.gatherer = Some(self.find(member.revision).await?);
+        if self.builder.is_none() {
+            self.builder = Some(self.resume_from_store(member.revision).await?);
         }
-        let checked = self.gatherer.as_ref().map_or(Ok(()), |gatherer| gatherer.check(member.revision));
-        if let Err(trouble) = checked {
-            self.lose(&trouble, member.revision);
-            return Err(trouble.into());
+        let checked = self.builder.as_ref().map_or(Ok(()), |builder| builder.check_no_rollback(member.revision));
+        if let Err(error) = checked {
+            self.handle_gap(&error, member.revision);
+            return Err(error.into());
         }
-        let revision = self.gatherer.as_mut().map_or(member.revision, Gatherer::resume);
+        let revision = self.builder.as_mut().map_or(member.revision, ChunkBuilder::resume);
         tracing::info!(endpoint, revision, "watching");
         member.watch(revision).await
     }
 
     /// Finds the end of the change log in the store. `now` is the cluster's revision.
-    async fn find(&mut self, now: i64) -> Result<Gatherer, Error> {
-        let mut found = Recorded::at(now);
-        self.chunk_store.each(|name, _| found.add(name)).await?;
+    async fn resume_from_store(&mut self, now: i64) -> Result<ChunkBuilder, Error> {
+        let mut found = StoreScan::new(now);
+        self.chunk_store.for_each(|name, _| found.add(name)).await?;
         found.backup = self.chunk_store.newest_backup(now).await?;
-        let Begin { revision, chunk: name, gone_back_from, has_backup } = found.begin();
-        if let Some(recorded) = gone_back_from {
+        let ResumePoint { revision, chunk: name, rolled_back_from, has_backup } = found.resume_point();
+        if let Some(recorded) = rolled_back_from {
             tracing::warn!(
                 recorded,
                 now,
@@ -204,17 +204,17 @@ impl Recorder {
             );
         }
         if !has_backup {
-            self.board.trouble(Source::Backup, Some(NO_BACKUP.into()));
-            self.look_for_backup_at = Some(Instant::now() + IDLE_LIMIT);
+            self.monitor.set_error(Component::Backup, Some(NO_BACKUP.into()));
+            self.next_backup_check = Some(Instant::now() + IDLE_PERIOD);
         }
         let chunk = match name {
-            Some(name) => self.chunk_store.read_if_able(&name).await?,
+            Some(name) => self.chunk_store.try_read(&name).await?,
             None => None,
         };
-        let last_ms = chunk.as_ref().and_then(|chunk| chunk.moments.last()).map(|moment| moment.unix_ms);
+        let last_ms = chunk.as_ref().and_then(|chunk| chunk.watermarks.last()).map(|watermark| watermark.unix_ms);
         let time = last_ms.and_then(|ms| Timestamp::from_millisecond(ms).ok());
-        self.board.begun(now, RecordedTo { revision, time });
-        let start = begin::start(revision, chunk.as_ref());
+        self.monitor.on_resumed(now, RecordedTo { revision, time });
+        let start = resume::watch_start(revision, chunk.as_ref());
         let is_compared = start.link.is_some();
         tracing::info!(
             revision,
@@ -223,105 +223,105 @@ impl Recorder {
             checks_last_change = is_compared,
             "resuming the change log"
         );
-        Ok(Gatherer::new(self.settings.cluster_id, start, last_ms.unwrap_or(0)))
+        Ok(ChunkBuilder::new(self.settings.cluster_id, start, last_ms.unwrap_or(0)))
     }
 
-    /// If `trouble` means that changes were lost, reports the gap and restarts recording after it.
-    fn lose(&mut self, trouble: &Trouble, now: i64) {
-        let resumed_at = match trouble {
-            Trouble::Compacted { compacted, .. } => *compacted,
-            Trouble::Diverged(_) | Trouble::GoneBack { .. } => now,
-            Trouble::Skipped { .. } | Trouble::Cancelled(_) | Trouble::Malformed => return,
+    /// If `error` means that changes were lost, reports the gap and restarts recording after it.
+    fn handle_gap(&mut self, error: &WatchError, now: i64) {
+        let resumed_at = match error {
+            WatchError::Compacted { compacted, .. } => *compacted,
+            WatchError::Diverged(_) | WatchError::RolledBack { .. } => now,
+            WatchError::Skipped { .. } | WatchError::Cancelled(_) | WatchError::Malformed => return,
         };
         self.push_without_ttls();
-        let Some(gatherer) = &self.gatherer else { return };
-        let gap = Gap { after: gatherer.done(), resumed_at, why: trouble.to_string() };
+        let Some(builder) = &self.builder else { return };
+        let gap = Gap { after: builder.last_complete(), resumed_at, why: error.to_string() };
         tracing::error!(after = gap.after, resumed_at, why = gap.why, "changes were not recorded");
-        self.board.gap(gap);
-        let start = Start { revision: resumed_at, link: None };
-        self.gatherer = Some(Gatherer::new(self.settings.cluster_id, start, gatherer.last_moment_ms()));
+        self.monitor.on_gap(gap);
+        let start = WatchStart { revision: resumed_at, link: None };
+        self.builder = Some(ChunkBuilder::new(self.settings.cluster_id, start, builder.last_watermark_ms()));
     }
 
     /// Queries the TTLs of new leases, then cuts the chunk and queues it for upload.
     async fn cut(&mut self, watch: &mut Watch) -> Result<(), Error> {
-        let unknown = self.gatherer.as_ref().map(Gatherer::unknown_leases).unwrap_or_default();
+        let unknown = self.builder.as_ref().map(ChunkBuilder::unknown_leases).unwrap_or_default();
         let leases = watch.leases(&unknown).await?;
-        let chunk = self.gatherer.as_mut().and_then(|gatherer| gatherer.cut(leases));
+        let chunk = self.builder.as_mut().and_then(|builder| builder.cut(leases));
         self.push(chunk);
         Ok(())
     }
 
     fn push_without_ttls(&mut self) {
-        let chunk = self.gatherer.as_mut().and_then(Gatherer::cut_without_ttls);
+        let chunk = self.builder.as_mut().and_then(ChunkBuilder::cut_without_ttls);
         self.push(chunk);
     }
 
     fn push(&mut self, chunk: Option<Chunk>) {
         let Some(chunk) = chunk else { return };
         self.last_cut = Some(Instant::now());
-        let time = chunk.moments.last().and_then(|moment| Timestamp::from_millisecond(moment.unix_ms).ok());
-        let recorded = RecordedTo { revision: chunk.done(), time };
-        match self.chunk_store.seal(&chunk) {
-            Ok((name, bytes)) => self.outbox.push(Letter { name, bytes, recorded }),
+        let time = chunk.watermarks.last().and_then(|watermark| Timestamp::from_millisecond(watermark.unix_ms).ok());
+        let recorded = RecordedTo { revision: chunk.last_complete(), time };
+        match self.chunk_store.encode(&chunk) {
+            Ok((name, bytes)) => self.uploads.push(PendingChunk { name, bytes, recorded }),
             Err(error) => {
                 // Encoding isn't expected to fail. Dropping the builder makes the next watch resume from the stored
                 // change log, so these changes are received again.
-                self.board.trouble(Source::Store, Some(error.to_string()));
-                self.gatherer = None;
+                self.monitor.set_error(Component::Store, Some(error.to_string()));
+                self.builder = None;
             }
         }
     }
 
-    fn note(&self, written: &Result<Letter, ChunkStoreError>) {
+    fn on_upload_result(&self, written: &Result<PendingChunk, ChunkStoreError>) {
         match written {
-            Ok(Letter { name, bytes, recorded }) => {
+            Ok(PendingChunk { name, bytes, recorded }) => {
                 tracing::debug!(%name, bytes = bytes.len(), "written");
-                self.board.written(*recorded, bytes.len());
-                self.board.trouble(Source::Store, None);
+                self.monitor.on_uploaded(*recorded, bytes.len());
+                self.monitor.set_error(Component::Store, None);
             }
             Err(error) => {
-                let words = sentence(error);
-                tracing::warn!(error = words, "can't store changes, and will try again");
-                self.board.store_failed();
-                self.board.trouble(Source::Store, Some(words));
+                let message = sentence(error);
+                tracing::warn!(error = message, "can't store changes, and will try again");
+                self.monitor.store_failed();
+                self.monitor.set_error(Component::Store, Some(message));
             }
         }
     }
 
     /// Writes chunks until `is_done` returns true, the deadline has passed or the recorder is stopped.
-    async fn write_until(&mut self, is_done: impl Fn(&Outbox) -> bool, deadline: Option<Instant>) {
+    async fn write_until(&mut self, is_done: impl Fn(&UploadQueue) -> bool, deadline: Option<Instant>) {
         let stop = self.stop.clone();
-        while !is_done(&self.outbox) {
+        while !is_done(&self.uploads) {
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = sleep_until(deadline) => return,
-                written = self.outbox.step() => self.note(&written),
+                written = self.uploads.upload_next() => self.on_upload_result(&written),
             }
         }
     }
 
-    async fn look_for_backup(&mut self) {
-        if self.look_for_backup_at.is_none_or(|at| at > Instant::now()) {
+    async fn check_for_backup(&mut self) {
+        if self.next_backup_check.is_none_or(|at| at > Instant::now()) {
             return;
         }
-        self.look_for_backup_at = Some(Instant::now() + IDLE_LIMIT);
+        self.next_backup_check = Some(Instant::now() + IDLE_PERIOD);
         if let Ok(Some(_)) = self.chunk_store.newest_backup(i64::MAX).await {
-            self.look_for_backup_at = None;
-            self.board.trouble(Source::Backup, None);
+            self.next_backup_check = None;
+            self.monitor.set_error(Component::Backup, None);
         }
     }
 
-    /// Writes the remaining chunks, and fails if that takes longer than `limit`.
-    async fn finish(&mut self, limit: Duration) -> Result<(), Error> {
+    /// Writes the remaining chunks, and fails if that takes longer than `timeout`.
+    async fn finish(&mut self, timeout: Duration) -> Result<(), Error> {
         self.push_without_ttls();
-        let deadline = Instant::now() + limit;
+        let deadline = Instant::now() + timeout;
         let mut source = None;
-        while !self.outbox.is_empty() {
-            let Ok(written) = tokio::time::timeout_at(deadline, self.outbox.step()).await else {
-                let stored = self.board.status().recorded_to.map_or(0, |recorded| recorded.revision);
-                return Err(Error::Unstored { stored, source });
+        while !self.uploads.is_empty() {
+            let Ok(written) = tokio::time::timeout_at(deadline, self.uploads.upload_next()).await else {
+                let stored = self.monitor.status().recorded_to.map_or(0, |recorded| recorded.revision);
+                return Err(Error::Unflushed { stored, source });
             };
-            self.note(&written);
+            self.on_upload_result(&written);
             source = written.err();
         }
         Ok(())
@@ -346,14 +346,14 @@ mod tests {
 
     #[tokio::test]
     async fn shutdown_fails_when_changes_cannot_be_flushed() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         // A regular file at the change log's path makes every upload fail.
-        std::fs::write(folder.path().join(crate::layout::CHANGES), "").unwrap();
-        let chunk_store = ChunkStore::new(Arc::new(LocalFileSystem::new_with_prefix(&folder).unwrap()), 7);
-        let settings = Settings { members: Members::default(), cluster_id: 7, interval: Duration::from_secs(3) };
-        let mut recorder = Recorder::new(settings, chunk_store, Board::default(), CancellationToken::new());
+        std::fs::write(dir.path().join(crate::layout::CHANGES), "").unwrap();
+        let chunk_store = ChunkStore::new(Arc::new(LocalFileSystem::new_with_prefix(&dir).unwrap()), 7);
+        let settings = Settings { members: ClusterAccess::default(), cluster_id: 7, interval: Duration::from_secs(3) };
+        let mut recorder = Recorder::new(settings, chunk_store, RecorderMonitor::default(), CancellationToken::new());
         recorder.push(Some(Chunk::default()));
         let error = recorder.finish(Duration::from_millis(100)).await.unwrap_err();
-        assert!(matches!(error, Error::Unstored { .. }) && error.reason() == Reason::StoreUnavailable, "{error:?}");
+        assert!(matches!(error, Error::Unflushed { .. }) && error.reason() == Reason::StoreUnavailable, "{error:?}");
     }
 }

@@ -42,7 +42,7 @@ pub struct Gap {
 
 /// The current error of each component, cleared on recovery.
 #[derive(Clone, Debug, Default)]
-struct Troubles {
+struct ComponentErrors {
     cluster: Option<String>,
     store: Option<String>,
     backup: Option<String>,
@@ -50,7 +50,7 @@ struct Troubles {
 
 /// The component that an error belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Source {
+pub(super) enum Component {
     Cluster,
     Store,
     /// Recording works, but there is no base backup to replay the changes on.
@@ -59,8 +59,8 @@ pub(super) enum Source {
 
 /// The recorder's status and metrics. Clones share them.
 #[derive(Clone)]
-pub struct Board {
-    status: Arc<Mutex<(Status, Troubles)>>,
+pub struct RecorderMonitor {
+    status: Arc<Mutex<(Status, ComponentErrors)>>,
     metrics: Arc<Metrics>,
 }
 
@@ -69,7 +69,7 @@ struct Metrics {
     revision: Gauge,
     recorded_revision: Gauge,
     recorded_time_seconds: Gauge,
-    has_trouble: Gauge,
+    has_error: Gauge,
     chunks: Counter,
     bytes: Counter,
     gaps: Counter,
@@ -77,7 +77,7 @@ struct Metrics {
     store_failures: Counter,
 }
 
-impl Default for Board {
+impl Default for RecorderMonitor {
     fn default() -> Self {
         let mut registry = Registry::with_prefix("quorate_backup_recorder");
         let mut gauge = |name: &str, help: &str| {
@@ -89,7 +89,7 @@ impl Default for Board {
         let recorded_revision = gauge("recorded_revision", "The last revision in the store");
         let recorded_time_seconds =
             gauge("recorded_time_seconds", "Unix time up to which all changes are in the store");
-        let has_trouble = gauge("trouble", "1 while there is a problem, which /status describes");
+        let has_error = gauge("trouble", "1 while there is a problem, which /status describes");
         let mut counter = |name: &str, help: &str| {
             let counter = Counter::default();
             registry.register(name, help, counter.clone());
@@ -99,7 +99,7 @@ impl Default for Board {
             revision,
             recorded_revision,
             recorded_time_seconds,
-            has_trouble,
+            has_error,
             chunks: counter("chunks", "Objects with changes written to the store"),
             bytes: counter("bytes", "Bytes of changes written to the store"),
             gaps: counter("gaps", "Times that changes were not recorded"),
@@ -111,7 +111,7 @@ impl Default for Board {
     }
 }
 
-impl Board {
+impl RecorderMonitor {
     pub fn status(&self) -> Status {
         self.status.lock().0.clone()
     }
@@ -123,27 +123,27 @@ impl Board {
         Ok(text)
     }
 
-    pub(super) fn received(&self, revision: i64) {
-        self.change(|status| status.revision = status.revision.max(revision));
+    pub(super) fn on_received(&self, revision: i64) {
+        self.update(|status| status.revision = status.revision.max(revision));
     }
 
     /// Initializes the status at startup, before the first chunk is written.
-    pub(super) fn begun(&self, now: i64, recorded: RecordedTo) {
-        self.change(|status| {
+    pub(super) fn on_resumed(&self, now: i64, recorded: RecordedTo) {
+        self.update(|status| {
             status.revision = now;
             status.recorded_to = Some(recorded);
         });
     }
 
-    pub(super) fn written(&self, recorded: RecordedTo, bytes: usize) {
+    pub(super) fn on_uploaded(&self, recorded: RecordedTo, bytes: usize) {
         self.metrics.chunks.inc();
         self.metrics.bytes.inc_by(bytes as u64);
-        self.change(|status| status.recorded_to = Some(recorded));
+        self.update(|status| status.recorded_to = Some(recorded));
     }
 
-    pub(super) fn gap(&self, gap: Gap) {
+    pub(super) fn on_gap(&self, gap: Gap) {
         self.metrics.gaps.inc();
-        self.change(|status| status.gap = Some(gap));
+        self.update(|status| status.gap = Some(gap));
     }
 
     pub(super) fn watch_failed(&self) {
@@ -154,32 +154,32 @@ impl Board {
         self.metrics.store_failures.inc();
     }
 
-    pub(super) fn trouble(&self, source: Source, trouble: Option<String>) {
-        let mut both = self.status.lock();
-        let troubles = &mut both.1;
-        match source {
-            Source::Cluster => troubles.cluster = trouble,
-            Source::Store => troubles.store = trouble,
-            Source::Backup => troubles.backup = trouble,
+    pub(super) fn set_error(&self, component: Component, trouble: Option<String>) {
+        let mut state = self.status.lock();
+        let errors = &mut state.1;
+        match component {
+            Component::Cluster => errors.cluster = trouble,
+            Component::Store => errors.store = trouble,
+            Component::Backup => errors.backup = trouble,
         }
-        let all = [&troubles.cluster, &troubles.store, &troubles.backup].map(Option::as_deref);
+        let all = [&errors.cluster, &errors.store, &errors.backup].map(Option::as_deref);
         let all: Vec<&str> = all.into_iter().flatten().collect();
         let is_any = !all.is_empty();
-        both.0.trouble = is_any.then(|| all.join("; "));
-        self.metrics.has_trouble.set(is_any.into());
+        state.0.trouble = is_any.then(|| all.join("; "));
+        self.metrics.has_error.set(is_any.into());
     }
 
     /// Returns whether changes are being recorded.
     pub(super) fn is_ready(&self) -> bool {
-        let both = self.status.lock();
-        let (status, Troubles { cluster, store, .. }) = &*both;
+        let state = self.status.lock();
+        let (status, ComponentErrors { cluster, store, .. }) = &*state;
         status.recorded_to.is_some() && cluster.is_none() && store.is_none()
     }
 
-    fn change(&self, change: impl FnOnce(&mut Status)) {
-        let mut both = self.status.lock();
-        let status = &mut both.0;
-        change(status);
+    fn update(&self, update: impl FnOnce(&mut Status)) {
+        let mut state = self.status.lock();
+        let status = &mut state.0;
+        update(status);
         let recorded = status.recorded_to.map_or(0, |recorded| recorded.revision);
         status.lag_revisions = (status.revision - recorded).max(0);
         self.metrics.revision.set(status.revision);
@@ -195,23 +195,23 @@ mod tests {
 
     #[test]
     fn status_reports_recorded_revision_lag_gap_and_errors() {
-        let board = Board::default();
-        let status = |board: &Board| serde_json::to_string(&board.status()).unwrap();
-        assert_eq!(status(&board), r#"{"revision":0,"recordedTo":null,"lagRevisions":0,"gap":null,"trouble":null}"#);
-        board.received(12);
-        board.written(RecordedTo { revision: 10, time: Some(Timestamp::UNIX_EPOCH) }, 100);
-        board.gap(Gap { after: 3, resumed_at: 5, why: "compacted".into() });
-        assert!(board.is_ready());
-        board.trouble(Source::Backup, Some("x".into()));
-        assert!(board.is_ready());
-        board.trouble(Source::Store, Some("y".into()));
-        assert!(!board.is_ready());
+        let monitor = RecorderMonitor::default();
+        let status = |monitor: &RecorderMonitor| serde_json::to_string(&monitor.status()).unwrap();
+        assert_eq!(status(&monitor), r#"{"revision":0,"recordedTo":null,"lagRevisions":0,"gap":null,"trouble":null}"#);
+        monitor.on_received(12);
+        monitor.on_uploaded(RecordedTo { revision: 10, time: Some(Timestamp::UNIX_EPOCH) }, 100);
+        monitor.on_gap(Gap { after: 3, resumed_at: 5, why: "compacted".into() });
+        assert!(monitor.is_ready());
+        monitor.set_error(Component::Backup, Some("x".into()));
+        assert!(monitor.is_ready());
+        monitor.set_error(Component::Store, Some("y".into()));
+        assert!(!monitor.is_ready());
         assert_eq!(
-            status(&board),
+            status(&monitor),
             r#"{"revision":12,"recordedTo":{"revision":10,"time":"1970-01-01T00:00:00Z"},"lagRevisions":2,"#.to_owned()
                 + r#""gap":{"after":3,"resumedAt":5,"why":"compacted"},"trouble":"y; x"}"#
         );
-        let metrics = board.metrics().unwrap();
+        let metrics = monitor.metrics().unwrap();
         for line in ["quorate_backup_recorder_recorded_revision 10\n", "quorate_backup_recorder_chunks_total 1\n"] {
             assert!(metrics.contains(line), "{metrics}");
         }

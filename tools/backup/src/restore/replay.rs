@@ -12,37 +12,37 @@ use quorate_restore::database::{Change, Changes};
 use tokio::sync::mpsc;
 
 use super::Error;
-use crate::changes::{Chain, Chunk, ChunkStore, ChunkStoreError, Goal, Lease, Link, Name, Reached, Wanted};
+use crate::changes::{ChunkChain, Chunk, ChunkStore, ChunkStoreError, RecoveryTarget, Lease, RowDigest, ChunkName, RecoveryPoint, ChunkRelevance};
 
 /// Maximum numbers of concurrent chunk downloads and of chunks queued for replay. A chunk holds at most 4 MiB, unless a
 /// single watch response was larger.
 const FETCHES_MAX: usize = 3;
-const WAITING_MAX: usize = 1;
+const QUEUED_MAX: usize = 1;
 
 /// Fallback TTL for a lease that was gone before the recorder could query it. Its keys are deleted when it expires.
 const LOST_LEASE_TTL_S: i64 = 60;
 
 /// The recorder is considered stopped if its last watermark is older than this. Even for an idle cluster, it stores a
 /// chunk at least once a minute.
-const RECORDER_SILENCE_MS: i64 = 75_000;
-const RECORDER_POLL: Duration = Duration::from_secs(1);
+const RECORDER_TIMEOUT_MS: i64 = 75_000;
+const RECORDER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The last revision of a snapshot, after which replay starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Base {
+pub struct ReplayBase {
     pub revision: i64,
-    link: Option<Link>,
+    link: Option<RowDigest>,
 }
 
-impl Base {
+impl ReplayBase {
     /// Creates a base without reading the snapshot. It lacks the last row's digest, so a divergent history can't be
     /// detected.
-    pub fn at(revision: i64) -> Self {
+    pub fn from_revision(revision: i64) -> Self {
         Self { revision, link: None }
     }
 
     /// Reads the base from a snapshot. If compaction removed the newest rows, the base is the compact revision.
-    pub fn of(snapshot: &Reader) -> Result<Self, bbolt::Error> {
+    pub fn from_snapshot(snapshot: &Reader) -> Result<Self, bbolt::Error> {
         let last = match snapshot.bucket(b"key")? {
             Some(keys) => keys.last()?,
             None => None,
@@ -59,7 +59,7 @@ impl Base {
         Ok(match last {
             Some((revision, row)) if revision >= compacted => {
                 // At exactly the compacted revision, the snapshot lacks tombstones, so its last row can't be compared.
-                let link = (revision > compacted).then(|| Link::new(row.key.clone(), &row.value));
+                let link = (revision > compacted).then(|| RowDigest::new(row.key.clone(), &row.value));
                 Self { revision, link }
             }
             // An empty store is at revision 1.
@@ -70,18 +70,18 @@ impl Base {
 
 /// Streams the changes between a snapshot and a recovery target, prefetching chunks in the background.
 pub struct Replay {
-    chain: Chain,
-    chunks: mpsc::Receiver<Result<(Name, Chunk), ChunkStoreError>>,
+    chain: ChunkChain,
+    chunks: mpsc::Receiver<Result<(ChunkName, Chunk), ChunkStoreError>>,
     ready: VecDeque<Change>,
     has_ended: bool,
 }
 
 impl Replay {
     /// Starts a task that fetches chunks until all are read or the `Replay` is dropped. `names` must be sorted.
-    pub fn begin(chunk_store: ChunkStore, names: Vec<Name>, cluster_id: u64, base: &Base, goal: Goal) -> Self {
-        let Base { revision, link } = base.clone();
-        let (sender, chunks) = mpsc::channel(WAITING_MAX);
-        let wanted = names.into_iter().filter(move |name| goal.may_need(name, revision));
+    pub fn start(chunk_store: ChunkStore, names: Vec<ChunkName>, cluster_id: u64, base: &ReplayBase, target: RecoveryTarget) -> Self {
+        let ReplayBase { revision, link } = base.clone();
+        let (sender, chunks) = mpsc::channel(QUEUED_MAX);
+        let wanted = names.into_iter().filter(move |name| target.may_need(name, revision));
         tokio::spawn(async move {
             let fetches = wanted.map(|name| {
                 let chunk_store = chunk_store.clone();
@@ -94,44 +94,44 @@ impl Replay {
                 }
             }
         });
-        Self { chain: Chain::new(cluster_id, revision, link, goal), chunks, ready: VecDeque::new(), has_ended: false }
+        Self { chain: ChunkChain::new(cluster_id, revision, link, target), chunks, ready: VecDeque::new(), has_ended: false }
     }
 
     /// Returns the point reached, as an error if it falls short of the target. Must be called after the last change.
-    pub fn finish(self) -> Result<Reached, Reached> {
+    pub fn finish(self) -> Result<RecoveryPoint, RecoveryPoint> {
         let reached = self.chain.reached();
         if self.chain.is_complete() { Ok(reached) } else { Err(reached) }
     }
 }
 
-/// Dry-runs the replay from a backup to `goal`, to verify that the change log has no gap.
-pub async fn reach(chunk_store: ChunkStore, base: &Base, goal: Goal) -> Result<Reached, Error> {
-    let objects = chunk_store.objects(base.revision, goal).await?;
+/// Dry-runs the replay from a backup to `target`, to verify that the change log has no gap.
+pub async fn verify_replay(chunk_store: ChunkStore, base: &ReplayBase, target: RecoveryTarget) -> Result<RecoveryPoint, Error> {
+    let objects = chunk_store.objects(base.revision, target).await?;
     let (names, cluster_id) = (objects.into_iter().map(|(name, _)| name).collect(), chunk_store.cluster_id());
-    let mut replay = Replay::begin(chunk_store, names, cluster_id, base, goal);
+    let mut replay = Replay::start(chunk_store, names, cluster_id, base, target);
     let read = tokio::task::spawn_blocking(move || {
         while replay.next().map_err(Error::Change)?.is_some() {}
-        replay.finish().map_err(Error::Missing)
+        replay.finish().map_err(Error::ChangesMissing)
     });
-    read.await.unwrap_or(Err(Error::GivenUp))
+    read.await.unwrap_or(Err(Error::TaskFailed))
 }
 
-/// If `goal` is a very recent time, waits until a running recorder has flushed the changes up to it. `revision` is the
+/// If `target` is a very recent time, waits until a running recorder has flushed the changes up to it. `revision` is the
 /// backup's revision. Errors are ignored, because the caller reads the same chunks and reports them.
-pub async fn await_recorder(chunk_store: &ChunkStore, mut revision: i64, goal: Goal) {
-    let Goal::UnixMs(goal_ms) = goal else { return };
+pub async fn await_recorder(chunk_store: &ChunkStore, mut revision: i64, target: RecoveryTarget) {
+    let RecoveryTarget::UnixMs(target_ms) = target else { return };
     let age_ms = |unix_ms: i64| Timestamp::now().as_millisecond().saturating_sub(unix_ms);
     let mut is_logged = false;
-    while (0..RECORDER_SILENCE_MS).contains(&age_ms(goal_ms)) {
-        let Err(Error::Missing(reached)) = reach(chunk_store.clone(), &Base::at(revision), goal).await else { return };
-        if reached.unix_ms.is_none_or(|unix_ms| age_ms(unix_ms) > RECORDER_SILENCE_MS) {
+    while (0..RECORDER_TIMEOUT_MS).contains(&age_ms(target_ms)) {
+        let Err(Error::ChangesMissing(reached)) = verify_replay(chunk_store.clone(), &ReplayBase::from_revision(revision), target).await else { return };
+        if reached.unix_ms.is_none_or(|unix_ms| age_ms(unix_ms) > RECORDER_TIMEOUT_MS) {
             return;
         }
         if !std::mem::replace(&mut is_logged, true) {
             tracing::info!(reached = reached.revision, "waiting for the recorder to store the changes up to this time");
         }
         revision = reached.revision;
-        tokio::time::sleep(RECORDER_POLL).await;
+        tokio::time::sleep(RECORDER_POLL_INTERVAL).await;
     }
 }
 
@@ -144,11 +144,11 @@ impl Changes for Replay {
                 break;
             };
             let (name, chunk) = fetched?;
-            match self.chain.wants(&name) {
-                Wanted::No => continue,
-                Wanted::Beyond => self.has_ended = true,
-                Wanted::Yes => {
-                    let (leases, rows) = self.chain.take(chunk);
+            match self.chain.relevance(&name) {
+                ChunkRelevance::Skip => continue,
+                ChunkRelevance::AfterGap => self.has_ended = true,
+                ChunkRelevance::Needed => {
+                    let (leases, rows) = self.chain.append(chunk);
                     self.ready.extend(leases.into_iter().map(lease));
                     self.ready.extend(rows.into_iter().map(|row| Change::Row { key: row.key, value: row.value }));
                 }

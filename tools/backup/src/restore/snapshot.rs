@@ -17,33 +17,33 @@ use tokio_stream::StreamExt as _;
 use super::Error;
 use crate::etcd::Session;
 use crate::progress::Progress;
-use crate::seal::PART_BYTES;
-use crate::store::Cause;
+use crate::codec::PART_BYTES;
+use crate::store::ClientError;
 
 const CHECKSUM_BYTES: usize = 32;
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout between two messages of the snapshot stream. It is long because a member copies a large database before it
 /// sends the first message.
-const SILENCE_LIMIT: Duration = Duration::from_secs(120);
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The fields of a member's `Status` response that `copy` needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct About {
+pub struct MemberInfo {
     pub cluster_id: u64,
     pub member_id: u64,
     pub database_bytes: u64,
 }
 
-pub async fn about(member: &Session) -> Result<About, Error> {
+pub async fn member_info(member: &Session) -> Result<MemberInfo, Error> {
     let mut client = MaintenanceClient::new(member.transport());
-    let answer = tokio::time::timeout(ANSWER_LIMIT, client.status(StatusRequest {}))
+    let response = tokio::time::timeout(RPC_TIMEOUT, client.status(StatusRequest {}))
         .await
-        .map_err(|_| Error::Cut)?
-        .map_err(Error::Call)?;
-    let status = answer.into_inner();
+        .map_err(|_| Error::Incomplete)?
+        .map_err(Error::Rpc)?;
+    let status = response.into_inner();
     let header = status.header.unwrap_or_default();
     let database_bytes = status.db_size.max(0).cast_unsigned();
-    Ok(About { cluster_id: header.cluster_id, member_id: header.member_id, database_bytes })
+    Ok(MemberInfo { cluster_id: header.cluster_id, member_id: header.member_id, database_bytes })
 }
 
 /// Downloads a member's snapshot, verifies and strips the trailing checksum, and writes the database to `path`. The
@@ -51,27 +51,27 @@ pub async fn about(member: &Session) -> Result<About, Error> {
 pub async fn fetch(member: &Session, path: &Path) -> Result<(), Error> {
     let mut client = MaintenanceClient::new(member.transport());
     let pieces =
-        tokio::time::timeout(SILENCE_LIMIT, client.snapshot(SnapshotRequest {})).await.map_err(|_| Error::Cut)?;
-    let pieces = pieces.map_err(Error::Call)?.into_inner();
-    let pieces = pieces.map(|piece| piece.map(|piece| piece.blob).map_err(Error::Call));
-    write(pieces.timeout(SILENCE_LIMIT).map(|piece| piece.map_err(|_| Error::Cut)?), None, path).await
+        tokio::time::timeout(STALL_TIMEOUT, client.snapshot(SnapshotRequest {})).await.map_err(|_| Error::Incomplete)?;
+    let pieces = pieces.map_err(Error::Rpc)?.into_inner();
+    let pieces = pieces.map(|piece| piece.map(|piece| piece.blob).map_err(Error::Rpc));
+    write(pieces.timeout(STALL_TIMEOUT).map(|piece| piece.map_err(|_| Error::Incomplete)?), None, path).await
 }
 
 /// Downloads a snapshot file from the object store and writes its database to `path`. Uses range requests, because the
 /// request timeout includes the body.
-pub async fn carry(store: &dyn ObjectStore, name: &str, path: &Path) -> Result<(), Error> {
-    let failed = |error| Error::File { name: name.to_owned(), source: Cause(error) };
+pub async fn download(store: &dyn ObjectStore, name: &str, path: &Path) -> Result<(), Error> {
+    let to_error = |error| Error::File { name: name.to_owned(), source: ClientError(error) };
     let location = &Location::from(name);
-    let found = &store.head(location).await.map_err(failed)?;
+    let found = &store.head(location).await.map_err(to_error)?;
     let pieces = stream::iter((0..found.size).step_by(PART_BYTES)).then(|start| async move {
         let range = start..found.size.min(start + PART_BYTES as u64);
         // `If-Match` detects an object that is replaced during the download.
         let options = GetOptions::new().with_range(Some(range)).with_if_match(found.e_tag.clone());
-        store.get_opts(location, options).await.map_err(failed)?.bytes().await.map_err(failed)
+        store.get_opts(location, options).await.map_err(to_error)?.bytes().await.map_err(to_error)
     });
     // A truncated object is corrupt. Unlike with an interrupted stream from a member, retrying can't help.
-    let whole = |error| if matches!(error, Error::Cut) { Error::Checksum } else { error };
-    write(pieces, Some(found.size), path).await.map_err(whole)
+    let as_corruption = |error| if matches!(error, Error::Incomplete) { Error::Checksum } else { error };
+    write(pieces, Some(found.size), path).await.map_err(as_corruption)
 }
 
 async fn write<P: AsRef<[u8]>>(
@@ -79,9 +79,9 @@ async fn write<P: AsRef<[u8]>>(
     total_bytes: Option<u64>,
     path: &Path,
 ) -> Result<(), Error> {
-    let mut progress = Progress::begin("downloading the snapshot", total_bytes);
+    let mut progress = Progress::start("downloading the snapshot", total_bytes);
     let pieces = pieces.map(|piece| piece.inspect(|piece| progress.add(piece.as_ref().len())));
-    let file = private_file::create(path).map_err(|source| Error::Folder { path: path.to_owned(), source })?;
+    let file = private_file::create(path).map_err(|source| Error::Dir { path: path.to_owned(), source })?;
     let written = write_to(File::from_std(file), pieces, path).await;
     if written.is_err() {
         // Free the path and the disk space for the next attempt, which reports the problem if this fails.
@@ -95,25 +95,25 @@ async fn write_to<P: AsRef<[u8]>>(
     pieces: impl Stream<Item = Result<P, Error>>,
     path: &Path,
 ) -> Result<(), Error> {
-    let unusable = |source| Error::Folder { path: path.to_owned(), source };
+    let to_error = |source| Error::Dir { path: path.to_owned(), source };
     let mut pieces = pin!(pieces);
     let mut checksum = Sha256::new();
     // Hold back the last 32 bytes until more arrive: they may be the checksum.
-    let mut held = Vec::new();
+    let mut tail = Vec::new();
     loop {
         let Some(piece) = pieces.next().await else { break };
-        held.extend_from_slice(piece?.as_ref());
-        let known = held.len().saturating_sub(CHECKSUM_BYTES);
-        checksum.update(&held[..known]);
-        file.write_all(&held[..known]).await.map_err(unusable)?;
-        held.drain(..known);
+        tail.extend_from_slice(piece?.as_ref());
+        let data_len = tail.len().saturating_sub(CHECKSUM_BYTES);
+        checksum.update(&tail[..data_len]);
+        file.write_all(&tail[..data_len]).await.map_err(to_error)?;
+        tail.drain(..data_len);
     }
-    file.flush().await.map_err(unusable)?;
-    if held.len() < CHECKSUM_BYTES {
-        return Err(Error::Cut);
+    file.flush().await.map_err(to_error)?;
+    if tail.len() < CHECKSUM_BYTES {
+        return Err(Error::Incomplete);
     }
     let actual: [u8; CHECKSUM_BYTES] = checksum.finalize().into();
-    if held == actual { Ok(()) } else { Err(Error::Checksum) }
+    if tail == actual { Ok(()) } else { Err(Error::Checksum) }
 }
 
 #[cfg(test)]
@@ -124,7 +124,7 @@ mod tests {
 
     #[tokio::test]
     async fn snapshot_with_missing_or_wrong_checksum_is_rejected() {
-        let (store, folder) = (InMemory::new(), tempfile::tempdir().unwrap());
+        let (store, dir) = (InMemory::new(), tempfile::tempdir().unwrap());
         let database = vec![7_u8; PART_BYTES - 10];
         let checksum = Sha256::digest(&database);
         let whole = [&database[..], &checksum[..]].concat();
@@ -133,12 +133,12 @@ mod tests {
             [("whole", whole, true), ("bare", database.clone(), false), ("altered", altered, false)]
         {
             store.put(&Location::from(name), bytes.into()).await.unwrap();
-            let path = folder.path().join(name);
-            let carried = carry(&store, name, &path).await;
-            assert_eq!(carried.is_ok(), is_good, "{name}: {carried:?}");
+            let path = dir.path().join(name);
+            let result = download(&store, name, &path).await;
+            assert_eq!(result.is_ok(), is_good, "{name}: {result:?}");
             assert_eq!(std::fs::read(&path).ok(), is_good.then(|| database.clone()), "{name}");
         }
-        let absent = carry(&store, "absent", &folder.path().join("absent")).await.unwrap_err();
+        let absent = download(&store, "absent", &dir.path().join("absent")).await.unwrap_err();
         assert_eq!(absent.reason(), crate::report::Reason::BackupMissing, "{absent}");
     }
 }

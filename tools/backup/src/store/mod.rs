@@ -20,17 +20,17 @@ use quorate_backoff::Backoff;
 
 use crate::report::{Reason, sentence};
 
-pub use cause::Cause;
+pub use cause::ClientError;
 
 /// Timeout for a single attempt of a request.
-const REQUEST_LIMIT: Duration = Duration::from_secs(60);
-const CONNECT_LIMIT: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Total retry timeout for a request. After it, the caller retries or reports the error.
-const RETRY_LIMIT: Duration = Duration::from_secs(120);
-const TRIES: usize = 8;
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
+const RETRIES_MAX: usize = 8;
 /// Maximum number of attempts at a write. The client itself doesn't retry writes, because the first may have succeeded.
 /// [`put_new`] does, and compares the stored object.
-const WRITES: usize = 3;
+const WRITE_ATTEMPTS_MAX: usize = 3;
 const WRITE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(1500), Duration::from_secs(3));
 
 /// The store and how to connect to it. Credentials come from the environment variables that each service's own tools
@@ -42,7 +42,7 @@ pub struct StoreArguments {
     pub store: String,
 
     /// Option for the store, such as aws_endpoint=https://HOST:PORT; can be repeated
-    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_option)]
     pub store_option: Vec<(String, String)>,
 
     /// CA certificates of the store, in addition to the public ones
@@ -50,7 +50,7 @@ pub struct StoreArguments {
     pub store_ca_file: Option<PathBuf>,
 }
 
-fn pair(text: &str) -> Result<(String, String), String> {
+fn parse_option(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("use KEY=VALUE")?;
     Ok((key.to_owned(), value.to_owned()))
 }
@@ -60,40 +60,40 @@ pub enum Error {
     #[error("invalid --store {url}: {why}")]
     Url { url: String, why: String },
     #[error("--store-ca-file: {} can't be used", path.display())]
-    Authority { path: PathBuf, source: Box<dyn std::error::Error + Send + Sync> },
+    CaFile { path: PathBuf, source: Box<dyn std::error::Error + Send + Sync> },
     #[error("{url} can't be used")]
-    Options { url: String, source: Cause },
+    Options { url: String, source: ClientError },
     #[error(
         "the directory {} doesn't exist: mount its volume or correct --store; `take --create-store` creates a new store",
         .0.display()
     )]
     Missing(PathBuf),
     #[error("{url} can't be used")]
-    Folder { url: String, source: std::io::Error },
+    Dir { url: String, source: std::io::Error },
     #[error(
         "the store doesn't support conditional writes (If-None-Match), so writing {name} could overwrite an object: if \
          no other process writes to this store, set --store-option aws_conditional_put=disabled, and each write checks \
          first whether the object exists"
     )]
-    Unconditional { name: String, source: Cause },
+    NoConditionalPut { name: String, source: ClientError },
     #[error("{name} can't be deleted, because an object lock or a retention rule of the store protects it")]
-    Retained { name: String, source: Cause },
+    Retained { name: String, source: ClientError },
     #[error("{name} was modified or corrupted in the store: it has {bytes} bytes, and at most {bytes_max} are possible")]
     TooLarge { name: String, bytes: u64, bytes_max: u64 },
     #[error("can't access {name} in the store")]
-    Object { name: String, source: Cause },
+    Object { name: String, source: ClientError },
 }
 
 impl Error {
     pub fn reason(&self) -> Reason {
         match self {
-            Self::Url { .. } | Self::Authority { .. } | Self::Options { .. } | Self::Unconditional { .. } => {
+            Self::Url { .. } | Self::CaFile { .. } | Self::Options { .. } | Self::NoConditionalPut { .. } => {
                 Reason::InvalidArguments
             }
             Self::Retained { .. } => Reason::StoreDenied,
             Self::TooLarge { .. } => Reason::BackupDamaged,
             Self::Missing(_) => Reason::StoreMissing,
-            Self::Folder { .. } => Reason::StoreDenied,
+            Self::Dir { .. } => Reason::StoreDenied,
             Self::Object { source, .. } => reason(&source.0),
         }
     }
@@ -102,24 +102,24 @@ impl Error {
 /// Maps an `object_store` error to the failure reason in the report.
 pub fn reason(error: &object_store::Error) -> Reason {
     use object_store::Error as Client;
-    let words = sentence(error);
-    let says = |parts: &[&str]| parts.iter().any(|part| words.contains(part));
+    let message = sentence(error);
+    let contains_any = |parts: &[&str]| parts.iter().any(|part| message.contains(part));
     match error {
         Client::AlreadyExists { .. } => Reason::BackupExists,
         Client::PermissionDenied { .. } | Client::Unauthenticated { .. } => Reason::StoreDenied,
         // Some services return 404 instead of 403 to callers without access.
-        _ if says(DENIED) => Reason::StoreDenied,
-        _ if says(&["NoSuchBucket", "ContainerNotFound", "The specified bucket does not exist"]) => {
+        _ if contains_any(ACCESS_DENIED_MARKERS) => Reason::StoreDenied,
+        _ if contains_any(&["NoSuchBucket", "ContainerNotFound", "The specified bucket does not exist"]) => {
             Reason::StoreMissing
         }
         Client::NotFound { .. } => Reason::BackupMissing,
-        _ if says(&["No space left on device", "StorageFull", "QuotaExceeded"]) => Reason::NoSpace,
-        _ if says(&["URL scheme is not allowed"]) => Reason::InvalidArguments,
+        _ if contains_any(&["No space left on device", "StorageFull", "QuotaExceeded"]) => Reason::NoSpace,
+        _ if contains_any(&["URL scheme is not allowed"]) => Reason::InvalidArguments,
         _ => Reason::StoreUnavailable,
     }
 }
 
-const DENIED: &[&str] = &[
+const ACCESS_DENIED_MARKERS: &[&str] = &[
     "AccessDenied",
     "InvalidAccessKeyId",
     "XAdminUserNotFound",
@@ -147,9 +147,9 @@ pub fn open(arguments: &StoreArguments, if_missing: IfMissing) -> Result<Arc<dyn
     let plain = format!("/{}", segments.join("/"));
     parsed.set_path(&plain);
     let (scheme, path) = ObjectStoreScheme::parse(&parsed).map_err(|error| bad(error.to_string()))?;
-    let unusable = |error| Error::Options { url: url.clone(), source: Cause(error) };
-    let client = client(store_ca_file.as_ref())?;
-    let retry = RetryConfig { backoff: BackoffConfig::default(), max_retries: TRIES, retry_timeout: RETRY_LIMIT };
+    let to_error = |error| Error::Options { url: url.clone(), source: ClientError(error) };
+    let client = client_options(store_ca_file.as_ref())?;
+    let retry = RetryConfig { backoff: BackoffConfig::default(), max_retries: RETRIES_MAX, retry_timeout: RETRY_TIMEOUT };
     macro_rules! configured {
         ($builder:path, $key:ident, $prefix:literal, $finish:expr) => {{
             let builder = <$builder>::from_env().with_url(parsed.as_str()).with_retry(retry);
@@ -165,22 +165,22 @@ pub fn open(arguments: &StoreArguments, if_missing: IfMissing) -> Result<Arc<dyn
                     key.parse().map_err(|_| bad(format!("--store-option {key} is unknown for this kind of store")))?;
                 builder = builder.with_config(known, value);
             }
-            Arc::new($finish(builder).build().map_err(unusable)?) as Arc<dyn ObjectStore>
+            Arc::new($finish(builder).build().map_err(to_error)?) as Arc<dyn ObjectStore>
         }};
     }
     let store = match scheme {
         ObjectStoreScheme::AmazonS3 => {
             let bucket = parsed.host_str().unwrap_or_default();
-            let finish = |builder| checked(in_partition(builder, bucket));
+            let finish = |builder| with_upload_checksum(with_partition_endpoints(builder, bucket));
             configured!(AmazonS3Builder, AmazonS3ConfigKey, "AWS_", finish)
         }
         ObjectStoreScheme::GoogleCloudStorage => {
             configured!(GoogleCloudStorageBuilder, GoogleConfigKey, "GOOGLE_", identity)
         }
         ObjectStoreScheme::MicrosoftAzure => {
-            configured!(MicrosoftAzureBuilder, AzureConfigKey, "AZURE_", with_plain_authority)
+            configured!(MicrosoftAzureBuilder, AzureConfigKey, "AZURE_", trim_login_host)
         }
-        ObjectStoreScheme::Local => return folder(url, &parsed, if_missing),
+        ObjectStoreScheme::Local => return open_local(url, &parsed, if_missing),
         _ => return Err(bad("begin it with s3://, gs://, az:// or file:///".to_owned())),
     };
     Ok(if path.as_ref().is_empty() { store } else { Arc::new(PrefixStore::new(store, path)) })
@@ -196,19 +196,19 @@ fn variables(prefix: &str) -> impl Iterator<Item = (String, String)> {
 
 /// Enables upload checksums on AWS, which requires them for buckets with default Object Lock retention. Other
 /// S3-compatible services may not support them.
-fn checked(builder: AmazonS3Builder) -> AmazonS3Builder {
+fn with_upload_checksum(builder: AmazonS3Builder) -> AmazonS3Builder {
     use AmazonS3ConfigKey::{Checksum as Algorithm, Endpoint, S3Endpoint};
     let endpoint = builder.get_config_value(&S3Endpoint).or_else(|| builder.get_config_value(&Endpoint));
     let is_amazon = endpoint.is_none_or(|endpoint| endpoint.contains(".amazonaws."));
-    let is_told = builder.get_config_value(&Algorithm).is_some();
-    if is_amazon && !is_told { builder.with_checksum_algorithm(Checksum::SHA256) } else { builder }
+    let is_configured = builder.get_config_value(&Algorithm).is_some();
+    if is_amazon && !is_configured { builder.with_checksum_algorithm(Checksum::SHA256) } else { builder }
 }
 
 /// Region prefixes and domains of other AWS partitions. `object_store` knows only `amazonaws.com`.
 const PARTITIONS: [(&str, &str); 2] = [("cn-", "amazonaws.com.cn"), ("eusc-", "amazonaws.eu")];
 
 /// Sets the S3 and STS endpoints for a region in another AWS partition, unless the user has set them.
-fn in_partition(builder: AmazonS3Builder, bucket: &str) -> AmazonS3Builder {
+fn with_partition_endpoints(builder: AmazonS3Builder, bucket: &str) -> AmazonS3Builder {
     use AmazonS3ConfigKey::{Endpoint, Region, S3Endpoint, StsEndpoint, VirtualHostedStyleRequest};
     let region = builder.get_config_value(&Region).unwrap_or_default();
     let Some((_, domain)) = PARTITIONS.iter().find(|(start, _)| region.starts_with(start)) else { return builder };
@@ -228,7 +228,7 @@ fn in_partition(builder: AmazonS3Builder, bucket: &str) -> AmazonS3Builder {
 
 /// Strips the trailing slash from `AZURE_AUTHORITY_HOST`. Azure injects the variable into pods with a slash, and the
 /// client appends another.
-fn with_plain_authority(builder: MicrosoftAzureBuilder) -> MicrosoftAzureBuilder {
+fn trim_login_host(builder: MicrosoftAzureBuilder) -> MicrosoftAzureBuilder {
     match builder.get_config_value(&AzureConfigKey::AuthorityHost) {
         Some(host) => builder.with_config(AzureConfigKey::AuthorityHost, host.trim_end_matches('/')),
         None => builder,
@@ -236,28 +236,28 @@ fn with_plain_authority(builder: MicrosoftAzureBuilder) -> MicrosoftAzureBuilder
 }
 
 /// Opens a local directory as a store. Every write is fsynced.
-fn folder(url: &str, parsed: &url::Url, if_missing: IfMissing) -> Result<Arc<dyn ObjectStore>, Error> {
-    let unusable = |source| Error::Folder { url: url.to_owned(), source };
+fn open_local(url: &str, parsed: &url::Url, if_missing: IfMissing) -> Result<Arc<dyn ObjectStore>, Error> {
+    let to_error = |source| Error::Dir { url: url.to_owned(), source };
     let path = parsed.to_file_path().map_err(|()| Error::Url {
         url: url.to_owned(),
         why: "it isn't the path of a directory, such as file:///DIR".to_owned(),
     })?;
     match if_missing {
-        IfMissing::Create => std::fs::create_dir_all(&path).map_err(unusable)?,
-        IfMissing::Fail if path.try_exists().map_err(unusable)? => {}
+        IfMissing::Create => std::fs::create_dir_all(&path).map_err(to_error)?,
+        IfMissing::Fail if path.try_exists().map_err(to_error)? => {}
         IfMissing::Fail => return Err(Error::Missing(path)),
     }
     let store = object_store::local::LocalFileSystem::new_with_prefix(&path);
-    let store = store.map_err(|error| Error::Options { url: url.to_owned(), source: Cause(error) })?;
+    let store = store.map_err(|error| Error::Options { url: url.to_owned(), source: ClientError(error) })?;
     Ok(Arc::new(store.with_fsync(true).with_automatic_cleanup(true)))
 }
 
-fn client(authority: Option<&PathBuf>) -> Result<ClientOptions, Error> {
-    let mut options = ClientOptions::new().with_timeout(REQUEST_LIMIT).with_connect_timeout(CONNECT_LIMIT);
-    if let Some(path) = authority {
-        let failed = |source| Error::Authority { path: path.clone(), source };
-        let pem = std::fs::read(path).map_err(|error| failed(error.into()))?;
-        for certificate in Certificate::from_pem_bundle(&pem).map_err(|error| failed(error.into()))? {
+fn client_options(ca_file: Option<&PathBuf>) -> Result<ClientOptions, Error> {
+    let mut options = ClientOptions::new().with_timeout(REQUEST_TIMEOUT).with_connect_timeout(CONNECT_TIMEOUT);
+    if let Some(path) = ca_file {
+        let to_error = |source| Error::CaFile { path: path.clone(), source };
+        let pem = std::fs::read(path).map_err(|error| to_error(error.into()))?;
+        for certificate in Certificate::from_pem_bundle(&pem).map_err(|error| to_error(error.into()))? {
             options = options.with_root_certificate(certificate);
         }
     }
@@ -269,14 +269,14 @@ fn client(authority: Option<&PathBuf>) -> Result<ClientOptions, Error> {
 pub async fn put_new(store: &dyn ObjectStore, name: &str, bytes: Bytes) -> Result<(), Error> {
     let path = Path::from(name);
     let mut backoff = WRITE_BACKOFF;
-    for left in (0..WRITES).rev() {
+    for left in (0..WRITE_ATTEMPTS_MAX).rev() {
         let Err(source) = put_once(store, &path, &bytes).await else { break };
         let name = name.to_owned();
-        if is_unconditional(&source) {
-            return Err(Error::Unconditional { name, source: Cause(source) });
+        if lacks_conditional_put(&source) {
+            return Err(Error::NoConditionalPut { name, source: ClientError(source) });
         }
         if left == 0 || reason(&source) != Reason::StoreUnavailable {
-            return Err(Error::Object { name, source: Cause(source) });
+            return Err(Error::Object { name, source: ClientError(source) });
         }
         backoff.wait().await;
     }
@@ -287,13 +287,13 @@ pub async fn put_new(store: &dyn ObjectStore, name: &str, bytes: Bytes) -> Resul
 pub async fn put_once(store: &dyn ObjectStore, path: &Path, bytes: &Bytes) -> object_store::Result<()> {
     let create = || store.put_opts(path, bytes.clone().into(), PutMode::Create.into());
     match create().await {
-        Err(error @ object_store::Error::AlreadyExists { .. }) => same_or(error, store, path, bytes).await,
+        Err(error @ object_store::Error::AlreadyExists { .. }) => ok_if_identical(error, store, path, bytes).await,
         // This check-then-write fallback is safe only without concurrent writers.
         Err(error) if lacks_exclusive_create(&error) => match store.head(path).await {
             Ok(_) => {
                 let source = "another object with this name exists".into();
                 let error = object_store::Error::AlreadyExists { path: path.to_string(), source };
-                same_or(error, store, path, bytes).await
+                ok_if_identical(error, store, path, bytes).await
             }
             Err(object_store::Error::NotFound { .. }) => store.put(path, bytes.clone().into()).await.map(drop),
             Err(error) => Err(error),
@@ -307,14 +307,14 @@ pub async fn put_once(store: &dyn ObjectStore, path: &Path, bytes: &Bytes) -> ob
 fn lacks_exclusive_create(error: &object_store::Error) -> bool {
     let mut causes = std::iter::successors(Some(error as &dyn std::error::Error), |cause| cause.source());
     let code = causes.find_map(|cause| cause.downcast_ref::<std::io::Error>()?.raw_os_error());
-    let is_folder = matches!(error, object_store::Error::Generic { store: "LocalFileSystem", .. });
+    let is_local = matches!(error, object_store::Error::Generic { store: "LocalFileSystem", .. });
     matches!(error, object_store::Error::NotImplemented { .. })
-        || (is_folder && matches!(code, Some(libc::EOPNOTSUPP | libc::EPERM | libc::ENOSYS)))
+        || (is_local && matches!(code, Some(libc::EOPNOTSUPP | libc::EPERM | libc::ENOSYS)))
 }
 
 /// Returns `Ok` if the existing object has these bytes, because an earlier attempt may have written it. Returns `error`
 /// otherwise.
-async fn same_or(
+async fn ok_if_identical(
     error: object_store::Error,
     store: &dyn ObjectStore,
     path: &Path,
@@ -326,35 +326,35 @@ async fn same_or(
 }
 
 /// Returns whether the store doesn't support conditional writes (`If-None-Match`).
-fn is_unconditional(error: &object_store::Error) -> bool {
-    let words = sentence(error);
-    ["501 Not Implemented", "<Code>NotImplemented</Code>"].iter().any(|said| words.contains(said))
+fn lacks_conditional_put(error: &object_store::Error) -> bool {
+    let message = sentence(error);
+    ["501 Not Implemented", "<Code>NotImplemented</Code>"].iter().any(|pattern| message.contains(pattern))
 }
 
 /// Returns whether a lock or retention rule protects the object. Services have no common error code for this: S3
 /// returns AccessDenied.
 fn is_retained(error: &object_store::Error) -> bool {
-    let words = sentence(error).to_ascii_lowercase();
-    let said = ["object lock", "objectlock", "worm protected", "retention", "immutab", "legal hold", "legalhold"];
-    said.iter().any(|said| words.contains(said))
+    let message = sentence(error).to_ascii_lowercase();
+    let pattern = ["object lock", "objectlock", "worm protected", "retention", "immutab", "legal hold", "legalhold"];
+    pattern.iter().any(|pattern| message.contains(pattern))
 }
 
 /// Reads an object. Fails if it is larger than `bytes_max`.
 pub async fn get(store: &dyn ObjectStore, name: &str, bytes_max: u64) -> Result<Bytes, Error> {
-    let failed = |error| Error::Object { name: name.to_owned(), source: Cause(error) };
-    let found = store.get(&Path::from(name)).await.map_err(failed)?;
+    let to_error = |error| Error::Object { name: name.to_owned(), source: ClientError(error) };
+    let found = store.get(&Path::from(name)).await.map_err(to_error)?;
     if found.meta.size > bytes_max {
         return Err(Error::TooLarge { name: name.to_owned(), bytes: found.meta.size, bytes_max });
     }
-    found.bytes().await.map_err(failed)
+    found.bytes().await.map_err(to_error)
 }
 
 /// Deletes an object. Succeeds if it doesn't exist.
 pub async fn delete(store: &dyn ObjectStore, name: &Path) -> Result<(), Error> {
     match store.delete(name).await {
         Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-        Err(error) if is_retained(&error) => Err(Error::Retained { name: name.to_string(), source: Cause(error) }),
-        Err(error) => Err(Error::Object { name: name.to_string(), source: Cause(error) }),
+        Err(error) if is_retained(&error) => Err(Error::Retained { name: name.to_string(), source: ClientError(error) }),
+        Err(error) => Err(Error::Object { name: name.to_string(), source: ClientError(error) }),
     }
 }
 
@@ -369,13 +369,13 @@ mod tests {
 
     #[test]
     fn invalid_store_url_or_option_is_rejected_with_explanation() {
-        for (url, options, words) in [
+        for (url, options, message) in [
             ("bucket", &[][..], "it isn't a URL"),
             ("ftp://host/x", &[], "invalid --store ftp://host/x"),
             ("s3://bucket/x", &[("colour", "red")], "--store-option colour is unknown"),
         ] {
             let error = open(&arguments(url, options), IfMissing::Fail).map(drop).unwrap_err();
-            assert!(error.to_string().contains(words), "{error}");
+            assert!(error.to_string().contains(message), "{error}");
             assert_eq!(error.reason(), Reason::InvalidArguments);
         }
     }
@@ -385,7 +385,7 @@ mod tests {
         let algorithm = |options: &[(AmazonS3ConfigKey, &str)]| {
             let new = AmazonS3Builder::new();
             let builder = options.iter().fold(new, |builder, (key, value)| builder.with_config(*key, *value));
-            checked(builder).get_config_value(&AmazonS3ConfigKey::Checksum)
+            with_upload_checksum(builder).get_config_value(&AmazonS3ConfigKey::Checksum)
         };
         let other = (AmazonS3ConfigKey::Endpoint, "https://s3.test");
         let own = (AmazonS3ConfigKey::Endpoint, "https://bucket.vpce-0a1b.s3.eu-west-1.vpce.amazonaws.com");
@@ -399,7 +399,7 @@ mod tests {
         let endpoints = |options: &[(AmazonS3ConfigKey, &str)]| {
             let new = AmazonS3Builder::new();
             let builder = options.iter().fold(new, |builder, (key, value)| builder.with_config(*key, *value));
-            let builder = in_partition(builder, "b");
+            let builder = with_partition_endpoints(builder, "b");
             [AmazonS3ConfigKey::Endpoint, AmazonS3ConfigKey::StsEndpoint].map(|key| builder.get_config_value(&key))
         };
         let region = |name| (AmazonS3ConfigKey::Region, name);
@@ -415,15 +415,15 @@ mod tests {
 
     #[tokio::test]
     async fn local_store_never_overwrites_object() {
-        let folder = tempfile::tempdir().unwrap();
-        let url = format!("file://{}/a//b/", folder.path().display());
+        let dir = tempfile::tempdir().unwrap();
+        let url = format!("file://{}/a//b/", dir.path().display());
         assert_eq!(open(&arguments(&url, &[]), IfMissing::Fail).unwrap_err().reason(), Reason::StoreMissing);
         let store = open(&arguments(&url, &[]), IfMissing::Create).unwrap();
         put_new(&*store, "x/y", Bytes::from_static(b"1")).await.unwrap();
         let again = put_new(&*store, "x/y", Bytes::from_static(b"2")).await.unwrap_err();
         assert_eq!(again.reason(), Reason::BackupExists);
         assert_eq!(get(&*store, "x/y", 1).await.unwrap(), "1");
-        assert_eq!(std::fs::read(folder.path().join("a/b/x/y")).unwrap(), b"1");
+        assert_eq!(std::fs::read(dir.path().join("a/b/x/y")).unwrap(), b"1");
         assert_eq!(get(&*store, "x/y", 0).await.unwrap_err().reason(), Reason::BackupDamaged);
         assert_eq!(get(&*store, "x/z", 1).await.unwrap_err().reason(), Reason::BackupMissing);
         delete(&*store, &Path::from("x/z")).await.unwrap();
@@ -440,8 +440,8 @@ mod tests {
 
     #[test]
     fn store_errors_map_to_failure_reasons() {
-        let generic = |said: &str| object_store::Error::Generic { store: "S3", source: said.to_owned().into() };
-        for (said, expected) in [
+        let generic = |pattern: &str| object_store::Error::Generic { store: "S3", source: pattern.to_owned().into() };
+        for (pattern, expected) in [
             ("404 Not Found: <Error><Code>NoSuchBucket</Code></Error>", Reason::StoreMissing),
             ("403 Forbidden: <Code>InvalidAccessKeyId</Code>", Reason::StoreDenied),
             ("404 Not Found: <Code>XAdminUserNotFound</Code>", Reason::StoreDenied),
@@ -450,9 +450,9 @@ mod tests {
             ("error sending request", Reason::StoreUnavailable),
             ("Unable to copy data to file: No space left on device (os error 28)", Reason::NoSpace),
         ] {
-            assert_eq!(reason(&generic(said)), expected, "{said}");
+            assert_eq!(reason(&generic(pattern)), expected, "{pattern}");
         }
-        assert!(is_unconditional(&generic("501 Not Implemented: <Code>NotImplemented</Code>")));
+        assert!(lacks_conditional_put(&generic("501 Not Implemented: <Code>NotImplemented</Code>")));
         assert!(is_retained(&generic("Access Denied because object protected by object lock. (code: AccessDenied)")));
         assert!(is_retained(&generic("Object 'x' is subject to bucket's retention policy")));
         assert!(!is_retained(&generic("Access Denied. (code: AccessDenied)")));

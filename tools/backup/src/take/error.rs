@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use crate::report::Reason;
-use crate::{carry, catalogue, contents, etcd, restore, store};
+use crate::{transfer, catalogue, contents, etcd, restore, store};
 
 /// An error from taking a backup.
 #[derive(Debug, thiserror::Error)]
@@ -13,17 +13,17 @@ pub enum Error {
     Unavailable(String),
     #[error(
         "the cluster has no leader: use --allow-no-quorum to back up {survivor}, which may lack the last writes{}",
-        silent.iter().map(|why| format!("; {why}")).collect::<String>()
+        unreachable.iter().map(|why| format!("; {why}")).collect::<String>()
     )]
-    NoQuorum { survivor: String, silent: Vec<String> },
+    NoQuorum { survivor: String, unreachable: Vec<String> },
     #[error("{endpoint} returned an error: {}", etcd::explain(status))]
-    Call { endpoint: String, status: Box<tonic::Status> },
+    Rpc { endpoint: String, status: Box<tonic::Status> },
     #[error("the endpoints belong to cluster {found:x}, not to {wanted:x}")]
     WrongCluster { wanted: u64, found: u64 },
     #[error(
-        "the snapshot of {endpoint} has hash {own} at revision {revision}, but the member reports {said}: one of them is corrupt"
+        "the snapshot of {endpoint} has hash {computed} at revision {revision}, but the member reports {reported}: one of them is corrupt"
     )]
-    Mismatch { endpoint: String, revision: i64, own: u32, said: u32 },
+    HashMismatch { endpoint: String, revision: i64, computed: u32, reported: u32 },
     #[error(
         "{endpoint} has compacted revision {revision} before its snapshot could be checked: try again, or compact less \
          often"
@@ -33,7 +33,7 @@ pub enum Error {
         "{endpoint} can't return a comparable hash, because its snapshot ends exactly at the compacted revision \
          {revision}, and more was written since: try again"
     )]
-    Moved { endpoint: String, revision: i64 },
+    HashUnavailable { endpoint: String, revision: i64 },
     #[error("{endpoint} can't return its KV hash: {}", etcd::explain(status))]
     Hash { endpoint: String, status: Box<tonic::Status> },
     #[error("{} can't be used for the snapshot: choose another directory with --spool", path.display())]
@@ -42,7 +42,7 @@ pub enum Error {
         "backup {id} exists already, so no backup was taken: choose another --id, or omit it to get a new one; the \
          existing one is of cluster {cluster_id} at revision {revision}"
     )]
-    Taken { id: String, cluster_id: String, revision: i64 },
+    AlreadyExists { id: String, cluster_id: String, revision: i64 },
     #[error("stopped by a signal")]
     Stopped,
     #[error("the manifest can't be written")]
@@ -54,33 +54,33 @@ pub enum Error {
     #[error(transparent)]
     Etcd(#[from] etcd::Error),
     #[error(transparent)]
-    Carry(#[from] carry::Error),
+    Transfer(#[from] transfer::Error),
     #[error(transparent)]
     Catalogue(#[from] catalogue::Error),
     #[error(transparent)]
     Store(#[from] store::Error),
     #[error("an internal task failed unexpectedly")]
-    GivenUp,
+    TaskFailed,
 }
 
 impl Error {
     pub fn reason(&self) -> Reason {
         match self {
-            Self::Unavailable(_) | Self::Compacted { .. } | Self::Moved { .. } | Self::NoQuorum { .. } => {
+            Self::Unavailable(_) | Self::Compacted { .. } | Self::HashUnavailable { .. } | Self::NoQuorum { .. } => {
                 Reason::ClusterUnavailable
             }
             Self::WrongCluster { .. } => Reason::WrongCluster,
-            Self::Mismatch { .. } | Self::Contents(_) => Reason::HashMismatch,
+            Self::HashMismatch { .. } | Self::Contents(_) => Reason::HashMismatch,
             Self::Spool { source, .. } if source.kind() == io::ErrorKind::StorageFull => Reason::NoSpace,
-            Self::Taken { .. } => Reason::BackupExists,
+            Self::AlreadyExists { .. } => Reason::BackupExists,
             Self::Stopped => Reason::Stopped,
             Self::Snapshot(error) => error.reason(),
-            Self::Call { status, .. } | Self::Hash { status, .. } => etcd::reason(status),
+            Self::Rpc { status, .. } | Self::Hash { status, .. } => etcd::reason(status),
             Self::Etcd(error) => error.reason(),
-            Self::Carry(error) => error.reason(),
+            Self::Transfer(error) => error.reason(),
             Self::Catalogue(error) => error.reason(),
             Self::Store(error) => error.reason(),
-            Self::Spool { .. } | Self::Manifest(_) | Self::GivenUp => Reason::Other,
+            Self::Spool { .. } | Self::Manifest(_) | Self::TaskFailed => Reason::Other,
         }
     }
 }

@@ -15,20 +15,20 @@ use object_store::ObjectStore;
 use rand::distr::{Alphanumeric, SampleString};
 use tokio_util::sync::CancellationToken;
 
-use crate::etcd::Members;
+use crate::etcd::ClusterAccess;
 use crate::manifest::{self, Manifest};
 use crate::report::Reason;
-use crate::seal::{Keys, Seal};
-use crate::{carry, catalogue, layout, store};
+use crate::codec::{DecryptionKeys, Encoding};
+use crate::{transfer, catalogue, layout, store};
 
 pub use error::Error;
 
 /// Timeout for deleting the parts of a failed attempt. Pruning removes any leftovers later.
-const CLEARING: Duration = Duration::from_secs(10);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Parameters of one backup.
-pub struct Order<'a> {
-    pub members: &'a Members,
+pub struct BackupSpec<'a> {
+    pub members: &'a ClusterAccess,
     /// The expected cluster ID. Members of another cluster are rejected.
     pub cluster_id: Option<u64>,
     pub id: &'a str,
@@ -38,13 +38,13 @@ pub struct Order<'a> {
     pub is_idempotent: bool,
     pub allows_no_quorum: bool,
     pub spool: &'a Path,
-    pub seal: Seal,
-    pub keys: Keys,
+    pub encoding: Encoding,
+    pub keys: DecryptionKeys,
 }
 
 /// A complete backup.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Taken {
+pub struct CompletedBackup {
     pub manifest: Manifest,
     pub origin: Origin,
 }
@@ -61,60 +61,60 @@ pub enum Origin {
 /// Takes a backup. On failure or cancellation, deletes the uploaded parts, unless the manifest may have been written.
 ///
 /// Concurrent runs with the same ID upload to separate prefixes, and the first manifest wins.
-pub async fn take(store: &dyn ObjectStore, order: &Order<'_>, stop: &CancellationToken) -> Result<Taken, Error> {
-    match catalogue::read(store, order.id).await {
-        Ok(manifest) => return existing(manifest, order, order.cluster_id),
+pub async fn take(store: &dyn ObjectStore, spec: &BackupSpec<'_>, stop: &CancellationToken) -> Result<CompletedBackup, Error> {
+    match catalogue::read(store, spec.id).await {
+        Ok(manifest) => return accept_existing(manifest, spec, spec.cluster_id),
         Err(catalogue::Error::Missing(_)) => {}
         Err(error) => return Err(error.into()),
     }
     let attempt = Alphanumeric.sample_string(&mut rand::rng(), 8);
     // The file name is unique because concurrent runs may share the spool directory.
-    let file = order.spool.join(format!("quorate-backup-{attempt}.db"));
-    let is_declared = Cell::new(false);
-    let done = tokio::select! {
-        done = make(store, order, &attempt, &file, &is_declared) => done,
+    let file = spec.spool.join(format!("quorate-backup-{attempt}.db"));
+    let may_be_committed = Cell::new(false);
+    let result = tokio::select! {
+        result = run_attempt(store, spec, &attempt, &file, &may_be_committed) => result,
         () = stop.cancelled() => Err(Error::Stopped),
     };
-    remove(&file);
-    let cleared = async {
-        match &done {
-            Ok(taken) => catalogue::clear_attempts(store, &taken.manifest).await,
-            Err(_) if is_declared.get() => Ok(()),
-            Err(_) => catalogue::clear(store, &layout::below(order.id, &attempt)).await,
+    remove_spool_file(&file);
+    let cleanup = async {
+        match &result {
+            Ok(backup) => catalogue::delete_other_attempts(store, &backup.manifest).await,
+            Err(_) if may_be_committed.get() => Ok(()),
+            Err(_) => catalogue::delete_prefix(store, &layout::backup_object(spec.id, &attempt)).await,
         }
     };
-    match tokio::time::timeout(CLEARING, cleared).await {
+    match tokio::time::timeout(CLEANUP_TIMEOUT, cleanup).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::warn!(error = &error as &dyn std::error::Error, "can't delete unfinished parts"),
         Err(_) => tracing::warn!("can't delete unfinished parts: the store is slow"),
     }
-    done
+    result
 }
 
 /// Handles an existing backup with the requested ID: succeeds for an idempotent retry on the same cluster and branch,
 /// and fails otherwise.
-fn existing(manifest: Manifest, order: &Order<'_>, cluster_id: Option<u64>) -> Result<Taken, Error> {
+fn accept_existing(manifest: Manifest, spec: &BackupSpec<'_>, cluster_id: Option<u64>) -> Result<CompletedBackup, Error> {
     let is_same = cluster_id.is_none_or(|id| format!("{id:x}") == manifest.cluster_id)
-        && manifest.branch.as_deref() == order.branch;
-    match order.is_idempotent && is_same {
-        true => Ok(Taken { manifest, origin: Origin::OtherRun }),
-        false => Err(Error::Taken { id: manifest.id, cluster_id: manifest.cluster_id, revision: manifest.revision }),
+        && manifest.branch.as_deref() == spec.branch;
+    match spec.is_idempotent && is_same {
+        true => Ok(CompletedBackup { manifest, origin: Origin::OtherRun }),
+        false => Err(Error::AlreadyExists { id: manifest.id, cluster_id: manifest.cluster_id, revision: manifest.revision }),
     }
 }
 
-async fn make(
+async fn run_attempt(
     store: &dyn ObjectStore,
-    order: &Order<'_>,
+    spec: &BackupSpec<'_>,
     attempt: &str,
     file: &Path,
-    is_declared: &Cell<bool>,
-) -> Result<Taken, Error> {
+    may_be_committed: &Cell<bool>,
+) -> Result<CompletedBackup, Error> {
     let started = Timestamp::now();
-    let snapshot = source::fetch(order, file).await?;
-    let arrived = carry::up(store, order.id, attempt, file, &order.seal).await?;
+    let snapshot = source::fetch(spec, file).await?;
+    let uploaded = transfer::upload(store, spec.id, attempt, file, &spec.encoding).await?;
     let mut manifest = Manifest {
-        format: manifest::format(order.branch),
-        id: order.id.to_owned(),
+        format: manifest::format(spec.branch),
+        id: spec.id.to_owned(),
         cluster_id: format!("{:x}", snapshot.cluster_id),
         member_id: format!("{:x}", snapshot.member_id),
         etcd_version: snapshot.version,
@@ -126,42 +126,42 @@ async fn make(
         raft_term: snapshot.raft_term,
         keys: snapshot.rows,
         hash: snapshot.hash,
-        database_bytes: arrived.database_bytes,
-        database_sha256: arrived.database_sha256,
-        compression: order.seal.compression,
-        encryption: order.seal.encryption(),
-        series: order.series.map(str::to_owned),
-        branch: order.branch.map(str::to_owned),
-        parts: arrived.parts,
+        database_bytes: uploaded.database_bytes,
+        database_sha256: uploaded.database_sha256,
+        compression: spec.encoding.compression,
+        encryption: spec.encoding.encryption(),
+        series: spec.series.map(str::to_owned),
+        branch: spec.branch.map(str::to_owned),
+        parts: uploaded.parts,
     };
     // Read the upload back to verify it.
-    if order.seal.recipients.is_empty() || !order.keys.identities.is_empty() {
-        carry::down(store, &manifest, &order.keys, io::sink()).await?;
+    if spec.encoding.recipients.is_empty() || !spec.keys.identities.is_empty() {
+        transfer::download(store, &manifest, &spec.keys, io::sink()).await?;
     } else {
-        carry::check_parts(store, &manifest).await?;
+        transfer::check_parts(store, &manifest).await?;
     }
     manifest.finished = Timestamp::now();
-    is_declared.set(true);
+    may_be_committed.set(true);
     let origin = if snapshot.has_leader { Origin::Member } else { Origin::MemberWithoutLeader };
-    match declare(store, &manifest).await? {
-        None => Ok(Taken { manifest, origin }),
+    match commit(store, &manifest).await? {
+        None => Ok(CompletedBackup { manifest, origin }),
         Some(first) => {
-            is_declared.set(false);
-            existing(first, order, Some(snapshot.cluster_id))
+            may_be_committed.set(false);
+            accept_existing(first, spec, Some(snapshot.cluster_id))
         }
     }
 }
 
 /// Commits the backup by writing its manifest. If another attempt won the race, returns that attempt's manifest.
-async fn declare(store: &dyn ObjectStore, manifest: &Manifest) -> Result<Option<Manifest>, Error> {
-    let text = manifest.clone().write().map_err(Error::Manifest)?;
+async fn commit(store: &dyn ObjectStore, manifest: &Manifest) -> Result<Option<Manifest>, Error> {
+    let text = manifest.clone().into_json().map_err(Error::Manifest)?;
     match store::put_new(store, &layout::manifest(&manifest.id), Bytes::from(text)).await {
         Err(error) if error.reason() == Reason::BackupExists => Ok(Some(catalogue::read(store, &manifest.id).await?)),
         put => Ok(put.map(|()| None)?),
     }
 }
 
-fn remove(path: &Path) {
+fn remove_spool_file(path: &Path) {
     if let Err(error) = std::fs::remove_file(path)
         && error.kind() != io::ErrorKind::NotFound
     {
@@ -177,28 +177,28 @@ mod tests {
     use super::*;
     use crate::manifest::Compression;
 
-    async fn arrive(store: &InMemory, attempt: &str) -> Manifest {
+    async fn upload(store: &InMemory, attempt: &str) -> Manifest {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), [7; 4096]).unwrap();
-        let seal = Seal { compression: Compression::None, recipients: Vec::new() };
-        let arrived = carry::up(store, "id", attempt, file.path(), &seal).await.unwrap();
-        carry::tests::manifest("id", arrived, &seal)
+        let encoding = Encoding { compression: Compression::None, recipients: Vec::new() };
+        let uploaded = transfer::upload(store, "id", attempt, file.path(), &encoding).await.unwrap();
+        transfer::tests::manifest("id", uploaded, &encoding)
     }
 
     #[tokio::test]
     async fn first_manifest_wins_when_two_attempts_share_backup_id() {
         let store = InMemory::new();
-        let (slow, quick) = (arrive(&store, "slow").await, arrive(&store, "quick").await);
-        assert_eq!(declare(&store, &quick).await.unwrap(), None);
-        let counts = declare(&store, &slow).await.unwrap().unwrap();
-        assert_eq!(counts, quick);
-        catalogue::clear_attempts(&store, &counts).await.unwrap();
-        carry::down(&store, &quick, &Keys::default(), io::sink()).await.unwrap();
+        let (slow, quick) = (upload(&store, "slow").await, upload(&store, "quick").await);
+        assert_eq!(commit(&store, &quick).await.unwrap(), None);
+        let winner = commit(&store, &slow).await.unwrap().unwrap();
+        assert_eq!(winner, quick);
+        catalogue::delete_other_attempts(&store, &winner).await.unwrap();
+        transfer::download(&store, &quick, &DecryptionKeys::default(), io::sink()).await.unwrap();
     }
 
-    fn order<'a>(members: &'a Members, spool: &'a Path) -> Order<'a> {
-        let seal = Seal { compression: Compression::None, recipients: Vec::new() };
-        Order {
+    fn spec<'a>(members: &'a ClusterAccess, spool: &'a Path) -> BackupSpec<'a> {
+        let encoding = Encoding { compression: Compression::None, recipients: Vec::new() };
+        BackupSpec {
             members,
             cluster_id: Some(7),
             id: "id",
@@ -207,24 +207,24 @@ mod tests {
             is_idempotent: true,
             allows_no_quorum: false,
             spool,
-            seal,
-            keys: Keys::default(),
+            encoding,
+            keys: DecryptionKeys::default(),
         }
     }
 
     #[tokio::test]
     async fn existing_backup_id_succeeds_only_for_idempotent_retry() {
         let store = InMemory::new();
-        let manifest = arrive(&store, "one").await;
-        declare(&store, &manifest).await.unwrap();
-        let (members, spool) = (Members::default(), tempfile::tempdir().unwrap());
-        let same = || Order { cluster_id: Some(0xc1), ..order(&members, spool.path()) };
+        let manifest = upload(&store, "one").await;
+        commit(&store, &manifest).await.unwrap();
+        let (members, spool) = (ClusterAccess::default(), tempfile::tempdir().unwrap());
+        let same = || BackupSpec { cluster_id: Some(0xc1), ..spec(&members, spool.path()) };
         let stop = CancellationToken::new();
-        assert_eq!(take(&store, &same(), &stop).await.unwrap(), Taken { manifest, origin: Origin::OtherRun });
+        assert_eq!(take(&store, &same(), &stop).await.unwrap(), CompletedBackup { manifest, origin: Origin::OtherRun });
         for other in [
-            Order { is_idempotent: false, ..same() },
-            Order { cluster_id: Some(7), ..same() },
-            Order { branch: Some("drill"), ..same() },
+            BackupSpec { is_idempotent: false, ..same() },
+            BackupSpec { cluster_id: Some(7), ..same() },
+            BackupSpec { branch: Some("drill"), ..same() },
         ] {
             assert_eq!(take(&store, &other, &stop).await.unwrap_err().reason(), Reason::BackupExists);
         }
@@ -234,17 +234,17 @@ mod tests {
     async fn cancelled_or_failed_backup_keeps_parts_of_other_attempts() {
         let store = InMemory::new();
         // Parts of another attempt, which may still be running.
-        arrive(&store, "another").await;
-        let (members, spool) = (Members::default(), tempfile::tempdir().unwrap());
-        let order = order(&members, spool.path());
+        upload(&store, "another").await;
+        let (members, spool) = (ClusterAccess::default(), tempfile::tempdir().unwrap());
+        let spec = spec(&members, spool.path());
         let stop = CancellationToken::new();
-        assert_eq!(take(&store, &order, &stop).await.unwrap_err().reason(), Reason::ClusterUnavailable);
+        assert_eq!(take(&store, &spec, &stop).await.unwrap_err().reason(), Reason::ClusterUnavailable);
         stop.cancel();
-        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let unreachable = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let stuck =
-            Members { endpoints: vec![format!("http://{}", silent.local_addr().unwrap())], ..Members::default() };
-        let order = Order { members: &stuck, ..order };
-        assert_eq!(take(&store, &order, &stop).await.unwrap_err().reason(), Reason::Stopped);
+            ClusterAccess { endpoints: vec![format!("http://{}", unreachable.local_addr().unwrap())], ..ClusterAccess::default() };
+        let spec = BackupSpec { members: &stuck, ..spec };
+        assert_eq!(take(&store, &spec, &stop).await.unwrap_err().reason(), Reason::Stopped);
         assert!(store.head(&object_store::path::Path::from("backups/id/another/00000")).await.is_ok());
     }
 }

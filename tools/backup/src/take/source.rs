@@ -11,22 +11,22 @@ use quorate_format::etcd_error::EtcdError;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{HashKvRequest, ResponseHeader, StatusRequest, StatusResponse};
 
-use super::{Error, Order, remove};
+use super::{Error, BackupSpec, remove_spool_file};
 use crate::contents;
-use crate::etcd::{self, Members, Session};
-use crate::manifest::Hash;
+use crate::etcd::{self, ClusterAccess, Session};
+use crate::manifest::KvHash;
 use crate::report::{Reason, sentence};
 use crate::restore::{self, snapshot};
 
 /// Maximum number of attempts with each member. A member can stop, or compact the revision that it has just sent.
-const TRIES: usize = 3;
-const QUESTION: Duration = Duration::from_secs(10);
+const ATTEMPTS_MAX: usize = 3;
+const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to retry while no member is reachable or there is no leader. A NetworkPolicy may admit a new pod only after
 /// a short delay, and an election also completes within this time.
-const ADMISSION: Duration = Duration::from_secs(10);
-const ADMISSION_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(1));
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
+const STARTUP_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(1));
 /// Timeout for `HashKV`, which scans all keys.
-const HASHING: Duration = Duration::from_secs(600);
+const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 /// Maximum lag in Raft entries. A member that lags more would serve a stale snapshot.
 const LAG_MAX: u64 = 10_000;
 
@@ -39,7 +39,7 @@ pub(super) struct Snapshot {
     pub(super) raft_term: u64,
     pub(super) taken: Timestamp,
     pub(super) contents: contents::Contents,
-    pub(super) hash: Hash,
+    pub(super) hash: KvHash,
     pub(super) rows: u64,
 }
 
@@ -52,14 +52,14 @@ struct Candidate {
 }
 
 /// Downloads a snapshot to `path`, from the first member that provides one.
-pub(super) async fn fetch(order: &Order<'_>, path: &Path) -> Result<Snapshot, Error> {
-    let mut last = Error::Unavailable("no endpoint was given".to_owned());
-    let begun = Instant::now();
-    let mut backoff = ADMISSION_BACKOFF;
-    let may_wait = || !order.members.endpoints.is_empty() && begun.elapsed() < ADMISSION;
-    for _ in 0..TRIES {
+pub(super) async fn fetch(spec: &BackupSpec<'_>, path: &Path) -> Result<Snapshot, Error> {
+    let mut last_error = Error::Unavailable("no endpoint was given".to_owned());
+    let started = Instant::now();
+    let mut backoff = STARTUP_BACKOFF;
+    let may_wait = || !spec.members.endpoints.is_empty() && started.elapsed() < STARTUP_TIMEOUT;
+    for _ in 0..ATTEMPTS_MAX {
         let candidates = loop {
-            match candidates(order).await {
+            match candidates(spec).await {
                 Err(Error::Unavailable(_) | Error::NoQuorum { .. }) if may_wait() => backoff.wait().await,
                 found => break found?,
             }
@@ -70,36 +70,36 @@ pub(super) async fn fetch(order: &Order<'_>, path: &Path) -> Result<Snapshot, Er
                 Ok(snapshot) => return Ok(snapshot),
                 // Don't fail over: another member's snapshot may be fine, but this member's corruption must be
                 // reported.
-                Err(error @ (Error::Mismatch { .. } | Error::Spool { .. })) => return Err(error),
+                Err(error @ (Error::HashMismatch { .. } | Error::Spool { .. })) => return Err(error),
                 Err(error) if error.reason() == Reason::NoSpace => return Err(error),
                 Err(error) => {
                     tracing::warn!(endpoint, error = &error as &dyn std::error::Error, "no snapshot from this member");
-                    last = error;
+                    last_error = error;
                 }
             }
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 /// Returns the members to take a snapshot from, the best first.
-async fn candidates(order: &Order<'_>) -> Result<Vec<Candidate>, Error> {
-    let (mut found, mut silent) = (Vec::new(), Vec::new());
+async fn candidates(spec: &BackupSpec<'_>) -> Result<Vec<Candidate>, Error> {
+    let (mut found, mut unreachable) = (Vec::new(), Vec::new());
     let mut refusal = None;
-    for endpoint in &order.members.endpoints {
-        match tokio::time::timeout(QUESTION, ask(order.members, endpoint)).await {
+    for endpoint in &spec.members.endpoints {
+        match tokio::time::timeout(RPC_TIMEOUT, query_status(spec.members, endpoint)).await {
             Ok(Ok(candidate)) => found.push(candidate),
-            Ok(Err(error)) if error.reason() == Reason::ClusterUnavailable => silent.push(sentence(&error)),
+            Ok(Err(error)) if error.reason() == Reason::ClusterUnavailable => unreachable.push(sentence(&error)),
             Ok(Err(error)) => refusal = Some(error),
-            Err(_) => silent.push(format!("{endpoint} doesn't respond")),
+            Err(_) => unreachable.push(format!("{endpoint} doesn't respond")),
         }
     }
     // The most up-to-date member comes first.
     found.sort_by_key(|member| Reverse((member.header.revision, member.status.raft_applied_index)));
     let Some(first) = found.first() else {
-        return Err(refusal.unwrap_or_else(|| Error::Unavailable(silent.join("; "))));
+        return Err(refusal.unwrap_or_else(|| Error::Unavailable(unreachable.join("; "))));
     };
-    let wanted = order.cluster_id.unwrap_or(first.header.cluster_id);
+    let wanted = spec.cluster_id.unwrap_or(first.header.cluster_id);
     if let Some(other) = found.iter().find(|member| member.header.cluster_id != wanted) {
         return Err(Error::WrongCluster { wanted, found: other.header.cluster_id });
     }
@@ -111,49 +111,49 @@ async fn candidates(order: &Order<'_>) -> Result<Vec<Candidate>, Error> {
         found.retain(is_current);
         // Prefer followers, to keep load off the leader.
         found.sort_by_key(|member| (member.header.member_id == member.status.leader, member.status.is_learner));
-    } else if !order.allows_no_quorum {
-        return Err(Error::NoQuorum { survivor: first.endpoint.clone(), silent });
+    } else if !spec.allows_no_quorum {
+        return Err(Error::NoQuorum { survivor: first.endpoint.clone(), unreachable });
     }
     Ok(found)
 }
 
-async fn ask(members: &Members, endpoint: &str) -> Result<Candidate, Error> {
+async fn query_status(members: &ClusterAccess, endpoint: &str) -> Result<Candidate, Error> {
     let session = members.session(endpoint).await?;
     let endpoint = quorate_format::secret::address(endpoint);
     match MaintenanceClient::new(session.transport()).status(StatusRequest {}).await {
-        Ok(answer) => {
-            let status = answer.into_inner();
+        Ok(response) => {
+            let status = response.into_inner();
             Ok(Candidate { endpoint, session, header: status.header.unwrap_or_default(), status })
         }
-        Err(status) => Err(Error::Call { endpoint, status: Box::new(status) }),
+        Err(status) => Err(Error::Rpc { endpoint, status: Box::new(status) }),
     }
 }
 
 async fn fetch_from(candidate: Candidate, path: &Path) -> Result<Snapshot, Error> {
     let Candidate { endpoint, mut session, header, status } = candidate;
-    remove(path);
+    remove_spool_file(path);
     snapshot::fetch(&session, path).await.map_err(|error| match error {
-        restore::Error::Folder { path, source } => Error::Spool { path, source },
+        restore::Error::Dir { path, source } => Error::Spool { path, source },
         error => error.into(),
     })?;
     let taken = Timestamp::now();
     let reader = Reader::open(path).map_err(contents::Error::from)?;
     let contents = contents::of(&reader).map_err(contents::Error::from)?;
     tracing::info!(endpoint, revision = contents.revision, "comparing the snapshot's hash with the member's");
-    let hash = match comparable(&endpoint, &session, contents).await {
+    let hash = match comparable_hash(&endpoint, &session, contents).await {
         // The token may have expired during the download.
         Err(Error::Hash { status, .. }) if etcd::is_token_stale(&status) => {
             session.log_in().await?;
-            comparable(&endpoint, &session, contents).await?
+            comparable_hash(&endpoint, &session, contents).await?
         }
         hash => hash?,
     };
-    let (own, rows) =
+    let (computed, rows) =
         tokio::task::spawn_blocking(move || contents::hash(&reader, hash.revision, hash.compact_revision))
             .await
-            .map_err(|_| Error::GivenUp)??;
-    if own != hash.hash {
-        return Err(Error::Mismatch { endpoint, revision: hash.revision, own, said: hash.hash });
+            .map_err(|_| Error::TaskFailed)??;
+    if computed != hash.hash {
+        return Err(Error::HashMismatch { endpoint, revision: hash.revision, computed, reported: hash.hash });
     }
     let ResponseHeader { cluster_id, member_id, .. } = header;
     let StatusResponse { version, raft_term, leader, .. } = status;
@@ -165,7 +165,7 @@ async fn fetch_from(candidate: Candidate, path: &Path) -> Result<Snapshot, Error
 /// At exactly the revision of its last compaction, etcd returns a cached hash that includes rows removed since. It also
 /// returns the previous compaction's revision, which is how this case is detected. A request without a revision makes
 /// etcd compute a new hash.
-async fn comparable(endpoint: &str, session: &Session, contents: contents::Contents) -> Result<Hash, Error> {
+async fn comparable_hash(endpoint: &str, session: &Session, contents: contents::Contents) -> Result<KvHash, Error> {
     let contents::Contents { revision, compact_revision } = contents;
     let hash = member_hash(endpoint, session, revision).await?;
     if hash.compact_revision >= compact_revision {
@@ -174,32 +174,32 @@ async fn comparable(endpoint: &str, session: &Session, contents: contents::Conte
     let hash = member_hash(endpoint, session, 0).await?;
     match hash.revision == revision && hash.compact_revision >= compact_revision {
         true => Ok(hash),
-        false => Err(Error::Moved { endpoint: endpoint.to_owned(), revision }),
+        false => Err(Error::HashUnavailable { endpoint: endpoint.to_owned(), revision }),
     }
 }
 
 /// Requests the hash at `revision`, or at the member's newest revision if it is 0.
-async fn member_hash(endpoint: &str, session: &Session, revision: i64) -> Result<Hash, Error> {
-    let failed = |status| Error::Hash { endpoint: endpoint.to_owned(), status: Box::new(status) };
+async fn member_hash(endpoint: &str, session: &Session, revision: i64) -> Result<KvHash, Error> {
+    let to_error = |status| Error::Hash { endpoint: endpoint.to_owned(), status: Box::new(status) };
     let mut request = tonic::Request::new(HashKvRequest { revision });
-    request.set_timeout(HASHING);
+    request.set_timeout(HASH_TIMEOUT);
     match MaintenanceClient::new(session.transport()).hash_kv(request).await {
-        Ok(answer) => {
-            let answer = answer.into_inner();
+        Ok(response) => {
+            let response = response.into_inner();
             // etcd returns 0 if the store has only its first revision.
-            let compact_revision = if answer.compact_revision > 0 { answer.compact_revision } else { -1 };
-            let newest = answer.header.map_or(0, |header| header.revision);
-            let revision = match (revision, answer.hash_revision) {
+            let compact_revision = if response.compact_revision > 0 { response.compact_revision } else { -1 };
+            let newest = response.header.map_or(0, |header| header.revision);
+            let revision = match (revision, response.hash_revision) {
                 // etcd 3.4 doesn't return the revision.
                 (0, 0) => newest,
-                (0, said) => said,
-                (asked, _) => asked,
+                (0, reported) => reported,
+                (requested, _) => requested,
             };
-            Ok(Hash { hash: answer.hash, revision, compact_revision })
+            Ok(KvHash { hash: response.hash, revision, compact_revision })
         }
         Err(status) if EtcdError::of(status.message()) == Some(EtcdError::Compacted) => {
             Err(Error::Compacted { endpoint: endpoint.to_owned(), revision })
         }
-        Err(status) => Err(failed(status)),
+        Err(status) => Err(to_error(status)),
     }
 }

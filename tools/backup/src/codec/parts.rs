@@ -9,11 +9,11 @@ use tokio::sync::mpsc;
 /// Size of every part but the last.
 pub const PART_BYTES: usize = 8 << 20;
 /// Number of parts that the channel holds.
-const PARTS: usize = 1;
+const CHANNEL_CAPACITY: usize = 1;
 
 /// Creates the channel for an upload: the thread writes bytes, and the task receives parts.
 pub fn parts() -> (PartWriter, mpsc::Receiver<Bytes>) {
-    let (sender, receiver) = mpsc::channel(PARTS);
+    let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     (PartWriter { sender, part: BytesMut::new() }, receiver)
 }
 
@@ -40,12 +40,12 @@ impl Write for PartWriter {
         if self.part.capacity() == 0 {
             self.part.reserve(PART_BYTES);
         }
-        let taken = bytes.len().min(PART_BYTES - self.part.len());
-        self.part.extend_from_slice(&bytes[..taken]);
+        let len = bytes.len().min(PART_BYTES - self.part.len());
+        self.part.extend_from_slice(&bytes[..len]);
         if self.part.len() == PART_BYTES {
             self.send()?;
         }
-        Ok(taken)
+        Ok(len)
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -62,7 +62,7 @@ pub struct PartReader {
 
 impl PartReader {
     pub fn new() -> (mpsc::Sender<Bytes>, Self) {
-        let (sender, receiver) = mpsc::channel(PARTS);
+        let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
         (sender, Self { receiver, part: Bytes::new() })
     }
 }

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::changes::ChunkStore;
 use crate::command::copy::Copy;
 use crate::command::export::Export;
-use crate::command::flags::{At, MemberArguments};
+use crate::command::flags::{StoreAccess, MemberArguments};
 use crate::command::mirror::{self, Mirror};
 use crate::command::prune::{Delete, Prune};
 use crate::command::record::Record;
@@ -22,8 +22,8 @@ use crate::command::restore::Restore;
 use crate::command::take::Take;
 use crate::command::verify::Verify;
 use crate::report::{self, Failure, Reason};
-use crate::restore::{self, Chosen};
-use crate::{carry, catalogue, layout};
+use crate::restore::{self, SelectedBackup};
+use crate::{transfer, catalogue, layout};
 
 /// The value of `--report` in the operator's pods.
 const OPERATOR_REPORT: &str = "/dev/termination-log";
@@ -51,7 +51,7 @@ enum Command {
     /// Takes a backup, then deletes old backups that --keep-last and --keep-for don't keep
     Take(Take),
     /// Lists the backups in a store, newest first
-    List(At),
+    List(StoreAccess),
     /// Verifies a backup by reading all of it; writes nothing
     Verify(Verify),
     /// Deletes old backups that --keep-last and --keep-for don't keep
@@ -73,7 +73,7 @@ enum Command {
 #[derive(Args)]
 struct FromStore<C: Args> {
     #[command(flatten)]
-    at: At,
+    access: StoreAccess,
     #[command(flatten)]
     command: C,
 }
@@ -90,12 +90,12 @@ impl Arguments {
     /// Returns whether the operator started this process. The operator retries jobs whose result was lost and expects
     /// the store directory to be created, but released operators pass neither `--idempotent` nor `--create-store`.
     fn is_operator(&self) -> bool {
-        let has_its_id = match &self.command {
+        let has_generated_id = match &self.command {
             Command::Take(take) => take.id.as_deref().is_some_and(layout::is_generated),
             Command::Delete(delete) => layout::is_generated(&delete.id),
             _ => true,
         };
-        has_its_id && self.report.as_deref() == Some(Path::new(OPERATOR_REPORT))
+        has_generated_id && self.report.as_deref() == Some(Path::new(OPERATOR_REPORT))
     }
 }
 
@@ -116,14 +116,14 @@ pub fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let done = runtime.block_on(perform(command, is_operator));
+    let result = runtime.block_on(run_with_signals(command, is_operator));
     // Doesn't wait for threads that read or write a database: they would delay the exit after a signal.
     runtime.shutdown_background();
-    let told = match &done {
+    let printed = match &result {
         Ok(value) => report::print(value, report.as_deref()),
         Err(failure) => report::print(failure, report.as_deref()),
     };
-    match (done, told) {
+    match (result, printed) {
         (Ok(_), Ok(())) => ExitCode::SUCCESS,
         (_, Err(error)) => {
             tracing::error!(%error, "can't write the result");
@@ -133,7 +133,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-async fn perform(command: Command, is_operator: bool) -> Result<Value, Failure> {
+async fn run_with_signals(command: Command, is_operator: bool) -> Result<Value, Failure> {
     let stop = CancellationToken::new();
     let signals = async {
         let (Ok(mut terminate), Ok(mut interrupt)) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
@@ -147,19 +147,19 @@ async fn perform(command: Command, is_operator: bool) -> Result<Value, Failure> 
     };
     let mut work = pin!(run(command, is_operator, stop.clone()));
     tokio::select! {
-        done = &mut work => return done,
+        result = &mut work => return result,
         () = signals => stop.cancel(),
     }
     work.await
 }
 
 async fn run(command: Command, is_operator: bool, stop: CancellationToken) -> Result<Value, Failure> {
-    let done = match command {
+    let result = match command {
         // Graceful shutdown: the recorder flushes buffered changes, and `take` deletes its incomplete upload.
         Command::Record(record) => Some(Box::pin(record.run(is_operator, stop)).await),
         Command::Take(take) => Some(Box::pin(take.run(is_operator, stop)).await),
         // The other commands can be cancelled at any point: the next run cleans up after them.
-        Command::List(at) => stop.run_until_cancelled(run_list(&at)).await,
+        Command::List(access) => stop.run_until_cancelled(run_list(&access)).await,
         Command::Verify(verify) => stop.run_until_cancelled(verify.run()).await,
         Command::Prune(prune) => stop.run_until_cancelled(prune.run()).await,
         Command::Delete(delete) => stop.run_until_cancelled(delete.run(is_operator)).await,
@@ -168,11 +168,11 @@ async fn run(command: Command, is_operator: bool, stop: CancellationToken) -> Re
         Command::Copy(command) => stop.run_until_cancelled(run_copy(command)).await,
         Command::Mirror(mirror) => stop.run_until_cancelled(run_mirror(mirror)).await,
     };
-    done.unwrap_or_else(|| Err(Failure::stopped()))
+    result.unwrap_or_else(|| Err(Failure::stopped()))
 }
 
-async fn run_list(at: &At) -> Result<Value, Failure> {
-    let listed = catalogue::list(&*at.open()?, None).await?;
+async fn run_list(access: &StoreAccess) -> Result<Value, Failure> {
+    let listed = catalogue::list(&*access.open()?, None).await?;
     let mut out = std::io::stdout().lock();
     for entry in &listed.entries {
         let mut line = entry.manifest.report();
@@ -187,12 +187,12 @@ async fn run_list(at: &At) -> Result<Value, Failure> {
 }
 
 async fn run_export(command: FromStore<Export>) -> Result<Value, Failure> {
-    let FromStore { at, command } = command;
-    let store = at.open()?;
+    let FromStore { access, command } = command;
+    let store = access.open()?;
     let Export { id, cluster_id, .. } = command.clone();
-    let choice = restore::Choice { id, cluster_id, ..restore::Choice::default() };
-    let Chosen { manifest, warning } = restore::choose(&*store, &choice).await?;
-    command.run(&*store, &manifest, &at.keys()?).await.map_err(|error| Failure::new(error.reason(), &error))?;
+    let choice = restore::BackupSelector { id, cluster_id, ..restore::BackupSelector::default() };
+    let SelectedBackup { manifest, warning } = restore::choose(&*store, &choice).await?;
+    command.run(&*store, &manifest, &access.keys()?).await.map_err(|error| Failure::new(error.reason(), &error))?;
     let mut report = json!({"exported": manifest.report()});
     if let Some(warning) = warning {
         report["warning"] = json!(warning);
@@ -201,31 +201,31 @@ async fn run_export(command: FromStore<Export>) -> Result<Value, Failure> {
 }
 
 async fn run_restore(command: FromStore<Restore>) -> Result<Value, Failure> {
-    let FromStore { at, command } = command;
-    if command.folder.is_taken()? {
-        return Ok(restored(None::<()>));
+    let FromStore { access, command } = command;
+    if command.member.should_skip()? {
+        return Ok(restore_report(None::<()>));
     }
-    let store = at.open()?;
+    let store = access.open()?;
     if let Some(name) = command.snapshot.clone() {
-        return Ok(restored(command.run_of_file(&*store, &name).await?));
+        return Ok(restore_report(command.run_from_snapshot(&*store, &name).await?));
     }
-    let keys = at.keys()?;
+    let keys = access.keys()?;
     let chosen = restore::choose(&*store, &command.choice).await?;
-    let chunk_store = ChunkStore::after(&chosen.manifest, store.clone(), keys.clone());
+    let chunk_store = ChunkStore::for_backup(&chosen.manifest, store.clone(), keys.clone());
     let fetch = async |path: &Path| {
-        let unusable = |source| restore::Error::Folder { path: path.to_owned(), source };
-        let file = quorate_format::private_file::create(path).map_err(unusable)?;
-        carry::down(&*store, &chosen.manifest, &keys, file).await.map(drop).map_err(restore::Error::Carry)
+        let to_error = |source| restore::Error::Dir { path: path.to_owned(), source };
+        let file = quorate_format::private_file::create(path).map_err(to_error)?;
+        transfer::download(&*store, &chosen.manifest, &keys, file).await.map(drop).map_err(restore::Error::Transfer)
     };
-    Ok(restored(command.run(&chosen, chunk_store, fetch).await?))
+    Ok(restore_report(command.run(&chosen, chunk_store, fetch).await?))
 }
 
 async fn run_copy(command: FromMembers<Copy>) -> Result<Value, Failure> {
     let FromMembers { members, command } = command;
-    Ok(restored(command.run(&members.members()?).await?))
+    Ok(restore_report(command.run(&members.members()?).await?))
 }
 
-fn restored(result: Option<impl serde::Serialize>) -> Value {
+fn restore_report(result: Option<impl serde::Serialize>) -> Value {
     match result {
         Some(result) => json!({"restored": result}),
         None => json!({"untouched": "the data directory already has a member, or its member has served before"}),

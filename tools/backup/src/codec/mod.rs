@@ -15,15 +15,15 @@ use crate::manifest::{Compression, Encryption};
 pub use parts::{PART_BYTES, PartReader, PartWriter, parts};
 
 /// zstd's compression level. It is fast, and saves half of what the highest level saves.
-const LEVEL: i32 = 3;
-/// Maximum window of the decoder: 8 MiB, four times what [`LEVEL`] needs. It limits the memory that a manipulated
+const ZSTD_LEVEL: i32 = 3;
+/// Maximum window of the decoder: 8 MiB, four times what [`ZSTD_LEVEL`] needs. It limits the memory that a manipulated
 /// backup can make the decoder allocate.
 const WINDOW_LOG_MAX: u32 = 23;
-const CHUNK_BYTES: usize = 256 << 10;
+const BUFFER_BYTES: usize = 256 << 10;
 
 /// How to compress and encrypt data.
 #[derive(Clone)]
-pub struct Seal {
+pub struct Encoding {
     pub compression: Compression,
     /// Each recipient can decrypt the data. Without recipients, it isn't encrypted.
     pub recipients: Vec<Recipient>,
@@ -31,7 +31,7 @@ pub struct Seal {
 
 /// Private keys for decryption.
 #[derive(Clone, Default)]
-pub struct Keys {
+pub struct DecryptionKeys {
     /// Any matching key is used. Keep a replaced key in the list to decrypt older backups.
     pub identities: Vec<Identity>,
 }
@@ -59,7 +59,7 @@ pub enum Error {
     Encrypt(#[source] Box<age::EncryptError>),
 }
 
-impl Seal {
+impl Encoding {
     pub fn encryption(&self) -> Encryption {
         if self.recipients.is_empty() { Encryption::None } else { Encryption::Age }
     }
@@ -70,7 +70,7 @@ impl Seal {
     }
 
     /// Compresses and encrypts `input` into `out`. Returns the size and SHA-256 of `input`.
-    pub fn seal<W: Write>(&self, mut input: impl Read, out: W) -> Result<(u64, [u8; 32], W), Error> {
+    pub fn encode<W: Write>(&self, mut input: impl Read, out: W) -> Result<(u64, [u8; 32], W), Error> {
         if self.recipients.is_empty() {
             return self.compress(&mut input, out);
         }
@@ -84,20 +84,20 @@ impl Seal {
     fn compress<W: Write>(&self, input: &mut impl Read, mut out: W) -> Result<(u64, [u8; 32], W), Error> {
         match self.compression {
             Compression::None => {
-                let (bytes, sha256) = copy(input, &mut out)?;
+                let (bytes, sha256) = copy_and_hash(input, &mut out)?;
                 Ok((bytes, sha256, out))
             }
             Compression::Zstd => {
-                let mut encoder = zstd::Encoder::new(out, LEVEL).map_err(Error::Write)?;
+                let mut encoder = zstd::Encoder::new(out, ZSTD_LEVEL).map_err(Error::Write)?;
                 encoder.include_checksum(true).map_err(Error::Write)?;
-                let (bytes, sha256) = copy(input, &mut encoder)?;
+                let (bytes, sha256) = copy_and_hash(input, &mut encoder)?;
                 Ok((bytes, sha256, encoder.finish().map_err(Error::Write)?))
             }
         }
     }
 }
 
-impl Keys {
+impl DecryptionKeys {
     pub fn read(path: Option<&Path>) -> Result<Self, Error> {
         let Some(path) = path else { return Ok(Self::default()) };
         let bytes = std::fs::read(path).map_err(Error::IdentityFile)?;
@@ -109,7 +109,7 @@ impl Keys {
     }
 
     /// Decrypts and decompresses `input` into `out`. Returns the size and SHA-256 of the decompressed data.
-    pub fn open(
+    pub fn decode(
         &self,
         compression: Compression,
         encryption: Encryption,
@@ -122,15 +122,15 @@ impl Keys {
                 if self.identities.is_empty() {
                     return Err(Error::KeyMissing);
                 }
-                let decryptor = age::Decryptor::new(input).map_err(unopened)?;
+                let decryptor = age::Decryptor::new(input).map_err(decrypt_error)?;
                 let identities = self.identities.iter().map(|identity| identity as &dyn age::Identity);
-                decompress(compression, decryptor.decrypt(identities).map_err(unopened)?, out)
+                decompress(compression, decryptor.decrypt(identities).map_err(decrypt_error)?, out)
             }
         }
     }
 }
 
-fn unopened(error: age::DecryptError) -> Error {
+fn decrypt_error(error: age::DecryptError) -> Error {
     match error {
         age::DecryptError::NoMatchingKeys => Error::KeyWrong(error),
         error => Error::Read(io::Error::new(io::ErrorKind::InvalidData, error)),
@@ -139,17 +139,17 @@ fn unopened(error: age::DecryptError) -> Error {
 
 fn decompress(compression: Compression, input: impl Read, out: &mut impl Write) -> Result<(u64, [u8; 32]), Error> {
     match compression {
-        Compression::None => copy(&mut { input }, out),
+        Compression::None => copy_and_hash(&mut { input }, out),
         Compression::Zstd => {
             let mut decoder = zstd::Decoder::new(input).map_err(Error::Read)?;
             decoder.window_log_max(WINDOW_LOG_MAX).map_err(Error::Read)?;
-            copy(&mut decoder, out)
+            copy_and_hash(&mut decoder, out)
         }
     }
 }
 
-fn copy(input: &mut impl Read, out: &mut impl Write) -> Result<(u64, [u8; 32]), Error> {
-    let mut chunk = vec![0; CHUNK_BYTES];
+fn copy_and_hash(input: &mut impl Read, out: &mut impl Write) -> Result<(u64, [u8; 32]), Error> {
+    let mut chunk = vec![0; BUFFER_BYTES];
     let mut checksum = Sha256::new();
     let mut bytes = 0;
     loop {
@@ -169,24 +169,24 @@ mod tests {
 
     use super::*;
 
-    fn sealed(seal: &Seal, text: &[u8]) -> Vec<u8> {
-        seal.seal(text, Vec::new()).unwrap().2
+    fn encoded(encoding: &Encoding, text: &[u8]) -> Vec<u8> {
+        encoding.encode(text, Vec::new()).unwrap().2
     }
 
     #[test]
     fn compression_and_encryption_round_trip() {
         let identity = Identity::generate();
-        let text: Vec<u8> = (0..3 * CHUNK_BYTES + 7).map(|at| (at / 100) as u8).collect();
+        let text: Vec<u8> = (0..3 * BUFFER_BYTES + 7).map(|at| (at / 100) as u8).collect();
         for compression in [Compression::None, Compression::Zstd] {
             for recipients in [Vec::new(), vec![identity.to_public()]] {
-                let seal = Seal { compression, recipients };
-                let bytes = sealed(&seal, &text);
+                let encoding = Encoding { compression, recipients };
+                let bytes = encoded(&encoding, &text);
                 assert!(compression == Compression::None || bytes.len() < text.len() / 10);
-                let keys = Keys { identities: vec![Identity::generate(), identity.clone()] };
-                let mut opened = Vec::new();
-                let (size, sha256) = keys.open(compression, seal.encryption(), bytes.as_slice(), &mut opened).unwrap();
+                let keys = DecryptionKeys { identities: vec![Identity::generate(), identity.clone()] };
+                let mut decoded = Vec::new();
+                let (size, sha256) = keys.decode(compression, encoding.encryption(), bytes.as_slice(), &mut decoded).unwrap();
                 assert_eq!((size, sha256), (text.len() as u64, <[u8; 32]>::from(Sha256::digest(&text))));
-                assert_eq!(opened, text);
+                assert_eq!(decoded, text);
             }
         }
     }
@@ -197,16 +197,16 @@ mod tests {
         let key = Identity::generate().to_string();
         let text = format!("\u{feff}# created: today\r\n{}\r\n", key.expose_secret());
         std::fs::write(file.path(), text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>()).unwrap();
-        assert_eq!(Keys::read(Some(file.path())).unwrap().identities.len(), 1);
+        assert_eq!(DecryptionKeys::read(Some(file.path())).unwrap().identities.len(), 1);
     }
 
     #[test]
     fn decryption_requires_matching_private_key() {
-        let seal = Seal { compression: Compression::Zstd, recipients: vec![Identity::generate().to_public()] };
-        let bytes = sealed(&seal, b"secret");
-        let open = |keys: Keys| keys.open(Compression::Zstd, Encryption::Age, bytes.as_slice(), &mut Vec::new());
-        assert!(matches!(open(Keys::default()), Err(Error::KeyMissing)));
-        assert!(matches!(open(Keys { identities: vec![Identity::generate()] }), Err(Error::KeyWrong(_))));
+        let encoding = Encoding { compression: Compression::Zstd, recipients: vec![Identity::generate().to_public()] };
+        let bytes = encoded(&encoding, b"secret");
+        let open = |keys: DecryptionKeys| keys.decode(Compression::Zstd, Encryption::Age, bytes.as_slice(), &mut Vec::new());
+        assert!(matches!(open(DecryptionKeys::default()), Err(Error::KeyMissing)));
+        assert!(matches!(open(DecryptionKeys { identities: vec![Identity::generate()] }), Err(Error::KeyWrong(_))));
         assert!(!bytes.windows(6).any(|window| window == b"secret"));
     }
 
@@ -214,16 +214,16 @@ mod tests {
     fn decoding_rejects_truncated_or_modified_data() {
         let identity = Identity::generate();
         for recipients in [Vec::new(), vec![identity.to_public()]] {
-            let seal = Seal { compression: Compression::Zstd, recipients };
-            let bytes = sealed(&seal, &[7; 10_000]);
-            let keys = Keys { identities: vec![Identity::generate(), identity.clone()] };
-            let opens = |bytes: &[u8]| keys.open(Compression::Zstd, seal.encryption(), bytes, &mut Vec::new()).is_ok();
-            assert!(opens(&bytes));
-            assert!(!opens(&bytes[..bytes.len() - 1]));
+            let encoding = Encoding { compression: Compression::Zstd, recipients };
+            let bytes = encoded(&encoding, &[7; 10_000]);
+            let keys = DecryptionKeys { identities: vec![Identity::generate(), identity.clone()] };
+            let decodes = |bytes: &[u8]| keys.decode(Compression::Zstd, encoding.encryption(), bytes, &mut Vec::new()).is_ok();
+            assert!(decodes(&bytes));
+            assert!(!decodes(&bytes[..bytes.len() - 1]));
             let mut altered = bytes.clone();
             let last = altered.len() - 5;
             altered[last] ^= 1;
-            assert!(!opens(&altered));
+            assert!(!decodes(&altered));
         }
     }
 }

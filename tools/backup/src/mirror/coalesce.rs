@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::revision::Run;
+use super::revision::DeleteRun;
 
 /// Maximum number of ranges for one run of deletes. No server accepts a transaction with that many operations.
 pub(super) const RANGES_MAX: usize = 20_000;
@@ -21,80 +21,80 @@ pub(super) struct Deletion {
 /// Coalesces a run of single-key deletes into range deletes, by bisecting until each range holds exactly the run's keys
 /// in the target. The event order is preserved: a run's keys ascend, and servers delete a range in ascending order.
 #[derive(Debug)]
-pub(super) struct Fold<'a> {
+pub(super) struct Coalescer<'a> {
     /// Stack of key slices that remain to be coalesced.
-    waiting: Vec<&'a [Bytes]>,
+    pending: Vec<&'a [Bytes]>,
     /// Set if the run's key list was dropped to save memory, leaving only its first key, last key and count.
-    forgotten: Option<&'a Run>,
+    keyless_run: Option<&'a DeleteRun>,
     /// Keys that the same transaction writes. Servers refuse to delete a key in a transaction that also writes it.
     written: &'a BTreeSet<Bytes>,
-    found: Vec<Deletion>,
+    ranges: Vec<Deletion>,
 }
 
 /// Why the keys can't be deleted in ranges.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Unfolded {
+pub(super) enum CoalesceError {
     /// The target lacks some of the keys.
     Missing,
     /// The range includes keys that must stay, and can't be split because the run's key list was dropped.
-    Forgotten,
+    KeysDropped,
     TooMany,
 }
 
-impl<'a> Fold<'a> {
-    pub(super) fn new(run: &'a Run, written: &'a BTreeSet<Bytes>) -> Self {
-        let forgotten = run.is_forgotten().then_some(run);
-        let waiting = if forgotten.is_some() { Vec::new() } else { vec![run.keys.as_slice()] };
-        Self { waiting, forgotten, written, found: Vec::new() }
+impl<'a> Coalescer<'a> {
+    pub(super) fn new(run: &'a DeleteRun, written: &'a BTreeSet<Bytes>) -> Self {
+        let keyless_run = run.has_dropped_keys().then_some(run);
+        let pending = if keyless_run.is_some() { Vec::new() } else { vec![run.keys.as_slice()] };
+        Self { pending, keyless_run, written, ranges: Vec::new() }
     }
 
     /// Returns the next range whose keys the caller must count in the target, or `None` when done.
-    pub(super) fn question(&mut self) -> Option<Deletion> {
-        if let Some(run) = self.forgotten {
+    pub(super) fn next_range(&mut self) -> Option<Deletion> {
+        if let Some(run) = self.keyless_run {
             return Some(range(&run.first, &run.last, run.count));
         }
         loop {
-            match self.waiting.last()? {
-                [] => drop(self.waiting.pop()),
+            match self.pending.last()? {
+                [] => drop(self.pending.pop()),
                 [key] => {
-                    self.found.push(single(key));
-                    self.waiting.pop();
+                    self.ranges.push(single(key));
+                    self.pending.pop();
                 }
-                [first, .., last] if self.written.range::<Bytes, _>(first..=last).next().is_some() => self.halve(),
+                [first, .., last] if self.written.range::<Bytes, _>(first..=last).next().is_some() => self.bisect(),
                 [first, .., last] => {
-                    let count = self.waiting.last().map_or(0, |keys| keys.len());
+                    let count = self.pending.last().map_or(0, |keys| keys.len());
                     return Some(range(first, last, count));
                 }
             }
         }
     }
 
-    /// Accepts the target's key count for the range that `question` returned.
-    pub(super) fn answer(&mut self, asked: Deletion, count: usize) -> Result<(), Unfolded> {
-        if count < asked.count {
-            return Err(Unfolded::Missing);
+    /// Accepts the target's key count for the range that `next_range` returned.
+    pub(super) fn on_count(&mut self, candidate: Deletion, count: usize) -> Result<(), CoalesceError> {
+        if count < candidate.count {
+            return Err(CoalesceError::Missing);
         }
-        if count > asked.count && self.forgotten.is_some() {
-            return Err(Unfolded::Forgotten);
+        if count > candidate.count && self.keyless_run.is_some() {
+            return Err(CoalesceError::KeysDropped);
         }
-        if count > asked.count {
-            self.halve();
+        if count > candidate.count {
+            self.bisect();
         } else {
-            self.found.push(asked);
-            self.waiting.pop();
-            self.forgotten = None;
+            self.ranges.push(candidate);
+            self.pending.pop();
+            self.keyless_run = None;
         }
-        if self.found.len() > RANGES_MAX { Err(Unfolded::TooMany) } else { Ok(()) }
+        if self.ranges.len() > RANGES_MAX { Err(CoalesceError::TooMany) } else { Ok(()) }
     }
 
-    pub(super) fn found(self) -> Vec<Deletion> {
-        self.found
+    pub(super) fn into_ranges(self) -> Vec<Deletion> {
+        self.ranges
     }
 
-    fn halve(&mut self) {
-        if let Some(keys) = self.waiting.pop() {
+    fn bisect(&mut self) {
+        if let Some(keys) = self.pending.pop() {
             let (low, high) = keys.split_at(keys.len() / 2);
-            self.waiting.extend([high, low]);
+            self.pending.extend([high, low]);
         }
     }
 }
@@ -114,22 +114,22 @@ fn range(first: &Bytes, last: &Bytes, count: usize) -> Deletion {
 mod tests {
     use super::*;
 
-    fn run(keys: &[&'static str]) -> Run {
+    fn run(keys: &[&'static str]) -> DeleteRun {
         let keys: Vec<Bytes> = keys.iter().map(|key| Bytes::from_static(key.as_bytes())).collect();
-        Run { first: keys[0].clone(), last: keys[keys.len() - 1].clone(), count: keys.len(), keys }
+        DeleteRun { first: keys[0].clone(), last: keys[keys.len() - 1].clone(), count: keys.len(), keys }
     }
 
     /// Coalesces `run` against a cluster that holds the keys `target`.
-    fn fold(run: &Run, target: &[&str], written: &[&'static str]) -> Result<Vec<(String, usize)>, Unfolded> {
+    fn coalescer(run: &DeleteRun, target: &[&str], written: &[&'static str]) -> Result<Vec<(String, usize)>, CoalesceError> {
         let written = written.iter().map(|key| Bytes::from_static(key.as_bytes())).collect();
-        let mut fold = Fold::new(run, &written);
-        while let Some(asked) = fold.question() {
-            let is_in = |key: &&&str| asked.key <= key.as_bytes() && asked.range_end > key.as_bytes();
+        let mut coalescer = Coalescer::new(run, &written);
+        while let Some(candidate) = coalescer.next_range() {
+            let is_in = |key: &&&str| candidate.key <= key.as_bytes() && candidate.range_end > key.as_bytes();
             let count = target.iter().filter(is_in).count();
-            fold.answer(asked, count)?;
+            coalescer.on_count(candidate, count)?;
         }
         let name = |one: Deletion| (String::from_utf8(one.key.to_vec()).unwrap(), one.count);
-        Ok(fold.found().into_iter().map(name).collect())
+        Ok(coalescer.into_ranges().into_iter().map(name).collect())
     }
 
     fn named(deletions: &[(&str, usize)]) -> Vec<(String, usize)> {
@@ -139,33 +139,33 @@ mod tests {
     #[test]
     fn contiguous_deletes_coalesce_into_one_range() {
         let target = ["a", "b", "c", "d", "e"];
-        assert_eq!(fold(&run(&["b", "c", "d"]), &target, &[]), Ok(named(&[("b", 3)])));
-        assert_eq!(fold(&run(&["b"]), &target, &[]), Ok(named(&[("b", 1)])));
+        assert_eq!(coalescer(&run(&["b", "c", "d"]), &target, &[]), Ok(named(&[("b", 3)])));
+        assert_eq!(coalescer(&run(&["b"]), &target, &[]), Ok(named(&[("b", 1)])));
     }
 
     #[test]
     fn surviving_key_splits_delete_range() {
         let target = ["a", "b", "b1", "c", "d", "e"];
-        assert_eq!(fold(&run(&["a", "b", "c", "d"]), &target, &[]), Ok(named(&[("a", 2), ("c", 2)])));
+        assert_eq!(coalescer(&run(&["a", "b", "c", "d"]), &target, &[]), Ok(named(&[("a", 2), ("c", 2)])));
         let all = run(&["a", "b", "c", "d", "e"]);
-        assert_eq!(fold(&all, &["a", "b", "c", "c1", "d", "e"], &[]), Ok(named(&[("a", 2), ("c", 1), ("d", 2)])));
+        assert_eq!(coalescer(&all, &["a", "b", "c", "c1", "d", "e"], &[]), Ok(named(&[("a", 2), ("c", 1), ("d", 2)])));
     }
 
     #[test]
     fn key_put_in_same_txn_splits_delete_range() {
         let target = ["a", "b", "c", "d"];
-        assert_eq!(fold(&run(&["a", "b", "c", "d"]), &target, &["b1"]), Ok(named(&[("a", 2), ("c", 2)])));
+        assert_eq!(coalescer(&run(&["a", "b", "c", "d"]), &target, &["b1"]), Ok(named(&[("a", 2), ("c", 2)])));
     }
 
     #[test]
     fn coalescing_fails_when_target_lacks_deleted_key() {
-        assert_eq!(fold(&run(&["a", "b", "c"]), &["a", "c"], &[]), Err(Unfolded::Missing));
+        assert_eq!(coalescer(&run(&["a", "b", "c"]), &["a", "c"], &[]), Err(CoalesceError::Missing));
     }
 
     #[test]
     fn deletes_without_key_list_must_cover_whole_range() {
-        let forgotten = Run { keys: Vec::new(), ..run(&["a", "b", "c"]) };
-        assert_eq!(fold(&forgotten, &["a", "b", "c", "d"], &[]), Ok(named(&[("a", 3)])));
-        assert_eq!(fold(&forgotten, &["a", "b", "c", "bb"], &[]), Err(Unfolded::Forgotten));
+        let keyless_run = DeleteRun { keys: Vec::new(), ..run(&["a", "b", "c"]) };
+        assert_eq!(coalescer(&keyless_run, &["a", "b", "c", "d"], &[]), Ok(named(&[("a", 3)])));
+        assert_eq!(coalescer(&keyless_run, &["a", "b", "c", "bb"], &[]), Err(CoalesceError::KeysDropped));
     }
 }

@@ -7,25 +7,25 @@ use jiff::Timestamp;
 use object_store::ObjectStore;
 
 use crate::catalogue::{self, Entry};
-use crate::changes::Goal;
+use crate::changes::RecoveryTarget;
 use crate::manifest::Manifest;
-use crate::progress::size;
+use crate::progress::format_size;
 use crate::report::{Failure, MESSAGE_CHARS_MAX, Reason};
 
 /// Flags that select a backup and, optionally, a point-in-time recovery target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
-pub struct Choice {
+pub struct BackupSelector {
     /// Name of the backup; default: the newest that matches the other flags
     #[arg(long, value_name = "ID", value_parser = crate::layout::parse_id)]
     pub id: Option<String>,
 
     /// Use only backups of this cluster (ID in hexadecimal)
-    #[arg(long, value_name = "HEX", value_parser = crate::etcd::plain_id)]
+    #[arg(long, value_name = "HEX", value_parser = crate::etcd::normalize_id)]
     pub cluster_id: Option<String>,
 
     /// Point-in-time recovery: replay recorded changes up to this time, such as 2026-11-28T05:00:00Z or `now`
     #[arg(long, value_name = "TIME")]
-    pub at: Option<When>,
+    pub at: Option<TargetTime>,
 
     /// Point-in-time recovery: replay recorded changes up to this revision
     #[arg(long, value_name = "REVISION", conflicts_with = "at")]
@@ -34,13 +34,13 @@ pub struct Choice {
 
 /// The value of `--at`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct When {
+pub struct TargetTime {
     pub time: Timestamp,
     /// Whether the value was `now`, which resolves differently on each invocation.
     pub is_now: bool,
 }
 
-impl FromStr for When {
+impl FromStr for TargetTime {
     type Err = jiff::Error;
 
     fn from_str(text: &str) -> Result<Self, jiff::Error> {
@@ -49,14 +49,14 @@ impl FromStr for When {
     }
 }
 
-impl Choice {
+impl BackupSelector {
     /// Returns the time or revision up to which changes are applied. `None` means that only the backup is restored.
-    pub fn goal(&self) -> Option<Goal> {
-        let at = self.at.map(|at| Goal::UnixMs(at.time.as_millisecond()));
-        at.or(self.at_revision.map(Goal::Revision))
+    pub fn recovery_target(&self) -> Option<RecoveryTarget> {
+        let at = self.at.map(|at| RecoveryTarget::UnixMs(at.time.as_millisecond()));
+        at.or(self.at_revision.map(RecoveryTarget::Revision))
     }
 
-    fn allows(&self, manifest: &Manifest) -> bool {
+    fn matches(&self, manifest: &Manifest) -> bool {
         let Self { id, cluster_id, at, at_revision } = self;
         id.as_ref().is_none_or(|id| *id == manifest.id)
             && cluster_id.as_ref().is_none_or(|cluster_id| *cluster_id == manifest.cluster_id)
@@ -66,18 +66,18 @@ impl Choice {
 }
 
 /// Result of [`choose`].
-pub struct Chosen {
+pub struct SelectedBackup {
     pub manifest: Manifest,
     /// Set if unreadable backups were skipped.
     pub warning: Option<String>,
 }
 
 /// Returns the newest backup that matches `choice`. Fails if backups of several clusters or branches match.
-pub async fn choose(store: &dyn ObjectStore, choice: &Choice) -> Result<Chosen, Failure> {
+pub async fn choose(store: &dyn ObjectStore, choice: &BackupSelector) -> Result<SelectedBackup, Failure> {
     if let Some(id) = &choice.id {
         let manifest = catalogue::read(store, id).await?;
-        if choice.allows(&manifest) {
-            return Ok(Chosen { manifest, warning: None });
+        if choice.matches(&manifest) {
+            return Ok(SelectedBackup { manifest, warning: None });
         }
         let Manifest { taken, revision, .. } = manifest;
         let message = format!(
@@ -87,14 +87,14 @@ pub async fn choose(store: &dyn ObjectStore, choice: &Choice) -> Result<Chosen, 
     }
     let listed = catalogue::list(store, choice.cluster_id.as_deref()).await?;
     let id = match candidates(choice, &listed.entries, Timestamp::now()).as_slice() {
-        [] => return Err(missing(choice, listed.entries.last())),
+        [] => return Err(missing_error(choice, listed.entries.last())),
         [only] => &only.manifest.id,
-        several => return Err(ambiguous(several)),
+        several => return Err(ambiguous_error(several)),
     };
     let warning = (listed.unreadable > 0).then(|| {
         format!("the store has unreadable backups ({}), which may be newer; the log names them", listed.unreadable)
     });
-    Ok(Chosen { manifest: catalogue::read(store, id).await?, warning })
+    Ok(SelectedBackup { manifest: catalogue::read(store, id).await?, warning })
 }
 
 /// Returns the newest matching backup of each cluster and branch.
@@ -102,8 +102,8 @@ pub async fn choose(store: &dyn ObjectStore, choice: &Choice) -> Result<Chosen, 
 /// A timestamp after `now` indicates clock skew; such a backup is ignored if another backup of the cluster has a higher
 /// revision. Otherwise revisions aren't compared, because a restored cluster can keep its ID and continue from an
 /// earlier revision.
-fn candidates<'a>(choice: &Choice, newest_first: &'a [Entry], now: Timestamp) -> Vec<&'a Entry> {
-    let allowed = || newest_first.iter().filter(|entry| choice.allows(&entry.manifest));
+fn candidates<'a>(choice: &BackupSelector, newest_first: &'a [Entry], now: Timestamp) -> Vec<&'a Entry> {
+    let allowed = || newest_first.iter().filter(|entry| choice.matches(&entry.manifest));
     let is_outdated = |manifest: &Manifest| {
         let is_later = |other: &Manifest| {
             other.history() == manifest.history() && other.taken <= now && other.revision > manifest.revision
@@ -114,7 +114,7 @@ fn candidates<'a>(choice: &Choice, newest_first: &'a [Entry], now: Timestamp) ->
     allowed().filter(|entry| !is_outdated(&entry.manifest) && seen.insert(entry.manifest.history())).collect()
 }
 
-fn missing(choice: &Choice, oldest: Option<&Entry>) -> Failure {
+fn missing_error(choice: &BackupSelector, oldest: Option<&Entry>) -> Failure {
     let message = match (oldest.map(|oldest| &oldest.manifest), &choice.cluster_id) {
         (Some(Manifest { id, taken, revision, .. }), _) => format!(
             "every backup is newer than the requested time or revision; the oldest, {id}, was taken at {taken} at \
@@ -130,7 +130,7 @@ fn missing(choice: &Choice, oldest: Option<&Entry>) -> Failure {
 
 /// Builds the error for an ambiguous selection, listing as many candidates as fit. The operator shows this message too,
 /// so it also names the CRD field.
-fn ambiguous(candidates: &[&Entry]) -> Failure {
+fn ambiguous_error(candidates: &[&Entry]) -> Failure {
     const MORE: &str = "; `quorate-backup list` shows more";
     let mut message = format!(
         "choose a backup with --id (on Kubernetes: select.id), because this store has backups of {} clusters; the \
@@ -140,7 +140,7 @@ fn ambiguous(candidates: &[&Entry]) -> Failure {
     for (number, Entry { manifest, .. }) in candidates.iter().enumerate() {
         let Manifest { id, cluster_id, taken, revision, database_bytes, .. } = manifest;
         let branch = manifest.branch.as_ref().map(|branch| format!(", branch {branch}")).unwrap_or_default();
-        let (separator, size) = (if number == 0 { ':' } else { ';' }, size(*database_bytes));
+        let (separator, size) = (if number == 0 { ':' } else { ';' }, format_size(*database_bytes));
         let line = format!("{separator} {id} (cluster {cluster_id}{branch}, {taken:.0}, revision {revision}, {size})");
         if message.len() + line.len() + MORE.len() > MESSAGE_CHARS_MAX {
             message += MORE;
@@ -154,21 +154,21 @@ fn ambiguous(candidates: &[&Entry]) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::carry::{self, Arrived};
+    use crate::transfer::{self, Uploaded};
     use crate::manifest::Compression;
-    use crate::seal::Seal;
+    use crate::codec::Encoding;
 
     fn entry(second: i64, revision: i64, cluster_id: &str) -> Entry {
         let taken = Timestamp::from_second(second).unwrap();
-        let arrived = Arrived { parts: Vec::new(), database_bytes: 4096, database_sha256: String::new() };
-        let seal = Seal { compression: Compression::None, recipients: Vec::new() };
-        let manifest = carry::tests::manifest(&second.to_string(), arrived, &seal);
+        let uploaded = Uploaded { parts: Vec::new(), database_bytes: 4096, database_sha256: String::new() };
+        let encoding = Encoding { compression: Compression::None, recipients: Vec::new() };
+        let manifest = transfer::tests::manifest(&second.to_string(), uploaded, &encoding);
         let manifest = Manifest { cluster_id: cluster_id.into(), taken, revision, ..manifest };
         Entry { manifest, stored_bytes: 0, is_complete: true, time: taken }
     }
 
     /// Returns the candidates' IDs, with the clock at Unix time 50 s.
-    fn ids(choice: &Choice, newest_first: &[Entry]) -> String {
+    fn ids(choice: &BackupSelector, newest_first: &[Entry]) -> String {
         let found = candidates(choice, newest_first, Timestamp::from_second(50).unwrap());
         found.iter().map(|entry| &*entry.manifest.id).collect::<Vec<_>>().join(" ")
     }
@@ -176,28 +176,28 @@ mod tests {
     #[test]
     fn selects_newest_backup_per_cluster_before_recovery_target() {
         let entries = [entry(30, 300, "a"), entry(25, 50, "b"), entry(20, 200, "a"), entry(10, 100, "a")];
-        let any = Choice::default;
-        let of_a = || Choice { cluster_id: Some("a".into()), ..any() };
-        let at = |second| Some(When { time: Timestamp::from_second(second).unwrap(), is_now: false });
-        for (choice, wanted) in [
+        let any = BackupSelector::default;
+        let of_a = || BackupSelector { cluster_id: Some("a".into()), ..any() };
+        let at = |second| Some(TargetTime { time: Timestamp::from_second(second).unwrap(), is_now: false });
+        for (choice, expected) in [
             (any(), "30 25"),
-            (Choice { id: Some("10".into()), ..any() }, "10"),
-            (Choice { cluster_id: Some("b".into()), ..any() }, "25"),
-            (Choice { at: at(24), ..any() }, "20"),
-            (Choice { at: at(25), ..any() }, "25 20"),
-            (Choice { at: at(25), ..of_a() }, "20"),
-            (Choice { at: at(9), ..any() }, ""),
-            (Choice { at_revision: Some(200), ..of_a() }, "20"),
-            (Choice { at_revision: Some(199), ..of_a() }, "10"),
-            (Choice { id: Some("30".into()), at_revision: Some(199), ..any() }, ""),
+            (BackupSelector { id: Some("10".into()), ..any() }, "10"),
+            (BackupSelector { cluster_id: Some("b".into()), ..any() }, "25"),
+            (BackupSelector { at: at(24), ..any() }, "20"),
+            (BackupSelector { at: at(25), ..any() }, "25 20"),
+            (BackupSelector { at: at(25), ..of_a() }, "20"),
+            (BackupSelector { at: at(9), ..any() }, ""),
+            (BackupSelector { at_revision: Some(200), ..of_a() }, "20"),
+            (BackupSelector { at_revision: Some(199), ..of_a() }, "10"),
+            (BackupSelector { id: Some("30".into()), at_revision: Some(199), ..any() }, ""),
         ] {
-            assert_eq!(ids(&choice, &entries), wanted, "{choice:?}");
+            assert_eq!(ids(&choice, &entries), expected, "{choice:?}");
         }
     }
 
     #[test]
     fn future_dated_backup_loses_to_backup_with_higher_revision() {
-        let newest = |other| ids(&Choice::default(), &[entry(99, 100, "a"), other]);
+        let newest = |other| ids(&BackupSelector::default(), &[entry(99, 100, "a"), other]);
         assert_eq!(newest(entry(20, 200, "a")), "20");
         assert_eq!(newest(entry(20, 90, "a")), "99");
         assert_eq!(newest(entry(20, 200, "b")), "99 20");
@@ -205,13 +205,13 @@ mod tests {
 
     #[test]
     fn newest_backup_wins_despite_lower_revision_after_restore() {
-        assert_eq!(ids(&Choice::default(), &[entry(30, 150, "a"), entry(20, 200, "a")]), "30");
+        assert_eq!(ids(&BackupSelector::default(), &[entry(30, 150, "a"), entry(20, 200, "a")]), "30");
     }
 
     #[test]
     fn ambiguous_backup_error_fits_message_limit() {
         let entries: Vec<Entry> = (0..100).map(|number| entry(number, 7, &format!("{number:x}"))).collect();
-        let message = ambiguous(&entries.iter().collect::<Vec<_>>()).message;
+        let message = ambiguous_error(&entries.iter().collect::<Vec<_>>()).message;
         assert!(message.contains(": 0 (cluster 0, 1970-01-01T00:00:00Z, revision 7, 4 KiB); 1 ("), "{message}");
         assert!(message.len() <= MESSAGE_CHARS_MAX && message.ends_with("shows more"), "{message}");
     }

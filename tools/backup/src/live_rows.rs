@@ -13,33 +13,33 @@ use crate::contents::Error;
 pub const KEYS_MAX: usize = 900_000;
 
 /// State of a key that has no live version.
-const NONE: u32 = u32::MAX;
+const DELETED: u32 = u32::MAX;
 /// State of a key deleted exactly at the compaction revision. As in etcd, later writes in the same transaction are
 /// ignored.
-const ENDED: u32 = u32::MAX - 1;
+const DELETED_AT_REVISION: u32 = u32::MAX - 1;
 
 /// A bitmap of the MVCC rows that survive compaction, indexed in revision order.
 #[derive(Debug, Default)]
-pub struct Kept {
+pub struct LiveRows {
     bits: Vec<u64>,
-    is_any: bool,
+    has_rows: bool,
 }
 
-impl Kept {
+impl LiveRows {
     /// Finds the surviving rows. Keys are identified by randomly seeded 64-bit hashes. With a million keys, one run in
     /// 37 million has a collision, which shows up as a hash mismatch between snapshot and member.
     pub fn find(keys: &Bucket<'_>, revision: i64, keys_max: usize) -> Result<Self, Error> {
         let seed = RandomState::new();
-        let mut kept = Self::default();
+        let mut live = Self::default();
         let mut from = 0;
         loop {
-            let (newest, to) = pass(keys, revision, keys_max, &seed, from)?;
-            for number in newest.into_values().filter(|number| *number < ENDED) {
-                kept.set(number);
+            let (newest, to) = scan_hash_range(keys, revision, keys_max, &seed, from)?;
+            for number in newest.into_values().filter(|number| *number < DELETED_AT_REVISION) {
+                live.set(number);
             }
             match to.checked_add(1) {
                 Some(next) => from = next,
-                None => return Ok(kept),
+                None => return Ok(live),
             }
         }
     }
@@ -50,18 +50,18 @@ impl Kept {
             self.bits.resize(word + 1, 0);
         }
         self.bits[word] |= 1 << bit;
-        self.is_any = true;
+        self.has_rows = true;
     }
 
     /// Returns whether a row survives. Like etcd, returns true for every row if no row survives.
-    pub fn has(&self, number: u32) -> bool {
+    pub fn contains(&self, number: u32) -> bool {
         let word = self.bits.get(number as usize / 64).copied().unwrap_or_default();
-        !self.is_any || word >> (number % 64) & 1 == 1
+        !self.has_rows || word >> (number % 64) & 1 == 1
     }
 }
 
 /// Returns the newest row of each key whose hash is at least `from`, and the largest hash that this pass has covered.
-fn pass(
+fn scan_hash_range(
     keys: &Bucket<'_>,
     revision: i64,
     keys_max: usize,
@@ -77,7 +77,7 @@ fn pass(
         if key.revision.main > revision {
             break;
         }
-        if number >= ENDED {
+        if number >= DELETED_AT_REVISION {
             return Err(Error::TooMany);
         }
         let hash = seed.hash_one(user_key(&row.value).ok_or(NotAKeyValue(key.revision))?);
@@ -91,17 +91,17 @@ fn pass(
         if hash > to {
             continue;
         }
-        let ends = if key.revision.main == revision { ENDED } else { NONE };
+        let deleted_state = if key.revision.main == revision { DELETED_AT_REVISION } else { DELETED };
         let is_put = !key.tombstone;
         newest
             .entry(hash)
             .and_modify(|state| match *state {
-                ENDED => {}
+                DELETED_AT_REVISION => {}
                 // The key is already deleted, so another deletion changes nothing.
-                NONE if !is_put => {}
-                _ => *state = if is_put { number } else { ends },
+                DELETED if !is_put => {}
+                _ => *state = if is_put { number } else { deleted_state },
             })
-            .or_insert(if is_put { number } else { ends });
+            .or_insert(if is_put { number } else { deleted_state });
     }
     Ok((newest, to))
 }
@@ -144,7 +144,7 @@ mod tests {
         #[test]
         fn multi_pass_scan_keeps_same_rows_as_in_memory_key_set(rows in rows(), revision in 1i64..24, keys_max in 2usize..8) {
             let reader = database(&rows);
-            let kept = Kept::find(&reader.bucket(b"key").unwrap().unwrap(), revision, keys_max).unwrap();
+            let live = LiveRows::find(&reader.bucket(b"key").unwrap().unwrap(), revision, keys_max).unwrap();
             let mut set = KeepSet::new(revision);
             for (main, sub, key, tombstone) in &rows {
                 let at = RevisionKey { revision: Revision::new(*main, *sub), tombstone: *tombstone };
@@ -152,7 +152,7 @@ mod tests {
             }
             let expected = set.finish();
             for (number, (main, sub, ..)) in (0..).zip(rows.iter()).filter(|(_, row)| row.0 <= revision) {
-                prop_assert_eq!(kept.has(number), expected(Revision::new(*main, *sub)), "{}", number);
+                prop_assert_eq!(live.contains(number), expected(Revision::new(*main, *sub)), "{}", number);
             }
         }
     }

@@ -10,15 +10,15 @@ use quorate_restore::database::{Contents, RestoreStats};
 use quorate_restore::{Cluster, TargetDirs, Format, Staging};
 
 use super::{Error, Replay, space};
-use crate::changes::Reached;
+use crate::changes::RecoveryPoint;
 
 /// Spool directory for the downloaded snapshot. It is inside the data directory, the only path guaranteed to be on the
 /// same file system. It is removed afterwards, or by the next run after a crash.
-const SPOOL: &str = "quorate-restore.spool";
+const SPOOL_DIR: &str = "quorate-restore.spool";
 
 /// Flags for the new member and its data directory, named as in etcd.
 #[derive(Clone, Debug, clap::Args)]
-pub struct Folder {
+pub struct NewMember {
     /// Data directory of the new member; it must not be initialized yet
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
@@ -50,29 +50,29 @@ pub struct Folder {
 }
 
 /// A data directory that is locked against other restores.
-pub struct Prepared {
+pub struct LockedDataDir {
     data_dir: PathBuf,
     cluster: Cluster,
     /// An empty temporary directory on the same file system as the data directory.
     pub spool: PathBuf,
     /// Holds the lock on the data directory until it is dropped or the process exits.
-    folders: TargetDirs,
+    dirs: TargetDirs,
 }
 
 /// Result of writing a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Made {
+pub struct RestoreOutcome {
     pub written: RestoreStats,
     /// ID of the new cluster.
     pub cluster_id: u64,
     pub database_bytes: u64,
     /// The point that the replay reached. `None` without a recovery target.
-    pub reached: Option<Reached>,
+    pub reached: Option<RecoveryPoint>,
 }
 
-impl Folder {
+impl NewMember {
     /// Returns the path of the existing member's data, if there is any.
-    pub fn member(&self) -> Option<PathBuf> {
+    pub fn member_dir(&self) -> Option<PathBuf> {
         let member = self.data_dir.join("member");
         fs::symlink_metadata(&member).is_ok().then_some(member)
     }
@@ -80,8 +80,8 @@ impl Folder {
     /// Returns whether the restore must be skipped, because the directory is initialized or the member has run before.
     /// An initialized directory is an error unless the caller expects it: the operator's init container reruns in every
     /// pod.
-    pub fn is_taken(&self) -> Result<bool, Error> {
-        match self.member() {
+    pub fn should_skip(&self) -> Result<bool, Error> {
+        match self.member_dir() {
             Some(_) if self.idempotent || self.member_state.is_some() => Ok(true),
             Some(_) => Err(Error::MemberExists(self.data_dir.clone())),
             None => Ok(self.member_state.as_deref() == Some("existing")),
@@ -90,47 +90,47 @@ impl Folder {
 
     /// Validates the flags, locks the data directory, and removes leftovers of a killed restore. Returns `None` if the
     /// restore must be skipped.
-    pub fn prepare(&self) -> Result<Option<Prepared>, Error> {
+    pub fn prepare(&self) -> Result<Option<LockedDataDir>, Error> {
         let Self { data_dir, name, initial_cluster, initial_cluster_token, initial_advertise_peer_urls, .. } = self;
         let cluster = Cluster::from_flags(initial_cluster, initial_cluster_token, initial_advertise_peer_urls, name)?;
-        if self.is_taken()? {
+        if self.should_skip()? {
             return Ok(None);
         }
-        let unusable = |source| Error::Folder { path: data_dir.clone(), source };
-        DirBuilder::new().recursive(true).mode(0o700).create(data_dir).map_err(unusable)?;
-        let folders = TargetDirs::lock(data_dir, None)?;
+        let to_error = |source| Error::Dir { path: data_dir.clone(), source };
+        DirBuilder::new().recursive(true).mode(0o700).create(data_dir).map_err(to_error)?;
+        let dirs = TargetDirs::lock(data_dir, None)?;
         // Check again: the previous lock holder may have completed the restore.
-        if self.is_taken()? {
+        if self.should_skip()? {
             return Ok(None);
         }
-        let spool = data_dir.join(SPOOL);
-        remove_spool(&spool).map_err(unusable)?;
-        DirBuilder::new().mode(0o700).create(&spool).map_err(unusable)?;
-        Ok(Some(Prepared { data_dir: data_dir.clone(), cluster, spool, folders }))
+        let spool = data_dir.join(SPOOL_DIR);
+        remove_spool(&spool).map_err(to_error)?;
+        DirBuilder::new().mode(0o700).create(&spool).map_err(to_error)?;
+        Ok(Some(LockedDataDir { data_dir: data_dir.clone(), cluster, spool, dirs }))
     }
 }
 
-impl Prepared {
+impl LockedDataDir {
     pub fn has_peers(&self) -> bool {
         self.cluster.members.len() > 1
     }
 
     /// Checks that the volume has enough free space. Must be called before anything is downloaded.
     pub fn check_space(&self, database_bytes: u64, changes_bytes: u64) -> Result<(), Error> {
-        space::check(&self.data_dir, space::wanted_bytes(database_bytes, changes_bytes))
+        space::check(&self.data_dir, space::required_bytes(database_bytes, changes_bytes))
     }
 
     /// Writes the data directory on a blocking thread.
-    pub async fn make(
+    pub async fn restore(
         self,
         snapshot: Reader,
         bump_revision: Option<u64>,
         remaining_ttl_s: Option<i64>,
         replay: Option<Replay>,
-    ) -> Result<Made, Error> {
+    ) -> Result<RestoreOutcome, Error> {
         tracing::info!(path = %self.data_dir.display(), "writing the data directory");
-        let made = tokio::task::spawn_blocking(move || self.write(&snapshot, bump_revision, remaining_ttl_s, replay));
-        made.await.unwrap_or(Err(Error::GivenUp))
+        let outcome = tokio::task::spawn_blocking(move || self.write(&snapshot, bump_revision, remaining_ttl_s, replay));
+        outcome.await.unwrap_or(Err(Error::TaskFailed))
     }
 
     fn write(
@@ -139,27 +139,27 @@ impl Prepared {
         bump_revision: Option<u64>,
         remaining_ttl_s: Option<i64>,
         mut replay: Option<Replay>,
-    ) -> Result<Made, Error> {
+    ) -> Result<RestoreOutcome, Error> {
         // Use etcd's format, because the new members may run etcd instead of Quorate.
-        let staging = Staging::create(&self.folders, Format::Etcd, |path, error| {
+        let staging = Staging::create(&self.dirs, Format::Etcd, |path, error| {
             tracing::warn!(path = %path.display(), %error, "can't delete the incomplete data directory");
         })?;
         let changes = replay.as_mut().map(|replay| replay as &mut dyn quorate_restore::database::Changes);
         let contents = Contents { last_revision: None, changes, bump_revision, remaining_ttl_s };
         let written = staging.write_data(snapshot, &self.cluster, contents, &mut |_| {})?;
-        let reached = replay.map(Replay::finish).transpose().map_err(Error::Missing)?;
+        let reached = replay.map(Replay::finish).transpose().map_err(Error::ChangesMissing)?;
         staging.write_wal(&self.cluster)?;
-        let unusable = |source| Error::Folder { path: self.data_dir.clone(), source };
+        let to_error = |source| Error::Dir { path: self.data_dir.clone(), source };
         // Remove the spool before publishing. Once the member directory exists, later runs skip the restore and would
         // never clean up.
-        remove_spool(&self.spool).map_err(unusable)?;
+        remove_spool(&self.spool).map_err(to_error)?;
         staging.publish()?;
-        let database_bytes = fs::metadata(self.data_dir.join("member/snap/db")).map_err(unusable)?.len();
-        Ok(Made { written, cluster_id: self.cluster.id, database_bytes, reached })
+        let database_bytes = fs::metadata(self.data_dir.join("member/snap/db")).map_err(to_error)?.len();
+        Ok(RestoreOutcome { written, cluster_id: self.cluster.id, database_bytes, reached })
     }
 }
 
-impl Drop for Prepared {
+impl Drop for LockedDataDir {
     fn drop(&mut self) {
         if let Err(error) = remove_spool(&self.spool) {
             tracing::warn!(path = %self.spool.display(), %error, "can't delete the directory for temporary files");
@@ -175,11 +175,11 @@ fn remove_spool(spool: &Path) -> io::Result<()> {
 }
 
 /// Rejects a snapshot with authentication enabled, which would lock out an operator that has no client certificate.
-/// `cure` tells the user how to proceed.
-pub fn refuse_authentication(snapshot: &Reader, cure: &'static str) -> Result<(), Error> {
+/// `hint` tells the user how to proceed.
+pub fn refuse_authentication(snapshot: &Reader, hint: &'static str) -> Result<(), Error> {
     let Some(bucket) = snapshot.bucket(b"auth")? else { return Ok(()) };
     match bucket.get(b"authEnabled")? {
-        Some(value) if value[..] == [1] => Err(Error::Authentication { cure }),
+        Some(value) if value[..] == [1] => Err(Error::Authentication { hint }),
         _ => Ok(()),
     }
 }
@@ -193,16 +193,16 @@ mod tests {
     use quorate_format::bbolt::Writer;
     use quorate_format::revision::Revision;
 
-    use super::super::Base;
+    use super::super::ReplayBase;
     use super::*;
-    use crate::changes::{Chunk, ChunkStore, Goal, Moment, Row};
+    use crate::changes::{Chunk, ChunkStore, RecoveryTarget, Watermark, Row};
 
-    fn folder(data_dir: PathBuf) -> Folder {
+    fn new_member(data_dir: PathBuf) -> NewMember {
         let [name, initial_cluster_token] = ["a", "t"].map(str::to_owned);
         let initial_advertise_peer_urls = "http://127.0.0.1:2380".to_owned();
         let initial_cluster = format!("a={initial_advertise_peer_urls}");
         let member_state = None;
-        Folder {
+        NewMember {
             data_dir,
             name,
             initial_cluster,
@@ -228,120 +228,120 @@ mod tests {
         Reader::new(writer.finish().unwrap().0).unwrap()
     }
 
-    async fn keep(chunk_store: &ChunkStore, after: i64, last: i64) {
+    async fn store_chunk(chunk_store: &ChunkStore, after: i64, last: i64) {
         let link = row(after);
         let chunk = Chunk {
             cluster_id: 7,
             after,
             last,
-            link: Some(crate::changes::Link::new(link.0.into(), &link.1)),
-            moments: vec![Moment { revision: last, unix_ms: last * 1000 }],
+            link: Some(crate::changes::RowDigest::new(link.0.into(), &link.1)),
+            watermarks: vec![Watermark { revision: last, unix_ms: last * 1000 }],
             rows: (after + 1..=last)
                 .map(row)
                 .map(|(key, value)| Row { key: key.into(), value: value.into() })
                 .collect(),
             ..Chunk::default()
         };
-        let (name, bytes): (_, Bytes) = chunk_store.seal(&chunk).unwrap();
+        let (name, bytes): (_, Bytes) = chunk_store.encode(&chunk).unwrap();
         chunk_store.write(&name, bytes.clone()).await.unwrap();
         // Repeats the write, as after a lost response.
         chunk_store.write(&name, bytes).await.unwrap();
     }
 
-    async fn make(folder: &Folder, chunk_store: &ChunkStore, goal: Goal) -> Result<Made, Error> {
-        let prepared = folder.prepare().unwrap().unwrap();
+    async fn restore(new_member: &NewMember, chunk_store: &ChunkStore, target: RecoveryTarget) -> Result<RestoreOutcome, Error> {
+        let prepared = new_member.prepare().unwrap().unwrap();
         let snapshot = snapshot(4);
-        let base = Base::of(&snapshot).unwrap();
-        let objects = chunk_store.objects(base.revision, goal).await.unwrap();
+        let base = ReplayBase::from_snapshot(&snapshot).unwrap();
+        let objects = chunk_store.objects(base.revision, target).await.unwrap();
         let names = objects.into_iter().map(|(name, _)| name).collect();
-        let replay = Replay::begin(chunk_store.clone(), names, 7, &base, goal);
-        prepared.make(snapshot, None, None, Some(replay)).await
+        let replay = Replay::start(chunk_store.clone(), names, 7, &base, target);
+        prepared.restore(snapshot, None, None, Some(replay)).await
     }
 
-    fn rows(folder: &Folder) -> Vec<(Vec<u8>, Vec<u8>)> {
-        let reader = Reader::open(&folder.data_dir.join("member/snap/db")).unwrap();
+    fn rows(new_member: &NewMember) -> Vec<(Vec<u8>, Vec<u8>)> {
+        let reader = Reader::open(&new_member.data_dir.join("member/snap/db")).unwrap();
         let bucket = reader.bucket(b"key").unwrap().unwrap();
         let mut rows = bucket.rows();
         let next = || rows.next().unwrap().map(|row| (row.key.to_vec(), row.value.to_vec()));
         std::iter::from_fn(next).collect()
     }
 
-    fn names(folder: &Path) -> Vec<String> {
-        fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+    fn names(dir: &Path) -> Vec<String> {
+        fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
     }
 
     #[tokio::test]
     async fn restored_data_dir_contains_backup_and_replayed_changes() {
-        let home = tempfile::tempdir().unwrap();
+        let root = tempfile::tempdir().unwrap();
         let chunk_store = ChunkStore::new(Arc::new(InMemory::new()), 7);
         for (after, last) in [(4, 6), (6, 9), (9, 12)] {
-            keep(&chunk_store, after, last).await;
+            store_chunk(&chunk_store, after, last).await;
         }
-        for (number, (goal, last)) in
-            [(Goal::Revision(8), 8), (Goal::UnixMs(9000), 9), (Goal::Revision(4), 4)].into_iter().enumerate()
+        for (number, (target, last)) in
+            [(RecoveryTarget::Revision(8), 8), (RecoveryTarget::UnixMs(9000), 9), (RecoveryTarget::Revision(4), 4)].into_iter().enumerate()
         {
-            let folder = folder(home.path().join(number.to_string()));
-            let made = make(&folder, &chunk_store, goal).await.unwrap();
-            assert_eq!((made.written.latest, made.reached.unwrap().revision), (last, last));
-            assert_eq!(rows(&folder), (2..=last).map(row).collect::<Vec<_>>());
-            assert_eq!(names(&folder.data_dir), ["member"]);
+            let new_member = new_member(root.path().join(number.to_string()));
+            let outcome = restore(&new_member, &chunk_store, target).await.unwrap();
+            assert_eq!((outcome.written.latest, outcome.reached.unwrap().revision), (last, last));
+            assert_eq!(rows(&new_member), (2..=last).map(row).collect::<Vec<_>>());
+            assert_eq!(names(&new_member.data_dir), ["member"]);
             // A second run changes nothing.
-            assert!(matches!(folder.prepare(), Err(Error::MemberExists(_))));
-            assert!(Folder { idempotent: true, ..folder }.prepare().unwrap().is_none());
+            assert!(matches!(new_member.prepare(), Err(Error::MemberExists(_))));
+            assert!(NewMember { idempotent: true, ..new_member }.prepare().unwrap().is_none());
         }
     }
 
     #[tokio::test]
     async fn change_log_gap_aborts_restore_and_reports_last_reachable_point() {
-        let home = tempfile::tempdir().unwrap();
+        let root = tempfile::tempdir().unwrap();
         let chunk_store = ChunkStore::new(Arc::new(InMemory::new()), 7);
-        keep(&chunk_store, 4, 6).await;
-        keep(&chunk_store, 7, 9).await;
-        let folder = folder(home.path().join("data"));
-        let error = make(&folder, &chunk_store, Goal::Revision(8)).await.unwrap_err();
+        store_chunk(&chunk_store, 4, 6).await;
+        store_chunk(&chunk_store, 7, 9).await;
+        let new_member = new_member(root.path().join("data"));
+        let error = restore(&new_member, &chunk_store, RecoveryTarget::Revision(8)).await.unwrap_err();
         assert_eq!(error.reason(), crate::report::Reason::ChangesMissing);
-        let words =
+        let message =
             "changes are missing: the last revision that can be reached is 6, the last time 1970-01-01T00:00:06Z";
-        assert_eq!(error.to_string(), words);
-        assert_eq!(names(&folder.data_dir), [""; 0]);
-        assert_eq!(make(&folder, &chunk_store, Goal::Revision(6)).await.unwrap().written.latest, 6);
+        assert_eq!(error.to_string(), message);
+        assert_eq!(names(&new_member.data_dir), [""; 0]);
+        assert_eq!(restore(&new_member, &chunk_store, RecoveryTarget::Revision(6)).await.unwrap().written.latest, 6);
     }
 
     #[tokio::test]
     async fn restore_removes_leftovers_and_locks_out_concurrent_restore() {
-        let home = tempfile::tempdir().unwrap();
-        let folder = folder(home.path().join("data"));
+        let root = tempfile::tempdir().unwrap();
+        let new_member = new_member(root.path().join("data"));
         for left in ["member.restoring/snap", "quorate-restore.spool"] {
-            fs::create_dir_all(folder.data_dir.join(left)).unwrap();
-            fs::write(folder.data_dir.join(left).join("db"), "half").unwrap();
+            fs::create_dir_all(new_member.data_dir.join(left)).unwrap();
+            fs::write(new_member.data_dir.join(left).join("db"), "half").unwrap();
         }
-        let prepared = folder.prepare().unwrap().unwrap();
-        assert!(matches!(folder.prepare(), Err(Error::Made(quorate_restore::Error::Locked(_)))));
+        let prepared = new_member.prepare().unwrap().unwrap();
+        assert!(matches!(new_member.prepare(), Err(Error::Restore(quorate_restore::Error::Locked(_)))));
         assert_eq!(names(&prepared.spool), [""; 0]);
         let huge = prepared.check_space(u64::MAX / 4, 0).unwrap_err();
         assert_eq!(huge.reason(), crate::report::Reason::NoSpace);
-        prepared.make(snapshot(4), Some(100), None, None).await.unwrap();
-        assert_eq!(rows(&folder).last().unwrap().0, Revision::new(104, 0).to_bytes());
-        assert_eq!(names(&folder.data_dir), ["member"]);
+        prepared.restore(snapshot(4), Some(100), None, None).await.unwrap();
+        assert_eq!(rows(&new_member).last().unwrap().0, Revision::new(104, 0).to_bytes());
+        assert_eq!(names(&new_member.data_dir), ["member"]);
     }
 
     #[test]
     fn kill_after_completed_restore_leaves_no_temp_files() {
-        let home = tempfile::tempdir().unwrap();
-        let folder = folder(home.path().join("data"));
-        let prepared = folder.prepare().unwrap().unwrap();
+        let root = tempfile::tempdir().unwrap();
+        let new_member = new_member(root.path().join("data"));
+        let prepared = new_member.prepare().unwrap().unwrap();
         fs::write(prepared.spool.join("snapshot.db"), "large").unwrap();
         prepared.write(&snapshot(4), None, None, None).unwrap();
         std::mem::forget(prepared);
-        assert_eq!(names(&folder.data_dir), ["member"]);
+        assert_eq!(names(&new_member.data_dir), ["member"]);
     }
 
     #[test]
     fn existing_member_with_empty_data_dir_is_not_restored() {
-        let home = tempfile::tempdir().unwrap();
-        let state = |state: &str| Folder { member_state: Some(state.to_owned()), ..folder(home.path().join("data")) };
+        let root = tempfile::tempdir().unwrap();
+        let state = |state: &str| NewMember { member_state: Some(state.to_owned()), ..new_member(root.path().join("data")) };
         assert!(state("existing").prepare().unwrap().is_none());
-        assert_eq!(names(home.path()), [""; 0]);
+        assert_eq!(names(root.path()), [""; 0]);
         for first in ["new", ""] {
             assert!(state(first).prepare().unwrap().is_some());
         }
@@ -349,17 +349,17 @@ mod tests {
 
     #[test]
     fn snapshot_with_auth_enabled_is_rejected_to_avoid_operator_lockout() {
-        let of = |enabled: Option<&[u8]>| {
+        let snapshot_with_auth = |enabled: Option<&[u8]>| {
             let mut writer = Writer::create(tempfile::tempfile().unwrap()).unwrap();
             let mut auth = writer.bucket("auth").unwrap();
             enabled.iter().for_each(|value| auth.put(b"authEnabled", value).unwrap());
             auth.finish().unwrap();
             Reader::new(writer.finish().unwrap().0).unwrap()
         };
-        for off in [of(None), of(Some(&[0])), snapshot(4)] {
+        for off in [snapshot_with_auth(None), snapshot_with_auth(Some(&[0])), snapshot(4)] {
             refuse_authentication(&off, "cure").unwrap();
         }
-        let error = refuse_authentication(&of(Some(&[1])), "do this").unwrap_err();
+        let error = refuse_authentication(&snapshot_with_auth(Some(&[1])), "do this").unwrap_err();
         assert_eq!(error.reason(), crate::report::Reason::InvalidArguments);
         assert!(error.to_string().ends_with("would refuse the operator: do this"), "{error}");
     }

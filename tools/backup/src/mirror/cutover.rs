@@ -8,19 +8,19 @@ use serde::Serialize;
 use super::apply::Applier;
 use super::divergence::Divergence;
 use super::error::Error;
-use super::lease::{mark_id, mark_ttl_s, marked_revision};
-use super::lease_keepalive::Keeper;
-use super::member::{FoundLease, Member};
+use super::lease::{marker_id, marker_ttl_s, marked_revision};
+use super::lease_keepalive::LeaseRenewer;
+use super::member::{LeaseTtl, Member};
 
 /// Timeout for writes to the source to stop.
-const QUIET_LIMIT: Duration = Duration::from_secs(10);
+const QUIESCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The source counts as quiesced after this long without writes. The mirror writes nothing meanwhile.
-const QUIET: Duration = Duration::from_millis(300);
+const QUIET_PERIOD: Duration = Duration::from_millis(300);
 
 /// Result of the cut-over. At this point, the target was equal to the source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Cut {
+pub struct Cutover {
     pub revision: i64,
     /// Hash of all keys up to the revision, equal in both clusters. `None` after a restart, if the target has been
     /// compacted past the revision.
@@ -33,7 +33,7 @@ pub struct Cut {
 
 /// A retryable reason for rejecting the cut-over.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum CutoverRejection {
     #[error(
         "the source still receives writes, and is {lag} revisions ahead: stop all clients that write to it, then try \
          again"
@@ -49,32 +49,32 @@ pub enum Refusal {
 impl Applier {
     /// Performs the cut-over, after which the mirror never writes to the target's keys. The source can't be fenced, so
     /// this only checks that it receives no writes before and during the comparison.
-    pub(super) async fn cut(&mut self) -> Result<Result<Cut, Refusal>, Error> {
-        let begun = Instant::now();
-        if let Err(busy) = self.catch_up(begun + QUIET_LIMIT).await? {
+    pub(super) async fn cut_over(&mut self) -> Result<Result<Cutover, CutoverRejection>, Error> {
+        let started = Instant::now();
+        if let Err(busy) = self.catch_up(started + QUIESCE_TIMEOUT).await? {
             return Ok(Err(busy));
         }
         let revision = self.applied();
-        let (compared, leases) = tokio::try_join!(self.compare(revision), self.settle_leases())?;
+        let (compared, leases) = tokio::try_join!(self.compare_hashes(revision), self.sync_and_renew_leases())?;
         let (hash, compact_revision) = match compared {
             Ok(compared) => compared,
             Err(refusal) => return Ok(Err(refusal)),
         };
-        let now = self.source.revision().await?;
-        if now != revision {
-            return Ok(Err(Refusal::Busy { lag: now - revision }));
+        let source_revision = self.source.revision().await?;
+        if source_revision != revision {
+            return Ok(Err(CutoverRejection::Busy { lag: source_revision - revision }));
         }
-        self.target.grant(mark_id(self.target.cluster_id), mark_ttl_s(revision)).await?;
-        let took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.target.grant(marker_id(self.target.cluster_id), marker_ttl_s(revision)).await?;
+        let took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
         tracing::info!(revision, hash, compact_revision, leases, took_ms, "the cut-over is done");
-        Ok(Ok(Cut { revision, hash: Some(hash), compact_revision, leases, took_ms }))
+        Ok(Ok(Cutover { revision, hash: Some(hash), compact_revision, leases, took_ms }))
     }
 
     /// Waits until the target has caught up and writes to the source have stopped.
-    async fn catch_up(&mut self, deadline: Instant) -> Result<Result<(), Refusal>, Error> {
+    async fn catch_up(&mut self, deadline: Instant) -> Result<Result<(), CutoverRejection>, Error> {
         loop {
             let wanted = self.source.revision().await?;
-            self.board.source_at(wanted);
+            self.monitor.observe_source(wanted);
             while self.applied() < wanted || self.is_uncertain() {
                 let is_late = Instant::now() > deadline;
                 if is_late && !self.is_uncertain() {
@@ -85,91 +85,91 @@ impl Applier {
                 }
                 // After the deadline, waits only for transactions in flight.
                 let event = self.next((!is_late).then_some(deadline)).await;
-                self.note(event).await?;
+                self.handle(event).await?;
             }
-            let now = self.source.revision().await?;
-            self.board.source_at(now);
-            if self.applied() == now && self.is_quiet(now).await? {
+            let source_revision = self.source.revision().await?;
+            self.monitor.observe_source(source_revision);
+            if self.applied() == source_revision && self.is_quiet(source_revision).await? {
                 return Ok(Ok(()));
             }
             if Instant::now() > deadline {
-                return Ok(Err(Refusal::Busy { lag: now - self.applied() }));
+                return Ok(Err(CutoverRejection::Busy { lag: source_revision - self.applied() }));
             }
         }
     }
 
     async fn is_quiet(&self, revision: i64) -> Result<bool, Error> {
-        tokio::time::sleep(QUIET).await;
+        tokio::time::sleep(QUIET_PERIOD).await;
         Ok(self.source.revision().await? == revision)
     }
 
     /// Compares the `HashKV` of both clusters. Returns their common hash and compact revision.
-    async fn compare(&self, revision: i64) -> Result<Result<(u32, i64), Refusal>, Error> {
+    async fn compare_hashes(&self, revision: i64) -> Result<Result<(u32, i64), CutoverRejection>, Error> {
         let source = self.source.hash(revision).await?;
         if source.compact_revision > 0 {
             self.target.compact(source.compact_revision).await?;
         }
         // At exactly its compact revision, the target would return a cached hash from before the compaction. Revision 0
         // forces a fresh hash at its latest revision, which is the same revision here.
-        let asked = if source.compact_revision == revision { 0 } else { revision };
-        let target = self.target.hash(asked).await?;
+        let hash_revision = if source.compact_revision == revision { 0 } else { revision };
+        let target = self.target.hash(hash_revision).await?;
         if target.compact_revision > source.compact_revision {
             let (target, source_revision) = (target.compact_revision, source.compact_revision);
-            return Ok(Err(Refusal::Compacted { target, source_revision }));
+            return Ok(Err(CutoverRejection::Compacted { target, source_revision }));
         }
         match source.hash == target.hash {
             true => Ok(Ok((source.hash, source.compact_revision))),
             false => {
                 let (source_hash, target_hash) = (source.hash, target.hash);
-                Err(Divergence::Hash { revision, source_hash, target_hash }.into())
+                Err(Divergence::HashMismatch { revision, source_hash, target_hash }.into())
             }
         }
     }
 
     /// Syncs the target's leases with the source's and renews them. Returns their count.
-    async fn settle_leases(&self) -> Result<usize, Error> {
-        self.compare_leases().await?;
+    async fn sync_and_renew_leases(&self) -> Result<usize, Error> {
+        self.sync_leases().await?;
         let mut ids = self.leases.ids();
         ids.sort_unstable();
-        Keeper::renew_once(self.target.clone(), self.leases.clone(), &ids).await
+        LeaseRenewer::renew_once(self.target.clone(), self.leases.clone(), &ids).await
     }
 
     /// Grants leases that the target lacks, and revokes those that the source no longer has. Does nothing while
     /// transactions are in flight.
-    pub(super) async fn compare_leases(&self) -> Result<(), Error> {
+    pub(super) async fn sync_leases(&self) -> Result<(), Error> {
         let (ids, at) = self.source.leases().await?;
         if self.is_uncertain() || self.applied() < at {
             return Ok(());
         }
         let now = Instant::now();
-        let lacking: Vec<i64> = ids.iter().copied().filter(|id| !self.leases.has(*id, now)).collect();
-        let lacking: Vec<(i64, i64)> =
-            self.source.found(lacking).await?.into_iter().map(|found| (found.id, found.granted_s)).collect();
-        self.target.grant_all(&lacking).await?;
-        for (id, granted_s) in lacking {
+        let missing: Vec<i64> = ids.iter().copied().filter(|id| !self.leases.is_usable(*id, now)).collect();
+        let missing: Vec<(i64, i64)> =
+            self.source.lease_ttls(missing).await?.into_iter().map(|found| (found.id, found.granted_s)).collect();
+        self.target.grant_all(&missing).await?;
+        for (id, granted_s) in missing {
             self.leases.renewed(id, granted_s, now);
         }
-        let there: HashSet<i64> = ids.into_iter().collect();
-        for id in self.leases.ids().into_iter().filter(|id| !there.contains(id)) {
+        let source_ids: HashSet<i64> = ids.into_iter().collect();
+        for id in self.leases.ids().into_iter().filter(|id| !source_ids.contains(id)) {
             // A lease that still has keys was granted after the source's leases were listed, so it must stay.
-            if self.target.is_bare(id).await? {
+            if self.target.is_lease_unused(id).await? {
                 self.target.revoke(id).await?;
                 self.leases.remove(id);
             }
         }
-        self.board.leases(self.leases.len());
+        self.monitor.set_lease_count(self.leases.len());
         Ok(())
     }
 }
 
-/// Reconstructs the result of a cut-over that preceded a restart, from the marker lease `mark` in the target.
-pub(super) async fn found(target: &Member, mark: FoundLease, leases: usize) -> Result<Cut, Error> {
-    let revision = marked_revision(mark.granted_s);
+/// Reconstructs the result of a cut-over that preceded a restart, from the marker lease `marker` in the target.
+pub(super) async fn recover(target: &Member, marker: LeaseTtl, leases: usize) -> Result<Cutover, Error> {
+    let revision = marked_revision(marker.granted_s);
     let hash = match target.hash(revision).await {
-        Ok(answer) => Some(answer),
-        Err(Error::Call { .. }) => None,
+        Ok(response) => Some(response),
+        Err(Error::Rpc { .. }) => None,
         Err(error) => return Err(error),
     };
-    let compact_revision = hash.as_ref().map_or(0, |answer| answer.compact_revision);
-    Ok(Cut { revision, hash: hash.map(|answer| answer.hash), compact_revision, leases, took_ms: 0 })
+    let compact_revision = hash.as_ref().map_or(0, |response| response.compact_revision);
+    Ok(Cutover { revision, hash: hash.map(|response| response.hash), compact_revision, leases, took_ms: 0 })
 }
