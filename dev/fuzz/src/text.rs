@@ -12,7 +12,7 @@ pub fn line(input: &[u8]) -> Verdict {
     let Ok(line) = str::from_utf8(input) else { return Verdict::Refused };
     let verdict = |read: Result<(), Failure>| match read {
         Ok(()) => Verdict::Taken,
-        Err(failure) => refused(failure.text()),
+        Err(failure) => refused(failure.message()),
     };
     verdict(parse_compare(line).map(drop)).or(verdict(parse_operation(line).map(drop)))
 }

@@ -12,24 +12,24 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
-use crate::call::failures::Failures;
+use crate::call::retry::RetryState;
 use crate::call::metadata;
-use crate::connection::pauses::Pauses;
+use crate::connection::backoff::ConnectBackoff;
 use crate::globals::Globals;
 use crate::output::Json;
 use crate::{Call, CallMetadata, Credentials, Endpoint, Error, log};
 
 /// Delay before a retry, as in etcd's client.
-const RETRY_PAUSE: Duration = Duration::from_millis(25);
+const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 /// Maximum size of a request, unless `--max-request-bytes` is set.
 const DEFAULT_MAX_REQUEST_BYTES: usize = 2 * 1024 * 1024;
 /// Maximum size of a response, unless `--max-recv-bytes` is set.
 const DEFAULT_MAX_RECV_BYTES: usize = i32::MAX as usize;
 
-const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
+const AUTH_NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
 const NO_USER: &str = "etcdserver: user name is empty";
 const BAD_TOKEN: &str = "etcdserver: invalid auth token";
-const OLD_REVISION: &str = "etcdserver: revision of auth store is old";
+const AUTH_OLD_REVISION: &str = "etcdserver: revision of auth store is old";
 
 /// A channel that adds [`CallMetadata`] to each call.
 pub type AuthorizedChannel = InterceptedService<Channel, CallMetadata>;
@@ -49,7 +49,7 @@ pub struct Client {
     max_request_bytes: usize,
     max_recv_bytes: usize,
     /// Whether to suppress the warnings about failed RPC attempts.
-    is_silent: bool,
+    is_quiet: bool,
 }
 
 /// User name and password with which to request a token.
@@ -72,7 +72,7 @@ impl Client {
         if endpoints.is_empty() {
             return Err(Error::NoEndpoint);
         }
-        let (max_request_bytes, max_recv_bytes) = limits(globals.max_request_bytes, globals.max_recv_bytes)?;
+        let (max_request_bytes, max_recv_bytes) = message_size_limits(globals.max_request_bytes, globals.max_recv_bytes)?;
         let mut client = Self {
             endpoints,
             current: 0,
@@ -83,14 +83,14 @@ impl Client {
             command_timeout: globals.command_timeout,
             max_request_bytes,
             max_recv_bytes,
-            is_silent: false,
+            is_quiet: false,
         };
         match Credentials::from_flags(globals) {
             None => {}
             Some(Credentials::Token(token)) => client.token = Some(metadata::token(&token)?),
             Some(Credentials::Password { name, password }) => {
                 client.login = Some(Login { name, password });
-                let deadline = Instant::now() + globals.dial_limit();
+                let deadline = Instant::now() + globals.connect_timeout();
                 client.log_in_until(deadline).await.map_err(|error| Error::Login(Box::new(error)))?;
             }
         }
@@ -98,12 +98,12 @@ impl Client {
     }
 
     /// Suppresses the warnings about failed RPC attempts, for callers that report errors themselves.
-    pub fn silent(self) -> Self {
-        Self { is_silent: true, ..self }
+    pub fn without_warnings(self) -> Self {
+        Self { is_quiet: true, ..self }
     }
 
     /// Returns a client with the same credentials for another endpoint. It connects lazily.
-    pub fn at(&self, endpoint: Endpoint) -> Self {
+    pub fn with_endpoint(&self, endpoint: Endpoint) -> Self {
         Self { endpoints: vec![endpoint], current: 0, channel: None, ..self.clone() }
     }
 
@@ -114,10 +114,10 @@ impl Client {
         // `Authenticate` must not carry a stale token.
         self.token = None;
         match self.attempt_until(&request, deadline).await {
-            Ok(reply) => self.token = Some(metadata::token(&reply.token)?),
+            Ok(response) => self.token = Some(metadata::token(&response.token)?),
             Err(error) => {
                 self.warn_of_failure(AuthenticateRequest::PATH, 0, &error);
-                if error.message() != Some(NOT_ENABLED) {
+                if error.message() != Some(AUTH_NOT_ENABLED) {
                     return Err(error);
                 }
                 // Authentication is disabled, so no token is needed.
@@ -144,25 +144,25 @@ impl Client {
         if bytes > self.max_request_bytes {
             return Err(Error::TooLarge { bytes, limit: self.max_request_bytes });
         }
-        let mut failures = Failures::default();
+        let mut failures = RetryState::default();
         loop {
             let error = match self.attempt_until(&request, deadline).await {
-                Ok(reply) => return Ok(reply),
+                Ok(response) => return Ok(response),
                 Err(error) => error,
             };
             if let Some(attempt) = failures.add(&error) {
                 self.warn_of_failure(C::PATH, attempt, &error);
             }
-            if failures.are_final(self.endpoints.len()) {
+            if failures.is_exhausted(self.endpoints.len()) {
                 return Err(error);
-            } else if self.needs_another_token(&error) {
+            } else if self.needs_token_refresh(&error) {
                 self.log_in_until(deadline).await?;
             } else if error.is_unavailable() && C::REPEATABLE {
                 self.next_endpoint();
             } else {
                 return Err(error);
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
@@ -175,11 +175,11 @@ impl Client {
 
     /// Returns whether the RPC should be retried with a new auth token, because the token has expired or predates the
     /// auth revision. A token from `--auth-jwt-token` can't be refreshed.
-    fn needs_another_token(&self, error: &Error) -> bool {
+    fn needs_token_refresh(&self, error: &Error) -> bool {
         match error.message() {
             Some(NO_USER) => self.login.is_some(),
             // A client authenticated by mTLS has no token and only needs to retry.
-            Some(BAD_TOKEN | OLD_REVISION) => self.login.is_some() || self.token.is_none(),
+            Some(BAD_TOKEN | AUTH_OLD_REVISION) => self.login.is_some() || self.token.is_none(),
             _ => false,
         }
     }
@@ -188,8 +188,8 @@ impl Client {
         let mut grpc = Grpc::new(channel).max_decoding_message_size(self.max_recv_bytes);
         grpc.ready().await.map_err(Error::transport)?;
         let path = PathAndQuery::from_static(C::PATH);
-        let reply = grpc.unary(Request::new(request), path, ProstCodec::default()).await?;
-        Ok(reply.into_inner())
+        let response = grpc.unary(Request::new(request), path, ProstCodec::default()).await?;
+        Ok(response.into_inner())
     }
 
     /// Returns a connection for a stream. The stream must accept messages up to [`Client::max_recv_bytes`].
@@ -241,8 +241,8 @@ impl Client {
         if let Some(channel) = &self.channel {
             return Ok(InterceptedService::new(channel.clone(), metadata));
         }
-        let mut pauses = Pauses::new();
-        let mut last = None;
+        let mut backoff = ConnectBackoff::new();
+        let mut last_error = None;
         loop {
             for _ in 0..self.endpoints.len() {
                 let endpoint = self.endpoints.get(self.current).ok_or(Error::NoEndpoint)?;
@@ -251,19 +251,19 @@ impl Client {
                         self.channel = Some(channel.clone());
                         return Ok(InterceptedService::new(channel, metadata));
                     }
-                    Ok(Err(refused)) => last = Some(refused),
-                    Err(_) => return Err(Error::Deadline(last)),
+                    Ok(Err(refused)) => last_error = Some(refused),
+                    Err(_) => return Err(Error::Deadline(last_error)),
                 }
                 self.next_endpoint();
             }
-            if timeout_at(deadline, sleep(pauses.next())).await.is_err() {
-                return Err(Error::Deadline(last));
+            if timeout_at(deadline, sleep(backoff.next_delay())).await.is_err() {
+                return Err(Error::Deadline(last_error));
             }
         }
     }
 
     fn warn_of_failure(&self, method: &str, attempt: u32, error: &Error) {
-        if self.is_silent {
+        if self.is_quiet {
             return;
         }
         let fields = vec![
@@ -279,7 +279,7 @@ impl Client {
 
 /// Returns the maximum sizes of requests and responses, in bytes. A value that isn't positive is replaced with the
 /// default.
-fn limits(request: i64, recv: i64) -> Result<(usize, usize), Error> {
+fn message_size_limits(request: i64, recv: i64) -> Result<(usize, usize), Error> {
     let given = |flag| usize::try_from(flag).ok().filter(|bytes| *bytes > 0);
     match (given(request), given(recv)) {
         (Some(send_bytes), Some(recv_bytes)) if send_bytes > recv_bytes => {
@@ -295,7 +295,7 @@ fn limits(request: i64, recv: i64) -> Result<(usize, usize), Error> {
 #[cfg(test)]
 impl Client {
     /// Creates a client with the default flags.
-    pub(crate) async fn usual(endpoints: &[String]) -> Self {
+    pub(crate) async fn with_defaults(endpoints: &[String]) -> Self {
         Self::open_endpoints(&Globals::default(), endpoints).await.unwrap()
     }
 }
@@ -345,7 +345,7 @@ mod tests {
     }
 
     /// Starts a server that fails every RPC with this message. Returns its address and a request counter.
-    async fn refuse(text: &'static str) -> (String, Arc<AtomicUsize>) {
+    async fn start_failing_server(text: &'static str) -> (String, Arc<AtomicUsize>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = listener.local_addr().unwrap().to_string();
         let calls = Arc::new(AtomicUsize::new(0));
@@ -353,7 +353,7 @@ mod tests {
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let counted = counted.clone();
-                let answer = service_fn(move |request: hyper::Request<Incoming>| {
+                let service = service_fn(move |request: hyper::Request<Incoming>| {
                     counted.fetch_add(1, Ordering::Relaxed);
                     async move {
                         // A server that doesn't read the request would reset the stream.
@@ -362,7 +362,7 @@ mod tests {
                     }
                 });
                 let server = http2::Builder::new(TokioExecutor::new());
-                tokio::spawn(server.serve_connection(TokioIo::new(stream), answer));
+                tokio::spawn(server.serve_connection(TokioIo::new(stream), service));
             }
         });
         (endpoint, calls)
@@ -374,8 +374,8 @@ mod tests {
             "etcdserver: no space left on the disk of this member",
             "etcdserver: this member waits until the others have replaced it, because it has lost data",
         ] {
-            let (first, second) = (refuse(text).await, refuse(text).await);
-            let mut client = Client::usual(&[first.0, second.0]).await;
+            let (first, second) = (start_failing_server(text).await, start_failing_server(text).await);
+            let mut client = Client::with_defaults(&[first.0, second.0]).await;
             let error = client.call(RangeRequest::default()).await.unwrap_err();
             assert_eq!(error.to_string(), text);
             assert_eq!([first.1, second.1].map(|calls| calls.load(Ordering::Relaxed)), [1, 1], "{text}");

@@ -22,39 +22,39 @@ impl Credentials {
             _ if !globals.password.is_empty() => (globals.user.as_str(), globals.password.as_str()),
             given => given?,
         };
-        let is_somebody = !name.is_empty() && !password.is_empty();
-        is_somebody.then(|| Self::Password { name: name.to_owned(), password: password.to_owned() })
+        let is_complete = !name.is_empty() && !password.is_empty();
+        is_complete.then(|| Self::Password { name: name.to_owned(), password: password.to_owned() })
     }
 }
 
 /// Prompts for the password if `user` comes without one, and returns `NAME:PASSWORD`. Otherwise returns `user`
 /// unchanged.
-pub fn complete_user(user: &str, password: &str, question: &str) -> Result<String, Error> {
+pub fn complete_user(user: &str, password: &str, prompt: &str) -> Result<String, Error> {
     if user.is_empty() || !password.is_empty() || user.contains(':') {
         return Ok(user.to_owned());
     }
-    Ok(format!("{user}:{}", ask_password(question).map_err(Error::Password)?))
+    Ok(format!("{user}:{}", prompt_password(prompt).map_err(Error::Password)?))
 }
 
 /// Prints a prompt and reads a line from stdin, with terminal echo disabled. Like etcd's etcdctl, prints the prompt
 /// even without a terminal.
-pub fn ask_password(question: &str) -> io::Result<String> {
+pub fn prompt_password(prompt: &str) -> io::Result<String> {
     let stdin = io::stdin();
     let mut out = io::stdout();
-    out.write_all(question.as_bytes())?;
+    out.write_all(prompt.as_bytes())?;
     out.flush()?;
     let mut line = String::new();
     {
-        let _silence = if stdin.is_terminal() { Some(Silence::start()?) } else { None };
+        let _echo_guard = if stdin.is_terminal() { Some(EchoGuard::disable_echo()?) } else { None };
         stdin.lock().read_line(&mut line)?;
     }
     // The terminal hasn't shown the line break that the user typed.
     writeln!(out)?;
-    Ok(typed_password(&line))
+    Ok(trim_password(&line))
 }
 
 /// Extracts the password from an input line. Trims surrounding whitespace like etcd's etcdctl, but logs a warning.
-pub fn typed_password(line: &str) -> String {
+pub fn trim_password(line: &str) -> String {
     let line = line.trim_end_matches(['\r', '\n']);
     let password = line.trim();
     if password != line {
@@ -65,25 +65,25 @@ pub fn typed_password(line: &str) -> String {
 }
 
 /// Turns off the terminal's echo until it is dropped.
-struct Silence {
-    before: libc::termios,
+struct EchoGuard {
+    original: libc::termios,
 }
 
-impl Silence {
-    fn start() -> io::Result<Self> {
+impl EchoGuard {
+    fn disable_echo() -> io::Result<Self> {
         // SAFETY: termios is plain data, for which all zeros are a valid value, and tcgetattr fills it. Both calls get
         // a descriptor that this process owns, and pointers that are valid during the call.
-        let before = unsafe {
+        let original = unsafe {
             let mut settings: libc::termios = std::mem::zeroed();
             if libc::tcgetattr(libc::STDIN_FILENO, &mut settings) != 0 {
                 return Err(io::Error::last_os_error());
             }
             settings
         };
-        let mut silent = before;
-        silent.c_lflag &= !libc::ECHO;
-        Self::set(&silent)?;
-        Ok(Self { before })
+        let mut no_echo = original;
+        no_echo.c_lflag &= !libc::ECHO;
+        Self::set(&no_echo)?;
+        Ok(Self { original })
     }
 
     fn set(settings: &libc::termios) -> io::Result<()> {
@@ -96,10 +96,10 @@ impl Silence {
     }
 }
 
-impl Drop for Silence {
+impl Drop for EchoGuard {
     fn drop(&mut self) {
         // Nothing can be done if this fails, for example because the terminal is closed.
-        let _ = Self::set(&self.before);
+        let _ = Self::set(&self.original);
     }
 }
 
@@ -110,8 +110,8 @@ mod tests {
     #[test]
     fn password_input_is_trimmed_but_keeps_inner_spaces() {
         for line in ["correct horse", "correct horse\n", "correct horse\r\n", "  correct horse \n"] {
-            assert_eq!(typed_password(line), "correct horse", "{line:?}");
+            assert_eq!(trim_password(line), "correct horse", "{line:?}");
         }
-        assert_eq!(typed_password("\n"), "");
+        assert_eq!(trim_password("\n"), "");
     }
 }

@@ -5,14 +5,14 @@ pub(crate) use quorate_format::short_error_chain as chain;
 use quorate_proto::go_status::{describe, too_large};
 use tonic::{Code, Status};
 
-use crate::failure::{Exit, Failure};
+use crate::failure::{ExitKind, Failure};
 use crate::go;
 
 /// An error from configuring the client or sending an RPC.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The server refused the call or the connection broke.
-    #[error("{}", status_text(.0))]
+    #[error("{}", status_message(.0))]
     Status(Status),
     /// The deadline expired. Contains the last connection error, if there was one.
     #[error("context deadline exceeded")]
@@ -27,13 +27,13 @@ pub enum Error {
     #[error("gRPC message recv limit ({recv_bytes} bytes) must be greater than send limit ({send_bytes} bytes)")]
     Limits { recv_bytes: usize, send_bytes: usize },
     #[error("KeyFile and CertFile must both be present[key: {key}, cert: {cert}]")]
-    HalfAPair { cert: String, key: String },
-    #[error("{}", tls_text(.0))]
+    IncompleteKeyPair { cert: String, key: String },
+    #[error("{}", tls_message(.0))]
     Tls(quorate_tls::Error),
     #[error("failed to find the endpoints of --discovery-srv={domain}: {reason}")]
     Discovery { domain: String, reason: String },
     #[error("empty string is passed to {0} option")]
-    Empty(&'static str),
+    EmptyFlag(&'static str),
     #[error("the authentication token is not made of printable ASCII characters")]
     BadToken,
     #[error("could not read the password: {0}")]
@@ -64,7 +64,7 @@ impl Error {
 
     /// Returns whether the member can't serve requests because of its own data or disk, so that only another member can
     /// help.
-    pub(crate) fn is_of_unfit_member(&self) -> bool {
+    pub(crate) fn is_member_local_fault(&self) -> bool {
         // Quorate's errors contain "this member" when its disk is full or it is waiting to be replaced.
         self.is_unavailable() && self.message().is_some_and(|text| text.contains("this member"))
     }
@@ -117,11 +117,11 @@ impl Error {
 
     /// Converts the error to a command's failure. Connection and flag errors have fixed exit codes, and all others
     /// get `exit`.
-    pub fn into_failure(self, exit: Exit) -> Failure {
+    pub fn into_failure(self, exit: ExitKind) -> Failure {
         let exit = match &self {
-            Self::Login(_) | Self::NoEndpoint | Self::Limits { .. } => Exit::BadConnection,
-            Self::HalfAPair { .. } | Self::Tls(_) | Self::Empty(_) | Self::BadToken => Exit::BadArgs,
-            Self::Discovery { .. } => Exit::Error,
+            Self::Login(_) | Self::NoEndpoint | Self::Limits { .. } => ExitKind::BadConnection,
+            Self::IncompleteKeyPair { .. } | Self::Tls(_) | Self::EmptyFlag(_) | Self::BadToken => ExitKind::BadArgs,
+            Self::Discovery { .. } => ExitKind::Error,
             Self::Status(_) | Self::Deadline(_) | Self::TooLarge { .. } | Self::Password(_) => exit,
         };
         Failure::new(exit, self)
@@ -131,19 +131,19 @@ impl Error {
 /// Most commands exit with code 1 on any server error.
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        error.into_failure(Exit::Error)
+        error.into_failure(ExitKind::Error)
     }
 }
 
-fn tls_text(error: &quorate_tls::Error) -> String {
+fn tls_message(error: &quorate_tls::Error) -> String {
     match error {
-        quorate_tls::Error::Read { path, source } => format!("open {}: {}", path.display(), go::error_text(source)),
+        quorate_tls::Error::Read { path, source } => format!("open {}: {}", path.display(), go::error_message(source)),
         error => chain(error),
     }
 }
 
 /// Returns etcd's own messages unchanged. Adds the status code to others.
-fn status_text(status: &Status) -> String {
+fn status_message(status: &Status) -> String {
     if status.message().starts_with("etcdserver: ") {
         return status.message().to_owned();
     }

@@ -10,7 +10,7 @@ use quorate_format::secret;
 
 /// The exit codes of etcd's tools, which scripts rely on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exit {
+pub enum ExitKind {
     /// The request was refused or failed.
     Error = 1,
     /// There is no usable connection.
@@ -30,51 +30,51 @@ pub enum Exit {
 /// An error message for the user, and the exit code.
 #[derive(Debug)]
 pub struct Failure {
-    exit: Exit,
+    exit: ExitKind,
     code: u8,
     /// Empty if the command has already printed the error.
-    text: String,
+    message: String,
 }
 
 impl Failure {
     /// Creates a failure, redacting passwords in any URLs in the message.
-    pub fn new(exit: Exit, text: impl Display) -> Self {
-        Self { exit, code: exit as u8, text: secret::urls(&text.to_string()) }
+    pub fn new(exit: ExitKind, message: impl Display) -> Self {
+        Self { exit, code: exit as u8, message: secret::urls(&message.to_string()) }
     }
 
     /// Creates a failure with an arbitrary exit code, such as that of a child process.
-    pub fn of_program(code: u8, text: impl Display) -> Self {
-        Self { code, ..Self::error(text) }
+    pub fn with_exit_code(code: u8, message: impl Display) -> Self {
+        Self { code, ..Self::error(message) }
     }
 
     /// Creates a usage error (exit code 128).
-    pub fn bad_args(text: impl Display) -> Self {
-        Self::new(Exit::BadArgs, text)
+    pub fn bad_args(message: impl Display) -> Self {
+        Self::new(ExitKind::BadArgs, message)
     }
 
     /// Creates a general error (exit code 1).
-    pub fn error(text: impl Display) -> Self {
-        Self::new(Exit::Error, text)
+    pub fn error(message: impl Display) -> Self {
+        Self::new(ExitKind::Error, message)
     }
 
     /// Returns the failure of a command that has already printed the error.
-    pub fn silent(exit: Exit) -> Self {
+    pub fn silent(exit: ExitKind) -> Self {
         Self::new(exit, "")
     }
 
-    pub fn exit(&self) -> Exit {
+    pub fn exit(&self) -> ExitKind {
         self.exit
     }
 
-    pub fn text(&self) -> &str {
-        &self.text
+    pub fn message(&self) -> &str {
+        &self.message
     }
 
     /// Prints `Error: …` and returns the exit code for `main`.
     pub fn report(&self) -> ExitCode {
-        if !self.text.is_empty() {
+        if !self.message.is_empty() {
             // Nothing can be done if standard error is closed.
-            let _ = writeln!(io::stderr(), "Error: {}", self.text);
+            let _ = writeln!(io::stderr(), "Error: {}", self.message);
         }
         ExitCode::from(self.code)
     }
@@ -86,6 +86,6 @@ mod tests {
 
     #[test]
     fn failure_message_redacts_url_passwords() {
-        assert_eq!(Failure::error("http://me:hush@a:1 is away").text(), "http://***@a:1 is away");
+        assert_eq!(Failure::error("http://me:hush@a:1 is away").message(), "http://***@a:1 is away");
     }
 }

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// An effectively infinite timeout. It is finite so that adding it to an `Instant` can't overflow.
-pub const UNLIMITED: Duration = Duration::from_secs(365 * 24 * 3600);
+pub const NO_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The flags of every command.
 #[derive(clap::Args, Clone, Debug)]
@@ -136,8 +136,8 @@ impl Globals {
     }
 
     /// Returns the timeout for connecting and logging in.
-    pub fn dial_limit(&self) -> Duration {
-        if self.dial_timeout.is_zero() { UNLIMITED } else { self.dial_timeout }
+    pub fn connect_timeout(&self) -> Duration {
+        if self.dial_timeout.is_zero() { NO_TIMEOUT } else { self.dial_timeout }
     }
 
     /// Returns the endpoints without surrounding spaces. If the flag is empty, the list is empty.

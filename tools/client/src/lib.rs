@@ -1,7 +1,7 @@
 //! The etcd client shared by `etcdctl` and its console.
 //!
 //! - [`Client`] sends RPCs ([`call`]) over a [`connection`], configured by [`globals`] and [`Credentials`].
-//! - [`watch_stream`] and [`Renewals`]: watch and lease keepalive streams that reconnect.
+//! - [`watch_stream`] and [`KeepAliveStream`]: watch and lease keepalive streams that reconnect.
 //! - [`output`], [`log`] and [`go`] format output like etcd's tools. [`key_range`]: key ranges.
 //! - [`Error`]: RPC errors. [`failure`]: a command's error message and exit code.
 //!
@@ -18,7 +18,7 @@ pub mod go;
 pub mod key_range;
 pub mod log;
 pub mod output;
-mod renewals;
+mod keepalive;
 pub mod watch_stream;
 
 pub use call::metadata::CallMetadata;
@@ -27,6 +27,6 @@ pub use client::{AuthorizedChannel, Client};
 pub use connection::dial::Endpoint;
 pub use connection::discover::endpoints as discover_endpoints;
 pub use connection::fetch::fetch;
-pub use credentials::{Credentials, ask_password, complete_user, typed_password};
+pub use credentials::{Credentials, prompt_password, complete_user, trim_password};
 pub use error::Error;
-pub use renewals::{Renewals, keep_alive};
+pub use keepalive::{KeepAliveStream, keep_alive};

@@ -15,17 +15,17 @@ use tonic::{Code, Status, Streaming};
 use crate::{Client, Error};
 
 /// Capacity of the outgoing request channel.
-const REQUESTS: usize = 64;
+const REQUEST_CAPACITY: usize = 64;
 /// Delay before reconnecting, as in etcd's client.
-const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 /// Effectively no timeout: a watch waits until the cluster is available.
-const PATIENCE: Duration = Duration::from_secs(365 * 24 * 3600);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// A response routed to one watch.
-pub struct Happening {
+pub struct WatchUpdate {
     pub response: WatchResponse,
     /// The cancel reason, if this is the watch's last response.
-    pub end: Option<String>,
+    pub cancel_reason: Option<String>,
     /// The command to run for each event.
     pub exec: Vec<OsString>,
 }
@@ -47,9 +47,9 @@ pub struct WatchStream {
     /// Requests that haven't been sent yet.
     unsent: Vec<WatchRequest>,
     /// Updates that `next` hasn't returned yet. One server response can fan out to several watches.
-    pending: VecDeque<Happening>,
+    pending: VecDeque<WatchUpdate>,
     /// Whether the watches are cancelled when the member loses its leader, instead of failing over.
-    ends_without_leader: bool,
+    cancels_without_leader: bool,
 }
 
 struct Connection {
@@ -66,14 +66,14 @@ impl WatchStream {
             connection: None,
             unsent: Vec::new(),
             pending: VecDeque::new(),
-            ends_without_leader: true,
+            cancels_without_leader: true,
         }
     }
 
     /// Creates a stream that fails over when its member loses the leader. Such a member may be partitioned and miss
     /// events.
-    pub fn patient(client: Client) -> Self {
-        Self { ends_without_leader: false, ..Self::new(client) }
+    pub fn with_failover(client: Client) -> Self {
+        Self { cancels_without_leader: false, ..Self::new(client) }
     }
 
     /// Returns true if no watches are left.
@@ -98,10 +98,10 @@ impl WatchStream {
     }
 
     /// Returns the next update. Cancel safe.
-    pub async fn next(&mut self) -> Result<Happening, Error> {
+    pub async fn next(&mut self) -> Result<WatchUpdate, Error> {
         loop {
-            if let Some(happening) = self.pending.pop_front() {
-                return Ok(happening);
+            if let Some(update) = self.pending.pop_front() {
+                return Ok(update);
             }
             let received = match self.send_and_receive().await {
                 Ok(Some(response)) => Ok(response),
@@ -110,15 +110,15 @@ impl WatchStream {
                 Err(error) => return Err(error),
             };
             match received {
-                Ok(response) => self.take(response),
+                Ok(response) => self.dispatch(response),
                 Err(status) => {
                     self.connection = None;
                     self.watchers.values_mut().for_each(|watcher| watcher.created = false);
-                    if self.must_end(&status) {
-                        self.end_all(&Error::Status(status).to_string());
+                    if self.is_fatal(&status) {
+                        self.cancel_all(&Error::Status(status).to_string());
                     } else {
                         self.client.next_endpoint();
-                        sleep(RECONNECT_PAUSE).await;
+                        sleep(RECONNECT_INTERVAL).await;
                     }
                 }
             }
@@ -144,9 +144,9 @@ impl WatchStream {
     }
 
     async fn connect(&mut self) -> Result<Connection, Error> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + CONNECT_TIMEOUT;
         let channel = self.client.leader_channel_until(deadline).await?;
-        let (requests, outgoing) = mpsc::channel(REQUESTS);
+        let (requests, outgoing) = mpsc::channel(REQUEST_CAPACITY);
         let creates = self.watchers.values().map(|watcher| wrap(RequestUnion::CreateRequest(watcher.request.clone())));
         // Drop queued create requests, because `creates` already includes them.
         self.unsent.retain(|request| matches!(request.request_union, Some(RequestUnion::ProgressRequest(_))));
@@ -162,15 +162,15 @@ impl WatchStream {
     }
 
     /// Routes a response to its watch, or broadcasts it if it is a stream-wide progress notification.
-    fn take(&mut self, response: WatchResponse) {
+    fn dispatch(&mut self, response: WatchResponse) {
         let revision = response.header.map(|header| header.revision).unwrap_or_default();
         if response.watch_id == -1 && !response.created && !response.canceled {
-            let happenings = self.watchers.values().map(|watcher| Happening {
+            let updates = self.watchers.values().map(|watcher| WatchUpdate {
                 response: response.clone(),
-                end: None,
+                cancel_reason: None,
                 exec: watcher.exec.clone(),
             });
-            self.pending.extend(happenings);
+            self.pending.extend(updates);
             return;
         }
         // The server rejects a watch with ID -1. Responses arrive in request order, so this one is for the lowest
@@ -184,7 +184,7 @@ impl WatchStream {
         };
         if response.canceled {
             let exec = self.watchers.remove(&id).map(|watcher| watcher.exec).unwrap_or_default();
-            self.pending.push_back(Happening { end: Some(reason(&response)), response, exec });
+            self.pending.push_back(WatchUpdate { cancel_reason: Some(reason(&response)), response, exec });
             return;
         }
         let Some(watcher) = self.watchers.get_mut(&id) else {
@@ -198,27 +198,27 @@ impl WatchStream {
             }
             return;
         }
-        let seen = response.events.iter().filter_map(|event| event.kv.as_ref()).map(|pair| pair.mod_revision).max();
+        let last_revision = response.events.iter().filter_map(|event| event.kv.as_ref()).map(|pair| pair.mod_revision).max();
         // A progress notification means that everything up to its revision was sent.
-        let seen = seen.or((response.events.is_empty()).then_some(revision));
-        if let Some(seen) = seen {
-            watcher.request.start_revision = watcher.request.start_revision.max(seen + 1);
+        let last_revision = last_revision.or((response.events.is_empty()).then_some(revision));
+        if let Some(last_revision) = last_revision {
+            watcher.request.start_revision = watcher.request.start_revision.max(last_revision + 1);
         }
-        self.pending.push_back(Happening { response, end: None, exec: watcher.exec.clone() });
+        self.pending.push_back(WatchUpdate { response, cancel_reason: None, exec: watcher.exec.clone() });
     }
 
     /// Returns whether `status` cancels the watches. Connection errors are retried; "no leader" is fatal unless the
     /// stream fails over.
-    fn must_end(&self, status: &Status) -> bool {
+    fn is_fatal(&self, status: &Status) -> bool {
         let lacks_leader = status.message() == "etcdserver: no leader";
-        lacks_leader && self.ends_without_leader || !matches!(status.code(), Code::Unavailable | Code::Internal)
+        lacks_leader && self.cancels_without_leader || !matches!(status.code(), Code::Unavailable | Code::Internal)
     }
 
-    fn end_all(&mut self, reason: &str) {
+    fn cancel_all(&mut self, reason: &str) {
         let response = WatchResponse { canceled: true, ..Default::default() };
         for (_, watcher) in std::mem::take(&mut self.watchers) {
-            let end = Some(reason.to_owned());
-            self.pending.push_back(Happening { response: response.clone(), end, exec: watcher.exec });
+            let cancel_reason = Some(reason.to_owned());
+            self.pending.push_back(WatchUpdate { response: response.clone(), cancel_reason, exec: watcher.exec });
         }
     }
 }
@@ -257,15 +257,15 @@ mod tests {
 
     use super::*;
 
-    const LIMIT: Duration = Duration::from_secs(30);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
     /// A mock member that sends one event unless it is partitioned.
-    struct Member {
-        is_cut_off: bool,
+    struct MockMember {
+        is_partitioned: bool,
     }
 
     #[tonic::async_trait]
-    impl Watch for Member {
+    impl Watch for MockMember {
         type WatchStream = BoxStream<'static, Result<pb::WatchResponse, Status>>;
 
         async fn watch(
@@ -274,17 +274,17 @@ mod tests {
         ) -> Result<Response<Self::WatchStream>, Status> {
             let created = pb::WatchResponse { watch_id: 1, created: true, ..Default::default() };
             let event = pb::WatchResponse { watch_id: 1, events: vec![Event::default()], ..Default::default() };
-            let mut answers = vec![Ok(created)];
-            if !self.is_cut_off {
-                answers.push(Ok(event));
+            let mut responses = vec![Ok(created)];
+            if !self.is_partitioned {
+                responses.push(Ok(event));
             } else if request.metadata().contains_key("hasleader") {
-                answers.push(Err(Status::unavailable("etcdserver: no leader")));
+                responses.push(Err(Status::unavailable("etcdserver: no leader")));
             }
-            Ok(Response::new(stream::iter(answers).chain(stream::pending()).boxed()))
+            Ok(Response::new(stream::iter(responses).chain(stream::pending()).boxed()))
         }
     }
 
-    async fn start(member: Member) -> String {
+    async fn start(member: MockMember) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = listener.local_addr().unwrap().to_string();
         let connections = TcpListenerStream::new(listener);
@@ -295,10 +295,10 @@ mod tests {
     /// Otherwise a lock waiter would miss the release of the lock and block all waiters behind it.
     #[tokio::test]
     async fn watch_fails_over_from_member_without_leader() {
-        let endpoints = [start(Member { is_cut_off: true }).await, start(Member { is_cut_off: false }).await];
-        let mut watches = WatchStream::patient(Client::usual(&endpoints).await);
+        let endpoints = [start(MockMember { is_partitioned: true }).await, start(MockMember { is_partitioned: false }).await];
+        let mut watches = WatchStream::with_failover(Client::with_defaults(&endpoints).await);
         watches.add(WatchCreateRequest { key: "key".into(), ..Default::default() }, Vec::new());
-        let happening = timeout(LIMIT, watches.next()).await.unwrap().unwrap();
-        assert_eq!(happening.response.events.len(), 1);
+        let update = timeout(TEST_TIMEOUT, watches.next()).await.unwrap().unwrap();
+        assert_eq!(update.response.events.len(), 1);
     }
 }

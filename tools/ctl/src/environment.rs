@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::{ArgAction, Command};
-use quorate_client::failure::{Exit, Failure};
+use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::log;
 use quorate_client::output::Json;
 use quorate_format::secret;
@@ -39,7 +39,7 @@ impl Remarks {
              disable flag))",
             field(variable),
         );
-        Err(Failure::silent(Exit::Error))
+        Err(Failure::silent(ExitKind::Error))
     }
 }
 

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Uri};
 
-use super::greeting::Greeted;
+use super::preface::PrefaceStream;
 use crate::Error;
 use crate::error::chain;
 use crate::globals::Globals;
@@ -27,7 +27,7 @@ pub struct Endpoint {
     /// The parsed address, or why it is invalid.
     address: Result<Address, String>,
     dial: Dialer,
-    limit: Duration,
+    dial_timeout: Duration,
     keepalive_time: Duration,
     keepalive_timeout: Duration,
 }
@@ -35,11 +35,11 @@ pub struct Endpoint {
 impl Endpoint {
     /// Parses an endpoint. An invalid address fails only when it is dialed, because other endpoints may be usable.
     pub fn parse(name: &str, globals: &Globals) -> Result<Self, Error> {
-        let wanted = security(globals)?;
-        let address = Address::parse(name, wanted.is_some());
+        let requested_tls = tls_settings(globals)?;
+        let address = Address::parse(name, requested_tls.is_some());
         let is_secured = address.as_ref().is_ok_and(Address::is_tls);
         // Reads the TLS files even if this endpoint doesn't use them, so that errors in them are always reported.
-        let dial = match wanted.or_else(|| is_secured.then(Settings::default)) {
+        let dial = match requested_tls.or_else(|| is_secured.then(Settings::default)) {
             Some(settings) => Dialer::new(Connector::new(settings).map_err(Error::Tls)?),
             None => Dialer::default(),
         };
@@ -48,7 +48,7 @@ impl Endpoint {
             address
                 .map_err(|error| format!("invalid endpoint \"{}\": {}", secret::address(name), chain(&error))),
             dial,
-            limit: globals.dial_limit(),
+            dial_timeout: globals.connect_timeout(),
             keepalive_time: globals.keepalive_time.max(grpc::KEEPALIVE_INTERVAL),
             keepalive_timeout: globals.keepalive_timeout,
         })
@@ -69,43 +69,43 @@ impl Endpoint {
     /// first RPC.
     pub(crate) async fn connect(&self) -> Result<Channel, String> {
         let address = self.address.as_ref().map_err(Clone::clone)?;
-        let (listener, mut greeting) = mpsc::channel(1);
+        let (notify, mut preface) = mpsc::channel(1);
         let (dial, to) = (self.dial.clone(), address.clone());
         let connector = tower::service_fn(move |_: Uri| {
-            let (dial, to, listener) = (dial.clone(), to.clone(), listener.clone());
-            async move { dial.connect(&to).await.map(|stream| TokioIo::new(Greeted::new(stream, listener))) }
+            let (dial, to, notify) = (dial.clone(), to.clone(), notify.clone());
+            async move { dial.connect(&to).await.map(|stream| TokioIo::new(PrefaceStream::new(stream, notify))) }
         });
         let channel = grpc::endpoint(address)
-            .connect_timeout(self.limit)
+            .connect_timeout(self.dial_timeout)
             .http2_keep_alive_interval(self.keepalive_time)
             .keep_alive_timeout(self.keepalive_timeout)
             .connect_with_connector(connector)
             .await
             .map_err(|error| chain(&error))?;
-        match timeout(self.limit, greeting.recv()).await {
-            Ok(Some(greeting)) => greeting.map(|()| channel),
+        match timeout(self.dial_timeout, preface.recv()).await {
+            Ok(Some(preface)) => preface.map(|()| channel),
             Ok(None) | Err(_) => Err("the server accepts connections but doesn't respond".to_owned()),
         }
     }
 }
 
 /// Returns the TLS settings for endpoints without a scheme. Returns `None` if they use plain text.
-fn security(globals: &Globals) -> Result<Option<Settings>, Error> {
+fn tls_settings(globals: &Globals) -> Result<Option<Settings>, Error> {
     let mut files = [None, None, None];
     let flags = [("--cert", &globals.cert), ("--key", &globals.key), ("--cacert", &globals.cacert)];
     for (file, (flag, value)) in files.iter_mut().zip(flags) {
         match value.as_deref() {
-            Some("") => return Err(Error::Empty(flag)),
+            Some("") => return Err(Error::EmptyFlag(flag)),
             value => *file = value.map(PathBuf::from),
         }
     }
-    let is_asked_for =
+    let is_requested =
         files.iter().any(Option::is_some) || !globals.insecure_transport || globals.insecure_skip_tls_verify;
-    let [cert, key, authorities] = files;
+    let [cert, key, ca_file] = files;
     let pair = match (cert, key) {
         (Some(cert), Some(key)) => Some((cert, key)),
         (None, None) => None,
-        (cert, key) => return Err(Error::HalfAPair { cert: shown(cert), key: shown(key) }),
+        (cert, key) => return Err(Error::IncompleteKeyPair { cert: display_path(cert), key: display_path(key) }),
     };
     // With `--insecure-discovery` (the default), the certificate must be valid for the host in the SRV record, as in
     // etcd.
@@ -113,14 +113,14 @@ fn security(globals: &Globals) -> Result<Option<Settings>, Error> {
     let server_name = by_domain.then(|| globals.discovery_srv.clone());
     let settings = Settings {
         pair,
-        ca_file: authorities,
+        ca_file,
         skip_verification: globals.insecure_skip_tls_verify,
         server_name,
         ..Settings::default()
     };
-    Ok(is_asked_for.then_some(settings))
+    Ok(is_requested.then_some(settings))
 }
 
-fn shown(path: Option<PathBuf>) -> String {
+fn display_path(path: Option<PathBuf>) -> String {
     path.map(|path| path.display().to_string()).unwrap_or_default()
 }

@@ -1,8 +1,8 @@
-//! Endpoint discovery ([`discover`]), gRPC connections ([`dial`], [`greeting`], [`pauses`]) and plain HTTP
+//! Endpoint discovery ([`discover`]), gRPC connections ([`dial`], [`preface`], [`backoff`]) and plain HTTP
 //! ([`mod@fetch`]).
 
 pub(crate) mod dial;
 pub(crate) mod discover;
 pub(crate) mod fetch;
-mod greeting;
-pub(crate) mod pauses;
+mod preface;
+pub(crate) mod backoff;

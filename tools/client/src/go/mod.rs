@@ -9,4 +9,4 @@ pub use quorate_format::go_size::format_size;
 pub use quorate_format::go_value::{
     format_duration, parse_bool, parse_flag_int, parse_flag_uint, parse_int, parse_uint,
 };
-pub use system::{error_text, signal_name};
+pub use system::{error_message, signal_name};

@@ -27,7 +27,7 @@ pub fn signal_name(number: i32) -> String {
 }
 
 /// Formats an OS error as Go does: without the error number, and starting in lowercase.
-pub fn error_text(error: &io::Error) -> String {
+pub fn error_message(error: &io::Error) -> String {
     let text = error.to_string();
     let text = text.split(" (os error").next().unwrap_or(&text);
     let mut letters = text.chars();
@@ -42,6 +42,6 @@ mod tests {
     fn signal_names_and_os_errors_match_go() {
         assert_eq!(signal_name(9), "killed");
         assert_eq!(signal_name(40), "signal 40");
-        assert_eq!(error_text(&io::Error::from_raw_os_error(libc::ENOENT)), "no such file or directory");
+        assert_eq!(error_message(&io::Error::from_raw_os_error(libc::ENOENT)), "no such file or directory");
     }
 }

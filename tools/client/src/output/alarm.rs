@@ -3,12 +3,12 @@
 use prost::Message;
 use quorate_proto::etcdserverpb::{AlarmMember, AlarmResponse};
 
-use super::{Json, Object, Reply, Style, Text, header};
+use super::{Json, Object, Printable, Style, OutputLines, header};
 
-impl Reply for AlarmResponse {
+impl Printable for AlarmResponse {
     /// Uses protobuf's text format, which omits zero fields.
-    fn simple(&self, _style: Style) -> Text {
-        let mut out = Text::new();
+    fn simple(&self, _style: Style) -> OutputLines {
+        let mut out = OutputLines::new();
         for alarm in &self.alarms {
             let mut parts = Vec::new();
             if alarm.member_id != 0 {
@@ -22,8 +22,8 @@ impl Reply for AlarmResponse {
         out
     }
 
-    fn fields(&self, style: Style) -> Option<Text> {
-        let mut out = Text::new();
+    fn fields(&self, style: Style) -> Option<OutputLines> {
+        let mut out = OutputLines::new();
         header::fields(self.header.as_ref(), style.hex, &mut out);
         for alarm in &self.alarms {
             if style.hex {

@@ -10,7 +10,7 @@ use quorate_proto::{
     },
 };
 
-use super::{Json, Object, Reply, Style, Text, header};
+use super::{Json, Object, Printable, Style, OutputLines, header};
 use crate::go;
 
 /// Role that has every permission, even if nothing is granted to it.
@@ -28,29 +28,29 @@ pub struct AuthChange {
 #[derive(Clone, Debug)]
 pub struct User {
     pub name: String,
-    pub reply: AuthUserGetResponse,
+    pub response: AuthUserGetResponse,
 }
 
 #[derive(Clone, Debug)]
 pub struct Role {
     pub name: String,
-    pub reply: AuthRoleGetResponse,
+    pub response: AuthRoleGetResponse,
 }
 
-fn header_fields(header: Option<&ResponseHeader>, style: Style) -> Text {
-    let mut out = Text::new();
+fn header_fields(header: Option<&ResponseHeader>, style: Style) -> OutputLines {
+    let mut out = OutputLines::new();
     header::fields(header, style.hex, &mut out);
     out
 }
 
-impl Reply for AuthChange {
-    fn simple(&self, _style: Style) -> Text {
-        let mut out = Text::new();
+impl Printable for AuthChange {
+    fn simple(&self, _style: Style) -> OutputLines {
+        let mut out = OutputLines::new();
         out.line(&self.done);
         out
     }
 
-    fn fields(&self, style: Style) -> Option<Text> {
+    fn fields(&self, style: Style) -> Option<OutputLines> {
         Some(header_fields(self.header.as_ref(), style))
     }
 
@@ -65,27 +65,27 @@ impl Reply for AuthChange {
     }
 }
 
-impl Reply for User {
-    fn simple(&self, _style: Style) -> Text {
-        let mut out = Text::new();
+impl Printable for User {
+    fn simple(&self, _style: Style) -> OutputLines {
+        let mut out = OutputLines::new();
         out.line(format_args!("User: {}", self.name));
-        let roles: String = self.reply.roles.iter().map(|role| format!(" {role}")).collect();
+        let roles: String = self.response.roles.iter().map(|role| format!(" {role}")).collect();
         out.line(format_args!("Roles:{roles}"));
         out
     }
 
     fn json(&self, _style: Style) -> Option<Json> {
-        let roles = self.reply.roles.as_slice();
-        Some(header::object_with(self.reply.header.as_ref()).nonzero("roles", roles).into())
+        let roles = self.response.roles.as_slice();
+        Some(header::object_with(self.response.header.as_ref()).nonzero("roles", roles).into())
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.reply.encode_to_vec())
+        Some(self.response.encode_to_vec())
     }
 }
 
-impl Reply for AuthUserListResponse {
-    fn simple(&self, _style: Style) -> Text {
+impl Printable for AuthUserListResponse {
+    fn simple(&self, _style: Style) -> OutputLines {
         names(&self.users)
     }
 
@@ -98,12 +98,12 @@ impl Reply for AuthUserListResponse {
     }
 }
 
-impl Reply for AuthRoleListResponse {
-    fn simple(&self, _style: Style) -> Text {
+impl Printable for AuthRoleListResponse {
+    fn simple(&self, _style: Style) -> OutputLines {
         names(&self.roles)
     }
 
-    fn fields(&self, style: Style) -> Option<Text> {
+    fn fields(&self, style: Style) -> Option<OutputLines> {
         let mut out = header_fields(self.header.as_ref(), style);
         let roles: String = self.roles.iter().map(|role| format!(" {}", go::quote(role.as_bytes()))).collect();
         out.line(format_args!("\"Roles\" :{roles}"));
@@ -119,19 +119,19 @@ impl Reply for AuthRoleListResponse {
     }
 }
 
-fn names(names: &[String]) -> Text {
-    let mut out = Text::new();
+fn names(names: &[String]) -> OutputLines {
+    let mut out = OutputLines::new();
     names.iter().for_each(|name| out.line(name));
     out
 }
 
-impl Reply for Role {
-    fn simple(&self, _style: Style) -> Text {
-        let mut out = Text::new();
+impl Printable for Role {
+    fn simple(&self, _style: Style) -> OutputLines {
+        let mut out = OutputLines::new();
         out.line(format_args!("Role {}", self.name));
         let everything =
             Permission { perm_type: Type::Readwrite.into(), range_end: OPEN_END.into(), ..Default::default() };
-        let permissions = match self.reply.perm.as_slice() {
+        let permissions = match self.response.perm.as_slice() {
             [] if self.name == ROOT => &[everything],
             permissions => permissions,
         };
@@ -144,9 +144,9 @@ impl Reply for Role {
         out
     }
 
-    fn fields(&self, style: Style) -> Option<Text> {
-        let mut out = header_fields(self.reply.header.as_ref(), style);
-        for permission in &self.reply.perm {
+    fn fields(&self, style: Style) -> Option<OutputLines> {
+        let mut out = header_fields(self.response.header.as_ref(), style);
+        for permission in &self.response.perm {
             // etcdctl's output also has two spaces here.
             out.field("PermType", format_args!(" {}", permission.perm_type().as_str_name()));
             out.quoted_field("Key", &permission.key);
@@ -162,12 +162,12 @@ impl Reply for Role {
                 .nonzero("key", Json::bytes(&permission.key))
                 .nonzero("range_end", Json::bytes(&permission.range_end))
         };
-        let permissions: Vec<Object> = self.reply.perm.iter().map(object).collect();
-        Some(header::object_with(self.reply.header.as_ref()).nonzero("perm", permissions).into())
+        let permissions: Vec<Object> = self.response.perm.iter().map(object).collect();
+        Some(header::object_with(self.response.header.as_ref()).nonzero("perm", permissions).into())
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.reply.encode_to_vec())
+        Some(self.response.encode_to_vec())
     }
 }
 
@@ -188,9 +188,9 @@ fn keys_line(permission: &Permission) -> Vec<u8> {
     line
 }
 
-impl Reply for AuthStatusResponse {
-    fn simple(&self, _style: Style) -> Text {
-        let mut out = Text::new();
+impl Printable for AuthStatusResponse {
+    fn simple(&self, _style: Style) -> OutputLines {
+        let mut out = OutputLines::new();
         out.line(format_args!("Authentication Status: {}", self.enabled));
         out.line(format_args!("AuthRevision: {}", self.auth_revision));
         out
@@ -216,8 +216,8 @@ mod tests {
         Permission { perm_type: perm_type.into(), key: key.into(), range_end: range_end.into() }
     }
 
-    fn shown(name: &str, perm: Vec<Permission>) -> String {
-        let role = Role { name: name.to_owned(), reply: AuthRoleGetResponse { header: None, perm } };
+    fn render(name: &str, perm: Vec<Permission>) -> String {
+        let role = Role { name: name.to_owned(), response: AuthRoleGetResponse { header: None, perm } };
         String::from_utf8(role.simple(Style::default()).into_bytes()).unwrap()
     }
 
@@ -230,7 +230,7 @@ mod tests {
             permission(Type::Read, b"g", b"\0"),
         ];
         assert_eq!(
-            shown("r", perm),
+            render("r", perm),
             "Role r\nKV Read:\n\ta\n\t[e, f) (prefix e)\n\t[g, <open ended>\nKV Write:\n\t[b, d)\n\t[e, f) (prefix e)\n"
         );
     }
@@ -238,7 +238,7 @@ mod tests {
     #[test]
     fn root_role_without_grants_is_shown_with_full_access() {
         let everything = "KV Read:\n\t[, <open ended>\nKV Write:\n\t[, <open ended>\n";
-        assert_eq!(shown("root", Vec::new()), format!("Role root\n{everything}"));
-        assert_eq!(shown("other", Vec::new()), "Role other\nKV Read:\nKV Write:\n");
+        assert_eq!(render("root", Vec::new()), format!("Role root\n{everything}"));
+        assert_eq!(render("other", Vec::new()), "Role other\nKV Read:\nKV Write:\n");
     }
 }

@@ -3,29 +3,29 @@
 use prost::Message;
 use quorate_proto::etcdserverpb::DowngradeResponse;
 
-use super::{Json, Reply, Style, Text, header};
+use super::{Json, Printable, Style, OutputLines, header};
 
 /// The response to a subcommand of `downgrade`.
 #[derive(Clone, Debug)]
-pub struct Downgraded {
+pub struct DowngradeOutput {
     /// Name of the subcommand.
     pub action: &'static str,
-    pub reply: DowngradeResponse,
+    pub response: DowngradeResponse,
 }
 
-impl Reply for Downgraded {
-    fn simple(&self, _style: Style) -> Text {
-        let mut out = Text::new();
-        out.line(format_args!("Downgrade {} success, cluster version {}", self.action, self.reply.version));
+impl Printable for DowngradeOutput {
+    fn simple(&self, _style: Style) -> OutputLines {
+        let mut out = OutputLines::new();
+        out.line(format_args!("Downgrade {} success, cluster version {}", self.action, self.response.version));
         out
     }
 
     fn json(&self, _style: Style) -> Option<Json> {
-        let object = header::object_with(self.reply.header.as_ref()).nonzero("version", self.reply.version.as_str());
+        let object = header::object_with(self.response.header.as_ref()).nonzero("version", self.response.version.as_str());
         Some(object.into())
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.reply.encode_to_vec())
+        Some(self.response.encode_to_vec())
     }
 }

@@ -2,7 +2,7 @@
 
 use quorate_proto::etcdserverpb::{HashKvResponse, MoveLeaderResponse, StatusResponse};
 
-use super::{Json, Object, Reply, Style, Table, Text, header};
+use super::{Json, Object, Printable, Style, Table, OutputLines, header};
 use crate::go::format_size;
 
 /// The result of one endpoint's health check.
@@ -19,18 +19,18 @@ pub struct Health {
 #[derive(Clone, Debug)]
 pub struct EndpointHealth(pub Vec<Health>);
 
-impl Reply for EndpointHealth {
+impl Printable for EndpointHealth {
     /// Shows only healthy endpoints, because the command reports the others on standard error.
-    fn simple(&self, _style: Style) -> Text {
-        let mut out = Text::new();
+    fn simple(&self, _style: Style) -> OutputLines {
+        let mut out = OutputLines::new();
         for Health { endpoint, took, .. } in self.0.iter().filter(|health| health.error.is_empty()) {
             out.line(format_args!("{endpoint} is healthy: successfully committed proposal: took = {took}"));
         }
         out
     }
 
-    fn fields(&self, _style: Style) -> Option<Text> {
-        let mut out = Text::new();
+    fn fields(&self, _style: Style) -> Option<OutputLines> {
+        let mut out = OutputLines::new();
         for health in &self.0 {
             out.quoted_field("Endpoint", health.endpoint.as_bytes());
             out.field("Health", health.healthy);
@@ -65,13 +65,13 @@ impl Reply for EndpointHealth {
 #[derive(Clone, Debug)]
 pub struct EndpointStatuses(pub Vec<(String, StatusResponse)>);
 
-impl Reply for EndpointStatuses {
-    fn simple(&self, _style: Style) -> Text {
+impl Printable for EndpointStatuses {
+    fn simple(&self, _style: Style) -> OutputLines {
         self.rows().lines()
     }
 
-    fn fields(&self, style: Style) -> Option<Text> {
-        let mut out = Text::new();
+    fn fields(&self, style: Style) -> Option<OutputLines> {
+        let mut out = OutputLines::new();
         for (endpoint, status) in &self.0 {
             let downgrade = status.downgrade_info.clone().unwrap_or_default();
             header::fields(status.header.as_ref(), style.hex, &mut out);
@@ -184,13 +184,13 @@ fn percentage_not_in_use(status: &StatusResponse) -> i64 {
 #[derive(Clone, Debug)]
 pub struct EndpointHashes(pub Vec<(String, HashKvResponse)>);
 
-impl Reply for EndpointHashes {
-    fn simple(&self, _style: Style) -> Text {
+impl Printable for EndpointHashes {
+    fn simple(&self, _style: Style) -> OutputLines {
         self.rows().lines()
     }
 
-    fn fields(&self, style: Style) -> Option<Text> {
-        let mut out = Text::new();
+    fn fields(&self, style: Style) -> Option<OutputLines> {
+        let mut out = OutputLines::new();
         for (endpoint, hash) in &self.0 {
             header::fields(hash.header.as_ref(), style.hex, &mut out);
             out.quoted_field("Endpoint", endpoint.as_bytes());
@@ -228,20 +228,20 @@ impl EndpointHashes {
 
 /// The response to `move-leader`.
 #[derive(Clone, Debug)]
-pub struct MovedLeader {
+pub struct MoveLeaderOutput {
     pub from: u64,
     pub to: u64,
-    pub reply: MoveLeaderResponse,
+    pub response: MoveLeaderResponse,
 }
 
-impl Reply for MovedLeader {
-    fn simple(&self, _style: Style) -> Text {
-        let mut out = Text::new();
+impl Printable for MoveLeaderOutput {
+    fn simple(&self, _style: Style) -> OutputLines {
+        let mut out = OutputLines::new();
         out.line(format_args!("Leadership transferred from {:x} to {:x}", self.from, self.to));
         out
     }
 
     fn json(&self, _style: Style) -> Option<Json> {
-        Some(header::object_with(self.reply.header.as_ref()).into())
+        Some(header::object_with(self.response.header.as_ref()).into())
     }
 }

@@ -2,10 +2,10 @@
 
 use quorate_proto::etcdserverpb::ResponseHeader;
 
-use super::{Object, Text};
+use super::{Object, OutputLines};
 
 /// Adds the header as fields. Omits a revision of 0, which the server sends in membership responses.
-pub(super) fn fields(header: Option<&ResponseHeader>, hex: bool, out: &mut Text) {
+pub(super) fn fields(header: Option<&ResponseHeader>, hex: bool, out: &mut OutputLines) {
     let header = header.copied().unwrap_or_default();
     if hex {
         out.field("ClusterID", format_args!("{:x}", header.cluster_id));

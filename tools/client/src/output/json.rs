@@ -11,7 +11,7 @@ pub enum Json {
     Bool(bool),
     Int(i64),
     Uint(u64),
-    Text(String),
+    String(String),
     List(Vec<Json>),
     Object(Vec<(&'static str, Json)>),
 }
@@ -19,7 +19,7 @@ pub enum Json {
 impl Json {
     /// Returns bytes in base64, as in Go's JSON.
     pub fn bytes(bytes: &[u8]) -> Self {
-        Json::Text(STANDARD.encode(bytes))
+        Json::String(STANDARD.encode(bytes))
     }
 
     /// Returns `null` for an empty list, because etcd has a nil slice there.
@@ -33,7 +33,7 @@ impl Json {
         match self {
             Json::Null | Json::Bool(false) | Json::Int(0) | Json::Uint(0) => true,
             Json::Bool(_) | Json::Int(_) | Json::Uint(_) => false,
-            Json::Text(text) => text.is_empty(),
+            Json::String(text) => text.is_empty(),
             Json::List(list) => list.is_empty(),
             // Go omits a pointer to a struct only if it is nil.
             Json::Object(_) => false,
@@ -104,13 +104,13 @@ impl From<u32> for Json {
 
 impl From<&str> for Json {
     fn from(value: &str) -> Self {
-        Json::Text(value.to_owned())
+        Json::String(value.to_owned())
     }
 }
 
 impl From<String> for Json {
     fn from(value: String) -> Self {
-        Json::Text(value)
+        Json::String(value)
     }
 }
 
@@ -139,7 +139,7 @@ impl Display for Json {
             Json::Bool(value) => write!(f, "{value}"),
             Json::Int(value) => write!(f, "{value}"),
             Json::Uint(value) => write!(f, "{value}"),
-            Json::Text(text) => write_text(f, text),
+            Json::String(text) => write_string(f, text),
             Json::List(list) => {
                 f.write_char('[')?;
                 for (i, value) in list.iter().enumerate() {
@@ -156,7 +156,7 @@ impl Display for Json {
                     if i > 0 {
                         f.write_char(',')?;
                     }
-                    write_text(f, name)?;
+                    write_string(f, name)?;
                     write!(f, ":{value}")?;
                 }
                 f.write_char('}')
@@ -167,7 +167,7 @@ impl Display for Json {
 
 /// Writes a string with Go's escapes. They include characters that are special in HTML, and two line separators that
 /// old versions of JavaScript don't allow in strings.
-fn write_text(f: &mut Formatter<'_>, text: &str) -> fmt::Result {
+fn write_string(f: &mut Formatter<'_>, text: &str) -> fmt::Result {
     f.write_char('"')?;
     for c in text.chars() {
         match c {
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn bytes_are_encoded_as_padded_base64() {
-        assert_eq!(Json::bytes(b"foob"), Json::Text("Zm9vYg==".into()));
+        assert_eq!(Json::bytes(b"foob"), Json::String("Zm9vYg==".into()));
     }
 
     #[test]

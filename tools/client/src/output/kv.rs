@@ -6,10 +6,10 @@ use quorate_proto::{
     mvccpb::KeyValue,
 };
 
-use super::{Json, Object, Reply, Style, Text, header};
+use super::{Json, Object, Printable, Style, OutputLines, header};
 
 /// Adds the key and the value, each on its own line.
-pub(super) fn pair_lines(pair: &KeyValue, style: Style, out: &mut Text) {
+pub(super) fn pair_lines(pair: &KeyValue, style: Style, out: &mut OutputLines) {
     for (bytes, shown) in [(&pair.key, !style.value_only), (&pair.value, true)] {
         match (shown, style.hex) {
             (false, _) => {}
@@ -20,7 +20,7 @@ pub(super) fn pair_lines(pair: &KeyValue, style: Style, out: &mut Text) {
 }
 
 /// Adds the pair's fields. Their names start with `prefix`, such as `Prev`.
-pub(super) fn pair_fields(prefix: &str, pair: &KeyValue, style: Style, out: &mut Text) {
+pub(super) fn pair_fields(prefix: &str, pair: &KeyValue, style: Style, out: &mut OutputLines) {
     out.quoted_field(&format!("{prefix}Key"), &pair.key);
     out.field(&format!("{prefix}CreateRevision"), pair.create_revision);
     out.field(&format!("{prefix}ModRevision"), pair.mod_revision);
@@ -43,9 +43,9 @@ pub(super) fn pair_object(pair: &KeyValue) -> Object {
         .nonzero("lease", pair.lease)
 }
 
-impl Reply for PutResponse {
-    fn simple(&self, style: Style) -> Text {
-        let mut out = Text::new();
+impl Printable for PutResponse {
+    fn simple(&self, style: Style) -> OutputLines {
+        let mut out = OutputLines::new();
         out.line("OK");
         if let Some(pair) = &self.prev_kv {
             pair_lines(pair, style, &mut out);
@@ -53,8 +53,8 @@ impl Reply for PutResponse {
         out
     }
 
-    fn fields(&self, style: Style) -> Option<Text> {
-        let mut out = Text::new();
+    fn fields(&self, style: Style) -> Option<OutputLines> {
+        let mut out = OutputLines::new();
         header::fields(self.header.as_ref(), style.hex, &mut out);
         if let Some(pair) = &self.prev_kv {
             pair_fields("Prev", pair, style, &mut out);
@@ -72,17 +72,17 @@ impl Reply for PutResponse {
     }
 }
 
-impl Reply for RangeResponse {
-    fn simple(&self, style: Style) -> Text {
-        let mut out = Text::new();
+impl Printable for RangeResponse {
+    fn simple(&self, style: Style) -> OutputLines {
+        let mut out = OutputLines::new();
         for pair in &self.kvs {
             pair_lines(pair, style, &mut out);
         }
         out
     }
 
-    fn fields(&self, style: Style) -> Option<Text> {
-        let mut out = Text::new();
+    fn fields(&self, style: Style) -> Option<OutputLines> {
+        let mut out = OutputLines::new();
         header::fields(self.header.as_ref(), style.hex, &mut out);
         for pair in &self.kvs {
             pair_fields("", pair, style, &mut out);
@@ -105,9 +105,9 @@ impl Reply for RangeResponse {
     }
 }
 
-impl Reply for DeleteRangeResponse {
-    fn simple(&self, style: Style) -> Text {
-        let mut out = Text::new();
+impl Printable for DeleteRangeResponse {
+    fn simple(&self, style: Style) -> OutputLines {
+        let mut out = OutputLines::new();
         out.line(self.deleted);
         for pair in &self.prev_kvs {
             pair_lines(pair, style, &mut out);
@@ -115,8 +115,8 @@ impl Reply for DeleteRangeResponse {
         out
     }
 
-    fn fields(&self, style: Style) -> Option<Text> {
-        let mut out = Text::new();
+    fn fields(&self, style: Style) -> Option<OutputLines> {
+        let mut out = OutputLines::new();
         header::fields(self.header.as_ref(), style.hex, &mut out);
         out.field("Deleted", self.deleted);
         for pair in &self.prev_kvs {

@@ -3,7 +3,7 @@
 use prost::Message;
 use quorate_proto::etcdserverpb::{Member, MemberListResponse, ResponseHeader};
 
-use super::{Json, Object, Reply, Style, Table, Text, header};
+use super::{Json, Object, Printable, Style, Table, OutputLines, header};
 
 fn object(member: &Member, hex: bool) -> Object {
     let id = if hex {
@@ -17,7 +17,7 @@ fn object(member: &Member, hex: bool) -> Object {
         .nonzero("isLearner", member.is_learner)
 }
 
-fn reply_object(header: Option<&ResponseHeader>, added: Option<&Member>, members: &[Member], style: Style) -> Json {
+fn response_object(header: Option<&ResponseHeader>, added: Option<&Member>, members: &[Member], style: Style) -> Json {
     let members: Vec<Object> = members.iter().map(|member| object(member, style.hex)).collect();
     let added = added.map(|member| object(member, style.hex));
     if style.hex {
@@ -27,13 +27,13 @@ fn reply_object(header: Option<&ResponseHeader>, added: Option<&Member>, members
     }
 }
 
-impl Reply for MemberListResponse {
-    fn simple(&self, _style: Style) -> Text {
+impl Printable for MemberListResponse {
+    fn simple(&self, _style: Style) -> OutputLines {
         rows(self).lines()
     }
 
-    fn fields(&self, style: Style) -> Option<Text> {
-        let mut out = Text::new();
+    fn fields(&self, style: Style) -> Option<OutputLines> {
+        let mut out = OutputLines::new();
         header::fields(self.header.as_ref(), style.hex, &mut out);
         for member in &self.members {
             if style.hex {
@@ -55,7 +55,7 @@ impl Reply for MemberListResponse {
     }
 
     fn json(&self, style: Style) -> Option<Json> {
-        Some(reply_object(self.header.as_ref(), None, &self.members, style))
+        Some(response_object(self.header.as_ref(), None, &self.members, style))
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
@@ -95,7 +95,7 @@ pub enum MemberChange {
 
 /// The response to a membership change.
 #[derive(Clone, Debug)]
-pub struct MemberChanged {
+pub struct MemberChangeOutput {
     pub id: u64,
     pub change: MemberChange,
     pub header: Option<ResponseHeader>,
@@ -105,8 +105,8 @@ pub struct MemberChanged {
     pub encoded: Vec<u8>,
 }
 
-impl Reply for MemberChanged {
-    fn simple(&self, _style: Style) -> Text {
+impl Printable for MemberChangeOutput {
+    fn simple(&self, _style: Style) -> OutputLines {
         let change = match &self.change {
             MemberChange::Added(member) if member.is_learner => "added as learner to",
             MemberChange::Added(_) => "added to",
@@ -115,7 +115,7 @@ impl Reply for MemberChanged {
             MemberChange::Promoted => "promoted in",
         };
         let cluster_id = self.header.map(|header| header.cluster_id).unwrap_or_default();
-        let mut out = Text::new();
+        let mut out = OutputLines::new();
         out.line(format_args!("Member {:16x} {change} cluster {cluster_id:16x}", self.id));
         out
     }
@@ -125,7 +125,7 @@ impl Reply for MemberChanged {
             MemberChange::Added(member) => Some(member),
             MemberChange::Removed | MemberChange::Updated | MemberChange::Promoted => None,
         };
-        Some(reply_object(self.header.as_ref(), added, &self.members, style))
+        Some(response_object(self.header.as_ref(), added, &self.members, style))
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {

@@ -17,16 +17,16 @@ mod watch;
 use std::io::{self, Write};
 
 pub use auth::{AuthChange, Role, User};
-pub use downgrade::Downgraded;
-pub use endpoint::{EndpointHashes, EndpointHealth, EndpointStatuses, Health, MovedLeader};
+pub use downgrade::DowngradeOutput;
+pub use endpoint::{EndpointHashes, EndpointHealth, EndpointStatuses, Health, MoveLeaderOutput};
 pub use json::{Json, Object};
-pub use lease::{Granted, KeptAlive, LeaseList, Revoked, TimeToLive};
-pub use member::{MemberChange, MemberChanged};
+pub use lease::{LeaseGrantOutput, KeepAliveOutput, LeaseList, LeaseRevokeOutput, TimeToLive};
+pub use member::{MemberChange, MemberChangeOutput};
 pub use table::Table;
-pub use text::Text;
-pub use watch::{Watched, kind_name};
+pub use text::OutputLines;
+pub use watch::{WatchOutput, event_type_name};
 
-use crate::failure::{Exit, Failure};
+use crate::failure::{ExitKind, Failure};
 
 /// The value of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl Format {
             "json" => Ok(Self::Json),
             "protobuf" => Ok(Self::Protobuf),
             "table" => Ok(Self::Table),
-            _ => Err(Failure::new(Exit::BadFeature, "unsupported output format")),
+            _ => Err(Failure::new(ExitKind::BadFeature, "unsupported output format")),
         }
     }
 
@@ -72,10 +72,10 @@ pub struct Style {
 }
 
 /// A response that can be printed. A method returns `None` if etcdctl doesn't support the format for this response.
-pub trait Reply {
-    fn simple(&self, style: Style) -> Text;
+pub trait Printable {
+    fn simple(&self, style: Style) -> OutputLines;
 
-    fn fields(&self, _style: Style) -> Option<Text> {
+    fn fields(&self, _style: Style) -> Option<OutputLines> {
         None
     }
 
@@ -99,17 +99,17 @@ pub struct Output {
 
 impl Output {
     /// Prints a response and flushes stdout.
-    pub fn print(&self, reply: &impl Reply) -> Result<(), Failure> {
+    pub fn print(&self, response: &impl Printable) -> Result<(), Failure> {
         let bytes = match self.format {
-            Format::Simple => Some(reply.simple(self.style).into_bytes()),
-            Format::Fields => reply.fields(self.style).map(Text::into_bytes),
-            Format::Json => reply.json(self.style).map(|json| format!("{json}\n").into_bytes()),
-            Format::Protobuf => reply.protobuf(),
-            Format::Table => reply.table().map(|table| table.render().into_bytes()),
+            Format::Simple => Some(response.simple(self.style).into_bytes()),
+            Format::Fields => response.fields(self.style).map(OutputLines::into_bytes),
+            Format::Json => response.json(self.style).map(|json| format!("{json}\n").into_bytes()),
+            Format::Protobuf => response.protobuf(),
+            Format::Table => response.table().map(|table| table.render().into_bytes()),
         };
         let Some(bytes) = bytes else {
             return Err(Failure::new(
-                Exit::BadFeature,
+                ExitKind::BadFeature,
                 format!("{} not supported as output format", self.format.name()),
             ));
         };
@@ -120,14 +120,14 @@ impl Output {
 /// Writes to standard output and flushes, so that a pipe receives each response immediately.
 pub fn write(bytes: &[u8]) -> Result<(), Failure> {
     /// The exit code that shells report for a process killed by SIGPIPE, as etcd's tools are.
-    const READER_GONE: u8 = 141;
+    const SIGPIPE_EXIT_CODE: u8 = 141;
 
     let mut out = io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
         Ok(()) => Ok(()),
         // The reader has closed the pipe, as `head` does when it has enough.
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(Failure::of_program(READER_GONE, "")),
-        Err(error) => Err(Failure::new(Exit::Io, format!("could not write to standard output: {error}"))),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(Failure::with_exit_code(SIGPIPE_EXIT_CODE, "")),
+        Err(error) => Err(Failure::new(ExitKind::Io, format!("could not write to standard output: {error}"))),
     }
 }
 

@@ -34,8 +34,8 @@ impl Table {
     }
 
     /// Returns the rows in the simple format.
-    pub fn lines(&self) -> super::Text {
-        let mut text = super::Text::new();
+    pub fn lines(&self) -> super::OutputLines {
+        let mut text = super::OutputLines::new();
         for row in &self.rows {
             text.line(row.join(", "));
         }

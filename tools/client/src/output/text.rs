@@ -6,9 +6,9 @@ use crate::go;
 
 /// A buffer of output lines, which need not be valid UTF-8.
 #[derive(Debug, Default)]
-pub struct Text(Vec<u8>);
+pub struct OutputLines(Vec<u8>);
 
-impl Text {
+impl OutputLines {
     pub fn new() -> Self {
         Self::default()
     }
@@ -32,7 +32,7 @@ impl Text {
         self.field(name, go::quote(value));
     }
 
-    pub fn append(&mut self, other: Text) {
+    pub fn append(&mut self, other: OutputLines) {
         self.0.extend(other.0);
     }
 

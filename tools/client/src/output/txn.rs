@@ -3,35 +3,35 @@
 use prost::Message;
 use quorate_proto::etcdserverpb::{ResponseOp, TxnResponse, response_op::Response};
 
-use super::{Json, Object, Reply, Style, Text, header};
+use super::{Json, Object, Printable, Style, OutputLines, header};
 
-impl Reply for TxnResponse {
-    fn simple(&self, style: Style) -> Text {
-        let mut out = Text::new();
+impl Printable for TxnResponse {
+    fn simple(&self, style: Style) -> OutputLines {
+        let mut out = OutputLines::new();
         out.line(if self.succeeded { "SUCCESS" } else { "FAILURE" });
         for operation in &self.responses {
             out.line("");
             match &operation.response {
-                Some(Response::ResponseRange(reply)) => out.append(reply.simple(style)),
-                Some(Response::ResponsePut(reply)) => out.append(reply.simple(style)),
-                Some(Response::ResponseDeleteRange(reply)) => out.append(reply.simple(style)),
-                Some(Response::ResponseTxn(reply)) => out.append(reply.simple(style)),
+                Some(Response::ResponseRange(response)) => out.append(response.simple(style)),
+                Some(Response::ResponsePut(response)) => out.append(response.simple(style)),
+                Some(Response::ResponseDeleteRange(response)) => out.append(response.simple(style)),
+                Some(Response::ResponseTxn(response)) => out.append(response.simple(style)),
                 None => out.line("unexpected response without content"),
             }
         }
         out
     }
 
-    fn fields(&self, style: Style) -> Option<Text> {
-        let mut out = Text::new();
+    fn fields(&self, style: Style) -> Option<OutputLines> {
+        let mut out = OutputLines::new();
         header::fields(self.header.as_ref(), style.hex, &mut out);
         out.field("Succeeded", self.succeeded);
         for operation in &self.responses {
             let fields = match &operation.response {
-                Some(Response::ResponseRange(reply)) => reply.fields(style),
-                Some(Response::ResponsePut(reply)) => reply.fields(style),
-                Some(Response::ResponseDeleteRange(reply)) => reply.fields(style),
-                Some(Response::ResponseTxn(reply)) => reply.fields(style),
+                Some(Response::ResponseRange(response)) => response.fields(style),
+                Some(Response::ResponsePut(response)) => response.fields(style),
+                Some(Response::ResponseDeleteRange(response)) => response.fields(style),
+                Some(Response::ResponseTxn(response)) => response.fields(style),
                 None => None,
             };
             match fields {
@@ -62,10 +62,10 @@ impl Reply for TxnResponse {
 fn operation_object(operation: &ResponseOp, style: Style) -> Object {
     let object = Object::new();
     match &operation.response {
-        Some(Response::ResponseRange(reply)) => object.always("response_range", reply.json(style)),
-        Some(Response::ResponsePut(reply)) => object.always("response_put", reply.json(style)),
-        Some(Response::ResponseDeleteRange(reply)) => object.always("response_delete_range", reply.json(style)),
-        Some(Response::ResponseTxn(reply)) => object.always("response_txn", reply.json(style)),
+        Some(Response::ResponseRange(response)) => object.always("response_range", response.json(style)),
+        Some(Response::ResponsePut(response)) => object.always("response_put", response.json(style)),
+        Some(Response::ResponseDeleteRange(response)) => object.always("response_delete_range", response.json(style)),
+        Some(Response::ResponseTxn(response)) => object.always("response_txn", response.json(style)),
         None => object,
     }
 }

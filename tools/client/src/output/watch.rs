@@ -6,25 +6,25 @@ use quorate_proto::mvccpb::Event;
 use quorate_proto::mvccpb::event::EventType;
 
 use super::kv::{pair_fields, pair_lines, pair_object};
-use super::{Json, Object, Reply, Style, Text, header};
+use super::{Json, Object, Printable, Style, OutputLines, header};
 
 /// A printable watch response.
 #[derive(Clone, Debug)]
-pub struct Watched(pub WatchResponse);
+pub struct WatchOutput(pub WatchResponse);
 
 /// Returns `PUT` or `DELETE`.
-pub fn kind_name(event: &Event) -> &'static str {
+pub fn event_type_name(event: &Event) -> &'static str {
     match event.r#type() {
         EventType::Put => "PUT",
         EventType::Delete => "DELETE",
     }
 }
 
-impl Reply for Watched {
-    fn simple(&self, style: Style) -> Text {
-        let mut out = Text::new();
+impl Printable for WatchOutput {
+    fn simple(&self, style: Style) -> OutputLines {
+        let mut out = OutputLines::new();
         for event in &self.0.events {
-            out.line(kind_name(event));
+            out.line(event_type_name(event));
             if let Some(pair) = &event.prev_kv {
                 pair_lines(pair, style, &mut out);
             }
@@ -33,11 +33,11 @@ impl Reply for Watched {
         out
     }
 
-    fn fields(&self, style: Style) -> Option<Text> {
-        let mut out = Text::new();
+    fn fields(&self, style: Style) -> Option<OutputLines> {
+        let mut out = OutputLines::new();
         header::fields(self.0.header.as_ref(), style.hex, &mut out);
         for event in &self.0.events {
-            out.field("Type", kind_name(event));
+            out.field("Type", event_type_name(event));
             if let Some(pair) = &event.prev_kv {
                 pair_fields("Prev", pair, style, &mut out);
             }

@@ -259,7 +259,7 @@ impl Survey {
     }
 
     fn client_at(&self, address: &str) -> Result<Client, Error> {
-        Ok(self.cluster.client().at(Endpoint::parse(address, &self.globals)?))
+        Ok(self.cluster.client().with_endpoint(Endpoint::parse(address, &self.globals)?))
     }
 
     async fn read_gauges(&mut self) {

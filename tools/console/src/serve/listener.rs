@@ -10,7 +10,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use quorate_backoff::Backoff;
-use quorate_client::failure::{Exit, Failure};
+use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::globals::Globals;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinSet, LocalSet, spawn_local};
@@ -46,13 +46,13 @@ impl Listener {
     /// Binds the port and connects to the cluster.
     pub(crate) async fn open(globals: Globals, options: &Options) -> Result<Self, Failure> {
         let failed = |error: io::Error| {
-            Failure::new(Exit::Error, format!("could not listen on 127.0.0.1:{}: {error}", options.port))
+            Failure::new(ExitKind::Error, format!("could not listen on 127.0.0.1:{}: {error}", options.port))
         };
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, options.port)).await.map_err(failed)?;
         let port = listener.local_addr().map_err(failed)?.port();
         let site = Site::open(port, globals, options).await.map_err(|error| {
             let explanation = error.explanation();
-            Failure::new(error.into_failure(Exit::Error).exit(), explanation)
+            Failure::new(error.into_failure(ExitKind::Error).exit(), explanation)
         })?;
         Ok(Self { listener, site: Rc::new(site) })
     }

@@ -63,7 +63,7 @@ impl Site {
     pub(super) async fn open(port: u16, globals: Globals, options: &Options) -> Result<Self, Error> {
         Ok(Self {
             guard: Guard::new(port),
-            cluster: Cluster::new(Client::open(&globals).await?.silent()),
+            cluster: Cluster::new(Client::open(&globals).await?.without_warnings()),
             flags: Flags::new(&globals),
             user: user_name(&globals),
             globals,

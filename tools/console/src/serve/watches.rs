@@ -44,7 +44,7 @@ impl Watches {
         // Pin the start revision before the caller's next read.
         let (_, revision) = cluster.get(&range.key, 0).await?;
         let KeyRange { key, range_end } = range.clone();
-        let mut stream = WatchStream::patient(cluster.client());
+        let mut stream = WatchStream::with_failover(cluster.client());
         let start_revision = revision + 1;
         stream.add(WatchCreateRequest { key, range_end, start_revision, ..Default::default() }, Vec::new());
         let (sender, receiver) = broadcast::channel(WAITING);
@@ -70,7 +70,7 @@ async fn forward(mut stream: WatchStream, changes: broadcast::Sender<Change>) {
             () = changes.closed() => return,
         };
         let change = match happening {
-            Ok(happening) => match happening.end {
+            Ok(happening) => match happening.cancel_reason {
                 Some(reason) => Change::End(reason),
                 None => Change::Events(Rc::new(happening.response.events)),
             },

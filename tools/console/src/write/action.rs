@@ -302,7 +302,7 @@ pub(crate) async fn take(context: Context<'_>, action: &Action, revision: i64) -
         }
         Action::Defragment(id) => {
             client_of(context, *id)?
-                .call_until(DefragmentRequest {}, tokio::time::Instant::now() + quorate_client::globals::UNLIMITED)
+                .call_until(DefragmentRequest {}, tokio::time::Instant::now() + quorate_client::globals::NO_TIMEOUT)
                 .await?;
             done(format!("{} is defragmented", picture.name(*id)), "It is serving requests again.")
         }
@@ -345,7 +345,7 @@ async fn revoke(cluster: &Cluster, id: i64, seen: u64) -> Result<Outcome, Error>
 /// Returns a client pinned to one member, as Defragment and MoveLeader require.
 fn client_of(context: Context<'_>, id: u64) -> Result<Client, Error> {
     let answer = answer_of(context.picture, id).ok_or(Error::NoEndpoint)?;
-    Ok(context.cluster.client().at(Endpoint::parse(&answer.address, context.globals)?))
+    Ok(context.cluster.client().with_endpoint(Endpoint::parse(&answer.address, context.globals)?))
 }
 
 fn deleted(key: &Bytes, written: Written) -> Outcome {

@@ -1,8 +1,8 @@
 //! `etcdctl lease`
 
-use quorate_client::failure::{Exit, Failure};
-use quorate_client::output::{Format, Granted, KeptAlive, LeaseList, Revoked, TimeToLive, write_line};
-use quorate_client::{Error, Renewals, go, keep_alive};
+use quorate_client::failure::{ExitKind, Failure};
+use quorate_client::output::{Format, LeaseGrantOutput, KeepAliveOutput, LeaseList, LeaseRevokeOutput, TimeToLive, write_line};
+use quorate_client::{Error, KeepAliveStream, go, keep_alive};
 use quorate_proto::etcdserverpb::{LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest};
 
 use super::Setup;
@@ -72,7 +72,7 @@ fn lease_id(args: &[String], missing: &str) -> Result<i64, Failure> {
 
 /// Maps an RPC error to exit code 2, which these lease commands use for every failed RPC.
 fn bad_connection(error: Error) -> Failure {
-    error.into_failure(Exit::BadConnection)
+    error.into_failure(ExitKind::BadConnection)
 }
 
 impl Grant {
@@ -84,7 +84,7 @@ impl Grant {
         let (session, mut client) = setup.open().await?;
         let reply = client.call(LeaseGrantRequest { ttl, id: 0 }).await;
         let reply = reply.map_err(|error| Failure::error(format!("failed to grant lease ({error})")))?;
-        session.output.print(&Granted(reply))
+        session.output.print(&LeaseGrantOutput(reply))
     }
 }
 
@@ -94,7 +94,7 @@ impl Revoke {
         let (session, mut client) = setup.open().await?;
         let reply = client.call(LeaseRevokeRequest { id }).await;
         let reply = reply.map_err(|error| Failure::error(format!("failed to revoke lease ({error})")))?;
-        session.output.print(&Revoked { id, reply })
+        session.output.print(&LeaseRevokeOutput { id, response: reply })
     }
 }
 
@@ -103,7 +103,7 @@ impl TimeToLiveOf {
         let id = lease_id(&self.args, "lease timetolive command needs lease ID as argument")?;
         let (session, mut client) = setup.open().await?;
         let reply = client.call(LeaseTimeToLiveRequest { id, keys: self.keys }).await.map_err(bad_connection)?;
-        session.output.print(&TimeToLive { reply, keys: self.keys })
+        session.output.print(&TimeToLive { response: reply, keys: self.keys })
     }
 }
 
@@ -118,16 +118,16 @@ impl KeepAlive {
         let (session, mut client) = setup.open().await?;
         if self.once {
             let deadline = client.deadline();
-            let mut renewals = Renewals::open(&mut client, id, deadline).await.map_err(bad_connection)?;
+            let mut renewals = KeepAliveStream::open(&mut client, id, deadline).await.map_err(bad_connection)?;
             let reply = renewals.next(deadline).await.map_err(bad_connection)?;
             if reply.ttl <= 0 {
-                return Err(Failure::new(Exit::BadConnection, "etcdserver: requested lease not found"));
+                return Err(Failure::new(ExitKind::BadConnection, "etcdserver: requested lease not found"));
             }
-            return session.output.print(&KeptAlive(reply));
+            return session.output.print(&KeepAliveOutput(reply));
         }
         // The lease's remaining time is unknown until the first response.
         let first = client.deadline();
-        keep_alive(&mut client, id, first, |reply| session.output.print(&KeptAlive(reply))).await?;
+        keep_alive(&mut client, id, first, |reply| session.output.print(&KeepAliveOutput(reply))).await?;
         if session.output.format == Format::Simple {
             write_line(&format!("lease {id:016x} expired or revoked."))?;
         }

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
-use quorate_client::failure::{Exit, Failure};
+use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::go;
 
 /// Splits a line into words. Words can be in single quotes, without escapes, or in double quotes, with Go's escapes.
@@ -20,7 +20,7 @@ pub(super) fn words(line: &str) -> Result<Vec<OsString>, Failure> {
                 after
             }
             '"' => {
-                let refused = |_| Failure::new(Exit::InvalidInput, format!("invalid quoted string in: {line}"));
+                let refused = |_| Failure::new(ExitKind::InvalidInput, format!("invalid quoted string in: {line}"));
                 let (word, after) = go::unquote_prefix(rest).map_err(refused)?;
                 words.push(OsString::from_vec(word));
                 after

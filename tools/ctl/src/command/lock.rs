@@ -113,12 +113,12 @@ fn result_of(status: ExitStatus) -> Result<(), Failure> {
     match (status.code(), status.signal()) {
         (Some(0), _) => Ok(()),
         (Some(code), _) => {
-            Err(Failure::of_program(u8::try_from(code).unwrap_or(ENDED_BY_SIGNAL), format!("exit status {code}")))
+            Err(Failure::with_exit_code(u8::try_from(code).unwrap_or(ENDED_BY_SIGNAL), format!("exit status {code}")))
         }
         (None, signal) => {
             let core = if status.core_dumped() { " (core dumped)" } else { "" };
             let signal = go::signal_name(signal.unwrap_or_default());
-            Err(Failure::of_program(ENDED_BY_SIGNAL, format!("signal: {signal}{core}")))
+            Err(Failure::with_exit_code(ENDED_BY_SIGNAL, format!("signal: {signal}{core}")))
         }
     }
 }
@@ -126,11 +126,11 @@ fn result_of(status: ExitStatus) -> Result<(), Failure> {
 /// Returns Go's error message for a process that could not be started.
 fn not_started(program: &OsStr, error: &io::Error) -> String {
     if program.as_bytes().contains(&b'/') {
-        return format!("fork/exec {}: {}", program.to_string_lossy(), go::error_text(error));
+        return format!("fork/exec {}: {}", program.to_string_lossy(), go::error_message(error));
     }
     let reason = match error.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied => "executable file not found in $PATH".to_owned(),
-        _ => go::error_text(error),
+        _ => go::error_message(error),
     };
     format!("exec: {}: {reason}", go::quote(program.as_bytes()))
 }

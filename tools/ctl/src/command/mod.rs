@@ -269,7 +269,7 @@ mod tests {
                 Read::Help(_) => panic!("{line} asks for help"),
             });
             let failure = failure.err().unwrap();
-            let (said, usage) = failure.text().split_once("\nUsage:\n  etcdctl ").unwrap();
+            let (said, usage) = failure.message().split_once("\nUsage:\n  etcdctl ").unwrap();
             assert_eq!(said, text);
             assert!(usage.starts_with(line.split(' ').next().unwrap()), "{usage}");
         }
@@ -284,7 +284,7 @@ mod tests {
             ),
             ("foo", "unknown command \"foo\" for \"etcdctl\"\nRun 'etcdctl --help' for usage."),
         ] {
-            assert_eq!(read(line).unwrap_err().text(), text);
+            assert_eq!(read(line).unwrap_err().message(), text);
         }
     }
 }

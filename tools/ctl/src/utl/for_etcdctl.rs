@@ -85,7 +85,7 @@ mod tests {
             ["snapshot status /nowhere/file -w json", "--hex snapshot restore /nowhere/file --data-dir /nowhere/data"]
         {
             let failure = run(&etcdctl(), &words(line)).unwrap().unwrap_err();
-            assert!(failure.text().contains("/nowhere/file"), "{}", failure.text());
+            assert!(failure.message().contains("/nowhere/file"), "{}", failure.message());
         }
     }
 }

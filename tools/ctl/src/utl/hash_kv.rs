@@ -2,7 +2,7 @@
 
 use quorate_client::failure::Failure;
 use quorate_client::go;
-use quorate_client::output::{Json, Object, Reply, Style, Table, Text};
+use quorate_client::output::{Json, Object, Printable, Style, Table, OutputLines};
 use quorate_format::bbolt::{Bucket, Error, Reader, Row};
 use quorate_format::contents::{self, Contents};
 use quorate_format::error_chain;
@@ -91,13 +91,13 @@ fn parse(bytes: &[u8]) -> Result<RevisionKey, String> {
     RevisionKey::parse(bytes).map_err(|error| format!("cannot parse revision key: {error}"))
 }
 
-impl Reply for Hash {
-    fn simple(&self, _style: Style) -> Text {
+impl Printable for Hash {
+    fn simple(&self, _style: Style) -> OutputLines {
         self.rows().lines()
     }
 
-    fn fields(&self, _style: Style) -> Option<Text> {
-        let mut text = Text::new();
+    fn fields(&self, _style: Style) -> Option<OutputLines> {
+        let mut text = OutputLines::new();
         text.field("Hash", self.hash);
         text.field("Hash revision", self.hash_revision);
         text.field("Compact revision", self.compact_revision);

@@ -156,7 +156,7 @@ mod tests {
         let path = folder.path().to_str().unwrap();
         let session = Session { write_out: String::new(), lock_timeout: LIMIT, begin_store: None };
         let migrate = Migrate { data_dir: path.to_owned(), target_version: target.to_owned(), force };
-        migrate.run(&session).map_err(|failure| failure.text().to_owned())?;
+        migrate.run(&session).map_err(|failure| failure.message().to_owned())?;
         Database::open(path, LIMIT).unwrap().meta(STORAGE_VERSION)
     }
 

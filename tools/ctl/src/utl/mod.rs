@@ -18,7 +18,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use quorate_client::failure::{Exit, Failure};
+use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::go;
 use quorate_client::output::{self, Format, Output, Style};
 use quorate_restore::store;
@@ -114,5 +114,5 @@ fn parse_and_run(args: Vec<OsString>, begin_store: store::StoreFactory, repair_s
 
 /// Creates a runtime error (exit code 1), as opposed to a usage error.
 fn failed(text: impl std::fmt::Display) -> Failure {
-    Failure::new(Exit::Error, text)
+    Failure::new(ExitKind::Error, text)
 }

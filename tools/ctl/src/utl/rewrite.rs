@@ -46,7 +46,7 @@ impl Database {
         }
         let path = Path::new(data_dir).join("member/snap/db");
         let file = source::open_exclusively(&path, lock_timeout)?;
-        let file_bytes = file.metadata().map_err(|error| go::error_text(&error))?.len();
+        let file_bytes = file.metadata().map_err(|error| go::error_message(&error))?.len();
         let reader = Reader::new(file).map_err(|error| error_chain(&error))?;
         Ok(Self { path, reader, file_bytes })
     }
@@ -55,7 +55,7 @@ impl Database {
     /// process is killed, the old file stays, and the next call removes the new one.
     pub(super) fn rewrite(&self, task: &'static str, change: Option<&MetaRow>) -> Result<u64, String> {
         let folder = self.path.parent().unwrap_or(Path::new("."));
-        let failed = |what: &str, error: io::Error| format!("{what} {}: {}", folder.display(), go::error_text(&error));
+        let failed = |what: &str, error: io::Error| format!("{what} {}: {}", folder.display(), go::error_message(&error));
         remove_unfinished(folder).map_err(|error| failed("could not remove an incomplete file in", error))?;
         let temporary = tempfile::Builder::new()
             .prefix(TEMPORARY_PREFIX)

@@ -24,7 +24,7 @@ pub(super) fn check_format(data_dir: &Path) -> Result<(), String> {
         Ok(content) => data_dir::check_format(&content)
             .map_err(|error| format!("cannot use the data directory {}: {error}", data_dir.display())),
         Err(error) if is_missing(&error) => Ok(()),
-        Err(error) => Err(format!("open {}: {}", path.display(), go::error_text(&error))),
+        Err(error) => Err(format!("open {}: {}", path.display(), go::error_message(&error))),
     }
 }
 
@@ -37,7 +37,7 @@ pub(super) fn lock_member(data_dir: &Path, wal_dir: Option<&Path>, limit: Durati
     for path in [member.join("LOCK"), wal_dir.map_or_else(|| member.join("wal"), Path::to_owned)] {
         let file = match File::open(&path) {
             Err(error) if is_missing(&error) => continue,
-            opened => opened.map_err(|error| format!("open {}: {}", path.display(), go::error_text(&error)))?,
+            opened => opened.map_err(|error| format!("open {}: {}", path.display(), go::error_message(&error)))?,
         };
         match wait_for_lock(&file, File::try_lock_shared, limit) {
             Ok(()) => locks.push(file),
@@ -46,7 +46,7 @@ pub(super) fn lock_member(data_dir: &Path, wal_dir: Option<&Path>, limit: Durati
             }
             // Some network file systems can't lock directories.
             Err(_) if path.is_dir() => {}
-            Err(error) => return Err(format!("could not lock {}: {}", path.display(), go::error_text(&error))),
+            Err(error) => return Err(format!("could not lock {}: {}", path.display(), go::error_message(&error))),
         }
     }
     Ok(locks)
@@ -58,21 +58,21 @@ fn is_missing(error: &io::Error) -> bool {
 
 /// Opens a database for reading. Like bbolt, locks it against writers until the reader is dropped.
 pub(super) fn open_database(path: &str, lock_timeout: Duration) -> Result<Reader, Failure> {
-    fs::metadata(path).map_err(|error| failed(format!("stat {path}: {}", go::error_text(&error))))?;
+    fs::metadata(path).map_err(|error| failed(format!("stat {path}: {}", go::error_message(&error))))?;
     let file = open(path)?;
     wait_for_lock(&file, File::try_lock_shared, lock_timeout)
-        .map_err(|error| failed(format!("could not lock {path}: {}", go::error_text(&error))))?;
+        .map_err(|error| failed(format!("could not lock {path}: {}", go::error_message(&error))))?;
     Reader::new(file).map_err(|error| failed(error_chain(&error)))
 }
 
 /// Opens a database that will be replaced. Locks it against all other processes until the file is closed.
 pub(super) fn open_exclusively(path: &Path, lock_timeout: Duration) -> Result<File, String> {
     let shown = path.display();
-    fs::metadata(path).map_err(|error| format!("stat {shown}: {}", go::error_text(&error)))?;
+    fs::metadata(path).map_err(|error| format!("stat {shown}: {}", go::error_message(&error)))?;
     let file = File::options().read(true).write(true).open(path);
-    let file = file.map_err(|error| format!("open {shown}: {}", go::error_text(&error)))?;
+    let file = file.map_err(|error| format!("open {shown}: {}", go::error_message(&error)))?;
     wait_for_lock(&file, File::try_lock, lock_timeout)
-        .map_err(|error| format!("could not lock {shown}: {}", go::error_text(&error)))?;
+        .map_err(|error| format!("could not lock {shown}: {}", go::error_message(&error)))?;
     if is_at(&file, path) { Ok(file) } else { Err(format!("another process has replaced {shown}: try again")) }
 }
 
@@ -84,7 +84,7 @@ fn is_at(file: &File, path: &Path) -> bool {
 }
 
 pub(super) fn open(path: &str) -> Result<File, Failure> {
-    File::open(Path::new(path)).map_err(|error| failed(format!("open {path}: {}", go::error_text(&error))))
+    File::open(Path::new(path)).map_err(|error| failed(format!("open {path}: {}", go::error_message(&error))))
 }
 
 /// Waits for a file lock. A `limit` of zero waits forever.
@@ -127,6 +127,6 @@ mod tests {
         file.as_file().lock().unwrap();
         let path = file.path().to_str().unwrap();
         let failure = open_database(path, Duration::from_millis(1)).unwrap_err();
-        assert!(failure.text().contains("timeout"), "{}", failure.text());
+        assert!(failure.message().contains("timeout"), "{}", failure.message());
     }
 }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use quorate_client::failure::Failure;
 use quorate_client::go::format_size;
-use quorate_client::output::{Json, Object, Reply, Style, Table, Text};
+use quorate_client::output::{Json, Object, Printable, Style, Table, OutputLines};
 use quorate_format::bbolt::{Error, Reader};
 use quorate_format::error_chain;
 use quorate_format::hash_kv::user_key;
@@ -89,13 +89,13 @@ fn crc32c(crc: u32, bytes: &[u8]) -> u32 {
     quorate_format::crc32c_append(crc, bytes)
 }
 
-impl Reply for Summary {
-    fn simple(&self, _style: Style) -> Text {
+impl Printable for Summary {
+    fn simple(&self, _style: Style) -> OutputLines {
         self.rows().lines()
     }
 
-    fn fields(&self, _style: Style) -> Option<Text> {
-        let mut text = Text::new();
+    fn fields(&self, _style: Style) -> Option<OutputLines> {
+        let mut text = OutputLines::new();
         text.field("Hash", self.hash);
         text.field("Revision", self.revision);
         text.field("Keys", self.total_keys);

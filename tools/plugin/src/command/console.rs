@@ -25,5 +25,5 @@ pub async fn run(access: &Access, cluster: &str, viewing: Viewing) -> Result<(),
         opens_browser: !viewing.no_browser,
     };
     let ended = connection.during(access, console::run(globals, options)).await;
-    ended.map_err(|failure| Error::Console(failure.text().to_owned()))
+    ended.map_err(|failure| Error::Console(failure.message().to_owned()))
 }

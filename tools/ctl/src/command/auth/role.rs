@@ -76,7 +76,7 @@ impl Role {
                 let name = only(args, "get")?;
                 let (session, mut client) = setup.open().await?;
                 let reply = client.call(AuthRoleGetRequest { role: name.clone() }).await?;
-                return session.output.print(&RoleReply { name, reply });
+                return session.output.print(&RoleReply { name, response: reply });
             }
             Role::List { args } => {
                 if !args.is_empty() {
@@ -178,7 +178,7 @@ mod tests {
     fn range(prefix: bool, from_key: bool, key: &str, end: Option<&str>) -> Result<KeyRange, String> {
         let end = end.map(OsString::from);
         let range = Extent { prefix, from_key }.range(key.as_ref(), end.as_ref());
-        range.map_err(|failure| failure.text().to_owned())
+        range.map_err(|failure| failure.message().to_owned())
     }
 
     #[test]

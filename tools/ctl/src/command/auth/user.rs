@@ -134,13 +134,13 @@ async fn get(setup: Setup, name: &str, detail: bool) -> Result<(), Failure> {
     let (session, mut client) = setup.open().await?;
     let reply = client.call(AuthUserGetRequest { name: name.to_owned() }).await?;
     if !detail {
-        return session.output.print(&UserReply { name: name.to_owned(), reply });
+        return session.output.print(&UserReply { name: name.to_owned(), response: reply });
     }
     write_line(&format!("User: {name}"))?;
     for role in reply.roles {
         write_line("")?;
         let reply = client.call(AuthRoleGetRequest { role: role.clone() }).await?;
-        session.output.print(&Role { name: role, reply })?;
+        session.output.print(&Role { name: role, response: reply })?;
     }
     Ok(())
 }
@@ -181,14 +181,14 @@ impl Typed {
         if !self.interactive {
             let mut line = String::new();
             io::stdin().lock().read_line(&mut line).map_err(failed)?;
-            return Ok(client::typed_password(&line));
+            return Ok(client::trim_password(&line));
         }
-        let password = client::ask_password(&format!("Password of {name}: ")).map_err(failed)?;
+        let password = client::prompt_password(&format!("Password of {name}: ")).map_err(failed)?;
         if password.is_empty() {
             return Err(Failure::bad_args("empty password"));
         }
         let again = format!("Type password of {name} again for confirmation: ");
-        if client::ask_password(&again).map_err(failed)? != password {
+        if client::prompt_password(&again).map_err(failed)? != password {
             return Err(Failure::bad_args("given passwords are different"));
         }
         Ok(password)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use indicatif::ProgressBar;
-use quorate_client::failure::{Exit, Failure};
+use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::globals::Globals;
 use quorate_client::output::write_line;
 use quorate_client::{self as client, go};
@@ -55,7 +55,7 @@ impl Datascale {
         if is_used(&mut client, prefix, Instant::now() + NO_HURRY).await? {
             let quoted = go::quote(prefix.as_bytes());
             let text = format!("prefix {quoted} has keys. Delete with etcdctl del --prefix {prefix} first");
-            return Err(Failure::new(Exit::InvalidInput, text));
+            return Err(Failure::new(ExitKind::InvalidInput, text));
         }
         let before = resident_bytes(&session.globals, "before").await?;
         write_line(&format!(
@@ -90,7 +90,7 @@ impl Datascale {
             for (error, count) in &outcome.errors {
                 write_line(&format!("FAIL: ERROR({error}) -> {count}"))?;
             }
-            return Err(Failure::silent(Exit::Error));
+            return Err(Failure::silent(ExitKind::Error));
         }
         let used_mib = (after - before) / (1024.0 * 1024.0);
         write_line(&format!("PASS: Approximate system memory used : {used_mib:.2} MB."))
@@ -110,7 +110,7 @@ async fn resident_bytes(globals: &Globals, when: &str) -> Result<f64, Failure> {
         Err(reason) => write_line(&reason)?,
     }
     write_line(&format!("FAIL: Could not read {METRIC} {when} the put operations."))?;
-    Err(Failure::silent(Exit::Error))
+    Err(Failure::silent(ExitKind::Error))
 }
 
 fn resident_bytes_in(metrics: &str) -> Result<f64, String> {

@@ -7,7 +7,7 @@ mod perf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_client::failure::{Exit, Failure};
+use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::globals::Globals;
 use quorate_client::key_range::KeyRange;
 use quorate_client::output::write_line;
@@ -51,7 +51,7 @@ async fn second_interrupt(interrupted: &Notify) -> Failure {
         }
         interrupted.notify_one();
     }
-    Failure::silent(Exit::Error)
+    Failure::silent(ExitKind::Error)
 }
 
 /// The value of `--load`.
@@ -70,7 +70,7 @@ impl Workload {
             "m" | "medium" => Ok(Self::Medium),
             "l" | "large" => Ok(Self::Large),
             "xl" | "xLarge" => Ok(Self::ExtraLarge),
-            _ => Err(Failure::new(Exit::BadFeature, format!("unknown load option {name}"))),
+            _ => Err(Failure::new(ExitKind::BadFeature, format!("unknown load option {name}"))),
         }
     }
 }
@@ -136,6 +136,6 @@ mod tests {
     #[test]
     fn load_flag_accepts_short_and_long_names() {
         assert_eq!(Workload::parse("xLarge").unwrap(), Workload::parse("xl").unwrap());
-        assert_eq!(Workload::parse("xlarge").unwrap_err().text(), "unknown load option xlarge");
+        assert_eq!(Workload::parse("xlarge").unwrap_err().message(), "unknown load option xlarge");
     }
 }

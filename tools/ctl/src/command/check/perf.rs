@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use indicatif::ProgressBar;
-use quorate_client::failure::{Exit, Failure};
+use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::go;
 use quorate_client::output::write_line;
 use tokio::sync::{Notify, mpsc};
@@ -57,7 +57,7 @@ impl Perf {
         if is_used(&mut client, prefix, deadline).await? {
             let quoted = go::quote(prefix.as_bytes());
             let text = format!("prefix {quoted} has keys. Delete with 'etcdctl del --prefix {prefix}' first");
-            return Err(Failure::new(Exit::InvalidInput, text));
+            return Err(Failure::new(ExitKind::InvalidInput, text));
         }
         let shape = Shape { prefix, key_bytes: KEY_BYTES, value_bytes: VALUE_BYTES };
         let bar = ProgressBar::new(SECONDS);
@@ -77,7 +77,7 @@ impl Perf {
         afterwards.defragment(&session.globals).await?;
         let (lines, passed) = verdict(&outcome, per_second);
         lines.iter().try_for_each(|line| write_line(line))?;
-        if passed { Ok(()) } else { Err(Failure::silent(Exit::Error)) }
+        if passed { Ok(()) } else { Err(Failure::silent(ExitKind::Error)) }
     }
 }
 

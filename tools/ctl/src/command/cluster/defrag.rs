@@ -1,7 +1,7 @@
 //! `etcdctl defrag`
 
 use quorate_client::Client;
-use quorate_client::failure::{Exit, Failure};
+use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::go::format_duration;
 use quorate_client::output::write_line;
 use quorate_format::secret;
@@ -38,6 +38,6 @@ impl Defrag {
                 }
             }
         }
-        if failed { Err(Failure::silent(Exit::Error)) } else { Ok(()) }
+        if failed { Err(Failure::silent(ExitKind::Error)) } else { Ok(()) }
     }
 }

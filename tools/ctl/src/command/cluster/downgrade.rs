@@ -1,7 +1,7 @@
 //! `etcdctl downgrade`
 
 use quorate_client::failure::Failure;
-use quorate_client::output::Downgraded;
+use quorate_client::output::DowngradeOutput;
 use quorate_proto::etcdserverpb::DowngradeRequest;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 
@@ -32,7 +32,7 @@ impl Downgrade {
         };
         let (session, mut client) = setup.open().await?;
         let reply = client.call(DowngradeRequest { action: kind.into(), version }).await?;
-        session.output.print(&Downgraded { action, reply })
+        session.output.print(&DowngradeOutput { action, response: reply })
     }
 }
 

@@ -1,7 +1,7 @@
 //! `etcdctl endpoint`
 
 use futures::future::join_all;
-use quorate_client::failure::{Exit, Failure};
+use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::globals::Globals;
 use quorate_client::go::{self, format_duration};
 use quorate_client::output::{EndpointHashes, EndpointHealth, EndpointStatuses, Format, Health};
@@ -139,7 +139,7 @@ async fn status(session: &Session, names: &[String]) -> Result<(), Failure> {
         }
     }
     session.output.print(&EndpointStatuses(answers))?;
-    if failed { Err(Failure::silent(Exit::Error)) } else { Ok(()) }
+    if failed { Err(Failure::silent(ExitKind::Error)) } else { Ok(()) }
 }
 
 async fn hash_kv(session: &Session, names: &[String], revision: i64) -> Result<(), Failure> {

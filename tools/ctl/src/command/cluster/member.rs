@@ -3,7 +3,7 @@
 use prost::Message;
 use quorate_client::failure::Failure;
 use quorate_client::go;
-use quorate_client::output::{Format, MemberChange, MemberChanged, write_line};
+use quorate_client::output::{Format, MemberChange, MemberChangeOutput, write_line};
 use quorate_proto::etcdserverpb::{
     MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
 };
@@ -66,7 +66,7 @@ impl Member {
                 let reply = client.call(MemberRemoveRequest { id }).await?;
                 let encoded = reply.encode_to_vec();
                 let (header, members) = (reply.header, reply.members);
-                session.output.print(&MemberChanged { id, change: MemberChange::Removed, header, members, encoded })
+                session.output.print(&MemberChangeOutput { id, change: MemberChange::Removed, header, members, encoded })
             }
             Member::Update { peer_urls, args } => {
                 let id = member_id(&args)?;
@@ -76,7 +76,7 @@ impl Member {
                 let reply = client.call(MemberUpdateRequest { id, peer_ur_ls }).await?;
                 let encoded = reply.encode_to_vec();
                 let (header, members) = (reply.header, reply.members);
-                session.output.print(&MemberChanged { id, change: MemberChange::Updated, header, members, encoded })
+                session.output.print(&MemberChangeOutput { id, change: MemberChange::Updated, header, members, encoded })
             }
             Member::Promote { args } => {
                 let id = member_id(&args)?;
@@ -84,7 +84,7 @@ impl Member {
                 let reply = client.call(MemberPromoteRequest { id }).await?;
                 let encoded = reply.encode_to_vec();
                 let (header, members) = (reply.header, reply.members);
-                session.output.print(&MemberChanged { id, change: MemberChange::Promoted, header, members, encoded })
+                session.output.print(&MemberChangeOutput { id, change: MemberChange::Promoted, header, members, encoded })
             }
         }
     }
@@ -119,7 +119,7 @@ async fn add(setup: Setup, args: &[String], peer_urls: &str, is_learner: bool) -
         })
         .collect();
     let change = MemberChange::Added(added);
-    session.output.print(&MemberChanged { id, change, header: reply.header, members: reply.members, encoded })?;
+    session.output.print(&MemberChangeOutput { id, change, header: reply.header, members: reply.members, encoded })?;
     if session.output.format == Format::Simple {
         write_line("")?;
         write_line(&format!("ETCD_NAME={}", go::quote(name.as_bytes())))?;

@@ -1,7 +1,7 @@
 //! `etcdctl move-leader`
 
 use quorate_client::failure::Failure;
-use quorate_client::output::MovedLeader;
+use quorate_client::output::MoveLeaderOutput;
 use quorate_client::{Client, Error, go};
 use quorate_format::secret;
 use quorate_proto::etcdserverpb::{MoveLeaderRequest, StatusRequest};
@@ -32,7 +32,7 @@ impl MoveLeader {
             let status = client.call(StatusRequest {}).await?;
             if status.header.is_some_and(|header| header.member_id == status.leader) {
                 let reply = client.call(MoveLeaderRequest { target_id: to }).await?;
-                return session.output.print(&MovedLeader { from: status.leader, to, reply });
+                return session.output.print(&MoveLeaderOutput { from: status.leader, to, response: reply });
             }
         }
         Err(Failure::bad_args(format!("no leader endpoint given at [{}]", secret::address(&endpoints.join(" ")))))

@@ -5,8 +5,8 @@ use std::io::{self, BufWriter, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use quorate_client::failure::{Exit, Failure};
-use quorate_client::globals::UNLIMITED;
+use quorate_client::failure::{ExitKind, Failure};
+use quorate_client::globals::NO_TIMEOUT;
 use quorate_client::go::{self, format_duration, format_size};
 use quorate_client::output::{Json, write_line};
 use quorate_client::{Client, Error, log};
@@ -38,7 +38,7 @@ impl Snapshot {
             return Err(Failure::bad_args("snapshot save expects one argument <filename>"));
         };
         let session = setup.session().await?;
-        let interrupted = |text: String| Failure::new(Exit::Interrupted, text);
+        let interrupted = |text: String| Failure::new(ExitKind::Interrupted, text);
         let endpoints = session.globals.endpoint_list();
         let [endpoint] = endpoints.as_slice() else {
             let list = endpoints.join(" ");
@@ -46,9 +46,9 @@ impl Snapshot {
         };
         // Downloading a large database can take long, so there is a timeout only if the user sets one.
         let given = session.globals.command_timeout_given;
-        let limit = if given { session.globals.command_timeout } else { UNLIMITED };
+        let limit = if given { session.globals.command_timeout } else { NO_TIMEOUT };
         let deadline = Instant::now() + limit;
-        let mut client = Client::open(&session.globals).await.map_err(|error| error.into_failure(Exit::Interrupted))?;
+        let mut client = Client::open(&session.globals).await.map_err(|error| error.into_failure(ExitKind::Interrupted))?;
         let version = save(&mut client, endpoint, Path::new(path), deadline).await.map_err(interrupted)?;
         write_line(&format!("Snapshot saved at {path}"))?;
         if version.is_empty() { Ok(()) } else { write_line(&format!("Server version {version}")) }
@@ -96,7 +96,7 @@ impl Part {
         // A snapshot contains all keys and secrets, so only the owner may read it.
         let file = private_file::create(&path).map_err(|error| {
             let shown = path.display();
-            format!("could not open {shown} (open {shown}: {})", go::error_text(&error))
+            format!("could not open {shown} (open {shown}: {})", go::error_message(&error))
         })?;
         Ok(Self { path, file })
     }
@@ -104,7 +104,7 @@ impl Part {
     fn finish(&self, destination: &Path) -> Result<(), String> {
         fs::rename(&self.path, destination).and_then(|()| sync_folder(destination)).map_err(|error| {
             let (from, to) = (self.path.display(), destination.display());
-            format!("could not rename {from} to {to} (rename {from} {to}: {})", go::error_text(&error))
+            format!("could not rename {from} to {to} (rename {from} {to}: {})", go::error_message(&error))
         })
     }
 }

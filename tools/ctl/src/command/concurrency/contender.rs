@@ -101,7 +101,7 @@ impl Contender {
             let look = self.client.call_until(newest_older.clone(), Instant::now() + PATIENCE).await?;
             let Some(older) = look.kvs.into_iter().next() else { return Ok(has_waited) };
             has_waited = true;
-            let mut deletion = WatchStream::patient(self.client.clone());
+            let mut deletion = WatchStream::with_failover(self.client.clone());
             let request = WatchCreateRequest {
                 key: older.key,
                 start_revision: look.header.unwrap_or_default().revision + 1,
@@ -114,7 +114,7 @@ impl Contender {
                 if !happening.response.events.is_empty() || happening.response.compact_revision != 0 {
                     break;
                 }
-                if let Some(reason) = happening.end {
+                if let Some(reason) = happening.cancel_reason {
                     return Err(Error::Status(tonic::Status::failed_precondition(reason)));
                 }
             }

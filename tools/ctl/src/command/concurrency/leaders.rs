@@ -59,7 +59,7 @@ impl Leaders {
             let happening = stream.next().await?;
             match (is_led, happening.response.compact_revision != 0) {
                 (_, true) => self.stage = Stage::Lost,
-                _ if happening.end.is_some() => return Ok(None),
+                _ if happening.cancel_reason.is_some() => return Ok(None),
                 (true, false) => self.changes_of(happening.response),
                 (false, false) => self.first_of(happening.response),
             }
@@ -114,7 +114,7 @@ impl Leaders {
 
     fn watch(&self, range: KeyRange, start_revision: i64) -> WatchStream {
         let KeyRange { key, range_end } = range;
-        let mut stream = WatchStream::patient(self.client.clone());
+        let mut stream = WatchStream::with_failover(self.client.clone());
         stream.add(WatchCreateRequest { key, range_end, start_revision, ..Default::default() }, Vec::new());
         stream
     }

@@ -1,6 +1,6 @@
 //! Shutdown signals.
 
-use quorate_client::failure::{Exit, Failure};
+use quorate_client::failure::{ExitKind, Failure};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Receives SIGINT and SIGTERM, which then no longer terminate the process.
@@ -12,7 +12,7 @@ pub(in crate::command) struct Signals {
 impl Signals {
     pub(in crate::command) fn listen() -> Result<Self, Failure> {
         let listen = |kind| {
-            signal(kind).map_err(|error| Failure::new(Exit::Error, format!("could not listen for signals: {error}")))
+            signal(kind).map_err(|error| Failure::new(ExitKind::Error, format!("could not listen for signals: {error}")))
         };
         Ok(Self { interrupt: listen(SignalKind::interrupt())?, terminate: listen(SignalKind::terminate())? })
     }

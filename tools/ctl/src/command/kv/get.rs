@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::ffi::OsString;
 
-use quorate_client::failure::{Exit, Failure};
+use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::key_range::KeyRange;
 use quorate_client::output::Format;
 use quorate_client::{Client, Error, go};
@@ -99,7 +99,7 @@ impl Get {
         let serializable = is_serializable(&self.consistency)?;
         let end = self.args.get(1).map(OsString::as_os_str);
         let KeyRange { key, range_end } = KeyRange::from_args(key, end, self.prefix, self.from_key)?;
-        let bad_feature = |text: String| Failure::new(Exit::BadFeature, text);
+        let bad_feature = |text: String| Failure::new(ExitKind::BadFeature, text);
         let target = match self.sort_by.to_uppercase().as_str() {
             "" | "KEY" => SortTarget::Key,
             "CREATE" => SortTarget::Create,
@@ -149,7 +149,7 @@ pub(crate) fn is_serializable(consistency: &str) -> Result<bool, Failure> {
         "s" => Ok(true),
         _ => {
             let value = go::quote(consistency.as_bytes());
-            Err(Failure::new(Exit::BadFeature, format!("unknown consistency flag {value}")))
+            Err(Failure::new(ExitKind::BadFeature, format!("unknown consistency flag {value}")))
         }
     }
 }

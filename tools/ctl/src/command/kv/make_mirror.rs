@@ -139,7 +139,7 @@ impl MakeMirror {
             }
             revision = destination.copy(&mut source, key.clone(), range_end.clone()).await?;
         }
-        let mut stream = WatchStream::patient(source);
+        let mut stream = WatchStream::with_failover(source);
         let start_revision = revision + 1;
         stream.add(WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() }, Vec::new());
         loop {
@@ -148,7 +148,7 @@ impl MakeMirror {
                 return Err(Failure::error(COMPACTED));
             }
             destination.follow(happening.response).await?;
-            if let Some(reason) = happening.end {
+            if let Some(reason) = happening.cancel_reason {
                 return Err(Failure::error(reason));
             }
         }

@@ -4,7 +4,7 @@ use std::io::{self, BufRead};
 
 use bytes::Bytes;
 use clap::{Parser, Subcommand};
-use quorate_client::failure::{Exit, Failure};
+use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::go;
 use quorate_client::output::write_line;
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -66,7 +66,7 @@ impl Txn {
 }
 
 fn invalid(text: String) -> Failure {
-    Failure::new(Exit::InvalidInput, text)
+    Failure::new(ExitKind::InvalidInput, text)
 }
 
 /// Reads lines up to an empty one. Returns an error if the input ends before that, because the list may be incomplete.
@@ -189,8 +189,8 @@ mod tests {
             [r#"ver("a" > "0""#, "ver", r#"ver("a") ? "0""#, r#"what("a") = "0""#, r#"ver("a") = "x""#, r#"ver("a")"#]
         {
             let failure = parse_compare(line).unwrap_err();
-            assert_eq!(failure.exit(), Exit::InvalidInput);
-            assert!(failure.text().contains(line), "{}", failure.text());
+            assert_eq!(failure.exit(), ExitKind::InvalidInput);
+            assert!(failure.message().contains(line), "{}", failure.message());
         }
     }
 

@@ -6,11 +6,11 @@ use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 
-use quorate_client::failure::{Exit, Failure};
+use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::go;
 use quorate_client::key_range::KeyRange;
-use quorate_client::output::{Format, Watched, kind_name, write_line};
-use quorate_client::watch_stream::{Happening, WatchStream};
+use quorate_client::output::{Format, WatchOutput, event_type_name, write_line};
+use quorate_client::watch_stream::{WatchUpdate, WatchStream};
 use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use tokio::sync::mpsc;
 
@@ -92,7 +92,7 @@ impl Watch {
             let happening = stream.next().await?;
             show(&session, happening).await?;
             if stream.is_empty() {
-                return Err(Failure::new(Exit::Interrupted, "watch is canceled by the server"));
+                return Err(Failure::new(ExitKind::Interrupted, "watch is canceled by the server"));
             }
         }
     }
@@ -118,7 +118,7 @@ async fn interact(setup: Setup, environment: &Environment) -> Result<(), Failure
 }
 
 fn bad_line(reason: &str) -> Failure {
-    Failure::new(Exit::InvalidInput, format!("error reading watch request line: {reason}"))
+    Failure::new(ExitKind::InvalidInput, format!("error reading watch request line: {reason}"))
 }
 
 /// Returns the lines of standard input. A thread reads them, because reading standard input blocks.
@@ -163,8 +163,8 @@ fn follow(stream: &mut WatchStream, line: &str, environment: &Environment) -> Re
     Ok(())
 }
 
-async fn show(session: &Session, happening: Happening) -> Result<(), Failure> {
-    let Happening { response, end, exec } = happening;
+async fn show(session: &Session, happening: WatchUpdate) -> Result<(), Failure> {
+    let WatchUpdate { response, cancel_reason: end, exec } = happening;
     if let Some(reason) = end {
         eprintln!("watch was canceled ({reason})");
     }
@@ -175,7 +175,7 @@ async fn show(session: &Session, happening: Happening) -> Result<(), Failure> {
             return Ok(());
         }
     }
-    let watched = Watched(response);
+    let watched = WatchOutput(response);
     session.output.print(&watched)?;
     run_for_each(&exec, &watched.0).await
 }
@@ -198,7 +198,7 @@ async fn run_for_each(exec: &[OsString], response: &WatchResponse) -> Result<(),
         let status = tokio::process::Command::new(program)
             .args(args)
             .env("ETCD_WATCH_REVISION", revision(response).to_string())
-            .env("ETCD_WATCH_EVENT_TYPE", go::quote(kind_name(event).as_bytes()))
+            .env("ETCD_WATCH_EVENT_TYPE", go::quote(event_type_name(event).as_bytes()))
             .env("ETCD_WATCH_KEY", go::quote(&pair.key))
             .env("ETCD_WATCH_VALUE", go::quote(&pair.value))
             .status()
@@ -210,7 +210,7 @@ async fn run_for_each(exec: &[OsString], response: &WatchResponse) -> Result<(),
         };
         let command: Vec<String> = exec.iter().map(|word: &OsString| quoted(word)).collect();
         eprintln!("command [{}] error ({reason})", command.join(" "));
-        return Err(Failure::silent(Exit::Error));
+        return Err(Failure::silent(ExitKind::Error));
     }
     Ok(())
 }

@@ -133,7 +133,7 @@ fn log_fields(member: &Member, cluster: &Cluster) -> Vec<(&'static str, Json)> {
 fn describe(error: &Error) -> String {
     match error {
         Error::Open { source, .. } | Error::Write { source, .. } | Error::Sync { source, .. } => {
-            format!("{error}: {}", go::error_text(source))
+            format!("{error}: {}", go::error_message(source))
         }
         _ => error_chain(error),
     }
@@ -141,7 +141,7 @@ fn describe(error: &Error) -> String {
 
 /// Copies the snapshot's database while verifying its checksum in parallel. Removes the copy on a mismatch.
 fn copy_verified<'a>(plan: &Plan, folders: &'a TargetDirs, file: File) -> Result<(Staging<'a>, RestoreStats), Failure> {
-    let say = |error: io::Error| failed(go::error_text(&error));
+    let say = |error: io::Error| failed(go::error_message(&error));
     if plan.skip_hash_check {
         return copy(plan, folders, file);
     }
@@ -311,7 +311,7 @@ mod tests {
         assert_eq!(names(&data), ["lost+found", "member"]);
         assert_eq!(names(&wal), ["0000000000000000-0000000000000000.wal", "lost+found"]);
         let failure = restore(folder.path(), &["--wal-dir", wal.to_str().unwrap()]).unwrap_err();
-        assert!(failure.text().ends_with("not empty or could not be read"), "{}", failure.text());
+        assert!(failure.message().ends_with("not empty or could not be read"), "{}", failure.message());
     }
 
     #[test]
@@ -321,11 +321,11 @@ mod tests {
         fs::create_dir(folder.path().join("data")).unwrap();
         restore(folder.path(), &[]).unwrap();
         let failure = restore(folder.path(), &[]).unwrap_err();
-        assert!(failure.text().ends_with("not empty or could not be read"), "{}", failure.text());
+        assert!(failure.message().ends_with("not empty or could not be read"), "{}", failure.message());
         let wal = folder.path().to_str().unwrap();
         fs::remove_dir_all(folder.path().join("data")).unwrap();
         let failure = restore(folder.path(), &["--wal-dir", wal]).unwrap_err();
-        assert!(failure.text().ends_with("exists"), "{}", failure.text());
+        assert!(failure.message().ends_with("exists"), "{}", failure.message());
     }
 
     #[test]
@@ -365,18 +365,18 @@ mod tests {
         damaged[3 * 4096 + 17] ^= 0xff;
         fs::write(&path, &damaged).unwrap();
         let failure = restore(folder.path(), &[]).unwrap_err();
-        assert!(failure.text().starts_with("expected sha256 ["), "{}", failure.text());
+        assert!(failure.message().starts_with("expected sha256 ["), "{}", failure.message());
         assert_eq!(names(folder.path()), ["snapshot.db"]);
 
         // The directory is also removed if the corruption is found only while copying.
         damaged[3 * 4096 + 8] = 0x77;
         fs::write(&path, &damaged).unwrap();
-        assert!(restore(folder.path(), &["--skip-hash-check"]).unwrap_err().text().starts_with("damaged database"));
+        assert!(restore(folder.path(), &["--skip-hash-check"]).unwrap_err().message().starts_with("damaged database"));
         assert_eq!(names(folder.path()), ["snapshot.db"]);
 
         fs::write(&path, &good[..good.len() - 32]).unwrap();
         assert_eq!(
-            restore(folder.path(), &[]).unwrap_err().text(),
+            restore(folder.path(), &[]).unwrap_err().message(),
             "snapshot missing hash but --skip-hash-check=false"
         );
         File::options().append(true).open(&path).unwrap().write_all(&[0; 1]).unwrap();
@@ -388,10 +388,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         for flags in [["--mark-compacted"], ["--bump-revision=7"]] {
             let failure = restore(folder.path(), &flags).unwrap_err();
-            assert_eq!(failure.exit(), quorate_client::failure::Exit::BadArgs);
+            assert_eq!(failure.exit(), quorate_client::failure::ExitKind::BadArgs);
         }
         let failure = restore(folder.path(), &[]).unwrap_err();
-        assert!(failure.text().ends_with("snapshot.db: no such file or directory"), "{}", failure.text());
+        assert!(failure.message().ends_with("snapshot.db: no such file or directory"), "{}", failure.message());
     }
 
     #[test]
@@ -410,8 +410,8 @@ mod tests {
         assert_eq!(is_native(&["--native-format"], begin), Ok(true));
         assert_eq!(
             is_native(&["--native-format", "--etcd-format"], begin),
-            Err(quorate_client::failure::Exit::BadArgs)
+            Err(quorate_client::failure::ExitKind::BadArgs)
         );
-        assert_eq!(is_native(&["--native-format"], None), Err(quorate_client::failure::Exit::BadArgs));
+        assert_eq!(is_native(&["--native-format"], None), Err(quorate_client::failure::ExitKind::BadArgs));
     }
 }

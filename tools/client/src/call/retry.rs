@@ -8,28 +8,28 @@ use crate::Error;
 const ATTEMPTS_MAX: u32 = 100;
 
 #[derive(Default)]
-pub(crate) struct Failures {
+pub(crate) struct RetryState {
     attempts: u32,
     /// The distinct error messages seen so far.
-    texts: BTreeSet<String>,
+    messages: BTreeSet<String>,
     /// Number of consecutive failures caused by a member's own data or disk.
-    unfit: usize,
+    local_faults: usize,
 }
 
-impl Failures {
+impl RetryState {
     /// Records a failed attempt. Returns its zero-based number if the error should be logged. Each distinct error is
     /// logged once, whereas etcd's client logs every attempt.
     pub(crate) fn add(&mut self, error: &Error) -> Option<u32> {
         let before = self.attempts;
         self.attempts += 1;
-        self.unfit = if error.is_of_unfit_member() { self.unfit + 1 } else { 0 };
-        self.texts.insert(error.detail()).then_some(before)
+        self.local_faults = if error.is_member_local_fault() { self.local_faults + 1 } else { 0 };
+        self.messages.insert(error.detail()).then_some(before)
     }
 
     /// Returns whether to give up: the attempts are used up, or every endpoint has reported a problem with its own data
     /// or disk.
-    pub(crate) fn are_final(&self, endpoints: usize) -> bool {
-        self.attempts >= ATTEMPTS_MAX || self.unfit >= endpoints
+    pub(crate) fn is_exhausted(&self, endpoints: usize) -> bool {
+        self.attempts >= ATTEMPTS_MAX || self.local_faults >= endpoints
     }
 }
 
@@ -45,10 +45,10 @@ mod tests {
     /// Simulates an RPC whose endpoints always fail with the given messages. Returns the logged attempts and the total
     /// number of attempts.
     fn attempts(endpoints: &[&str]) -> (Vec<u32>, u32) {
-        let (mut failures, mut logged) = (Failures::default(), Vec::new());
+        let (mut failures, mut logged) = (RetryState::default(), Vec::new());
         for text in endpoints.iter().cycle() {
             logged.extend(failures.add(&Error::from(Status::unavailable(*text))));
-            if failures.are_final(endpoints.len()) {
+            if failures.is_exhausted(endpoints.len()) {
                 break;
             }
         }
