@@ -1,12 +1,12 @@
 //! Fuzz target for value rendering in etcdctl's web console.
 
-use quorate_console::in_all_forms;
+use quorate_console::render_all_formats;
 
 use crate::Verdict;
 
 /// Checks that every rendering of a value is complete and HTML-escaped (no XSS).
 pub fn value(input: &[u8]) -> Verdict {
-    let forms = in_all_forms(input);
+    let forms = render_all_formats(input);
     for (text, page) in &forms {
         let mut pieces = page.split('<');
         let mut plain = pieces.next().unwrap_or_default().to_owned();

@@ -8,7 +8,7 @@ use std::process::Stdio;
 use tempfile::NamedTempFile;
 use tokio::process::Command;
 
-use super::page::frame::redirection;
+use super::page::layout::redirect_page;
 
 /// Opens `address` through a redirect file that only this user can read. Passing the URL as an argument would expose
 /// its token in the process list. Dropping the result removes the file.
@@ -17,9 +17,9 @@ pub(crate) fn open(address: &str) -> io::Result<NamedTempFile> {
         return Err(io::ErrorKind::NotFound.into());
     }
     // Ubuntu's sandboxed browsers can read the home directory, but not hidden files or the temporary directory.
-    let file = match env::var_os("HOME").map(|home| lead(Path::new(&home), address)) {
+    let file = match env::var_os("HOME").map(|home| write_redirect(Path::new(&home), address)) {
         Some(Ok(file)) => file,
-        _ => lead(&env::temp_dir(), address)?,
+        _ => write_redirect(&env::temp_dir(), address)?,
     };
     Command::new("xdg-open")
         .arg(file.path())
@@ -33,9 +33,9 @@ pub(crate) fn open(address: &str) -> io::Result<NamedTempFile> {
 }
 
 /// Writes an HTML file that redirects to `address`.
-fn lead(folder: &Path, address: &str) -> io::Result<NamedTempFile> {
-    let mut file = tempfile::Builder::new().prefix("etcd-console-").suffix(".html").tempfile_in(folder)?;
-    file.write_all(redirection(address).as_str().as_bytes())?;
+fn write_redirect(dir: &Path, address: &str) -> io::Result<NamedTempFile> {
+    let mut file = tempfile::Builder::new().prefix("etcd-console-").suffix(".html").tempfile_in(dir)?;
+    file.write_all(redirect_page(address).as_str().as_bytes())?;
     Ok(file)
 }
 
@@ -48,8 +48,8 @@ mod tests {
 
     #[test]
     fn redirect_file_is_readable_only_by_owner() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = lead(folder.path(), "http://127.0.0.1:1/?token=a").unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let file = write_redirect(dir.path(), "http://127.0.0.1:1/?token=a").unwrap();
         assert_eq!(fs::metadata(file.path()).unwrap().permissions().mode() & 0o777, 0o600);
         assert!(fs::read_to_string(file.path()).unwrap().contains("url=http://127.0.0.1:1/?token=a"));
     }

@@ -7,19 +7,19 @@ use quorate_format::secret;
 use super::text;
 
 /// Returns a command for a key, or `None` if a shell can't pass the key or etcdctl would parse it as a flag.
-pub(crate) fn for_key(words: &str, key: &[u8]) -> Option<String> {
+pub(crate) fn for_key(subcommand: &str, key: &[u8]) -> Option<String> {
     let is_possible = !key.contains(&0) && !key.starts_with(b"-");
-    is_possible.then(|| format!("etcdctl {words} {}", quoted(key)))
+    is_possible.then(|| format!("etcdctl {subcommand} {}", shell_quote(key)))
 }
 
 /// Returns a command for a lease, with `--` before a negative ID so that it isn't parsed as a flag.
-pub(crate) fn for_lease(words: &str, id: i64) -> String {
+pub(crate) fn for_lease(subcommand: &str, id: i64) -> String {
     let end_of_flags = if id < 0 { " --" } else { "" };
-    format!("etcdctl lease {words}{end_of_flags} {}", text::lease_id(id))
+    format!("etcdctl lease {subcommand}{end_of_flags} {}", text::lease_id(id))
 }
 
 /// Quotes `bytes` as one shell word.
-fn quoted(bytes: &[u8]) -> String {
+fn shell_quote(bytes: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-:@%+=,".contains(byte);
     if !bytes.is_empty() && bytes.iter().all(is_plain) {
         return String::from_utf8_lossy(bytes).into_owned();
@@ -37,15 +37,15 @@ fn quoted(bytes: &[u8]) -> String {
 /// The console's connection flags, without passwords and tokens. `console.js` adds them to a copied command, which
 /// could otherwise modify a different cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Flags {
+pub(crate) struct ConnectionFlags {
     /// Empty for the default endpoint.
     pub endpoints: String,
     pub others: String,
 }
 
-impl Flags {
+impl ConnectionFlags {
     pub(crate) fn new(globals: &Globals) -> Self {
-        let flag = |name: &str, value: &str| format!("--{name}={}", quoted(value.as_bytes()));
+        let flag = |name: &str, value: &str| format!("--{name}={}", shell_quote(value.as_bytes()));
         let endpoints = if globals.endpoints == Globals::default().endpoints {
             String::new()
         } else {
@@ -73,10 +73,10 @@ mod tests {
 
     #[test]
     fn shell_quoting_preserves_bytes() {
-        assert_eq!(quoted(b"/a/b-1"), "/a/b-1");
-        assert_eq!(quoted(b"it's $HOME"), r"'it'\''s $HOME'");
-        assert_eq!(quoted(b"a\x01'"), r"$'a\x01\''");
-        assert_eq!(quoted(b""), "''");
+        assert_eq!(shell_quote(b"/a/b-1"), "/a/b-1");
+        assert_eq!(shell_quote(b"it's $HOME"), r"'it'\''s $HOME'");
+        assert_eq!(shell_quote(b"a\x01'"), r"$'a\x01\''");
+        assert_eq!(shell_quote(b""), "''");
     }
 
     /// A shell truncates an argument at a NUL byte, so the command would delete a different key.
@@ -91,14 +91,14 @@ mod tests {
 
     #[test]
     fn connection_flags_omit_passwords() {
-        assert_eq!(Flags::new(&Globals::default()), Flags::default());
+        assert_eq!(ConnectionFlags::new(&Globals::default()), ConnectionFlags::default());
         let globals = Globals {
             endpoints: vec!["https://a:1".to_owned(), "https://me:hush@b:1".to_owned()],
             cacert: Some("my ca.crt".to_owned()),
             user: "alice:hush".to_owned(),
             ..Globals::default()
         };
-        let flags = Flags::new(&globals);
+        let flags = ConnectionFlags::new(&globals);
         // Redacting is harmless: etcdctl ignores credentials in URLs.
         assert_eq!(flags.endpoints, "--endpoints='https://a:1,https://***@b:1'");
         assert_eq!(flags.others, "--cacert='my ca.crt' --user=alice");

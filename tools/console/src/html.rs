@@ -8,7 +8,7 @@ use std::fmt::{self, Display, Formatter};
 /// such as `{name}`, which would bypass escaping.
 macro_rules! html {
     ($template:literal $(, $value:expr)* $(,)?) => {
-        $crate::html::Html::of_template(format_args!(
+        $crate::html::Html::from_template(format_args!(
             concat!($template, "") $(, $crate::html::Escaped(&$value))*
         ))
     };
@@ -21,7 +21,7 @@ pub(crate) struct Html(String);
 
 impl Html {
     /// Fills in a template of [`html!`], which wraps each value in [`Escaped`].
-    pub(crate) fn of_template(template: fmt::Arguments<'_>) -> Self {
+    pub(crate) fn from_template(template: fmt::Arguments<'_>) -> Self {
         Self(fmt::format(template))
     }
 
@@ -34,7 +34,7 @@ impl Html {
     }
 
     /// Wraps the fragment in a `<div>` with this CSS class.
-    pub(crate) fn in_class(self, class: &'static str) -> Self {
+    pub(crate) fn wrap_in_div(self, class: &'static str) -> Self {
         html!("<div class=\"{}\">{}</div>", class, self)
     }
 }
@@ -46,7 +46,7 @@ impl FromIterator<Html> for Html {
 }
 
 /// A value that can be interpolated into a template.
-pub(crate) trait Piece {
+pub(crate) trait ToHtml {
     /// Writes the value as HTML.
     fn write(&self, f: &mut Formatter<'_>) -> fmt::Result;
 }
@@ -54,20 +54,20 @@ pub(crate) trait Piece {
 /// Displays a value as HTML.
 pub(crate) struct Escaped<'a, P: ?Sized>(pub &'a P);
 
-impl<P: Piece + ?Sized> Display for Escaped<'_, P> {
+impl<P: ToHtml + ?Sized> Display for Escaped<'_, P> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         self.0.write(f)
     }
 }
 
-impl Piece for Html {
+impl ToHtml for Html {
     fn write(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
 /// The output is also safe in a quoted attribute.
-impl Piece for str {
+impl ToHtml for str {
     fn write(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let mut rest = self;
         while let Some(at) = rest.find(['&', '<', '>', '"', '\'']) {
@@ -86,20 +86,20 @@ impl Piece for str {
     }
 }
 
-impl Piece for String {
+impl ToHtml for String {
     fn write(&self, f: &mut Formatter<'_>) -> fmt::Result {
         self.as_str().write(f)
     }
 }
 
-impl<P: Piece + ?Sized> Piece for &P {
+impl<P: ToHtml + ?Sized> ToHtml for &P {
     fn write(&self, f: &mut Formatter<'_>) -> fmt::Result {
         (**self).write(f)
     }
 }
 
 /// `None` renders as an empty string.
-impl<P: Piece> Piece for Option<P> {
+impl<P: ToHtml> ToHtml for Option<P> {
     fn write(&self, f: &mut Formatter<'_>) -> fmt::Result {
         self.as_ref().map_or(Ok(()), |piece| piece.write(f))
     }
@@ -107,7 +107,7 @@ impl<P: Piece> Piece for Option<P> {
 
 macro_rules! numbers {
     ($($number:ty),*) => {
-        $(impl Piece for $number {
+        $(impl ToHtml for $number {
             fn write(&self, f: &mut Formatter<'_>) -> fmt::Result {
                 Display::fmt(self, f)
             }

@@ -28,12 +28,12 @@ use quorate_client::globals::Globals;
 use quorate_client::output::write_line;
 pub use serve::Options;
 #[doc(hidden)]
-pub use value::in_all_forms;
+pub use value::render_all_formats;
 
 /// Serves the pages until Ctrl-C.
 pub async fn run(globals: Globals, options: Options) -> Result<(), Failure> {
     let listener = serve::Listener::open(globals, &options).await?;
-    write_line(&format!("The console is at {}\nCtrl-C stops it.", listener.address()))?;
+    write_line(&format!("The console is at {}\nCtrl-C stops it.", listener.login_url()))?;
     if options.opens_browser {
         listener.open_browser();
     }

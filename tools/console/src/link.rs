@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Formatter, Write};
 
-use super::html::Piece;
+use super::html::ToHtml;
 
 /// A relative URL, such as `key?key=/a/b`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ impl Link {
         self.text.push(if self.has_fields { '&' } else { '?' });
         self.text.push_str(name);
         self.text.push('=');
-        encode(value.as_ref(), &mut self.text);
+        percent_encode(value.as_ref(), &mut self.text);
         self.has_fields = true;
         self
     }
@@ -33,13 +33,13 @@ impl Display for Link {
     }
 }
 
-impl Piece for Link {
+impl ToHtml for Link {
     fn write(&self, f: &mut Formatter<'_>) -> fmt::Result {
         self.text.write(f)
     }
 }
 
-fn encode(value: &[u8], out: &mut String) {
+fn percent_encode(value: &[u8], out: &mut String) {
     for byte in value {
         match byte {
             b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' | b'/' | b':' => {
@@ -62,7 +62,7 @@ impl Fields {
         let field = |field: &[u8]| {
             let end = field.iter().position(|byte| *byte == b'=').unwrap_or(field.len());
             let (name, value) = field.split_at(end);
-            (decode(name), decode(value.get(1..).unwrap_or_default()))
+            (percent_decode(name), percent_decode(value.get(1..).unwrap_or_default()))
         };
         Self(text.split(|byte| *byte == b'&').filter(|part| !part.is_empty()).map(field).collect())
     }
@@ -88,7 +88,7 @@ impl Fields {
     }
 }
 
-fn decode(text: &[u8]) -> Vec<u8> {
+fn percent_decode(text: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;
     while let [first, tail @ ..] = rest {
@@ -106,8 +106,8 @@ fn decode(text: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the value of a hexadecimal digit.
-fn digit(letter: u8) -> u8 {
-    char::from(letter).to_digit(16).and_then(|value| u8::try_from(value).ok()).unwrap_or_default()
+fn digit(ch: u8) -> u8 {
+    char::from(ch).to_digit(16).and_then(|value| u8::try_from(value).ok()).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -6,14 +6,14 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 /// Formats bytes on one line, escaping invalid UTF-8, invisible characters and bidi controls.
-pub(crate) fn shown(bytes: &[u8]) -> String {
+pub(crate) fn printable(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
-        for letter in chunk.valid().chars() {
-            if is_invisible(letter) {
-                text.extend(letter.escape_default());
+        for ch in chunk.valid().chars() {
+            if is_invisible(ch) {
+                text.extend(ch.escape_default());
             } else {
-                text.push(letter);
+                text.push(ch);
             }
         }
         for byte in chunk.invalid() {
@@ -25,20 +25,20 @@ pub(crate) fn shown(bytes: &[u8]) -> String {
 }
 
 /// Returns whether a character has no glyph. Such characters could make one key look like another.
-pub(crate) fn is_invisible(letter: char) -> bool {
-    letter.is_control()
-        || matches!(letter, '\u{ad}' | '\u{61c}' | '\u{200b}'..='\u{200f}')
-        || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
+pub(crate) fn is_invisible(ch: char) -> bool {
+    ch.is_control()
+        || matches!(ch, '\u{ad}' | '\u{61c}' | '\u{200b}'..='\u{200f}')
+        || matches!(ch, '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
 }
 
 /// Returns the key as a string for an input field, or `None` if it has invalid UTF-8 or invisible characters.
-pub(crate) fn typed(key: &[u8]) -> Option<&str> {
+pub(crate) fn as_input(key: &[u8]) -> Option<&str> {
     std::str::from_utf8(key).ok().filter(|text| !text.chars().any(is_invisible))
 }
 
 /// Formats a value on one line, truncated to `length` characters.
-pub(crate) fn beginning(bytes: &[u8], length: usize) -> String {
-    let cut = shown(bytes.get(..length * 4 + 4).unwrap_or(bytes));
+pub(crate) fn truncated(bytes: &[u8], length: usize) -> String {
+    let cut = printable(bytes.get(..length * 4 + 4).unwrap_or(bytes));
     match cut.char_indices().nth(length) {
         Some((end, _)) => format!("{}…", &cut[..end]),
         None => cut,
@@ -73,7 +73,7 @@ pub(crate) fn lease_id(id: i64) -> String {
 }
 
 /// Formats the local time of day.
-pub(crate) fn clock(time: Timestamp) -> String {
+pub(crate) fn local_time(time: Timestamp) -> String {
     time.to_zoned(TimeZone::system()).strftime("%H:%M:%S").to_string()
 }
 
@@ -91,11 +91,11 @@ mod tests {
 
     #[test]
     fn invisible_characters_and_invalid_utf8_are_escaped() {
-        assert_eq!(shown("/a b/é日".as_bytes()), "/a b/é日");
-        assert_eq!(shown(b"a\0\n\xff\xc3"), "a\\u{0}\\n\\xff\\xc3");
-        assert_eq!(shown("user\u{202e}toor".as_bytes()), "user\\u{202e}toor");
-        assert_eq!([typed("é\\".as_bytes()), typed(b"a\0"), typed(b"\xff")], [Some("é\\"), None, None]);
-        assert_eq!((beginning(b"abcdef", 4), beginning(b"abcd", 4)), ("abcd…".to_owned(), "abcd".to_owned()));
+        assert_eq!(printable("/a b/é日".as_bytes()), "/a b/é日");
+        assert_eq!(printable(b"a\0\n\xff\xc3"), "a\\u{0}\\n\\xff\\xc3");
+        assert_eq!(printable("user\u{202e}toor".as_bytes()), "user\\u{202e}toor");
+        assert_eq!([as_input("é\\".as_bytes()), as_input(b"a\0"), as_input(b"\xff")], [Some("é\\"), None, None]);
+        assert_eq!((truncated(b"abcdef", 4), truncated(b"abcd", 4)), ("abcd…".to_owned(), "abcd".to_owned()));
     }
 
     #[test]

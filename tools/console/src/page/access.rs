@@ -4,27 +4,27 @@ use quorate_client::key_range::KeyRange;
 use quorate_proto::authpb::Permission;
 use quorate_proto::authpb::permission::Type;
 
-use super::parts::{command, note};
+use super::components::{command, note};
 use crate::html::{Html, html};
 use crate::link::Link;
-use crate::read::accounts::{Accounts, Part};
-use crate::read::rights::{Grant, ROOT, Right, Rights, covering};
+use crate::read::accounts::{Accounts, NamePage};
+use crate::read::permissions::{Grant, ROOT, Operation, Permissions, covering};
 use crate::text;
 
 /// Maximum number of user names offered for autocompletion.
-const SUGGESTIONS: usize = 1000;
+const SUGGESTIONS_MAX: usize = 1000;
 
 /// A check of whether a user may read or write a key.
-pub(crate) struct Question<'a> {
+pub(crate) struct PermissionCheck<'a> {
     pub user: &'a str,
     pub key: &'a [u8],
     /// Whether `key` is a prefix.
     pub is_prefix: bool,
-    pub rights: Result<Rights, String>,
+    pub permissions: Result<Permissions, String>,
 }
 
 /// Returns the page. `accounts` is an error if the console's user may not read them.
-pub(crate) fn access(accounts: &Result<Accounts, String>, question: Option<&Question<'_>>) -> Html {
+pub(crate) fn access(accounts: &Result<Accounts, String>, check: Option<&PermissionCheck<'_>>) -> Html {
     let lists = match accounts {
         Ok(accounts) => lists(accounts),
         Err(error) => {
@@ -34,16 +34,16 @@ pub(crate) fn access(accounts: &Result<Accounts, String>, question: Option<&Ques
     };
     html!(
         "<div class=\"head\"><h1>Access</h1></div>{}{}{}",
-        form(accounts.as_ref().ok(), question),
-        question.map(answer),
+        form(accounts.as_ref().ok(), check),
+        check.map(check_result),
         lists
     )
 }
 
-fn form(accounts: Option<&Accounts>, question: Option<&Question<'_>>) -> Html {
+fn form(accounts: Option<&Accounts>, check: Option<&PermissionCheck<'_>>) -> Html {
     let users = accounts.map(|accounts| &accounts.users.names[..]).unwrap_or_default();
-    let users = users.iter().take(SUGGESTIONS).map(|name| html!("<option value=\"{}\">", name));
-    let is_prefix = question.is_some_and(|question| question.is_prefix).then(|| html!(" checked"));
+    let users = users.iter().take(SUGGESTIONS_MAX).map(|name| html!("<option value=\"{}\">", name));
+    let is_prefix = check.is_some_and(|check| check.is_prefix).then(|| html!(" checked"));
     html!(
         "<section class=\"card\"><header><h2>Check permissions</h2></header><form class=\"body row\" \
          action=\"access\"><input name=\"user\" list=\"users\" value=\"{}\" placeholder=\"user\" aria-label=\"User\" \
@@ -51,25 +51,25 @@ fn form(accounts: Option<&Accounts>, question: Option<&Question<'_>>) -> Html {
          value=\"{}\" placeholder=\"key\" aria-label=\"Key\" spellcheck=\"false\" autocomplete=\"off\"><label \
          class=\"check\"><input type=\"checkbox\" name=\"prefix\" value=\"1\"{}>as prefix</label>\
          <button>Check</button></form></section>",
-        question.map(|question| question.user),
+        check.map(|check| check.user),
         users.collect::<Html>(),
-        question.and_then(|question| text::typed(question.key)),
+        check.and_then(|check| text::as_input(check.key)),
         is_prefix
     )
 }
 
-fn answer(question: &Question<'_>) -> Html {
-    let rights = match &question.rights {
-        Ok(rights) => rights,
+fn check_result(check: &PermissionCheck<'_>) -> Html {
+    let permissions = match &check.permissions {
+        Ok(permissions) => permissions,
         Err(error) => return note("bad", "Permission check failed", error),
     };
-    let key = bytes::Bytes::copy_from_slice(question.key);
-    let range = if question.is_prefix { KeyRange::with_prefix(key) } else { KeyRange::single(key) };
-    let line = |right: Right, verb: &str| {
-        let reason = match rights {
-            Rights::Everything => Some(format!("via role {ROOT}, or because authentication is disabled")),
-            Rights::Unknown => None,
-            Rights::Granted(grants) => covering(grants, right, &range).map(|used| by(&used)),
+    let key = bytes::Bytes::copy_from_slice(check.key);
+    let range = if check.is_prefix { KeyRange::with_prefix(key) } else { KeyRange::single(key) };
+    let line = |operation: Operation, verb: &str| {
+        let reason = match permissions {
+            Permissions::Unrestricted => Some(format!("via role {ROOT}, or because authentication is disabled")),
+            Permissions::Unknown => None,
+            Permissions::Granted(grants) => covering(grants, operation, &range).map(|used| granting_roles(&used)),
         };
         match reason {
             Some(reason) => html!("<li><b class=\"good\">may {}</b> {}</li>", verb, reason),
@@ -78,15 +78,15 @@ fn answer(question: &Question<'_>) -> Html {
     };
     html!(
         "<section class=\"note\" role=\"status\"><h2>{} and {}{}</h2><ul>{}{}</ul></section>",
-        question.user,
-        text::shown(question.key),
-        if question.is_prefix { "…" } else { "" },
-        line(Right::Read, "read"),
-        line(Right::Write, "write")
+        check.user,
+        text::printable(check.key),
+        if check.is_prefix { "…" } else { "" },
+        line(Operation::Read, "read"),
+        line(Operation::Write, "write")
     )
 }
 
-fn by(grants: &[&Grant]) -> String {
+fn granting_roles(grants: &[&Grant]) -> String {
     let mut roles: Vec<&str> = grants.iter().map(|grant| grant.role.as_str()).collect();
     roles.dedup();
     format!("via role {}", roles.join(", "))
@@ -103,20 +103,20 @@ fn lists(accounts: &Accounts) -> Html {
     html!(
         "{}{}{}{}",
         off,
-        table("user", users, badge, |first| page_of(first, &roles.first)),
-        table("role", roles, permission, |first| page_of(&users.first, first)),
+        table("user", users, badge, |first| page_link(first, &roles.first)),
+        table("role", roles, permission, |first| page_link(&users.first, first)),
         command("etcdctl user add NAME")
     )
 }
 
 /// Returns the link to the page whose lists start at `user` and `role`.
-fn page_of(user: &str, role: &str) -> Link {
+fn page_link(user: &str, role: &str) -> Link {
     let given = [("users", user), ("roles", role)].into_iter().filter(|(_, first)| !first.is_empty());
     given.fold(Link::to("access"), |link, (name, first)| link.with(name, first))
 }
 
 /// Renders a page of users or roles. `to` returns the link to the page that starts at a given name.
-fn table<T>(noun: &str, part: &Part<T>, show: impl Fn(&T) -> Html, to: impl Fn(&str) -> Link) -> Html {
+fn table<T>(noun: &str, part: &NamePage<T>, show: impl Fn(&T) -> Html, to: impl Fn(&str) -> Link) -> Html {
     let row = |(name, items): &(String, Vec<T>)| {
         html!("<tr><td><b>{}</b></td><td>{}</td></tr>", name, items.iter().map(&show).collect::<Html>())
     };
@@ -140,13 +140,13 @@ fn permission(permission: &Permission) -> Html {
         Type::Write => "write",
         Type::Readwrite => "read and write",
     };
-    let key = text::shown(&permission.key);
+    let key = text::printable(&permission.key);
     let keys = match &permission.range_end[..] {
         b"" => key,
         b"\0" if *permission.key == *b"\0" || permission.key.is_empty() => "all keys".to_owned(),
         b"\0" => format!("{key} and all keys after it"),
         end if *end == *quorate_format::prefix_end(&permission.key) => format!("{key}…"),
-        end => format!("{key} up to {}", text::shown(end)),
+        end => format!("{key} up to {}", text::printable(end)),
     };
     html!("<div>{} <span class=\"key\">{}</span></div>", kind, keys)
 }
@@ -162,8 +162,8 @@ mod tests {
     #[test]
     fn permission_check_names_granting_role() {
         let grants = vec![Grant::new("reader", &allowed(Type::Read, "/a/", "/a0"))];
-        let question = Question { user: "alice", key: b"/a/", is_prefix: true, rights: Ok(Rights::Granted(grants)) };
-        let page = access(&Err("permission denied".to_owned()), Some(&question)).into_string();
+        let check = PermissionCheck { user: "alice", key: b"/a/", is_prefix: true, permissions: Ok(Permissions::Granted(grants)) };
+        let page = access(&Err("permission denied".to_owned()), Some(&check)).into_string();
         assert!(page.contains("may read</b> via role reader") && page.contains("may not write"), "{page}");
         assert!(page.contains("permission denied") && page.contains(" checked>"));
     }
@@ -172,8 +172,8 @@ mod tests {
     fn paging_users_keeps_position_in_roles() {
         let names = (0..120).map(|number| format!("u{number:03}")).collect();
         let users =
-            Part { names, first: "u050".to_owned(), rows: vec![("u050".to_owned(), vec!["<admin>".to_owned()])] };
-        let roles = Part { names: vec!["<admin>".to_owned()], first: "<a".to_owned(), rows: Vec::new() };
+            NamePage { names, first: "u050".to_owned(), rows: vec![("u050".to_owned(), vec!["<admin>".to_owned()])] };
+        let roles = NamePage { names: vec!["<admin>".to_owned()], first: "<a".to_owned(), rows: Vec::new() };
         let page = access(&Ok(Accounts { is_enabled: true, users, roles }), None).into_string();
         for text in [
             "<h2>120 users</h2>",
@@ -195,8 +195,8 @@ mod tests {
             (allowed(Type::Readwrite, "\0", "\0"), "read and write <span class=\"key\">all keys<"),
             (allowed(Type::Read, "a", "c"), ">a up to c<"),
         ] {
-            let told = permission(&given).into_string();
-            assert!(told.contains(words), "{told}");
+            let rendered = permission(&given).into_string();
+            assert!(rendered.contains(words), "{rendered}");
         }
     }
 }

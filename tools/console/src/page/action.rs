@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::parts::command;
+use super::components::command;
 use crate::html::{Html, html};
 use crate::link::Link;
 use crate::text;
@@ -28,7 +28,7 @@ pub(crate) struct Plan {
 /// The result of an action.
 #[derive(Clone, Debug)]
 pub(crate) struct Outcome {
-    pub is_good: bool,
+    pub is_success: bool,
     pub title: String,
     pub explanation: String,
     /// The target and label of the link to the next page.
@@ -39,7 +39,7 @@ pub(crate) fn plan(plan: &Plan) -> Html {
     let effects = plan.effects.iter().map(|effect| html!("<li>{}</li>", effect));
     let more = plan.key_count - i64::try_from(plan.keys.len()).unwrap_or(i64::MAX);
     let more = (more > 0).then(|| html!("<li class=\"muted\">and {} more</li>", text::grouped(more)));
-    let keys = plan.keys.iter().map(|key| html!("<li class=\"key\">{}</li>", text::shown(key)));
+    let keys = plan.keys.iter().map(|key| html!("<li class=\"key\">{}</li>", text::printable(key)));
     let keys = (!plan.keys.is_empty()).then(|| {
         html!(
             "<section class=\"card\"><header><h2>Keys to delete</h2><span class=\"muted\">{}</span></header><ul>\
@@ -70,7 +70,7 @@ pub(crate) fn outcome(outcome: &Outcome) -> Html {
         "<div class=\"head\"><h1>{}</h1></div><section class=\"note {}\" role=\"status\"><p>{}</p><div class=\"row\">\
          <a class=\"button\" href=\"{}\" data-first>{}</a></div></section>",
         outcome.title,
-        if outcome.is_good { "good" } else { "bad" },
+        if outcome.is_success { "good" } else { "bad" },
         outcome.explanation,
         link,
         name

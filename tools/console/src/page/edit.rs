@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use quorate_proto::mvccpb::KeyValue;
 
-use super::parts::{crumbs, note};
+use super::components::{breadcrumbs, note};
 use crate::html::{Html, html};
 use crate::link::Link;
-use crate::read::listing::folder;
+use crate::read::listing::parent_dir;
 use crate::text;
 
 /// A value that isn't saved yet.
@@ -19,10 +19,10 @@ pub(crate) struct Draft<'a> {
     /// The key's expected mod revision, or 0 for a new key.
     pub expected: i64,
     /// Why the draft wasn't saved.
-    pub refusal: Option<Refusal<'a>>,
+    pub save_error: Option<SaveError<'a>>,
 }
 
-pub(crate) enum Refusal<'a> {
+pub(crate) enum SaveError<'a> {
     /// The key was modified or deleted after the user opened the form.
     Changed(Option<&'a KeyValue>),
     /// The key to create already exists.
@@ -33,16 +33,16 @@ pub(crate) enum Refusal<'a> {
 }
 
 pub(crate) fn edit(draft: &Draft<'_>) -> Html {
-    let title = if draft.is_new { html!("<h1>New key</h1>") } else { crumbs(draft.key) };
+    let title = if draft.is_new { html!("<h1>New key</h1>") } else { breadcrumbs(draft.key) };
     let back = match (draft.is_new, draft.expected) {
         (false, 1..) => Link::to("key").with("key", draft.key),
-        _ => Link::to("keys").with("prefix", folder(draft.key)),
+        _ => Link::to("keys").with("prefix", parent_dir(draft.key)),
     };
     let name = draft.is_new.then(|| {
         html!(
             "<label>Key<input class=\"mono\" name=\"key\" value=\"{}\" required autocomplete=\"off\" \
              spellcheck=\"false\" data-first></label>",
-            text::typed(draft.key)
+            text::as_input(draft.key)
         )
     });
     let mut target = Link::to("edit").with("expected", draft.expected.to_string());
@@ -56,16 +56,16 @@ pub(crate) fn edit(draft: &Draft<'_>) -> Html {
          <div class=\"row\"><button class=\"primary\">Save</button><a class=\"button\" href=\"{}\">Cancel</a></div>\
          </form>",
         title,
-        draft.refusal.as_ref().map(|refusal| explain(refusal, draft)),
+        draft.save_error.as_ref().map(|save_error| explain(save_error, draft)),
         target,
         name,
         draft.value,
-        promise(draft),
+        precondition_hint(draft),
         back
     )
 }
 
-fn promise(draft: &Draft<'_>) -> String {
+fn precondition_hint(draft: &Draft<'_>) -> String {
     match draft.expected {
         0 => "It is saved only if the key doesn't exist.".to_owned(),
         revision => format!(
@@ -76,17 +76,17 @@ fn promise(draft: &Draft<'_>) -> String {
 }
 
 /// Renders the notice for a value that can't be edited, because a text area would corrupt it.
-pub(crate) fn locked(key: &Bytes) -> Html {
+pub(crate) fn not_editable(key: &Bytes) -> Html {
     html!(
         "<div class=\"head\"><div>{}</div></div>{}<div class=\"row\"><a class=\"button\" href=\"{}\">Show the key</a>\
          </div>",
-        crumbs(key),
+        breadcrumbs(key),
         note("warn", "This value isn't plain text", "Write it with etcdctl put, which takes any bytes."),
         Link::to("key").with("key", key)
     )
 }
 
-fn explain(refusal: &Refusal<'_>, draft: &Draft<'_>) -> Html {
+fn explain(save_error: &SaveError<'_>, draft: &Draft<'_>) -> Html {
     let other = |title: &str, current: &KeyValue| {
         html!(
             "<section class=\"note bad\" role=\"status\"><h2>{}</h2><p>Revision {} has a different value. Merge it into yours, then save again to overwrite it.</p><p><a href=\"{}\" target=\"_blank\">Show the other \
@@ -96,17 +96,17 @@ fn explain(refusal: &Refusal<'_>, draft: &Draft<'_>) -> Html {
             Link::to("key").with("key", draft.key)
         )
     };
-    match refusal {
-        Refusal::Error(error) => note("bad", "Not saved", error),
-        Refusal::Uncertain(error) => {
+    match save_error {
+        SaveError::Error(error) => note("bad", "Not saved", error),
+        SaveError::Uncertain(error) => {
             let explanation = format!("{error}. Save again to see whether the key has changed.");
             note("bad", "The value may or may not have been saved", &explanation)
         }
-        Refusal::Exists(current) => other("Not saved: this key already exists", current),
-        Refusal::Changed(None) => {
+        SaveError::Exists(current) => other("Not saved: this key already exists", current),
+        SaveError::Changed(None) => {
             note("bad", "Not saved: the key was deleted concurrently", "Save again to create it with your value.")
         }
-        Refusal::Changed(Some(current)) => other("Not saved: the key was modified concurrently", current),
+        SaveError::Changed(Some(current)) => other("Not saved: the key was modified concurrently", current),
     }
 }
 
@@ -114,8 +114,8 @@ fn explain(refusal: &Refusal<'_>, draft: &Draft<'_>) -> Html {
 mod tests {
     use super::*;
 
-    fn page(is_new: bool, value: &str, expected: i64, refusal: Option<Refusal<'_>>) -> String {
-        edit(&Draft { key: &"/a/b".into(), is_new, value, expected, refusal }).into_string()
+    fn page(is_new: bool, value: &str, expected: i64, save_error: Option<SaveError<'_>>) -> String {
+        edit(&Draft { key: &"/a/b".into(), is_new, value, expected, save_error }).into_string()
     }
 
     #[test]
@@ -130,12 +130,12 @@ mod tests {
         let new = page(true, "", 0, None);
         assert!(new.contains("name=\"key\" value=\"/a/b\"") && new.contains("href=\"keys?prefix=/a/\""));
         let current = KeyValue { mod_revision: 1234, ..Default::default() };
-        let conflict = page(false, "mine", 1234, Some(Refusal::Changed(Some(&current))));
+        let conflict = page(false, "mine", 1234, Some(SaveError::Changed(Some(&current))));
         assert!(conflict.contains("Revision 1,234 has a different value") && conflict.contains("\nmine</textarea>"));
-        let taken = page(false, "mine", 1234, Some(Refusal::Exists(&current)));
+        let taken = page(false, "mine", 1234, Some(SaveError::Exists(&current)));
         assert!(taken.contains("this key already exists") && !taken.contains("concurrently"));
         // The key can be corrected.
-        let refused = page(true, "mine", 0, Some(Refusal::Error("permission denied")));
+        let refused = page(true, "mine", 0, Some(SaveError::Error("permission denied")));
         assert!(refused.contains("permission denied") && refused.contains("name=\"key\""));
     }
 }

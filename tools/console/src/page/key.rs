@@ -4,16 +4,16 @@ use bytes::Bytes;
 use quorate_client::go::format_size;
 use quorate_proto::mvccpb::KeyValue;
 
-use super::parts::{command, crumbs, note};
+use super::components::{command, breadcrumbs, note};
 use crate::command::for_key;
 use crate::html::{Html, html};
 use crate::link::Link;
-use crate::read::versions::{End, History};
+use crate::read::versions::{HistoryEnd, History};
 use crate::text;
-use crate::value::{Content, Form, Line, SHOWN_BYTES, diff, mark, summary};
+use crate::value::{Content, Format, DiffLine, SHOWN_BYTES, diff, highlight, summary};
 
 /// The data for a key's page.
-pub(crate) struct Shown<'a> {
+pub(crate) struct KeyView<'a> {
     pub key: &'a Bytes,
     /// The version to show, with all earlier ones. It is empty if the key doesn't exist.
     pub history: &'a History,
@@ -22,109 +22,109 @@ pub(crate) struct Shown<'a> {
     /// Whether this is the current version.
     pub is_current: bool,
     /// The name of the value's display format.
-    pub form: &'a str,
+    pub format: &'a str,
     /// Whether there are links to change the key.
     pub may_write: bool,
 }
 
-pub(crate) fn key(shown: &Shown<'_>) -> Html {
-    let Some(pair) = shown.history.versions.first() else { return missing(shown) };
-    let content = Content::of(&pair.value);
-    let form = content.form(shown.form);
-    let text = content.show(&pair.value, form);
-    let changes = shown.history.versions.get(1).map(|before| changes(before, pair, &text, form));
-    let (warning, revision) = if shown.is_current {
+pub(crate) fn key(view: &KeyView<'_>) -> Html {
+    let Some(kv) = view.history.versions.first() else { return missing(view) };
+    let content = Content::detect(&kv.value);
+    let format = content.format(view.format);
+    let text = content.render(&kv.value, format);
+    let changes = view.history.versions.get(1).map(|before| changes(before, kv, &text, format));
+    let (warning, revision) = if view.is_current {
         (None, String::new())
     } else {
-        let title = format!("This is the version at revision {}", text::grouped(pair.mod_revision));
+        let title = format!("This is the version at revision {}", text::grouped(kv.mod_revision));
         (
             Some(note("warn", &title, "The key may have changed since, or been deleted.")),
-            format!(" --rev={}", pair.mod_revision),
+            format!(" --rev={}", kv.mod_revision),
         )
     };
     html!(
         "<div class=\"head\"><div>{}</div>{}</div>{}{}{}{}{}",
-        crumbs(shown.key),
-        actions(shown, pair, &content),
+        breadcrumbs(view.key),
+        actions(view, kv, &content),
         warning,
-        value(shown, pair, &content, form, &text),
+        value(view, kv, &content, format, &text),
         changes,
-        history(shown, form),
-        for_key(&format!("get{revision}"), shown.key).as_deref().map(command),
+        history(view, format),
+        for_key(&format!("get{revision}"), view.key).as_deref().map(command),
     )
 }
 
-fn actions(shown: &Shown<'_>, pair: &KeyValue, content: &Content) -> Option<Html> {
-    let edit = Link::to("edit").with("key", shown.key);
-    if !shown.may_write {
+fn actions(view: &KeyView<'_>, kv: &KeyValue, content: &Content) -> Option<Html> {
+    let edit = Link::to("edit").with("key", view.key);
+    if !view.may_write {
         return None;
     }
-    if !shown.is_current {
-        let restore = edit.with("revision", pair.mod_revision.to_string());
+    if !view.is_current {
+        let restore = edit.with("revision", kv.mod_revision.to_string());
         let restore =
             html!("<div class=\"row\"><a class=\"button\" href=\"{}\">Restore this version…</a></div>", restore);
-        return content.is_editable(&pair.value).then_some(restore);
+        return content.is_editable(&kv.value).then_some(restore);
     }
     let edit =
-        content.is_editable(&pair.value).then(|| html!("<a class=\"button\" href=\"{}\" data-edit>Edit</a>", edit));
-    let delete = Link::to("act").with("do", "delete").with("key", shown.key);
+        content.is_editable(&kv.value).then(|| html!("<a class=\"button\" href=\"{}\" data-edit>Edit</a>", edit));
+    let delete = Link::to("act").with("do", "delete").with("key", view.key);
     Some(html!("<div class=\"row\">{}<a class=\"button danger\" href=\"{}\">Delete…</a></div>", edit, delete))
 }
 
 /// Renders a version with a tab for each format. `text` is its value in the selected format.
-fn value(shown: &Shown<'_>, pair: &KeyValue, content: &Content, form: Form, text: &str) -> Html {
-    let at = |link: Link| if shown.is_current { link } else { link.with("revision", pair.mod_revision.to_string()) };
-    let tab = |other: &Form| {
+fn value(view: &KeyView<'_>, kv: &KeyValue, content: &Content, format: Format, text: &str) -> Html {
+    let at = |link: Link| if view.is_current { link } else { link.with("revision", kv.mod_revision.to_string()) };
+    let tab = |other: &Format| {
         let (name, title) = other.names();
-        let current = (*other == form).then(|| html!(" aria-current=\"true\""));
-        let link = at(Link::to("key").with("key", shown.key)).with("form", name);
+        let current = (*other == format).then(|| html!(" aria-current=\"true\""));
+        let link = at(Link::to("key").with("key", view.key)).with("form", name);
         html!("<a href=\"{}\"{}>{}</a>", link, current, title)
     };
     let end = text.char_indices().map(|(at, _)| at).find(|at| *at >= SHOWN_BYTES).unwrap_or(text.len());
-    let cut = (end < text.len() || (form == Form::Hex && pair.value.len() > SHOWN_BYTES / 4))
+    let truncated = (end < text.len() || (format == Format::Hex && kv.value.len() > SHOWN_BYTES / 4))
         .then(|| html!("<p class=\"empty\">The value is truncated. Download it to see the rest.</p>"));
     let kind = match content {
         Content::Kubernetes(_) => Some(html!("<span class=\"badge accent\">Kubernetes object</span>")),
         Content::Encrypted => Some(html!("<span class=\"badge warn\">encrypted by Kubernetes' API server</span>")),
         _ => None,
     };
-    let download = at(Link::to("value").with("key", shown.key));
+    let download = at(Link::to("value").with("key", view.key));
     html!(
         "<section class=\"card\">{}<header><div class=\"tabs\">{}</div><div class=\"row\">{}<a class=\"button\" \
          href=\"{}\" download>Download</a></div></header><pre tabindex=\"0\">{}</pre>{}</section>",
-        facts(pair),
-        content.forms().iter().map(tab).collect::<Html>(),
+        metadata(kv),
+        content.formats().iter().map(tab).collect::<Html>(),
         kind,
         download,
-        mark(&text[..end], form),
-        cut
+        highlight(&text[..end], format),
+        truncated
     )
 }
 
-fn facts(pair: &KeyValue) -> Html {
+fn metadata(kv: &KeyValue) -> Html {
     let fact = |name: &str, value: Html| html!("<div><dt>{}</dt><dd>{}</dd></div>", name, value);
-    let lease = (pair.lease != 0).then(|| {
-        let id = text::lease_id(pair.lease);
+    let lease = (kv.lease != 0).then(|| {
+        let id = text::lease_id(kv.lease);
         fact("Lease", html!("<a class=\"mono\" href=\"{}\">{}</a>", Link::to("leases").with("id", &id), id))
     });
     html!(
         "<dl class=\"facts\">{}{}{}{}{}</dl>",
-        fact("Mod revision", html!("{}", text::grouped(pair.mod_revision))),
-        fact("Create revision", html!("{}", text::grouped(pair.create_revision))),
-        fact("Version", html!("{}", text::grouped(pair.version))),
-        fact("Size", html!("{}", format_size(pair.value.len() as u64))),
+        fact("Mod revision", html!("{}", text::grouped(kv.mod_revision))),
+        fact("Create revision", html!("{}", text::grouped(kv.create_revision))),
+        fact("Version", html!("{}", text::grouped(kv.version))),
+        fact("Size", html!("{}", format_size(kv.value.len() as u64))),
         lease
     )
 }
 
 /// Renders the diff of two versions. `new` is the formatted value of `after`.
-fn changes(before: &KeyValue, after: &KeyValue, new: &str, form: Form) -> Html {
-    let old = Content::of(&before.value).show(&before.value, form);
-    let line = |line: &Line<'_>| match line {
-        Line::Same(text) => html!("<span>  {}</span>", text),
-        Line::Removed(text) => html!("<span class=\"minus\">- {}</span>", text),
-        Line::Added(text) => html!("<span class=\"plus\">+ {}</span>", text),
-        Line::Gap(count) => html!("<span class=\"gap\">… {}</span>", text::counted(count, "unchanged line")),
+fn changes(before: &KeyValue, after: &KeyValue, new: &str, format: Format) -> Html {
+    let old = Content::detect(&before.value).render(&before.value, format);
+    let line = |line: &DiffLine<'_>| match line {
+        DiffLine::Same(text) => html!("<span>  {}</span>", text),
+        DiffLine::Removed(text) => html!("<span class=\"minus\">- {}</span>", text),
+        DiffLine::Added(text) => html!("<span class=\"plus\">+ {}</span>", text),
+        DiffLine::Gap(count) => html!("<span class=\"gap\">… {}</span>", text::counted(count, "unchanged line")),
     };
     let lines: Html = if old.len().max(new.len()) > SHOWN_BYTES {
         html!("<span class=\"gap\">These versions are too long to be compared here.</span>")
@@ -140,39 +140,39 @@ fn changes(before: &KeyValue, after: &KeyValue, new: &str, form: Form) -> Html {
     )
 }
 
-fn history(shown: &Shown<'_>, form: Form) -> Html {
-    let of_key = |revision: i64| {
-        Link::to("key").with("key", shown.key).with("form", form.names().0).with("revision", revision.to_string())
+fn history(view: &KeyView<'_>, format: Format) -> Html {
+    let link_at = |revision: i64| {
+        Link::to("key").with("key", view.key).with("form", format.names().0).with("revision", revision.to_string())
     };
-    let row = |pair: &KeyValue| {
+    let row = |kv: &KeyValue| {
         html!(
             "<tr><td class=\"nowrap\"><a href=\"{}\" data-row>revision {}</a></td><td>version {}</td><td \
              class=\"number\">{}</td><td><span class=\"value mono\">{}</span></td></tr>",
-            of_key(pair.mod_revision),
-            text::grouped(pair.mod_revision),
-            pair.version,
-            format_size(pair.value.len() as u64),
-            summary(&pair.value, 80)
+            link_at(kv.mod_revision),
+            text::grouped(kv.mod_revision),
+            kv.version,
+            format_size(kv.value.len() as u64),
+            summary(&kv.value, 80)
         )
     };
-    let end = match shown.history.end {
-        End::Created => html!("<p class=\"empty\">This is the full history since the key was created.</p>"),
-        End::Compacted => html!("<p class=\"empty\">Earlier versions have been compacted.</p>"),
-        End::More(revision) => {
-            html!("<p class=\"empty\"><a href=\"{}\">Earlier versions</a></p>", of_key(revision))
+    let end = match view.history.end {
+        HistoryEnd::Created => html!("<p class=\"empty\">This is the full history since the key was created.</p>"),
+        HistoryEnd::Compacted => html!("<p class=\"empty\">Earlier versions have been compacted.</p>"),
+        HistoryEnd::More(revision) => {
+            html!("<p class=\"empty\"><a href=\"{}\">Earlier versions</a></p>", link_at(revision))
         }
     };
     html!(
         "<section class=\"card\"><header><h2>History</h2></header><div class=\"scroll\"><table><tbody>{}</tbody>\
          </table></div>{}</section>",
-        shown.history.versions.iter().map(row).collect::<Html>(),
+        view.history.versions.iter().map(row).collect::<Html>(),
         end
     )
 }
 
-fn missing(shown: &Shown<'_>) -> Html {
-    let last = shown.last.map(|last| {
-        let link = Link::to("key").with("key", shown.key).with("revision", last.mod_revision.to_string());
+fn missing(view: &KeyView<'_>) -> Html {
+    let last = view.last.map(|last| {
+        let link = Link::to("key").with("key", view.key).with("revision", last.mod_revision.to_string());
         html!(
             "<p>It existed at revision {}, and can be restored. <a href=\"{}\">Show its last value</a></p>",
             text::grouped(last.mod_revision),
@@ -180,15 +180,15 @@ fn missing(shown: &Shown<'_>) -> Html {
         )
     });
     let button = |page, title: &str| {
-        html!("<p><a class=\"button\" href=\"{}\">{}</a></p>", Link::to(page).with("key", shown.key), title)
+        html!("<p><a class=\"button\" href=\"{}\">{}</a></p>", Link::to(page).with("key", view.key), title)
     };
-    let (title, next) = match shown.history.end {
-        End::Compacted => ("This version has been compacted", Some(button("key", "Show the current version"))),
-        End::Created | End::More(_) => ("This key doesn't exist", shown.may_write.then(|| button("edit", "Create it"))),
+    let (title, next) = match view.history.end {
+        HistoryEnd::Compacted => ("This version has been compacted", Some(button("key", "Show the current version"))),
+        HistoryEnd::Created | HistoryEnd::More(_) => ("This key doesn't exist", view.may_write.then(|| button("edit", "Create it"))),
     };
     html!(
         "<div class=\"head\"><div>{}</div></div><section class=\"note\"><h2>{}</h2>{}{}</section>",
-        crumbs(shown.key),
+        breadcrumbs(view.key),
         title,
         last,
         next
@@ -199,7 +199,7 @@ fn missing(shown: &Shown<'_>) -> Html {
 mod tests {
     use super::*;
 
-    fn pair(version: i64, value: &'static str) -> KeyValue {
+    fn kv(version: i64, value: &'static str) -> KeyValue {
         let revision = version * 1000;
         KeyValue {
             mod_revision: revision,
@@ -212,15 +212,15 @@ mod tests {
     }
 
     fn page(versions: Vec<KeyValue>, last: Option<&KeyValue>, is_current: bool, may_write: bool) -> String {
-        let end = if versions.is_empty() { End::Created } else { End::Compacted };
+        let end = if versions.is_empty() { HistoryEnd::Created } else { HistoryEnd::Compacted };
         let history = History { versions, end };
-        let shown = Shown { key: &"/a/b".into(), history: &history, last, is_current, form: "", may_write };
-        key(&shown).into_string()
+        let view = KeyView { key: &"/a/b".into(), history: &history, last, is_current, format: "", may_write };
+        key(&view).into_string()
     }
 
     #[test]
     fn key_page_escapes_value_and_shows_diff() {
-        let page = page(vec![pair(2, "{\"a\":\"<script>\"}"), pair(1, "{\"a\":1}")], None, true, true);
+        let page = page(vec![kv(2, "{\"a\":\"<script>\"}"), kv(1, "{\"a\":1}")], None, true, true);
         for text in [
             "<span class=\"q\">&quot;&lt;script&gt;&quot;</span>",
             "Changes from version 1 to 2",
@@ -237,13 +237,13 @@ mod tests {
 
     #[test]
     fn old_and_deleted_versions_offer_only_restore() {
-        let old = page(vec![pair(1, "x")], None, false, true);
+        let old = page(vec![kv(1, "x")], None, false, true);
         assert!(
             old.contains("Restore this version…")
                 && !old.contains("Delete…")
                 && old.contains("etcdctl get --rev=1000 /a/b")
         );
-        let gone = page(Vec::new(), Some(&pair(3, "x")), true, false);
+        let gone = page(Vec::new(), Some(&kv(3, "x")), true, false);
         assert!(
             gone.contains("This key doesn&#39;t exist") && gone.contains("href=\"key?key=/a/b&amp;revision=3000\""),
             "{gone}"

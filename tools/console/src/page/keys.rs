@@ -3,30 +3,30 @@
 use bytes::Bytes;
 use quorate_client::key_range::KeyRange;
 
-use super::parts::{command, crumbs, note, number};
+use super::components::{command, breadcrumbs, note, number};
 use crate::command::for_key;
 use crate::html::{Html, html};
 use crate::link::Link;
 use crate::read::Listing;
-use crate::read::listing::{Child, Kind};
+use crate::read::listing::{Child, ChildKind};
 use crate::text;
 
 /// Renders the page, with editing links if `may_write`.
 pub(crate) fn keys(listing: &Listing, may_write: bool) -> Html {
     let prefix = &listing.prefix;
     let is_first = listing.start == *prefix || *listing.start == *b"\0";
-    let title = if prefix.is_empty() { html!("<h1>Keys</h1>") } else { crumbs(prefix) };
-    let place = if is_first { "" } else { " from here on" };
+    let title = if prefix.is_empty() { html!("<h1>Keys</h1>") } else { breadcrumbs(prefix) };
+    let suffix = if is_first { "" } else { " from here on" };
     html!(
         "<div class=\"head\"><div>{}<p class=\"muted\">{}{} at revision {}</p></div>{}</div>{}{}{}{}",
         title,
         text::counted(listing.keys, "key"),
-        place,
-        text::grouped(listing.shown_at),
+        suffix,
+        text::grouped(listing.current_revision),
         actions(prefix, listing, may_write),
         search(prefix),
         table(listing),
-        pages(listing, is_first),
+        pagination(listing, is_first),
         for_key("get --prefix --keys-only --limit=100", prefix).as_deref().map(command),
     )
 }
@@ -39,27 +39,27 @@ pub(crate) fn denied(prefix: &Bytes, readable: &[KeyRange]) -> Html {
             readable.iter().map(permitted).collect::<Html>()
         )
     });
-    let title = if prefix.is_empty() { html!("<h1>Keys</h1>") } else { crumbs(prefix) };
-    let refusal = if prefix.is_empty() { "You may not read all keys" } else { "You may not read these keys" };
+    let title = if prefix.is_empty() { html!("<h1>Keys</h1>") } else { breadcrumbs(prefix) };
+    let heading = if prefix.is_empty() { "You may not read all keys" } else { "You may not read these keys" };
     html!(
         "<div class=\"head\"><div>{}</div></div>{}{}{}",
         title,
         search(prefix),
-        note("warn", refusal, "Search for a prefix that you may read."),
+        note("warn", heading, "Search for a prefix that you may read."),
         links
     )
 }
 
 /// Describes keys that the user may read. The tree can show only prefixes, so other ranges have no link.
 fn permitted(range: &KeyRange) -> Html {
-    let first = text::shown(&range.key);
+    let first = text::printable(&range.key);
     let link = |link: Link| html!("<a class=\"key\" href=\"{}\" data-row>{}</a>", link, first);
     match range.end() {
         _ if range.range_end.is_empty() => html!("<li>the key {}</li>", link(Link::to("key").with("key", &range.key))),
         _ if *range == KeyRange::with_prefix(range.key.clone()) => {
             html!("<li>the prefix {}</li>", link(Link::to("keys").with("prefix", &range.key)))
         }
-        Some(end) => html!("<li>keys from <code>{}</code> to before <code>{}</code></li>", first, text::shown(&end)),
+        Some(end) => html!("<li>keys from <code>{}</code> to before <code>{}</code></li>", first, text::printable(&end)),
         None => html!("<li>keys from <code>{}</code> on</li>", first),
     }
 }
@@ -88,7 +88,7 @@ fn search(prefix: &Bytes) -> Html {
         "<form class=\"search\" role=\"search\" action=\"keys\"><input type=\"search\" name=\"prefix\" value=\"{}\" \
          placeholder=\"key prefix\" aria-label=\"Key prefix\" autocomplete=\"off\" \
          spellcheck=\"false\" data-search><button>Show</button></form>",
-        text::typed(prefix)
+        text::as_input(prefix)
     )
 }
 
@@ -96,23 +96,23 @@ fn table(listing: &Listing) -> Html {
     if listing.children.is_empty() {
         return html!("<section class=\"card\"><p class=\"empty\">No keys with this prefix.</p></section>");
     }
-    let folder = listing.folder();
+    let dir_len = listing.dir_len();
     html!(
         "<section class=\"card\"><div class=\"scroll\"><table><thead><tr><th>Key</th><th class=\"number\">Keys</th><th \
          class=\"number\">Mod revision</th><th class=\"number\">Version</th></tr></thead><tbody>{}</tbody></table></div>\
          </section>",
-        listing.children.iter().map(|child| row(child, folder)).collect::<Html>()
+        listing.children.iter().map(|child| row(child, dir_len)).collect::<Html>()
     )
 }
 
-fn row(child: &Child, folder: usize) -> Html {
-    let name = text::shown(child.key.get(folder..).filter(|name| !name.is_empty()).unwrap_or(&child.key));
+fn row(child: &Child, dir_len: usize) -> Html {
+    let name = text::printable(child.key.get(dir_len..).filter(|name| !name.is_empty()).unwrap_or(&child.key));
     let class = if child.is_fresh { "fresh" } else { "" };
     let (link, cells) = match child.kind {
-        Kind::Directory { keys } => {
+        ChildKind::Directory { keys } => {
             (Link::to("keys").with("prefix", &child.key), html!("{}<td></td><td></td>", number(keys)))
         }
-        Kind::Key { revision, version, lease } => {
+        ChildKind::Key { revision, version, lease } => {
             let lease = (lease != 0).then(|| html!(" <span class=\"badge\">lease</span>"));
             let cells = html!("<td class=\"number\">{}</td>{}{}", lease, number(revision), number(version));
             (Link::to("key").with("key", &child.key), cells)
@@ -121,7 +121,7 @@ fn row(child: &Child, folder: usize) -> Html {
     html!("<tr class=\"{}\"><td class=\"key\"><a href=\"{}\" data-row>{}</a></td>{}</tr>", class, link, name, cells)
 }
 
-fn pages(listing: &Listing, is_first: bool) -> Option<Html> {
+fn pagination(listing: &Listing, is_first: bool) -> Option<Html> {
     let page = |rel: &str, link: Link, title: &str| {
         html!("<a class=\"button\" rel=\"{}\" href=\"{}\">{}</a>", rel, link, title)
     };
@@ -140,11 +140,11 @@ mod tests {
     use super::*;
 
     fn listing(prefix: &'static str, keys: &[&'static str], count: i64) -> Listing {
-        let pair =
+        let kv =
             |key: &&'static str| KeyValue { key: (*key).into(), mod_revision: 5, version: 2, ..Default::default() };
         let header = Some(ResponseHeader { revision: 1234, ..Default::default() });
         let mut listing = Listing::new(prefix.into(), Bytes::new());
-        listing.take(RangeResponse { header, kvs: keys.iter().map(pair).collect(), count, ..Default::default() });
+        listing.on_response(RangeResponse { header, kvs: keys.iter().map(kv).collect(), count, ..Default::default() });
         listing
     }
 

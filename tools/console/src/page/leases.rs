@@ -1,6 +1,6 @@
 //! The Leases page: each lease's TTL and attached keys.
 
-use super::parts::{command, note};
+use super::components::{command, note};
 use crate::command::for_lease;
 use crate::html::{Html, html};
 use crate::link::Link;
@@ -8,7 +8,7 @@ use crate::read::leases::{Lease, Leases};
 use crate::text;
 
 /// Number of keys that are shown for each lease in a list.
-const KEYS: usize = 3;
+const KEYS_PER_ROW: usize = 3;
 /// Maximum number of keys shown on the page of a single lease.
 const KEYS_MAX: usize = 500;
 
@@ -21,7 +21,7 @@ pub(crate) fn leases(leases: &Leases, may_write: bool) -> Html {
             link
         )
     });
-    let rows = leases.rows.iter().map(|lease| row(lease, KEYS, may_write));
+    let rows = leases.rows.iter().map(|lease| row(lease, KEYS_PER_ROW, may_write));
     let table = if leases.rows.is_empty() {
         html!("<section class=\"card\"><p class=\"empty\">There are no leases.</p></section>")
     } else {
@@ -65,7 +65,7 @@ fn table(rows: Html) -> Html {
     )
 }
 
-fn row(lease: &Lease, shown: usize, may_write: bool) -> Html {
+fn row(lease: &Lease, max_keys: usize, may_write: bool) -> Html {
     let id = text::lease_id(lease.id);
     let remaining = if lease.ttl_s > 0 {
         html!("<span data-seconds=\"{}\">{}</span>", lease.ttl_s, text::seconds(lease.ttl_s))
@@ -73,11 +73,11 @@ fn row(lease: &Lease, shown: usize, may_write: bool) -> Html {
         html!("<span class=\"badge\">expired</span>")
     };
     let key = |key: &bytes::Bytes| {
-        html!("<a class=\"key\" href=\"{}\">{}</a><br>", Link::to("key").with("key", key), text::shown(key))
+        html!("<a class=\"key\" href=\"{}\">{}</a><br>", Link::to("key").with("key", key), text::printable(key))
     };
-    let more = lease.keys.len().saturating_sub(shown);
+    let more = lease.keys.len().saturating_sub(max_keys);
     let link = Link::to("leases").with("id", &id);
-    let more = (more > 0).then(|| match shown {
+    let more = (more > 0).then(|| match max_keys {
         KEYS_MAX => html!("and {} more", text::grouped(more)),
         _ => html!("<a href=\"{}\">{} more</a>", link, text::grouped(more)),
     });
@@ -92,7 +92,7 @@ fn row(lease: &Lease, shown: usize, may_write: bool) -> Html {
         remaining,
         text::seconds(lease.granted_s),
         text::grouped(lease.keys.len()),
-        lease.keys.iter().take(shown).map(key).collect::<Html>(),
+        lease.keys.iter().take(max_keys).map(key).collect::<Html>(),
         more,
         revoke
     )

@@ -2,7 +2,7 @@
 
 use quorate_proto::mvccpb::KeyValue;
 
-use super::parts::{command, note};
+use super::components::{command, note};
 use crate::command::for_key;
 use crate::html::{Html, html};
 use crate::link::Link;
@@ -11,7 +11,7 @@ use crate::text;
 
 /// Renders the page. `name` is the search term.
 pub(crate) fn locks(locks: &Locks, name: &[u8]) -> Html {
-    let cut = locks.is_cut.then(|| {
+    let truncated = locks.is_truncated.then(|| {
         html!("<p class=\"muted\">There are too many leases to scan. Search for the name of a lock.</p>")
     });
     let empty = locks.locks.is_empty().then(|| {
@@ -19,23 +19,23 @@ pub(crate) fn locks(locks: &Locks, name: &[u8]) -> Html {
             "<section class=\"card\"><p class=\"empty\">No client holds a lock or leads an election here.</p></section>"
         )
     });
-    around(html!("{}{}{}", cut, locks.locks.iter().map(lock).collect::<Html>(), empty), name)
+    with_search(html!("{}{}{}", truncated, locks.locks.iter().map(lock).collect::<Html>(), empty), name)
 }
 
 /// Renders the permission-denied page.
 pub(crate) fn denied(name: &[u8]) -> Html {
-    let refusal = if name.is_empty() { "You may not read all locks" } else { "You may not read this lock" };
-    around(note("warn", refusal, "Search for the name of a lock whose keys you may read."), name)
+    let heading = if name.is_empty() { "You may not read all locks" } else { "You may not read this lock" };
+    with_search(note("warn", heading, "Search for the name of a lock whose keys you may read."), name)
 }
 
 /// Adds the title, the search and the command to the content of the page.
-fn around(content: Html, name: &[u8]) -> Html {
+fn with_search(content: Html, name: &[u8]) -> Html {
     let example = if name.is_empty() { &b"NAME"[..] } else { name };
     html!(
         "<div class=\"head\"><div><h1>Locks and elections</h1><p class=\"muted\">The key with the lowest create revision holds the lock or leads the election.</p></div></div><form class=\"search\" role=\"search\" action=\"locks\"><input type=\"search\" \
          name=\"name\" value=\"{}\" placeholder=\"name of a lock or an election\" aria-label=\"Name of a lock or an \
          election\" autocomplete=\"off\" spellcheck=\"false\" data-search><button>Show</button></form>{}{}",
-        text::typed(name),
+        text::as_input(name),
         content,
         for_key("lock", example).as_deref().map(command)
     )
@@ -49,25 +49,25 @@ fn lock(lock: &Lock) -> Html {
         "<section class=\"card\"><header><h2 class=\"mono\"><a href=\"{}\">{}</a></h2><span class=\"muted\">{}</span>\
          </header><div class=\"scroll\"><table><tbody>{}</tbody></table></div></section>",
         Link::to("locks").with("name", &lock.name),
-        text::shown(&lock.name),
+        text::printable(&lock.name),
         waiting,
         lock.contenders.iter().enumerate().map(contender).collect::<Html>()
     )
 }
 
-fn contender((place, pair): (usize, &KeyValue)) -> Html {
-    let (class, state) = if place == 0 { ("badge accent", "holder") } else { ("badge", "waiter") };
+fn contender((index, kv): (usize, &KeyValue)) -> Html {
+    let (class, state) = if index == 0 { ("badge accent", "holder") } else { ("badge", "waiter") };
     html!(
         "<tr><td class=\"nowrap\"><span class=\"{}\">{}</span></td><td class=\"key\"><a href=\"{}\" data-row>{}</a>\
          </td><td><span class=\"value\">{}</span></td><td class=\"number wide\">since revision {}</td><td class=\"number\">\
          <a href=\"{}\">lease</a></td></tr>",
         class,
         state,
-        Link::to("key").with("key", &pair.key),
-        text::shown(&pair.key),
-        text::beginning(&pair.value, 60),
-        text::grouped(pair.create_revision),
-        Link::to("leases").with("id", text::lease_id(pair.lease))
+        Link::to("key").with("key", &kv.key),
+        text::printable(&kv.key),
+        text::truncated(&kv.value, 60),
+        text::grouped(kv.create_revision),
+        Link::to("leases").with("id", text::lease_id(kv.lease))
     )
 }
 
@@ -77,15 +77,15 @@ mod tests {
 
     #[test]
     fn first_contender_is_shown_as_holder() {
-        let pair = |key: &'static str, revision| KeyValue {
+        let kv = |key: &'static str, revision| KeyValue {
             key: key.into(),
             create_revision: revision,
             lease: 0x1f,
             value: "<host>".into(),
             ..Default::default()
         };
-        let lock = Lock { name: "jobs".into(), contenders: vec![pair("jobs/1f", 5), pair("jobs/20", 9)], count: 2 };
-        let page = locks(&Locks { locks: vec![lock], is_cut: false }, b"").into_string();
+        let lock = Lock { name: "jobs".into(), contenders: vec![kv("jobs/1f", 5), kv("jobs/20", 9)], count: 2 };
+        let page = locks(&Locks { locks: vec![lock], is_truncated: false }, b"").into_string();
         let holder = page.find("holder").unwrap();
         let waiting = page.find(">waiter<").unwrap();
         assert!(holder < page.find("jobs/1f").unwrap() && waiting > holder && waiting < page.rfind("jobs/20").unwrap());

@@ -4,35 +4,35 @@ use jiff::Timestamp;
 use quorate_client::go::format_size;
 use quorate_proto::etcdserverpb::AlarmType;
 
-use super::chart::{Chart, Line, colour, short};
-use super::parts::command;
+use super::chart::{Chart, Series, colour, format_compact};
+use super::components::command;
 use super::problems::{Problem, problems, quota_bytes};
 use crate::html::{Html, html};
 use crate::link::Link;
-use crate::read::gauges::Gauges;
-use crate::read::members::{Answer, Member, Picture, Point, Sample};
+use crate::read::metrics::Metrics;
+use crate::read::members::{Probe, Member, ClusterState, MemberSample, Sample};
 use crate::text;
 
 const MEGABYTE: f64 = 1e6;
 
 /// Renders the page, with links to maintenance actions if `may_manage`.
-pub(crate) fn overview(picture: &Picture, may_manage: bool) -> Html {
-    let problems = problems(picture);
+pub(crate) fn overview(state: &ClusterState, may_manage: bool) -> Html {
+    let problems = problems(state);
     html!(
         "<div class=\"head\"><h1>Overview</h1></div>{}{}{}{}{}{}",
-        tiles(picture, &problems, may_manage),
-        problems.iter().map(|problem| show(problem, may_manage)).collect::<Html>(),
-        members(picture, may_manage),
-        charts(picture),
-        without_metrics(picture),
-        leaders(picture),
+        tiles(state, &problems, may_manage),
+        problems.iter().map(|problem| problem_note(problem, may_manage)).collect::<Html>(),
+        members(state, may_manage),
+        charts(state),
+        without_metrics(state),
+        leaders(state),
     )
 }
 
-fn tiles(picture: &Picture, problems: &[Problem], may_manage: bool) -> Html {
-    let answering = picture.answers().count();
-    let (class, state) = match problems.first() {
-        _ if picture.members.is_empty() && picture.error.is_none() => ("muted", "Connecting…"),
+fn tiles(state: &ClusterState, problems: &[Problem], may_manage: bool) -> Html {
+    let reachable = state.reachable().count();
+    let (class, health) = match problems.first() {
+        _ if state.members.is_empty() && state.error.is_none() => ("muted", "Connecting…"),
         None => ("good", "Healthy"),
         Some(Problem { is_severe: true, .. }) => ("bad", "Unhealthy"),
         Some(_) => ("warn", "Degraded"),
@@ -46,32 +46,32 @@ fn tiles(picture: &Picture, problems: &[Problem], may_manage: bool) -> Html {
             detail
         )
     };
-    let (leader, term) = picture.leader();
-    let since = picture.reigns.last().map(|reign| text::clock(reign.since)).unwrap_or_default();
-    let since = if picture.reigns.len() > 1 { format!("since {since}, term {term}") } else { format!("term {term}") };
-    let leader = if leader == 0 { "none".to_owned() } else { picture.name(leader) };
-    let writes = rates(picture).last().map(|(_, rate)| short(*rate)).unwrap_or_else(|| "0".to_owned());
-    let state = html!("<span class=\"{}\"><span class=\"dot\"></span>{}</span>", class, state);
-    let members = format!("{answering} of {} reachable", text::counted(picture.members.len(), "member"));
+    let (leader, term) = state.leader();
+    let since = state.leader_terms.last().map(|leader_term| text::local_time(leader_term.since)).unwrap_or_default();
+    let since = if state.leader_terms.len() > 1 { format!("since {since}, term {term}") } else { format!("term {term}") };
+    let leader = if leader == 0 { "none".to_owned() } else { state.name(leader) };
+    let writes = write_rates(state).last().map(|(_, rate)| format_compact(*rate)).unwrap_or_else(|| "0".to_owned());
+    let health = html!("<span class=\"{}\"><span class=\"dot\"></span>{}</span>", class, health);
+    let members = format!("{reachable} of {} reachable", text::counted(state.members.len(), "member"));
     let compact = may_manage.then(|| html!(" · <a href=\"{}\">Compact…</a>", Link::to("act").with("do", "compact")));
     [
-        tile("Status", state, html!("{}", members)),
+        tile("Status", health, html!("{}", members)),
         tile("Leader", html!("{}", leader), html!("{}", since)),
         tile(
             "Revision",
-            html!("{}", text::grouped(picture.revision())),
+            html!("{}", text::grouped(state.revision())),
             html!("{} writes per second{}", writes, compact),
         ),
-        database(picture, tile),
+        database(state, tile),
     ]
     .into_iter()
     .collect::<Html>()
-    .in_class("tiles")
+    .wrap_in_div("tiles")
 }
 
 /// Shows the largest database, because it reaches its quota first.
-fn database(picture: &Picture, tile: impl Fn(&str, Html, Html) -> Html) -> Html {
-    let Some((_, largest)) = picture.answers().max_by_key(|(_, answer)| answer.status.db_size) else {
+fn database(state: &ClusterState, tile: impl Fn(&str, Html, Html) -> Html) -> Html {
+    let Some((_, largest)) = state.reachable().max_by_key(|(_, probe)| probe.status.db_size) else {
         return tile("DB size", html!("–"), html!(""));
     };
     let size = format_size(largest.status.db_size.unsigned_abs());
@@ -90,7 +90,7 @@ fn database(picture: &Picture, tile: impl Fn(&str, Html, Html) -> Html) -> Html 
     tile("DB size", html!("{}", size), detail)
 }
 
-fn show(problem: &Problem, may_manage: bool) -> Html {
+fn problem_note(problem: &Problem, may_manage: bool) -> Html {
     let Problem { is_severe, title, explanation, command: line, actions } = problem;
     let actions = actions.iter().filter(|_| may_manage);
     let actions = actions.map(|(link, title)| html!("<a class=\"button\" href=\"{}\">{}</a>", link, title));
@@ -105,8 +105,8 @@ fn show(problem: &Problem, may_manage: bool) -> Html {
 }
 
 /// Returns the revisions per second between consecutive samples.
-fn rates(picture: &Picture) -> Vec<(Timestamp, f64)> {
-    let pairs = picture.samples.iter().zip(picture.samples.iter().skip(1));
+fn write_rates(state: &ClusterState) -> Vec<(Timestamp, f64)> {
+    let pairs = state.samples.iter().zip(state.samples.iter().skip(1));
     let rate = |(before, after): (&Sample, &Sample)| {
         let seconds = after.at.duration_since(before.at).as_secs_f64();
         (after.at, (after.revision - before.revision).max(0) as f64 / seconds.max(0.001))
@@ -114,34 +114,34 @@ fn rates(picture: &Picture) -> Vec<(Timestamp, f64)> {
     pairs.map(rate).collect()
 }
 
-fn charts(picture: &Picture) -> Html {
-    let changes: Vec<Timestamp> = picture.reigns.iter().skip(1).map(|reign| reign.since).collect();
-    let lines = |value: fn(&Point) -> Option<f64>| -> Vec<Line> {
+fn charts(state: &ClusterState) -> Html {
+    let changes: Vec<Timestamp> = state.leader_terms.iter().skip(1).map(|leader_term| leader_term.since).collect();
+    let lines = |value: fn(&MemberSample) -> Option<f64>| -> Vec<Series> {
         let line = |member: &Member| {
             let point = |sample: &Sample| Some((sample.at, value(sample.members.get(&member.id)?)?));
-            Line { name: picture.name(member.id), points: picture.samples.iter().filter_map(point).collect() }
+            Series { name: state.name(member.id), points: state.samples.iter().filter_map(point).collect() }
         };
-        picture.members.iter().map(line).collect()
+        state.members.iter().map(line).collect()
     };
-    let writes = vec![Line { name: "cluster".to_owned(), points: rates(picture) }];
+    let writes = vec![Series { name: "cluster".to_owned(), points: write_rates(state) }];
     [
         ("Writes", "per second", 10.0, writes),
-        ("Latency", "ms", 2.0, lines(|point| Some(point.took_ms))),
-        ("Lag", "Raft entries", 50.0, lines(|point| Some(point.behind as f64))),
-        ("WAL fsync", "ms", 4.0, lines(|point| point.sync_ms)),
+        ("Latency", "ms", 2.0, lines(|point| Some(point.latency_ms))),
+        ("Lag", "Raft entries", 50.0, lines(|point| Some(point.lag as f64))),
+        ("WAL fsync", "ms", 4.0, lines(|point| point.fsync_ms)),
         ("DB size", "MB", 1.0, lines(|point| Some(point.database_bytes / MEGABYTE))),
         ("Memory", "MB", 50.0, lines(|point| point.memory_bytes.map(|bytes| bytes / MEGABYTE))),
     ]
     .into_iter()
-    .map(|(title, unit, least, lines)| Chart { title, unit, least, lines, changes: &changes }.draw())
+    .map(|(title, unit, min_top, lines)| Chart { title, unit, min_top, lines, leader_changes: &changes }.draw())
     .collect::<Html>()
-    .in_class("charts")
+    .wrap_in_div("charts")
 }
 
 /// Renders a note about reachable members that serve no metrics.
-fn without_metrics(picture: &Picture) -> Option<Html> {
-    let lacking = picture.answers().filter(|(_, answer)| answer.gauges == Gauges::default());
-    let names: Vec<String> = lacking.map(|(member, _)| picture.name(member.id)).collect();
+fn without_metrics(state: &ClusterState) -> Option<Html> {
+    let lacking = state.reachable().filter(|(_, probe)| probe.metrics == Metrics::default());
+    let names: Vec<String> = lacking.map(|(member, _)| state.name(member.id)).collect();
     (!names.is_empty()).then(|| {
         html!(
             "<p class=\"muted\">Memory and WAL fsync latency are missing for {}: the client URL doesn't serve \
@@ -151,17 +151,17 @@ fn without_metrics(picture: &Picture) -> Option<Html> {
     })
 }
 
-fn members(picture: &Picture, may_manage: bool) -> Html {
-    let rows = picture.members.iter().enumerate().map(|(place, member)| {
-        let cells = match &member.answer {
-            Ok(answer) => answered(picture, member, answer, may_manage),
+fn members(state: &ClusterState, may_manage: bool) -> Html {
+    let rows = state.members.iter().enumerate().map(|(index, member)| {
+        let cells = match &member.probe {
+            Ok(probe) => status_cells(state, member, probe, may_manage),
             Err(reason) => html!("<td><span class=\"badge bad\">unreachable</span></td><td colspan=\"7\">{}</td>", reason),
         };
         html!(
             "<tr><td class=\"nowrap\"><span class=\"dot {}\"></span><b>{}</b> <span class=\"muted mono wide\">{}</span>\
              </td>{}</tr>",
-            colour(place),
-            picture.name(member.id),
+            colour(index),
+            state.name(member.id),
             format!("{:x}", member.id),
             cells
         )
@@ -175,9 +175,9 @@ fn members(picture: &Picture, may_manage: bool) -> Html {
     )
 }
 
-fn answered(picture: &Picture, member: &Member, answer: &Answer, may_manage: bool) -> Html {
-    let status = &answer.status;
-    let (role, class) = match picture.leader().0 {
+fn status_cells(state: &ClusterState, member: &Member, probe: &Probe, may_manage: bool) -> Html {
+    let status = &probe.status;
+    let (role, class) = match state.leader().0 {
         leader if leader == member.id => ("leader", "badge accent"),
         _ if member.is_learner => ("learner", "badge warn"),
         _ => ("follower", "badge"),
@@ -186,10 +186,10 @@ fn answered(picture: &Picture, member: &Member, answer: &Answer, may_manage: boo
     let action = |act: &str, title: &str| {
         html!(" <a href=\"{}\">{}</a>", Link::to("act").with("do", act).with("member", &id), title)
     };
-    let alarms = picture.alarms().into_iter().filter(|alarm| alarm.member_id == member.id);
-    let alarms = alarms.map(|alarm| html!(" <span class=\"badge bad\">{}</span>", name_of(alarm.alarm())));
+    let alarms = state.alarms().into_iter().filter(|alarm| alarm.member_id == member.id);
+    let alarms = alarms.map(|alarm| html!(" <span class=\"badge bad\">{}</span>", alarm_label(alarm.alarm())));
     let quota =
-        quota_bytes(answer).map(|quota| html!(" <span class=\"muted\">of {}</span>", format_size(quota as u64)));
+        quota_bytes(probe).map(|quota| html!(" <span class=\"muted\">of {}</span>", format_size(quota as u64)));
     let lead = (role == "follower").then(|| action("lead", "Make leader…"));
     let actions = may_manage.then(|| html!("{}{}", lead, action("defragment", "Defragment…")));
     html!(
@@ -203,14 +203,14 @@ fn answered(picture: &Picture, member: &Member, answer: &Answer, may_manage: boo
         format_size(status.db_size.unsigned_abs()),
         quota,
         format_size(status.db_size_in_use.unsigned_abs()),
-        text::grouped(picture.behind(status)),
-        short(answer.took_ms),
-        answer.gauges.memory_bytes.map_or_else(|| "–".to_owned(), |bytes| format_size(bytes as u64)),
+        text::grouped(state.lag(status)),
+        format_compact(probe.latency_ms),
+        probe.metrics.memory_bytes.map_or_else(|| "–".to_owned(), |bytes| format_size(bytes as u64)),
         actions
     )
 }
 
-fn name_of(alarm: AlarmType) -> &'static str {
+fn alarm_label(alarm: AlarmType) -> &'static str {
     match alarm {
         AlarmType::Nospace => "NOSPACE",
         AlarmType::Corrupt => "CORRUPT",
@@ -218,19 +218,19 @@ fn name_of(alarm: AlarmType) -> &'static str {
     }
 }
 
-fn leaders(picture: &Picture) -> Html {
-    let name = |id: u64| if id == 0 { "No member".to_owned() } else { picture.name(id) };
-    let rows = picture.reigns.iter().enumerate().rev().map(|(at, reign)| {
-        let before = at.checked_sub(1).and_then(|before| picture.reigns.get(before));
+fn leaders(state: &ClusterState) -> Html {
+    let name = |id: u64| if id == 0 { "No member".to_owned() } else { state.name(id) };
+    let rows = state.leader_terms.iter().enumerate().rev().map(|(at, leader_term)| {
+        let before = at.checked_sub(1).and_then(|before| state.leader_terms.get(before));
         let before = match before {
             Some(before) => format!("; previous leader: {}", name(before.leader)),
             None => "; first seen when the console started".to_owned(),
         };
         html!(
             "<tr><td class=\"narrow muted\">{}</td><td><b>{}</b> leads in term {}{}</td></tr>",
-            text::clock(reign.since),
-            name(reign.leader),
-            reign.term,
+            text::local_time(leader_term.since),
+            name(leader_term.leader),
+            leader_term.term,
             before
         )
     });
@@ -246,9 +246,9 @@ mod tests {
     use quorate_proto::etcdserverpb::{ResponseHeader, StatusResponse};
 
     use super::*;
-    use crate::read::members::Reign;
+    use crate::read::members::LeaderTerm;
 
-    fn picture() -> Picture {
+    fn state() -> ClusterState {
         let status = StatusResponse {
             header: Some(ResponseHeader { member_id: 1, revision: 70, ..Default::default() }),
             version: "3.7.3".to_owned(),
@@ -258,28 +258,28 @@ mod tests {
             errors: vec!["memberID:2 alarm:NOSPACE".to_owned()],
             ..Default::default()
         };
-        let answer =
-            |status| Answer { address: String::new(), status, took_ms: 0.8, gauges: Default::default(), sync_ms: None };
-        let member = |id, name: &str, answer| Member { id, name: name.to_owned(), is_learner: false, answer };
+        let probe =
+            |status| Probe { address: String::new(), status, latency_ms: 0.8, metrics: Default::default(), fsync_ms: None };
+        let member = |id, name: &str, probe| Member { id, name: name.to_owned(), is_learner: false, probe };
         let members = vec![
-            member(1, "<m1>", Ok(answer(status.clone()))),
-            member(2, "m2", Ok(answer(status))),
+            member(1, "<m1>", Ok(probe(status.clone()))),
+            member(2, "m2", Ok(probe(status))),
             member(3, "m3", Err("refused".to_owned())),
         ];
         let at = |second| Timestamp::from_second(second).unwrap();
         let sample = |second, revision| Sample { at: at(second), revision, members: Default::default() };
-        let reign = |second, leader| Reign { since: at(second), leader, term: 2 };
-        Picture {
+        let leader_term = |second, leader| LeaderTerm { since: at(second), leader, term: 2 };
+        ClusterState {
             members,
             samples: [sample(0, 10), sample(2, 70)].into(),
-            reigns: vec![reign(0, 2), reign(1, 1)],
-            ..Picture::default()
+            leader_terms: vec![leader_term(0, 2), leader_term(1, 1)],
+            ..ClusterState::default()
         }
     }
 
     #[test]
     fn overview_shows_members_problems_and_leaders() {
-        let page = overview(&picture(), true).into_string();
+        let page = overview(&state(), true).into_string();
         for text in [
             "Unhealthy",
             "m3 is unreachable from this machine",
@@ -298,6 +298,6 @@ mod tests {
             assert!(page.contains(text), "{text}: {page}");
         }
         assert!(!page.contains("<m1>"));
-        assert!(!overview(&picture(), false).into_string().contains("href=\"act"));
+        assert!(!overview(&state(), false).into_string().contains("href=\"act"));
     }
 }

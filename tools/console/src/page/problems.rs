@@ -4,17 +4,17 @@ use quorate_client::go::format_size;
 use quorate_proto::etcdserverpb::AlarmType;
 
 use crate::link::Link;
-use crate::read::members::{Answer, Member, Picture, alarm_in};
+use crate::read::members::{Probe, Member, ClusterState, parse_alarm};
 use crate::text;
 
 /// Fraction of the quota at which the database size is reported.
-const FULL: f64 = 0.8;
+const QUOTA_WARNING_RATIO: f64 = 0.8;
 /// Unused space that makes a defragmentation worthwhile: more than this, and more than half of the database.
 const UNUSED_BYTES: i64 = 256 << 20;
 /// Lag, in Raft entries, above which a member is reported.
-const BEHIND: u64 = 5_000;
+const LAG_WARNING_ENTRIES: u64 = 5_000;
 /// WAL fsync latency above which a disk is reported as slow. etcd's documentation recommends less than 10 ms.
-const SLOW_SYNC_MS: f64 = 25.0;
+const SLOW_FSYNC_MS: f64 = 25.0;
 /// The status error of a Quorate member whose disk is full.
 const FULL_DISK: &str = "no space left on the disk";
 
@@ -45,39 +45,39 @@ impl Problem {
 }
 
 /// Returns the problems of a cluster, the severe ones first.
-pub(super) fn problems(picture: &Picture) -> Vec<Problem> {
+pub(super) fn problems(state: &ClusterState) -> Vec<Problem> {
     let mut found = Vec::new();
-    if let Some(error) = &picture.error {
-        let has_answers = picture.answers().next().is_some();
-        let title = if has_answers { "This console's endpoints are unreachable" } else { "The cluster is unreachable" };
+    if let Some(error) = &state.error {
+        let any_reachable = state.reachable().next().is_some();
+        let title = if any_reachable { "This console's endpoints are unreachable" } else { "The cluster is unreachable" };
         found.push(Problem::new(true, title, error));
     }
-    found.extend(silent_members(picture));
-    found.extend(picture.alarms().iter().map(|alarm| of_alarm(picture, alarm.member_id, alarm.alarm())));
-    for (member, answer) in picture.answers() {
-        found.extend(of_member(picture, member, answer));
+    found.extend(unreachable_members(state));
+    found.extend(state.alarms().iter().map(|alarm| alarm_problem(state, alarm.member_id, alarm.alarm())));
+    for (member, probe) in state.reachable() {
+        found.extend(member_problems(state, member, probe));
     }
-    found.extend(versions(picture));
+    found.extend(version_skew(state));
     found.sort_by_key(|problem| !problem.is_severe);
     found
 }
 
-fn silent_members(picture: &Picture) -> Vec<Problem> {
-    let voters = picture.members.iter().filter(|member| !member.is_learner).count();
-    let answering = picture.answers().filter(|(member, _)| !member.is_learner).count();
+fn unreachable_members(state: &ClusterState) -> Vec<Problem> {
+    let voters = state.members.iter().filter(|member| !member.is_learner).count();
+    let reachable = state.reachable().filter(|(member, _)| !member.is_learner).count();
     let mut found = Vec::new();
-    if picture.answers().next().is_some() && picture.leader().0 == 0 {
+    if state.reachable().next().is_some() && state.leader().0 == 0 {
         let explanation = format!(
-            "{answering} of {} reachable, and quorum is {}. Until there is a leader, nothing can be written. \
+            "{reachable} of {} reachable, and quorum is {}. Until there is a leader, nothing can be written. \
              Start the missing members.",
             text::counted(voters, "voting member"),
             voters / 2 + 1
         );
         found.push(Problem::new(true, "There is no leader", explanation));
     }
-    for member in &picture.members {
-        if let Err(reason) = &member.answer {
-            let title = format!("{} is unreachable from this machine", picture.name(member.id));
+    for member in &state.members {
+        if let Err(reason) = &member.probe {
+            let title = format!("{} is unreachable from this machine", state.name(member.id));
             let explanation =
                 format!("Cause: {reason}. Check that it is running and that this machine can connect to it.");
             found.push(
@@ -88,8 +88,8 @@ fn silent_members(picture: &Picture) -> Vec<Problem> {
     found
 }
 
-fn of_alarm(picture: &Picture, member: u64, kind: AlarmType) -> Problem {
-    let name = picture.name(member);
+fn alarm_problem(state: &ClusterState, member: u64, kind: AlarmType) -> Problem {
+    let name = state.name(member);
     match kind {
         AlarmType::Nospace => {
             let explanation = "Its database has reached the quota. Delete keys that aren't needed, compact the history, \
@@ -119,13 +119,13 @@ fn of_alarm(picture: &Picture, member: u64, kind: AlarmType) -> Problem {
     }
 }
 
-fn of_member(picture: &Picture, member: &Member, answer: &Answer) -> Vec<Problem> {
-    let (name, status) = (picture.name(member.id), &answer.status);
+fn member_problems(state: &ClusterState, member: &Member, probe: &Probe) -> Vec<Problem> {
+    let (name, status) = (state.name(member.id), &probe.status);
     let mut found = Vec::new();
-    let quota = quota_bytes(answer).unwrap_or_default();
+    let quota = quota_bytes(probe).unwrap_or_default();
     let share = status.db_size as f64 / quota.max(1.0);
-    if quota > 0.0 && share >= FULL && picture.alarms().is_empty() {
-        let revision = picture.revision();
+    if quota > 0.0 && share >= QUOTA_WARNING_RATIO && state.alarms().is_empty() {
+        let revision = state.revision();
         let explanation = "At the quota, the cluster rejects writes. Compact the history, and then defragment the \
                            members to free the space.";
         found.push(
@@ -144,25 +144,25 @@ fn of_member(picture: &Picture, member: &Member, answer: &Answer) -> Vec<Problem
         let explanation = "Defragment the member to reclaim the space. It serves no requests meanwhile.";
         found.push(
             Problem::new(false, format!("{size} of the database of {name} are unused"), explanation)
-                .command(format!("etcdctl --endpoints={} defrag", answer.address))
+                .command(format!("etcdctl --endpoints={} defrag", probe.address))
                 .action(
                     Link::to("act").with("do", "defragment").with("member", format!("{:x}", member.id)),
                     "Defragment…",
                 ),
         );
     }
-    let behind = picture.behind(status);
-    if behind > BEHIND {
+    let lag = state.lag(status);
+    if lag > LAG_WARNING_ENTRIES {
         let explanation = "It applies entries more slowly than the others, or has just started. Compare its disk and \
                            its network with theirs.";
-        found.push(Problem::new(false, format!("{name} lags by {} Raft entries", text::grouped(behind)), explanation));
+        found.push(Problem::new(false, format!("{name} lags by {} Raft entries", text::grouped(lag)), explanation));
     }
-    if let Some(sync_ms) = answer.sync_ms.filter(|sync_ms| *sync_ms > SLOW_SYNC_MS) {
+    if let Some(fsync_ms) = probe.fsync_ms.filter(|fsync_ms| *fsync_ms > SLOW_FSYNC_MS) {
         let explanation = "Every write waits for an fsync. Give the member a faster or dedicated disk.";
-        found.push(Problem::new(false, format!("WAL fsync takes {sync_ms:.0} ms on {name}"), explanation));
+        found.push(Problem::new(false, format!("WAL fsync takes {fsync_ms:.0} ms on {name}"), explanation));
     }
     // A missing leader and alarms are reported separately.
-    let is_other = |error: &&String| !error.starts_with("etcdserver: no leader") && alarm_in(error).is_none();
+    let is_other = |error: &&String| !error.starts_with("etcdserver: no leader") && parse_alarm(error).is_none();
     found.extend(status.errors.iter().filter(is_other).map(|error| {
         if error.contains(FULL_DISK) {
             let explanation = "It accepts no writes until there is space. Delete other files, or enlarge the disk.";
@@ -174,8 +174,8 @@ fn of_member(picture: &Picture, member: &Member, answer: &Answer) -> Vec<Problem
     found
 }
 
-fn versions(picture: &Picture) -> Option<Problem> {
-    let mut versions: Vec<&str> = picture.answers().map(|(_, answer)| answer.status.version.as_str()).collect();
+fn version_skew(state: &ClusterState) -> Option<Problem> {
+    let mut versions: Vec<&str> = state.reachable().map(|(_, probe)| probe.status.version.as_str()).collect();
     versions.sort_unstable();
     versions.dedup();
     let explanation =
@@ -186,9 +186,9 @@ fn versions(picture: &Picture) -> Option<Problem> {
 }
 
 /// Returns the quota from the status, or from the metrics of etcd 3.5.
-pub(super) fn quota_bytes(answer: &Answer) -> Option<f64> {
-    let told = answer.status.db_size_quota;
-    if told > 0 { Some(told as f64) } else { answer.gauges.quota_bytes.filter(|quota| *quota > 0.0) }
+pub(super) fn quota_bytes(probe: &Probe) -> Option<f64> {
+    let reported = probe.status.db_size_quota;
+    if reported > 0 { Some(reported as f64) } else { probe.metrics.quota_bytes.filter(|quota| *quota > 0.0) }
 }
 
 #[cfg(test)]
@@ -198,40 +198,40 @@ mod tests {
     use super::*;
 
     fn member(id: u64, status: StatusResponse) -> Member {
-        let answer = Answer {
+        let probe = Probe {
             address: "a:1".to_owned(),
             status: StatusResponse { leader: 1, version: "3.7.3".to_owned(), ..status },
-            took_ms: 1.0,
-            gauges: Default::default(),
-            sync_ms: None,
+            latency_ms: 1.0,
+            metrics: Default::default(),
+            fsync_ms: None,
         };
-        Member { id, name: format!("m{id}"), is_learner: false, answer: Ok(answer) }
+        Member { id, name: format!("m{id}"), is_learner: false, probe: Ok(probe) }
     }
 
-    fn titles(picture: &Picture) -> Vec<String> {
-        problems(picture).into_iter().map(|problem| problem.title).collect()
+    fn titles(state: &ClusterState) -> Vec<String> {
+        problems(state).into_iter().map(|problem| problem.title).collect()
     }
 
     #[test]
     fn healthy_cluster_has_no_problems() {
         let members = vec![member(1, StatusResponse::default()), member(2, StatusResponse::default())];
-        assert_eq!(titles(&Picture { members, ..Picture::default() }), [""; 0]);
+        assert_eq!(titles(&ClusterState { members, ..ClusterState::default() }), [""; 0]);
     }
 
     #[test]
     fn problems_are_reported_severe_first() {
         let full = StatusResponse { db_size: 900, db_size_quota: 1000, raft_index: 9000, ..Default::default() };
         let mut gone = member(3, StatusResponse::default());
-        gone.answer = Err("connection refused".to_owned());
-        let picture = |status| Picture { members: vec![member(1, status), gone.clone()], ..Picture::default() };
-        let wanted = [
+        gone.probe = Err("connection refused".to_owned());
+        let state = |status| ClusterState { members: vec![member(1, status), gone.clone()], ..ClusterState::default() };
+        let expected = [
             "m3 is unreachable from this machine",
             "The database of m1 has reached 90 % of its quota",
             "m1 lags by 9,000 Raft entries",
         ];
-        assert_eq!(titles(&picture(full.clone())), wanted);
+        assert_eq!(titles(&state(full.clone())), expected);
         let errors = vec!["memberID:1 alarm:NOSPACE ".to_owned(), format!("memberID:1 {FULL_DISK}")];
-        let found = problems(&picture(StatusResponse { errors, ..full }));
+        let found = problems(&state(StatusResponse { errors, ..full }));
         assert_eq!(found[1].title, "m1 has a NOSPACE alarm: the cluster rejects writes");
         assert_eq!(found[1].command.as_deref(), Some("etcdctl alarm disarm"));
         let actions: Vec<&str> = found[1].actions.iter().map(|(_, title)| *title).collect();
@@ -242,7 +242,7 @@ mod tests {
             ("memberID:1 alarm:CORRUPT", "etcdctl member remove 1"),
         ] {
             let errors = vec![error.to_owned()];
-            let found = problems(&picture(StatusResponse { errors, ..Default::default() }));
+            let found = problems(&state(StatusResponse { errors, ..Default::default() }));
             assert!(found.iter().any(|problem| problem.command.as_deref() == Some(command)), "{found:?}");
         }
     }
@@ -252,9 +252,9 @@ mod tests {
         let error = Some("refused".to_owned());
         let members = vec![member(1, StatusResponse::default())];
         assert_eq!(
-            titles(&Picture { members, error: error.clone(), ..Picture::default() })[0],
+            titles(&ClusterState { members, error: error.clone(), ..ClusterState::default() })[0],
             "This console's endpoints are unreachable"
         );
-        assert_eq!(titles(&Picture { error, ..Picture::default() }), ["The cluster is unreachable"]);
+        assert_eq!(titles(&ClusterState { error, ..ClusterState::default() }), ["The cluster is unreachable"]);
     }
 }

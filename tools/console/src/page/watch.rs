@@ -6,7 +6,7 @@ use quorate_client::go::format_size;
 use quorate_proto::mvccpb::Event;
 use quorate_proto::mvccpb::event::EventType;
 
-use super::parts::command;
+use super::components::command;
 use crate::command::for_key;
 use crate::html::{Html, html};
 use crate::link::Link;
@@ -23,34 +23,34 @@ pub(crate) fn watch(prefix: &Bytes) -> Html {
          <section class=\"card\"><div class=\"scroll\"><table><thead><tr><th class=\"wide\">Time</th><th class=\"number\">\
          Revision</th><th>Event</th><th>Key</th><th class=\"number wide\">Size</th></tr></thead><tbody id=\"events\">\
          </tbody></table></div></section>{}",
-        text::typed(prefix),
+        text::as_input(prefix),
         for_key("watch --prefix", prefix).as_deref().map(command)
     )
 }
 
 /// Renders a watch event. `at` is its arrival time, because etcd stores no timestamps.
 pub(crate) fn row(event: &Event, at: Timestamp) -> Html {
-    let pair = event.kv.clone().unwrap_or_default();
-    let (class, change) = match (event.r#type(), pair.version) {
+    let kv = event.kv.clone().unwrap_or_default();
+    let (class, change) = match (event.r#type(), kv.version) {
         (EventType::Delete, _) => ("badge bad", "deleted"),
         (EventType::Put, 1) => ("badge accent", "created"),
         (EventType::Put, _) => ("badge", "changed"),
     };
     let is_deleted = event.r#type() == EventType::Delete;
     // The version before a deletion still has the value.
-    let revision = if is_deleted { pair.mod_revision - 1 } else { pair.mod_revision };
-    let size = if is_deleted { String::new() } else { format_size(pair.value.len() as u64) };
+    let revision = if is_deleted { kv.mod_revision - 1 } else { kv.mod_revision };
+    let size = if is_deleted { String::new() } else { format_size(kv.value.len() as u64) };
     html!(
         "<tr class=\"fresh\"><td class=\"nowrap muted wide\">{}</td><td class=\"number\">{}</td><td><span class=\"{}\">\
          {}</span></td><td class=\"key\"><a href=\"{}\" data-row>{}</a><span class=\"value\">{}</span></td><td \
          class=\"number wide\">{}</td></tr>",
-        text::clock(at),
-        text::grouped(pair.mod_revision),
+        text::local_time(at),
+        text::grouped(kv.mod_revision),
         class,
         change,
-        Link::to("key").with("key", &pair.key).with("revision", revision.to_string()),
-        text::shown(&pair.key),
-        summary(&pair.value, 100),
+        Link::to("key").with("key", &kv.key).with("revision", revision.to_string()),
+        text::printable(&kv.key),
+        summary(&kv.value, 100),
         size
     )
 }
@@ -69,14 +69,14 @@ mod tests {
 
     #[test]
     fn row_shows_event_type_key_and_revision() {
-        let pair = |version| KeyValue {
+        let kv = |version| KeyValue {
             key: "/<a>".into(),
             value: "<v>".into(),
             mod_revision: 1200,
             version,
             ..Default::default()
         };
-        let event = |kind: EventType, version| Event { r#type: kind.into(), kv: Some(pair(version)), prev_kv: None };
+        let event = |kind: EventType, version| Event { r#type: kind.into(), kv: Some(kv(version)), prev_kv: None };
         for (event, change, revision) in [
             (event(EventType::Put, 1), "created", "revision=1200"),
             (event(EventType::Put, 7), "changed", "revision=1200"),

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::Listing;
 
 /// Time after which listing stops and returns a partial page.
-const PATIENCE: Duration = Duration::from_millis(1500);
+const LIST_TIME_BUDGET: Duration = Duration::from_millis(1500);
 
 /// A client that several pages can use at the same time.
 #[derive(Clone)]
@@ -42,35 +42,35 @@ impl Cluster {
     /// Sends an RPC. If it times out, later RPCs fail over to the next endpoint.
     pub(super) async fn call_until<C: Call>(&self, request: C, deadline: Instant) -> Result<C::Reply, Error> {
         let mut client = self.client();
-        let reply = client.call_until(request, deadline).await;
-        match &reply {
+        let response = client.call_until(request, deadline).await;
+        match &response {
             Ok(_) => {}
             Err(Error::Deadline(_)) => client.next_endpoint(),
-            Err(_) => return reply,
+            Err(_) => return response,
         }
         *self.client.borrow_mut() = client;
-        reply
+        response
     }
 
     /// Reads a page of the keys with a prefix, from the key `start` on.
     pub(crate) async fn list(&self, prefix: Bytes, start: Bytes) -> Result<Listing, Error> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut listing = Listing::new(prefix, start);
-        while let Some(question) = listing.question() {
-            if begun.elapsed() > PATIENCE && listing.children.len() > 1 {
+        while let Some(request) = listing.next_request() {
+            if started.elapsed() > LIST_TIME_BUDGET && listing.children.len() > 1 {
                 listing.finish();
                 break;
             }
-            listing.take(self.call(question).await?);
+            listing.on_response(self.call(request).await?);
         }
         Ok(listing)
     }
 
     /// Reads a key at a revision, or the current one if that is 0. Also returns the current revision.
     pub(crate) async fn get(&self, key: &Bytes, revision: i64) -> Result<(Option<KeyValue>, i64), Error> {
-        let reply = self.call(RangeRequest { key: key.clone(), revision, ..Default::default() }).await?;
-        let revision = reply.header.map(|header| header.revision).unwrap_or_default();
-        Ok((reply.kvs.into_iter().next(), revision))
+        let response = self.call(RangeRequest { key: key.clone(), revision, ..Default::default() }).await?;
+        let revision = response.header.map(|header| header.revision).unwrap_or_default();
+        Ok((response.kvs.into_iter().next(), revision))
     }
 
     /// Counts the keys with a prefix, and returns the first of them without their values.

@@ -5,10 +5,10 @@ use quorate_client::Error;
 use quorate_proto::etcdserverpb::{LeaseLeasesRequest, LeaseTimeToLiveRequest};
 
 use super::Cluster;
-use super::several::several;
+use super::concurrent::map_concurrent;
 
 /// Number of leases on a page.
-const ROWS: usize = 50;
+const PAGE_SIZE: usize = 50;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Lease {
@@ -39,21 +39,21 @@ pub(super) async fn ids(cluster: &Cluster) -> Result<Vec<i64>, Error> {
 pub(crate) async fn leases(cluster: &Cluster, after: Option<i64>) -> Result<Leases, Error> {
     let ids = ids(cluster).await?;
     let (page, next) = page(&ids, after);
-    let rows = several(page.iter().copied(), |id| lease(cluster, id)).await?;
+    let rows = map_concurrent(page.iter().copied(), |id| lease(cluster, id)).await?;
     Ok(Leases { count: ids.len(), rows, next })
 }
 
 /// Returns the ids of a page, and the last one if there are more. Ids may be negative.
 fn page(ids: &[i64], after: Option<i64>) -> (&[i64], Option<i64>) {
-    let begin = after.map_or(0, |after| ids.partition_point(|id| *id <= after));
-    let rest = &ids[begin..];
-    let page = &rest[..rest.len().min(ROWS)];
+    let start = after.map_or(0, |after| ids.partition_point(|id| *id <= after));
+    let rest = &ids[start..];
+    let page = &rest[..rest.len().min(PAGE_SIZE)];
     (page, page.last().copied().filter(|_| page.len() < rest.len()))
 }
 
 pub(crate) async fn lease(cluster: &Cluster, id: i64) -> Result<Lease, Error> {
-    let reply = cluster.call(LeaseTimeToLiveRequest { id, keys: true }).await?;
-    Ok(Lease { id, ttl_s: reply.ttl, granted_s: reply.granted_ttl, keys: reply.keys })
+    let response = cluster.call(LeaseTimeToLiveRequest { id, keys: true }).await?;
+    Ok(Lease { id, ttl_s: response.ttl, granted_s: response.granted_ttl, keys: response.keys })
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //!
 //! etcd has no such RPC, and a Range counts every key in its range regardless of the limit, so its cost is proportional
 //! to the range. [`Listing`] keeps ranges small: after a directory, it searches for the next entry in progressively
-//! wider ranges. It does no I/O: [`Listing::question`] returns the next request, and [`Listing::take`] handles the
+//! wider ranges. It does no I/O: [`Listing::next_request`] returns the next request, and [`Listing::on_response`] handles the
 //! response.
 
 use std::collections::VecDeque;
@@ -16,11 +16,11 @@ use quorate_proto::mvccpb::event::EventType;
 use quorate_proto::mvccpb::{Event, KeyValue};
 
 /// Number of rows on a page.
-const ROWS: usize = 100;
+const PAGE_SIZE: usize = 100;
 /// Maximum number of rows that an open page can grow to through watch events.
-const ROWS_MAX: usize = 4 * ROWS;
+const ROWS_MAX: usize = 4 * PAGE_SIZE;
 /// The `limit` of each Range. Smaller directories need no separate count request.
-const KEYS_AT_ONCE: i64 = 256;
+const RANGE_LIMIT: i64 = 256;
 /// Number of keys that a read may count without a noticeable cost.
 const CHEAP_KEYS: i64 = 20_000;
 
@@ -29,13 +29,13 @@ const CHEAP_KEYS: i64 = 20_000;
 pub(crate) struct Child {
     /// The whole key. A directory ends with `/`.
     pub key: Bytes,
-    pub kind: Kind,
+    pub kind: ChildKind,
     /// Whether the row has changed since it was last shown.
     pub is_fresh: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ChildKind {
     Directory { keys: i64 },
     Key { revision: i64, version: i64, lease: i64 },
 }
@@ -49,20 +49,20 @@ pub(crate) struct Listing {
     /// The revision of all reads, or 0 before the first.
     revision: i64,
     /// The revision that the rows reflect. Watch events advance it.
-    pub shown_at: i64,
+    pub current_revision: i64,
     /// Number of keys from `start` to the end of the prefix.
     pub keys: i64,
     pub children: Vec<Child>,
     end: Bytes,
     /// Number of keys that belong to no row yet.
-    left: i64,
+    remaining: i64,
     stage: Stage,
 }
 
 #[derive(Clone, Debug)]
 enum Stage {
-    /// Search from `from` up to the first of the candidate range ends in `horizons`.
-    Search { from: Bytes, horizons: VecDeque<Bytes> },
+    /// Search from `from` up to the first of the candidate range ends in `range_ends`.
+    Search { from: Bytes, range_ends: VecDeque<Bytes> },
     /// Count the keys of the last row, a directory.
     Count,
     /// Read from after the last row, a directory, to the end of the prefix. The directory's key count follows by
@@ -77,8 +77,8 @@ impl Listing {
     pub(crate) fn new(prefix: Bytes, start: Bytes) -> Self {
         let KeyRange { key, range_end } = KeyRange::with_prefix(prefix.clone());
         let start = if start < key { key } else { start };
-        let stage = Stage::Search { from: start.clone(), horizons: VecDeque::new() };
-        Self { prefix, start, revision: 0, shown_at: 0, keys: 0, children: Vec::new(), end: range_end, left: 0, stage }
+        let stage = Stage::Search { from: start.clone(), range_ends: VecDeque::new() };
+        Self { prefix, start, revision: 0, current_revision: 0, keys: 0, children: Vec::new(), end: range_end, remaining: 0, stage }
     }
 
     /// Returns the first key of the next page, if there is one. The page may be incomplete, if reading takes too long.
@@ -100,9 +100,9 @@ impl Listing {
     }
 
     /// Returns the next request, or `None` if the page is complete.
-    pub(crate) fn question(&self) -> Option<RangeRequest> {
+    pub(crate) fn next_request(&self) -> Option<RangeRequest> {
         let (key, range_end, count_only) = match &self.stage {
-            Stage::Search { from, horizons } => (from.clone(), self.horizon(horizons), false),
+            Stage::Search { from, range_ends } => (from.clone(), self.search_end(range_ends), false),
             Stage::Rest => (prefix_end(&self.children.last()?.key), self.end.clone(), false),
             Stage::Count => {
                 let directory = &self.children.last()?.key;
@@ -110,7 +110,7 @@ impl Listing {
             }
             Stage::Done { .. } => return None,
         };
-        let (limit, keys_only) = if count_only { (0, false) } else { (KEYS_AT_ONCE, true) };
+        let (limit, keys_only) = if count_only { (0, false) } else { (RANGE_LIMIT, true) };
         let (revision, serializable) = (self.revision, self.revision > 0);
         Some(RangeRequest {
             key,
@@ -125,28 +125,28 @@ impl Listing {
     }
 
     /// Handles the response to the last request.
-    pub(crate) fn take(&mut self, reply: RangeResponse) {
+    pub(crate) fn on_response(&mut self, response: RangeResponse) {
         if self.revision == 0 {
-            self.revision = reply.header.map(|header| header.revision).unwrap_or_default();
-            self.shown_at = self.revision;
-            (self.keys, self.left) = (reply.count, reply.count);
+            self.revision = response.header.map(|header| header.revision).unwrap_or_default();
+            self.current_revision = self.revision;
+            (self.keys, self.remaining) = (response.count, response.count);
         }
         match mem::replace(&mut self.stage, Stage::Done { next: None }) {
-            Stage::Search { horizons, .. } => {
-                let horizon = self.horizon(&horizons);
-                self.found(reply, horizon, horizons);
+            Stage::Search { range_ends, .. } => {
+                let search_end = self.search_end(&range_ends);
+                self.add_keys(response, search_end, range_ends);
             }
             Stage::Rest => {
-                if let Some(Child { kind: Kind::Directory { keys }, .. }) = self.children.last_mut() {
-                    *keys += self.left - reply.count;
+                if let Some(Child { kind: ChildKind::Directory { keys }, .. }) = self.children.last_mut() {
+                    *keys += self.remaining - response.count;
                 }
-                self.left = reply.count;
-                self.found(reply, self.end.clone(), VecDeque::new());
+                self.remaining = response.count;
+                self.add_keys(response, self.end.clone(), VecDeque::new());
             }
             Stage::Count => {
-                if let Some(Child { key, kind: Kind::Directory { keys }, .. }) = self.children.last_mut() {
-                    self.left -= reply.count - *keys;
-                    *keys = reply.count;
+                if let Some(Child { key, kind: ChildKind::Directory { keys }, .. }) = self.children.last_mut() {
+                    self.remaining -= response.count - *keys;
+                    *keys = response.count;
                     let key = key.clone();
                     self.search_after(&key, true);
                 }
@@ -155,68 +155,68 @@ impl Listing {
         }
     }
 
-    fn found(&mut self, reply: RangeResponse, horizon: Bytes, mut horizons: VecDeque<Bytes>) {
-        let is_whole_range = reply.count <= i64::try_from(reply.kvs.len()).unwrap_or(i64::MAX);
-        for pair in reply.kvs {
-            if let Some(next) = self.add(&pair) {
+    fn add_keys(&mut self, response: RangeResponse, search_end: Bytes, mut range_ends: VecDeque<Bytes>) {
+        let is_whole_range = response.count <= i64::try_from(response.kvs.len()).unwrap_or(i64::MAX);
+        for kv in response.kvs {
+            if let Some(next) = self.add(&kv) {
                 self.stage = Stage::Done { next: Some(next) };
                 return;
             }
         }
-        if self.left <= 0 {
+        if self.remaining <= 0 {
             return;
         }
         match self.children.last() {
             Some(last) if !is_whole_range => match last.kind {
                 // A prefix often has a single directory, or few keys.
-                Kind::Directory { .. } if self.children.len() == 1 || self.left <= CHEAP_KEYS => {
-                    self.stage = if self.children.len() < ROWS { Stage::Rest } else { Stage::Count };
+                ChildKind::Directory { .. } if self.children.len() == 1 || self.remaining <= CHEAP_KEYS => {
+                    self.stage = if self.children.len() < PAGE_SIZE { Stage::Rest } else { Stage::Count };
                 }
-                Kind::Directory { .. } => self.stage = Stage::Count,
-                Kind::Key { .. } => {
+                ChildKind::Directory { .. } => self.stage = Stage::Count,
+                ChildKind::Key { .. } => {
                     let key = last.key.clone();
                     self.search_after(&key, false);
                 }
             },
             _ => {
-                horizons.pop_front();
-                self.search(horizon, horizons);
+                range_ends.pop_front();
+                self.search(search_end, range_ends);
             }
         }
     }
 
     /// Adds a key that was read. If it needs a row and the page is full, returns the key of that row instead.
-    fn add(&mut self, pair: &KeyValue) -> Option<Bytes> {
-        let (key, kind) = self.row_of(pair);
-        if let Some(Child { key: last, kind: Kind::Directory { keys }, .. }) = self.children.last_mut()
+    fn add(&mut self, kv: &KeyValue) -> Option<Bytes> {
+        let (key, kind) = self.row_of(kv);
+        if let Some(Child { key: last, kind: ChildKind::Directory { keys }, .. }) = self.children.last_mut()
             && *last == key
         {
             *keys += 1;
-        } else if self.children.len() < ROWS {
+        } else if self.children.len() < PAGE_SIZE {
             self.children.push(Child { key, kind, is_fresh: false });
         } else {
             return Some(key);
         }
-        self.left -= 1;
+        self.remaining -= 1;
         None
     }
 
     /// Returns the length of the prefix up to and including its last slash.
-    pub(crate) fn folder(&self) -> usize {
-        folder(&self.prefix).len()
+    pub(crate) fn dir_len(&self) -> usize {
+        parent_dir(&self.prefix).len()
     }
 
     /// Returns the row to which a key belongs: its own, or that of its directory.
-    fn row_of(&self, pair: &KeyValue) -> (Bytes, Kind) {
-        let folder = self.folder();
-        let name = pair.key.get(folder..).unwrap_or_default();
+    fn row_of(&self, kv: &KeyValue) -> (Bytes, ChildKind) {
+        let dir_len = self.dir_len();
+        let name = kv.key.get(dir_len..).unwrap_or_default();
         // Leading slashes belong to the first segment.
         let first = name.iter().position(|byte| *byte != b'/').unwrap_or(name.len());
         match name[first..].iter().position(|byte| *byte == b'/') {
-            Some(length) => (pair.key.slice(..folder + first + length + 1), Kind::Directory { keys: 1 }),
+            Some(length) => (kv.key.slice(..dir_len + first + length + 1), ChildKind::Directory { keys: 1 }),
             None => {
-                let KeyValue { mod_revision, version, lease, .. } = *pair;
-                (pair.key.clone(), Kind::Key { revision: mod_revision, version, lease })
+                let KeyValue { mod_revision, version, lease, .. } = *kv;
+                (kv.key.clone(), ChildKind::Key { revision: mod_revision, version, lease })
             }
         }
     }
@@ -224,25 +224,25 @@ impl Listing {
     fn search_after(&mut self, child: &Bytes, is_directory: bool) {
         let (from, name) =
             if is_directory { (prefix_end(child), &child[..child.len() - 1]) } else { (next_key(child), &child[..]) };
-        self.search(from, horizons(name, self.folder()));
+        self.search(from, range_ends(name, self.dir_len()));
     }
 
-    fn search(&mut self, from: Bytes, mut horizons: VecDeque<Bytes>) {
-        if self.left <= 0 || !self.is_inside(&from) {
+    fn search(&mut self, from: Bytes, mut range_ends: VecDeque<Bytes>) {
+        if self.remaining <= 0 || !self.is_inside(&from) {
             self.stage = Stage::Done { next: None };
             return;
         }
-        horizons.retain(|horizon| *horizon > from && self.is_inside(horizon));
-        self.stage = if self.children.len() < ROWS {
-            Stage::Search { from, horizons }
+        range_ends.retain(|search_end| *search_end > from && self.is_inside(search_end));
+        self.stage = if self.children.len() < PAGE_SIZE {
+            Stage::Search { from, range_ends }
         } else {
             Stage::Done { next: Some(from) }
         };
     }
 
     /// Returns the end of the range to search.
-    fn horizon(&self, horizons: &VecDeque<Bytes>) -> Bytes {
-        let near = horizons.front().filter(|_| self.left > CHEAP_KEYS);
+    fn search_end(&self, range_ends: &VecDeque<Bytes>) -> Bytes {
+        let near = range_ends.front().filter(|_| self.remaining > CHEAP_KEYS);
         near.unwrap_or(&self.end).clone()
     }
 
@@ -254,32 +254,32 @@ impl Listing {
     /// Applies a watch event, so that an open page needn't be read again. Returns whether the page has
     /// changed.
     pub(crate) fn apply(&mut self, event: &Event) -> bool {
-        let Some(pair) = &event.kv else { return false };
-        let is_known = pair.mod_revision <= self.revision;
-        if is_known || !pair.key.starts_with(&self.prefix) || pair.key < self.start {
+        let Some(kv) = &event.kv else { return false };
+        let is_known = kv.mod_revision <= self.revision;
+        if is_known || !kv.key.starts_with(&self.prefix) || kv.key < self.start {
             return false;
         }
         let is_put = event.r#type() == EventType::Put;
-        let more = match (is_put, pair.version) {
+        let delta = match (is_put, kv.version) {
             (false, _) => -1,
             (true, 1) => 1,
             (true, _) => 0,
         };
-        self.keys += more;
-        self.shown_at = pair.mod_revision;
-        let (key, kind) = self.row_of(pair);
+        self.keys += delta;
+        self.current_revision = kv.mod_revision;
+        let (key, kind) = self.row_of(kv);
         if self.next_page().is_some_and(|next| key >= next) {
-            return more != 0;
+            return delta != 0;
         }
         match self.children.binary_search_by(|child| child.key.cmp(&key)) {
             Ok(at) => {
                 let child = &mut self.children[at];
                 child.is_fresh = true;
                 match &mut child.kind {
-                    Kind::Directory { keys } => *keys += more,
+                    ChildKind::Directory { keys } => *keys += delta,
                     old => *old = kind,
                 }
-                if !is_put && !matches!(child.kind, Kind::Directory { keys } if keys > 0) {
+                if !is_put && !matches!(child.kind, ChildKind::Directory { keys } if keys > 0) {
                     self.children.remove(at);
                 }
             }
@@ -293,26 +293,26 @@ impl Listing {
 }
 
 /// Returns `key` up to and including its last slash.
-pub(crate) fn folder(key: &[u8]) -> &[u8] {
+pub(crate) fn parent_dir(key: &[u8]) -> &[u8] {
     let end = key.iter().rposition(|byte| *byte == b'/').map_or(0, |at| at + 1);
     &key[..end]
 }
 
 /// Returns progressively wider range ends for finding the entry after `name`: first by dropping its last 1, 2, 4, …
-/// bytes, then by raising its first byte. `folder` is the length of the parent directory.
-fn horizons(name: &[u8], folder: usize) -> VecDeque<Bytes> {
+/// bytes, then by raising its first byte. `dir_len` is the length of the parent directory.
+fn range_ends(name: &[u8], dir_len: usize) -> VecDeque<Bytes> {
     let mut ends = VecDeque::new();
     let mut cut = 1;
-    while folder + cut < name.len() {
+    while dir_len + cut < name.len() {
         let end = prefix_end(&name[..name.len() - cut]);
         let further = prefix_end(&end);
         ends.extend([end, further]);
         cut *= 2;
     }
-    let first = name.get(folder).copied().unwrap_or_default();
+    let first = name.get(dir_len).copied().unwrap_or_default();
     for power in 0..u8::BITS {
-        if let Some(letter) = first.checked_add(1 << power) {
-            ends.push_back([&name[..folder], &[letter]].concat().into());
+        if let Some(byte) = first.checked_add(1 << power) {
+            ends.push_back([&name[..dir_len], &[byte]].concat().into());
         }
     }
     ends
@@ -327,13 +327,13 @@ mod tests {
     use super::*;
 
     /// A fake member that, like etcd, counts all keys in each requested range.
-    struct Member {
+    struct FakeMember {
         keys: BTreeSet<Bytes>,
         counted: usize,
         calls: usize,
     }
 
-    impl Member {
+    impl FakeMember {
         fn new(keys: impl IntoIterator<Item = String>) -> Self {
             Self { keys: keys.into_iter().map(Bytes::from).collect(), counted: 0, calls: 0 }
         }
@@ -346,17 +346,17 @@ mod tests {
             self.counted += found.len();
             self.calls += 1;
             let limit = if request.count_only { 0 } else { usize::try_from(request.limit).unwrap() };
-            let pair = |key: &Bytes| KeyValue { key: key.clone(), mod_revision: 5, version: 1, ..Default::default() };
+            let kv = |key: &Bytes| KeyValue { key: key.clone(), mod_revision: 5, version: 1, ..Default::default() };
             let header = Some(ResponseHeader { revision: 9, ..Default::default() });
-            let kvs = found.iter().take(limit).map(|key| pair(key)).collect();
+            let kvs = found.iter().take(limit).map(|key| kv(key)).collect();
             RangeResponse { header, kvs, count: found.len() as i64, ..Default::default() }
         }
 
         fn page(&mut self, prefix: &str, start: Bytes) -> Listing {
             let mut listing = Listing::new(Bytes::copy_from_slice(prefix.as_bytes()), start);
-            while let Some(question) = listing.question() {
-                let reply = self.range(&question);
-                listing.take(reply);
+            while let Some(request) = listing.next_request() {
+                let response = self.range(&request);
+                listing.on_response(response);
             }
             listing
         }
@@ -366,7 +366,7 @@ mod tests {
             let (mut rows, mut start) = (Vec::new(), Bytes::new());
             loop {
                 let page = self.page(prefix, start);
-                assert!(page.children.len() <= ROWS);
+                assert!(page.children.len() <= PAGE_SIZE);
                 rows.extend(page.children.iter().map(row));
                 match page.next_page() {
                     Some(next) => start = next,
@@ -378,8 +378,8 @@ mod tests {
 
     fn row(child: &Child) -> (String, i64) {
         let keys = match child.kind {
-            Kind::Directory { keys } => keys,
-            Kind::Key { .. } => 0,
+            ChildKind::Directory { keys } => keys,
+            ChildKind::Key { .. } => 0,
         };
         (String::from_utf8_lossy(&child.key).into_owned(), keys)
     }
@@ -391,7 +391,7 @@ mod tests {
     #[test]
     fn keys_are_split_at_slashes() {
         let keys = ["/a/1", "/a/2", "/b", "/b/c/d", "x", "y/", "y/z"];
-        let mut member = Member::new(keys.map(str::to_owned));
+        let mut member = FakeMember::new(keys.map(str::to_owned));
         assert_eq!(member.all(""), rows(&[("/a/", 2), ("/b", 0), ("/b/", 1), ("x", 0), ("y/", 2)]));
         assert_eq!(member.all("/b/"), rows(&[("/b/c/", 1)]));
         assert_eq!(member.all("/b"), rows(&[("/b", 0), ("/b/", 1)]));
@@ -401,13 +401,13 @@ mod tests {
     #[test]
     fn large_prefix_is_listed_with_bounded_cost() {
         let keys = (0..200).flat_map(|tenant| (0..1000).map(move |key| format!("/t/tenant-{tenant:04}/{key:04}")));
-        let mut member = Member::new(keys);
+        let mut member = FakeMember::new(keys);
         let page = member.page("/t/", Bytes::new());
-        assert_eq!((page.keys, page.children.len()), (200_000, ROWS));
-        assert!(page.children.iter().all(|child| child.kind == Kind::Directory { keys: 1000 }));
+        assert_eq!((page.keys, page.children.len()), (200_000, PAGE_SIZE));
+        assert!(page.children.iter().all(|child| child.kind == ChildKind::Directory { keys: 1000 }));
         assert_eq!(page.next_page(), Some("/t/tenant-00990".into()), "directly after the last directory");
         // The first read counts all keys. If each one did that, it would be 40 million.
-        assert!(member.counted < 1_200_000 && member.calls < 3 * ROWS, "{} {}", member.counted, member.calls);
+        assert!(member.counted < 1_200_000 && member.calls < 3 * PAGE_SIZE, "{} {}", member.counted, member.calls);
     }
 
     #[test]
@@ -416,21 +416,21 @@ mod tests {
         let size = |at: usize| if at.is_multiple_of(2) { 9_000 } else { 3 };
         let keys =
             names.iter().enumerate().flat_map(|(at, name)| (0..size(at)).map(move |key| format!("r/{name}/{key}")));
-        let mut member = Member::new(keys);
-        let mut wanted: Vec<_> = names.iter().enumerate().map(|(at, name)| (format!("r/{name}/"), size(at))).collect();
-        wanted.sort();
-        assert_eq!(member.all("r/"), wanted);
+        let mut member = FakeMember::new(keys);
+        let mut expected: Vec<_> = names.iter().enumerate().map(|(at, name)| (format!("r/{name}/"), size(at))).collect();
+        expected.sort();
+        assert_eq!(member.all("r/"), expected);
     }
 
     #[test]
     fn unfinished_directory_moves_to_next_page() {
-        let keys = (0..2).flat_map(|folder| (0..500).map(move |key| format!("{folder}/{key}")));
-        let mut member = Member::new(keys);
+        let keys = (0..2).flat_map(|dir| (0..500).map(move |key| format!("{dir}/{key}")));
+        let mut member = FakeMember::new(keys);
         let mut page = Listing::new(Bytes::new(), Bytes::new());
-        let reply = member.range(&page.question().unwrap());
-        page.take(reply);
+        let response = member.range(&page.next_request().unwrap());
+        page.on_response(response);
         page.finish();
-        assert_eq!((page.children.len(), page.question(), page.next_page()), (0, None, Some("0/".into())));
+        assert_eq!((page.children.len(), page.next_request(), page.next_page()), (0, None, Some("0/".into())));
     }
 
     fn event(kind: EventType, key: &str, mod_revision: i64, version: i64) -> Event {
@@ -440,7 +440,7 @@ mod tests {
 
     #[test]
     fn watch_events_keep_listing_up_to_date() {
-        let mut page = Member::new(["a/1", "a/2", "b", "c"].map(str::to_owned)).page("", Bytes::new());
+        let mut page = FakeMember::new(["a/1", "a/2", "b", "c"].map(str::to_owned)).page("", Bytes::new());
         for (kind, key, revision, version, is_change) in [
             (EventType::Put, "a/1", 9, 1, false),
             (EventType::Put, "a/3", 10, 1, true),
@@ -453,7 +453,7 @@ mod tests {
             assert_eq!(page.apply(&event(kind, key, revision, version)), is_change, "{key} {revision}");
         }
         assert_eq!(page.children.iter().map(row).collect::<Vec<_>>(), rows(&[("a/", 3), ("aa", 0), ("c", 0)]));
-        assert_eq!((page.keys, &page.children[2].kind), (5, &Kind::Key { revision: 15, version: 1, lease: 0 }));
-        assert_eq!(page.shown_at, 15);
+        assert_eq!((page.keys, &page.children[2].kind), (5, &ChildKind::Key { revision: 15, version: 1, lease: 0 }));
+        assert_eq!(page.current_revision, 15);
     }
 }

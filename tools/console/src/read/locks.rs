@@ -12,13 +12,13 @@ use quorate_proto::mvccpb::KeyValue;
 
 use super::Cluster;
 use super::leases::{ids, lease};
-use super::several::several;
+use super::concurrent::map_concurrent;
 use crate::text;
 
 /// Maximum number of leases to scan for contenders.
 const LEASES_MAX: usize = 1000;
 /// Number of leases to read between checks of [`KEYS_MAX`].
-const STEP: usize = 50;
+const LEASE_BATCH_SIZE: usize = 50;
 /// The scan stops after this many attached keys. Kubernetes attaches a thousand events to each of its leases.
 const KEYS_MAX: usize = 20_000;
 /// Maximum number of locks shown.
@@ -38,7 +38,7 @@ pub(crate) struct Lock {
 impl Lock {
     /// Returns whether any key is named `NAME/LEASE`, which distinguishes a lock from an ordinary prefix.
     pub(crate) fn is_held(&self) -> bool {
-        self.contenders.iter().any(|pair| name_of(&pair.key, pair.lease).as_ref() == Some(&self.name))
+        self.contenders.iter().any(|kv| lock_name(&kv.key, kv.lease).as_ref() == Some(&self.name))
     }
 }
 
@@ -46,32 +46,32 @@ impl Lock {
 pub(crate) struct Locks {
     pub locks: Vec<Lock>,
     /// Whether there are more leases or locks than were read.
-    pub is_cut: bool,
+    pub is_truncated: bool,
 }
 
 /// Discovers locks by scanning the keys attached to leases.
 pub(crate) async fn locks(cluster: &Cluster) -> Result<Locks, Error> {
     let ids = ids(cluster).await?;
     let (mut names, mut leases, mut keys) = (BTreeSet::new(), 0, 0);
-    for some in ids[..ids.len().min(LEASES_MAX)].chunks(STEP) {
+    for batch in ids[..ids.len().min(LEASES_MAX)].chunks(LEASE_BATCH_SIZE) {
         if keys > KEYS_MAX {
             break;
         }
-        for found in several(some.iter().copied(), |id| lease(cluster, id)).await? {
-            names.extend(found.keys.iter().filter_map(|key| name_of(key, found.id)));
+        for found in map_concurrent(batch.iter().copied(), |id| lease(cluster, id)).await? {
+            names.extend(found.keys.iter().filter_map(|key| lock_name(key, found.id)));
             (leases, keys) = (leases + 1, keys + found.keys.len());
         }
     }
-    let is_cut = ids.len() > leases || names.len() > LOCKS_MAX;
-    let mut locks = several(names.into_iter().take(LOCKS_MAX), |name| lock(cluster, name)).await?;
+    let is_truncated = ids.len() > leases || names.len() > LOCKS_MAX;
+    let mut locks = map_concurrent(names.into_iter().take(LOCKS_MAX), |name| lock(cluster, name)).await?;
     locks.retain(Lock::is_held);
-    Ok(Locks { locks, is_cut })
+    Ok(Locks { locks, is_truncated })
 }
 
 /// Reads a lock's contenders, ordered by create revision.
 pub(crate) async fn lock(cluster: &Cluster, name: Bytes) -> Result<Lock, Error> {
     let KeyRange { key, range_end } = KeyRange::with_prefix([&name[..], b"/"].concat().into());
-    let reply = cluster
+    let response = cluster
         .call(RangeRequest {
             key,
             range_end,
@@ -81,11 +81,11 @@ pub(crate) async fn lock(cluster: &Cluster, name: Bytes) -> Result<Lock, Error> 
             ..Default::default()
         })
         .await?;
-    Ok(Lock { name, contenders: reply.kvs, count: reply.count })
+    Ok(Lock { name, contenders: response.kvs, count: response.count })
 }
 
 /// Returns `NAME` if `key` is `NAME/LEASE`.
-fn name_of(key: &Bytes, lease: i64) -> Option<Bytes> {
+fn lock_name(key: &Bytes, lease: i64) -> Option<Bytes> {
     let name = key.strip_suffix(format!("/{}", text::lease_id(lease)).as_bytes())?;
     (!name.is_empty()).then(|| key.slice(..name.len()))
 }
@@ -97,12 +97,12 @@ mod tests {
     #[test]
     fn contender_key_ends_with_lease_id() {
         assert_eq!(
-            name_of(&"jobs/nightly/694d9b1a2c3d4e5f".into(), 0x694d_9b1a_2c3d_4e5f),
+            lock_name(&"jobs/nightly/694d9b1a2c3d4e5f".into(), 0x694d_9b1a_2c3d_4e5f),
             Some("jobs/nightly".into())
         );
-        assert_eq!(name_of(&"jobs/-1f".into(), -0x1f), Some("jobs".into()));
-        assert_eq!(name_of(&"jobs/nightly/worker".into(), 7), None);
-        assert_eq!(name_of(&"/7".into(), 7), None);
+        assert_eq!(lock_name(&"jobs/-1f".into(), -0x1f), Some("jobs".into()));
+        assert_eq!(lock_name(&"jobs/nightly/worker".into(), 7), None);
+        assert_eq!(lock_name(&"/7".into(), 7), None);
     }
 
     #[test]

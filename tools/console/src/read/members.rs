@@ -13,17 +13,17 @@ use quorate_proto::etcdserverpb::{
 use tokio::time::{Instant, timeout};
 
 use super::Cluster;
-use super::gauges::Gauges;
+use super::metrics::Metrics;
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long samples are retained.
-pub(crate) const SPAN: Duration = Duration::from_secs(600);
+pub(crate) const SAMPLE_RETENTION: Duration = Duration::from_secs(600);
 /// Maximum length of the leader history.
-const REIGNS: usize = 50;
+const LEADER_TERMS_MAX: usize = 50;
 /// Metrics are scraped only once per this many polls, because they cost a member more than a Status RPC.
-const GAUGES_EVERY: usize = 8;
+const POLLS_PER_SCRAPE: usize = 8;
 /// Number of initial polls that scrape metrics. Computing the fsync latency takes two scrapes.
-const GAUGES_FIRST: usize = 2;
+const INITIAL_SCRAPES: usize = 2;
 
 /// A member and the result of its latest probe.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,17 +31,17 @@ pub(crate) struct Member {
     pub id: u64,
     pub name: String,
     pub is_learner: bool,
-    pub answer: Result<Answer, String>,
+    pub probe: Result<Probe, String>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Answer {
+pub(crate) struct Probe {
     /// The endpoint that responded.
     pub address: String,
     pub status: StatusResponse,
-    pub took_ms: f64,
-    pub gauges: Gauges,
-    pub sync_ms: Option<f64>,
+    pub latency_ms: f64,
+    pub metrics: Metrics,
+    pub fsync_ms: Option<f64>,
 }
 
 /// The chart data of one poll.
@@ -49,22 +49,22 @@ pub(crate) struct Answer {
 pub(crate) struct Sample {
     pub at: Timestamp,
     pub revision: i64,
-    pub members: BTreeMap<u64, Point>,
+    pub members: BTreeMap<u64, MemberSample>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Point {
-    pub took_ms: f64,
+pub(crate) struct MemberSample {
+    pub latency_ms: f64,
     /// Number of Raft entries that the member hasn't applied.
-    pub behind: u64,
-    pub sync_ms: Option<f64>,
+    pub lag: u64,
+    pub fsync_ms: Option<f64>,
     pub database_bytes: f64,
     pub memory_bytes: Option<f64>,
 }
 
 /// A term and its leader, with the time when they were first observed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Reign {
+pub(crate) struct LeaderTerm {
     pub since: Timestamp,
     /// 0 if there was no leader.
     pub leader: u64,
@@ -73,27 +73,27 @@ pub(crate) struct Reign {
 
 /// The members' current status and recent history.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Picture {
+pub(crate) struct ClusterState {
     /// The error of the last MemberList RPC. Previously listed members may still be reachable.
     pub error: Option<String>,
     pub members: Vec<Member>,
     /// Ordered oldest first.
     pub samples: VecDeque<Sample>,
     /// Ordered oldest first, starting with the leader at console startup.
-    pub reigns: Vec<Reign>,
+    pub leader_terms: Vec<LeaderTerm>,
 }
 
-impl Picture {
+impl ClusterState {
     /// Returns the reachable members with their probe results.
-    pub(crate) fn answers(&self) -> impl Iterator<Item = (&Member, &Answer)> {
-        self.members.iter().filter_map(|member| Some((member, member.answer.as_ref().ok()?)))
+    pub(crate) fn reachable(&self) -> impl Iterator<Item = (&Member, &Probe)> {
+        self.members.iter().filter_map(|member| Some((member, member.probe.as_ref().ok()?)))
     }
 
     /// Returns the leader's ID and term, from the highest term that has a leader. A partitioned member may have a
     /// higher term without one.
     pub(crate) fn leader(&self) -> (u64, u64) {
         let known =
-            self.answers().map(|(_, Answer { status, .. })| (status.leader != 0, status.raft_term, status.leader));
+            self.reachable().map(|(_, Probe { status, .. })| (status.leader != 0, status.raft_term, status.leader));
         let (_, term, leader) = known.max().unwrap_or_default();
         (leader, term)
     }
@@ -102,7 +102,7 @@ impl Picture {
     /// Raft.
     pub(crate) fn alarms(&self) -> Vec<AlarmMember> {
         let mut alarms = Vec::new();
-        for alarm in self.answers().flat_map(|(_, answer)| &answer.status.errors).filter_map(|error| alarm_in(error)) {
+        for alarm in self.reachable().flat_map(|(_, probe)| &probe.status.errors).filter_map(|error| parse_alarm(error)) {
             if !alarms.contains(&alarm) {
                 alarms.push(alarm);
             }
@@ -121,32 +121,32 @@ impl Picture {
     }
 
     /// Returns how far a member's applied index lags the highest Raft index of any member.
-    pub(crate) fn behind(&self, status: &StatusResponse) -> u64 {
-        let newest = self.answers().map(|(_, answer)| answer.status.raft_index).max().unwrap_or_default();
+    pub(crate) fn lag(&self, status: &StatusResponse) -> u64 {
+        let newest = self.reachable().map(|(_, probe)| probe.status.raft_index).max().unwrap_or_default();
         newest.saturating_sub(status.raft_applied_index)
     }
 
     /// Adds the present state to the history.
-    fn remember(&mut self, at: Timestamp) {
+    fn record_sample(&mut self, at: Timestamp) {
         let (leader, term) = self.leader();
-        let has_answer = self.answers().next().is_some();
-        if has_answer && self.reigns.last().is_none_or(|last| (last.leader, last.term) != (leader, term)) {
-            self.reigns.push(Reign { since: at, leader, term });
-            let old = self.reigns.len().saturating_sub(REIGNS);
-            self.reigns.drain(..old);
+        let any_reachable = self.reachable().next().is_some();
+        if any_reachable && self.leader_terms.last().is_none_or(|last| (last.leader, last.term) != (leader, term)) {
+            self.leader_terms.push(LeaderTerm { since: at, leader, term });
+            let old = self.leader_terms.len().saturating_sub(LEADER_TERMS_MAX);
+            self.leader_terms.drain(..old);
         }
-        let revisions = self.answers().filter_map(|(_, answer)| Some(answer.status.header?.revision));
+        let revisions = self.reachable().filter_map(|(_, probe)| Some(probe.status.header?.revision));
         let revision = revisions.max().unwrap_or_else(|| self.revision());
-        let point = |answer: &Answer| Point {
-            took_ms: answer.took_ms,
-            behind: self.behind(&answer.status),
-            sync_ms: answer.sync_ms,
-            database_bytes: answer.status.db_size as f64,
-            memory_bytes: answer.gauges.memory_bytes,
+        let point = |probe: &Probe| MemberSample {
+            latency_ms: probe.latency_ms,
+            lag: self.lag(&probe.status),
+            fsync_ms: probe.fsync_ms,
+            database_bytes: probe.status.db_size as f64,
+            memory_bytes: probe.metrics.memory_bytes,
         };
-        let members = self.answers().map(|(member, answer)| (member.id, point(answer))).collect();
+        let members = self.reachable().map(|(member, probe)| (member.id, point(probe))).collect();
         self.samples.push_back(Sample { at, revision, members });
-        while self.samples.front().is_some_and(|first| at.duration_since(first.at).unsigned_abs() > SPAN) {
+        while self.samples.front().is_some_and(|first| at.duration_since(first.at).unsigned_abs() > SAMPLE_RETENTION) {
             self.samples.pop_front();
         }
     }
@@ -154,44 +154,44 @@ impl Picture {
 
 /// Reads an alarm from one of a status's errors, such as `memberID:7 alarm:NOSPACE`. The id is missing if it is 0,
 /// which means all members.
-pub(crate) fn alarm_in(error: &str) -> Option<AlarmMember> {
+pub(crate) fn parse_alarm(error: &str) -> Option<AlarmMember> {
     let value = |name: &str| error.split_whitespace().find_map(|word| word.strip_prefix(name));
     let alarm = AlarmType::from_str_name(value("alarm:")?)?;
     Some(AlarmMember { member_id: value("memberID:").unwrap_or("0").parse().ok()?, alarm: alarm.into() })
 }
 
 /// Polls the members, each over its own connection.
-pub(crate) struct Survey {
+pub(crate) struct Poller {
     cluster: Cluster,
     globals: Globals,
     clients: BTreeMap<String, Client>,
     /// The last working endpoint of each member, which the next poll reuses.
-    places: BTreeMap<u64, String>,
-    gauges: BTreeMap<u64, (Gauges, Option<f64>)>,
+    endpoints: BTreeMap<u64, String>,
+    metrics: BTreeMap<u64, (Metrics, Option<f64>)>,
     /// The id of the cluster, and its members when they were last listed.
     listed: (u64, Vec<Listed>),
-    readings: usize,
-    picture: Picture,
+    polls: usize,
+    state: ClusterState,
 }
 
-impl Survey {
+impl Poller {
     pub(crate) fn new(cluster: Cluster, globals: Globals) -> Self {
         Self {
             cluster,
             globals,
             clients: BTreeMap::new(),
-            places: BTreeMap::new(),
-            gauges: BTreeMap::new(),
+            endpoints: BTreeMap::new(),
+            metrics: BTreeMap::new(),
             listed: (0, Vec::new()),
-            readings: 0,
-            picture: Picture::default(),
+            polls: 0,
+            state: ClusterState::default(),
         }
     }
 
     /// Polls all members and returns the updated state.
-    pub(crate) async fn next(&mut self) -> Picture {
+    pub(crate) async fn poll(&mut self) -> ClusterState {
         let request = MemberListRequest { linearizable: false };
-        self.picture.error = match self.cluster.call_until(request, Instant::now() + PATIENCE).await {
+        self.state.error = match self.cluster.call_until(request, Instant::now() + PROBE_TIMEOUT).await {
             Ok(list) => {
                 self.listed = (list.header.map(|header| header.cluster_id).unwrap_or_default(), list.members);
                 None
@@ -199,61 +199,61 @@ impl Survey {
             Err(error) => Some(error.explanation()),
         };
         let (cluster_id, members) = self.listed.clone();
-        self.ask(cluster_id, members).await;
-        self.picture.remember(Timestamp::now());
-        self.picture.clone()
+        self.probe_members(cluster_id, members).await;
+        self.state.record_sample(Timestamp::now());
+        self.state.clone()
     }
 
-    async fn ask(&mut self, cluster_id: u64, members: Vec<Listed>) {
-        let is_known = |member: &Listed| self.places.contains_key(&member.id);
-        let mut addresses: BTreeSet<String> = self.places.values().cloned().collect();
+    async fn probe_members(&mut self, cluster_id: u64, members: Vec<Listed>) {
+        let is_known = |member: &Listed| self.endpoints.contains_key(&member.id);
+        let mut addresses: BTreeSet<String> = self.endpoints.values().cloned().collect();
         if !members.iter().all(is_known) {
             addresses.extend(self.globals.endpoint_list());
         }
-        let mut asked = Asked::default();
-        self.ask_at(addresses, cluster_id, &mut asked).await;
-        let others = asked.others(&members);
-        self.ask_at(others, cluster_id, &mut asked).await;
-        self.places.retain(|id, _| asked.answers.contains_key(id));
-        if self.readings < GAUGES_FIRST || self.readings.is_multiple_of(GAUGES_EVERY) {
-            self.read_gauges().await;
+        let mut results = PollResults::default();
+        self.probe_endpoints(addresses, cluster_id, &mut results).await;
+        let untried_urls = results.untried_urls(&members);
+        self.probe_endpoints(untried_urls, cluster_id, &mut results).await;
+        self.endpoints.retain(|id, _| results.responses.contains_key(id));
+        if self.polls < INITIAL_SCRAPES || self.polls.is_multiple_of(POLLS_PER_SCRAPE) {
+            self.scrape_metrics().await;
         }
-        self.readings += 1;
+        self.polls += 1;
         let member = |listed: Listed| {
-            let refusal_at = |address: &String| Some(format!("{} (at {address})", asked.refusals.get(place(address))?));
-            let refusal = listed.client_ur_ls.iter().find_map(refusal_at);
-            let refusal = refusal.unwrap_or_else(|| "it has no client URL".to_owned());
-            let (gauges, sync_ms) = self.gauges.get(&listed.id).copied().unwrap_or_default();
-            let answer = asked.answers.remove(&listed.id).ok_or(refusal);
-            let answer = answer.map(|(address, status, took_ms)| Answer { address, status, took_ms, gauges, sync_ms });
-            Member { id: listed.id, name: listed.name, is_learner: listed.is_learner, answer }
+            let error_at = |address: &String| Some(format!("{} (at {address})", results.errors.get(host_port(address))?));
+            let reason = listed.client_ur_ls.iter().find_map(error_at);
+            let reason = reason.unwrap_or_else(|| "it has no client URL".to_owned());
+            let (metrics, fsync_ms) = self.metrics.get(&listed.id).copied().unwrap_or_default();
+            let probe = results.responses.remove(&listed.id).ok_or(reason);
+            let probe = probe.map(|(address, status, latency_ms)| Probe { address, status, latency_ms, metrics, fsync_ms });
+            Member { id: listed.id, name: listed.name, is_learner: listed.is_learner, probe }
         };
-        self.picture.members = members.into_iter().map(member).collect();
-        self.picture.members.sort_by(|one, other| (&one.name, one.id).cmp(&(&other.name, other.id)));
+        self.state.members = members.into_iter().map(member).collect();
+        self.state.members.sort_by(|one, other| (&one.name, one.id).cmp(&(&other.name, other.id)));
     }
 
     /// Sends Status RPCs to all `addresses` concurrently.
-    async fn ask_at(&mut self, addresses: BTreeSet<String>, cluster_id: u64, asked: &mut Asked) {
+    async fn probe_endpoints(&mut self, addresses: BTreeSet<String>, cluster_id: u64, results: &mut PollResults) {
         let mut calls = Vec::new();
         for address in addresses {
             let known = self.clients.remove(&address).map_or_else(|| self.client_at(&address), Ok);
             match known {
-                Ok(client) => calls.push(ask(address, client)),
-                Err(error) => asked.refuse(&address, error.explanation()),
+                Ok(client) => calls.push(fetch_status(address, client)),
+                Err(error) => results.record_error(&address, error.explanation()),
             }
         }
-        for (address, client, answer, took) in join_all(calls).await {
-            match answer {
+        for (address, client, probe, latency) in join_all(calls).await {
+            match probe {
                 // An address such as `localhost` may be that of another cluster.
                 Ok((header, _)) if header.cluster_id != cluster_id => {
-                    asked.refuse(&address, "its client URL belongs to another cluster".to_owned());
+                    results.record_error(&address, "its client URL belongs to another cluster".to_owned());
                 }
                 Ok((header, status)) => {
-                    self.places.insert(header.member_id, address.clone());
+                    self.endpoints.insert(header.member_id, address.clone());
                     self.clients.insert(address.clone(), client);
-                    asked.answers.insert(header.member_id, (address, status, took.as_secs_f64() * 1000.0));
+                    results.responses.insert(header.member_id, (address, status, latency.as_secs_f64() * 1000.0));
                 }
-                Err(refusal) => asked.refuse(&address, refusal),
+                Err(reason) => results.record_error(&address, reason),
             }
         }
     }
@@ -262,55 +262,55 @@ impl Survey {
         Ok(self.cluster.client().with_endpoint(Endpoint::parse(address, &self.globals)?))
     }
 
-    async fn read_gauges(&mut self) {
+    async fn scrape_metrics(&mut self) {
         let globals = &self.globals;
         let read = |(id, address): (&u64, &String)| {
             let (id, address) = (*id, address.clone());
-            async move { (id, timeout(PATIENCE, Gauges::read(globals, &address)).await.unwrap_or_default()) }
+            async move { (id, timeout(PROBE_TIMEOUT, Metrics::scrape(globals, &address)).await.unwrap_or_default()) }
         };
-        for (id, gauges) in join_all(self.places.iter().map(read)).await {
-            let sync_ms = self.gauges.get(&id).and_then(|(earlier, _)| gauges.sync_ms(earlier));
-            self.gauges.insert(id, (gauges, sync_ms));
+        for (id, metrics) in join_all(self.endpoints.iter().map(read)).await {
+            let fsync_ms = self.metrics.get(&id).and_then(|(earlier, _)| metrics.fsync_ms(earlier));
+            self.metrics.insert(id, (metrics, fsync_ms));
         }
     }
 }
 
 /// The results of one poll.
 #[derive(Default)]
-struct Asked {
+struct PollResults {
     /// Endpoint, status and latency in milliseconds, by member ID.
-    answers: BTreeMap<u64, (String, StatusResponse, f64)>,
-    /// Errors by [`place`].
-    refusals: BTreeMap<String, String>,
+    responses: BTreeMap<u64, (String, StatusResponse, f64)>,
+    /// Errors by [`host_port`].
+    errors: BTreeMap<String, String>,
 }
 
-impl Asked {
-    fn refuse(&mut self, address: &str, reason: String) {
-        self.refusals.insert(place(address).to_owned(), reason);
+impl PollResults {
+    fn record_error(&mut self, address: &str, reason: String) {
+        self.errors.insert(host_port(address).to_owned(), reason);
     }
 
     /// Returns the untried client URLs of the members that haven't responded.
-    fn others(&self, members: &[Listed]) -> BTreeSet<String> {
-        let silent = members.iter().filter(|member| !self.answers.contains_key(&member.id));
-        let addresses = silent.flat_map(|member| &member.client_ur_ls);
-        addresses.filter(|address| !self.refusals.contains_key(place(address))).cloned().collect()
+    fn untried_urls(&self, members: &[Listed]) -> BTreeSet<String> {
+        let unreachable = members.iter().filter(|member| !self.responses.contains_key(&member.id));
+        let addresses = unreachable.flat_map(|member| &member.client_ur_ls);
+        addresses.filter(|address| !self.errors.contains_key(host_port(address))).cloned().collect()
     }
 }
 
 /// Returns the host and the port of an address. The command's endpoints may lack the scheme that members list.
-fn place(address: &str) -> &str {
-    address.split_once("://").map_or(address, |(_, place)| place)
+fn host_port(address: &str) -> &str {
+    address.split_once("://").map_or(address, |(_, host_port)| host_port)
 }
 
 type Status = Result<(ResponseHeader, StatusResponse), String>;
 
-async fn ask(address: String, mut client: Client) -> (String, Client, Status, Duration) {
-    let begun = Instant::now();
-    let status = match client.call_until(StatusRequest {}, begun + PATIENCE).await {
+async fn fetch_status(address: String, mut client: Client) -> (String, Client, Status, Duration) {
+    let started = Instant::now();
+    let status = match client.call_until(StatusRequest {}, started + PROBE_TIMEOUT).await {
         Ok(status) => Ok((status.header.unwrap_or_default(), status)),
         Err(error) => Err(error.explanation()),
     };
-    (address, client, status, begun.elapsed())
+    (address, client, status, started.elapsed())
 }
 
 #[cfg(test)]
@@ -327,48 +327,48 @@ mod tests {
             raft_applied_index: applied,
             ..Default::default()
         };
-        let answer =
-            Ok(Answer { address: String::new(), status, took_ms: 1.0, gauges: Gauges::default(), sync_ms: None });
-        Member { id, name: format!("m{id}"), is_learner: false, answer }
+        let probe =
+            Ok(Probe { address: String::new(), status, latency_ms: 1.0, metrics: Metrics::default(), fsync_ms: None });
+        Member { id, name: format!("m{id}"), is_learner: false, probe }
     }
 
     #[test]
     fn each_leader_change_is_recorded_once() {
-        let mut picture = Picture { members: vec![member(1, 1, 2, 100), member(2, 1, 2, 97)], ..Picture::default() };
-        picture.remember(Timestamp::UNIX_EPOCH);
-        picture.remember(Timestamp::UNIX_EPOCH);
+        let mut state = ClusterState { members: vec![member(1, 1, 2, 100), member(2, 1, 2, 97)], ..ClusterState::default() };
+        state.record_sample(Timestamp::UNIX_EPOCH);
+        state.record_sample(Timestamp::UNIX_EPOCH);
         // One member hasn't heard yet of the new leader.
-        picture.members = vec![member(1, 1, 2, 100), member(2, 2, 3, 100)];
-        picture.remember(Timestamp::UNIX_EPOCH);
-        picture.members[0].answer = Err("gone".to_owned());
-        picture.members[1].answer = Err("gone".to_owned());
-        picture.remember(Timestamp::UNIX_EPOCH);
-        let reigns: Vec<_> = picture.reigns.iter().map(|reign| (reign.leader, reign.term)).collect();
-        assert_eq!(reigns, [(1, 2), (2, 3)]);
-        assert_eq!(picture.samples[0].members[&2].behind, 3);
-        assert_eq!((picture.samples.len(), picture.revision(), picture.name(2)), (4, 7, "m2".to_owned()));
+        state.members = vec![member(1, 1, 2, 100), member(2, 2, 3, 100)];
+        state.record_sample(Timestamp::UNIX_EPOCH);
+        state.members[0].probe = Err("gone".to_owned());
+        state.members[1].probe = Err("gone".to_owned());
+        state.record_sample(Timestamp::UNIX_EPOCH);
+        let leader_terms: Vec<_> = state.leader_terms.iter().map(|leader_term| (leader_term.leader, leader_term.term)).collect();
+        assert_eq!(leader_terms, [(1, 2), (2, 3)]);
+        assert_eq!(state.samples[0].members[&2].lag, 3);
+        assert_eq!((state.samples.len(), state.revision(), state.name(2)), (4, 7, "m2".to_owned()));
     }
 
     #[test]
     fn samples_expire_after_retention() {
-        let mut picture = Picture { members: vec![member(1, 1, 2, 100)], ..Picture::default() };
+        let mut state = ClusterState { members: vec![member(1, 1, 2, 100)], ..ClusterState::default() };
         for second in [0, 300, 601, 4000] {
-            picture.remember(Timestamp::from_second(second).unwrap());
-            let seconds: Vec<i64> = picture.samples.iter().map(|sample| sample.at.as_second()).collect();
-            let wanted: &[i64] = match second {
+            state.record_sample(Timestamp::from_second(second).unwrap());
+            let seconds: Vec<i64> = state.samples.iter().map(|sample| sample.at.as_second()).collect();
+            let expected: &[i64] = match second {
                 0 => &[0],
                 300 => &[0, 300],
                 601 => &[300, 601],
                 _ => &[4000],
             };
-            assert_eq!(seconds, wanted);
+            assert_eq!(seconds, expected);
         }
     }
 
     #[test]
     fn partitioned_member_with_higher_term_does_not_hide_leader() {
         let members = vec![member(1, 2, 5, 100), member(2, 2, 5, 100), member(3, 0, 90, 100)];
-        assert_eq!(Picture { members, ..Picture::default() }.leader(), (2, 5));
+        assert_eq!(ClusterState { members, ..ClusterState::default() }.leader(), (2, 5));
     }
 
     #[test]
@@ -377,10 +377,10 @@ mod tests {
         for member in &mut members {
             let errors =
                 ["etcdserver: no leader", "memberID:2  alarm:NOSPACE ", "memberID:1 no space left on the disk"];
-            member.answer.as_mut().unwrap().status.errors = errors.map(str::to_owned).to_vec();
+            member.probe.as_mut().unwrap().status.errors = errors.map(str::to_owned).to_vec();
         }
         let alarm = AlarmMember { member_id: 2, alarm: AlarmType::Nospace.into() };
-        assert_eq!(Picture { members, ..Picture::default() }.alarms(), [alarm]);
+        assert_eq!(ClusterState { members, ..ClusterState::default() }.alarms(), [alarm]);
     }
 
     #[test]
@@ -391,9 +391,9 @@ mod tests {
             ..Default::default()
         };
         let members = [listed(1, &["http://a:1"]), listed(2, &["http://b:1", "http://c:1"])];
-        let mut asked = Asked::default();
-        asked.answers.insert(1, ("a:1".to_owned(), StatusResponse::default(), 1.0));
-        asked.refuse("b:1", "refused".to_owned());
-        assert_eq!(asked.others(&members), BTreeSet::from(["http://c:1".to_owned()]));
+        let mut results = PollResults::default();
+        results.responses.insert(1, ("a:1".to_owned(), StatusResponse::default(), 1.0));
+        results.record_error("b:1", "refused".to_owned());
+        assert_eq!(results.untried_urls(&members), BTreeSet::from(["http://c:1".to_owned()]));
     }
 }

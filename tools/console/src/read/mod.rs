@@ -1,20 +1,20 @@
 //! Fetches the data for pages. Reads are paginated, so a page stays cheap however many keys exist.
 //!
 //! - [`Cluster`]: the shared client. [`listing`]: splits keys at `/`. [`versions`]: the history of a key.
-//! - [`members`]: polls member status and keeps recent samples. [`gauges`]: scrapes their metrics.
-//! - [`rights`]: evaluates permissions. [`accounts`]: users and roles.
+//! - [`members`]: polls member status and keeps recent samples. [`metrics`]: scrapes their metrics.
+//! - [`permissions`]: evaluates permissions. [`accounts`]: users and roles.
 //! - [`leases`], [`locks`]: leases with their keys, and the contenders for locks.
 //! - [`mod@several`]: runs RPCs with bounded concurrency.
 
 pub(crate) mod accounts;
 mod cluster;
-pub(crate) mod gauges;
+pub(crate) mod metrics;
 pub(crate) mod leases;
 pub(crate) mod listing;
 pub(crate) mod locks;
 pub(crate) mod members;
-pub(crate) mod rights;
-mod several;
+pub(crate) mod permissions;
+mod concurrent;
 pub(crate) mod versions;
 
 pub(crate) use cluster::Cluster;

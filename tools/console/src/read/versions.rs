@@ -9,19 +9,19 @@ use quorate_proto::mvccpb::KeyValue;
 use super::Cluster;
 
 /// Reading stops once the values reach this total size.
-const BYTES: usize = 2 << 20;
+const HISTORY_BYTES_MAX: usize = 2 << 20;
 pub(crate) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
 /// Versions of a key, the newest first.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
     pub versions: Vec<KeyValue>,
-    pub end: End,
+    pub end: HistoryEnd,
 }
 
 /// Why there are no earlier versions in a history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum HistoryEnd {
     #[default]
     Created,
     Compacted,
@@ -34,23 +34,23 @@ pub(crate) enum End {
 pub(crate) async fn history(cluster: &Cluster, key: &Bytes, revision: i64, limit: usize) -> Result<History, Error> {
     let mut versions: Vec<KeyValue> = Vec::new();
     let (mut at, mut bytes) = (revision, 0);
-    while versions.len() < limit && bytes < BYTES {
+    while versions.len() < limit && bytes < HISTORY_BYTES_MAX {
         match cluster.get(key, at).await {
-            Ok((Some(pair), _)) => {
-                bytes += pair.value.len();
-                let (is_first, written) = (pair.version <= 1, pair.mod_revision);
-                versions.push(pair);
+            Ok((Some(kv), _)) => {
+                bytes += kv.value.len();
+                let (is_first, written) = (kv.version <= 1, kv.mod_revision);
+                versions.push(kv);
                 if is_first {
-                    return Ok(History { versions, end: End::Created });
+                    return Ok(History { versions, end: HistoryEnd::Created });
                 }
                 at = written - 1;
             }
-            Ok((None, _)) => return Ok(History { versions, end: End::Created }),
-            Err(error) if error.message() == Some(COMPACTED) => return Ok(History { versions, end: End::Compacted }),
+            Ok((None, _)) => return Ok(History { versions, end: HistoryEnd::Created }),
+            Err(error) if error.message() == Some(COMPACTED) => return Ok(History { versions, end: HistoryEnd::Compacted }),
             Err(error) => return Err(error),
         }
     }
-    Ok(History { versions, end: End::More(at) })
+    Ok(History { versions, end: HistoryEnd::More(at) })
 }
 
 /// Searches for the last version of a key that doesn't exist at `revision`, and returns it without its value. It may
@@ -60,8 +60,8 @@ pub(crate) async fn last_before(cluster: &Cluster, key: &Bytes, revision: i64) -
     while let Some(at) = search.next() {
         let request = RangeRequest { key: key.clone(), revision: at, keys_only: true, ..Default::default() };
         match cluster.call(request).await {
-            Ok(reply) => search.take(at, Some(reply.kvs.into_iter().next())),
-            Err(error) if error.message() == Some(COMPACTED) => search.take(at, None),
+            Ok(response) => search.record(at, Some(response.kvs.into_iter().next())),
+            Err(error) if error.message() == Some(COMPACTED) => search.record(at, None),
             Err(error) => return Err(error),
         }
     }
@@ -92,9 +92,9 @@ impl Search {
     }
 
     /// Records the result of a read at revision `at`. `None` means that the revision is compacted.
-    fn take(&mut self, at: i64, read: Option<Option<KeyValue>>) {
+    fn record(&mut self, at: i64, read: Option<Option<KeyValue>>) {
         match read {
-            Some(Some(pair)) => (self.low, self.found) = (at, Some(pair)),
+            Some(Some(kv)) => (self.low, self.found) = (at, Some(kv)),
             Some(None) => (self.high, self.step) = (at, self.step * 2),
             None => self.low = at,
         }
@@ -111,10 +111,10 @@ mod tests {
         let mut reads = 0;
         while let Some(at) = search.next() {
             reads += 1;
-            let pair = KeyValue { mod_revision: at, ..Default::default() };
-            search.take(at, (at > compacted).then(|| exists.contains(&at).then_some(pair)));
+            let kv = KeyValue { mod_revision: at, ..Default::default() };
+            search.record(at, (at > compacted).then(|| exists.contains(&at).then_some(kv)));
         }
-        (search.found.map(|pair| pair.mod_revision), reads)
+        (search.found.map(|kv| kv.mod_revision), reads)
     }
 
     #[test]

@@ -4,45 +4,45 @@ use bytes::Bytes;
 use hyper::{Response, StatusCode};
 use quorate_client::Error;
 
-use super::answer::{self, Body, JSON};
-use super::pages::{NO_PAGE, failure, page};
+use super::response::{self, Body, JSON};
+use super::pages::{NOT_FOUND_TITLE, error_page, page};
 use super::site::Site;
 use crate::link::{Fields, Link};
 use crate::page::action::outcome;
-use crate::page::edit::{Draft, Refusal, edit};
-use crate::page::frame::{Page, frame};
+use crate::page::edit::{Draft, SaveError, edit};
+use crate::page::layout::{Page, layout};
 use crate::text;
-use crate::write::action::{Action, Context, take};
-use crate::write::key::{Written, put};
-use crate::write::transfer::{Mode, import};
+use crate::write::action::{Action, Context, execute};
+use crate::write::key::{WriteOutcome, put};
+use crate::write::transfer::{ImportMode, import};
 
 impl Site {
     /// Dispatches a POST to the route `name`.
-    pub(super) async fn change(&self, name: &str, fields: &Fields, body: Bytes, theme: &str) -> Response<Body> {
+    pub(super) async fn post(&self, name: &str, fields: &Fields, body: Bytes, theme: &str) -> Response<Body> {
         let mode = match (name, fields.text("mode")) {
-            ("import", "add") => Mode::Add,
-            ("import", "replace") => Mode::Replace,
-            _ => Mode::Look,
+            ("import", "add") => ImportMode::Add,
+            ("import", "replace") => ImportMode::Replace,
+            _ => ImportMode::DryRun,
         };
-        let is_look = name == "import" && mode == Mode::Look;
-        if let Some(reason) = self.read_only().filter(|_| !is_look) {
-            return self.show(StatusCode::FORBIDDEN, &failure("The console is read-only", &reason), theme);
+        let is_dry_run = name == "import" && mode == ImportMode::DryRun;
+        if let Some(reason) = self.read_only().filter(|_| !is_dry_run) {
+            return self.render(StatusCode::FORBIDDEN, &error_page("The console is read-only", &reason), theme);
         }
         let changed = match name {
             "edit" => self.save(fields, &Fields::parse(&body), theme).await,
             "act" => self.act(fields, theme).await,
             "import" => Ok(self.import(&body, mode, fields.number("revision")).await),
-            _ => return self.show(StatusCode::NOT_FOUND, &failure(NO_PAGE, ""), theme),
+            _ => return self.render(StatusCode::NOT_FOUND, &error_page(NOT_FOUND_TITLE, ""), theme),
         };
         changed.unwrap_or_else(|error| {
             let title =
                 if error.is_uncertain() { "The action may or may not have taken effect" } else { "The action failed" };
-            self.show(StatusCode::BAD_GATEWAY, &failure(title, &error.explanation()), theme)
+            self.render(StatusCode::BAD_GATEWAY, &error_page(title, &error.explanation()), theme)
         })
     }
 
-    pub(super) fn show(&self, status: StatusCode, page: &Page, theme: &str) -> Response<Body> {
-        answer::page(status, frame(page, &self.connection(), theme))
+    pub(super) fn render(&self, status: StatusCode, page: &Page, theme: &str) -> Response<Body> {
+        response::page(status, layout(page, &self.connection(), theme))
     }
 
     /// Saves a key and redirects to it. On failure, renders the form again with the user's input.
@@ -53,48 +53,48 @@ impl Site {
         let value = form.text("value").replace("\r\n", "\n");
         let expected = fields.number("expected");
         if key.is_empty() {
-            let refusal = Some(Refusal::Error("The key must not be empty."));
-            let draft = Draft { key: &key, is_new: true, value: &value, expected: 0, refusal };
-            return Ok(self.show_draft(&draft, theme));
+            let save_error = Some(SaveError::Error("The key must not be empty."));
+            let draft = Draft { key: &key, is_new: true, value: &value, expected: 0, save_error };
+            return Ok(self.render_draft(&draft, theme));
         }
         let written = put(&self.cluster, key.clone(), Bytes::from(value.clone()), expected).await;
         Ok(match written {
-            Ok(Written::Done) => answer::see(&Link::to("key").with("key", &key)),
-            Ok(Written::Changed(current)) => {
-                let refusal = match &current {
-                    Some(pair) if expected == 0 => Refusal::Exists(pair),
-                    current => Refusal::Changed(current.as_ref()),
+            Ok(WriteOutcome::Done) => response::see_other(&Link::to("key").with("key", &key)),
+            Ok(WriteOutcome::Conflict(current)) => {
+                let save_error = match &current {
+                    Some(kv) if expected == 0 => SaveError::Exists(kv),
+                    current => SaveError::Changed(current.as_ref()),
                 };
-                let expected = current.as_ref().map(|pair| pair.mod_revision).unwrap_or_default();
-                let draft = Draft { key: &key, is_new: false, value: &value, expected, refusal: Some(refusal) };
-                self.show_draft(&draft, theme)
+                let expected = current.as_ref().map(|kv| kv.mod_revision).unwrap_or_default();
+                let draft = Draft { key: &key, is_new: false, value: &value, expected, save_error: Some(save_error) };
+                self.render_draft(&draft, theme)
             }
             Err(error) => {
                 let text = error.explanation();
-                let refusal = if error.is_uncertain() { Refusal::Uncertain(&text) } else { Refusal::Error(&text) };
-                self.show_draft(&Draft { key: &key, is_new, value: &value, expected, refusal: Some(refusal) }, theme)
+                let save_error = if error.is_uncertain() { SaveError::Uncertain(&text) } else { SaveError::Error(&text) };
+                self.render_draft(&Draft { key: &key, is_new, value: &value, expected, save_error: Some(save_error) }, theme)
             }
         })
     }
 
-    fn show_draft(&self, draft: &Draft<'_>, theme: &str) -> Response<Body> {
-        self.show(StatusCode::CONFLICT, &page(text::shown(draft.key), "keys", edit(draft)), theme)
+    fn render_draft(&self, draft: &Draft<'_>, theme: &str) -> Response<Body> {
+        self.render(StatusCode::CONFLICT, &page(text::printable(draft.key), "keys", edit(draft)), theme)
     }
 
     async fn act(&self, fields: &Fields, theme: &str) -> Result<Response<Body>, Error> {
         let Some(action) = Action::parse(fields) else {
-            return Ok(self.show(StatusCode::NOT_FOUND, &failure(NO_PAGE, ""), theme));
+            return Ok(self.render(StatusCode::NOT_FOUND, &error_page(NOT_FOUND_TITLE, ""), theme));
         };
-        let picture = self.picture().await;
-        let context = Context { cluster: &self.cluster, globals: &self.globals, picture: &picture };
-        let done = take(context, &action, fields.number("revision")).await?;
+        let state = self.state().await;
+        let context = Context { cluster: &self.cluster, globals: &self.globals, state: &state };
+        let done = execute(context, &action, fields.number("revision")).await?;
         let page = page(done.title.clone(), action.section(), outcome(&done));
-        Ok(self.show(StatusCode::OK, &page, theme))
+        Ok(self.render(StatusCode::OK, &page, theme))
     }
 
     /// Imports one chunk of a file, and responds with the key counts as JSON.
-    async fn import(&self, lines: &[u8], mode: Mode, revision: i64) -> Response<Body> {
+    async fn import(&self, lines: &[u8], mode: ImportMode, revision: i64) -> Response<Body> {
         let imported = import(&self.cluster, &String::from_utf8_lossy(lines), mode, revision).await;
-        answer::content(StatusCode::OK, JSON, imported.to_json())
+        response::content(StatusCode::OK, JSON, imported.to_json())
     }
 }

@@ -19,7 +19,7 @@ use super::site::Site;
 use crate::browser;
 
 /// Maximum number of concurrent connections. A browser opens at most six.
-const CONNECTIONS: usize = 64;
+const CONNECTIONS_MAX: usize = 64;
 /// Backoff after `accept` fails, for example with too many open files.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
 
@@ -58,13 +58,13 @@ impl Listener {
     }
 
     /// Returns the one-time login URL.
-    pub(crate) fn address(&self) -> String {
-        self.site.guard.address()
+    pub(crate) fn login_url(&self) -> String {
+        self.site.guard.login_url()
     }
 
     /// Tries to open a browser. Failure is harmless, because the URL is also printed.
     pub(crate) fn open_browser(&self) {
-        *self.site.lead.borrow_mut() = browser::open(&self.address()).ok();
+        *self.site.redirect_file.borrow_mut() = browser::open(&self.login_url()).ok();
     }
 
     /// Serves requests until the future is dropped. Everything runs in one thread, because one person uses the console.
@@ -74,26 +74,26 @@ impl Listener {
 
     async fn accept(self) {
         let site = self.site.clone();
-        spawn_local(async move { site.look().await });
+        spawn_local(async move { site.poll_loop().await });
         let mut connections = JoinSet::new();
         let mut backoff = BACKOFF;
         loop {
             while connections.try_join_next().is_some() {}
-            if connections.len() >= CONNECTIONS {
+            if connections.len() >= CONNECTIONS_MAX {
                 connections.join_next().await;
             }
             match self.listener.accept().await {
-                Ok((stream, _)) => drop(connections.spawn_local(connect(self.site.clone(), stream))),
+                Ok((stream, _)) => drop(connections.spawn_local(serve_connection(self.site.clone(), stream))),
                 Err(_) => backoff.wait().await,
             }
         }
     }
 }
 
-async fn connect(site: Rc<Site>, stream: TcpStream) {
+async fn serve_connection(site: Rc<Site>, stream: TcpStream) {
     let service = service_fn(move |request| {
         let site = site.clone();
-        async move { Ok::<_, Infallible>(site.answer(request).await) }
+        async move { Ok::<_, Infallible>(site.handle(request).await) }
     });
     // An error means that the browser has closed the connection.
     let _ = http1::Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), service).await;

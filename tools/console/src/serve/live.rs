@@ -19,41 +19,41 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
-use super::answer::{self, Body, EVENTS};
+use super::response::{self, Body, EVENTS};
 use super::site::Site;
-use super::watches::Change;
+use super::watches::WatchMessage;
 use crate::html::Html;
 use crate::link::Fields;
-use crate::page::frame::Page;
+use crate::page::layout::Page;
 use crate::page::keys::keys;
 use crate::page::overview::overview;
 use crate::page::watch;
 use crate::read::Listing;
 
 /// Number of SSE events buffered per browser.
-const WAITING: usize = 8;
+const CHANNEL_CAPACITY: usize = 8;
 /// Watch events within this window are batched into one update.
-const PAUSE: Duration = Duration::from_millis(400);
+const BATCH_WINDOW: Duration = Duration::from_millis(400);
 /// Maximum number of watch events in a batch.
-const CHANGES: usize = 10_000;
+const BATCH_EVENTS_MAX: usize = 10_000;
 /// Maximum number of rows per update. The oldest are dropped.
-const ROWS: usize = 200;
+const ROWS_PER_UPDATE: usize = 200;
 /// Delay before reloading a page, as a multiple of its load time. This limits a constantly changing page to a tenth of
 /// a member's time.
-const REST: u32 = 9;
-/// Like [`REST`], but larger because leases are polled even if nothing has changed.
-const LEASES_REST: u32 = 99;
+const THROTTLE_FACTOR: u32 = 9;
+/// Like [`THROTTLE_FACTOR`], but larger because leases are polled even if nothing has changed.
+const LEASES_THROTTLE_FACTOR: u32 = 99;
 /// Minimum interval between polls of leases.
-const LEASES_PAUSE: Duration = Duration::from_secs(10);
+const LEASES_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The sending half of a browser's SSE stream.
-type Browser = mpsc::Sender<io::Result<Bytes>>;
+type SseSender = mpsc::Sender<io::Result<Bytes>>;
 
 /// The error that ends a page's live updates.
 #[derive(Debug, PartialEq, Eq)]
-struct Trouble(String);
+struct StreamError(String);
 
-impl From<Error> for Trouble {
+impl From<Error> for StreamError {
     fn from(error: Error) -> Self {
         Self(error.explanation())
     }
@@ -61,21 +61,21 @@ impl From<Error> for Trouble {
 
 /// Responds with the SSE stream of a page.
 pub(super) fn stream(site: Rc<Site>, page: String, fields: Fields) -> Response<Body> {
-    let (browser, events) = mpsc::channel(WAITING);
+    let (browser, events) = mpsc::channel(CHANNEL_CAPACITY);
     spawn_local(async move {
         let closed = browser.clone();
-        let ended = tokio::select! {
+        let result = tokio::select! {
             () = closed.closed() => return,
-            ended = follow(&site, &page, &fields, &browser) => ended,
+            result = follow(&site, &page, &fields, &browser) => result,
         };
-        if let Err(Trouble(reason)) = ended {
+        if let Err(StreamError(reason)) = result {
             send(&browser, "trouble", &reason).await;
         }
     });
-    answer::stream(EVENTS, events)
+    response::stream(EVENTS, events)
 }
 
-async fn follow(site: &Site, page: &str, fields: &Fields, browser: &Browser) -> Result<(), Trouble> {
+async fn follow(site: &Site, page: &str, fields: &Fields, browser: &SseSender) -> Result<(), StreamError> {
     let bytes = |name| Bytes::copy_from_slice(fields.bytes(name));
     match page {
         "" | "overview" => follow_members(site, browser).await,
@@ -93,7 +93,7 @@ async fn follow(site: &Site, page: &str, fields: &Fields, browser: &Browser) -> 
 }
 
 /// Sends an event. Returns false if the browser is gone.
-async fn send(browser: &Browser, kind: &str, content: &str) -> bool {
+async fn send(browser: &SseSender, kind: &str, content: &str) -> bool {
     browser.send(Ok(event(kind, content).into())).await.is_ok()
 }
 
@@ -104,15 +104,15 @@ fn event(kind: &str, content: &str) -> String {
     format!("event: {kind}\n{lines}\n")
 }
 
-async fn send_main(browser: &Browser, main: &Html) -> bool {
+async fn send_main(browser: &SseSender, main: &Html) -> bool {
     send(browser, "main", main.as_str()).await
 }
 
-async fn follow_members(site: &Site, browser: &Browser) -> Result<(), Trouble> {
-    let mut pictures = site.pictures();
-    while pictures.changed().await.is_ok() {
-        let picture = pictures.borrow_and_update().clone();
-        if !send_main(browser, &overview(&picture, site.may_manage())).await {
+async fn follow_members(site: &Site, browser: &SseSender) -> Result<(), StreamError> {
+    let mut states = site.states();
+    while states.changed().await.is_ok() {
+        let state = states.borrow_and_update().clone();
+        if !send_main(browser, &overview(&state, site.may_manage())).await {
             break;
         }
     }
@@ -120,14 +120,14 @@ async fn follow_members(site: &Site, browser: &Browser) -> Result<(), Trouble> {
 }
 
 /// Lists the keys once, then updates the listing from watch events.
-async fn follow_keys(site: &Site, prefix: Bytes, start: Bytes, browser: &Browser) -> Result<(), Trouble> {
+async fn follow_keys(site: &Site, prefix: Bytes, start: Bytes, browser: &SseSender) -> Result<(), StreamError> {
     let range = KeyRange::with_prefix(prefix.clone());
     let may_write = site.may_write(&range);
     let mut changes = site.watches.subscribe(&site.cluster, range).await?;
     loop {
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut listing = site.cluster.list(prefix.clone(), start.clone()).await?;
-        let rest = begun.elapsed() * REST;
+        let delay = started.elapsed() * THROTTLE_FACTOR;
         let mut is_complete = true;
         while is_complete {
             if !send_main(browser, &keys(&listing, may_write)).await {
@@ -136,15 +136,15 @@ async fn follow_keys(site: &Site, prefix: Bytes, start: Bytes, browser: &Browser
             listing.children.iter_mut().for_each(|child| child.is_fresh = false);
             is_complete = apply_next(&mut listing, &mut changes).await?;
         }
-        sleep(rest).await;
+        sleep(delay).await;
     }
 }
 
 /// Applies watch events until the listing changes. Returns false if events were dropped and it must be reloaded.
-async fn apply_next(listing: &mut Listing, changes: &mut Receiver<Change>) -> Result<bool, Trouble> {
+async fn apply_next(listing: &mut Listing, changes: &mut Receiver<WatchMessage>) -> Result<bool, StreamError> {
     let mut is_changed = false;
     while !is_changed {
-        let batch = next(changes).await?;
+        let batch = next_batch(changes).await?;
         if !batch.is_complete {
             return Ok(false);
         }
@@ -159,63 +159,63 @@ async fn apply_next(listing: &mut Listing, changes: &mut Receiver<Change>) -> Re
 async fn follow_range(
     site: &Site,
     range: KeyRange,
-    browser: &Browser,
+    browser: &SseSender,
     read: impl AsyncFn() -> Result<Page, Error>,
-) -> Result<(), Trouble> {
+) -> Result<(), StreamError> {
     let mut changes = site.watches.subscribe(&site.cluster, range.clone()).await?;
     let is_inside =
-        |event: &Event| event.kv.as_ref().is_some_and(|pair| range.includes(&KeyRange::single(pair.key.clone())));
+        |event: &Event| event.kv.as_ref().is_some_and(|kv| range.includes(&KeyRange::single(kv.key.clone())));
     loop {
-        let begun = Instant::now();
+        let started = Instant::now();
         let page = read().await?;
-        let rest = begun.elapsed() * REST;
+        let delay = started.elapsed() * THROTTLE_FACTOR;
         if !send_main(browser, &page.main).await {
             return Ok(());
         }
-        sleep(rest).await;
+        sleep(delay).await;
         let mut is_changed = false;
         while !is_changed {
-            let Batch { events, is_complete } = next(&mut changes).await?;
+            let Batch { events, is_complete } = next_batch(&mut changes).await?;
             is_changed = !is_complete || events.iter().any(is_inside);
         }
     }
 }
 
 /// Polls the leases, because no watch reports keepalives.
-async fn follow_leases(site: &Site, fields: &Fields, browser: &Browser) -> Result<(), Trouble> {
+async fn follow_leases(site: &Site, fields: &Fields, browser: &SseSender) -> Result<(), StreamError> {
     loop {
-        let begun = Instant::now();
+        let started = Instant::now();
         let page = site.leases(fields).await?;
-        let rest = begun.elapsed() * LEASES_REST;
+        let delay = started.elapsed() * LEASES_THROTTLE_FACTOR;
         if !send_main(browser, &page.main).await {
             return Ok(());
         }
-        sleep(rest.max(LEASES_PAUSE)).await;
+        sleep(delay.max(LEASES_POLL_INTERVAL)).await;
     }
 }
 
-async fn follow_changes(site: &Site, prefix: Bytes, browser: &Browser) -> Result<(), Trouble> {
+async fn follow_changes(site: &Site, prefix: Bytes, browser: &SseSender) -> Result<(), StreamError> {
     let mut changes = site.watches.subscribe(&site.cluster, KeyRange::with_prefix(prefix.clone())).await?;
     // An empty event tells the page that the watch has started.
     let mut is_open = send(browser, "rows", "").await;
     while is_open {
-        let batch = next(&mut changes).await;
+        let batch = next_batch(&mut changes).await;
         // Changes may be missing until the browser has connected again.
-        let (Batch { mut events, is_complete }, trouble) = match batch {
+        let (Batch { mut events, is_complete }, error) = match batch {
             Ok(batch) => (batch, None),
-            Err(trouble) => (Batch { events: Vec::new(), is_complete: false }, Some(trouble)),
+            Err(error) => (Batch { events: Vec::new(), is_complete: false }, Some(error)),
         };
-        events.retain(|event| event.kv.as_ref().is_some_and(|pair| pair.key.starts_with(&prefix)));
-        let left_out = events.len().saturating_sub(ROWS);
-        let gap = (left_out > 0 || !is_complete).then(watch::gap);
+        events.retain(|event| event.kv.as_ref().is_some_and(|kv| kv.key.starts_with(&prefix)));
+        let dropped = events.len().saturating_sub(ROWS_PER_UPDATE);
+        let gap = (dropped > 0 || !is_complete).then(watch::gap);
         let now = Timestamp::now();
         // The newest row comes first.
-        let rows: Html = events[left_out..].iter().rev().map(|event| watch::row(event, now)).chain(gap).collect();
+        let rows: Html = events[dropped..].iter().rev().map(|event| watch::row(event, now)).chain(gap).collect();
         if !rows.as_str().is_empty() {
             is_open = send(browser, "rows", rows.as_str()).await;
         }
-        if let Some(trouble) = trouble {
-            return Err(trouble);
+        if let Some(error) = error {
+            return Err(error);
         }
     }
     Ok(())
@@ -230,23 +230,23 @@ struct Batch {
 }
 
 /// Waits for a watch event, then collects more until the batch window closes.
-async fn next(changes: &mut Receiver<Change>) -> Result<Batch, Trouble> {
+async fn next_batch(changes: &mut Receiver<WatchMessage>) -> Result<Batch, StreamError> {
     let mut batch = Batch { events: Vec::new(), is_complete: true };
     let mut received = changes.recv().await;
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         match received {
-            Ok(Change::Events(events)) => batch.events.extend(events.iter().cloned()),
-            Ok(Change::End(reason)) => return Err(Trouble(reason)),
+            Ok(WatchMessage::Events(events)) => batch.events.extend(events.iter().cloned()),
+            Ok(WatchMessage::End(reason)) => return Err(StreamError(reason)),
             Err(RecvError::Lagged(_)) => batch.is_complete = false,
-            Err(RecvError::Closed) => return Err(Trouble("the watch was closed".to_owned())),
+            Err(RecvError::Closed) => return Err(StreamError("the watch was closed".to_owned())),
         }
-        let surplus = batch.events.len().saturating_sub(CHANGES);
+        let surplus = batch.events.len().saturating_sub(BATCH_EVENTS_MAX);
         if surplus > 0 {
             batch.events.drain(..surplus);
             batch.is_complete = false;
         }
-        let left = PAUSE.saturating_sub(begun.elapsed());
+        let left = BATCH_WINDOW.saturating_sub(started.elapsed());
         if left.is_zero() {
             return Ok(batch);
         }
@@ -272,15 +272,15 @@ mod tests {
     #[tokio::test]
     async fn watch_events_are_batched_and_cancel_reason_is_kept() {
         let (watch, mut changes) = broadcast::channel(8);
-        let events = |count| Change::Events(Rc::new(vec![Event::default(); count]));
+        let events = |count| WatchMessage::Events(Rc::new(vec![Event::default(); count]));
         watch.send(events(1)).unwrap();
         watch.send(events(2)).unwrap();
-        assert_eq!(next(&mut changes).await, Ok(Batch { events: vec![Event::default(); 3], is_complete: true }));
-        watch.send(events(CHANGES + 1)).unwrap();
-        let batch = next(&mut changes).await.unwrap();
-        assert_eq!((batch.events.len(), batch.is_complete), (CHANGES, false));
+        assert_eq!(next_batch(&mut changes).await, Ok(Batch { events: vec![Event::default(); 3], is_complete: true }));
+        watch.send(events(BATCH_EVENTS_MAX + 1)).unwrap();
+        let batch = next_batch(&mut changes).await.unwrap();
+        assert_eq!((batch.events.len(), batch.is_complete), (BATCH_EVENTS_MAX, false));
         watch.send(events(1)).unwrap();
-        watch.send(Change::End("permission denied".to_owned())).unwrap();
-        assert_eq!(next(&mut changes).await, Err(Trouble("permission denied".to_owned())));
+        watch.send(WatchMessage::End("permission denied".to_owned())).unwrap();
+        assert_eq!(next_batch(&mut changes).await, Err(StreamError("permission denied".to_owned())));
     }
 }

@@ -4,9 +4,9 @@
 //! - [`route`]: dispatches requests. [`site`]: state shared by all requests.
 //! - [`pages`] and [`changes`]: GET and POST handlers.
 //! - [`live`]: live updates of open pages. [`watches`]: the shared watches that drive them.
-//! - [`answer`]: builds responses with security headers.
+//! - [`response`]: builds responses with security headers.
 
-mod answer;
+mod response;
 mod changes;
 mod guard;
 mod listener;
@@ -49,24 +49,24 @@ mod tests {
 
     /// A fake member that supports Range, and Txn with a mod revision comparison.
     #[derive(Default)]
-    struct Member {
+    struct FakeMember {
         /// Mod revision and value, by key.
         keys: Mutex<BTreeMap<Bytes, (i64, Bytes)>>,
         /// Whether it accepts RPCs but never responds.
-        is_silent: bool,
+        is_unresponsive: bool,
         /// Notified for each RPC that is left hanging.
         ignored: Arc<Notify>,
     }
 
-    impl Member {
+    impl FakeMember {
         fn with(keys: &[(&'static str, &'static str)]) -> Self {
-            let pair =
+            let kv =
                 |(at, (key, value)): (i64, &(&'static str, &'static str))| ((*key).into(), (at, (*value).into()));
-            Self { keys: Mutex::new((1..).zip(keys).map(pair).collect()), ..Self::default() }
+            Self { keys: Mutex::new((1..).zip(keys).map(kv).collect()), ..Self::default() }
         }
 
         async fn wait(&self) {
-            if self.is_silent {
+            if self.is_unresponsive {
                 self.ignored.notify_one();
                 future::pending().await
             }
@@ -79,7 +79,7 @@ mod tests {
                 b"\0" => *key >= request.key,
                 _ => *key >= request.key && *key < request.range_end,
             };
-            let pair = |(key, (revision, value)): (&Bytes, &(i64, Bytes))| KeyValue {
+            let kv = |(key, (revision, value)): (&Bytes, &(i64, Bytes))| KeyValue {
                 key: key.clone(),
                 value: value.clone(),
                 mod_revision: *revision,
@@ -87,19 +87,19 @@ mod tests {
                 version: 1,
                 ..Default::default()
             };
-            let found: Vec<KeyValue> = keys.iter().filter(|(key, _)| is_in_range(key)).map(pair).collect();
+            let found: Vec<KeyValue> = keys.iter().filter(|(key, _)| is_in_range(key)).map(kv).collect();
             let count = found.len() as i64;
             let header = Some(pb::ResponseHeader { revision: 100, ..Default::default() });
             pb::RangeResponse { header, kvs: found.iter().map(Into::into).collect(), count, ..Default::default() }
         }
     }
 
-    fn refused<T>() -> Result<Response<T>, Status> {
+    fn unsupported<T>() -> Result<Response<T>, Status> {
         Err(Status::unimplemented("the test doesn't need this"))
     }
 
     #[tonic::async_trait]
-    impl Kv for Member {
+    impl Kv for FakeMember {
         type RangeStreamStream = BoxStream<'static, Result<pb::RangeStreamResponse, Status>>;
 
         async fn range(
@@ -114,12 +114,12 @@ mod tests {
         async fn txn(&self, request: tonic::Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
             self.wait().await;
             let pb::TxnRequest { compare, success, .. } = request.into_inner();
-            let Some(TargetUnion::ModRevision(wanted)) = &compare[0].target_union else { return refused() };
+            let Some(TargetUnion::ModRevision(expected)) = &compare[0].target_union else { return unsupported() };
             let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
             let current = keys.get(&compare[0].key).map_or(0, |(revision, _)| *revision);
             let succeeded = match compare[0].result() {
-                CompareResult::Less => current < *wanted,
-                _ => current == *wanted,
+                CompareResult::Less => current < *expected,
+                _ => current == *expected,
             };
             if let (true, Some(request_op::Request::RequestPut(put))) = (succeeded, success[0].request.clone()) {
                 keys.insert(put.key, (101, put.value));
@@ -131,29 +131,29 @@ mod tests {
             &self,
             _: tonic::Request<pb::RangeRequest>,
         ) -> Result<Response<Self::RangeStreamStream>, Status> {
-            refused()
+            unsupported()
         }
 
         async fn put(&self, _: tonic::Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
-            refused()
+            unsupported()
         }
 
         async fn delete_range(
             &self,
             _: tonic::Request<pb::DeleteRangeRequest>,
         ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
-            refused()
+            unsupported()
         }
 
         async fn compact(
             &self,
             _: tonic::Request<pb::CompactionRequest>,
         ) -> Result<Response<pb::CompactionResponse>, Status> {
-            refused()
+            unsupported()
         }
     }
 
-    struct Answer {
+    struct HttpResponse {
         code: u16,
         headers: HeaderMap,
         /// The whole body, or the first event of an open SSE stream.
@@ -163,35 +163,35 @@ mod tests {
     /// An HTTP client with a session cookie.
     struct Browser {
         host: String,
-        folder: String,
+        base_path: String,
         cookie: String,
     }
 
     impl Browser {
         async fn open(address: &str) -> Self {
             let (host, path) = address.strip_prefix("http://").unwrap().split_once('/').unwrap();
-            let entered = ask(host, "GET", &format!("/{path}"), &[("host", host)], "").await;
-            assert_eq!(entered.code, 200, "{}", entered.content);
-            let cookie = entered.headers["set-cookie"].to_str().unwrap();
+            let login = send_request(host, "GET", &format!("/{path}"), &[("host", host)], "").await;
+            assert_eq!(login.code, 200, "{}", login.content);
+            let cookie = login.headers["set-cookie"].to_str().unwrap();
             let (cookie, attributes) = cookie.split_once(';').unwrap();
-            let folder = attributes.split(';').find_map(|attribute| attribute.trim().strip_prefix("Path=")).unwrap();
-            assert!(entered.content.contains(&format!("url={folder}")), "{}", entered.content);
-            Self { host: host.to_owned(), folder: folder.to_owned(), cookie: cookie.to_owned() }
+            let base_path = attributes.split(';').find_map(|attribute| attribute.trim().strip_prefix("Path=")).unwrap();
+            assert!(login.content.contains(&format!("url={base_path}")), "{}", login.content);
+            Self { host: host.to_owned(), base_path: base_path.to_owned(), cookie: cookie.to_owned() }
         }
 
-        async fn get(&self, page: &str, accept: &str) -> Answer {
+        async fn get(&self, page: &str, accept: &str) -> HttpResponse {
             let headers = [("host", self.host.as_str()), ("cookie", &self.cookie), ("accept", accept)];
-            ask(&self.host, "GET", &format!("{}{page}", self.folder), &headers, "").await
+            send_request(&self.host, "GET", &format!("{}{page}", self.base_path), &headers, "").await
         }
 
-        async fn post(&self, page: &str, content: &str) -> Answer {
+        async fn post(&self, page: &str, content: &str) -> HttpResponse {
             let origin = format!("http://{}", self.host);
             let headers = [("host", self.host.as_str()), ("cookie", &self.cookie), ("origin", &origin)];
-            ask(&self.host, "POST", &format!("{}{page}", self.folder), &headers, content).await
+            send_request(&self.host, "POST", &format!("{}{page}", self.base_path), &headers, content).await
         }
     }
 
-    async fn ask(host: &str, method: &str, path: &str, headers: &[(&str, &str)], content: &str) -> Answer {
+    async fn send_request(host: &str, method: &str, path: &str, headers: &[(&str, &str)], content: &str) -> HttpResponse {
         let stream = TcpStream::connect(host).await.unwrap();
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
         tokio::spawn(connection);
@@ -209,11 +209,11 @@ mod tests {
             }
         }
         let content = String::from_utf8_lossy(&content).into_owned();
-        Answer { code: head.status.as_u16(), headers: head.headers, content }
+        HttpResponse { code: head.status.as_u16(), headers: head.headers, content }
     }
 
     /// Starts a member, and returns its endpoint.
-    async fn start(member: Member) -> String {
+    async fn start(member: FakeMember) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = listener.local_addr().unwrap().to_string();
         let server = Server::builder().add_service(KvServer::new(member));
@@ -223,13 +223,13 @@ mod tests {
 
     /// Serves a console for a member with these keys, while the test uses it.
     async fn serve(keys: &[(&'static str, &'static str)], options: Options, test: impl AsyncFnOnce(String)) {
-        let endpoints = vec![start(Member::with(keys)).await];
+        let endpoints = vec![start(FakeMember::with(keys)).await];
         serve_at(Globals { endpoints, ..Globals::default() }, options, test).await;
     }
 
     async fn serve_at(globals: Globals, options: Options, test: impl AsyncFnOnce(String)) {
         let console = Listener::open(globals, &options).await.unwrap();
-        let address = console.address();
+        let address = console.login_url();
         tokio::select! {
             () = console.serve() => panic!("the console has exited"),
             () = test(address) => {}
@@ -265,7 +265,7 @@ mod tests {
         serve(&KEYS, Options::default(), async |address| {
             let browser = Browser::open(&address).await;
             let (host, path) = address.strip_prefix("http://").unwrap().split_once('/').unwrap();
-            let page = format!("{}keys", browser.folder);
+            let page = format!("{}keys", browser.base_path);
             let (own, cookie) = (("host", host), ("cookie", browser.cookie.as_str()));
             let other = ("origin", "http://evil.example");
             for (path, headers, code) in [
@@ -277,9 +277,9 @@ mod tests {
                 (page.clone(), vec![own, cookie, other], 403),
                 (page, vec![own, cookie], 200),
             ] {
-                let answer = ask(host, "GET", &path, &headers, "").await;
-                assert_eq!(answer.code, code, "{path} {headers:?}: {}", answer.content);
-                assert!(code == 200 || !answer.content.contains("/app"));
+                let response = send_request(host, "GET", &path, &headers, "").await;
+                assert_eq!(response.code, code, "{path} {headers:?}: {}", response.content);
+                assert!(code == 200 || !response.content.contains("/app"));
             }
         })
         .await;
@@ -329,8 +329,8 @@ mod tests {
         serve(&KEYS, Options::default(), async |address| {
             let browser = Browser::open(&address).await;
             let lines = "{\"key\":\"/b\",\"value\":\"mine\"}\n{\"key\":\"/new\",\"value\":\"1\"}\n";
-            let looked = browser.post("import?mode=look", lines).await.content;
-            assert!(looked.contains("\"new\":1") && looked.contains("\"other\":1"), "{looked}");
+            let preview = browser.post("import?mode=look", lines).await.content;
+            assert!(preview.contains("\"new\":1") && preview.contains("\"other\":1"), "{preview}");
             let imported = browser.post("import?mode=replace&revision=2", lines).await.content;
             assert!(imported.contains("\"new\":1") && imported.contains("\"kept\":1"), "{imported}");
             assert_eq!(browser.get("value?key=/b", "*/*").await.content, "2");
@@ -353,9 +353,9 @@ mod tests {
 
     #[tokio::test]
     async fn console_fails_over_after_member_times_out() {
-        let silent = Member { is_silent: true, ..Member::default() };
-        let ignored = silent.ignored.clone();
-        let endpoints = vec![start(silent).await, start(Member::with(&KEYS)).await];
+        let unresponsive = FakeMember { is_unresponsive: true, ..FakeMember::default() };
+        let ignored = unresponsive.ignored.clone();
+        let endpoints = vec![start(unresponsive).await, start(FakeMember::with(&KEYS)).await];
         let globals = Globals { endpoints, command_timeout: COMMAND_TIMEOUT, ..Globals::default() };
         serve_at(globals, Options::default(), async |address| {
             let browser = Browser::open(&address).await;
@@ -377,7 +377,7 @@ mod tests {
 
     #[tokio::test]
     async fn write_timeout_is_reported_as_unknown_outcome() {
-        let endpoints = vec![start(Member { is_silent: true, ..Member::default() }).await];
+        let endpoints = vec![start(FakeMember { is_unresponsive: true, ..FakeMember::default() }).await];
         let globals = Globals { endpoints, command_timeout: Duration::from_millis(300), ..Globals::default() };
         serve_at(globals, Options::default(), async |address| {
             let browser = Browser::open(&address).await;

@@ -9,22 +9,22 @@ use quorate_client::key_range::KeyRange;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 
-use super::answer::{self, BYTES, Body};
+use super::response::{self, BYTES, Body};
 use super::site::Site;
 use crate::html::{Html, html};
 use crate::link::Fields;
-use crate::page::access::{Question, access};
+use crate::page::access::{PermissionCheck, access};
 use crate::page::action::plan;
-use crate::page::edit::{Draft, edit, locked};
-use crate::page::frame::Page;
-use crate::page::key::{Shown, key};
+use crate::page::edit::{Draft, edit, not_editable};
+use crate::page::layout::Page;
+use crate::page::key::{KeyView, key};
 use crate::page::keys::{denied, keys};
 use crate::page::leases::{self, lease, leases};
 use crate::page::locks::{self, locks};
 use crate::page::overview::overview;
 use crate::page::transfer::{file_name, import};
 use crate::page::watch::watch;
-use crate::read::accounts::{accounts, rights_of};
+use crate::read::accounts::{accounts, user_permissions};
 use crate::read::locks::{Lock, Locks, lock};
 use crate::read::versions::{history, last_before};
 use crate::value::Content;
@@ -33,12 +33,12 @@ use crate::write::transfer::export;
 use crate::{read, text};
 
 /// Number of versions of a key on its page.
-const VERSIONS: usize = 10;
+const VERSIONS_PER_PAGE: usize = 10;
 /// Title of the 404 page.
-pub(super) const NO_PAGE: &str = "Page not found";
-const DENIED: &str = "etcdserver: permission denied";
+pub(super) const NOT_FOUND_TITLE: &str = "Page not found";
+const PERMISSION_DENIED: &str = "etcdserver: permission denied";
 /// Number of export chunks buffered for the browser.
-const WAITING: usize = 2;
+const CHANNEL_CAPACITY: usize = 2;
 
 /// Returns a page without live updates.
 pub(super) fn page(title: impl Into<String>, section: &'static str, main: Html) -> Page {
@@ -46,10 +46,10 @@ pub(super) fn page(title: impl Into<String>, section: &'static str, main: Html) 
 }
 
 /// Replaces a permission-denied error with the page from `explain`.
-fn or_denied(made: Result<Page, Error>, explain: impl FnOnce() -> Page) -> Result<Page, Error> {
-    match made {
-        Err(error) if error.message() == Some(DENIED) => Ok(explain()),
-        made => made,
+fn or_denied(result: Result<Page, Error>, explain: impl FnOnce() -> Page) -> Result<Page, Error> {
+    match result {
+        Err(error) if error.message() == Some(PERMISSION_DENIED) => Ok(explain()),
+        result => result,
     }
 }
 
@@ -76,65 +76,65 @@ impl Site {
     }
 
     async fn overview(&self) -> Page {
-        let picture = self.picture().await;
-        Page { is_live: true, ..page("Overview", "overview", overview(&picture, self.may_manage())) }
+        let state = self.state().await;
+        Page { is_live: true, ..page("Overview", "overview", overview(&state, self.may_manage())) }
     }
 
     async fn keys(&self, prefix: Bytes, start: Bytes) -> Result<Page, Error> {
-        let title = if prefix.is_empty() { "Keys".to_owned() } else { text::shown(&prefix) };
+        let title = if prefix.is_empty() { "Keys".to_owned() } else { text::printable(&prefix) };
         let may_write = self.may_write(&KeyRange::with_prefix(prefix.clone()));
         let listing = self.cluster.list(prefix.clone(), start).await;
-        let made = listing.map(|listing| Page { is_live: true, ..page(&title, "keys", keys(&listing, may_write)) });
-        or_denied(made, || page(&title, "keys", denied(&prefix, &self.readable())))
+        let result = listing.map(|listing| Page { is_live: true, ..page(&title, "keys", keys(&listing, may_write)) });
+        or_denied(result, || page(&title, "keys", denied(&prefix, &self.readable())))
     }
 
     pub(super) async fn key(&self, fields: &Fields) -> Result<Page, Error> {
         let name = Bytes::copy_from_slice(fields.bytes("key"));
         let revision = fields.number("revision");
-        let found = history(&self.cluster, &name, revision, VERSIONS).await?;
-        let shown = found.versions.first().map(|pair| pair.mod_revision);
+        let found = history(&self.cluster, &name, revision, VERSIONS_PER_PAGE).await?;
+        let shown = found.versions.first().map(|kv| kv.mod_revision);
         let (mut is_current, mut last) = (revision == 0, None);
         if revision > 0 || shown.is_none() {
             let (current, now) = self.cluster.get(&name, 0).await?;
-            is_current |= shown.is_some() && shown == current.map(|pair| pair.mod_revision);
+            is_current |= shown.is_some() && shown == current.map(|kv| kv.mod_revision);
             if shown.is_none() {
                 last = last_before(&self.cluster, &name, if revision > 0 { revision } else { now }).await?;
             }
         }
-        let main = key(&Shown {
+        let main = key(&KeyView {
             key: &name,
             history: &found,
             last: last.as_ref(),
             is_current,
-            form: fields.text("form"),
+            format: fields.text("form"),
             may_write: self.may_write(&KeyRange::single(name.clone())),
         });
-        Ok(Page { is_live: is_current, ..page(text::shown(&name), "keys", main) })
+        Ok(Page { is_live: is_current, ..page(text::printable(&name), "keys", main) })
     }
 
     /// Shows the form for a new key, for a change, or for an earlier version to be restored.
     async fn edit(&self, fields: &Fields) -> Result<Page, Error> {
         let name = Bytes::copy_from_slice(fields.bytes("key"));
         if let Some(reason) = self.read_only() {
-            return Ok(failure("Keys can't be changed", &format!("This console is read-only, because {reason}.")));
+            return Ok(error_page("Keys can't be changed", &format!("This console is read-only, because {reason}.")));
         }
         if fields.has("new") {
-            let draft = Draft { key: &name, is_new: true, value: "", expected: 0, refusal: None };
+            let draft = Draft { key: &name, is_new: true, value: "", expected: 0, save_error: None };
             return Ok(page("New key", "keys", edit(&draft)));
         }
         let (current, _) = self.cluster.get(&name, 0).await?;
-        let expected = current.as_ref().map(|pair| pair.mod_revision).unwrap_or_default();
+        let expected = current.as_ref().map(|kv| kv.mod_revision).unwrap_or_default();
         let shown = match fields.number("revision") {
             0 => current,
             revision => self.cluster.get(&name, revision).await?.0,
         };
-        let value = shown.map(|pair| pair.value).unwrap_or_default();
-        if !Content::of(&value).is_editable(&value) {
-            return Ok(page(text::shown(&name), "keys", locked(&name)));
+        let value = shown.map(|kv| kv.value).unwrap_or_default();
+        if !Content::detect(&value).is_editable(&value) {
+            return Ok(page(text::printable(&name), "keys", not_editable(&name)));
         }
         let value = String::from_utf8_lossy(&value);
-        let draft = Draft { key: &name, is_new: false, value: &value, expected, refusal: None };
-        Ok(page(text::shown(&name), "keys", edit(&draft)))
+        let draft = Draft { key: &name, is_new: false, value: &value, expected, save_error: None };
+        Ok(page(text::printable(&name), "keys", edit(&draft)))
     }
 
     pub(super) async fn leases(&self, fields: &Fields) -> Result<Page, Error> {
@@ -154,7 +154,7 @@ impl Site {
             read::locks::locks(&self.cluster).await?
         } else {
             let found = lock(&self.cluster, Bytes::copy_from_slice(name)).await?;
-            Locks { locks: Some(found).filter(Lock::is_held).into_iter().collect(), is_cut: false }
+            Locks { locks: Some(found).filter(Lock::is_held).into_iter().collect(), is_truncated: false }
         };
         // There is no watch for all locks, because they share no prefix.
         Ok(Page { is_live: !name.is_empty(), ..page("Locks", "locks", locks(&found, name)) })
@@ -165,20 +165,20 @@ impl Site {
             .await
             .map_err(|error| error.explanation());
         let user = fields.text("user");
-        let question = if user.is_empty() {
+        let check = if user.is_empty() {
             None
         } else {
-            let rights = rights_of(&self.cluster, user).await.map_err(|error| error.explanation());
-            Some(Question { user, key: fields.bytes("key"), is_prefix: fields.has("prefix"), rights })
+            let permissions = user_permissions(&self.cluster, user).await.map_err(|error| error.explanation());
+            Some(PermissionCheck { user, key: fields.bytes("key"), is_prefix: fields.has("prefix"), permissions })
         };
-        page("Access", "access", access(&found, question.as_ref()))
+        page("Access", "access", access(&found, check.as_ref()))
     }
 
     /// Shows what an action will do. Returns `None` if the link names no action.
     async fn plan(&self, fields: &Fields) -> Option<Result<Page, Error>> {
         let action = Action::parse(fields)?;
-        let picture = self.picture().await;
-        let context = Context { cluster: &self.cluster, globals: &self.globals, picture: &picture };
+        let state = self.state().await;
+        let context = Context { cluster: &self.cluster, globals: &self.globals, state: &state };
         let planned = action::plan(context, &action).await;
         let may_act = self.read_only().is_none();
         Some(planned.map(|mut planned| {
@@ -193,8 +193,8 @@ impl Site {
         let (found, _) = self.cluster.get(&name, fields.number("revision")).await?;
         let last = name.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         Ok(match found {
-            Some(pair) => answer::as_file(answer::content(StatusCode::OK, BYTES, pair.value), &file_name(last)),
-            None => answer::content(StatusCode::NOT_FOUND, BYTES, ""),
+            Some(kv) => response::as_attachment(response::content(StatusCode::OK, BYTES, kv.value), &file_name(last)),
+            None => response::content(StatusCode::NOT_FOUND, BYTES, ""),
         })
     }
 
@@ -204,18 +204,18 @@ impl Site {
         let (cluster, prefix) = (self.cluster.clone(), Bytes::copy_from_slice(prefix));
         // Browsers don't show why a download was aborted, so catch the common errors before it starts.
         cluster.first_keys(&prefix, 1).await?;
-        let (out, content) = mpsc::channel(WAITING);
+        let (out, content) = mpsc::channel(CHANNEL_CAPACITY);
         spawn_local(async move {
             if let Err(error) = export(cluster, prefix, out.clone()).await {
                 let _ = out.send(Err(io::Error::other(error.explanation()))).await;
             }
         });
-        Ok(answer::as_file(answer::stream("application/jsonl", content), &format!("{name}.jsonl")))
+        Ok(response::as_attachment(response::stream("application/jsonl", content), &format!("{name}.jsonl")))
     }
 }
 
 /// Renders an error page.
-pub(super) fn failure(title: &str, reason: &str) -> Page {
+pub(super) fn error_page(title: &str, reason: &str) -> Page {
     let main = html!(
         "<div class=\"head\"><h1>{}</h1></div><section class=\"note bad\" role=\"alert\"><p>{}</p><div class=\"row\"><a \
          class=\"button\" href=\"overview\">Overview</a></div></section>",

@@ -17,22 +17,22 @@ use tokio::time::{Instant, timeout};
 use super::guard::Guard;
 use super::listener::Options;
 use super::watches::Watches;
-use crate::command::Flags;
-use crate::page::frame::Connection;
+use crate::command::ConnectionFlags;
+use crate::page::layout::Connection;
 use crate::read::Cluster;
-use crate::read::accounts::{own_rights, user_name};
-use crate::read::members::{Picture, SPAN, Survey};
-use crate::read::rights::{Right, Rights};
+use crate::read::accounts::{own_permissions, user_name};
+use crate::read::members::{ClusterState, SAMPLE_RETENTION, Poller};
+use crate::read::permissions::{Operation, Permissions};
 
 /// Interval between status polls while an Overview page is visible.
-const PAUSE: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval between status polls otherwise, so that the charts have recent history when the page is opened.
-const LONG_PAUSE: Duration = Duration::from_secs(20);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(20);
 /// How long a request waits for a fresh poll.
-const PATIENCE: Duration = Duration::from_millis(300);
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(300);
 /// Timeout for reading the user's permissions, which blocks the first page and the next status poll.
-const RIGHTS_PATIENCE: Duration = Duration::from_secs(2);
-const RIGHTS_AGE: Duration = Duration::from_secs(60);
+const PERMISSIONS_TIMEOUT: Duration = Duration::from_secs(2);
+const PERMISSIONS_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Site {
     pub guard: Guard,
@@ -40,22 +40,22 @@ pub(super) struct Site {
     pub globals: Globals,
     pub watches: Watches,
     /// The file that redirects the browser to the login URL. It is removed after the first login.
-    pub lead: RefCell<Option<NamedTempFile>>,
+    pub redirect_file: RefCell<Option<NamedTempFile>>,
     name: String,
     is_read_only: bool,
-    flags: Flags,
+    flags: ConnectionFlags,
     user: Option<String>,
-    rights: RefCell<Rights>,
+    permissions: RefCell<Permissions>,
     /// Whether the first attempt to read the permissions has finished.
-    has_rights: watch::Sender<bool>,
-    pictures: watch::Sender<Rc<Picture>>,
+    permissions_loaded: watch::Sender<bool>,
+    states: watch::Sender<Rc<ClusterState>>,
     /// Triggers an immediate poll.
-    hurry: Notify,
-    read_at: Cell<Timestamp>,
+    poll_now: Notify,
+    polled_at: Cell<Timestamp>,
     /// When a page was last requested, or the Overview page was last visible.
     used_at: Cell<Instant>,
     /// Whether polling is suspended until the next request.
-    is_asleep: Cell<bool>,
+    is_suspended: Cell<bool>,
 }
 
 impl Site {
@@ -64,85 +64,85 @@ impl Site {
         Ok(Self {
             guard: Guard::new(port),
             cluster: Cluster::new(Client::open(&globals).await?.without_warnings()),
-            flags: Flags::new(&globals),
+            flags: ConnectionFlags::new(&globals),
             user: user_name(&globals),
             globals,
             watches: Watches::default(),
-            lead: RefCell::new(None),
+            redirect_file: RefCell::new(None),
             name: options.name.clone(),
             is_read_only: options.is_read_only,
-            rights: RefCell::new(Rights::Unknown),
-            has_rights: watch::Sender::new(false),
-            pictures: watch::Sender::new(Rc::new(Picture::default())),
-            hurry: Notify::new(),
-            read_at: Cell::new(Timestamp::UNIX_EPOCH),
+            permissions: RefCell::new(Permissions::Unknown),
+            permissions_loaded: watch::Sender::new(false),
+            states: watch::Sender::new(Rc::new(ClusterState::default())),
+            poll_now: Notify::new(),
+            polled_at: Cell::new(Timestamp::UNIX_EPOCH),
             used_at: Cell::new(Instant::now()),
-            is_asleep: Cell::new(false),
+            is_suspended: Cell::new(false),
         })
     }
 
     /// Polls the members' status while the console is in use.
-    pub(super) async fn look(&self) {
-        let mut survey = Survey::new(self.cluster.clone(), self.globals.clone());
-        let mut rights_read_at: Option<Instant> = None;
+    pub(super) async fn poll_loop(&self) {
+        let mut poller = Poller::new(self.cluster.clone(), self.globals.clone());
+        let mut permissions_read_at: Option<Instant> = None;
         loop {
-            if rights_read_at.is_none_or(|read_at| read_at.elapsed() > RIGHTS_AGE) {
-                self.read_rights().await;
-                rights_read_at = Some(Instant::now());
+            if permissions_read_at.is_none_or(|read_at| read_at.elapsed() > PERMISSIONS_REFRESH_INTERVAL) {
+                self.refresh_permissions().await;
+                permissions_read_at = Some(Instant::now());
             }
-            let picture = survey.next().await;
-            self.read_at.set(Timestamp::now());
-            self.pictures.send_replace(Rc::new(picture));
-            let is_shown = self.pictures.receiver_count() > 0;
+            let state = poller.poll().await;
+            self.polled_at.set(Timestamp::now());
+            self.states.send_replace(Rc::new(state));
+            let is_shown = self.states.receiver_count() > 0;
             if is_shown {
                 self.used_at.set(Instant::now());
             }
-            match pause(is_shown, self.used_at.get().elapsed()) {
+            match poll_interval(is_shown, self.used_at.get().elapsed()) {
                 // Poll again on either the timeout or a notification.
-                Some(pause) => {
-                    let _ = timeout(pause, self.hurry.notified()).await;
+                Some(poll_interval) => {
+                    let _ = timeout(poll_interval, self.poll_now.notified()).await;
                 }
                 None => {
-                    self.is_asleep.set(true);
-                    self.hurry.notified().await;
-                    self.is_asleep.set(false);
+                    self.is_suspended.set(true);
+                    self.poll_now.notified().await;
+                    self.is_suspended.set(false);
                 }
             }
         }
     }
 
-    async fn read_rights(&self) {
-        let rights = timeout(RIGHTS_PATIENCE, own_rights(&self.cluster, self.user.as_deref())).await;
-        self.rights.borrow_mut().update(rights.unwrap_or(Rights::Unknown));
-        self.has_rights.send_replace(true);
+    async fn refresh_permissions(&self) {
+        let permissions = timeout(PERMISSIONS_TIMEOUT, own_permissions(&self.cluster, self.user.as_deref())).await;
+        self.permissions.borrow_mut().update(permissions.unwrap_or(Permissions::Unknown));
+        self.permissions_loaded.send_replace(true);
     }
 
     /// Records activity, resumes polling, and waits for the first read of the user's permissions.
     pub(super) async fn wake(&self) {
         self.used_at.set(Instant::now());
-        if self.is_asleep.get() {
-            self.hurry.notify_one();
+        if self.is_suspended.get() {
+            self.poll_now.notify_one();
         }
-        let mut has_rights = self.has_rights.subscribe();
+        let mut permissions_loaded = self.permissions_loaded.subscribe();
         // Can't fail: `self` owns the sender.
-        let _ = has_rights.wait_for(|is_read| *is_read).await;
+        let _ = permissions_loaded.wait_for(|is_read| *is_read).await;
     }
 
     /// Returns the cluster state. If it is stale, waits briefly for a new poll.
-    pub(super) async fn picture(&self) -> Rc<Picture> {
-        let age = Timestamp::now().duration_since(self.read_at.get());
-        if age.unsigned_abs() > 2 * PAUSE {
-            let mut pictures = self.pictures.subscribe();
-            self.hurry.notify_one();
-            let _ = timeout(PATIENCE, pictures.changed()).await;
+    pub(super) async fn state(&self) -> Rc<ClusterState> {
+        let age = Timestamp::now().duration_since(self.polled_at.get());
+        if age.unsigned_abs() > 2 * POLL_INTERVAL {
+            let mut states = self.states.subscribe();
+            self.poll_now.notify_one();
+            let _ = timeout(REFRESH_TIMEOUT, states.changed()).await;
         }
-        self.pictures.borrow().clone()
+        self.states.borrow().clone()
     }
 
     /// Subscribes to the cluster state. Polling is more frequent while a receiver exists.
-    pub(super) fn pictures(&self) -> watch::Receiver<Rc<Picture>> {
-        self.hurry.notify_one();
-        self.pictures.subscribe()
+    pub(super) fn states(&self) -> watch::Receiver<Rc<ClusterState>> {
+        self.poll_now.notify_one();
+        self.states.subscribe()
     }
 
     /// Returns why the console is read-only, or `None` if it isn't.
@@ -151,22 +151,22 @@ impl Site {
             return Some("the console was started with --read-only".to_owned());
         }
         let user = self.user.as_deref().unwrap_or("this user");
-        (!self.rights.borrow().allow_some_writes()).then(|| format!("{user} may not write any key"))
+        (!self.permissions.borrow().allow_some_writes()).then(|| format!("{user} may not write any key"))
     }
 
     /// Returns whether the pages offer to write all keys of the range.
     pub(super) fn may_write(&self, range: &KeyRange) -> bool {
-        self.read_only().is_none() && self.rights.borrow().allow(Right::Write, range)
+        self.read_only().is_none() && self.permissions.borrow().allow(Operation::Write, range)
     }
 
     /// Returns whether the pages offer to manage the cluster.
     pub(super) fn may_manage(&self) -> bool {
-        self.read_only().is_none() && self.rights.borrow().allow_management()
+        self.read_only().is_none() && self.permissions.borrow().allow_management()
     }
 
     /// Returns the ranges that the user may read. Empty if access is unrestricted or unknown.
     pub(super) fn readable(&self) -> Vec<KeyRange> {
-        self.rights.borrow().readable()
+        self.permissions.borrow().readable()
     }
 
     pub(super) fn connection(&self) -> Connection {
@@ -178,8 +178,8 @@ impl Site {
 
 /// Returns the delay before the next poll, or `None` once the console has been idle for longer than samples are
 /// retained. `is_shown` is whether an Overview page is visible.
-fn pause(is_shown: bool, unused_for: Duration) -> Option<Duration> {
-    if is_shown { Some(PAUSE) } else { (unused_for < SPAN).then_some(LONG_PAUSE) }
+fn poll_interval(is_shown: bool, unused_for: Duration) -> Option<Duration> {
+    if is_shown { Some(POLL_INTERVAL) } else { (unused_for < SAMPLE_RETENTION).then_some(IDLE_POLL_INTERVAL) }
 }
 
 /// Returns the theme that the user has chosen. `console.js` stores it in a cookie, which later consoles get too.
@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn idle_console_stops_polling() {
         let hour = Duration::from_secs(3600);
-        assert_eq!([pause(true, hour), pause(false, PAUSE), pause(false, hour)], [Some(PAUSE), Some(LONG_PAUSE), None]);
+        assert_eq!([poll_interval(true, hour), poll_interval(false, POLL_INTERVAL), poll_interval(false, hour)], [Some(POLL_INTERVAL), Some(IDLE_POLL_INTERVAL), None]);
     }
 
     #[test]

@@ -14,11 +14,11 @@ use tokio::task::spawn_local;
 use crate::read::Cluster;
 
 /// Number of watch responses buffered per page. A page that lags further misses events.
-const WAITING: usize = 256;
+const CHANNEL_CAPACITY: usize = 256;
 
 /// A message from a watch to its subscribers.
 #[derive(Clone, Debug)]
-pub(super) enum Change {
+pub(super) enum WatchMessage {
     Events(Rc<Vec<Event>>),
     /// The watch failed or was cancelled, for this reason.
     End(String),
@@ -27,7 +27,7 @@ pub(super) enum Change {
 #[derive(Default)]
 pub(super) struct Watches {
     /// The senders are weak, because each forwarding task owns its channel.
-    open: RefCell<Vec<(KeyRange, broadcast::WeakSender<Change>)>>,
+    open: RefCell<Vec<(KeyRange, broadcast::WeakSender<WatchMessage>)>>,
 }
 
 impl Watches {
@@ -37,7 +37,7 @@ impl Watches {
         &self,
         cluster: &Cluster,
         range: KeyRange,
-    ) -> Result<broadcast::Receiver<Change>, Error> {
+    ) -> Result<broadcast::Receiver<WatchMessage>, Error> {
         if let Some(shared) = self.find(&range) {
             return Ok(shared);
         }
@@ -47,14 +47,14 @@ impl Watches {
         let mut stream = WatchStream::with_failover(cluster.client());
         let start_revision = revision + 1;
         stream.add(WatchCreateRequest { key, range_end, start_revision, ..Default::default() }, Vec::new());
-        let (sender, receiver) = broadcast::channel(WAITING);
+        let (sender, receiver) = broadcast::channel(CHANNEL_CAPACITY);
         self.open.borrow_mut().push((range, sender.downgrade()));
         spawn_local(forward(stream, sender));
         Ok(receiver)
     }
 
     /// Finds a watch that includes the range.
-    fn find(&self, range: &KeyRange) -> Option<broadcast::Receiver<Change>> {
+    fn find(&self, range: &KeyRange) -> Option<broadcast::Receiver<WatchMessage>> {
         let mut open = self.open.borrow_mut();
         open.retain(|(_, changes)| changes.upgrade().is_some_and(|changes| changes.receiver_count() > 0));
         let (_, changes) = open.iter().find(|(wider, _)| wider.includes(range))?;
@@ -63,20 +63,20 @@ impl Watches {
 }
 
 /// Broadcasts watch responses until no subscriber is left.
-async fn forward(mut stream: WatchStream, changes: broadcast::Sender<Change>) {
+async fn forward(mut stream: WatchStream, changes: broadcast::Sender<WatchMessage>) {
     loop {
-        let happening = tokio::select! {
-            happening = stream.next() => happening,
+        let update = tokio::select! {
+            update = stream.next() => update,
             () = changes.closed() => return,
         };
-        let change = match happening {
-            Ok(happening) => match happening.cancel_reason {
-                Some(reason) => Change::End(reason),
-                None => Change::Events(Rc::new(happening.response.events)),
+        let change = match update {
+            Ok(update) => match update.cancel_reason {
+                Some(reason) => WatchMessage::End(reason),
+                None => WatchMessage::Events(Rc::new(update.response.events)),
             },
-            Err(error) => Change::End(error.explanation()),
+            Err(error) => WatchMessage::End(error.explanation()),
         };
-        let is_last = matches!(change, Change::End(_));
+        let is_last = matches!(change, WatchMessage::End(_));
         // An error means that the last page was closed.
         if changes.send(change).is_err() || is_last {
             return;

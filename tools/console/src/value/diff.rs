@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use similar::{Algorithm, ChangeTag, capture_diff_slices_deadline};
 
 /// Time allowed for finding a minimal diff. After that, the remaining lines count as replaced.
-const SEARCH_LIMIT: Duration = Duration::from_millis(100);
+const DIFF_TIMEOUT: Duration = Duration::from_millis(100);
 /// Number of equal lines that are shown around a change.
-const CONTEXT: usize = 3;
+const CONTEXT_LINES: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Line<'a> {
+pub(crate) enum DiffLine<'a> {
     Same(&'a str),
     Removed(&'a str),
     Added(&'a str),
@@ -19,37 +19,37 @@ pub(crate) enum Line<'a> {
 }
 
 /// Returns the diff from `old` to `new`, with context lines.
-pub(crate) fn diff<'a>(old: &'a str, new: &'a str) -> Vec<Line<'a>> {
+pub(crate) fn diff<'a>(old: &'a str, new: &'a str) -> Vec<DiffLine<'a>> {
     let (old, new): (Vec<&str>, Vec<&str>) = match old != new && old.lines().eq(new.lines()) {
         // Only the line breaks differ, so they must count.
         true => (old.split('\n').collect(), new.split('\n').collect()),
         false => (old.lines().collect(), new.lines().collect()),
     };
-    let operations = capture_diff_slices_deadline(Algorithm::Myers, &old, &new, Some(Instant::now() + SEARCH_LIMIT));
+    let operations = capture_diff_slices_deadline(Algorithm::Myers, &old, &new, Some(Instant::now() + DIFF_TIMEOUT));
     let changes = operations.iter().flat_map(|operation| operation.iter_changes(&old, &new));
     let lines = changes.map(|change| match change.tag() {
-        ChangeTag::Equal => Line::Same(change.value()),
-        ChangeTag::Delete => Line::Removed(change.value()),
-        ChangeTag::Insert => Line::Added(change.value()),
+        ChangeTag::Equal => DiffLine::Same(change.value()),
+        ChangeTag::Delete => DiffLine::Removed(change.value()),
+        ChangeTag::Insert => DiffLine::Added(change.value()),
     });
     fold(&lines.collect::<Vec<_>>())
 }
 
 /// Collapses unchanged lines outside the context of any change.
-fn fold<'a>(lines: &[Line<'a>]) -> Vec<Line<'a>> {
-    let is_change = |line: &Line<'_>| !matches!(line, Line::Same(_));
+fn fold<'a>(lines: &[DiffLine<'a>]) -> Vec<DiffLine<'a>> {
+    let is_change = |line: &DiffLine<'_>| !matches!(line, DiffLine::Same(_));
     let is_near = |at: usize| {
-        let near = at.saturating_sub(CONTEXT)..(at + CONTEXT + 1).min(lines.len());
+        let near = at.saturating_sub(CONTEXT_LINES)..(at + CONTEXT_LINES + 1).min(lines.len());
         lines[near].iter().any(is_change)
     };
     let mut folded = Vec::new();
     for (at, line) in lines.iter().enumerate() {
         if is_near(at) {
             folded.push(*line);
-        } else if let Some(Line::Gap(count)) = folded.last_mut() {
+        } else if let Some(DiffLine::Gap(count)) = folded.last_mut() {
             *count += 1;
         } else {
-            folded.push(Line::Gap(1));
+            folded.push(DiffLine::Gap(1));
         }
     }
     folded
@@ -63,25 +63,25 @@ mod tests {
     fn diff_keeps_context_and_collapses_other_lines() {
         let old = "1\n2\n3\n4\n5\na\nb\n6\n";
         let new = "1\n2\n3\n4\n5\nb\nc\n6\n";
-        let wanted = [
-            Line::Gap(2),
-            Line::Same("3"),
-            Line::Same("4"),
-            Line::Same("5"),
-            Line::Removed("a"),
-            Line::Same("b"),
-            Line::Added("c"),
-            Line::Same("6"),
+        let expected = [
+            DiffLine::Gap(2),
+            DiffLine::Same("3"),
+            DiffLine::Same("4"),
+            DiffLine::Same("5"),
+            DiffLine::Removed("a"),
+            DiffLine::Same("b"),
+            DiffLine::Added("c"),
+            DiffLine::Same("6"),
         ];
-        assert_eq!(diff(old, new), wanted);
+        assert_eq!(diff(old, new), expected);
     }
 
     #[test]
     fn diff_handles_equal_and_empty_inputs() {
-        assert_eq!(diff("a\nb", "a\nb"), [Line::Gap(2)]);
-        assert_eq!(diff("a", "a\n"), [Line::Same("a"), Line::Added("")]);
-        assert_eq!(diff("", "a"), [Line::Added("a")]);
-        assert_eq!(diff("a", ""), [Line::Removed("a")]);
+        assert_eq!(diff("a\nb", "a\nb"), [DiffLine::Gap(2)]);
+        assert_eq!(diff("a", "a\n"), [DiffLine::Same("a"), DiffLine::Added("")]);
+        assert_eq!(diff("", "a"), [DiffLine::Added("a")]);
+        assert_eq!(diff("a", ""), [DiffLine::Removed("a")]);
         let long = "x\n".repeat(1501);
         assert_eq!(diff(&long, "y").len(), 1502);
     }
@@ -89,8 +89,8 @@ mod tests {
     #[test]
     fn diff_of_large_dissimilar_inputs_takes_bounded_time() {
         let text = |step: u64| (0..100_000).map(|line| format!("{}\n", line * line * step % 1009)).collect::<String>();
-        let (old, new, begun) = (text(3), text(7), Instant::now());
-        assert!(diff(&old, &new).iter().any(|line| matches!(line, Line::Added(_))));
-        assert!(begun.elapsed() < 100 * SEARCH_LIMIT);
+        let (old, new, started) = (text(3), text(7), Instant::now());
+        assert!(diff(&old, &new).iter().any(|line| matches!(line, DiffLine::Added(_))));
+        assert!(started.elapsed() < 100 * DIFF_TIMEOUT);
     }
 }

@@ -5,46 +5,46 @@ pub(super) fn pretty(json: &str) -> String {
     let mut out = String::with_capacity(json.len() * 2);
     let mut depth = 0_usize;
     let (mut in_string, mut is_escaped) = (false, false);
-    let mut letters = json.chars().peekable();
-    while let Some(letter) = letters.next() {
+    let mut chars = json.chars().peekable();
+    while let Some(ch) = chars.next() {
         if in_string {
-            out.push(letter);
-            in_string = is_escaped || letter != '"';
-            is_escaped = !is_escaped && letter == '\\';
+            out.push(ch);
+            in_string = is_escaped || ch != '"';
+            is_escaped = !is_escaped && ch == '\\';
             continue;
         }
-        match letter {
+        match ch {
             '{' | '[' => {
-                out.push(letter);
-                while letters.next_if(char::is_ascii_whitespace).is_some() {}
-                if let Some(end) = letters.next_if(|next| matches!(next, '}' | ']')) {
+                out.push(ch);
+                while chars.next_if(char::is_ascii_whitespace).is_some() {}
+                if let Some(end) = chars.next_if(|next| matches!(next, '}' | ']')) {
                     out.push(end);
                 } else {
                     depth += 1;
-                    begin_line(&mut out, depth);
+                    new_line(&mut out, depth);
                 }
             }
             '}' | ']' => {
                 depth = depth.saturating_sub(1);
-                begin_line(&mut out, depth);
-                out.push(letter);
+                new_line(&mut out, depth);
+                out.push(ch);
             }
             ',' => {
-                out.push(letter);
-                begin_line(&mut out, depth);
+                out.push(ch);
+                new_line(&mut out, depth);
             }
             ':' => out.push_str(": "),
-            _ if letter.is_ascii_whitespace() => {}
+            _ if ch.is_ascii_whitespace() => {}
             _ => {
-                in_string = letter == '"';
-                out.push(letter);
+                in_string = ch == '"';
+                out.push(ch);
             }
         }
     }
     out
 }
 
-fn begin_line(out: &mut String, depth: usize) {
+fn new_line(out: &mut String, depth: usize) {
     out.push('\n');
     out.extend(std::iter::repeat_n("  ", depth));
 }

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use serde_norway::{Mapping, Value};
 
-use super::schema::{self, Form};
+use super::schema::{self, Cardinality};
 
 /// The first bytes of a stored object.
 const MAGIC: &[u8] = b"k8s\0";
@@ -25,43 +25,43 @@ pub(super) fn decode(value: &[u8]) -> Option<Value> {
     let mut envelope = value.strip_prefix(MAGIC)?;
     let (mut api_version, mut kind, mut raw) = (String::new(), String::new(), None);
     while !envelope.is_empty() {
-        match next(&mut envelope)? {
-            (1, Part::Bytes(mut meta)) => {
+        match next_field(&mut envelope)? {
+            (1, WireValue::Bytes(mut meta)) => {
                 while !meta.is_empty() {
-                    match next(&mut meta)? {
-                        (1, Part::Bytes(text)) => api_version = text_of(text),
-                        (2, Part::Bytes(text)) => kind = text_of(text),
+                    match next_field(&mut meta)? {
+                        (1, WireValue::Bytes(text)) => api_version = lossy_string(text),
+                        (2, WireValue::Bytes(text)) => kind = lossy_string(text),
                         _ => {}
                     }
                 }
             }
-            (2, Part::Bytes(object)) => raw = Some(object),
+            (2, WireValue::Bytes(object)) => raw = Some(object),
             _ => {}
         }
     }
     let mut object = Mapping::new();
     object.insert("apiVersion".into(), api_version.as_str().into());
     object.insert("kind".into(), kind.as_str().into());
-    read(schema::message(&api_version, &kind)?, raw?, &mut object, DEPTH_MAX)?;
+    decode_fields(schema::message(&api_version, &kind)?, raw?, &mut object, DEPTH_MAX)?;
     Some(Value::Mapping(object))
 }
 
 /// A protobuf field's value on the wire.
-enum Part<'a> {
+enum WireValue<'a> {
     Number(u64),
     Bytes(&'a [u8]),
 }
 
 /// Removes the next field from the start of a message. Returns its number and its content.
-fn next<'a>(message: &mut &'a [u8]) -> Option<(u32, Part<'a>)> {
+fn next_field<'a>(message: &mut &'a [u8]) -> Option<(u32, WireValue<'a>)> {
     let (number, wire) = decode_key(message).ok()?;
     let part = match wire {
-        WireType::Varint => Part::Number(decode_varint(message).ok()?),
-        WireType::SixtyFourBit => Part::Number(u64::from_le_bytes(take(message, 8)?.try_into().ok()?)),
-        WireType::ThirtyTwoBit => Part::Number(u32::from_le_bytes(take(message, 4)?.try_into().ok()?).into()),
+        WireType::Varint => WireValue::Number(decode_varint(message).ok()?),
+        WireType::SixtyFourBit => WireValue::Number(u64::from_le_bytes(take(message, 8)?.try_into().ok()?)),
+        WireType::ThirtyTwoBit => WireValue::Number(u32::from_le_bytes(take(message, 4)?.try_into().ok()?).into()),
         WireType::LengthDelimited => {
             let length = decode_varint(message).ok()?;
-            Part::Bytes(take(message, usize::try_from(length).ok()?)?)
+            WireValue::Bytes(take(message, usize::try_from(length).ok()?)?)
         }
         WireType::StartGroup | WireType::EndGroup => return None,
     };
@@ -74,34 +74,34 @@ fn take<'a>(message: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
     Some(taken)
 }
 
-fn text_of(bytes: &[u8]) -> String {
+fn lossy_string(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// Adds the fields of a message to `object`. Skips fields that the schema doesn't have, and returns `None` for a
 /// malformed message.
-fn read(name: &str, mut message: &[u8], object: &mut Mapping, depth: usize) -> Option<()> {
+fn decode_fields(name: &str, mut message: &[u8], object: &mut Mapping, depth: usize) -> Option<()> {
     let inner = depth.checked_sub(1)?;
     while !message.is_empty() {
-        let (number, part) = next(&mut message)?;
+        let (number, part) = next_field(&mut message)?;
         let Some(field) = schema::field(name, number) else { continue };
-        match (field.form, part) {
-            (Form::Inline, Part::Bytes(fields)) => read(field.kind, fields, object, inner)?,
-            (Form::Map, Part::Bytes(entry)) => {
-                let (key, value) = entry_of(field.kind, entry, inner)?;
+        match (field.cardinality, part) {
+            (Cardinality::Inline, WireValue::Bytes(fields)) => decode_fields(field.kind, fields, object, inner)?,
+            (Cardinality::Map, WireValue::Bytes(entry)) => {
+                let (key, value) = decode_map_entry(field.kind, entry, inner)?;
                 let map = object.entry(field.name.into()).or_insert_with(|| Value::Mapping(Mapping::new()));
                 if let Value::Mapping(map) = map {
                     map.insert(key.into(), value);
                 }
             }
-            (Form::List, part) => {
-                let value = value_of(field.kind, part, inner)?;
+            (Cardinality::List, part) => {
+                let value = decode_value(field.kind, part, inner)?;
                 let list = object.entry(field.name.into()).or_insert_with(|| Value::Sequence(Vec::new()));
                 if let Value::Sequence(list) = list {
                     list.push(value);
                 }
             }
-            (_, part) => match value_of(field.kind, part, inner)? {
+            (_, part) => match decode_value(field.kind, part, inner)? {
                 // The API server also serialises unset strings and timestamps.
                 Value::Null => {}
                 Value::String(text) if text.is_empty() => {}
@@ -112,51 +112,51 @@ fn read(name: &str, mut message: &[u8], object: &mut Mapping, depth: usize) -> O
     Some(())
 }
 
-fn entry_of(kind: &str, mut entry: &[u8], depth: usize) -> Option<(String, Value)> {
+fn decode_map_entry(kind: &str, mut entry: &[u8], depth: usize) -> Option<(String, Value)> {
     let (mut key, mut value) = (String::new(), Value::from(""));
     while !entry.is_empty() {
-        match next(&mut entry)? {
-            (1, Part::Bytes(text)) => key = text_of(text),
-            (2, part) => value = value_of(kind, part, depth)?,
+        match next_field(&mut entry)? {
+            (1, WireValue::Bytes(text)) => key = lossy_string(text),
+            (2, part) => value = decode_value(kind, part, depth)?,
             _ => {}
         }
     }
     Some((key, value))
 }
 
-fn value_of(kind: &str, part: Part<'_>, depth: usize) -> Option<Value> {
+fn decode_value(kind: &str, part: WireValue<'_>, depth: usize) -> Option<Value> {
     Some(match (kind, part) {
-        ("b", Part::Number(number)) => (number != 0).into(),
-        ("d", Part::Number(number)) => f64::from_bits(number).into(),
-        (_, Part::Number(number)) => number.cast_signed().into(),
-        ("s", Part::Bytes(text)) => text_of(text).into(),
-        ("y", Part::Bytes(bytes)) => STANDARD.encode(bytes).into(),
-        (_, Part::Bytes(message)) => message_of(kind, message, depth)?,
+        ("b", WireValue::Number(number)) => (number != 0).into(),
+        ("d", WireValue::Number(number)) => f64::from_bits(number).into(),
+        (_, WireValue::Number(number)) => number.cast_signed().into(),
+        ("s", WireValue::Bytes(text)) => lossy_string(text).into(),
+        ("y", WireValue::Bytes(bytes)) => STANDARD.encode(bytes).into(),
+        (_, WireValue::Bytes(message)) => decode_message(kind, message, depth)?,
     })
 }
 
 /// Decodes a nested message. Some types, such as `Time` and `Quantity`, have a special JSON representation.
-fn message_of(kind: &str, message: &[u8], depth: usize) -> Option<Value> {
+fn decode_message(kind: &str, message: &[u8], depth: usize) -> Option<Value> {
     match kind {
         "meta/v1.Time" | "meta/v1.MicroTime" => time(message),
-        "api/resource.Quantity" => first(message).map(|text| text_of(text).into()),
+        "api/resource.Quantity" => first_field(message).map(|text| lossy_string(text).into()),
         "util/intstr.IntOrString" => int_or_string(message),
         "meta/v1.FieldsV1" | "pkg/runtime.RawExtension" => {
-            let raw = first(message)?;
+            let raw = first_field(message)?;
             Some(serde_json::from_slice(raw).unwrap_or_else(|_| STANDARD.encode(raw).into()))
         }
         _ => {
             let mut object = Mapping::new();
-            read(kind, message, &mut object, depth)?;
+            decode_fields(kind, message, &mut object, depth)?;
             Some(Value::Mapping(object))
         }
     }
 }
 
 /// Returns field 1, which is empty if it is missing.
-fn first(mut message: &[u8]) -> Option<&[u8]> {
+fn first_field(mut message: &[u8]) -> Option<&[u8]> {
     while !message.is_empty() {
-        if let (1, Part::Bytes(bytes)) = next(&mut message)? {
+        if let (1, WireValue::Bytes(bytes)) = next_field(&mut message)? {
             return Some(bytes);
         }
     }
@@ -166,9 +166,9 @@ fn first(mut message: &[u8]) -> Option<&[u8]> {
 fn time(mut message: &[u8]) -> Option<Value> {
     let (mut second, mut nanosecond) = (0, 0);
     while !message.is_empty() {
-        match next(&mut message)? {
-            (1, Part::Number(number)) => second = number.cast_signed(),
-            (2, Part::Number(number)) => nanosecond = i32::try_from(number).ok()?,
+        match next_field(&mut message)? {
+            (1, WireValue::Number(number)) => second = number.cast_signed(),
+            (2, WireValue::Number(number)) => nanosecond = i32::try_from(number).ok()?,
             _ => {}
         }
     }
@@ -179,16 +179,16 @@ fn time(mut message: &[u8]) -> Option<Value> {
 }
 
 fn int_or_string(mut message: &[u8]) -> Option<Value> {
-    let (mut is_text, mut number, mut text) = (false, 0, String::new());
+    let (mut is_string, mut number, mut text) = (false, 0, String::new());
     while !message.is_empty() {
-        match next(&mut message)? {
-            (1, Part::Number(kind)) => is_text = kind == 1,
-            (2, Part::Number(given)) => number = given.cast_signed(),
-            (3, Part::Bytes(given)) => text = text_of(given),
+        match next_field(&mut message)? {
+            (1, WireValue::Number(kind)) => is_string = kind == 1,
+            (2, WireValue::Number(given)) => number = given.cast_signed(),
+            (3, WireValue::Bytes(given)) => text = lossy_string(given),
             _ => {}
         }
     }
-    Some(if is_text { text.into() } else { number.into() })
+    Some(if is_string { text.into() } else { number.into() })
 }
 
 #[cfg(test)]
@@ -227,10 +227,10 @@ mod tests {
         let service = stored("v1", "Service", &[metadata, spec].concat());
         assert_eq!(crate::value::summary(&service, 80), "Service web");
         let yaml = serde_norway::to_string(&decode(&service).unwrap()).unwrap();
-        let wanted = "apiVersion: v1\nkind: Service\nmetadata:\n  name: web\n  creationTimestamp: \
+        let expected = "apiVersion: v1\nkind: Service\nmetadata:\n  name: web\n  creationTimestamp: \
                       2023-11-14T22:13:20Z\n  labels:\n    app: web\nspec:\n  ports:\n  - port: 80\n    targetPort: \
                       http\n";
-        assert_eq!(yaml, wanted);
+        assert_eq!(yaml, expected);
     }
 
     #[test]

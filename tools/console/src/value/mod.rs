@@ -7,11 +7,11 @@ mod diff;
 mod hex;
 mod json;
 mod kubernetes;
-mod mark;
+mod highlight;
 mod schema;
 
-pub(crate) use diff::{Line, diff};
-pub(crate) use mark::mark;
+pub(crate) use diff::{DiffLine, diff};
+pub(crate) use highlight::highlight;
 use serde_norway::Value as Tree;
 
 use super::text;
@@ -23,14 +23,14 @@ const EXACT_BELOW: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
 
 /// A display format for values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum Format {
     Text,
     Json,
     Yaml,
     Hex,
 }
 
-impl Form {
+impl Format {
     /// Returns the format's query parameter value and its label.
     pub(crate) fn names(self) -> (&'static str, &'static str) {
         match self {
@@ -56,7 +56,7 @@ pub(crate) enum Content {
 }
 
 impl Content {
-    pub(crate) fn of(value: &[u8]) -> Self {
+    pub(crate) fn detect(value: &[u8]) -> Self {
         if kubernetes::is_encrypted(value) {
             return Self::Encrypted;
         }
@@ -65,7 +65,7 @@ impl Content {
         }
         match std::str::from_utf8(value) {
             Err(_) => Self::Binary,
-            Ok(given) if given.chars().any(|letter| letter.is_control() && !"\n\r\t".contains(letter)) => Self::Binary,
+            Ok(given) if given.chars().any(|ch| ch.is_control() && !"\n\r\t".contains(ch)) => Self::Binary,
             Ok(given) if given.trim_start().starts_with(['{', '[']) => {
                 serde_json::from_str(given).map_or(Self::Text, Self::Json)
             }
@@ -74,20 +74,20 @@ impl Content {
     }
 
     /// Returns the applicable formats, the default first.
-    pub(crate) fn forms(&self) -> &'static [Form] {
+    pub(crate) fn formats(&self) -> &'static [Format] {
         match self {
-            Self::Kubernetes(_) => &[Form::Yaml, Form::Json, Form::Hex],
-            Self::Json(_) => &[Form::Json, Form::Yaml, Form::Text, Form::Hex],
-            Self::Text => &[Form::Text, Form::Yaml, Form::Hex],
-            Self::Encrypted | Self::Binary => &[Form::Hex],
+            Self::Kubernetes(_) => &[Format::Yaml, Format::Json, Format::Hex],
+            Self::Json(_) => &[Format::Json, Format::Yaml, Format::Text, Format::Hex],
+            Self::Text => &[Format::Text, Format::Yaml, Format::Hex],
+            Self::Encrypted | Self::Binary => &[Format::Hex],
         }
     }
 
     /// Returns the applicable format with this name, or the default.
-    pub(crate) fn form(&self, name: &str) -> Form {
-        let forms = self.forms();
-        let best = forms.first().copied().unwrap_or(Form::Hex);
-        forms.iter().copied().find(|form| form.names().0 == name).unwrap_or(best)
+    pub(crate) fn format(&self, name: &str) -> Format {
+        let formats = self.formats();
+        let best = formats.first().copied().unwrap_or(Format::Hex);
+        formats.iter().copied().find(|format| format.names().0 == name).unwrap_or(best)
     }
 
     /// Returns whether the value can be edited as text. A text area wouldn't preserve carriage returns.
@@ -95,18 +95,18 @@ impl Content {
         matches!(self, Self::Json(_) | Self::Text) && !value.contains(&b'\r')
     }
 
-    pub(crate) fn show(&self, value: &[u8], form: Form) -> String {
+    pub(crate) fn render(&self, value: &[u8], format: Format) -> String {
         let plain = || String::from_utf8_lossy(value).into_owned();
-        match (self, form) {
-            (Self::Json(_), Form::Json) => json::pretty(&plain()),
+        match (self, format) {
+            (Self::Json(_), Format::Json) => json::pretty(&plain()),
             // JSON is valid YAML, and showing it as is avoids rounding.
-            (Self::Json(tree), Form::Yaml) if has_rounded_number(tree) => json::pretty(&plain()),
-            (Self::Kubernetes(tree), Form::Json) => serde_json::to_string_pretty(tree).unwrap_or_else(|_| plain()),
-            (Self::Kubernetes(tree) | Self::Json(tree), Form::Yaml) => {
+            (Self::Json(tree), Format::Yaml) if has_rounded_number(tree) => json::pretty(&plain()),
+            (Self::Kubernetes(tree), Format::Json) => serde_json::to_string_pretty(tree).unwrap_or_else(|_| plain()),
+            (Self::Kubernetes(tree) | Self::Json(tree), Format::Yaml) => {
                 serde_norway::to_string(tree).unwrap_or_else(|_| plain())
             }
-            (_, Form::Hex) => hex::dump(value.get(..SHOWN_BYTES / 4).unwrap_or(value)),
-            (_, Form::Text | Form::Json | Form::Yaml) => plain(),
+            (_, Format::Hex) => hex::dump(value.get(..SHOWN_BYTES / 4).unwrap_or(value)),
+            (_, Format::Text | Format::Json | Format::Yaml) => plain(),
         }
     }
 }
@@ -123,61 +123,61 @@ fn has_rounded_number(tree: &Tree) -> bool {
 
 /// Summarises a value in at most `length` characters: its start, or the kind and name of a Kubernetes object.
 pub(crate) fn summary(value: &[u8], length: usize) -> String {
-    let Some(object) = kubernetes::decode(value) else { return text::beginning(value, length) };
+    let Some(object) = kubernetes::decode(value) else { return text::truncated(value, length) };
     let words = [&object["kind"], &object["metadata"]["name"]].map(|word| word.as_str().unwrap_or_default());
-    text::beginning(words.join(" ").as_bytes(), length)
+    text::truncated(words.join(" ").as_bytes(), length)
 }
 
 /// Renders a value in each applicable format, as plain text and as HTML. Exported for the fuzzer.
-pub fn in_all_forms(value: &[u8]) -> Vec<(String, String)> {
-    let content = Content::of(value);
-    let show = |form: &Form| {
-        let text = content.show(value, *form);
-        let html = mark(&text, *form).into_string();
+pub fn render_all_formats(value: &[u8]) -> Vec<(String, String)> {
+    let content = Content::detect(value);
+    let render = |format: &Format| {
+        let text = content.render(value, *format);
+        let html = highlight(&text, *format).into_string();
         (text, html)
     };
-    content.forms().iter().map(show).collect()
+    content.formats().iter().map(render).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn shown(value: &str, form: Form) -> String {
-        Content::of(value.as_bytes()).show(value.as_bytes(), form)
+    fn shown(value: &str, format: Format) -> String {
+        Content::detect(value.as_bytes()).render(value.as_bytes(), format)
     }
 
     #[test]
     fn default_format_follows_content_type() {
         for (value, best) in [
-            (&b"hello"[..], Form::Text),
-            (b"two\nlines\t", Form::Text),
-            (b"{\"a\": 1}", Form::Json),
-            (b"{no json}", Form::Text),
-            (b"12", Form::Text),
+            (&b"hello"[..], Format::Text),
+            (b"two\nlines\t", Format::Text),
+            (b"{\"a\": 1}", Format::Json),
+            (b"{no json}", Format::Text),
+            (b"12", Format::Text),
             // Persian text and emoji sequences contain zero-width joiners and non-joiners.
-            ("می\u{200c}خواهم 👩\u{200d}🚀".as_bytes(), Form::Text),
-            (b"\xff\x00", Form::Hex),
-            (b"k8s:enc:secretbox:v1:key1:abc", Form::Hex),
-            (b"", Form::Text),
+            ("می\u{200c}خواهم 👩\u{200d}🚀".as_bytes(), Format::Text),
+            (b"\xff\x00", Format::Hex),
+            (b"k8s:enc:secretbox:v1:key1:abc", Format::Hex),
+            (b"", Format::Text),
         ] {
-            assert_eq!(Content::of(value).form("no such form"), best, "{value:?}");
+            assert_eq!(Content::detect(value).format("no such form"), best, "{value:?}");
         }
-        assert_eq!(Content::of(b"[1]").form("hex"), Form::Hex);
+        assert_eq!(Content::detect(b"[1]").format("hex"), Format::Hex);
     }
 
     #[test]
     fn json_keeps_key_order_and_number_precision() {
         let value = r#"{"b":1.10,"a":[123456789012345678901234567890,{}]}"#;
         let pretty = "{\n  \"b\": 1.10,\n  \"a\": [\n    123456789012345678901234567890,\n    {}\n  ]\n}";
-        assert_eq!(shown(value, Form::Json), pretty);
-        assert_eq!(shown(value, Form::Yaml), pretty);
-        assert_eq!(shown(r#"{"b":1,"a":["x"]}"#, Form::Yaml), "b: 1\na:\n- x\n");
+        assert_eq!(shown(value, Format::Json), pretty);
+        assert_eq!(shown(value, Format::Yaml), pretty);
+        assert_eq!(shown(r#"{"b":1,"a":["x"]}"#, Format::Yaml), "b: 1\na:\n- x\n");
     }
 
     #[test]
     fn only_text_without_carriage_returns_can_be_edited() {
-        let editable = |value: &[u8]| Content::of(value).is_editable(value);
+        let editable = |value: &[u8]| Content::detect(value).is_editable(value);
         assert!(editable(b"a\nb") && editable(b"{}") && editable(b""));
         assert!(!editable(b"a\r\nb") && !editable(b"\0"));
     }

@@ -15,7 +15,7 @@ static MESSAGES: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Field {
     pub name: &'static str,
-    pub form: Form,
+    pub cardinality: Cardinality,
     /// A letter for a simple type: `s` string, `y` bytes, `b` bool, `i` integer, `d` double. Otherwise the name of a
     /// message.
     pub kind: &'static str,
@@ -23,7 +23,7 @@ pub(super) struct Field {
 
 /// How often a field occurs in a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum Cardinality {
     Once,
     /// `*`: a list with an entry for each occurrence.
     List,
@@ -38,10 +38,10 @@ pub(super) fn field(message: &str, number: u32) -> Option<Field> {
     let fields = MESSAGES.get(message)?.split(' ').filter_map(|field| field.split_once(':'));
     let (_, field) = fields.into_iter().find(|(known, _)| known.parse() == Ok(number))?;
     let (name, kind) = field.split_once(':')?;
-    let marks = [('*', Form::List), ('%', Form::Map), ('!', Form::Inline)];
-    let marked = marks.iter().find_map(|(mark, form)| Some((*form, kind.strip_prefix(*mark)?)));
-    let (form, kind) = marked.unwrap_or((Form::Once, kind));
-    Some(Field { name, form, kind })
+    let marks = [('*', Cardinality::List), ('%', Cardinality::Map), ('!', Cardinality::Inline)];
+    let marked = marks.iter().find_map(|(mark, cardinality)| Some((*cardinality, kind.strip_prefix(*mark)?)));
+    let (cardinality, kind) = marked.unwrap_or((Cardinality::Once, kind));
+    Some(Field { name, cardinality, kind })
 }
 
 /// Returns the message of a kind, such as `apps/v1.Deployment` for the API version `apps/v1`. Earlier versions and
@@ -65,10 +65,10 @@ mod tests {
     #[test]
     fn field_names_match_kubectl() {
         let name = |message, number| field(message, number).unwrap();
-        assert_eq!(name("core/v1.Pod", 2), Field { name: "spec", form: Form::Once, kind: "core/v1.PodSpec" });
-        assert_eq!(name("core/v1.Volume", 2).form, Form::Inline);
-        assert_eq!(name("core/v1.Secret", 2), Field { name: "data", form: Form::Map, kind: "y" });
-        assert_eq!(name("core/v1.PodSpec", 2).form, Form::List);
+        assert_eq!(name("core/v1.Pod", 2), Field { name: "spec", cardinality: Cardinality::Once, kind: "core/v1.PodSpec" });
+        assert_eq!(name("core/v1.Volume", 2).cardinality, Cardinality::Inline);
+        assert_eq!(name("core/v1.Secret", 2), Field { name: "data", cardinality: Cardinality::Map, kind: "y" });
+        assert_eq!(name("core/v1.PodSpec", 2).cardinality, Cardinality::List);
         assert_eq!(field("core/v1.Pod", 99), None);
     }
 

@@ -11,14 +11,14 @@ use quorate_proto::etcdserverpb::{
     AlarmRequest, AlarmType, CompactionRequest, DefragmentRequest, LeaseRevokeRequest, MoveLeaderRequest,
 };
 
-use super::key::{Written, delete};
-use super::prefix::{Removal, remove};
+use super::key::{WriteOutcome, delete};
+use super::prefix::{PrefixDeletion, remove};
 use crate::command::{for_key, for_lease};
 use crate::link::{Fields, Link};
 use crate::page::action::{Outcome, Plan};
 use crate::read::Cluster;
 use crate::read::leases::lease;
-use crate::read::members::{Answer, Picture};
+use crate::read::members::{Probe, ClusterState};
 use crate::read::versions::COMPACTED;
 use crate::text;
 
@@ -31,17 +31,17 @@ pub(crate) enum Action {
     /// Defragments this member.
     Defragment(u64),
     /// Transfers leadership to this member.
-    Lead(u64),
+    MoveLeader(u64),
     /// Disarms all alarms.
     Disarm,
     /// Deletes a key.
     Delete(Bytes),
     /// Deletes all keys under a prefix. The prefix is never empty, so that a click can't wipe the cluster.
-    Remove(Bytes),
+    DeletePrefix(Bytes),
     Revoke {
         lease: i64,
         /// The [`fingerprint`] of the attached keys at the time of the preview.
-        seen: u64,
+        keys_hash: u64,
     },
 }
 
@@ -50,7 +50,7 @@ pub(crate) enum Action {
 pub(crate) struct Context<'a> {
     pub cluster: &'a Cluster,
     pub globals: &'a Globals,
-    pub picture: &'a Picture,
+    pub state: &'a ClusterState,
 }
 
 impl Action {
@@ -62,13 +62,13 @@ impl Action {
         Some(match fields.text("do") {
             "compact" => Self::Compact,
             "defragment" => Self::Defragment(member()?),
-            "lead" => Self::Lead(member()?),
+            "lead" => Self::MoveLeader(member()?),
             "disarm" => Self::Disarm,
             "delete" => Self::Delete(bytes("key")),
-            "remove" => Self::Remove(Some(bytes("prefix")).filter(|prefix| !prefix.is_empty())?),
+            "remove" => Self::DeletePrefix(Some(bytes("prefix")).filter(|prefix| !prefix.is_empty())?),
             "revoke" => Self::Revoke {
                 lease: i64::from_str_radix(fields.text("lease"), 16).ok()?,
-                seen: number("seen").unwrap_or_default(),
+                keys_hash: number("seen").unwrap_or_default(),
             },
             _ => return None,
         })
@@ -77,9 +77,9 @@ impl Action {
     /// Returns the navigation entry that the action belongs to.
     pub(crate) fn section(&self) -> &'static str {
         match self {
-            Self::Delete(_) | Self::Remove(_) => "keys",
+            Self::Delete(_) | Self::DeletePrefix(_) => "keys",
             Self::Revoke { .. } => "leases",
-            Self::Compact | Self::Defragment(_) | Self::Lead(_) | Self::Disarm => "overview",
+            Self::Compact | Self::Defragment(_) | Self::MoveLeader(_) | Self::Disarm => "overview",
         }
     }
 }
@@ -88,17 +88,17 @@ impl Action {
 pub(crate) async fn plan(context: Context<'_>, action: &Action) -> Result<Plan, Error> {
     Ok(match action {
         Action::Compact => plan_compaction(context.cluster.get(&Bytes::from_static(b"\0"), 0).await?.1),
-        Action::Defragment(member) => plan_defragmentation(context.picture, *member),
-        Action::Lead(member) => plan_leader(context.picture, *member),
-        Action::Disarm => plan_disarming(context.picture),
+        Action::Defragment(member) => plan_defragmentation(context.state, *member),
+        Action::MoveLeader(member) => plan_move_leader(context.state, *member),
+        Action::Disarm => plan_disarming(context.state),
         Action::Delete(key) => plan_deletion(context.cluster, key).await?,
-        Action::Remove(prefix) => plan_removal(context.cluster, prefix).await?,
+        Action::DeletePrefix(prefix) => plan_prefix_deletion(context.cluster, prefix).await?,
         Action::Revoke { lease, .. } => plan_revocation(context.cluster, *lease).await?,
     })
 }
 
 /// Returns the plan of a maintenance action, which deletes no keys and links back to the overview.
-fn of_cluster(act: &str, title: String, effects: Vec<String>, command: String, button: &'static str) -> Plan {
+fn maintenance_plan(act: &str, title: String, effects: Vec<String>, command: String, button: &'static str) -> Plan {
     Plan {
         title,
         effects,
@@ -122,56 +122,56 @@ fn plan_compaction(revision: i64) -> Plan {
         "The database files keep their size until the members are defragmented.".to_owned(),
     ];
     let command = format!("etcdctl compaction {revision}");
-    let plan = of_cluster("compact", format!("Compact up to revision {shown}"), effects, command, "Compact");
+    let plan = maintenance_plan("compact", format!("Compact up to revision {shown}"), effects, command, "Compact");
     Plan { target: plan.target.with("revision", revision.to_string()), ..plan }
 }
 
-fn answer_of(picture: &Picture, id: u64) -> Option<&Answer> {
-    picture.answers().find(|(member, _)| member.id == id).map(|(_, answer)| answer)
+fn find_probe(state: &ClusterState, id: u64) -> Option<&Probe> {
+    state.reachable().find(|(member, _)| member.id == id).map(|(_, probe)| probe)
 }
 
-fn plan_defragmentation(picture: &Picture, id: u64) -> Plan {
-    let name = picture.name(id);
+fn plan_defragmentation(state: &ClusterState, id: u64) -> Plan {
+    let name = state.name(id);
     let mut effects =
         vec![format!("{name} copies its database without the unused space, and serves no requests until that is done.")];
     let mut command = "etcdctl defrag".to_owned();
-    if let Some(answer) = answer_of(picture, id) {
+    if let Some(probe) = find_probe(state, id) {
         let [all, used] =
-            [answer.status.db_size, answer.status.db_size_in_use].map(|size| format_size(size.unsigned_abs()));
+            [probe.status.db_size, probe.status.db_size_in_use].map(|size| format_size(size.unsigned_abs()));
         effects.push(format!("The database size is {all}, of which {used} are in use."));
-        command = format!("etcdctl --endpoints={} defrag", answer.address);
+        command = format!("etcdctl --endpoints={} defrag", probe.address);
     }
-    if picture.leader().0 == id {
+    if state.leader().0 == id {
         effects.push(
             "It is the leader, so all writes will block. Transfer leadership first, if there is another member.".to_owned(),
         );
     }
-    let plan = of_cluster("defragment", format!("Defragment {name}"), effects, command, "Defragment");
+    let plan = maintenance_plan("defragment", format!("Defragment {name}"), effects, command, "Defragment");
     Plan { target: plan.target.with("member", format!("{id:x}")), ..plan }
 }
 
-fn plan_leader(picture: &Picture, id: u64) -> Plan {
-    let (name, leader) = (picture.name(id), picture.leader().0);
-    let mut effects = vec![format!("{name} becomes the leader, and {} follows it.", picture.name(leader))];
+fn plan_move_leader(state: &ClusterState, id: u64) -> Plan {
+    let (name, leader) = (state.name(id), state.leader().0);
+    let mut effects = vec![format!("{name} becomes the leader, and {} follows it.", state.name(leader))];
     effects.push("Writes wait for a moment. Clients needn't do anything.".to_owned());
-    if let Some(behind) =
-        answer_of(picture, id).map(|answer| picture.behind(&answer.status)).filter(|behind| *behind > 1000)
+    if let Some(lag) =
+        find_probe(state, id).map(|probe| state.lag(&probe.status)).filter(|lag| *lag > 1000)
     {
         effects.push(format!(
             "{name} lags by {} Raft entries: writes wait until it has caught up.",
-            text::grouped(behind)
+            text::grouped(lag)
         ));
     }
     let command = format!("etcdctl move-leader {id:x}");
-    let plan = of_cluster("lead", format!("Make {name} the leader"), effects, command, "Make leader");
-    let is_possible = leader != 0 && leader != id && answer_of(picture, id).is_some();
+    let plan = maintenance_plan("lead", format!("Make {name} the leader"), effects, command, "Make leader");
+    let is_possible = leader != 0 && leader != id && find_probe(state, id).is_some();
     Plan { target: plan.target.with("member", format!("{id:x}")), button: plan.button.filter(|_| is_possible), ..plan }
 }
 
-fn plan_disarming(picture: &Picture) -> Plan {
-    let alarms = picture.alarms();
+fn plan_disarming(state: &ClusterState) -> Plan {
+    let alarms = state.alarms();
     // The id 0 means that the alarm is about all members.
-    let owner = |id| if id == 0 { "the cluster".to_owned() } else { picture.name(id) };
+    let owner = |id| if id == 0 { "the cluster".to_owned() } else { state.name(id) };
     let mut effects: Vec<String> = alarms
         .iter()
         .map(|alarm| format!("The {} alarm of {} is disarmed.", alarm.alarm().as_str_name(), owner(alarm.member_id)))
@@ -190,7 +190,7 @@ fn plan_disarming(picture: &Picture) -> Plan {
         effects.push("Nothing: there are no alarms.".to_owned());
     }
     let plan =
-        of_cluster("disarm", "Disarm all alarms".to_owned(), effects, "etcdctl alarm disarm".to_owned(), "Disarm");
+        maintenance_plan("disarm", "Disarm all alarms".to_owned(), effects, "etcdctl alarm disarm".to_owned(), "Disarm");
     Plan { button: plan.button.filter(|_| is_possible), ..plan }
 }
 
@@ -198,20 +198,20 @@ async fn plan_deletion(cluster: &Cluster, key: &Bytes) -> Result<Plan, Error> {
     let (found, _) = cluster.get(key, 0).await?;
     let target = Link::to("act").with("do", "delete").with("key", key);
     let (effects, revision) = match &found {
-        Some(pair) => (
+        Some(kv) => (
             vec![
                 format!(
                     "The key and its value of {} are deleted, unless the key changes before that.",
-                    format_size(pair.value.len() as u64)
+                    format_size(kv.value.len() as u64)
                 ),
                 "Its history stays until the next compaction, and it can be restored from there.".to_owned(),
             ],
-            pair.mod_revision,
+            kv.mod_revision,
         ),
         None => (vec!["Nothing: the key doesn't exist.".to_owned()], 0),
     };
     Ok(Plan {
-        title: format!("Delete {}", text::shown(key)),
+        title: format!("Delete {}", text::printable(key)),
         effects,
         keys: Vec::new(),
         key_count: 0,
@@ -222,7 +222,7 @@ async fn plan_deletion(cluster: &Cluster, key: &Bytes) -> Result<Plan, Error> {
     })
 }
 
-async fn plan_removal(cluster: &Cluster, prefix: &Bytes) -> Result<Plan, Error> {
+async fn plan_prefix_deletion(cluster: &Cluster, prefix: &Bytes) -> Result<Plan, Error> {
     let found = cluster.first_keys(prefix, KEYS_SHOWN).await?;
     let revision = found.header.map(|header| header.revision).unwrap_or_default();
     let effects = vec![
@@ -234,9 +234,9 @@ async fn plan_removal(cluster: &Cluster, prefix: &Bytes) -> Result<Plan, Error> 
         "The only way back is a backup, or each key's history until the next compaction.".to_owned(),
     ];
     Ok(Plan {
-        title: format!("Delete all keys with the prefix {}", text::shown(prefix)),
+        title: format!("Delete all keys with the prefix {}", text::printable(prefix)),
         effects,
-        keys: found.kvs.into_iter().map(|pair| pair.key).collect(),
+        keys: found.kvs.into_iter().map(|kv| kv.key).collect(),
         key_count: found.count,
         command: for_key("del --prefix", prefix),
         button: (found.count > 0).then_some("Delete these keys"),
@@ -254,7 +254,7 @@ async fn plan_revocation(cluster: &Cluster, id: i64) -> Result<Plan, Error> {
         effects: vec![
             "The lease is revoked and its keys are deleted. Its client may treat this as a lost connection.".to_owned(),
         ],
-        target: revocation(id).with("seen", format!("{:x}", fingerprint(&found.keys))),
+        target: revoke_link(id).with("seen", format!("{:x}", fingerprint(&found.keys))),
         keys: found.keys.into_iter().take(shown).collect(),
         key_count,
         command: Some(for_lease("revoke", id)),
@@ -264,7 +264,7 @@ async fn plan_revocation(cluster: &Cluster, id: i64) -> Result<Plan, Error> {
 }
 
 /// Returns the link to the plan of a revocation.
-fn revocation(id: i64) -> Link {
+fn revoke_link(id: i64) -> Link {
     Link::to("act").with("do", "revoke").with("lease", text::lease_id(id))
 }
 
@@ -278,11 +278,11 @@ fn fingerprint(keys: &[Bytes]) -> u64 {
 }
 
 /// Executes a confirmed action. `revision` is the revision of its preview.
-pub(crate) async fn take(context: Context<'_>, action: &Action, revision: i64) -> Result<Outcome, Error> {
-    let Context { cluster, globals: _, picture } = context;
+pub(crate) async fn execute(context: Context<'_>, action: &Action, revision: i64) -> Result<Outcome, Error> {
+    let Context { cluster, globals: _, state } = context;
     let overview = (Link::to("overview"), "Overview");
     let done = |title: String, explanation: &str| Outcome {
-        is_good: true,
+        is_success: true,
         title,
         explanation: explanation.to_owned(),
         next: overview.clone(),
@@ -301,41 +301,41 @@ pub(crate) async fn take(context: Context<'_>, action: &Action, revision: i64) -
             )
         }
         Action::Defragment(id) => {
-            client_of(context, *id)?
+            member_client(context, *id)?
                 .call_until(DefragmentRequest {}, tokio::time::Instant::now() + quorate_client::globals::NO_TIMEOUT)
                 .await?;
-            done(format!("{} is defragmented", picture.name(*id)), "It is serving requests again.")
+            done(format!("{} is defragmented", state.name(*id)), "It is serving requests again.")
         }
-        Action::Lead(id) => {
-            client_of(context, picture.leader().0)?.call(MoveLeaderRequest { target_id: *id }).await?;
-            done(format!("{} is the leader", picture.name(*id)), "The other members follow it.")
+        Action::MoveLeader(id) => {
+            member_client(context, state.leader().0)?.call(MoveLeaderRequest { target_id: *id }).await?;
+            done(format!("{} is the leader", state.name(*id)), "The other members follow it.")
         }
         Action::Disarm => {
-            for alarm in picture.alarms() {
+            for alarm in state.alarms() {
                 let action = AlarmAction::Deactivate.into();
                 cluster.call(AlarmRequest { action, member_id: alarm.member_id, alarm: alarm.alarm }).await?;
             }
             done("The alarms are disarmed".to_owned(), "The overview shows whether one is raised again.")
         }
-        Action::Delete(key) => deleted(key, delete(cluster, key.clone(), revision).await?),
-        Action::Remove(prefix) => removed(prefix, remove(cluster, prefix, revision).await?),
-        Action::Revoke { lease, seen } => revoke(cluster, *lease, *seen).await?,
+        Action::Delete(key) => deletion_outcome(key, delete(cluster, key.clone(), revision).await?),
+        Action::DeletePrefix(prefix) => prefix_deletion_outcome(prefix, remove(cluster, prefix, revision).await?),
+        Action::Revoke { lease, keys_hash } => revoke(cluster, *lease, *keys_hash).await?,
     })
 }
 
 /// Revokes a lease, unless its keys have changed since the preview.
-async fn revoke(cluster: &Cluster, id: i64, seen: u64) -> Result<Outcome, Error> {
-    if fingerprint(&lease(cluster, id).await?.keys) != seen {
+async fn revoke(cluster: &Cluster, id: i64, keys_hash: u64) -> Result<Outcome, Error> {
+    if fingerprint(&lease(cluster, id).await?.keys) != keys_hash {
         return Ok(Outcome {
-            is_good: false,
+            is_success: false,
             title: format!("The lease {} wasn't revoked", text::lease_id(id)),
             explanation: "Its attached keys have changed since the preview.".to_owned(),
-            next: (revocation(id), "Review its keys"),
+            next: (revoke_link(id), "Review its keys"),
         });
     }
     cluster.call(LeaseRevokeRequest { id }).await?;
     Ok(Outcome {
-        is_good: true,
+        is_success: true,
         title: format!("The lease {} is revoked", text::lease_id(id)),
         explanation: "Its keys are deleted.".to_owned(),
         next: (Link::to("leases"), "Leases"),
@@ -343,41 +343,41 @@ async fn revoke(cluster: &Cluster, id: i64, seen: u64) -> Result<Outcome, Error>
 }
 
 /// Returns a client pinned to one member, as Defragment and MoveLeader require.
-fn client_of(context: Context<'_>, id: u64) -> Result<Client, Error> {
-    let answer = answer_of(context.picture, id).ok_or(Error::NoEndpoint)?;
-    Ok(context.cluster.client().with_endpoint(Endpoint::parse(&answer.address, context.globals)?))
+fn member_client(context: Context<'_>, id: u64) -> Result<Client, Error> {
+    let probe = find_probe(context.state, id).ok_or(Error::NoEndpoint)?;
+    Ok(context.cluster.client().with_endpoint(Endpoint::parse(&probe.address, context.globals)?))
 }
 
-fn deleted(key: &Bytes, written: Written) -> Outcome {
-    let name = text::shown(key);
+fn deletion_outcome(key: &Bytes, written: WriteOutcome) -> Outcome {
+    let name = text::printable(key);
     match written {
-        Written::Done => {
+        WriteOutcome::Done => {
             let explanation = "Its page offers to restore it until the next compaction.".to_owned();
             let next = (Link::to("key").with("key", key), "Show the key");
-            Outcome { is_good: true, title: format!("{name} is deleted"), explanation, next }
+            Outcome { is_success: true, title: format!("{name} is deleted"), explanation, next }
         }
-        Written::Changed(_) => {
+        WriteOutcome::Conflict(_) => {
             let explanation = "Another client has modified it since the preview. Review the new value first.".to_owned();
             let next = (Link::to("key").with("key", key), "Show the key");
-            Outcome { is_good: false, title: format!("{name} wasn't deleted"), explanation, next }
+            Outcome { is_success: false, title: format!("{name} wasn't deleted"), explanation, next }
         }
     }
 }
 
-fn removed(prefix: &Bytes, removal: Removal) -> Outcome {
-    let Removal { removed, left, is_complete, error } = removal;
-    let again = (Link::to("act").with("do", "remove").with("prefix", prefix), "Review the remaining keys");
+fn prefix_deletion_outcome(prefix: &Bytes, removal: PrefixDeletion) -> Outcome {
+    let PrefixDeletion { removed, remaining, is_complete, error } = removal;
+    let retry = (Link::to("act").with("do", "remove").with("prefix", prefix), "Review the remaining keys");
     let keys = (Link::to("keys").with("prefix", prefix), "Show the keys");
-    let is_good = left == 0 && error.is_none();
+    let is_success = remaining == 0 && error.is_none();
     let (explanation, next) = match error {
-        Some(error) => (format!("An error stopped the deletion: {error}."), again),
-        None if left == 0 => ("No keys are left.".to_owned(), keys),
+        Some(error) => (format!("An error stopped the deletion: {error}."), retry),
+        None if remaining == 0 => ("No keys are left.".to_owned(), keys),
         None if is_complete => {
-            (format!("Remaining: {}, written after the preview.", text::counted(left, "key")), again)
+            (format!("Remaining: {}, written after the preview.", text::counted(remaining, "key")), retry)
         }
-        None => (format!("Remaining: {}. Each run stops after 20 seconds.", text::counted(left, "key")), again),
+        None => (format!("Remaining: {}. Each run stops after 20 seconds.", text::counted(remaining, "key")), retry),
     };
-    Outcome { is_good, title: format!("Deleted {}", text::counted(removed, "key")), explanation, next }
+    Outcome { is_success, title: format!("Deleted {}", text::counted(removed, "key")), explanation, next }
 }
 
 #[cfg(test)]
@@ -388,11 +388,11 @@ mod tests {
     fn action_is_parsed_from_query() {
         let parse = |query: &str| Action::parse(&Fields::parse(query.as_bytes()));
         assert_eq!(parse("do=compact"), Some(Action::Compact));
-        assert_eq!(parse("do=lead&member=8e9e05c52164694d"), Some(Action::Lead(0x8e9e_05c5_2164_694d)));
-        assert_eq!(parse("do=remove&prefix=/a%00/"), Some(Action::Remove("/a\0/".into())));
-        assert_eq!(parse("do=revoke&lease=1f&seen=a"), Some(Action::Revoke { lease: 0x1f, seen: 10 }));
-        let link = revocation(-7).to_string();
-        assert_eq!(parse(link.split_once('?').unwrap().1), Some(Action::Revoke { lease: -7, seen: 0 }));
+        assert_eq!(parse("do=lead&member=8e9e05c52164694d"), Some(Action::MoveLeader(0x8e9e_05c5_2164_694d)));
+        assert_eq!(parse("do=remove&prefix=/a%00/"), Some(Action::DeletePrefix("/a\0/".into())));
+        assert_eq!(parse("do=revoke&lease=1f&seen=a"), Some(Action::Revoke { lease: 0x1f, keys_hash: 10 }));
+        let link = revoke_link(-7).to_string();
+        assert_eq!(parse(link.split_once('?').unwrap().1), Some(Action::Revoke { lease: -7, keys_hash: 0 }));
         for bad in ["", "do=x", "do=lead", "do=lead&member=m1", "do=revoke&lease=", "do=remove&prefix="] {
             assert_eq!(parse(bad), None, "{bad}");
         }
@@ -401,9 +401,9 @@ mod tests {
     #[test]
     fn action_maps_to_navigation_section() {
         for (action, section) in [
-            (Action::Remove("/a/".into()), "keys"),
-            (Action::Revoke { lease: 1, seen: 0 }, "leases"),
-            (Action::Lead(1), "overview"),
+            (Action::DeletePrefix("/a/".into()), "keys"),
+            (Action::Revoke { lease: 1, keys_hash: 0 }, "leases"),
+            (Action::MoveLeader(1), "overview"),
         ] {
             assert_eq!(action.section(), section);
         }
@@ -411,21 +411,21 @@ mod tests {
 
     #[test]
     fn plan_has_no_button_when_action_is_impossible() {
-        let plan = plan_leader(&Picture::default(), 7);
+        let plan = plan_move_leader(&ClusterState::default(), 7);
         assert_eq!((plan.button, plan.command.as_deref()), (None, Some("etcdctl move-leader 7")));
-        assert_eq!(plan_disarming(&Picture::default()).button, None);
+        assert_eq!(plan_disarming(&ClusterState::default()).button, None);
         assert_eq!(plan_compaction(1234).target.to_string(), "act?do=compact&revision=1234");
     }
 
     #[test]
     fn partial_prefix_deletion_links_back_to_plan() {
-        let removal = Removal { removed: 1, left: 3, is_complete: true, error: None };
-        let outcome = removed(&"/a/".into(), removal.clone());
+        let removal = PrefixDeletion { removed: 1, remaining: 3, is_complete: true, error: None };
+        let outcome = prefix_deletion_outcome(&"/a/".into(), removal.clone());
         assert!(outcome.title == "Deleted 1 key" && outcome.explanation.contains("3 keys,"), "{outcome:?}");
-        assert_eq!((outcome.is_good, outcome.next.0.to_string().as_str()), (false, "act?do=remove&prefix=/a/"));
-        assert!(removed(&"/a/".into(), Removal { left: 0, ..removal.clone() }).is_good);
-        let broken = removed(&"/a/".into(), Removal { left: 0, error: Some("no leader".to_owned()), ..removal });
-        assert!(!broken.is_good && broken.explanation.contains("no leader"), "{broken:?}");
+        assert_eq!((outcome.is_success, outcome.next.0.to_string().as_str()), (false, "act?do=remove&prefix=/a/"));
+        assert!(prefix_deletion_outcome(&"/a/".into(), PrefixDeletion { remaining: 0, ..removal.clone() }).is_success);
+        let broken = prefix_deletion_outcome(&"/a/".into(), PrefixDeletion { remaining: 0, error: Some("no leader".to_owned()), ..removal });
+        assert!(!broken.is_success && broken.explanation.contains("no leader"), "{broken:?}");
     }
 
     #[test]

@@ -12,34 +12,34 @@ use quorate_proto::mvccpb::KeyValue;
 use crate::read::Cluster;
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Written {
+pub(crate) enum WriteOutcome {
     Done,
     /// Another client modified the key. Holds its current version, or `None` if it was deleted.
-    Changed(Option<KeyValue>),
+    Conflict(Option<KeyValue>),
 }
 
 /// Puts a value if the key's mod revision is `expected`, where 0 means that it must not exist. Keeps its lease.
-pub(crate) async fn put(cluster: &Cluster, key: Bytes, value: Bytes, expected: i64) -> Result<Written, Error> {
+pub(crate) async fn put(cluster: &Cluster, key: Bytes, value: Bytes, expected: i64) -> Result<WriteOutcome, Error> {
     let put = PutRequest { key: key.clone(), value, ignore_lease: expected > 0, ..Default::default() };
-    change(cluster, key, expected, Request::RequestPut(put)).await
+    compare_and_swap(cluster, key, expected, Request::RequestPut(put)).await
 }
 
 /// Deletes a key if its mod revision is `expected`.
-pub(crate) async fn delete(cluster: &Cluster, key: Bytes, expected: i64) -> Result<Written, Error> {
+pub(crate) async fn delete(cluster: &Cluster, key: Bytes, expected: i64) -> Result<WriteOutcome, Error> {
     let delete = DeleteRangeRequest { key: key.clone(), ..Default::default() };
-    change(cluster, key, expected, Request::RequestDeleteRange(delete)).await
+    compare_and_swap(cluster, key, expected, Request::RequestDeleteRange(delete)).await
 }
 
-async fn change(cluster: &Cluster, key: Bytes, expected: i64, request: Request) -> Result<Written, Error> {
-    let reply = cluster.call(conditional(key, expected, request)).await?;
-    if reply.succeeded {
-        return Ok(Written::Done);
+async fn compare_and_swap(cluster: &Cluster, key: Bytes, expected: i64, request: Request) -> Result<WriteOutcome, Error> {
+    let response = cluster.call(conditional(key, expected, request)).await?;
+    if response.succeeded {
+        return Ok(WriteOutcome::Done);
     }
-    let current = match reply.responses.into_iter().next().and_then(|answer| answer.response) {
+    let current = match response.responses.into_iter().next().and_then(|op| op.response) {
         Some(Response::ResponseRange(range)) => range.kvs.into_iter().next(),
         _ => None,
     };
-    Ok(Written::Changed(current))
+    Ok(WriteOutcome::Conflict(current))
 }
 
 /// Returns a transaction that runs `request` if the mod revision matches, and otherwise reads the key.

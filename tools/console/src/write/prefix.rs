@@ -14,17 +14,17 @@ use super::key::is_unchanged;
 use crate::read::Cluster;
 
 /// Keys per Range. etcd counts all remaining keys on each read, so reads should be few.
-const KEYS_READ: i64 = 10_000;
+const READ_BATCH_SIZE: i64 = 10_000;
 /// Keys deleted per transaction.
-const KEYS_AT_ONCE: usize = 500;
+const DELETE_BATCH_SIZE: usize = 500;
 /// Time after which deletion stops and the user must confirm again, so that the HTTP request doesn't time out.
-const PATIENCE: Duration = Duration::from_secs(20);
+const DELETE_TIME_BUDGET: Duration = Duration::from_secs(20);
 
 /// Result of a deletion: the deleted keys and the remaining ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Removal {
+pub(super) struct PrefixDeletion {
     pub removed: i64,
-    pub left: i64,
+    pub remaining: i64,
     /// Whether the whole prefix was scanned, so that all remaining keys are newer than the preview.
     pub is_complete: bool,
     /// The error that stopped the deletion.
@@ -32,29 +32,29 @@ pub(super) struct Removal {
 }
 
 /// Deletes the keys that weren't written after `revision`. An error is part of the result if keys were deleted before.
-pub(super) async fn remove(cluster: &Cluster, prefix: &Bytes, revision: i64) -> Result<Removal, Error> {
-    let mut removal = Removal::default();
-    let ended = remove_some(cluster, prefix, revision, &mut removal).await;
-    match ended {
+pub(super) async fn remove(cluster: &Cluster, prefix: &Bytes, revision: i64) -> Result<PrefixDeletion, Error> {
+    let mut removal = PrefixDeletion::default();
+    let result = remove_batches(cluster, prefix, revision, &mut removal).await;
+    match result {
         Err(error) if removal.removed > 0 => removal.error = Some(error.explanation()),
-        ended => ended?,
+        result => result?,
     }
     Ok(removal)
 }
 
-async fn remove_some(cluster: &Cluster, prefix: &Bytes, revision: i64, removal: &mut Removal) -> Result<(), Error> {
-    let begun = Instant::now();
+async fn remove_batches(cluster: &Cluster, prefix: &Bytes, revision: i64, removal: &mut PrefixDeletion) -> Result<(), Error> {
+    let started = Instant::now();
     let KeyRange { mut key, range_end } = KeyRange::with_prefix(prefix.clone());
-    while begun.elapsed() < PATIENCE {
+    while started.elapsed() < DELETE_TIME_BUDGET {
         let range_end = range_end.clone();
-        let request = RangeRequest { key, range_end, limit: KEYS_READ, keys_only: true, ..Default::default() };
+        let request = RangeRequest { key, range_end, limit: READ_BATCH_SIZE, keys_only: true, ..Default::default() };
         let keys = cluster.call(request).await?.kvs;
         let Some(last) = keys.last() else {
             removal.is_complete = true;
             break;
         };
         key = next_key(&last.key);
-        for range in runs(&keys, revision) {
+        for range in deletable_ranges(&keys, revision) {
             match delete(cluster, range.clone(), revision).await? {
                 Some(count) => removal.removed += count,
                 None => {
@@ -65,15 +65,15 @@ async fn remove_some(cluster: &Cluster, prefix: &Bytes, revision: i64, removal: 
             }
         }
     }
-    removal.left = cluster.first_keys(prefix, 1).await?.count;
+    removal.remaining = cluster.first_keys(prefix, 1).await?.count;
     Ok(())
 }
 
 /// Groups `keys` into ranges to delete, excluding keys modified after `revision`.
-fn runs(keys: &[KeyValue], revision: i64) -> Vec<KeyRange> {
-    let is_old = |pair: &KeyValue| pair.mod_revision <= revision;
+fn deletable_ranges(keys: &[KeyValue], revision: i64) -> Vec<KeyRange> {
+    let is_old = |kv: &KeyValue| kv.mod_revision <= revision;
     let runs = keys.chunk_by(|one, next| is_old(one) == is_old(next)).filter(|run| run.iter().all(is_old));
-    let parts = runs.flat_map(|run| run.chunks(KEYS_AT_ONCE));
+    let parts = runs.flat_map(|run| run.chunks(DELETE_BATCH_SIZE));
     let range = |part: &[KeyValue]| {
         let (first, last) = (part.first()?, part.last()?);
         Some(KeyRange { key: first.key.clone(), range_end: next_key(&last.key) })
@@ -87,8 +87,8 @@ async fn delete(cluster: &Cluster, range: KeyRange, revision: i64) -> Result<Opt
     let delete = DeleteRangeRequest { key, range_end, ..Default::default() };
     let delete = RequestOp { request: Some(Request::RequestDeleteRange(delete)) };
     let compare = vec![is_unchanged(range, revision)];
-    let reply = cluster.call(TxnRequest { compare, success: vec![delete], failure: Vec::new() }).await?;
-    Ok(reply.succeeded.then(|| match reply.responses.first().and_then(|answer| answer.response.as_ref()) {
+    let response = cluster.call(TxnRequest { compare, success: vec![delete], failure: Vec::new() }).await?;
+    Ok(response.succeeded.then(|| match response.responses.first().and_then(|op| op.response.as_ref()) {
         Some(Response::ResponseDeleteRange(deleted)) => deleted.deleted,
         _ => 0,
     }))
@@ -100,12 +100,12 @@ mod tests {
 
     #[test]
     fn delete_ranges_exclude_only_newer_keys() {
-        let pair = |key: &'static str, mod_revision| KeyValue { key: key.into(), mod_revision, ..Default::default() };
-        let keys = [pair("a", 5), pair("b", 7), pair("c", 8), pair("d", 1)];
+        let kv = |key: &'static str, mod_revision| KeyValue { key: key.into(), mod_revision, ..Default::default() };
+        let keys = [kv("a", 5), kv("b", 7), kv("c", 8), kv("d", 1)];
         let run = |key: &'static str, end: &'static str| KeyRange { key: key.into(), range_end: end.into() };
-        assert_eq!(runs(&keys, 7), [run("a", "b\0"), run("d", "d\0")]);
-        assert_eq!(runs(&keys, 0), []);
-        let many: Vec<KeyValue> = (0..=KEYS_AT_ONCE).map(|_| pair("k", 1)).collect();
-        assert_eq!(runs(&many, 1).len(), 2);
+        assert_eq!(deletable_ranges(&keys, 7), [run("a", "b\0"), run("d", "d\0")]);
+        assert_eq!(deletable_ranges(&keys, 0), []);
+        let many: Vec<KeyValue> = (0..=DELETE_BATCH_SIZE).map(|_| kv("k", 1)).collect();
+        assert_eq!(deletable_ranges(&many, 1).len(), 2);
     }
 }

@@ -22,20 +22,20 @@ const READ_BYTES: usize = 1 << 20;
 /// Key limit of the first batch. It is small because each value may exceed a megabyte.
 const FIRST_KEYS: i64 = 8;
 const KEYS_MAX: i64 = 5000;
-const WRITES_AT_ONCE: usize = 32;
+const CONCURRENT_WRITES: usize = 32;
 
 /// Encodes a key-value pair as a JSON line. Bytes that aren't UTF-8 are base64-encoded.
-fn line(pair: &KeyValue) -> String {
+fn line(kv: &KeyValue) -> String {
     let field = |bytes: &[u8]| match std::str::from_utf8(bytes) {
         Ok(text) => Value::from(text),
         Err(_) => json!({ "base64": STANDARD.encode(bytes) }),
     };
-    format!("{}\n", json!({ "key": field(&pair.key), "value": field(&pair.value) }))
+    format!("{}\n", json!({ "key": field(&kv.key), "value": field(&kv.value) }))
 }
 
 fn parse(line: &str) -> Option<(Bytes, Bytes)> {
-    let pair: Value = serde_json::from_str(line).ok()?;
-    let field = |name: &str| match pair.get(name)? {
+    let kv: Value = serde_json::from_str(line).ok()?;
+    let field = |name: &str| match kv.get(name)? {
         Value::String(text) => Some(Bytes::from(text.clone())),
         other => STANDARD.decode(other.get("base64")?.as_str()?).ok().map(Bytes::from),
     };
@@ -48,13 +48,13 @@ pub(crate) async fn export(cluster: Cluster, prefix: Bytes, out: mpsc::Sender<io
     let (mut revision, mut limit) = (0, FIRST_KEYS);
     loop {
         let request = RangeRequest { key, range_end: range_end.clone(), limit, revision, ..Default::default() };
-        let reply = cluster.call(request).await?;
-        revision = reply.header.map(|header| header.revision).filter(|_| revision == 0).unwrap_or(revision);
-        let text: String = reply.kvs.iter().map(line).collect();
+        let response = cluster.call(request).await?;
+        revision = response.header.map(|header| header.revision).filter(|_| revision == 0).unwrap_or(revision);
+        let text: String = response.kvs.iter().map(line).collect();
         limit = next_limit(limit, text.len());
-        let Some(last) = reply.kvs.last() else { return Ok(()) };
+        let Some(last) = response.kvs.last() else { return Ok(()) };
         key = next_key(&last.key);
-        if out.send(Ok(text.into())).await.is_err() || !reply.more {
+        if out.send(Ok(text.into())).await.is_err() || !response.more {
             return Ok(());
         }
     }
@@ -68,22 +68,22 @@ fn next_limit(limit: i64, bytes: usize) -> i64 {
 
 /// How an import treats keys that exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mode {
+pub(crate) enum ImportMode {
     /// Counts the keys without writing.
-    Look,
+    DryRun,
     Add,
     Replace,
 }
 
 /// The result of an import or its dry run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Imported {
+pub(crate) struct ImportSummary {
     pub new: usize,
     pub same: usize,
     /// Keys that exist with a different value.
-    pub other: usize,
+    pub different: usize,
     /// Keys skipped because they were modified after the preview.
-    pub kept: usize,
+    pub skipped: usize,
     pub bad_lines: usize,
     /// The 1-based number of the first malformed line.
     pub first_bad_line: Option<usize>,
@@ -93,13 +93,13 @@ pub(crate) struct Imported {
     pub error: Option<String>,
 }
 
-impl Imported {
+impl ImportSummary {
     fn add(&mut self, (effect, read_at): (Effect, i64)) {
         let count = match effect {
             Effect::New => &mut self.new,
             Effect::Same => &mut self.same,
-            Effect::Other => &mut self.other,
-            Effect::Kept => &mut self.kept,
+            Effect::Different => &mut self.different,
+            Effect::Skipped => &mut self.skipped,
         };
         *count += 1;
         if self.revision == 0 || read_at < self.revision {
@@ -108,12 +108,12 @@ impl Imported {
     }
 
     pub(crate) fn to_json(&self) -> String {
-        let Self { new, same, other, kept, bad_lines, first_bad_line, revision, error } = self;
+        let Self { new, same, different, skipped, bad_lines, first_bad_line, revision, error } = self;
         json!({
             "new": new,
             "same": same,
-            "other": other,
-            "kept": kept,
+            "other": different,
+            "kept": skipped,
             "bad": bad_lines,
             "firstBad": first_bad_line,
             "revision": revision,
@@ -124,14 +124,14 @@ impl Imported {
 }
 
 /// Imports lines up to the first error. Keys that were written after `revision` stay as they are.
-pub(crate) async fn import(cluster: &Cluster, lines: &str, mode: Mode, revision: i64) -> Imported {
-    let mut imported = Imported::default();
+pub(crate) async fn import(cluster: &Cluster, lines: &str, mode: ImportMode, revision: i64) -> ImportSummary {
+    let mut imported = ImportSummary::default();
     let lines: Vec<(usize, &str)> = (1..).zip(lines.lines()).filter(|(_, line)| !line.trim().is_empty()).collect();
-    for some in lines.chunks(WRITES_AT_ONCE) {
+    for batch in lines.chunks(CONCURRENT_WRITES) {
         let mut pairs = Vec::new();
-        for (number, line) in some {
+        for (number, line) in batch {
             match parse(line) {
-                Some(pair) => pairs.push(pair),
+                Some(kv) => pairs.push(kv),
                 None => {
                     imported.bad_lines += 1;
                     imported.first_bad_line.get_or_insert(*number);
@@ -156,36 +156,36 @@ pub(crate) async fn import(cluster: &Cluster, lines: &str, mode: Mode, revision:
 enum Effect {
     New,
     Same,
-    Other,
-    Kept,
+    Different,
+    Skipped,
 }
 
 async fn import_one(
     cluster: &Cluster,
     key: Bytes,
     value: Bytes,
-    mode: Mode,
+    mode: ImportMode,
     revision: i64,
 ) -> Result<(Effect, i64), Error> {
     let (current, read_at) = cluster.get(&key, 0).await?;
     let effect = match &current {
         None => Effect::New,
         Some(current) if current.value == value => Effect::Same,
-        Some(_) => Effect::Other,
+        Some(_) => Effect::Different,
     };
-    let is_wanted = match effect {
-        Effect::New => mode != Mode::Look,
-        Effect::Other => mode == Mode::Replace,
-        Effect::Same | Effect::Kept => false,
+    let should_write = match effect {
+        Effect::New => mode != ImportMode::DryRun,
+        Effect::Different => mode == ImportMode::Replace,
+        Effect::Same | Effect::Skipped => false,
     };
-    if !is_wanted {
+    if !should_write {
         return Ok((effect, read_at));
     }
     let put = PutRequest { key: key.clone(), value, ignore_lease: current.is_some(), ..Default::default() };
     let put = RequestOp { request: Some(Request::RequestPut(put)) };
     let compare = vec![is_unchanged(KeyRange::single(key), revision)];
-    let reply = cluster.call(TxnRequest { compare, success: vec![put], failure: Vec::new() }).await?;
-    Ok((if reply.succeeded { effect } else { Effect::Kept }, read_at))
+    let response = cluster.call(TxnRequest { compare, success: vec![put], failure: Vec::new() }).await?;
+    Ok((if response.succeeded { effect } else { Effect::Skipped }, read_at))
 }
 
 #[cfg(test)]
@@ -195,14 +195,14 @@ mod tests {
     #[test]
     fn export_line_round_trips_arbitrary_bytes() {
         for (key, value) in [(&b"/a"[..], &b"{\"b\":\n1}"[..]), (b"\xff\0", b"\xc3"), ("é".as_bytes(), b"")] {
-            let pair = KeyValue {
+            let kv = KeyValue {
                 key: Bytes::copy_from_slice(key),
                 value: Bytes::copy_from_slice(value),
                 ..Default::default()
             };
-            let line = line(&pair);
+            let line = line(&kv);
             assert_eq!(line.matches('\n').count(), 1, "{line}");
-            assert_eq!(parse(&line), Some((pair.key, pair.value)), "{line}");
+            assert_eq!(parse(&line), Some((kv.key, kv.value)), "{line}");
         }
         for bad in
             ["", "{}", "[]", r#"{"key":"","value":""}"#, r#"{"key":"a"}"#, r#"{"key":"a","value":{"base64":"%"}}"#]
@@ -214,11 +214,11 @@ mod tests {
     /// A key that another client writes during the preview must not be overwritten.
     #[test]
     fn import_summary_counts_effects_and_keeps_lowest_revision() {
-        let mut imported = Imported::default();
-        for written in [(Effect::New, 105), (Effect::Same, 103), (Effect::Other, 110)] {
+        let mut imported = ImportSummary::default();
+        for written in [(Effect::New, 105), (Effect::Same, 103), (Effect::Different, 110)] {
             imported.add(written);
         }
-        assert_eq!(imported, Imported { new: 1, same: 1, other: 1, revision: 103, ..Imported::default() });
+        assert_eq!(imported, ImportSummary { new: 1, same: 1, different: 1, revision: 103, ..ImportSummary::default() });
     }
 
     #[test]

@@ -4,16 +4,16 @@ use quorate_client as client;
 use quorate_client::globals::Globals;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct Gauges {
+pub(crate) struct Metrics {
     pub memory_bytes: Option<f64>,
     pub quota_bytes: Option<f64>,
     /// Sum, in seconds, and count of the WAL fsync histogram.
-    pub syncs: Option<(f64, f64)>,
+    pub fsyncs: Option<(f64, f64)>,
 }
 
-impl Gauges {
+impl Metrics {
     /// Scrapes a member. All values are `None` if its client URL serves no metrics.
-    pub(super) async fn read(globals: &Globals, address: &str) -> Self {
+    pub(super) async fn scrape(globals: &Globals, address: &str) -> Self {
         client::fetch(globals, address, "/metrics").await.map(|text| Self::parse(&text)).unwrap_or_default()
     }
 
@@ -24,14 +24,14 @@ impl Gauges {
         Self {
             memory_bytes: find("process_resident_memory_bytes"),
             quota_bytes: find("etcd_server_quota_backend_bytes"),
-            syncs: find("etcd_disk_wal_fsync_duration_seconds_sum")
+            fsyncs: find("etcd_disk_wal_fsync_duration_seconds_sum")
                 .zip(find("etcd_disk_wal_fsync_duration_seconds_count")),
         }
     }
 
     /// Returns the mean WAL fsync latency since the `earlier` scrape.
-    pub(super) fn sync_ms(&self, earlier: &Self) -> Option<f64> {
-        let ((seconds, count), (seconds_before, count_before)) = self.syncs.zip(earlier.syncs)?;
+    pub(super) fn fsync_ms(&self, earlier: &Self) -> Option<f64> {
+        let ((seconds, count), (seconds_before, count_before)) = self.fsyncs.zip(earlier.fsyncs)?;
         (count > count_before).then(|| (seconds - seconds_before) / (count - count_before) * 1000.0)
     }
 }
@@ -45,9 +45,9 @@ mod tests {
         let text = "# TYPE x y\nprocess_resident_memory_bytes \
                     2.5e+07\netcd_disk_wal_fsync_duration_seconds_bucket{le=\"1\"} \
                     3\netcd_disk_wal_fsync_duration_seconds_sum 0.5\netcd_disk_wal_fsync_duration_seconds_count 100\n";
-        let gauges = Gauges::parse(text);
-        assert_eq!((gauges.memory_bytes, gauges.quota_bytes, gauges.syncs), (Some(2.5e7), None, Some((0.5, 100.0))));
-        let later = Gauges { syncs: Some((0.75, 200.0)), ..gauges };
-        assert_eq!((later.sync_ms(&gauges), gauges.sync_ms(&gauges)), (Some(2.5), None));
+        let metrics = Metrics::parse(text);
+        assert_eq!((metrics.memory_bytes, metrics.quota_bytes, metrics.fsyncs), (Some(2.5e7), None, Some((0.5, 100.0))));
+        let later = Metrics { fsyncs: Some((0.75, 200.0)), ..metrics };
+        assert_eq!((later.fsync_ms(&metrics), metrics.fsync_ms(&metrics)), (Some(2.5), None));
     }
 }

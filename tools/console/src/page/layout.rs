@@ -1,6 +1,6 @@
 //! The layout shared by all pages: navigation, connection details and keyboard help.
 
-use crate::command::Flags;
+use crate::command::ConnectionFlags;
 use crate::html::{Html, html};
 
 /// Navigation entries: URL, title, and the shortcut key that follows `g`.
@@ -21,7 +21,7 @@ pub(crate) struct Connection {
     pub user: Option<String>,
     /// Why the console is read-only, if it is.
     pub read_only: Option<String>,
-    pub flags: Flags,
+    pub flags: ConnectionFlags,
 }
 
 /// A page's content, without the layout.
@@ -35,16 +35,16 @@ pub(crate) struct Page {
 }
 
 /// Returns the whole document. `theme` is empty for the system's setting.
-pub(crate) fn frame(page: &Page, connection: &Connection, theme: &str) -> Html {
-    let entry = |(address, title, letter): &(&str, &str, &str)| {
+pub(crate) fn layout(page: &Page, connection: &Connection, theme: &str) -> Html {
+    let entry = |(address, title, shortcut): &(&str, &str, &str)| {
         let current = (*address == page.section).then(|| html!(" aria-current=\"page\""));
         html!(
             "<li><a href=\"{}\" data-letter=\"{}\"{}>{}<kbd aria-hidden=\"true\">g {}</kbd></a></li>",
             address,
-            letter,
+            shortcut,
             current,
             title,
-            letter
+            shortcut
         )
     };
     let user = connection.user.as_ref().map(|user| html!("<span>user <b>{}</b></span>", user));
@@ -93,7 +93,7 @@ pub(crate) fn frame(page: &Page, connection: &Connection, theme: &str) -> Html {
 }
 
 /// Returns a document that redirects to `address`.
-pub(crate) fn redirection(address: &str) -> Html {
+pub(crate) fn redirect_page(address: &str) -> Html {
     html!(
         "<!doctype html><html lang=\"en\"><title>etcd console</title><meta http-equiv=\"refresh\" content=\"0;url={}\">\
          <a href=\"{}\">Open the console</a></html>",
@@ -130,9 +130,9 @@ mod tests {
         let main = html!("<h1>here</h1>");
         let page = Page { title: "<b>".to_owned(), section: "keys", is_live: true, main };
         let user = Some("<i>root</i>".to_owned());
-        let flags = Flags { endpoints: "--endpoints='a&b'".to_owned(), others: String::new() };
+        let flags = ConnectionFlags { endpoints: "--endpoints='a&b'".to_owned(), others: String::new() };
         let connection = Connection { name: "db/<main>".to_owned(), user, read_only: None, flags };
-        let page = frame(&page, &connection, "dark").into_string();
+        let page = layout(&page, &connection, "dark").into_string();
         assert!(page.contains("<a href=\"keys\" data-letter=\"k\" aria-current=\"page\">Keys"));
         assert!(page.contains("data-theme=\"dark\"") && page.contains("data-live><h1>here</h1>"));
         assert!(page.contains("<title>&lt;b&gt; · db/&lt;main&gt;</title>") && page.contains("<b>db/&lt;main&gt;</b>"));

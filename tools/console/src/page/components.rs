@@ -14,18 +14,18 @@ pub(super) fn command(command: &str) -> Html {
 }
 
 /// Renders the breadcrumbs of a key or prefix, with a link for each parent prefix.
-pub(super) fn crumbs(key: &[u8]) -> Html {
+pub(super) fn breadcrumbs(key: &[u8]) -> Html {
     let mut links = vec![html!("<a href=\"keys\">all keys</a> <span class=\"muted\">›</span> ")];
-    let mut begin = 0;
+    let mut start = 0;
     for (at, _) in key.iter().enumerate().filter(|(_, byte)| **byte == b'/') {
         // Leading slashes belong to the first segment.
         if key[..at].iter().any(|byte| *byte != b'/') && at + 1 < key.len() {
             let link = Link::to("keys").with("prefix", &key[..=at]);
-            links.push(html!("<a href=\"{}\">{}</a>", link, text::shown(&key[begin..=at])));
-            begin = at + 1;
+            links.push(html!("<a href=\"{}\">{}</a>", link, text::printable(&key[start..=at])));
+            start = at + 1;
         }
     }
-    html!("<h1 class=\"crumbs\">{}<b>{}</b></h1>", links.into_iter().collect::<Html>(), text::shown(&key[begin..]))
+    html!("<h1 class=\"crumbs\">{}<b>{}</b></h1>", links.into_iter().collect::<Html>(), text::printable(&key[start..]))
 }
 
 /// Renders a numeric table cell.
@@ -44,10 +44,10 @@ mod tests {
 
     #[test]
     fn breadcrumbs_link_each_parent_prefix() {
-        let crumbs = crumbs(b"/a/<b>/c").into_string();
-        let wanted =
+        let breadcrumbs = breadcrumbs(b"/a/<b>/c").into_string();
+        let expected =
             "<a href=\"keys?prefix=/a/\">/a/</a><a href=\"keys?prefix=/a/%3Cb%3E/\">&lt;b&gt;/</a><b>c</b></h1>";
-        assert!(crumbs.ends_with(wanted), "{crumbs}");
-        assert!(super::crumbs(b"/a/").into_string().ends_with("</span> <b>/a/</b></h1>"));
+        assert!(breadcrumbs.ends_with(expected), "{breadcrumbs}");
+        assert!(super::breadcrumbs(b"/a/").into_string().ends_with("</span> <b>/a/</b></h1>"));
     }
 }

@@ -8,7 +8,7 @@ use quorate_proto::authpb::permission::Type;
 pub(crate) const ROOT: &str = "root";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Right {
+pub(crate) enum Operation {
     Read,
     Write,
 }
@@ -34,30 +34,30 @@ impl Grant {
         }
     }
 
-    fn has(&self, right: Right) -> bool {
-        match right {
-            Right::Read => self.reads,
-            Right::Write => self.writes,
+    fn allows(&self, operation: Operation) -> bool {
+        match operation {
+            Operation::Read => self.reads,
+            Operation::Write => self.writes,
         }
     }
 }
 
 /// A user's effective permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Rights {
+pub(crate) enum Permissions {
     /// The user has the role `root`, or there is no authentication.
-    Everything,
+    Unrestricted,
     Granted(Vec<Grant>),
     /// The permissions couldn't be read. The console offers everything, and the cluster enforces them.
     Unknown,
 }
 
-impl Rights {
+impl Permissions {
     /// Returns whether the user may read or write all keys of the range, as far as the console knows.
-    pub(crate) fn allow(&self, right: Right, range: &KeyRange) -> bool {
+    pub(crate) fn allow(&self, operation: Operation, range: &KeyRange) -> bool {
         match self {
-            Self::Everything | Self::Unknown => true,
-            Self::Granted(grants) => covering(grants, right, range).is_some(),
+            Self::Unrestricted | Self::Unknown => true,
+            Self::Granted(grants) => covering(grants, operation, range).is_some(),
         }
     }
 
@@ -81,7 +81,7 @@ impl Rights {
     /// Returns whether the user may write some keys.
     pub(crate) fn allow_some_writes(&self) -> bool {
         match self {
-            Self::Everything | Self::Unknown => true,
+            Self::Unrestricted | Self::Unknown => true,
             Self::Granted(grants) => grants.iter().any(|grant| grant.writes),
         }
     }
@@ -93,11 +93,11 @@ impl Rights {
 }
 
 /// Returns the grants that together cover the range, or `None` if some of its keys aren't covered.
-pub(crate) fn covering<'a>(grants: &'a [Grant], right: Right, range: &KeyRange) -> Option<Vec<&'a Grant>> {
+pub(crate) fn covering<'a>(grants: &'a [Grant], operation: Operation, range: &KeyRange) -> Option<Vec<&'a Grant>> {
     let mut used = Vec::new();
     let (mut next, end) = (range.key.clone(), range.end());
     loop {
-        let has_next = |grant: &&Grant| grant.has(right) && grant.range.includes(&KeyRange::single(next.clone()));
+        let has_next = |grant: &&Grant| grant.allows(operation) && grant.range.includes(&KeyRange::single(next.clone()));
         // Pick the grant that extends furthest. An end of `None` is unbounded.
         let best = grants.iter().filter(has_next).max_by_key(|grant| {
             let end = grant.range.end();
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn adjacent_grants_together_cover_range() {
-        let rights = Rights::Granted(vec![
+        let permissions = Permissions::Granted(vec![
             grant(Type::Readwrite, "/a/", "/a0"),
             grant(Type::Read, "/b", ""),
             grant(Type::Write, "x", "\0"),
@@ -132,40 +132,40 @@ mod tests {
         let key = |key: &'static str| KeyRange::single(key.into());
         let prefix = |prefix: &'static str| KeyRange::with_prefix(prefix.into());
         let from_n = |end: &'static str| KeyRange { key: "n".into(), range_end: end.into() };
-        for (right, range, allowed) in [
-            (Right::Read, key("/a/1"), true),
-            (Right::Write, prefix("/a/"), true),
-            (Right::Write, prefix("/a"), false),
-            (Right::Read, key("/b"), true),
-            (Right::Read, key("/b1"), false),
-            (Right::Write, key("/b"), false),
-            (Right::Write, prefix("z"), true),
-            (Right::Read, key("z"), false),
-            (Right::Read, from_n("q"), true),
-            (Right::Read, from_n("s"), false),
-            (Right::Read, prefix(""), false),
+        for (operation, range, allowed) in [
+            (Operation::Read, key("/a/1"), true),
+            (Operation::Write, prefix("/a/"), true),
+            (Operation::Write, prefix("/a"), false),
+            (Operation::Read, key("/b"), true),
+            (Operation::Read, key("/b1"), false),
+            (Operation::Write, key("/b"), false),
+            (Operation::Write, prefix("z"), true),
+            (Operation::Read, key("z"), false),
+            (Operation::Read, from_n("q"), true),
+            (Operation::Read, from_n("s"), false),
+            (Operation::Read, prefix(""), false),
         ] {
-            assert_eq!(rights.allow(right, &range), allowed, "{right:?} {range:?}");
+            assert_eq!(permissions.allow(operation, &range), allowed, "{operation:?} {range:?}");
         }
-        assert!(rights.allow_some_writes() && !rights.allow_management());
-        assert!(!Rights::Granted(vec![grant(Type::Read, "", "\0")]).allow_some_writes());
-        let firsts: Vec<_> = rights.readable().into_iter().map(|range| range.key).collect();
+        assert!(permissions.allow_some_writes() && !permissions.allow_management());
+        assert!(!Permissions::Granted(vec![grant(Type::Read, "", "\0")]).allow_some_writes());
+        let firsts: Vec<_> = permissions.readable().into_iter().map(|range| range.key).collect();
         assert_eq!(firsts, ["/a/", "/b", "m", "p"]);
     }
 
     #[test]
     fn grant_for_all_keys_covers_any_range() {
-        let rights = Rights::Granted(vec![grant(Type::Read, "\0", "\0")]);
-        assert!(rights.allow(Right::Read, &KeyRange::with_prefix("".into())));
-        assert!(rights.allow(Right::Read, &KeyRange::single("a".into())));
+        let permissions = Permissions::Granted(vec![grant(Type::Read, "\0", "\0")]);
+        assert!(permissions.allow(Operation::Read, &KeyRange::with_prefix("".into())));
+        assert!(permissions.allow(Operation::Read, &KeyRange::single("a".into())));
     }
 
     #[test]
     fn failed_refresh_keeps_known_permissions() {
-        let mut rights = Rights::Granted(Vec::new());
-        rights.update(Rights::Unknown);
-        assert!(!rights.allow_some_writes());
-        rights.update(Rights::Everything);
-        assert_eq!(rights, Rights::Everything);
+        let mut permissions = Permissions::Granted(Vec::new());
+        permissions.update(Permissions::Unknown);
+        assert!(!permissions.allow_some_writes());
+        permissions.update(Permissions::Unrestricted);
+        assert_eq!(permissions, Permissions::Unrestricted);
     }
 }

@@ -1,13 +1,13 @@
 //! Syntax highlighting for JSON and YAML. It works line by line, so multi-line strings may be coloured wrongly.
 
-use super::Form;
+use super::Format;
 use crate::html::{Html, html};
 
 /// Wraps tokens in spans with CSS classes: `n` for names, `q` for quoted strings, `v` for numbers, booleans and null.
-pub(crate) fn mark(text: &str, form: Form) -> Html {
-    match form {
-        Form::Text | Form::Hex => html!("{}", text),
-        Form::Json | Form::Yaml => text.split_inclusive('\n').map(line).collect(),
+pub(crate) fn highlight(text: &str, format: Format) -> Html {
+    match format {
+        Format::Text | Format::Hex => html!("{}", text),
+        Format::Json | Format::Yaml => text.split_inclusive('\n').map(line).collect(),
     }
 }
 
@@ -53,23 +53,23 @@ mod tests {
 
     #[test]
     fn names_and_values_are_highlighted() {
-        for (text, marked) in [
+        for (text, highlighted) in [
             ("  \"a\": 1,\n", "  <span class=\"n\">&quot;a&quot;</span>: <span class=\"v\">1</span>,\n"),
             ("- b: 'x'\n", "- <span class=\"n\">b</span>: <span class=\"q\">&#39;x&#39;</span>\n"),
             ("c:\n", "<span class=\"n\">c</span>:\n"),
             ("<i>plain</i> text: here\n", "&lt;i&gt;plain&lt;/i&gt; text: here\n"),
         ] {
-            assert_eq!(mark(text, Form::Yaml).as_str(), marked);
+            assert_eq!(highlight(text, Format::Yaml).as_str(), highlighted);
         }
-        assert_eq!(mark("a: 1", Form::Text).as_str(), "a: 1");
+        assert_eq!(highlight("a: 1", Format::Text).as_str(), "a: 1");
     }
 
     #[test]
     fn highlighting_preserves_every_character() {
         for text in ["", "-", ":", ": ", "\"", "\"\": \"", "- - :\n\n", "é: ,", "a:", "a: ,,", " -5,"] {
-            let marked = mark(text, Form::Json).into_string();
+            let highlighted = highlight(text, Format::Json).into_string();
             let plain: String =
-                marked.split('<').map(|part| part.split_once('>').map_or(part, |(_, text)| text)).collect();
+                highlighted.split('<').map(|part| part.split_once('>').map_or(part, |(_, text)| text)).collect();
             assert_eq!(plain.replace("&quot;", "\""), text);
         }
     }
