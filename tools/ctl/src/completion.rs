@@ -18,11 +18,11 @@ pub struct Completion {
 }
 
 impl Completion {
-    /// Prints the completion script for `program`.
-    pub fn run(self, mut program: clap::Command) -> Result<(), Failure> {
-        let name = program.get_name().to_owned();
+    /// Prints the completion script for `root`.
+    pub fn run(self, mut root: clap::Command) -> Result<(), Failure> {
+        let name = root.get_name().to_owned();
         let mut script = Vec::new();
-        clap_complete::generate(self.shell, &mut program, name, &mut script);
+        clap_complete::generate(self.shell, &mut root, name, &mut script);
         output::write(&script)
     }
 }

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use quorate_client::failure::Failure;
 use quorate_client::key_range::to_bytes;
 
-use super::concurrency::{self, Contender, Leaders, Signals};
+use super::concurrency::{self, Contender, ElectionObserver, Signals};
 use super::{Session, Setup};
 
 /// Default TTL of a session in etcd's client, in seconds.
@@ -39,7 +39,7 @@ impl Elect {
 
 async fn observe(setup: Setup, name: &[u8]) -> Result<(), Failure> {
     let (session, client) = setup.open().await?;
-    let mut leaders = Leaders::of(client, name);
+    let mut leaders = ElectionObserver::new(client, name);
     let mut signals = Signals::listen()?;
     loop {
         tokio::select! {
@@ -54,28 +54,28 @@ async fn observe(setup: Setup, name: &[u8]) -> Result<(), Failure> {
 
 async fn campaign(setup: Setup, name: &[u8], proposal: &OsString) -> Result<(), Failure> {
     let (session, mut client) = setup.open().await?;
-    let mut lease = concurrency::Session::open(&mut client, TTL_S).await?;
+    let mut lease = concurrency::LeaseSession::open(&mut client, TTL_S).await?;
     let mut signals = Signals::listen()?;
     let mut candidate = Contender::new(&client, name, lease.lease());
     let lost = || Failure::error("elect: session expired");
     let elected = tokio::select! {
-        elected = candidate.win(to_bytes(proposal)) => match elected {
+        elected = candidate.acquire(to_bytes(proposal)) => match elected {
             Ok(header) => header.ok_or_else(lost),
             Err(error) => Err(error.into()),
         },
         () = signals.next() => Err(Failure::error("context canceled")),
-        () = lease.ended() => Err(lost()),
+        () = lease.expired() => Err(lost()),
     };
-    let ended = match elected {
+    let result = match elected {
         Ok(_) => lead(&session, &mut candidate, &mut lease, &mut signals).await,
         Err(failure) => Err(failure),
     };
-    if lease.is_over() {
-        return ended;
+    if lease.is_expired() {
+        return result;
     }
-    let resigned = candidate.leave().await;
+    let resigned = candidate.release().await;
     lease.close().await;
-    ended?;
+    result?;
     Ok(resigned?)
 }
 
@@ -83,12 +83,12 @@ async fn campaign(setup: Setup, name: &[u8], proposal: &OsString) -> Result<(), 
 async fn lead(
     session: &Session,
     candidate: &mut Contender,
-    lease: &mut concurrency::Session,
+    lease: &mut concurrency::LeaseSession,
     signals: &mut Signals,
 ) -> Result<(), Failure> {
     session.output.print(&candidate.read().await?)?;
     tokio::select! {
         () = signals.next() => Ok(()),
-        () = lease.ended() => Err(Failure::error("elect: session expired")),
+        () = lease.expired() => Err(Failure::error("elect: session expired")),
     }
 }

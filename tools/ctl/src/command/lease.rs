@@ -14,7 +14,7 @@ pub(super) enum Lease {
     /// Revokes leases
     Revoke(Revoke),
     /// Get lease information
-    Timetolive(TimeToLiveOf),
+    Timetolive(TimeToLiveArgs),
     /// List all active leases
     List,
     /// Keeps leases alive (renew)
@@ -34,7 +34,7 @@ pub(super) struct Revoke {
 }
 
 #[derive(clap::Args, Clone, Debug)]
-pub(super) struct TimeToLiveOf {
+pub(super) struct TimeToLiveArgs {
     /// Get keys attached to this lease
     #[arg(long)]
     keys: bool,
@@ -82,9 +82,9 @@ impl Grant {
         };
         let ttl = go::parse_int(ttl, 10).map_err(|error| Failure::bad_args(format!("bad TTL ({error})")))?;
         let (session, mut client) = setup.open().await?;
-        let reply = client.call(LeaseGrantRequest { ttl, id: 0 }).await;
-        let reply = reply.map_err(|error| Failure::error(format!("failed to grant lease ({error})")))?;
-        session.output.print(&LeaseGrantOutput(reply))
+        let response = client.call(LeaseGrantRequest { ttl, id: 0 }).await;
+        let response = response.map_err(|error| Failure::error(format!("failed to grant lease ({error})")))?;
+        session.output.print(&LeaseGrantOutput(response))
     }
 }
 
@@ -92,18 +92,18 @@ impl Revoke {
     async fn run(self, setup: Setup) -> Result<(), Failure> {
         let id = lease_id(&self.args, "lease revoke command needs 1 argument")?;
         let (session, mut client) = setup.open().await?;
-        let reply = client.call(LeaseRevokeRequest { id }).await;
-        let reply = reply.map_err(|error| Failure::error(format!("failed to revoke lease ({error})")))?;
-        session.output.print(&LeaseRevokeOutput { id, response: reply })
+        let response = client.call(LeaseRevokeRequest { id }).await;
+        let response = response.map_err(|error| Failure::error(format!("failed to revoke lease ({error})")))?;
+        session.output.print(&LeaseRevokeOutput { id, response })
     }
 }
 
-impl TimeToLiveOf {
+impl TimeToLiveArgs {
     async fn run(self, setup: Setup) -> Result<(), Failure> {
         let id = lease_id(&self.args, "lease timetolive command needs lease ID as argument")?;
         let (session, mut client) = setup.open().await?;
-        let reply = client.call(LeaseTimeToLiveRequest { id, keys: self.keys }).await.map_err(bad_connection)?;
-        session.output.print(&TimeToLive { response: reply, keys: self.keys })
+        let response = client.call(LeaseTimeToLiveRequest { id, keys: self.keys }).await.map_err(bad_connection)?;
+        session.output.print(&TimeToLive { response, keys: self.keys })
     }
 }
 
@@ -119,15 +119,15 @@ impl KeepAlive {
         if self.once {
             let deadline = client.deadline();
             let mut renewals = KeepAliveStream::open(&mut client, id, deadline).await.map_err(bad_connection)?;
-            let reply = renewals.next(deadline).await.map_err(bad_connection)?;
-            if reply.ttl <= 0 {
+            let response = renewals.next(deadline).await.map_err(bad_connection)?;
+            if response.ttl <= 0 {
                 return Err(Failure::new(ExitKind::BadConnection, "etcdserver: requested lease not found"));
             }
-            return session.output.print(&KeepAliveOutput(reply));
+            return session.output.print(&KeepAliveOutput(response));
         }
         // The lease's remaining time is unknown until the first response.
         let first = client.deadline();
-        keep_alive(&mut client, id, first, |reply| session.output.print(&KeepAliveOutput(reply))).await?;
+        keep_alive(&mut client, id, first, |response| session.output.print(&KeepAliveOutput(response))).await?;
         if session.output.format == Format::Simple {
             write_line(&format!("lease {id:016x} expired or revoked."))?;
         }

@@ -8,7 +8,7 @@ use quorate_client::go;
 
 /// Splits a line into words. Words can be in single quotes, without escapes, or in double quotes, with Go's escapes.
 /// Like etcd's etcdctl, ignores a quote that is never closed.
-pub(super) fn words(line: &str) -> Result<Vec<OsString>, Failure> {
+pub(super) fn split_words(line: &str) -> Result<Vec<OsString>, Failure> {
     let mut words = Vec::new();
     let mut rest = line.trim_start();
     while let Some(first) = rest.chars().next() {
@@ -58,14 +58,14 @@ mod tests {
     #[test]
     fn quoted_strings_are_single_words() {
         let line = r#"put  key1 "over \"wrote\"\x00" 'a "b" \n' --lease=1"#;
-        assert_eq!(words(line).unwrap(), ["put", "key1", "over \"wrote\"\0", "a \"b\" \\n", "--lease=1"]);
-        assert_eq!(words("").unwrap(), [""; 0]);
+        assert_eq!(split_words(line).unwrap(), ["put", "key1", "over \"wrote\"\0", "a \"b\" \\n", "--lease=1"]);
+        assert_eq!(split_words("").unwrap(), [""; 0]);
     }
 
     #[test]
     fn unclosed_quote_is_ignored() {
-        assert_eq!(words("put \"a b").unwrap(), ["put", "a", "b"]);
-        assert_eq!(words(r#"put 'a "b\""#).unwrap(), ["put", "a", "b\\\""]);
-        assert!(words(r#"put "\q""#).is_err());
+        assert_eq!(split_words("put \"a b").unwrap(), ["put", "a", "b"]);
+        assert_eq!(split_words(r#"put 'a "b\""#).unwrap(), ["put", "a", "b\\\""]);
+        assert!(split_words(r#"put "\q""#).is_err());
     }
 }

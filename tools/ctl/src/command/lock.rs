@@ -12,13 +12,13 @@ use quorate_client::output::Json;
 use quorate_client::{go, log};
 use quorate_proto::etcdserverpb::ResponseHeader;
 
-use super::concurrency::{self, Contender, LOST, Signals};
+use super::concurrency::{self, Contender, SESSION_EXPIRED, Signals};
 use super::{Session, Setup};
 
 /// TTL in seconds if `--ttl` isn't positive.
 const DEFAULT_TTL_S: i64 = 60;
 /// Exit code that Go reports for a process killed by a signal.
-const ENDED_BY_SIGNAL: u8 = 255;
+const KILLED_EXIT_CODE: u8 = 255;
 
 /// Acquires a named lock
 ///
@@ -40,28 +40,28 @@ impl Lock {
             return Err(Failure::bad_args("lock takes a lock name argument and an optional command to execute"));
         };
         let (session, mut client) = setup.open().await?;
-        let mut lease = concurrency::Session::open(&mut client, ttl(self.ttl)).await?;
+        let mut lease = concurrency::LeaseSession::open(&mut client, ttl(self.ttl)).await?;
         let mut signals = Signals::listen()?;
         let mut lock = Contender::new(&client, name.as_bytes(), lease.lease());
         let locked = tokio::select! {
-            locked = lock.win(Bytes::new()) => match locked {
-                Ok(header) => header.ok_or_else(|| Failure::error(LOST)),
+            locked = lock.acquire(Bytes::new()) => match locked {
+                Ok(header) => header.ok_or_else(|| Failure::error(SESSION_EXPIRED)),
                 Err(error) => Err(error.into()),
             },
             () = signals.next() => Err(Failure::error("context canceled")),
-            () = lease.ended() => Err(Failure::error(LOST)),
+            () = lease.expired() => Err(Failure::error(SESSION_EXPIRED)),
         };
-        let ended = match (locked, command.split_first()) {
-            (Ok(header), Some((program, args))) => run_holding(program, args, lock.key(), header).await,
+        let result = match (locked, command.split_first()) {
+            (Ok(header), Some((executable, args))) => run_child(executable, args, lock.key(), header).await,
             (Ok(_), None) => hold(&session, &mut lock, &mut lease, &mut signals).await,
             (Err(failure), _) => Err(failure),
         };
-        if lease.is_over() {
-            return ended;
+        if lease.is_expired() {
+            return result;
         }
-        let unlocked = lock.leave().await;
+        let unlocked = lock.release().await;
         lease.close().await;
-        ended?;
+        result?;
         Ok(unlocked?)
     }
 }
@@ -79,7 +79,7 @@ fn ttl(flag: i64) -> i64 {
 async fn hold(
     session: &Session,
     lock: &mut Contender,
-    lease: &mut concurrency::Session,
+    lease: &mut concurrency::LeaseSession,
     signals: &mut Signals,
 ) -> Result<(), Failure> {
     let own = lock.read().await?;
@@ -89,14 +89,14 @@ async fn hold(
     session.output.print(&own)?;
     tokio::select! {
         () = signals.next() => Ok(()),
-        () = lease.ended() => Err(Failure::error("session expired")),
+        () = lease.expired() => Err(Failure::error("session expired")),
     }
 }
 
 /// Runs the child process while the lock is held. Signals aren't forwarded, because the terminal sends them to the
 /// child too.
-async fn run_holding(program: &OsStr, args: &[OsString], key: &Bytes, header: ResponseHeader) -> Result<(), Failure> {
-    let status = tokio::process::Command::new(program)
+async fn run_child(executable: &OsStr, args: &[OsString], key: &Bytes, header: ResponseHeader) -> Result<(), Failure> {
+    let status = tokio::process::Command::new(executable)
         .args(args)
         .env("ETCD_LOCK_KEY", OsString::from_vec(key.to_vec()))
         .env("ETCD_LOCK_REV", header.revision.to_string())
@@ -104,33 +104,33 @@ async fn run_holding(program: &OsStr, args: &[OsString], key: &Bytes, header: Re
         .status()
         .await;
     match status {
-        Ok(status) => result_of(status),
-        Err(error) => Err(Failure::error(not_started(program, &error))),
+        Ok(status) => exit_result(status),
+        Err(error) => Err(Failure::error(spawn_error(executable, &error))),
     }
 }
 
-fn result_of(status: ExitStatus) -> Result<(), Failure> {
+fn exit_result(status: ExitStatus) -> Result<(), Failure> {
     match (status.code(), status.signal()) {
         (Some(0), _) => Ok(()),
         (Some(code), _) => {
-            Err(Failure::with_exit_code(u8::try_from(code).unwrap_or(ENDED_BY_SIGNAL), format!("exit status {code}")))
+            Err(Failure::with_exit_code(u8::try_from(code).unwrap_or(KILLED_EXIT_CODE), format!("exit status {code}")))
         }
         (None, signal) => {
             let core = if status.core_dumped() { " (core dumped)" } else { "" };
             let signal = go::signal_name(signal.unwrap_or_default());
-            Err(Failure::with_exit_code(ENDED_BY_SIGNAL, format!("signal: {signal}{core}")))
+            Err(Failure::with_exit_code(KILLED_EXIT_CODE, format!("signal: {signal}{core}")))
         }
     }
 }
 
 /// Returns Go's error message for a process that could not be started.
-fn not_started(program: &OsStr, error: &io::Error) -> String {
-    if program.as_bytes().contains(&b'/') {
-        return format!("fork/exec {}: {}", program.to_string_lossy(), go::error_message(error));
+fn spawn_error(executable: &OsStr, error: &io::Error) -> String {
+    if executable.as_bytes().contains(&b'/') {
+        return format!("fork/exec {}: {}", executable.to_string_lossy(), go::error_message(error));
     }
     let reason = match error.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied => "executable file not found in $PATH".to_owned(),
         _ => go::error_message(error),
     };
-    format!("exec: {}: {reason}", go::quote(program.as_bytes()))
+    format!("exec: {}: {reason}", go::quote(executable.as_bytes()))
 }

@@ -24,7 +24,7 @@ use quorate_client::globals::Globals;
 use quorate_client::output;
 
 use self::session::{Session, Setup};
-use crate::command_line::{self, Help, Line, Read};
+use crate::command_line::{self, Help, CommandLine, ParseOutcome};
 use crate::completion::Completion;
 use crate::{environment, utl};
 
@@ -104,33 +104,33 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
 }
 
 fn parse_and_run(args: Vec<OsString>) -> Result<(), Failure> {
-    let program = command_line::define(Cli::command());
+    let root = command_line::define(Cli::command());
     let words: Vec<OsString> = args.into_iter().skip(1).collect();
-    if let Some(ended) = utl::for_etcdctl::run(&program, &words) {
-        return ended;
+    if let Some(result) = utl::legacy_etcdctl::run(&root, &words) {
+        return result;
     }
-    let mut line = match Line::read(&program, words)? {
-        Read::Line(line) => line,
-        Read::Help(text) => return output::write(text.as_bytes()),
+    let mut line = match CommandLine::read(&root, words)? {
+        ParseOutcome::Command(line) => line,
+        ParseOutcome::Help(text) => return output::write(text.as_bytes()),
     };
-    let remarks = environment::add(&program, &mut line, std::env::vars_os());
-    let Cli { mut globals, command } = line.parse(&program)?;
+    let diagnostics = environment::apply(&root, &mut line, std::env::vars_os());
+    let Cli { mut globals, command } = line.parse(&root)?;
     match command {
-        Command::Completion(completion) => completion.run(program),
+        Command::Completion(completion) => completion.run(root),
         Command::Version(version) => version.run(),
         Command::Options(options) => options.run(),
-        Command::Help(help) => help.run(&program),
+        Command::Help(help) => help.run(&root),
         command => {
-            globals.command_timeout_given = line.has("command-timeout");
-            let settings = if globals.debug { environment::settings(&program, &line) } else { Vec::new() };
+            globals.command_timeout_given = line.has_flag("command-timeout");
+            let settings = if globals.debug { environment::settings(&root, &line) } else { Vec::new() };
             // clap doesn't distinguish `watch key --` from `watch key`, but `watch` must reject the former.
-            perform(command, Setup { globals, remarks, settings }, line.ends_in_separator())
+            execute(command, Setup { globals, diagnostics, settings }, line.ends_in_separator())
         }
     }
 }
 
 /// Runs a command that needs a cluster.
-fn perform(command: Command, setup: Setup, ends_in_separator: bool) -> Result<(), Failure> {
+fn execute(command: Command, setup: Setup, ends_in_separator: bool) -> Result<(), Failure> {
     let mut runtime = match command {
         // On a single thread, the load generator itself could be the bottleneck.
         Command::Check(_) => tokio::runtime::Builder::new_multi_thread(),
@@ -174,13 +174,13 @@ fn perform(command: Command, setup: Setup, ends_in_separator: bool) -> Result<()
 mod tests {
     use super::*;
 
-    fn read(line: &str) -> Result<Read, Failure> {
+    fn read(line: &str) -> Result<ParseOutcome, Failure> {
         let words = line.split(' ').filter(|word| !word.is_empty()).map(OsString::from).collect();
-        Ok(Line::read(&command_line::define(Cli::command()), words)?)
+        Ok(CommandLine::read(&command_line::define(Cli::command()), words)?)
     }
 
     fn parse(line: &str) -> Cli {
-        let Read::Line(line) = read(line).unwrap() else { panic!("{line} asks for help") };
+        let ParseOutcome::Command(line) = read(line).unwrap() else { panic!("{line} asks for help") };
         line.parse(&command_line::define(Cli::command())).unwrap()
     }
 
@@ -240,7 +240,7 @@ mod tests {
     #[test]
     fn missing_or_unknown_subcommand_prints_help() {
         for line in ["", "member", "member foo", "member help", "endpoint --cluster", "-- get a", "get a --help"] {
-            assert!(matches!(read(line), Ok(Read::Help(_))), "{line}");
+            assert!(matches!(read(line), Ok(ParseOutcome::Help(_))), "{line}");
         }
     }
 
@@ -265,12 +265,12 @@ mod tests {
             ("completion csh", r#"invalid argument "csh" for "etcdctl completion""#),
         ] {
             let failure = read(line).and_then(|read| match read {
-                Read::Line(line) => Ok(line.parse::<Cli>(&command_line::define(Cli::command()))?),
-                Read::Help(_) => panic!("{line} asks for help"),
+                ParseOutcome::Command(line) => Ok(line.parse::<Cli>(&command_line::define(Cli::command()))?),
+                ParseOutcome::Help(_) => panic!("{line} asks for help"),
             });
             let failure = failure.err().unwrap();
-            let (said, usage) = failure.message().split_once("\nUsage:\n  etcdctl ").unwrap();
-            assert_eq!(said, text);
+            let (message, usage) = failure.message().split_once("\nUsage:\n  etcdctl ").unwrap();
+            assert_eq!(message, text);
             assert!(usage.starts_with(line.split(' ').next().unwrap()), "{usage}");
         }
     }

@@ -5,13 +5,13 @@ use quorate_client::globals::Globals;
 use quorate_client::output::Output;
 use quorate_client::{self as client, Client};
 
-use crate::environment::Remarks;
+use crate::environment::EnvDiagnostics;
 
 /// The unresolved global flags. As in etcd's etcdctl, discovery and the password prompt run only after the command has
 /// validated its arguments.
 pub(crate) struct Setup {
     pub globals: Globals,
-    pub remarks: Remarks,
+    pub diagnostics: EnvDiagnostics,
     /// Lines to print first, for `--debug`.
     pub settings: Vec<String>,
 }
@@ -24,8 +24,8 @@ pub(super) struct Session {
 
 impl Setup {
     pub(super) async fn session(self) -> Result<Session, Failure> {
-        let Self { mut globals, remarks, settings } = self;
-        remarks.print()?;
+        let Self { mut globals, diagnostics, settings } = self;
+        diagnostics.print()?;
         for line in settings {
             eprintln!("{line}");
         }

@@ -5,10 +5,10 @@ use quorate_client::go;
 
 /// Builds a clap command with pflag semantics: booleans accept `--flag` and `--flag=false`, and the last value of a
 /// repeated flag wins.
-pub fn define(program: Command) -> Command {
-    let mut program = with_go_flags(program);
-    program.build();
-    program
+pub fn define(root: Command) -> Command {
+    let mut root = with_go_flags(root);
+    root.build();
+    root
 }
 
 fn with_go_flags(command: Command) -> Command {

@@ -8,13 +8,13 @@ use std::{
 use clap::{Arg, ArgAction, Command};
 
 /// Maximum Levenshtein distance for a "Did you mean this?" suggestion.
-const LETTERS_MAX: usize = 2;
+const EDIT_DISTANCE_MAX: usize = 2;
 
 /// Resolves the subcommand path, outermost first, and removes its names from `words`.
-pub(super) fn commands<'a>(program: &'a Command, words: &mut Vec<OsString>) -> Vec<&'a Command> {
+pub(super) fn commands<'a>(root: &'a Command, words: &mut Vec<OsString>) -> Vec<&'a Command> {
     let mut path = Vec::new();
-    let mut command = program;
-    while let Some((at, next)) = first(command, words).and_then(|at| Some((at, subcommand(command, &words[at])?))) {
+    let mut command = root;
+    while let Some((at, next)) = first_positional(command, words).and_then(|at| Some((at, subcommand(command, &words[at])?))) {
         words.remove(at);
         path.push(next);
         command = next;
@@ -23,13 +23,13 @@ pub(super) fn commands<'a>(program: &'a Command, words: &mut Vec<OsString>) -> V
 }
 
 /// Returns the length of the subcommand path in `words`.
-pub fn depth(program: &Command, words: &[OsString]) -> usize {
-    commands(program, &mut words.to_vec()).len()
+pub fn depth(root: &Command, words: &[OsString]) -> usize {
+    commands(root, &mut words.to_vec()).len()
 }
 
 /// Returns the position of the first word that is neither a flag nor a flag's value. An unknown flag is assumed to have
 /// a value.
-pub(super) fn first(command: &Command, words: &[OsString]) -> Option<usize> {
+pub(super) fn first_positional(command: &Command, words: &[OsString]) -> Option<usize> {
     let mut at = 0;
     while let Some(word) = words.get(at) {
         let has_value = match word.as_bytes() {
@@ -54,11 +54,11 @@ fn subcommand<'a>(command: &'a Command, name: &OsStr) -> Option<&'a Command> {
 }
 
 /// Formats suggestions for an unknown command: commands that start with it or are within two edits of it.
-pub(super) fn similar(program: &Command, typed: &str) -> String {
+pub(super) fn suggestions(root: &Command, typed: &str) -> String {
     let typed = typed.to_lowercase();
-    let names = program.get_subcommands().map(Command::get_name).filter(|name| *name != "help");
+    let names = root.get_subcommands().map(Command::get_name).filter(|name| *name != "help");
     let names: Vec<&str> =
-        names.filter(|name| name.starts_with(&typed) || strsim::levenshtein(name, &typed) <= LETTERS_MAX).collect();
+        names.filter(|name| name.starts_with(&typed) || strsim::levenshtein(name, &typed) <= EDIT_DISTANCE_MAX).collect();
     if names.is_empty() { String::new() } else { format!("\n\nDid you mean this?\n\t{}\n", names.join("\n\t")) }
 }
 

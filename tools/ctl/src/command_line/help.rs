@@ -6,7 +6,7 @@ use clap::Command;
 use quorate_client::failure::Failure;
 use quorate_client::output;
 
-use super::{find, mistake};
+use super::{find, usage_error};
 
 /// Help about any command
 #[derive(clap::Args, Clone, Debug)]
@@ -18,18 +18,18 @@ pub struct Help {
 impl Help {
     /// Prints the help of the command that the arguments name. Like etcd's tools, succeeds even if the command is
     /// unknown.
-    pub fn run(self, program: &Command) -> Result<(), Failure> {
+    pub fn run(self, root: &Command) -> Result<(), Failure> {
         let mut words = self.args.clone();
-        let command = find::commands(program, &mut words).pop();
-        if command.is_none() && find::first(program, &words).is_some() {
+        let command = find::commands(root, &mut words).pop();
+        if command.is_none() && find::first_positional(root, &words).is_some() {
             let topic: Vec<_> = self.args.iter().map(|word| format!("`{}`", word.display())).collect();
-            eprint!("Unknown help topic [{}]\n{}", topic.join(" "), mistake::usage(program));
+            eprint!("Unknown help topic [{}]\n{}", topic.join(" "), usage_error::usage(root));
             return Ok(());
         }
-        output::write(text(command.unwrap_or(program)).as_bytes())
+        output::write(render(command.unwrap_or(root)).as_bytes())
     }
 }
 
-pub(super) fn text(command: &Command) -> String {
+pub(super) fn render(command: &Command) -> String {
     command.clone().render_help().to_string()
 }

@@ -6,21 +6,21 @@ use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches, error::Erro
 
 use super::{
     define, find, help,
-    mistake::{Mistake, describe},
-    words::Words,
+    usage_error::{UsageError, describe},
+    flag_parser::FlagParser,
 };
 
 /// Result of reading a command line.
 #[derive(Debug)]
-pub enum Read {
-    Line(Line),
+pub enum ParseOutcome {
+    Command(CommandLine),
     /// The help text to print.
     Help(String),
 }
 
 /// A command with its flags and arguments.
 #[derive(Clone, Debug)]
-pub struct Line {
+pub struct CommandLine {
     /// Names of the nested commands, the outermost first.
     path: Vec<String>,
     /// The flags with their full names and values.
@@ -30,31 +30,31 @@ pub struct Line {
     separator: Option<usize>,
 }
 
-impl Line {
+impl CommandLine {
     /// Parses the arguments that follow the binary's name.
-    pub fn read(program: &Command, mut words: Vec<OsString>) -> Result<Read, Mistake> {
-        let found = find::commands(program, &mut words);
-        if let (true, true, Some(at)) = (found.is_empty(), program.has_subcommands(), find::first(program, &words)) {
-            return Err(Mistake::unknown_command(program, &words[at]));
+    pub fn read(root: &Command, mut words: Vec<OsString>) -> Result<ParseOutcome, UsageError> {
+        let found = find::commands(root, &mut words);
+        if let (true, true, Some(at)) = (found.is_empty(), root.has_subcommands(), find::first_positional(root, &words)) {
+            return Err(UsageError::unknown_command(root, &words[at]));
         }
-        let command = found.last().copied().unwrap_or(program);
-        let refuse = |text| Err(Mistake::new(command, text));
-        let (Words { flags, args, separator, wants_help, .. }, stopped) = Words::read(command, words);
+        let command = found.last().copied().unwrap_or(root);
+        let refuse = |text| Err(UsageError::new(command, text));
+        let (FlagParser { flags, args, separator, wants_help, .. }, syntax_error) = FlagParser::read(command, words);
         let path = found.iter().map(|command| command.get_name().to_owned()).collect();
         let mut line = Self { path, flags, args: Vec::new(), separator: None };
         // Report the leftmost error: an invalid flag value precedes the argument at which parsing stopped.
-        if let Some(text) = line.bad_value(program).or(stopped) {
+        if let Some(text) = line.bad_value(root).or(syntax_error) {
             return refuse(text);
         }
         if wants_help || command.has_subcommands() {
-            return Ok(Read::Help(help::text(command)));
+            return Ok(ParseOutcome::Help(help::render(command)));
         }
-        let wanted = command.get_positionals().filter(|arg| arg.is_required_set()).count();
-        if wanted > 0 && args.len() != wanted {
-            return refuse(format!("accepts {wanted} arg(s), received {}", args.len()));
+        let expected = command.get_positionals().filter(|arg| arg.is_required_set()).count();
+        if expected > 0 && args.len() != expected {
+            return refuse(format!("accepts {expected} arg(s), received {}", args.len()));
         }
         let required = command.get_opts().filter(|flag| flag.is_required_set()).filter_map(Arg::get_long);
-        let mut missing: Vec<_> = required.filter(|name| !line.has(name)).map(|name| format!("\"{name}\"")).collect();
+        let mut missing: Vec<_> = required.filter(|name| !line.has_flag(name)).map(|name| format!("\"{name}\"")).collect();
         if !missing.is_empty() {
             missing.sort();
             return refuse(format!("required flag(s) {} not set", missing.join(", ")));
@@ -63,27 +63,27 @@ impl Line {
         if command.get_positionals().next().is_some() {
             (line.args, line.separator) = (args, separator);
         }
-        Ok(Read::Line(line))
+        Ok(ParseOutcome::Command(line))
     }
 
     /// Parses a stdin line of `txn` or `watch` with the definition `C`. `--help` is an error there.
-    pub fn read_input<C: CommandFactory + FromArgMatches>(words: Vec<OsString>) -> Result<C, Mistake> {
+    pub fn read_input<C: CommandFactory + FromArgMatches>(words: Vec<OsString>) -> Result<C, UsageError> {
         let definition = define(C::command());
         match Self::read(&definition, words)? {
-            Read::Line(line) => line.parse(&definition),
-            Read::Help(usage) => Err(Mistake { text: "pflag: help requested".to_owned(), usage: Some(usage) }),
+            ParseOutcome::Command(line) => line.parse(&definition),
+            ParseOutcome::Help(usage) => Err(UsageError { message: "pflag: help requested".to_owned(), usage: Some(usage) }),
         }
     }
 
     /// Converts the command line to the clap type `C`.
-    pub fn parse<C: FromArgMatches>(&self, program: &Command) -> Result<C, Mistake> {
-        self.matches(program)
+    pub fn parse<C: FromArgMatches>(&self, root: &Command) -> Result<C, UsageError> {
+        self.matches(root)
             .and_then(|matches| C::from_arg_matches(&matches))
-            .map_err(|error| Mistake::new(self.command(program), describe(self.command(program), &error)))
+            .map_err(|error| UsageError::new(self.command(root), describe(self.command(root), &error)))
     }
 
     /// Returns whether the flag with this long name is given.
-    pub fn has(&self, flag: &str) -> bool {
+    pub fn has_flag(&self, flag: &str) -> bool {
         self.flags.iter().any(|(name, _)| name == flag)
     }
 
@@ -93,8 +93,8 @@ impl Line {
     }
 
     /// Returns the flags that the command inherits from its parents.
-    pub fn inherited_flags<'a>(&self, program: &'a Command) -> impl Iterator<Item = &'a Arg> {
-        self.command(program).get_opts().filter(|flag| flag.is_global_set())
+    pub fn inherited_flags<'a>(&self, root: &'a Command) -> impl Iterator<Item = &'a Arg> {
+        self.command(root).get_opts().filter(|flag| flag.is_global_set())
     }
 
     /// Returns all values that were given for a flag, or its default.
@@ -105,10 +105,10 @@ impl Line {
     }
 
     /// Sets a flag. Returns an error if the value is invalid.
-    pub fn set(&mut self, program: &Command, flag: &str, value: OsString) -> Result<(), String> {
+    pub fn set(&mut self, root: &Command, flag: &str, value: OsString) -> Result<(), String> {
         let flags = vec![(flag.to_owned(), value)];
         let alone = Self { path: self.path.clone(), flags, args: Vec::new(), separator: None };
-        if let Some(reason) = alone.bad_value(program) {
+        if let Some(reason) = alone.bad_value(root) {
             return Err(reason);
         }
         self.flags.extend(alone.flags);
@@ -116,17 +116,17 @@ impl Line {
     }
 
     /// Returns the error for the first flag with an invalid value. Ignores missing arguments.
-    fn bad_value(&self, program: &Command) -> Option<String> {
-        let error = self.matches(program).err().filter(|error| error.kind() == ErrorKind::ValueValidation)?;
-        Some(describe(self.command(program), &error))
+    fn bad_value(&self, root: &Command) -> Option<String> {
+        let error = self.matches(root).err().filter(|error| error.kind() == ErrorKind::ValueValidation)?;
+        Some(describe(self.command(root), &error))
     }
 
-    fn command<'a>(&self, program: &'a Command) -> &'a Command {
-        self.path.iter().fold(program, |command, name| command.find_subcommand(name).unwrap_or(command))
+    fn command<'a>(&self, root: &'a Command) -> &'a Command {
+        self.path.iter().fold(root, |command, name| command.find_subcommand(name).unwrap_or(command))
     }
 
-    fn matches(&self, program: &Command) -> Result<ArgMatches, clap::Error> {
-        let mut words = vec![OsString::from(program.get_name())];
+    fn matches(&self, root: &Command) -> Result<ArgMatches, clap::Error> {
+        let mut words = vec![OsString::from(root.get_name())];
         words.extend(self.path.iter().map(OsString::from));
         for (name, value) in &self.flags {
             let mut word = OsString::from(format!("--{name}="));
@@ -139,6 +139,6 @@ impl Line {
             words.push("--".into());
         }
         words.extend_from_slice(after);
-        program.clone().try_get_matches_from(words)
+        root.clone().try_get_matches_from(words)
     }
 }

@@ -10,7 +10,7 @@ use quorate_format::hash_kv::{Hasher, KeepSet};
 use quorate_format::revision::RevisionKey;
 
 use super::progress::Progress;
-use super::{Session, failed, source};
+use super::{UtlContext, failed, source};
 
 /// Prints the KV history hash of a given file
 #[derive(clap::Args, Clone, Debug)]
@@ -24,7 +24,7 @@ pub(super) struct HashKv {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Hash {
+struct KvHash {
     hash: u32,
     hash_revision: i64,
     /// -1 if there was no compaction.
@@ -32,19 +32,19 @@ struct Hash {
 }
 
 impl HashKv {
-    pub(super) fn run(self, session: &Session) -> Result<(), Failure> {
+    pub(super) fn run(self, session: &UtlContext) -> Result<(), Failure> {
         let output = session.output()?;
         let reader = source::open_database(&self.path, session.lock_timeout)?;
         output.print(&hash(&reader, self.rev).map_err(failed)?)
     }
 }
 
-fn hash(reader: &Reader, revision: i64) -> Result<Hash, String> {
-    let say = |error: Error| error_chain(&error);
-    let keys = reader.bucket(b"key").map_err(say)?;
+fn hash(reader: &Reader, revision: i64) -> Result<KvHash, String> {
+    let to_message = |error: Error| error_chain(&error);
+    let keys = reader.bucket(b"key").map_err(to_message)?;
     let Contents { revision: current_revision, compact_revision } =
         contents::of(reader).map_err(|error| match error {
-            contents::Error::Database(error) => say(error),
+            contents::Error::Database(error) => to_message(error),
             contents::Error::Row(_) => error.to_string(),
         })?;
 
@@ -64,14 +64,14 @@ fn hash(reader: &Reader, revision: i64) -> Result<Hash, String> {
             let mut progress = Progress::new("indexing", reader.size_bytes());
             each_row(&keys, &mut progress, |key, row| keep.row(key, &row.value).map_err(|error| error.to_string()))?;
         }
-        let kept = keep.finish();
+        let is_live = keep.finish();
         let mut progress = Progress::new("hashing", reader.size_bytes());
         each_row(&keys, &mut progress, |key, row| {
-            hasher.row(key, &row.key, &row.value, &kept);
+            hasher.row(key, &row.key, &row.value, &is_live);
             Ok(())
         })?;
     }
-    Ok(Hash { hash: hasher.finish(), hash_revision, compact_revision })
+    Ok(KvHash { hash: hasher.finish(), hash_revision, compact_revision })
 }
 
 fn each_row(
@@ -91,7 +91,7 @@ fn parse(bytes: &[u8]) -> Result<RevisionKey, String> {
     RevisionKey::parse(bytes).map_err(|error| format!("cannot parse revision key: {error}"))
 }
 
-impl Printable for Hash {
+impl Printable for KvHash {
     fn simple(&self, _style: Style) -> OutputLines {
         self.rows().lines()
     }
@@ -117,7 +117,7 @@ impl Printable for Hash {
     }
 }
 
-impl Hash {
+impl KvHash {
     fn rows(&self) -> Table {
         let row = vec![self.hash.to_string(), self.hash_revision.to_string(), self.compact_revision.to_string()];
         Table { header: &["hash", "hash revision", "compact revision"], rows: vec![row] }
@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn empty_database_is_at_revision_1() {
-        let Hash { hash: _, hash_revision, compact_revision } = hash(&database(&[], None), 0).unwrap();
+        let KvHash { hash: _, hash_revision, compact_revision } = hash(&database(&[], None), 0).unwrap();
         assert_eq!((hash_revision, compact_revision), (1, -1));
     }
 }

@@ -13,7 +13,7 @@ use quorate_client::go;
 use quorate_client::log::{info, line, warn};
 
 use super::rewrite::{Database, MetaRow};
-use super::{Session, failed, source};
+use super::{UtlContext, failed, source};
 
 const STORAGE_VERSION: &[u8] = b"storageVersion";
 const TERM: &[u8] = b"term";
@@ -50,11 +50,11 @@ impl std::fmt::Display for Version {
 }
 
 impl Migrate {
-    pub(super) fn run(self, session: &Session) -> Result<(), Failure> {
-        let target = Version::target(&self.target_version).map_err(Failure::bad_args)?;
+    pub(super) fn run(self, session: &UtlContext) -> Result<(), Failure> {
+        let target = Version::parse_target(&self.target_version).map_err(Failure::bad_args)?;
         source::check_format(Path::new(&self.data_dir)).map_err(failed)?;
         let database = Database::open(&self.data_dir, session.lock_timeout).map_err(failed)?;
-        let current = current(&database).inspect_err(|_| {
+        let current = storage_version(&database).inspect_err(|_| {
             let text =
                 "failed to detect storage version. Please make sure you are using data dir from etcd v3.5 and older";
             line("error", text, Vec::new());
@@ -87,7 +87,7 @@ impl Migrate {
 }
 
 impl Version {
-    fn target(text: &str) -> Result<Self, String> {
+    fn parse_target(text: &str) -> Result<Self, String> {
         let (major, minor) = text.split_once('.').filter(|(_, minor)| !minor.contains('.')).ok_or_else(|| {
             format!("wrong target version format, expected \"X.Y\", got {}", go::quote(text.as_bytes()))
         })?;
@@ -104,16 +104,16 @@ impl Version {
     }
 
     /// Parses a stored version, such as `3.6.0`.
-    fn stored(text: &[u8]) -> Option<Self> {
+    fn parse_stored(text: &[u8]) -> Option<Self> {
         let mut parts = std::str::from_utf8(text).ok()?.split('.');
         Some(Self { major: parts.next()?.parse().ok()?, minor: parts.next()?.parse().ok()? })
     }
 }
 
-fn current(database: &Database) -> Result<Version, String> {
+fn storage_version(database: &Database) -> Result<Version, String> {
     if let Some(stored) = database.meta(STORAGE_VERSION)? {
         let text = || go::quote(&stored);
-        return Version::stored(&stored).ok_or_else(|| format!("the storage version {} can't be read", text()));
+        return Version::parse_stored(&stored).ok_or_else(|| format!("the storage version {} can't be read", text()));
     }
     // etcd 3.5 writes the term with its first snapshot.
     match database.meta(TERM)? {
@@ -146,18 +146,18 @@ fn steps(current: Version, target: Version) -> Result<Vec<Version>, String> {
 mod tests {
     use std::time::Duration;
 
-    use super::super::rewrite::data_folder;
+    use super::super::rewrite::test_data_dir;
     use super::*;
 
-    const LIMIT: Duration = Duration::from_millis(1);
+    const LOCK_TIMEOUT: Duration = Duration::from_millis(1);
 
     fn migrated(meta: &[(&str, &str)], target: &str, force: bool) -> Result<Option<Vec<u8>>, String> {
-        let folder = data_folder(meta);
-        let path = folder.path().to_str().unwrap();
-        let session = Session { write_out: String::new(), lock_timeout: LIMIT, begin_store: None };
+        let dir = test_data_dir(meta);
+        let path = dir.path().to_str().unwrap();
+        let session = UtlContext { write_out: String::new(), lock_timeout: LOCK_TIMEOUT, create_store: None };
         let migrate = Migrate { data_dir: path.to_owned(), target_version: target.to_owned(), force };
         migrate.run(&session).map_err(|failure| failure.message().to_owned())?;
-        Database::open(path, LIMIT).unwrap().meta(STORAGE_VERSION)
+        Database::open(path, LOCK_TIMEOUT).unwrap().meta(STORAGE_VERSION)
     }
 
     #[test]
@@ -187,7 +187,7 @@ mod tests {
             ("a.b", "failed to parse target version: strconv.ParseInt: parsing \"a\": invalid syntax"),
             ("3.4", "target version \"3.4\" not supported. Minimal \"3.5\""),
         ] {
-            assert_eq!(Version::target(text).unwrap_err(), reason);
+            assert_eq!(Version::parse_target(text).unwrap_err(), reason);
         }
     }
 }

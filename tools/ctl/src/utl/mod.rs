@@ -1,7 +1,7 @@
 //! The commands of etcdutl, one per module. They work on files while no server is running.
 
 mod defrag;
-pub(crate) mod for_etcdctl;
+pub(crate) mod legacy_etcdctl;
 mod hash_kv;
 mod migrate;
 mod progress;
@@ -23,8 +23,8 @@ use quorate_client::go;
 use quorate_client::output::{self, Format, Output, Style};
 use quorate_restore::store;
 
-pub use self::repair::{Correction, RepairStore, Repaired};
-use crate::command_line::{self, Help, Line, Read};
+pub use self::repair::{Correction, RepairStore, RepairReport};
+use crate::command_line::{self, Help, CommandLine, ParseOutcome};
 use crate::completion::Completion;
 
 /// The arguments of etcdutl.
@@ -69,46 +69,46 @@ enum Command {
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The global flags, and the storage backend that the binary provides.
-struct Session {
+struct UtlContext {
     write_out: String,
     lock_timeout: Duration,
     /// Creates the RocksDB store of a restored member. `None` in etcdctl, which doesn't link RocksDB.
-    begin_store: Option<store::StoreFactory>,
+    create_store: Option<store::StoreFactory>,
 }
 
-impl Session {
+impl UtlContext {
     /// Returns the output for commands that print a response. Other commands ignore an invalid format.
     fn output(&self) -> Result<Output, Failure> {
         Ok(Output { format: Format::parse(&self.write_out)?, style: Style::default() })
     }
 }
 
-/// Runs etcdutl. `args` starts with the binary's name. `begin_store` creates the store of a restored member, and
+/// Runs etcdutl. `args` starts with the binary's name. `create_store` creates the store of a restored member, and
 /// `repair_store` repairs a corrupt store.
-pub fn run(args: Vec<OsString>, begin_store: store::StoreFactory, repair_store: RepairStore) -> ExitCode {
-    match parse_and_run(args, begin_store, repair_store) {
+pub fn run(args: Vec<OsString>, create_store: store::StoreFactory, repair_store: RepairStore) -> ExitCode {
+    match parse_and_run(args, create_store, repair_store) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }
 }
 
-fn parse_and_run(args: Vec<OsString>, begin_store: store::StoreFactory, repair_store: RepairStore) -> Result<(), Failure> {
-    let program = command_line::define(Cli::command());
-    let line = match Line::read(&program, args.into_iter().skip(1).collect())? {
-        Read::Line(line) => line,
-        Read::Help(text) => return output::write(text.as_bytes()),
+fn parse_and_run(args: Vec<OsString>, create_store: store::StoreFactory, repair_store: RepairStore) -> Result<(), Failure> {
+    let root = command_line::define(Cli::command());
+    let line = match CommandLine::read(&root, args.into_iter().skip(1).collect())? {
+        ParseOutcome::Command(line) => line,
+        ParseOutcome::Help(text) => return output::write(text.as_bytes()),
     };
-    let Cli { timeout: lock_timeout, write_out, command } = line.parse(&program)?;
-    let session = Session { write_out, lock_timeout, begin_store: Some(begin_store) };
+    let Cli { timeout: lock_timeout, write_out, command } = line.parse(&root)?;
+    let session = UtlContext { write_out, lock_timeout, create_store: Some(create_store) };
     match command {
         Command::Defrag(defrag) => defrag.run(&session),
         Command::Snapshot(snapshot) => snapshot.run(&session),
         Command::Hashkv(hash_kv) => hash_kv.run(&session),
         Command::Version(version) => version.run(),
-        Command::Completion(completion) => completion.run(program),
+        Command::Completion(completion) => completion.run(root),
         Command::Migrate(migrate) => migrate.run(&session),
         Command::Repair(repair) => repair.run(&session, repair_store),
-        Command::Help(help) => help.run(&program),
+        Command::Help(help) => help.run(&root),
     }
 }
 

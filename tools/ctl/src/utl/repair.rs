@@ -15,7 +15,7 @@ use quorate_format::position::Position;
 use quorate_restore::repair::{Error, MemberCopy, Original};
 
 use super::progress::Progress;
-use super::{Session, failed, source};
+use super::{UtlContext, failed, source};
 
 /// Copies a data directory, and corrects single flipped bits in the copy's store
 ///
@@ -37,11 +37,11 @@ pub(super) struct Repair {
 
 /// Repairs the store in a directory and verifies it with a full scan. The binary supplies this function, because it
 /// needs RocksDB.
-pub type RepairStore = fn(&Path) -> Result<Repaired, String>;
+pub type RepairStore = fn(&Path) -> Result<RepairReport, String>;
 
 /// The result of a successful repair, after which the whole store is readable.
 #[derive(Clone, Debug)]
-pub struct Repaired {
+pub struct RepairReport {
     pub corrections: Vec<Correction>,
     pub applied: Position,
     pub revision: i64,
@@ -56,7 +56,7 @@ pub struct Correction {
 }
 
 impl Repair {
-    pub(super) fn run(self, session: &Session, repair_store: RepairStore) -> Result<(), Failure> {
+    pub(super) fn run(self, session: &UtlContext, repair_store: RepairStore) -> Result<(), Failure> {
         if self.data_dir.is_empty() || self.output_dir.is_empty() {
             return Err(Failure::bad_args("--data-dir and --output-dir must not be empty"));
         }
@@ -64,29 +64,29 @@ impl Repair {
         let wal_dir = (!self.wal_dir.is_empty()).then(|| Path::new(&self.wal_dir));
         let _locks = source::lock_member(data_dir, wal_dir, session.lock_timeout).map_err(failed)?;
         source::check_format(data_dir).map_err(failed)?;
-        let say = |error: Error| failed(error_chain(&error));
-        let original = Original::list(data_dir, wal_dir).map_err(say)?;
+        let to_failure = |error: Error| failed(error_chain(&error));
+        let original = Original::list(data_dir, wal_dir).map_err(to_failure)?;
         let copy = MemberCopy::create(&original, Path::new(&self.output_dir), |path, error| {
             let fields = vec![("path", path.display().to_string().into()), ("error", error.to_string().into())];
             warn("failed to remove the files of a failed repair", fields);
         });
-        let copy = copy.map_err(say)?;
+        let copy = copy.map_err(to_failure)?;
         let mut progress = Progress::new("copying", original.size_bytes());
-        copy.copy_files(&mut |bytes| progress.add(bytes as usize)).map_err(say)?;
+        copy.copy_files(&mut |bytes| progress.add(bytes as usize)).map_err(to_failure)?;
         drop(progress);
 
         let store = copy.store();
         // A failed copy is deleted, so error messages must point to the original's files.
-        let of_original = |text: &str| {
+        let with_original_paths = |text: &str| {
             text.replace(&*store.to_string_lossy(), &data_dir.join(MEMBER).join("store").to_string_lossy())
         };
-        let repaired = repair_store(&store).map_err(|reason| self.beyond_repair(of_original(&reason)))?;
-        copy.check_no_wal_gap(repaired.applied).map_err(|reason| self.beyond_repair(reason))?;
-        copy.publish().map_err(say)?;
+        let repaired = repair_store(&store).map_err(|reason| self.unrepairable(with_original_paths(&reason)))?;
+        copy.check_no_wal_gap(repaired.applied).map_err(|reason| self.unrepairable(reason))?;
+        copy.publish().map_err(to_failure)?;
         output::write(self.report(&repaired, &store, original.has_wal()).as_bytes())
     }
 
-    fn beyond_repair(&self, reason: impl Display) -> Failure {
+    fn unrepairable(&self, reason: impl Display) -> Failure {
         let Self { data_dir, output_dir, wal_dir: _ } = self;
         failed(format!(
             "the store can't be repaired: {reason}\n{data_dir} is unchanged, and {output_dir} has no copy. Move {data_dir} to a safe \
@@ -95,8 +95,8 @@ impl Repair {
     }
 
     /// Returns the corrections and the next steps. `store` is the directory in which the corrections were made.
-    fn report(&self, repaired: &Repaired, store: &Path, has_wal: bool) -> String {
-        let (Self { data_dir, output_dir, wal_dir }, Repaired { corrections, applied: _, revision }) = (self, repaired);
+    fn report(&self, repaired: &RepairReport, store: &Path, has_wal: bool) -> String {
+        let (Self { data_dir, output_dir, wal_dir }, RepairReport { corrections, applied: _, revision }) = (self, repaired);
         let mut lines = Vec::new();
         for Correction { path, byte, bit } in corrections {
             let file = path.strip_prefix(store).unwrap_or(path).display();

@@ -32,13 +32,13 @@ pub(super) struct MetaRow {
 }
 
 /// Returns the path of Quorate's store, if the data directory has one instead of a database file.
-pub(super) fn own_store(data_dir: &str) -> Option<PathBuf> {
+pub(super) fn native_store(data_dir: &str) -> Option<PathBuf> {
     Some(Path::new(data_dir).join("member/store")).filter(|store| store.exists())
 }
 
 impl Database {
     pub(super) fn open(data_dir: &str, lock_timeout: Duration) -> Result<Self, String> {
-        if let Some(store) = own_store(data_dir) {
+        if let Some(store) = native_store(data_dir) {
             return Err(format!(
                 "{} belongs to Quorate: this command works only on data directories of etcd",
                 store.display()
@@ -54,12 +54,12 @@ impl Database {
     /// Writes a new file, syncs and checks it, and then replaces the old one. Returns the new size in bytes. If the
     /// process is killed, the old file stays, and the next call removes the new one.
     pub(super) fn rewrite(&self, task: &'static str, change: Option<&MetaRow>) -> Result<u64, String> {
-        let folder = self.path.parent().unwrap_or(Path::new("."));
-        let failed = |what: &str, error: io::Error| format!("{what} {}: {}", folder.display(), go::error_message(&error));
-        remove_unfinished(folder).map_err(|error| failed("could not remove an incomplete file in", error))?;
+        let dir = self.path.parent().unwrap_or(Path::new("."));
+        let failed = |what: &str, error: io::Error| format!("{what} {}: {}", dir.display(), go::error_message(&error));
+        remove_temp_files(dir).map_err(|error| failed("could not remove an incomplete file in", error))?;
         let temporary = tempfile::Builder::new()
             .prefix(TEMPORARY_PREFIX)
-            .tempfile_in(folder)
+            .tempfile_in(dir)
             .map_err(|error| failed("could not create a file in", error))?;
         let size_bytes =
             copy(&self.reader, temporary.as_file(), change, &mut Progress::new(task, self.reader.size_bytes()))
@@ -68,21 +68,21 @@ impl Database {
         let written = Reader::open(temporary.path()).and_then(|written| written.check());
         written.map_err(|error| format!("the new file is corrupt: {}", error_chain(&error)))?;
         temporary.persist(&self.path).map_err(|error| failed("could not replace the file in", error.error))?;
-        File::open(folder).and_then(|folder| folder.sync_all()).map_err(|error| failed("could not sync", error))?;
+        File::open(dir).and_then(|dir| dir.sync_all()).map_err(|error| failed("could not sync", error))?;
         Ok(size_bytes)
     }
 
     /// Reads a row of the bucket `meta`.
     pub(super) fn meta(&self, key: &[u8]) -> Result<Option<Vec<u8>>, String> {
-        let say = |error: bbolt::Error| error_chain(&error);
-        let Some(meta) = self.reader.bucket(META).map_err(say)? else { return Ok(None) };
-        Ok(meta.get(key).map_err(say)?.map(|value| value.to_vec()))
+        let to_message = |error: bbolt::Error| error_chain(&error);
+        let Some(meta) = self.reader.bucket(META).map_err(to_message)? else { return Ok(None) };
+        Ok(meta.get(key).map_err(to_message)?.map(|value| value.to_vec()))
     }
 }
 
 /// Removes temporary files left by killed processes. That is safe, because a live writer would hold the database lock.
-fn remove_unfinished(folder: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+fn remove_temp_files(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
         if entry.file_name().as_encoded_bytes().starts_with(TEMPORARY_PREFIX.as_bytes()) {
             fs::remove_file(entry.path())?;
@@ -123,9 +123,9 @@ fn put(bucket: &mut bbolt::BucketWriter<'_, &File>, row: &MetaRow) -> Result<(),
 
 /// Creates a data directory for tests. The bucket `meta` gets these rows.
 #[cfg(test)]
-pub(super) fn data_folder(meta: &[(&str, &str)]) -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    let snap = folder.path().join("member/snap");
+pub(super) fn test_data_dir(meta: &[(&str, &str)]) -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    let snap = dir.path().join("member/snap");
     fs::create_dir_all(&snap).unwrap();
     let mut writer = Writer::create(File::create(snap.join("db")).unwrap()).unwrap();
     let mut keys = writer.bucket("key").unwrap();
@@ -135,21 +135,21 @@ pub(super) fn data_folder(meta: &[(&str, &str)]) -> tempfile::TempDir {
     meta.iter().for_each(|(key, value)| bucket.put(key.as_bytes(), value.as_bytes()).unwrap());
     bucket.finish().unwrap();
     writer.finish().unwrap();
-    folder
+    dir
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const LIMIT: Duration = Duration::from_millis(1);
+    const LOCK_TIMEOUT: Duration = Duration::from_millis(1);
 
     #[track_caller]
     fn check(change: &MetaRow, expected: &[(&str, &str)]) {
-        let folder = data_folder(&[("b", "1"), ("d", "2")]);
-        let path = folder.path().to_str().unwrap();
-        Database::open(path, LIMIT).unwrap().rewrite("testing", Some(change)).unwrap();
-        let database = Database::open(path, LIMIT).unwrap();
+        let dir = test_data_dir(&[("b", "1"), ("d", "2")]);
+        let path = dir.path().to_str().unwrap();
+        Database::open(path, LOCK_TIMEOUT).unwrap().rewrite("testing", Some(change)).unwrap();
+        let database = Database::open(path, LOCK_TIMEOUT).unwrap();
         let mut found = Vec::new();
         let meta = database.reader.bucket(b"meta").unwrap().unwrap();
         let mut rows = meta.rows();
@@ -160,7 +160,7 @@ mod tests {
             expected.iter().map(|(key, value)| (key.as_bytes().to_vec(), value.as_bytes().to_vec())).collect();
         assert_eq!(found, expected);
         assert_eq!(database.reader.bucket(b"key").unwrap().unwrap().get(b"k").unwrap().unwrap(), "v");
-        assert_eq!(fs::read_dir(folder.path().join("member/snap")).unwrap().count(), 1, "a temporary file was left behind");
+        assert_eq!(fs::read_dir(dir.path().join("member/snap")).unwrap().count(), 1, "a temporary file was left behind");
     }
 
     #[test]
@@ -178,21 +178,21 @@ mod tests {
 
     #[test]
     fn rewrite_removes_temp_file_of_killed_process() {
-        let folder = data_folder(&[]);
-        let snap = folder.path().join("member/snap");
+        let dir = test_data_dir(&[]);
+        let snap = dir.path().join("member/snap");
         fs::write(snap.join("db.tmp.123456"), "half").unwrap();
-        Database::open(folder.path().to_str().unwrap(), LIMIT).unwrap().rewrite("testing", None).unwrap();
+        Database::open(dir.path().to_str().unwrap(), LOCK_TIMEOUT).unwrap().rewrite("testing", None).unwrap();
         assert_eq!(fs::read_dir(snap).unwrap().count(), 1);
     }
 
     #[test]
     fn locked_or_native_format_data_dir_is_rejected() {
-        let folder = data_folder(&[]);
-        let path = folder.path().to_str().unwrap();
-        let held = Database::open(path, LIMIT).unwrap();
-        assert!(Database::open(path, LIMIT).err().unwrap().contains("timeout"));
+        let dir = test_data_dir(&[]);
+        let path = dir.path().to_str().unwrap();
+        let held = Database::open(path, LOCK_TIMEOUT).unwrap();
+        assert!(Database::open(path, LOCK_TIMEOUT).err().unwrap().contains("timeout"));
         drop(held);
-        fs::create_dir(folder.path().join("member/store")).unwrap();
-        assert!(Database::open(path, LIMIT).err().unwrap().contains("member/store"));
+        fs::create_dir(dir.path().join("member/store")).unwrap();
+        assert!(Database::open(path, LOCK_TIMEOUT).err().unwrap().contains("member/store"));
     }
 }

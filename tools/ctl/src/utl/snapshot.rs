@@ -2,7 +2,7 @@
 
 use quorate_client::failure::Failure;
 
-use super::Session;
+use super::UtlContext;
 use super::restore::Restore;
 use super::status::Status;
 
@@ -13,10 +13,10 @@ pub(super) enum Snapshot {
 }
 
 impl Snapshot {
-    pub(super) fn run(self, session: &Session) -> Result<(), Failure> {
+    pub(super) fn run(self, session: &UtlContext) -> Result<(), Failure> {
         match self {
             Self::Status(status) => status.run(session),
-            Self::Restore(restore) => restore.run(session.begin_store),
+            Self::Restore(restore) => restore.run(session.create_store),
         }
     }
 }

@@ -14,7 +14,7 @@ use quorate_format::error_chain;
 
 use super::failed;
 
-const LOCK_RETRY: Duration = Duration::from_millis(50);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns an error if a data directory has a format that this release doesn't know. Must be called before anything in
 /// it is changed.
@@ -30,7 +30,7 @@ pub(super) fn check_format(data_dir: &Path) -> Result<(), String> {
 
 /// Locks a data directory so that no server can start on it until the returned files are closed. Creates no files, so
 /// it works on a read-only file system.
-pub(super) fn lock_member(data_dir: &Path, wal_dir: Option<&Path>, limit: Duration) -> Result<Vec<File>, String> {
+pub(super) fn lock_member(data_dir: &Path, wal_dir: Option<&Path>, timeout: Duration) -> Result<Vec<File>, String> {
     let member = data_dir.join(MEMBER);
     let mut locks = Vec::new();
     // A server locks both the LOCK file and the WAL directory. Either may be missing.
@@ -39,7 +39,7 @@ pub(super) fn lock_member(data_dir: &Path, wal_dir: Option<&Path>, limit: Durati
             Err(error) if is_missing(&error) => continue,
             opened => opened.map_err(|error| format!("open {}: {}", path.display(), go::error_message(&error)))?,
         };
-        match wait_for_lock(&file, File::try_lock_shared, limit) {
+        match wait_for_lock(&file, File::try_lock_shared, timeout) {
             Ok(()) => locks.push(file),
             Err(error) if error.kind() == io::ErrorKind::TimedOut => {
                 return Err(format!("{} is in use by another process: stop the member first", data_dir.display()));
@@ -73,13 +73,13 @@ pub(super) fn open_exclusively(path: &Path, lock_timeout: Duration) -> Result<Fi
     let file = file.map_err(|error| format!("open {shown}: {}", go::error_message(&error)))?;
     wait_for_lock(&file, File::try_lock, lock_timeout)
         .map_err(|error| format!("could not lock {shown}: {}", go::error_message(&error)))?;
-    if is_at(&file, path) { Ok(file) } else { Err(format!("another process has replaced {shown}: try again")) }
+    if is_same_inode(&file, path) { Ok(file) } else { Err(format!("another process has replaced {shown}: try again")) }
 }
 
 /// Returns whether `path` still refers to the open file's inode. The previous lock holder may have replaced the file,
 /// and rewriting the stale one would undo its change.
-fn is_at(file: &File, path: &Path) -> bool {
-    let id = |about: fs::Metadata| (about.dev(), about.ino());
+fn is_same_inode(file: &File, path: &Path) -> bool {
+    let id = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
     matches!((file.metadata().map(id), fs::metadata(path).map(id)), (Ok(file), Ok(found)) if file == found)
 }
 
@@ -87,19 +87,19 @@ pub(super) fn open(path: &str) -> Result<File, Failure> {
     File::open(Path::new(path)).map_err(|error| failed(format!("open {path}: {}", go::error_message(&error))))
 }
 
-/// Waits for a file lock. A `limit` of zero waits forever.
-fn wait_for_lock(file: &File, try_lock: fn(&File) -> Result<(), TryLockError>, limit: Duration) -> io::Result<()> {
+/// Waits for a file lock. A `timeout` of zero waits forever.
+fn wait_for_lock(file: &File, try_lock: fn(&File) -> Result<(), TryLockError>, timeout: Duration) -> io::Result<()> {
     let start = Instant::now();
     loop {
         match try_lock(file) {
             Ok(()) => return Ok(()),
             Err(TryLockError::Error(error)) => return Err(error),
-            Err(TryLockError::WouldBlock) if !limit.is_zero() && start.elapsed() >= limit => {
+            Err(TryLockError::WouldBlock) if !timeout.is_zero() && start.elapsed() >= timeout => {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, "timeout: a server or another tool has it open"));
             }
             Err(TryLockError::WouldBlock) => {
                 #[allow(clippy::disallowed_methods, reason = "no runtime here: the process has nothing else to do")]
-                std::thread::sleep(LOCK_RETRY);
+                std::thread::sleep(LOCK_RETRY_INTERVAL);
             }
         }
     }
@@ -111,14 +111,14 @@ mod tests {
 
     #[test]
     fn file_replaced_by_lock_holder_is_detected() {
-        let folder = tempfile::tempdir().unwrap();
-        let [path, new] = ["db", "db.tmp.1"].map(|name| folder.path().join(name));
+        let dir = tempfile::tempdir().unwrap();
+        let [path, new] = ["db", "db.tmp.1"].map(|name| dir.path().join(name));
         fs::write(&path, "old").unwrap();
         let old = open_exclusively(&path, Duration::from_millis(1)).unwrap();
-        assert!(is_at(&old, &path));
+        assert!(is_same_inode(&old, &path));
         fs::write(&new, "new").unwrap();
         fs::rename(&new, &path).unwrap();
-        assert!(!is_at(&old, &path));
+        assert!(!is_same_inode(&old, &path));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use quorate_format::hash_kv::user_key;
 use quorate_format::revision::RevisionKey;
 
 use super::progress::Progress;
-use super::{Session, failed, source};
+use super::{UtlContext, failed, source};
 
 /// Gets backend snapshot status of a given file
 #[derive(clap::Args, Clone, Debug)]
@@ -34,7 +34,7 @@ struct Summary {
 }
 
 impl Status {
-    pub(super) fn run(self, session: &Session) -> Result<(), Failure> {
+    pub(super) fn run(self, session: &UtlContext) -> Result<(), Failure> {
         let [path] = self.args.as_slice() else {
             return Err(Failure::bad_args("snapshot status requires exactly one argument"));
         };
@@ -44,10 +44,10 @@ impl Status {
 }
 
 fn summarize(reader: &Reader) -> Result<Summary, String> {
-    let say = |error: Error| error_chain(&error);
-    reader.check().map_err(|error| format!("snapshot file integrity check failed. 1 errors found.\n{}", say(error)))?;
-    let version = match reader.bucket(b"meta").map_err(say)? {
-        Some(meta) => meta.get(b"storageVersion").map_err(say)?,
+    let to_message = |error: Error| error_chain(&error);
+    reader.check().map_err(|error| format!("snapshot file integrity check failed. 1 errors found.\n{}", to_message(error)))?;
+    let version = match reader.bucket(b"meta").map_err(to_message)? {
+        Some(meta) => meta.get(b"storageVersion").map_err(to_message)?,
         None => None,
     };
     let mut summary = Summary {
@@ -57,13 +57,13 @@ fn summarize(reader: &Reader) -> Result<Summary, String> {
         total_bytes: reader.size_bytes(),
         version: version.map(|version| String::from_utf8_lossy(&version).into_owned()).unwrap_or_default(),
     };
-    let mut alive = HashSet::new();
+    let mut live_keys = HashSet::new();
     let mut progress = Progress::new("reading", reader.size_bytes());
-    for name in reader.buckets().map_err(say)? {
+    for name in reader.buckets().map_err(to_message)? {
         summary.hash = crc32c(summary.hash, &name);
-        let Some(bucket) = reader.bucket(&name).map_err(say)? else { continue };
+        let Some(bucket) = reader.bucket(&name).map_err(to_message)? else { continue };
         let mut rows = bucket.rows();
-        while let Some(row) = rows.next().map_err(say)? {
+        while let Some(row) = rows.next().map_err(to_message)? {
             summary.hash = crc32c(crc32c(summary.hash, &row.key), &row.value);
             progress.add(row.key.len() + row.value.len());
             if name != "key" {
@@ -75,13 +75,13 @@ fn summarize(reader: &Reader) -> Result<Summary, String> {
                 .ok_or_else(|| format!("the value at revision {} is not an encoded KeyValue", revision.revision))?;
             summary.revision = revision.revision.main;
             if revision.tombstone {
-                alive.remove(key);
-            } else if !alive.contains(key) {
-                alive.insert(key.to_vec());
+                live_keys.remove(key);
+            } else if !live_keys.contains(key) {
+                live_keys.insert(key.to_vec());
             }
         }
     }
-    summary.total_keys = alive.len();
+    summary.total_keys = live_keys.len();
     Ok(summary)
 }
 

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use quorate_ctl::utl::{Correction, Repaired};
+use quorate_ctl::utl::{Correction, RepairReport};
 use quorate_format::error_chain;
 use quorate_restore::Error;
 use quorate_restore::database::Rows;
@@ -14,30 +14,30 @@ use quorate_store::{Bucket, Import, Options};
 struct NewStore(Import);
 
 /// Creates an empty store in a new directory, ready for import.
-pub(crate) fn begin(folder: &Path) -> Result<Box<dyn Store>, Error> {
-    let import = quorate_store::import(folder, &Options::default()).map_err(failed)?;
+pub(crate) fn begin(dir: &Path) -> Result<Box<dyn Store>, Error> {
+    let import = quorate_store::import(dir, &Options::default()).map_err(store_error)?;
     Ok(Box::new(NewStore(import)))
 }
 
 /// Corrects the flipped bits of the store in a directory.
-pub(crate) fn repair(directory: &Path) -> Result<Repaired, String> {
+pub(crate) fn repair(directory: &Path) -> Result<RepairReport, String> {
     let mut corrections = Vec::new();
-    let mut note = |BitFlip { path, byte, bit }: &BitFlip| {
+    let mut on_flip = |BitFlip { path, byte, bit }: &BitFlip| {
         corrections.push(Correction { path: path.clone(), byte: *byte, bit: *bit });
     };
     let VerifiedStore { applied, revision } =
-        quorate_store::repair::repair(directory, &mut note).map_err(|error| error_chain(&error))?;
-    Ok(Repaired { corrections, applied, revision })
+        quorate_store::repair::repair(directory, &mut on_flip).map_err(|error| error_chain(&error))?;
+    Ok(RepairReport { corrections, applied, revision })
 }
 
 impl Rows for NewStore {
-    fn begin(&mut self, _bucket: &str) -> Result<(), Error> {
+    fn start_bucket(&mut self, _bucket: &str) -> Result<(), Error> {
         Ok(())
     }
 
     fn put(&mut self, bucket: &str, key: &[u8], value: &[u8]) -> Result<(), Error> {
         match Bucket::from_name(bucket) {
-            Some(bucket) => self.0.row(bucket, key, value).map_err(failed),
+            Some(bucket) => self.0.row(bucket, key, value).map_err(store_error),
             // The server uses no other buckets.
             None => Ok(()),
         }
@@ -48,11 +48,11 @@ impl Store for NewStore {
     fn finish(self: Box<Self>, membership: &[u8]) -> Result<(), Error> {
         let Self(mut import) = *self;
         import.set_membership(membership);
-        import.finish().map(drop).map_err(failed)
+        import.finish().map(drop).map_err(store_error)
     }
 }
 
-fn failed(error: quorate_store::Error) -> Error {
+fn store_error(error: quorate_store::Error) -> Error {
     Error::Store(error.into())
 }
 
@@ -95,23 +95,23 @@ mod tests {
         Cluster::from_flags(list, "token", "http://127.0.0.1:2380", "a").unwrap()
     }
 
-    fn stage(folders: &TargetDirs) -> Staging<'_> {
-        Staging::create(folders, Format::Quorate(begin), |path, error| panic!("{}: {error}", path.display())).unwrap()
+    fn stage(dirs: &TargetDirs) -> Staging<'_> {
+        Staging::create(dirs, Format::Quorate(begin), |path, error| panic!("{}: {error}", path.display())).unwrap()
     }
 
     #[test]
     fn restored_store_has_keys_and_new_membership() {
-        let folder = tempfile::tempdir().unwrap();
-        let folders = TargetDirs::lock(folder.path(), None).unwrap();
-        let (staging, cluster) = (stage(&folders), cluster());
+        let dir = tempfile::tempdir().unwrap();
+        let dirs = TargetDirs::lock(dir.path(), None).unwrap();
+        let (staging, cluster) = (stage(&dirs), cluster());
         let written = staging.write_data(&snapshot(9), &cluster, Contents::default(), &mut |_| {}).unwrap();
         assert_eq!((written.rows, written.latest), (8, 9));
         staging.write_wal(&cluster).unwrap();
-        assert!(!folder.path().join("member").exists());
+        assert!(!dir.path().join("member").exists());
         staging.publish().unwrap();
 
         let (store, _writer) =
-            quorate_store::Store::open(&folder.path().join("member/store"), Options::default()).unwrap();
+            quorate_store::Store::open(&dir.path().join("member/store"), Options::default()).unwrap();
         let found = store.range(&RangeRequest { key: "a".into(), ..RangeRequest::default() }).unwrap();
         assert_eq!(found.kvs[0].decode().unwrap().value, "value 9");
         let old = RangeRequest { key: "a".into(), revision: 3, ..RangeRequest::default() };
@@ -127,15 +127,15 @@ mod tests {
 
     #[test]
     fn failed_restore_leaves_no_store() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let mut rows = RowWriter::create(tempfile::tempfile().unwrap()).unwrap();
         rows.put("key", &Revision::new(2, 0).to_bytes(), b"not a pair").unwrap();
         let snapshot = Reader::new(rows.finish().unwrap().0).unwrap();
-        let folders = TargetDirs::lock(folder.path(), None).unwrap();
-        let staging = stage(&folders);
+        let dirs = TargetDirs::lock(dir.path(), None).unwrap();
+        let staging = stage(&dirs);
         let failure = staging.write_data(&snapshot, &cluster(), Contents::default(), &mut |_| {}).unwrap_err();
         assert!(matches!(failure, Error::Store(_)), "{failure}");
         drop(staging);
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 }

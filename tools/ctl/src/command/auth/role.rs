@@ -45,14 +45,14 @@ pub(crate) enum Role {
     /// Grants a key to a role
     GrantPermission {
         #[command(flatten)]
-        extent: Extent,
+        extent: RangeFlags,
         #[arg(value_name = "ROLE read|write|readwrite KEY [RANGE_END]")]
         args: Vec<OsString>,
     },
     /// Revokes a key from a role
     RevokePermission {
         #[command(flatten)]
-        extent: Extent,
+        extent: RangeFlags,
         #[arg(value_name = "ROLE KEY [RANGE_END]")]
         args: Vec<OsString>,
     },
@@ -60,7 +60,7 @@ pub(crate) enum Role {
 
 /// Flags that extend a permission's key to a range.
 #[derive(clap::Args, Clone, Copy, Debug, Default)]
-pub(crate) struct Extent {
+pub(crate) struct RangeFlags {
     /// Apply to all keys with this prefix
     #[arg(long)]
     prefix: bool,
@@ -73,10 +73,10 @@ impl Role {
     pub(crate) async fn run(self, setup: Setup) -> Result<(), Failure> {
         let (session, done, header) = match self {
             Role::Get { args } => {
-                let name = only(args, "get")?;
+                let name = role_name(args, "get")?;
                 let (session, mut client) = setup.open().await?;
-                let reply = client.call(AuthRoleGetRequest { role: name.clone() }).await?;
-                return session.output.print(&RoleReply { name, response: reply });
+                let response = client.call(AuthRoleGetRequest { role: name.clone() }).await?;
+                return session.output.print(&RoleReply { name, response });
             }
             Role::List { args } => {
                 if !args.is_empty() {
@@ -86,19 +86,19 @@ impl Role {
                 return session.output.print(&client.call(AuthRoleListRequest {}).await?);
             }
             Role::Add { args } => {
-                let name = only(args, "add")?;
+                let name = role_name(args, "add")?;
                 let (session, mut client) = setup.open().await?;
                 (session, format!("Role {name} created"), client.call(AuthRoleAddRequest { name }).await?.header)
             }
             Role::Delete { args } => {
-                let role = only(args, "delete")?;
+                let role = role_name(args, "delete")?;
                 let (session, mut client) = setup.open().await?;
                 (session, format!("Role {role} deleted"), client.call(AuthRoleDeleteRequest { role }).await?.header)
             }
             Role::GrantPermission { extent, args } => {
                 let [role, kind, keys @ ..] = args.as_slice() else { return Err(Failure::bad_args(GRANT_USAGE)) };
                 let [key, end @ ..] = keys else { return Err(Failure::bad_args(GRANT_USAGE)) };
-                let (name, perm_type) = (text(role)?, permission_type(kind)?.into());
+                let (name, perm_type) = (to_utf8(role)?, permission_type(kind)?.into());
                 let KeyRange { key, range_end } = extent.range(key, end.first())?;
                 let done = format!("Role {name} updated");
                 let perm = Some(Permission { perm_type, key, range_end });
@@ -107,9 +107,9 @@ impl Role {
             }
             Role::RevokePermission { extent, args } => {
                 let [role, given, end @ ..] = args.as_slice() else { return Err(Failure::bad_args(REVOKE_USAGE)) };
-                let role = text(role)?;
+                let role = to_utf8(role)?;
                 let KeyRange { key, range_end } = extent.range(given, end.first())?;
-                let done = revoked(&role, &given.to_string_lossy(), &range_end);
+                let done = revoke_message(&role, &given.to_string_lossy(), &range_end);
                 let (session, mut client) = setup.open().await?;
                 (session, done, client.call(AuthRoleRevokePermissionRequest { role, key, range_end }).await?.header)
             }
@@ -121,13 +121,13 @@ impl Role {
 const GRANT_USAGE: &str = "role grant command requires role name, permission type, and key [endkey] as its argument";
 const REVOKE_USAGE: &str = "role revoke-permission command requires role name and key [endkey] as its argument";
 
-fn only(args: Vec<String>, command: &str) -> Result<String, Failure> {
+fn role_name(args: Vec<String>, command: &str) -> Result<String, Failure> {
     let [name] = <[String; 1]>::try_from(args)
         .map_err(|_| Failure::bad_args(format!("role {command} command requires role name as its argument")))?;
     Ok(name)
 }
 
-fn text(name: &OsStr) -> Result<String, Failure> {
+fn to_utf8(name: &OsStr) -> Result<String, Failure> {
     name.to_str().map(str::to_owned).ok_or_else(|| Failure::bad_args(format!("{name:?} is not valid UTF-8")))
 }
 
@@ -137,7 +137,7 @@ fn permission_type(name: &OsStr) -> Result<Type, Failure> {
         .ok_or_else(|| Failure::bad_args(format!("invalid permission type: {name}")))
 }
 
-fn revoked(role: &str, key: &str, range_end: &Bytes) -> String {
+fn revoke_message(role: &str, key: &str, range_end: &Bytes) -> String {
     if range_end.is_empty() {
         format!("Permission of key {key} is revoked from role {role}")
     } else if *range_end == ZERO {
@@ -147,7 +147,7 @@ fn revoked(role: &str, key: &str, range_end: &Bytes) -> String {
     }
 }
 
-impl Extent {
+impl RangeFlags {
     fn range(self, key: &OsStr, end: Option<&OsString>) -> Result<KeyRange, Failure> {
         let Self { prefix, from_key } = self;
         if prefix && from_key && (key.is_empty() || end.is_none()) {
@@ -177,7 +177,7 @@ mod tests {
 
     fn range(prefix: bool, from_key: bool, key: &str, end: Option<&str>) -> Result<KeyRange, String> {
         let end = end.map(OsString::from);
-        let range = Extent { prefix, from_key }.range(key.as_ref(), end.as_ref());
+        let range = RangeFlags { prefix, from_key }.range(key.as_ref(), end.as_ref());
         range.map_err(|failure| failure.message().to_owned())
     }
 
@@ -199,8 +199,8 @@ mod tests {
 
     #[test]
     fn revoke_message_names_key_or_range() {
-        assert_eq!(revoked("r", "a", &Bytes::new()), "Permission of key a is revoked from role r");
-        assert_eq!(revoked("r", "a", &"b".into()), "Permission of range [a, b) is revoked from role r");
-        assert_eq!(revoked("r", "a", &ZERO), "Permission of range [a, <open ended> is revoked from role r");
+        assert_eq!(revoke_message("r", "a", &Bytes::new()), "Permission of key a is revoked from role r");
+        assert_eq!(revoke_message("r", "a", &"b".into()), "Permission of range [a, b) is revoked from role r");
+        assert_eq!(revoke_message("r", "a", &ZERO), "Permission of range [a, <open ended> is revoked from role r");
     }
 }

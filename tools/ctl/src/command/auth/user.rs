@@ -38,7 +38,7 @@ pub(crate) enum User {
     /// Changes password of user
     Passwd {
         #[command(flatten)]
-        typed: Typed,
+        input: PasswordInput,
         #[arg(value_name = "NAME")]
         args: Vec<String>,
     },
@@ -57,7 +57,7 @@ pub(crate) enum User {
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Add {
     #[command(flatten)]
-    typed: Typed,
+    input: PasswordInput,
     /// Supply password from the command line flag
     #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
     new_user_password: String,
@@ -70,7 +70,7 @@ pub(crate) struct Add {
 
 /// How to read a password.
 #[derive(clap::Args, Clone, Copy, Debug)]
-pub(crate) struct Typed {
+pub(crate) struct PasswordInput {
     /// Prompt for the password twice. If false, read the first line of standard input instead
     #[arg(long, action = clap::ArgAction::Set, default_value = "true", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_name = "BOOL", value_parser = go::parse_bool)]
@@ -81,7 +81,7 @@ impl User {
     pub(crate) async fn run(self, setup: Setup) -> Result<(), Failure> {
         let (session, done, header) = match self {
             User::Add(add) => return add.run(setup).await,
-            User::Get { detail, args } => return get(setup, only(&args, "user get")?, detail).await,
+            User::Get { detail, args } => return get(setup, user_name(&args, "user get")?, detail).await,
             User::List { args } => {
                 if !args.is_empty() {
                     return Err(Failure::bad_args("user list command requires no arguments"));
@@ -90,26 +90,26 @@ impl User {
                 return session.output.print(&client.call(AuthUserListRequest {}).await?);
             }
             User::Delete { args } => {
-                let name = only(&args, "user delete")?;
+                let name = user_name(&args, "user delete")?;
                 let (session, mut client) = setup.open().await?;
-                let reply = client.call(AuthUserDeleteRequest { name: name.clone() }).await?;
-                (session, format!("User {name} deleted"), reply.header)
+                let response = client.call(AuthUserDeleteRequest { name: name.clone() }).await?;
+                (session, format!("User {name} deleted"), response.header)
             }
-            User::Passwd { typed, args } => {
-                let name = only(&args, "user passwd")?.clone();
-                let password = typed.password_of(&name)?;
+            User::Passwd { input, args } => {
+                let name = user_name(&args, "user passwd")?.clone();
+                let password = input.read_password(&name)?;
                 let request = AuthUserChangePasswordRequest { name, password, ..Default::default() };
                 let (session, mut client) = setup.open().await?;
                 (session, "Password updated".to_owned(), client.call(request).await?.header)
             }
             User::GrantRole { args } => {
-                let [user, role] = pair(args, "user grant command requires user name and role name as its argument")?;
+                let [user, role] = user_and_role(args, "user grant command requires user name and role name as its argument")?;
                 let done = format!("Role {role} is granted to user {user}");
                 let (session, mut client) = setup.open().await?;
                 (session, done, client.call(AuthUserGrantRoleRequest { user, role }).await?.header)
             }
             User::RevokeRole { args } => {
-                let [name, role] = pair(args, "user revoke-role requires user name and role name as its argument")?;
+                let [name, role] = user_and_role(args, "user revoke-role requires user name and role name as its argument")?;
                 let done = format!("Role {role} is revoked from user {name}");
                 let (session, mut client) = setup.open().await?;
                 (session, done, client.call(AuthUserRevokeRoleRequest { name, role }).await?.header)
@@ -119,35 +119,35 @@ impl User {
     }
 }
 
-fn only<'a>(args: &'a [String], command: &str) -> Result<&'a String, Failure> {
+fn user_name<'a>(args: &'a [String], command: &str) -> Result<&'a String, Failure> {
     match args {
         [name] => Ok(name),
         _ => Err(Failure::bad_args(format!("{command} command requires user name as its argument"))),
     }
 }
 
-fn pair(args: Vec<String>, missing: &str) -> Result<[String; 2], Failure> {
+fn user_and_role(args: Vec<String>, missing: &str) -> Result<[String; 2], Failure> {
     args.try_into().map_err(|_| Failure::bad_args(missing))
 }
 
 async fn get(setup: Setup, name: &str, detail: bool) -> Result<(), Failure> {
     let (session, mut client) = setup.open().await?;
-    let reply = client.call(AuthUserGetRequest { name: name.to_owned() }).await?;
+    let response = client.call(AuthUserGetRequest { name: name.to_owned() }).await?;
     if !detail {
-        return session.output.print(&UserReply { name: name.to_owned(), response: reply });
+        return session.output.print(&UserReply { name: name.to_owned(), response });
     }
     write_line(&format!("User: {name}"))?;
-    for role in reply.roles {
+    for role in response.roles {
         write_line("")?;
-        let reply = client.call(AuthRoleGetRequest { role: role.clone() }).await?;
-        session.output.print(&Role { name: role, response: reply })?;
+        let response = client.call(AuthRoleGetRequest { role: role.clone() }).await?;
+        session.output.print(&Role { name: role, response })?;
     }
     Ok(())
 }
 
 impl Add {
     async fn run(self, setup: Setup) -> Result<(), Failure> {
-        let argument = only(&self.args, "user add")?;
+        let argument = user_name(&self.args, "user add")?;
         let (name, password) = self.name_and_password(argument)?;
         let request = AuthUserAddRequest {
             name: name.clone(),
@@ -170,13 +170,13 @@ impl Add {
         match argument.split_once(':') {
             Some(("", _)) => Err(Failure::bad_args("empty user name is not allowed")),
             Some((name, password)) => Ok((name.to_owned(), password.to_owned())),
-            None => Ok((argument.to_owned(), self.typed.password_of(argument)?)),
+            None => Ok((argument.to_owned(), self.input.read_password(argument)?)),
         }
     }
 }
 
-impl Typed {
-    fn password_of(self, name: &str) -> Result<String, Failure> {
+impl PasswordInput {
+    fn read_password(self, name: &str) -> Result<String, Failure> {
         let failed = |error: io::Error| Failure::bad_args(format!("failed to ask password: {error}"));
         if !self.interactive {
             let mut line = String::new();
@@ -187,8 +187,8 @@ impl Typed {
         if password.is_empty() {
             return Err(Failure::bad_args("empty password"));
         }
-        let again = format!("Type password of {name} again for confirmation: ");
-        if client::prompt_password(&again).map_err(failed)? != password {
+        let confirm_prompt = format!("Type password of {name} again for confirmation: ");
+        if client::prompt_password(&confirm_prompt).map_err(failed)? != password {
             return Err(Failure::bad_args("given passwords are different"));
         }
         Ok(password)
@@ -199,18 +199,18 @@ impl Typed {
 mod tests {
     use super::*;
 
-    fn taken(argument: &str, new_user_password: &str, no_password: bool) -> Option<(String, String)> {
-        let typed = Typed { interactive: true };
-        let add = Add { typed, new_user_password: new_user_password.to_owned(), no_password, args: Vec::new() };
+    fn parse(argument: &str, new_user_password: &str, no_password: bool) -> Option<(String, String)> {
+        let input = PasswordInput { interactive: true };
+        let add = Add { input, new_user_password: new_user_password.to_owned(), no_password, args: Vec::new() };
         add.name_and_password(argument).ok()
     }
 
     #[test]
     fn user_add_splits_name_at_colon_unless_password_flag_is_set() {
         let user = |name: &str, password: &str| Some((name.to_owned(), password.to_owned()));
-        assert_eq!(taken("a:b:c", "", false), user("a", "b:c"));
-        assert_eq!(taken("a:b", "p", false), user("a:b", "p"));
-        assert_eq!(taken("a:b", "p", true), user("a:b", ""));
-        assert_eq!(taken(":b", "", false), None);
+        assert_eq!(parse("a:b:c", "", false), user("a", "b:c"));
+        assert_eq!(parse("a:b", "p", false), user("a:b", "p"));
+        assert_eq!(parse("a:b", "p", true), user("a:b", ""));
+        assert_eq!(parse(":b", "", false), None);
     }
 }

@@ -10,14 +10,14 @@ use quorate_client::{self as client, go};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
-use super::load::{self, Shape};
-use super::{Afterwards, Setup, Workload, delete_all, is_used};
+use super::load::{self, PutSpec};
+use super::{Cleanup, Setup, Workload, delete_all, has_keys};
 
 const KEY_BYTES: usize = 512;
 const VALUE_BYTES: usize = 512;
 const METRIC: &str = "process_resident_memory_bytes";
 /// Effectively no timeout: a large workload can take arbitrarily long.
-const NO_HURRY: Duration = Duration::from_secs(365 * 86_400);
+const UNBOUNDED_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 
 /// Check the memory usage of holding data for different workloads on a given server endpoint
 ///
@@ -31,7 +31,7 @@ pub(in crate::command) struct Datascale {
     #[arg(long, default_value = "/etcdctl-check-datascale/", value_name = "PREFIX")]
     prefix: String,
     #[command(flatten)]
-    afterwards: Afterwards,
+    cleanup: Cleanup,
 }
 
 impl Workload {
@@ -48,11 +48,11 @@ impl Workload {
 
 impl Datascale {
     pub(super) async fn run(self, setup: Setup, interrupted: &Notify) -> Result<(), Failure> {
-        let Self { load, prefix, afterwards } = &self;
+        let Self { load, prefix, cleanup } = &self;
         let (puts, client_count) = Workload::parse(load)?.datascale();
         let (session, mut client) = setup.open().await?;
         let clients = load::open_clients(&session.globals, client_count).await?;
-        if is_used(&mut client, prefix, Instant::now() + NO_HURRY).await? {
+        if has_keys(&mut client, prefix, Instant::now() + UNBOUNDED_TIMEOUT).await? {
             let quoted = go::quote(prefix.as_bytes());
             let text = format!("prefix {quoted} has keys. Delete with etcdctl del --prefix {prefix} first");
             return Err(Failure::new(ExitKind::InvalidInput, text));
@@ -63,12 +63,12 @@ impl Datascale {
              clients].",
             KEY_BYTES + VALUE_BYTES
         ))?;
-        let shape = Shape { prefix, key_bytes: KEY_BYTES, value_bytes: VALUE_BYTES };
+        let spec = PutSpec { prefix, key_bytes: KEY_BYTES, value_bytes: VALUE_BYTES };
         let bar = ProgressBar::new(puts);
-        let supply = async |tickets: mpsc::Sender<()>| {
+        let supply = async |permits: mpsc::Sender<()>| {
             let all = async {
                 for _ in 0..puts {
-                    if tickets.send(()).await.is_err() {
+                    if permits.send(()).await.is_err() {
                         return;
                     }
                 }
@@ -78,16 +78,16 @@ impl Datascale {
                 () = interrupted.notified() => {}
             }
         };
-        let outcome = load::run(clients, shape, supply, &bar).await;
+        let stats = load::run(clients, spec, supply, &bar).await;
         bar.finish_and_clear();
         let after = resident_bytes(&session.globals, "after").await;
-        let revision = delete_all(&mut client, prefix, Instant::now() + NO_HURRY).await?;
+        let revision = delete_all(&mut client, prefix, Instant::now() + UNBOUNDED_TIMEOUT).await?;
         let after = after?;
-        afterwards.compact(&mut client, revision).await?;
-        afterwards.defragment(&session.globals).await?;
-        if !outcome.errors.is_empty() {
+        cleanup.compact(&mut client, revision).await?;
+        cleanup.defragment(&session.globals).await?;
+        if !stats.errors.is_empty() {
             write_line("FAIL: too many errors")?;
-            for (error, count) in &outcome.errors {
+            for (error, count) in &stats.errors {
                 write_line(&format!("FAIL: ERROR({error}) -> {count}"))?;
             }
             return Err(Failure::silent(ExitKind::Error));
@@ -101,7 +101,7 @@ impl Datascale {
 async fn resident_bytes(globals: &Globals, when: &str) -> Result<f64, Failure> {
     let endpoint = globals.endpoint_list().into_iter().next().unwrap_or_default();
     let bytes = match client::fetch(globals, &endpoint, "/metrics").await {
-        Ok(metrics) => resident_bytes_in(&metrics),
+        Ok(metrics) => parse_resident_bytes(&metrics),
         Err(error) => Err(format!("fetch error: {error}")),
     };
     match bytes {
@@ -113,7 +113,7 @@ async fn resident_bytes(globals: &Globals, when: &str) -> Result<f64, Failure> {
     Err(Failure::silent(ExitKind::Error))
 }
 
-fn resident_bytes_in(metrics: &str) -> Result<f64, String> {
+fn parse_resident_bytes(metrics: &str) -> Result<f64, String> {
     let value = metrics.lines().find_map(|line| line.strip_prefix(METRIC)).map(str::trim).unwrap_or_default();
     if value.is_empty() {
         return Err(format!("could not find: {METRIC}"));
@@ -128,8 +128,8 @@ mod tests {
     #[test]
     fn resident_memory_is_parsed_from_metrics() {
         let metrics = "# HELP process_resident_memory_bytes Resident\nprocess_resident_memory_bytes 2.5e+07\n";
-        assert_eq!(resident_bytes_in(metrics), Ok(2.5e7));
-        assert_eq!(resident_bytes_in("x 1\n").unwrap_err(), "could not find: process_resident_memory_bytes");
-        assert!(resident_bytes_in("process_resident_memory_bytes x\n").unwrap_err().starts_with("parse error"));
+        assert_eq!(parse_resident_bytes(metrics), Ok(2.5e7));
+        assert_eq!(parse_resident_bytes("x 1\n").unwrap_err(), "could not find: process_resident_memory_bytes");
+        assert!(parse_resident_bytes("process_resident_memory_bytes x\n").unwrap_err().starts_with("parse error"));
     }
 }

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::Setup;
 
 /// Timeout for each deletion, compaction and defragmentation.
-const CLEANUP_LIMIT: Duration = Duration::from_secs(30);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(clap::Subcommand, Clone, Debug)]
 pub(super) enum Check {
@@ -77,7 +77,7 @@ impl Workload {
 
 /// Options for cleaning up the storage after the check.
 #[derive(clap::Args, Clone, Copy, Debug)]
-struct Afterwards {
+struct Cleanup {
     /// Compact storage with last revision after test is finished
     #[arg(long)]
     auto_compact: bool,
@@ -86,14 +86,14 @@ struct Afterwards {
     auto_defrag: bool,
 }
 
-impl Afterwards {
+impl Cleanup {
     async fn compact(self, client: &mut Client, revision: i64) -> Result<(), Failure> {
         if !self.auto_compact {
             return Ok(());
         }
         write_line(&format!("Compacting with revision {revision}"))?;
         let request = CompactionRequest { revision, physical: true };
-        client.call_until(request, Instant::now() + CLEANUP_LIMIT).await?;
+        client.call_until(request, Instant::now() + CLEANUP_TIMEOUT).await?;
         write_line(&format!("Compacted with revision {revision}"))
     }
 
@@ -105,28 +105,28 @@ impl Afterwards {
             let name = go::quote(endpoint.as_bytes());
             write_line(&format!("Defragmenting {name}"))?;
             let mut client = Client::open_endpoints(globals, &[endpoint]).await?;
-            client.call_until(DefragmentRequest {}, Instant::now() + CLEANUP_LIMIT).await?;
+            client.call_until(DefragmentRequest {}, Instant::now() + CLEANUP_TIMEOUT).await?;
             write_line(&format!("Defragmented {name}"))?;
         }
         Ok(())
     }
 }
 
-fn all_below(prefix: &str) -> KeyRange {
+fn prefix_range(prefix: &str) -> KeyRange {
     KeyRange::with_prefix(Bytes::copy_from_slice(prefix.as_bytes()))
 }
 
-async fn is_used(client: &mut Client, prefix: &str, deadline: Instant) -> Result<bool, Error> {
-    let KeyRange { key, range_end } = all_below(prefix);
+async fn has_keys(client: &mut Client, prefix: &str, deadline: Instant) -> Result<bool, Error> {
+    let KeyRange { key, range_end } = prefix_range(prefix);
     let request = RangeRequest { key, range_end, limit: 1, ..RangeRequest::default() };
     Ok(!client.call_until(request, deadline).await?.kvs.is_empty())
 }
 
 /// Deletes all keys with the prefix. Returns the revision of the deletion.
 async fn delete_all(client: &mut Client, prefix: &str, deadline: Instant) -> Result<i64, Error> {
-    let KeyRange { key, range_end } = all_below(prefix);
-    let reply = client.call_until(DeleteRangeRequest { key, range_end, prev_kv: false }, deadline).await?;
-    Ok(reply.header.unwrap_or_default().revision)
+    let KeyRange { key, range_end } = prefix_range(prefix);
+    let response = client.call_until(DeleteRangeRequest { key, range_end, prev_kv: false }, deadline).await?;
+    Ok(response.header.unwrap_or_default().revision)
 }
 
 #[cfg(test)]

@@ -9,10 +9,10 @@ use quorate_client::output::write_line;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::load::{self, Outcome, Shape};
-use super::{Afterwards, CLEANUP_LIMIT, Setup, Workload, delete_all, is_used};
+use super::load::{self, LoadStats, PutSpec};
+use super::{Cleanup, CLEANUP_TIMEOUT, Setup, Workload, delete_all, has_keys};
 
-const SECONDS: u64 = 60;
+const DURATION_S: u64 = 60;
 const KEY_BYTES: usize = 256;
 const VALUE_BYTES: usize = 1024;
 
@@ -32,7 +32,7 @@ pub(in crate::command) struct Perf {
     #[arg(long, default_value = "/etcdctl-check-perf/", value_name = "PREFIX")]
     prefix: String,
     #[command(flatten)]
-    afterwards: Afterwards,
+    cleanup: Cleanup,
 }
 
 impl Workload {
@@ -49,33 +49,33 @@ impl Workload {
 
 impl Perf {
     pub(super) async fn run(self, setup: Setup, interrupted: &Notify) -> Result<(), Failure> {
-        let Self { load, prefix, afterwards } = &self;
+        let Self { load, prefix, cleanup } = &self;
         let (per_second, clients) = Workload::parse(load)?.perf();
         let (session, mut client) = setup.open().await?;
         let clients = load::open_clients(&session.globals, clients).await?;
-        let deadline = Instant::now() + Duration::from_secs(SECONDS);
-        if is_used(&mut client, prefix, deadline).await? {
+        let deadline = Instant::now() + Duration::from_secs(DURATION_S);
+        if has_keys(&mut client, prefix, deadline).await? {
             let quoted = go::quote(prefix.as_bytes());
             let text = format!("prefix {quoted} has keys. Delete with 'etcdctl del --prefix {prefix}' first");
             return Err(Failure::new(ExitKind::InvalidInput, text));
         }
-        let shape = Shape { prefix, key_bytes: KEY_BYTES, value_bytes: VALUE_BYTES };
-        let bar = ProgressBar::new(SECONDS);
-        let supply = async |tickets: mpsc::Sender<()>| {
+        let spec = PutSpec { prefix, key_bytes: KEY_BYTES, value_bytes: VALUE_BYTES };
+        let bar = ProgressBar::new(DURATION_S);
+        let supply = async |permits: mpsc::Sender<()>| {
             tokio::select! {
-                () = load::pace(tickets, per_second, deadline) => {}
+                () = load::pace(permits, per_second, deadline) => {}
                 () = count_seconds(&bar) => {}
                 () = interrupted.notified() => {}
             }
         };
-        let outcome = load::run(clients, shape, supply, &ProgressBar::hidden()).await;
+        let stats = load::run(clients, spec, supply, &ProgressBar::hidden()).await;
         bar.finish_and_clear();
-        match delete_all(&mut client, prefix, Instant::now() + CLEANUP_LIMIT).await {
-            Ok(revision) => afterwards.compact(&mut client, revision).await?,
+        match delete_all(&mut client, prefix, Instant::now() + CLEANUP_TIMEOUT).await {
+            Ok(revision) => cleanup.compact(&mut client, revision).await?,
             Err(error) => write_line(&format!("FAIL: Cleanup failed during key deletion: ERROR({error})"))?,
         }
-        afterwards.defragment(&session.globals).await?;
-        let (lines, passed) = verdict(&outcome, per_second);
+        cleanup.defragment(&session.globals).await?;
+        let (lines, passed) = verdict(&stats, per_second);
         lines.iter().try_for_each(|line| write_line(line))?;
         if passed { Ok(()) } else { Err(Failure::silent(ExitKind::Error)) }
     }
@@ -92,31 +92,31 @@ async fn count_seconds(bar: &ProgressBar) {
     }
 }
 
-fn verdict(outcome: &Outcome, per_second: u32) -> (Vec<String>, bool) {
+fn verdict(stats: &LoadStats, per_second: u32) -> (Vec<String>, bool) {
     let mut lines = Vec::new();
-    let mut passed = outcome.errors.is_empty();
+    let mut passed = stats.errors.is_empty();
     if !passed {
         lines.push("FAIL: too many errors".to_owned());
-        lines.extend(outcome.errors.iter().map(|(error, count)| format!("FAIL: ERROR({error}) -> {count}")));
+        lines.extend(stats.errors.iter().map(|(error, count)| format!("FAIL: ERROR({error}) -> {count}")));
     }
     let mut judge = |good: bool, pass: String, fail: String| {
         passed &= good;
         lines.push(if good { pass } else { fail });
     };
-    let puts_per_second = outcome.puts_per_second();
+    let puts_per_second = stats.puts_per_second();
     let shown = puts_per_second as u64 + 1;
     judge(
         puts_per_second / f64::from(per_second) > THROUGHPUT_MIN,
         format!("PASS: Throughput is {shown} writes/s"),
         format!("FAIL: Throughput too low: {shown} writes/s"),
     );
-    let slowest_s = outcome.slowest_s;
+    let slowest_s = stats.slowest_s;
     judge(
         slowest_s <= SLOWEST_MAX_S,
         format!("PASS: Slowest request took {slowest_s:.6}s"),
         format!("Slowest request took too long: {slowest_s:.6}s"),
     );
-    let deviation_s = outcome.standard_deviation_s();
+    let deviation_s = stats.standard_deviation_s();
     judge(
         // Without any puts, the deviation is NaN, which passes.
         deviation_s.is_nan() || deviation_s <= DEVIATION_MAX_S,
@@ -133,8 +133,8 @@ mod tests {
 
     #[test]
     fn perf_check_fails_without_successful_puts() {
-        let outcome = Outcome { took: Duration::from_secs(60), slowest_s: 0.75, ..Outcome::default() };
-        let (lines, passed) = verdict(&outcome, 150);
+        let stats = LoadStats { elapsed: Duration::from_secs(60), slowest_s: 0.75, ..LoadStats::default() };
+        let (lines, passed) = verdict(&stats, 150);
         assert!(!passed);
         assert_eq!(
             lines,
@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn perf_check_reports_error_counts_by_message() {
         let errors = [("context deadline exceeded".to_owned(), 3)].into();
-        let (lines, passed) = verdict(&Outcome { errors, took: Duration::from_secs(1), ..Outcome::default() }, 150);
+        let (lines, passed) = verdict(&LoadStats { errors, elapsed: Duration::from_secs(1), ..LoadStats::default() }, 150);
         assert!(!passed);
         assert_eq!(lines[..2], ["FAIL: too many errors", "FAIL: ERROR(context deadline exceeded) -> 3"]);
     }

@@ -31,11 +31,11 @@ impl Alarm {
             return Err(Failure::bad_args(format!("alarm {name} command accepts no arguments")));
         }
         let (session, mut client) = setup.open().await?;
-        let mut reply = list(&mut client).await?;
+        let mut response = list(&mut client).await?;
         if matches!(self, Alarm::Disarm(_)) {
-            reply = disarm(&mut client, reply).await?;
+            response = disarm(&mut client, response).await?;
         }
-        session.output.print(&reply)
+        session.output.print(&response)
     }
 }
 
@@ -49,8 +49,8 @@ async fn disarm(client: &mut Client, raised: AlarmResponse) -> Result<AlarmRespo
     let mut all = AlarmResponse::default();
     for alarm in raised.alarms {
         let action = AlarmAction::Deactivate.into();
-        let reply = client.call(AlarmRequest { action, member_id: alarm.member_id, alarm: alarm.alarm }).await?;
-        all.alarms.extend(reply.alarms);
+        let response = client.call(AlarmRequest { action, member_id: alarm.member_id, alarm: alarm.alarm }).await?;
+        all.alarms.extend(response.alarms);
     }
     Ok(all)
 }

@@ -31,8 +31,8 @@ impl Downgrade {
             Downgrade::Cancel => ("cancel", DowngradeAction::Cancel, String::new()),
         };
         let (session, mut client) = setup.open().await?;
-        let reply = client.call(DowngradeRequest { action: kind.into(), version }).await?;
-        session.output.print(&DowngradeOutput { action, response: reply })
+        let response = client.call(DowngradeRequest { action: kind.into(), version }).await?;
+        session.output.print(&DowngradeOutput { action, response })
     }
 }
 

@@ -20,11 +20,11 @@ pub(crate) struct Endpoint {
     #[arg(long, global = true)]
     cluster: bool,
     #[command(subcommand)]
-    question: Question,
+    command: EndpointCommand,
 }
 
 #[derive(clap::Subcommand, Clone, Debug)]
-enum Question {
+enum EndpointCommand {
     /// Checks the healthiness of endpoints specified in `--endpoints` flag
     Health,
     /// Prints out the status of endpoints specified in `--endpoints` flag
@@ -42,10 +42,10 @@ impl Endpoint {
     pub(crate) async fn run(self, setup: Setup) -> Result<(), Failure> {
         let session = setup.session().await?;
         let names = endpoint_names(&session.globals, self.cluster).await?;
-        match self.question {
-            Question::Health => health(&session, &names).await,
-            Question::Status => status(&session, &names).await,
-            Question::Hashkv { rev } => hash_kv(&session, &names, rev).await,
+        match self.command {
+            EndpointCommand::Health => health(&session, &names).await,
+            EndpointCommand::Status => status(&session, &names).await,
+            EndpointCommand::Hashkv { rev } => hash_kv(&session, &names, rev).await,
         }
     }
 }
@@ -65,19 +65,19 @@ pub(crate) async fn endpoint_names(globals: &Globals, cluster: bool) -> Result<V
 
 /// Checks all endpoints concurrently. The results keep the order of the endpoints.
 async fn health(session: &Session, names: &[String]) -> Result<(), Failure> {
-    let answers = join_all(names.iter().map(|name| health_of(&session.globals, name))).await;
+    let results = join_all(names.iter().map(|name| check_health(&session.globals, name))).await;
     if session.output.format == Format::Simple {
-        for Health { endpoint, error, .. } in answers.iter().filter(|answer| !answer.error.is_empty()) {
+        for Health { endpoint, error, .. } in results.iter().filter(|response| !response.error.is_empty()) {
             let endpoint = secret::address(endpoint);
             eprintln!("{endpoint} is unhealthy: failed to commit proposal: {error}");
         }
     }
-    let unhealthy = answers.iter().any(|answer| !answer.error.is_empty());
-    session.output.print(&EndpointHealth(answers))?;
+    let unhealthy = results.iter().any(|response| !response.error.is_empty());
+    session.output.print(&EndpointHealth(results))?;
     if unhealthy { Err(Failure::error("unhealthy cluster")) } else { Ok(()) }
 }
 
-async fn health_of(globals: &Globals, name: &str) -> Health {
+async fn check_health(globals: &Globals, name: &str) -> Health {
     let endpoint = name.to_owned();
     let mut client = match Client::open_endpoints(globals, std::slice::from_ref(&endpoint)).await {
         Ok(client) => client,
@@ -88,10 +88,10 @@ async fn health_of(globals: &Globals, name: &str) -> Health {
     let read = client.call(RangeRequest { key: "health".into(), ..Default::default() }).await;
     let took = format_duration(start.elapsed());
     let error = match read {
-        Ok(_) => troubles_of(&mut client).await,
+        Ok(_) => health_error(&mut client).await,
         // As in etcd's etcdctl, "permission denied" counts as healthy, because it also needs a quorum.
         Err(Error::Status(status)) if status.message() == "etcdserver: permission denied" => {
-            troubles_of(&mut client).await
+            health_error(&mut client).await
         }
         Err(error) => error.to_string(),
     };
@@ -100,24 +100,24 @@ async fn health_of(globals: &Globals, name: &str) -> Health {
 
 /// Returns the active alarms, or else the member's disk-full error, which is no alarm because it clears by itself.
 /// Returns an empty string if the member is healthy.
-async fn troubles_of(client: &mut Client) -> String {
-    let alarms = alarms_of(client).await;
+async fn health_error(client: &mut Client) -> String {
+    let alarms = describe_alarms(client).await;
     if !alarms.is_empty() {
         return alarms;
     }
-    let said = client.call(StatusRequest {}).await.map(|status| status.errors).unwrap_or_default();
-    said.into_iter().find(|trouble| trouble.contains("no space left on the disk")).unwrap_or_default()
+    let errors = client.call(StatusRequest {}).await.map(|status| status.errors).unwrap_or_default();
+    errors.into_iter().find(|error| error.contains("no space left on the disk")).unwrap_or_default()
 }
 
 /// Describes the active alarms. Returns an empty string if there are no alarms.
-async fn alarms_of(client: &mut Client) -> String {
-    let Ok(reply) = alarm::list(client).await else {
+async fn describe_alarms(client: &mut Client) -> String {
+    let Ok(response) = alarm::list(client).await else {
         return "Unable to fetch the alarm list".to_owned();
     };
-    if reply.alarms.is_empty() {
+    if response.alarms.is_empty() {
         return String::new();
     }
-    let names = reply.alarms.iter().map(|member| match member.alarm() {
+    let names = response.alarms.iter().map(|member| match member.alarm() {
         AlarmType::Nospace => "NOSPACE ",
         AlarmType::Corrupt => "CORRUPT ",
         AlarmType::None => "UNKNOWN ",
@@ -126,35 +126,35 @@ async fn alarms_of(client: &mut Client) -> String {
 }
 
 async fn status(session: &Session, names: &[String]) -> Result<(), Failure> {
-    let mut answers = Vec::new();
+    let mut results = Vec::new();
     let mut failed = false;
     for name in names {
         let mut client = Client::open_endpoints(&session.globals, std::slice::from_ref(name)).await?;
         match client.call(StatusRequest {}).await {
-            Ok(answer) => answers.push((name.clone(), answer)),
+            Ok(response) => results.push((name.clone(), response)),
             Err(error) => {
                 eprintln!("Failed to get the status of endpoint {} ({error})", secret::address(name));
                 failed = true;
             }
         }
     }
-    session.output.print(&EndpointStatuses(answers))?;
+    session.output.print(&EndpointStatuses(results))?;
     if failed { Err(Failure::silent(ExitKind::Error)) } else { Ok(()) }
 }
 
 async fn hash_kv(session: &Session, names: &[String], revision: i64) -> Result<(), Failure> {
-    let mut answers = Vec::new();
+    let mut results = Vec::new();
     let mut last_error = None;
     for name in names {
         let mut client = Client::open_endpoints(&session.globals, std::slice::from_ref(name)).await?;
         match client.call(HashKvRequest { revision }).await {
-            Ok(answer) => answers.push((name.clone(), answer)),
+            Ok(response) => results.push((name.clone(), response)),
             Err(error) => {
                 eprintln!("Failed to get the hash of endpoint {} ({error})", secret::address(name));
                 last_error = Some(error);
             }
         }
     }
-    session.output.print(&EndpointHashes(answers))?;
+    session.output.print(&EndpointHashes(results))?;
     last_error.map_or(Ok(()), |error| Err(error.into()))
 }

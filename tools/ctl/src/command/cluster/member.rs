@@ -63,9 +63,9 @@ impl Member {
             Member::Remove { args } => {
                 let id = member_id(&args)?;
                 let (session, mut client) = setup.open().await?;
-                let reply = client.call(MemberRemoveRequest { id }).await?;
-                let encoded = reply.encode_to_vec();
-                let (header, members) = (reply.header, reply.members);
+                let response = client.call(MemberRemoveRequest { id }).await?;
+                let encoded = response.encode_to_vec();
+                let (header, members) = (response.header, response.members);
                 session.output.print(&MemberChangeOutput { id, change: MemberChange::Removed, header, members, encoded })
             }
             Member::Update { peer_urls, args } => {
@@ -73,17 +73,17 @@ impl Member {
                 let peer_ur_ls = url_list(&peer_urls)?;
                 let (session, mut client) = setup.open().await?;
                 check_urls(&peer_ur_ls)?;
-                let reply = client.call(MemberUpdateRequest { id, peer_ur_ls }).await?;
-                let encoded = reply.encode_to_vec();
-                let (header, members) = (reply.header, reply.members);
+                let response = client.call(MemberUpdateRequest { id, peer_ur_ls }).await?;
+                let encoded = response.encode_to_vec();
+                let (header, members) = (response.header, response.members);
                 session.output.print(&MemberChangeOutput { id, change: MemberChange::Updated, header, members, encoded })
             }
             Member::Promote { args } => {
                 let id = member_id(&args)?;
                 let (session, mut client) = setup.open().await?;
-                let reply = client.call(MemberPromoteRequest { id }).await?;
-                let encoded = reply.encode_to_vec();
-                let (header, members) = (reply.header, reply.members);
+                let response = client.call(MemberPromoteRequest { id }).await?;
+                let encoded = response.encode_to_vec();
+                let (header, members) = (response.header, response.members);
                 session.output.print(&MemberChangeOutput { id, change: MemberChange::Promoted, header, members, encoded })
             }
         }
@@ -106,11 +106,11 @@ async fn add(setup: Setup, args: &[String], peer_urls: &str, is_learner: bool) -
     let peer_ur_ls = url_list(peer_urls)?;
     let (session, mut client) = setup.open().await?;
     check_urls(&peer_ur_ls)?;
-    let reply = client.call(MemberAddRequest { peer_ur_ls, is_learner }).await?;
-    let encoded = reply.encode_to_vec();
-    let added = reply.member.unwrap_or_default();
+    let response = client.call(MemberAddRequest { peer_ur_ls, is_learner }).await?;
+    let encoded = response.encode_to_vec();
+    let added = response.member.unwrap_or_default();
     let id = added.id;
-    let initial_cluster: Vec<String> = reply
+    let initial_cluster: Vec<String> = response
         .members
         .iter()
         .flat_map(|member| {
@@ -119,7 +119,7 @@ async fn add(setup: Setup, args: &[String], peer_urls: &str, is_learner: bool) -
         })
         .collect();
     let change = MemberChange::Added(added);
-    session.output.print(&MemberChangeOutput { id, change, header: reply.header, members: reply.members, encoded })?;
+    session.output.print(&MemberChangeOutput { id, change, header: response.header, members: response.members, encoded })?;
     if session.output.format == Format::Simple {
         write_line("")?;
         write_line(&format!("ETCD_NAME={}", go::quote(name.as_bytes())))?;

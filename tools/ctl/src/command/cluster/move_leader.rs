@@ -31,8 +31,8 @@ impl MoveLeader {
             let mut client = Client::open_endpoints(&session.globals, std::slice::from_ref(endpoint)).await?;
             let status = client.call(StatusRequest {}).await?;
             if status.header.is_some_and(|header| header.member_id == status.leader) {
-                let reply = client.call(MoveLeaderRequest { target_id: to }).await?;
-                return session.output.print(&MoveLeaderOutput { from: status.leader, to, response: reply });
+                let response = client.call(MoveLeaderRequest { target_id: to }).await?;
+                return session.output.print(&MoveLeaderOutput { from: status.leader, to, response });
             }
         }
         Err(Failure::bad_args(format!("no leader endpoint given at [{}]", secret::address(&endpoints.join(" ")))))

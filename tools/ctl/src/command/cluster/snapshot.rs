@@ -46,8 +46,8 @@ impl Snapshot {
         };
         // Downloading a large database can take long, so there is a timeout only if the user sets one.
         let given = session.globals.command_timeout_given;
-        let limit = if given { session.globals.command_timeout } else { NO_TIMEOUT };
-        let deadline = Instant::now() + limit;
+        let timeout = if given { session.globals.command_timeout } else { NO_TIMEOUT };
+        let deadline = Instant::now() + timeout;
         let mut client = Client::open(&session.globals).await.map_err(|error| error.into_failure(ExitKind::Interrupted))?;
         let version = save(&mut client, endpoint, Path::new(path), deadline).await.map_err(interrupted)?;
         write_line(&format!("Snapshot saved at {path}"))?;
@@ -57,7 +57,7 @@ impl Snapshot {
 
 /// Downloads the snapshot to a file next to `path`. Renames it to `path` when it is complete and synced.
 async fn save(client: &mut Client, endpoint: &str, path: &Path, deadline: Instant) -> Result<String, String> {
-    let part = Part::create(path)?;
+    let part = PartFile::create(path)?;
     log::info("created temporary db file", vec![("path", Json::from(part.path.display().to_string()))]);
     log::info("fetching snapshot", vec![("endpoint", Json::from(endpoint))]);
     let start = Instant::now();
@@ -83,12 +83,12 @@ async fn save(client: &mut Client, endpoint: &str, path: &Path, deadline: Instan
 }
 
 /// The temporary `.part` file of a download. It is deleted on drop unless it has been renamed.
-struct Part {
+struct PartFile {
     path: PathBuf,
     file: File,
 }
 
-impl Part {
+impl PartFile {
     fn create(destination: &Path) -> Result<Self, String> {
         let mut path = destination.as_os_str().to_owned();
         path.push(".part");
@@ -102,7 +102,7 @@ impl Part {
     }
 
     fn finish(&self, destination: &Path) -> Result<(), String> {
-        fs::rename(&self.path, destination).and_then(|()| sync_folder(destination)).map_err(|error| {
+        fs::rename(&self.path, destination).and_then(|()| sync_parent_dir(destination)).map_err(|error| {
             let (from, to) = (self.path.display(), destination.display());
             format!("could not rename {from} to {to} (rename {from} {to}: {})", go::error_message(&error))
         })
@@ -110,12 +110,12 @@ impl Part {
 }
 
 /// Fsyncs the parent directory of `path`, so that a rename survives a power loss.
-fn sync_folder(path: &Path) -> io::Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(folder)?.sync_all()
+fn sync_parent_dir(path: &Path) -> io::Result<()> {
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    File::open(dir)?.sync_all()
 }
 
-impl Drop for Part {
+impl Drop for PartFile {
     fn drop(&mut self) {
         // After a rename there is nothing to remove.
         match fs::remove_file(&self.path) {
@@ -128,7 +128,7 @@ impl Drop for Part {
 }
 
 /// Result of a download.
-struct Fetched {
+struct Download {
     /// Size of the file, including the checksum.
     bytes: u64,
     version: String,
@@ -136,14 +136,14 @@ struct Fetched {
     computed: Vec<u8>,
 }
 
-async fn fetch(client: &mut Client, file: &File, deadline: Instant) -> Result<Fetched, String> {
-    let say = |error: Error| error.to_string();
-    let late = |_| Error::Deadline(None).to_string();
+async fn fetch(client: &mut Client, file: &File, deadline: Instant) -> Result<Download, String> {
+    let to_message = |error: Error| error.to_string();
+    let timed_out = |_| Error::Deadline(None).to_string();
     let dial_deadline = client.deadline().min(deadline);
-    let channel = client.channel_until(dial_deadline).await.map_err(say)?;
+    let channel = client.channel_until(dial_deadline).await.map_err(to_message)?;
     let mut maintenance = MaintenanceClient::new(channel).max_decoding_message_size(client.max_recv_bytes());
-    let opened = timeout_at(deadline, maintenance.snapshot(SnapshotRequest {})).await.map_err(late)?;
-    let mut stream = opened.map_err(|status| say(status.into()))?.into_inner();
+    let opened = timeout_at(deadline, maintenance.snapshot(SnapshotRequest {})).await.map_err(timed_out)?;
+    let mut stream = opened.map_err(|status| to_message(status.into()))?.into_inner();
 
     let mut out = BufWriter::new(file);
     let mut hasher = TrailingSha256::default();
@@ -151,7 +151,7 @@ async fn fetch(client: &mut Client, file: &File, deadline: Instant) -> Result<Fe
     let mut version = String::new();
     let mut progress = None;
     while let Some(message) =
-        timeout_at(deadline, stream.message()).await.map_err(late)?.map_err(|status| say(status.into()))?
+        timeout_at(deadline, stream.message()).await.map_err(timed_out)?.map_err(|status| to_message(status.into()))?
     {
         let length = message.blob.len() as u64;
         if version.is_empty() {
@@ -167,7 +167,7 @@ async fn fetch(client: &mut Client, file: &File, deadline: Instant) -> Result<Fe
     }
     out.flush().map_err(|error| format!("could not write snapshot: {error}"))?;
     let (received, computed) = hasher.finish();
-    Ok(Fetched { bytes, version, received, computed })
+    Ok(Download { bytes, version, received, computed })
 }
 
 /// Returns a progress bar, which is hidden if standard error isn't a terminal.
@@ -231,11 +231,11 @@ mod tests {
 
     #[test]
     fn incomplete_part_file_is_deleted_on_drop() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("a.db");
-        drop(Part::create(&path).unwrap());
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
-        let part = Part::create(&path).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a.db");
+        drop(PartFile::create(&path).unwrap());
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+        let part = PartFile::create(&path).unwrap();
         part.finish(&path).unwrap();
         drop(part);
         assert!(path.exists());

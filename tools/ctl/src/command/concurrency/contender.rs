@@ -18,10 +18,10 @@ use quorate_proto::etcdserverpb::{
 use tokio::time::Instant;
 
 /// etcd's error message for a waiter whose key or lease is gone.
-pub(in crate::command) const LOST: &str = "mutex: session is expired";
+pub(in crate::command) const SESSION_EXPIRED: &str = "mutex: session is expired";
 
 /// Effectively no timeout: only the lease limits how long a waiter blocks.
-const PATIENCE: Duration = Duration::from_secs(365 * 24 * 3600);
+const UNBOUNDED_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub(in crate::command) struct Contender {
     client: Client,
@@ -32,7 +32,7 @@ pub(in crate::command) struct Contender {
 
 impl Contender {
     pub(in crate::command) fn new(client: &Client, name: &[u8], lease: i64) -> Self {
-        let range = contenders(name);
+        let range = queue_range(name);
         let key = [&range.key, format!("{lease:x}").as_bytes()].concat().into();
         Self { client: client.clone(), range, key, lease }
     }
@@ -43,17 +43,17 @@ impl Contender {
 
     /// Creates the waiter's key and blocks until it is the oldest in the queue. Returns the header of the confirming
     /// response, or `None` if the key is gone.
-    pub(in crate::command) async fn win(&mut self, value: Bytes) -> Result<Option<ResponseHeader>, Error> {
-        let entered = self.client.call(self.entry(value)).await?;
-        let header = entered.header.unwrap_or_default();
-        let created = match entered.responses.first().and_then(|answer| answer.response.as_ref()) {
+    pub(in crate::command) async fn acquire(&mut self, value: Bytes) -> Result<Option<ResponseHeader>, Error> {
+        let enqueued = self.client.call(self.enqueue_txn(value)).await?;
+        let header = enqueued.header.unwrap_or_default();
+        let created = match enqueued.responses.first().and_then(|op| op.response.as_ref()) {
             // The key exists already. It was put by another command with the same lease.
             Some(Response::ResponseRange(range)) => {
                 range.kvs.first().map_or(header.revision, |own| own.create_revision)
             }
             _ => header.revision,
         };
-        if !self.wait(created).await? {
+        if !self.wait_for_predecessors(created).await? {
             return Ok(Some(header));
         }
         let own = self.read().await?;
@@ -63,16 +63,16 @@ impl Contender {
     /// Reads this waiter's key.
     pub(in crate::command) async fn read(&mut self) -> Result<RangeResponse, Error> {
         let own = RangeRequest { key: self.key.clone(), ..Default::default() };
-        self.client.call_until(own, Instant::now() + PATIENCE).await
+        self.client.call_until(own, Instant::now() + UNBOUNDED_TIMEOUT).await
     }
 
     /// Deletes this waiter's key, which releases the lock or leaves the queue.
-    pub(in crate::command) async fn leave(mut self) -> Result<(), Error> {
+    pub(in crate::command) async fn release(mut self) -> Result<(), Error> {
         self.client.call(DeleteRangeRequest { key: self.key, ..Default::default() }).await?;
         Ok(())
     }
 
-    fn entry(&self, value: Bytes) -> TxnRequest {
+    fn enqueue_txn(&self, value: Bytes) -> TxnRequest {
         let key = self.key.clone();
         let is_new = Compare {
             target: CompareTarget::Create.into(),
@@ -90,31 +90,31 @@ impl Contender {
     }
 
     /// Waits until all keys created before revision `created` are deleted. Returns false if it didn't have to wait.
-    async fn wait(&mut self, created: i64) -> Result<bool, Error> {
-        let newest_older = RangeRequest {
+    async fn wait_for_predecessors(&mut self, created: i64) -> Result<bool, Error> {
+        let predecessor = RangeRequest {
             max_create_revision: created - 1,
             keys_only: true,
             ..first_by_creation(&self.range, SortOrder::Descend)
         };
         let mut has_waited = false;
         loop {
-            let look = self.client.call_until(newest_older.clone(), Instant::now() + PATIENCE).await?;
-            let Some(older) = look.kvs.into_iter().next() else { return Ok(has_waited) };
+            let response = self.client.call_until(predecessor.clone(), Instant::now() + UNBOUNDED_TIMEOUT).await?;
+            let Some(older) = response.kvs.into_iter().next() else { return Ok(has_waited) };
             has_waited = true;
             let mut deletion = WatchStream::with_failover(self.client.clone());
             let request = WatchCreateRequest {
                 key: older.key,
-                start_revision: look.header.unwrap_or_default().revision + 1,
+                start_revision: response.header.unwrap_or_default().revision + 1,
                 filters: vec![FilterType::Noput.into()],
                 ..Default::default()
             };
             deletion.add(request, Vec::new());
             loop {
-                let happening = deletion.next().await?;
-                if !happening.response.events.is_empty() || happening.response.compact_revision != 0 {
+                let update = deletion.next().await?;
+                if !update.response.events.is_empty() || update.response.compact_revision != 0 {
                     break;
                 }
-                if let Some(reason) = happening.cancel_reason {
+                if let Some(reason) = update.cancel_reason {
                     return Err(Error::Status(tonic::Status::failed_precondition(reason)));
                 }
             }
@@ -123,7 +123,7 @@ impl Contender {
 }
 
 /// Returns the key range of all waiters for `name`.
-pub(super) fn contenders(name: &[u8]) -> KeyRange {
+pub(super) fn queue_range(name: &[u8]) -> KeyRange {
     KeyRange::with_prefix([name, b"/"].concat().into())
 }
 

@@ -2,11 +2,11 @@
 //! prefix, and the lowest create revision wins.
 
 mod contender;
-mod leaders;
+mod observer;
 mod session;
 mod signals;
 
-pub(super) use contender::{Contender, LOST};
-pub(super) use leaders::Leaders;
-pub(super) use session::Session;
+pub(super) use contender::{Contender, SESSION_EXPIRED};
+pub(super) use observer::ElectionObserver;
+pub(super) use session::LeaseSession;
 pub(super) use signals::Signals;

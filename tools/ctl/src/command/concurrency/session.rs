@@ -9,18 +9,18 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 /// A lease that is renewed until this is dropped.
-pub(in crate::command) struct Session {
+pub(in crate::command) struct LeaseSession {
     client: Client,
     lease: i64,
     /// Holds the keepalive task, which finishes when the lease is gone.
     renewal: JoinSet<()>,
 }
 
-impl Session {
+impl LeaseSession {
     pub(in crate::command) async fn open(client: &mut Client, ttl: i64) -> Result<Self, Error> {
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let granted = client.call(LeaseGrantRequest { ttl, id: 0 }).await?;
-        let alive_until = asked + Duration::from_secs(granted.ttl.unsigned_abs());
+        let alive_until = requested_at + Duration::from_secs(granted.ttl.unsigned_abs());
         let mut renewing = client.clone();
         let mut renewal = JoinSet::new();
         renewal.spawn(async move {
@@ -34,12 +34,12 @@ impl Session {
     }
 
     /// Waits until the lease is gone, or may have expired because no member has responded for a whole TTL.
-    pub(in crate::command) async fn ended(&mut self) {
+    pub(in crate::command) async fn expired(&mut self) {
         self.renewal.join_next().await;
     }
 
-    /// Returns whether [`Session::ended`] has returned.
-    pub(in crate::command) fn is_over(&self) -> bool {
+    /// Returns whether [`LeaseSession::expired`] has returned.
+    pub(in crate::command) fn is_expired(&self) -> bool {
         self.renewal.is_empty()
     }
 

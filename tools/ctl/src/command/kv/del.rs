@@ -12,7 +12,7 @@ use quorate_proto::etcdserverpb::DeleteRangeRequest;
 use crate::command::Setup;
 
 /// Grace period in which the user can interrupt a range delete that lacks `--range`.
-const SECOND_THOUGHTS: Duration = Duration::from_secs(2);
+const RANGE_DELETE_DELAY: Duration = Duration::from_secs(2);
 
 /// Removes the specified key or range of keys [key, range_end)
 #[derive(clap::Args, Clone, Debug)]
@@ -44,7 +44,7 @@ impl Del {
                 go::quote(key.as_bytes()),
                 go::quote(end.as_bytes()),
             );
-            tokio::time::sleep(SECOND_THOUGHTS).await;
+            tokio::time::sleep(RANGE_DELETE_DELAY).await;
         }
         let (session, mut client) = setup.open().await?;
         session.output.print(&client.call(request).await?)

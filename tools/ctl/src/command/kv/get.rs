@@ -72,7 +72,7 @@ impl Get {
         let request = self.request()?;
         let (mut session, mut client) = setup.open().await?;
         // Like etcd's etcdctl, checks the output format after the request, so that errors of the server come first.
-        let reply = if self.stream { stream(&mut client, request).await? } else { client.call(request).await? };
+        let response = if self.stream { stream(&mut client, request).await? } else { client.call(request).await? };
         let format = session.output.format;
         if self.count_only && format != Format::Fields {
             return Err(Failure::bad_args("--count-only is only for `--write-out=fields`"));
@@ -81,7 +81,7 @@ impl Get {
             return Err(Failure::bad_args("print-value-only is only for `--write-out=simple`"));
         }
         session.output.style.value_only = self.print_value_only;
-        session.output.print(&reply)
+        session.output.print(&response)
     }
 
     /// Builds the request from the flags and arguments.

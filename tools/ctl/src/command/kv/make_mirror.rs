@@ -24,9 +24,9 @@ use crate::command::Setup;
 /// Interval between lines with the number of written keys.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 /// Page size of the initial sync, in keys.
-const PAGE: i64 = 1000;
+const PAGE_SIZE: i64 = 1000;
 /// Effectively no timeout: the mirror waits for an unreachable cluster.
-const NO_HURRY: Duration = Duration::from_secs(365 * 86_400);
+const UNBOUNDED_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
 /// Makes a mirror at the destination etcd cluster
@@ -74,7 +74,7 @@ pub(crate) struct MakeMirror {
 }
 
 /// Rewrites the source's key prefix to the destination's.
-struct Names {
+struct PrefixRewrite {
     prefix: String,
     destination: String,
 }
@@ -82,7 +82,7 @@ struct Names {
 /// The cluster to which keys are written.
 struct Destination {
     client: Client,
-    names: Names,
+    rewrite: PrefixRewrite,
     written: Arc<AtomicU64>,
     operations_max: usize,
 }
@@ -127,15 +127,15 @@ impl MakeMirror {
     /// Copies keys until an error occurs.
     async fn mirror(&self, mut source: Client, client: Client, written: Arc<AtomicU64>) -> Result<(), Failure> {
         let operations_max = usize::try_from(self.max_txn_ops).unwrap_or(usize::MAX);
-        let names = Names { prefix: self.prefix.clone(), destination: self.dest_prefix.clone() };
-        let mut destination = Destination { client, names, written, operations_max };
+        let rewrite = PrefixRewrite { prefix: self.prefix.clone(), destination: self.dest_prefix.clone() };
+        let mut destination = Destination { client, rewrite, written, operations_max };
         let KeyRange { key, range_end } = KeyRange::with_prefix(self.prefix.clone().into());
         let mut revision = (self.rev - 1).max(0);
         if revision == 0 {
             // The destination's prefix defaults to the source's only without `--rev`. With `--rev`, the user continues
             // an earlier mirror, and must give the prefix.
             if !self.no_dest_prefix && self.dest_prefix.is_empty() {
-                destination.names.destination.clone_from(&self.prefix);
+                destination.rewrite.destination.clone_from(&self.prefix);
             }
             revision = destination.copy(&mut source, key.clone(), range_end.clone()).await?;
         }
@@ -143,12 +143,12 @@ impl MakeMirror {
         let start_revision = revision + 1;
         stream.add(WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() }, Vec::new());
         loop {
-            let happening = stream.next().await?;
-            if happening.response.compact_revision != 0 {
+            let update = stream.next().await?;
+            if update.response.compact_revision != 0 {
                 return Err(Failure::error(COMPACTED));
             }
-            destination.follow(happening.response).await?;
-            if let Some(reason) = happening.cancel_reason {
+            destination.apply_events(update.response).await?;
+            if let Some(reason) = update.cancel_reason {
                 return Err(Failure::error(reason));
             }
         }
@@ -161,7 +161,7 @@ impl Destination {
         let mut revision = 0;
         loop {
             let (key_now, range_end) = (key.clone(), range_end.clone());
-            let page = RangeRequest { key: key_now, range_end, limit: PAGE, revision, ..RangeRequest::default() };
+            let page = RangeRequest { key: key_now, range_end, limit: PAGE_SIZE, revision, ..RangeRequest::default() };
             let page = call(source, page).await?;
             if revision == 0 {
                 revision = page.header.unwrap_or_default().revision;
@@ -169,7 +169,7 @@ impl Destination {
             let Some(last) = page.kvs.last() else { return Ok(revision) };
             key = next_key(&last.key);
             for pair in page.kvs {
-                let put = PutRequest { key: self.names.of(&pair.key), value: pair.value, ..PutRequest::default() };
+                let put = PutRequest { key: self.rewrite.apply(&pair.key), value: pair.value, ..PutRequest::default() };
                 call(&mut self.client, put).await?;
                 self.written.fetch_add(1, Ordering::Relaxed);
             }
@@ -180,7 +180,7 @@ impl Destination {
     }
 
     /// Writes the events of each revision in one transaction, or in several if there are too many.
-    async fn follow(&mut self, response: WatchResponse) -> Result<(), Failure> {
+    async fn apply_events(&mut self, response: WatchResponse) -> Result<(), Failure> {
         let mut operations = Vec::new();
         let mut last = 0;
         for event in response.events {
@@ -191,7 +191,7 @@ impl Destination {
                 self.commit(std::mem::take(&mut operations)).await?;
             }
             last = pair.mod_revision;
-            let key = self.names.of(&pair.key);
+            let key = self.rewrite.apply(&pair.key);
             operations.push(match kind {
                 EventType::Put => Request::RequestPut(PutRequest { key, value: pair.value, ..PutRequest::default() }),
                 EventType::Delete => {
@@ -210,10 +210,10 @@ impl Destination {
     }
 }
 
-impl Names {
+impl PrefixRewrite {
     /// Returns the destination key. etcd's etcdctl replaces the first occurrence of the prefix, which is always at the
     /// start.
-    fn of(&self, key: &Bytes) -> Bytes {
+    fn apply(&self, key: &Bytes) -> Bytes {
         match key.strip_prefix(self.prefix.as_bytes()) {
             Some(rest) => [self.destination.as_bytes(), rest].concat().into(),
             None => key.clone(),
@@ -222,7 +222,7 @@ impl Names {
 }
 
 async fn call<C: Call>(client: &mut Client, request: C) -> Result<C::Reply, Error> {
-    client.call_until(request, Instant::now() + NO_HURRY).await
+    client.call_until(request, Instant::now() + UNBOUNDED_TIMEOUT).await
 }
 
 /// Prints the number of written keys at intervals, until standard output is closed.
@@ -239,13 +239,13 @@ mod tests {
 
     #[test]
     fn dest_prefix_replaces_only_leading_prefix() {
-        let of = |prefix: &str, destination: &str, key: &'static str| {
-            let names = Names { prefix: prefix.to_owned(), destination: destination.to_owned() };
-            String::from_utf8(names.of(&Bytes::from_static(key.as_bytes())).to_vec()).unwrap()
+        let apply = |prefix: &str, destination: &str, key: &'static str| {
+            let rewrite = PrefixRewrite { prefix: prefix.to_owned(), destination: destination.to_owned() };
+            String::from_utf8(rewrite.apply(&Bytes::from_static(key.as_bytes())).to_vec()).unwrap()
         };
-        assert_eq!(of("a/", "b/", "a/a/1"), "b/a/1");
-        assert_eq!(of("a/", "", "a/1"), "1");
-        assert_eq!(of("", "b/", "a/1"), "b/a/1");
-        assert_eq!(of("a/", "a/", "a/1"), "a/1");
+        assert_eq!(apply("a/", "b/", "a/a/1"), "b/a/1");
+        assert_eq!(apply("a/", "", "a/1"), "1");
+        assert_eq!(apply("", "b/", "a/1"), "b/a/1");
+        assert_eq!(apply("a/", "a/", "a/1"), "a/1");
     }
 }

@@ -15,7 +15,7 @@ use super::del::Del;
 use super::get::Get;
 use super::put::Put;
 use crate::command::{Setup, line};
-use crate::command_line::Line;
+use crate::command_line::CommandLine;
 
 /// Processes all the requests from standard input in one transaction
 ///
@@ -86,12 +86,12 @@ fn read_list<T>(input: &mut impl BufRead, parse: impl Fn(&str) -> Result<T, Fail
 }
 
 pub fn parse_operation(line: &str) -> Result<RequestOp, Failure> {
-    let words = line::words(line)?;
+    let words = line::split_words(line)?;
     if words.len() < 2 {
         return Err(invalid(format!("invalid txn compare request: {line}")));
     }
-    let operation: Operation = Line::read_input(words).map_err(|mistake| {
-        if let Some(usage) = mistake.usage {
+    let operation: Operation = CommandLine::read_input(words).map_err(|error| {
+        if let Some(usage) = error.usage {
             eprintln!("{usage}");
         }
         invalid(format!("invalid txn request: {line}"))
@@ -130,9 +130,9 @@ impl<'a> Operands<'a> {
 pub fn parse_compare(line: &str) -> Result<Compare, Failure> {
     let (target, rest) = line.split_once('(').ok_or_else(|| invalid(format!("malformed comparison: {line}")))?;
     let mut operands = Operands::default();
-    let is_whole = operands.read(rest).is_some();
+    let is_complete = operands.read(rest).is_some();
     let Operands { key, operator, value } = operands;
-    if !is_whole {
+    if !is_complete {
         let (key, value) = (go::quote(&key), go::quote(&value));
         return Err(invalid(format!("malformed comparison: {line}; got {target}({key}) {operator} {value}")));
     }

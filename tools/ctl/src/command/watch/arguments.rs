@@ -9,15 +9,15 @@ use quorate_client::go;
 use quorate_client::key_range::to_bytes;
 
 use super::Options;
-use crate::command_line::Line;
+use crate::command_line::CommandLine;
 
 pub(super) const SEPARATOR_ALONE: &str = "bad number of arguments (found separator --, but no commands)";
-const BAD_NUMBER: &str = "bad number of arguments";
+const BAD_ARG_COUNT: &str = "bad number of arguments";
 const CONFLICT: &str = "bad number of arguments (found conflicting environment key)";
 
 /// The key or range to watch.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Target {
+pub(super) struct WatchTarget {
     pub key: Bytes,
     pub range_end: Option<Bytes>,
 }
@@ -46,16 +46,16 @@ impl Environment {
 }
 
 /// Returns the target from the arguments or the environment. Returns an error if both have one.
-pub(super) fn target(args: &[OsString], environment: &Environment) -> Result<Target, &'static str> {
-    let make =
-        |key: &OsStr, end: Option<&OsString>| Target { key: to_bytes(key), range_end: end.map(|end| to_bytes(end)) };
+pub(super) fn target(args: &[OsString], environment: &Environment) -> Result<WatchTarget, &'static str> {
+    let to_target =
+        |key: &OsStr, end: Option<&OsString>| WatchTarget { key: to_bytes(key), range_end: end.map(|end| to_bytes(end)) };
     match (args, &environment.key) {
-        ([], Some(key)) => Ok(make(key, environment.range_end.as_ref())),
-        ([], None) => Err(BAD_NUMBER),
+        ([], Some(key)) => Ok(to_target(key, environment.range_end.as_ref())),
+        ([], None) => Err(BAD_ARG_COUNT),
         (_, Some(_)) => Err(CONFLICT),
-        ([key, end], None) => Ok(make(key, Some(end))),
+        ([key, end], None) => Ok(to_target(key, Some(end))),
         // Like etcd's etcdctl, ignores all words after the first if there are more than two.
-        ([key, ..], None) => Ok(make(key, None)),
+        ([key, ..], None) => Ok(to_target(key, None)),
     }
 }
 
@@ -74,7 +74,7 @@ pub(super) fn parse_line(words: Vec<OsString>) -> Result<Request, String> {
     if words.iter().position(|word| word == "--").is_some_and(|at| at + 1 == words.len()) {
         return Err(SEPARATOR_ALONE.to_owned());
     }
-    Line::read_input(words.into_iter().skip(1).collect()).map_err(|mistake| mistake.text)
+    CommandLine::read_input(words.into_iter().skip(1).collect()).map_err(|error| error.message)
 }
 
 #[cfg(test)]
@@ -91,10 +91,10 @@ mod tests {
 
     #[test]
     fn watch_key_comes_from_arguments_or_environment_not_both() {
-        let key = |text: &'static str| Target { key: Bytes::from_static(text.as_bytes()), range_end: None };
+        let key = |text: &'static str| WatchTarget { key: Bytes::from_static(text.as_bytes()), range_end: None };
         assert_eq!(target(&words("a"), &environment("")), Ok(key("a")));
         assert_eq!(target(&[], &environment("e")), Ok(key("e")));
-        assert_eq!(target(&[], &environment("")), Err(BAD_NUMBER));
+        assert_eq!(target(&[], &environment("")), Err(BAD_ARG_COUNT));
         assert_eq!(target(&words("a"), &environment("e")), Err(CONFLICT));
         assert_eq!(target(&words("a b c"), &environment("")), Ok(key("a")));
     }

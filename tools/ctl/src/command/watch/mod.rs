@@ -14,11 +14,11 @@ use quorate_client::watch_stream::{WatchUpdate, WatchStream};
 use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use tokio::sync::mpsc;
 
-use self::arguments::{Environment, Request, Target};
+use self::arguments::{Environment, Request, WatchTarget};
 use super::{Session, Setup, line};
 
 /// Maximum number of input lines that wait while events are printed.
-const INPUT_LINES: usize = 16;
+const INPUT_CAPACITY: usize = 16;
 
 /// Watches events stream on keys or prefixes
 ///
@@ -56,7 +56,7 @@ struct Options {
 }
 
 impl Options {
-    fn request(&self, target: Target) -> Result<WatchCreateRequest, String> {
+    fn request(&self, target: WatchTarget) -> Result<WatchCreateRequest, String> {
         let KeyRange { key, range_end } = match target.range_end {
             Some(_) if self.prefix => return Err("`range_end` and `--prefix` are mutually exclusive".to_owned()),
             Some(range_end) => KeyRange { key: target.key, range_end },
@@ -78,7 +78,7 @@ impl Watch {
     pub(super) async fn run(self, setup: Setup, ends_in_separator: bool) -> Result<(), Failure> {
         let environment = Environment::read().map_err(Failure::bad_args)?;
         if self.interactive {
-            return interact(setup, &environment).await;
+            return run_interactive(setup, &environment).await;
         }
         if ends_in_separator {
             return Err(Failure::bad_args(arguments::SEPARATOR_ALONE));
@@ -89,8 +89,8 @@ impl Watch {
         let mut stream = WatchStream::new(client);
         stream.add(request, self.exec);
         loop {
-            let happening = stream.next().await?;
-            show(&session, happening).await?;
+            let update = stream.next().await?;
+            show(&session, update).await?;
             if stream.is_empty() {
                 return Err(Failure::new(ExitKind::Interrupted, "watch is canceled by the server"));
             }
@@ -99,7 +99,7 @@ impl Watch {
 }
 
 /// Runs interactive mode, which reads `watch` and `progress` commands from stdin.
-async fn interact(setup: Setup, environment: &Environment) -> Result<(), Failure> {
+async fn run_interactive(setup: Setup, environment: &Environment) -> Result<(), Failure> {
     let (session, client) = setup.open().await?;
     let mut stream = WatchStream::new(client);
     let mut lines = input_lines();
@@ -107,9 +107,9 @@ async fn interact(setup: Setup, environment: &Environment) -> Result<(), Failure
         tokio::select! {
             // Events are printed before the next line is read.
             biased;
-            happening = stream.next(), if !stream.is_empty() => show(&session, happening?).await?,
+            update = stream.next(), if !stream.is_empty() => show(&session, update?).await?,
             line = lines.recv() => match line {
-                Some(Ok(line)) => follow(&mut stream, &line, environment)?,
+                Some(Ok(line)) => execute_line(&mut stream, &line, environment)?,
                 Some(Err(error)) => return Err(bad_line(&error.to_string())),
                 None => return Err(bad_line("EOF")),
             },
@@ -123,7 +123,7 @@ fn bad_line(reason: &str) -> Failure {
 
 /// Returns the lines of standard input. A thread reads them, because reading standard input blocks.
 fn input_lines() -> mpsc::Receiver<io::Result<String>> {
-    let (sender, receiver) = mpsc::channel(INPUT_LINES);
+    let (sender, receiver) = mpsc::channel(INPUT_CAPACITY);
     std::thread::spawn(move || {
         for line in io::stdin().lines() {
             let is_last = line.is_err();
@@ -136,8 +136,8 @@ fn input_lines() -> mpsc::Receiver<io::Result<String>> {
 }
 
 /// Executes a line of standard input.
-fn follow(stream: &mut WatchStream, line: &str, environment: &Environment) -> Result<(), Failure> {
-    let words = line::words(line)?;
+fn execute_line(stream: &mut WatchStream, line: &str, environment: &Environment) -> Result<(), Failure> {
+    let words = line::split_words(line)?;
     match words.first().and_then(|word| word.to_str()) {
         None => eprintln!("Invalid command: {line} (watch and progress supported)"),
         Some("progress") => stream.request_progress(),
@@ -163,9 +163,9 @@ fn follow(stream: &mut WatchStream, line: &str, environment: &Environment) -> Re
     Ok(())
 }
 
-async fn show(session: &Session, happening: WatchUpdate) -> Result<(), Failure> {
-    let WatchUpdate { response, cancel_reason: end, exec } = happening;
-    if let Some(reason) = end {
+async fn show(session: &Session, update: WatchUpdate) -> Result<(), Failure> {
+    let WatchUpdate { response, cancel_reason, exec } = update;
+    if let Some(reason) = cancel_reason {
         eprintln!("watch was canceled ({reason})");
     }
     if is_progress(&response) {
@@ -177,7 +177,7 @@ async fn show(session: &Session, happening: WatchUpdate) -> Result<(), Failure> 
     }
     let watched = WatchOutput(response);
     session.output.print(&watched)?;
-    run_for_each(&exec, &watched.0).await
+    exec_per_event(&exec, &watched.0).await
 }
 
 fn revision(response: &WatchResponse) -> i64 {
@@ -189,13 +189,13 @@ fn is_progress(response: &WatchResponse) -> bool {
 }
 
 /// Runs the command once for each event, one after another.
-async fn run_for_each(exec: &[OsString], response: &WatchResponse) -> Result<(), Failure> {
-    let Some((program, args)) = exec.split_first() else {
+async fn exec_per_event(exec: &[OsString], response: &WatchResponse) -> Result<(), Failure> {
+    let Some((executable, args)) = exec.split_first() else {
         return Ok(());
     };
     for event in &response.events {
         let pair = event.kv.clone().unwrap_or_default();
-        let status = tokio::process::Command::new(program)
+        let status = tokio::process::Command::new(executable)
             .args(args)
             .env("ETCD_WATCH_REVISION", revision(response).to_string())
             .env("ETCD_WATCH_EVENT_TYPE", go::quote(event_type_name(event).as_bytes()))

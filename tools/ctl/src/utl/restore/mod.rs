@@ -16,15 +16,15 @@ use quorate_format::{error_chain, snapshot_file};
 use quorate_restore::database::{Contents, RestoreStats};
 use quorate_restore::{Cluster, Error, TargetDirs, Member, Staging, store};
 
-use self::plan::Plan;
+use self::plan::RestorePlan;
 use super::progress::Progress;
 use super::{failed, source};
 
 /// Flag defaults. They also apply when a flag is set to the empty string.
-const CLUSTER: &str = "default=http://localhost:2380";
-const TOKEN: &str = "etcd-cluster";
-const PEER_URLS: &str = "http://localhost:2380";
-const NAME: &str = "default";
+const DEFAULT_CLUSTER: &str = "default=http://localhost:2380";
+const DEFAULT_TOKEN: &str = "etcd-cluster";
+const DEFAULT_PEER_URLS: &str = "http://localhost:2380";
+const DEFAULT_NAME: &str = "default";
 
 /// Restores an etcd member snapshot to an etcd directory
 #[derive(clap::Args, Clone, Debug)]
@@ -41,19 +41,19 @@ pub(super) struct Restore {
     wal_dir: String,
 
     /// Members of the new cluster, as NAME=URL separated by commas
-    #[arg(long, default_value = CLUSTER, value_name = "LIST")]
+    #[arg(long, default_value = DEFAULT_CLUSTER, value_name = "LIST")]
     initial_cluster: String,
 
     /// Token from which the IDs of the new cluster and its members are derived
-    #[arg(long, default_value = TOKEN, value_name = "TOKEN")]
+    #[arg(long, default_value = DEFAULT_TOKEN, value_name = "TOKEN")]
     initial_cluster_token: String,
 
     /// Peer URLs of this member, separated by commas
-    #[arg(long, default_value = PEER_URLS, value_name = "LIST")]
+    #[arg(long, default_value = DEFAULT_PEER_URLS, value_name = "LIST")]
     initial_advertise_peer_urls: String,
 
     /// Name of this member
-    #[arg(long, default_value = NAME, value_name = "NAME")]
+    #[arg(long, default_value = DEFAULT_NAME, value_name = "NAME")]
     name: String,
 
     /// Skip the checksum. This is needed for a file without one, such as a copy from a data directory
@@ -86,22 +86,22 @@ pub(super) struct Restore {
 }
 
 impl Restore {
-    /// Restores the snapshot. Without `begin_store`, `--native-format` is refused.
-    pub(super) fn run(self, begin_store: Option<store::StoreFactory>) -> Result<(), Failure> {
-        let plan = Plan::new(self, begin_store)?;
+    /// Restores the snapshot. Without `create_store`, `--native-format` is refused.
+    pub(super) fn run(self, create_store: Option<store::StoreFactory>) -> Result<(), Failure> {
+        let plan = RestorePlan::new(self, create_store)?;
         source::check_format(&plan.data_dir).map_err(failed)?;
-        plan.check_folders().map_err(failed)?;
+        plan.check_dirs().map_err(failed)?;
         info("restoring snapshot", plan.log_fields());
-        perform(&plan)?;
+        execute(&plan)?;
         info("restored snapshot", plan.log_fields());
         Ok(())
     }
 }
 
-fn perform(plan: &Plan) -> Result<(), Failure> {
+fn execute(plan: &RestorePlan) -> Result<(), Failure> {
     let file = source::open(&plan.snapshot)?;
-    let folders = TargetDirs::lock(&plan.data_dir, plan.own_wal_dir()).map_err(|error| failed(describe(&error)))?;
-    let (staging, written) = copy_verified(plan, &folders, file)?;
+    let dirs = TargetDirs::lock(&plan.data_dir, plan.dedicated_wal_dir()).map_err(|error| failed(describe(&error)))?;
+    let (staging, written) = copy_verified(plan, &dirs, file)?;
     if let RestoreStats { latest, bumped: Some(bumped), .. } = written {
         let amount = bumped - latest;
         let fields = vec![
@@ -140,22 +140,22 @@ fn describe(error: &Error) -> String {
 }
 
 /// Copies the snapshot's database while verifying its checksum in parallel. Removes the copy on a mismatch.
-fn copy_verified<'a>(plan: &Plan, folders: &'a TargetDirs, file: File) -> Result<(Staging<'a>, RestoreStats), Failure> {
-    let say = |error: io::Error| failed(go::error_message(&error));
+fn copy_verified<'a>(plan: &RestorePlan, dirs: &'a TargetDirs, file: File) -> Result<(Staging<'a>, RestoreStats), Failure> {
+    let to_failure = |error: io::Error| failed(go::error_message(&error));
     if plan.skip_hash_check {
-        return copy(plan, folders, file);
+        return copy(plan, dirs, file);
     }
-    let file_bytes = file.metadata().map_err(say)?.len();
+    let file_bytes = file.metadata().map_err(to_failure)?.len();
     if !snapshot_file::has_checksum(file_bytes) {
         return Err(failed("snapshot missing hash but --skip-hash-check=false"));
     }
     // The clone shares its file offset with `file`. That is safe, because the database reader uses only positional
     // reads.
-    let mut input = file.try_clone().map_err(say)?;
+    let mut input = file.try_clone().map_err(to_failure)?;
     thread::scope(|scope| {
         let verify = || snapshot_file::verify(&mut input, file_bytes);
-        let verifying = thread::Builder::new().name("checksum".to_owned()).spawn_scoped(scope, verify).map_err(say)?;
-        let copied = copy(plan, folders, file);
+        let verifying = thread::Builder::new().name("checksum".to_owned()).spawn_scoped(scope, verify).map_err(to_failure)?;
+        let copied = copy(plan, dirs, file);
         match verifying.join() {
             Ok(Ok(_)) => copied,
             // The copy may have failed too, but the checksum error is the root cause.
@@ -166,9 +166,9 @@ fn copy_verified<'a>(plan: &Plan, folders: &'a TargetDirs, file: File) -> Result
 }
 
 /// Writes the data under a temporary name. Dropping the result removes it.
-fn copy<'a>(plan: &Plan, folders: &'a TargetDirs, snapshot: File) -> Result<(Staging<'a>, RestoreStats), Failure> {
+fn copy<'a>(plan: &RestorePlan, dirs: &'a TargetDirs, snapshot: File) -> Result<(Staging<'a>, RestoreStats), Failure> {
     let reader = Reader::new(snapshot).map_err(|error| failed(error_chain(&error)))?;
-    let staging = Staging::create(folders, plan.format, |path, error| {
+    let staging = Staging::create(dirs, plan.format, |path, error| {
         let fields = vec![("path", Json::from(path.display().to_string())), ("error", error.to_string().into())];
         warn("failed to remove the files of a failed restore", fields);
     });
@@ -199,7 +199,7 @@ mod tests {
     }
 
     /// Writes a snapshot that has three revisions and an old member.
-    fn snapshot(folder: &Path) -> PathBuf {
+    fn snapshot(dir: &Path) -> PathBuf {
         let mut writer = Writer::create(tempfile::tempfile().unwrap()).unwrap();
         let mut keys = writer.bucket("key").unwrap();
         for main in 2..5 {
@@ -219,23 +219,23 @@ mod tests {
         }
         let (mut file, _) = writer.finish().unwrap();
         io::Seek::rewind(&mut file).unwrap();
-        let path = folder.join("snapshot.db");
+        let path = dir.join("snapshot.db");
         let mut appender = Appender::new(File::create(&path).unwrap());
         io::copy(&mut file, &mut appender).unwrap();
         appender.finish().unwrap();
         path
     }
 
-    fn restore(folder: &Path, flags: &[&str]) -> Result<(), Failure> {
-        let (snapshot, data_dir) = (folder.join("snapshot.db"), folder.join("data"));
+    fn restore(dir: &Path, flags: &[&str]) -> Result<(), Failure> {
+        let (snapshot, data_dir) = (dir.join("snapshot.db"), dir.join("data"));
         let mut args = vec!["restore", snapshot.to_str().unwrap(), "--data-dir", data_dir.to_str().unwrap()];
         args.extend(flags);
         Cli::try_parse_from(args).unwrap().restore.run(None)
     }
 
-    fn names(folder: &Path) -> Vec<String> {
+    fn names(dir: &Path) -> Vec<String> {
         let mut names: Vec<String> =
-            fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+            fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
         names.sort();
         names
     }
@@ -246,15 +246,15 @@ mod tests {
 
     #[test]
     fn restore_keeps_keys_and_replaces_membership() {
-        let folder = tempfile::tempdir().unwrap();
-        snapshot(folder.path());
-        restore(folder.path(), &[]).unwrap();
-        assert_eq!(names(&folder.path().join("data")), ["member"]);
-        assert_eq!(names(&folder.path().join("data/member")), ["snap", "wal"]);
-        assert_eq!(names(&folder.path().join("data/member/snap")), ["0000000000000001-0000000000000001.snap", "db"]);
-        assert_eq!(names(&folder.path().join("data/member/wal")), ["0000000000000000-0000000000000000.wal"]);
+        let dir = tempfile::tempdir().unwrap();
+        snapshot(dir.path());
+        restore(dir.path(), &[]).unwrap();
+        assert_eq!(names(&dir.path().join("data")), ["member"]);
+        assert_eq!(names(&dir.path().join("data/member")), ["snap", "wal"]);
+        assert_eq!(names(&dir.path().join("data/member/snap")), ["0000000000000001-0000000000000001.snap", "db"]);
+        assert_eq!(names(&dir.path().join("data/member/wal")), ["0000000000000000-0000000000000000.wal"]);
 
-        let database = Reader::open(&folder.path().join("data/member/snap/db")).unwrap();
+        let database = Reader::open(&dir.path().join("data/member/snap/db")).unwrap();
         database.check().unwrap();
         assert_eq!(get(&database, "key", &Revision::new(4, 0).to_bytes()).unwrap(), [0x0a, 1, b'a']);
         assert_eq!(get(&database, "auth", b"x").unwrap(), b"y");
@@ -269,20 +269,20 @@ mod tests {
 
     #[test]
     fn empty_flag_value_falls_back_to_default() {
-        let folder = tempfile::tempdir().unwrap();
-        snapshot(folder.path());
+        let dir = tempfile::tempdir().unwrap();
+        snapshot(dir.path());
         let flags = ["--name=", "--initial-cluster=", "--initial-cluster-token=", "--initial-advertise-peer-urls="];
-        restore(folder.path(), &flags).unwrap();
-        let database = Reader::open(&folder.path().join("data/member/snap/db")).unwrap();
+        restore(dir.path(), &flags).unwrap();
+        let database = Reader::open(&dir.path().join("data/member/snap/db")).unwrap();
         assert!(get(&database, "members", b"8e9e05c52164694d").is_some());
     }
 
     #[test]
     fn bumped_revision_becomes_latest_and_is_marked_compacted() {
-        let folder = tempfile::tempdir().unwrap();
-        snapshot(folder.path());
-        restore(folder.path(), &["--bump-revision=1000", "--mark-compacted"]).unwrap();
-        let database = Reader::open(&folder.path().join("data/member/snap/db")).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        snapshot(dir.path());
+        restore(dir.path(), &["--bump-revision=1000", "--mark-compacted"]).unwrap();
+        let database = Reader::open(&dir.path().join("data/member/snap/db")).unwrap();
         let bumped = Revision::new(1004, 0).to_bytes();
         assert_eq!(database.bucket(b"key").unwrap().unwrap().last().unwrap().unwrap().key, bumped.as_slice());
         assert_eq!(get(&database, "meta", b"scheduledCompactRev").unwrap(), bumped);
@@ -290,54 +290,54 @@ mod tests {
 
     #[test]
     fn restore_writes_wal_to_dedicated_wal_dir() {
-        let folder = tempfile::tempdir().unwrap();
-        snapshot(folder.path());
-        let wal = folder.path().join("logs/wal");
-        restore(folder.path(), &["--wal-dir", wal.to_str().unwrap()]).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        snapshot(dir.path());
+        let wal = dir.path().join("logs/wal");
+        restore(dir.path(), &["--wal-dir", wal.to_str().unwrap()]).unwrap();
         assert_eq!(names(&wal), ["0000000000000000-0000000000000000.wal"]);
-        assert_eq!(names(&folder.path().join("data/member")), ["snap"]);
-        assert_eq!(names(&folder.path().join("logs")), ["wal"]);
+        assert_eq!(names(&dir.path().join("data/member")), ["snap"]);
+        assert_eq!(names(&dir.path().join("logs")), ["wal"]);
     }
 
     #[test]
     fn restore_accepts_mount_points_containing_only_lost_and_found() {
-        let folder = tempfile::tempdir().unwrap();
-        snapshot(folder.path());
-        let [data, wal] = ["data", "logs"].map(|name| folder.path().join(name));
+        let dir = tempfile::tempdir().unwrap();
+        snapshot(dir.path());
+        let [data, wal] = ["data", "logs"].map(|name| dir.path().join(name));
         for volume in [&data, &wal] {
             fs::create_dir_all(volume.join("lost+found")).unwrap();
         }
-        restore(folder.path(), &["--wal-dir", wal.to_str().unwrap()]).unwrap();
+        restore(dir.path(), &["--wal-dir", wal.to_str().unwrap()]).unwrap();
         assert_eq!(names(&data), ["lost+found", "member"]);
         assert_eq!(names(&wal), ["0000000000000000-0000000000000000.wal", "lost+found"]);
-        let failure = restore(folder.path(), &["--wal-dir", wal.to_str().unwrap()]).unwrap_err();
+        let failure = restore(dir.path(), &["--wal-dir", wal.to_str().unwrap()]).unwrap_err();
         assert!(failure.message().ends_with("not empty or could not be read"), "{}", failure.message());
     }
 
     #[test]
     fn restore_rejects_non_empty_data_dir_or_wal_dir() {
-        let folder = tempfile::tempdir().unwrap();
-        snapshot(folder.path());
-        fs::create_dir(folder.path().join("data")).unwrap();
-        restore(folder.path(), &[]).unwrap();
-        let failure = restore(folder.path(), &[]).unwrap_err();
+        let dir = tempfile::tempdir().unwrap();
+        snapshot(dir.path());
+        fs::create_dir(dir.path().join("data")).unwrap();
+        restore(dir.path(), &[]).unwrap();
+        let failure = restore(dir.path(), &[]).unwrap_err();
         assert!(failure.message().ends_with("not empty or could not be read"), "{}", failure.message());
-        let wal = folder.path().to_str().unwrap();
-        fs::remove_dir_all(folder.path().join("data")).unwrap();
-        let failure = restore(folder.path(), &["--wal-dir", wal]).unwrap_err();
+        let wal = dir.path().to_str().unwrap();
+        fs::remove_dir_all(dir.path().join("data")).unwrap();
+        let failure = restore(dir.path(), &["--wal-dir", wal]).unwrap_err();
         assert!(failure.message().ends_with("exists"), "{}", failure.message());
     }
 
     #[test]
     fn restore_succeeds_over_leftovers_of_killed_restore() {
-        let folder = tempfile::tempdir().unwrap();
-        snapshot(folder.path());
-        let [data, logs] = ["data", "logs"].map(|name| folder.path().join(name));
+        let dir = tempfile::tempdir().unwrap();
+        snapshot(dir.path());
+        let [data, logs] = ["data", "logs"].map(|name| dir.path().join(name));
         for left in [data.join("member.restoring/snap"), logs.join("restoring")] {
             fs::create_dir_all(&left).unwrap();
             fs::write(left.join("db"), "half").unwrap();
         }
-        restore(folder.path(), &["--wal-dir", logs.to_str().unwrap()]).unwrap();
+        restore(dir.path(), &["--wal-dir", logs.to_str().unwrap()]).unwrap();
         assert_eq!(names(&data), ["member"]);
         assert_eq!(names(&data.join("member")), ["snap"]);
         assert_eq!(names(&logs), ["0000000000000000-0000000000000000.wal"]);
@@ -346,70 +346,70 @@ mod tests {
     #[test]
     fn default_wal_dir_is_recognized_as_absolute_or_relative_path() {
         let absolute = std::path::absolute("a.etcd/member/wal").unwrap();
-        for (wal_dir, is_usual) in
+        for (wal_dir, is_default) in
             [(absolute.to_str().unwrap(), true), ("./a.etcd/member/wal/", true), ("a.etcd/wal", false)]
         {
             let cli = Cli::try_parse_from(["restore", "file", "--data-dir", "a.etcd", "--wal-dir", wal_dir]).unwrap();
-            let plan = Plan::new(cli.restore, None).unwrap();
-            assert_eq!(plan.own_wal_dir().is_none(), is_usual, "{wal_dir}");
+            let plan = RestorePlan::new(cli.restore, None).unwrap();
+            assert_eq!(plan.dedicated_wal_dir().is_none(), is_default, "{wal_dir}");
         }
     }
 
     #[test]
     fn restore_of_corrupt_snapshot_leaves_no_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = snapshot(folder.path());
+        let dir = tempfile::tempdir().unwrap();
+        let path = snapshot(dir.path());
         let good = fs::read(&path).unwrap();
-        let mut damaged = good.clone();
+        let mut corrupt = good.clone();
         // Corrupt a byte just past the header of the first bucket's bbolt page.
-        damaged[3 * 4096 + 17] ^= 0xff;
-        fs::write(&path, &damaged).unwrap();
-        let failure = restore(folder.path(), &[]).unwrap_err();
+        corrupt[3 * 4096 + 17] ^= 0xff;
+        fs::write(&path, &corrupt).unwrap();
+        let failure = restore(dir.path(), &[]).unwrap_err();
         assert!(failure.message().starts_with("expected sha256 ["), "{}", failure.message());
-        assert_eq!(names(folder.path()), ["snapshot.db"]);
+        assert_eq!(names(dir.path()), ["snapshot.db"]);
 
         // The directory is also removed if the corruption is found only while copying.
-        damaged[3 * 4096 + 8] = 0x77;
-        fs::write(&path, &damaged).unwrap();
-        assert!(restore(folder.path(), &["--skip-hash-check"]).unwrap_err().message().starts_with("damaged database"));
-        assert_eq!(names(folder.path()), ["snapshot.db"]);
+        corrupt[3 * 4096 + 8] = 0x77;
+        fs::write(&path, &corrupt).unwrap();
+        assert!(restore(dir.path(), &["--skip-hash-check"]).unwrap_err().message().starts_with("damaged database"));
+        assert_eq!(names(dir.path()), ["snapshot.db"]);
 
         fs::write(&path, &good[..good.len() - 32]).unwrap();
         assert_eq!(
-            restore(folder.path(), &[]).unwrap_err().message(),
+            restore(dir.path(), &[]).unwrap_err().message(),
             "snapshot missing hash but --skip-hash-check=false"
         );
         File::options().append(true).open(&path).unwrap().write_all(&[0; 1]).unwrap();
-        restore(folder.path(), &["--skip-hash-check=true"]).unwrap();
+        restore(dir.path(), &["--skip-hash-check=true"]).unwrap();
     }
 
     #[test]
     fn bump_revision_and_mark_compacted_require_each_other() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         for flags in [["--mark-compacted"], ["--bump-revision=7"]] {
-            let failure = restore(folder.path(), &flags).unwrap_err();
+            let failure = restore(dir.path(), &flags).unwrap_err();
             assert_eq!(failure.exit(), quorate_client::failure::ExitKind::BadArgs);
         }
-        let failure = restore(folder.path(), &[]).unwrap_err();
+        let failure = restore(dir.path(), &[]).unwrap_err();
         assert!(failure.message().ends_with("snapshot.db: no such file or directory"), "{}", failure.message());
     }
 
     #[test]
     fn native_format_is_opt_in() {
-        let is_native = |flags: &[&str], begin: Option<store::StoreFactory>| {
+        let is_native = |flags: &[&str], create: Option<store::StoreFactory>| {
             let cli = Cli::try_parse_from([&["restore", "file"], flags].concat()).unwrap();
-            let plan = Plan::new(cli.restore, begin).map_err(|failure| failure.exit())?;
+            let plan = RestorePlan::new(cli.restore, create).map_err(|failure| failure.exit())?;
             Ok(matches!(plan.format, quorate_restore::Format::Quorate(_)))
         };
-        let begin: Option<store::StoreFactory> = Some(|_| Err(Error::Store("unused".into())));
+        let create: Option<store::StoreFactory> = Some(|_| Err(Error::Store("unused".into())));
         for flags in
             [&[][..], &["--etcd-format"], &["--etcd-format=false"], &["--etcd-format", "--native-format=false"]]
         {
-            assert_eq!(is_native(flags, begin), Ok(false), "{flags:?}");
+            assert_eq!(is_native(flags, create), Ok(false), "{flags:?}");
         }
-        assert_eq!(is_native(&["--native-format"], begin), Ok(true));
+        assert_eq!(is_native(&["--native-format"], create), Ok(true));
         assert_eq!(
-            is_native(&["--native-format", "--etcd-format"], begin),
+            is_native(&["--native-format", "--etcd-format"], create),
             Err(quorate_client::failure::ExitKind::BadArgs)
         );
         assert_eq!(is_native(&["--native-format"], None), Err(quorate_client::failure::ExitKind::BadArgs));

@@ -10,9 +10,9 @@ use quorate_client::failure::Failure;
 use quorate_client::globals::Globals;
 use quorate_client::output;
 
-use super::Session;
+use super::UtlContext;
 use super::snapshot::Snapshot;
-use crate::command_line::{self, Line, Read};
+use crate::command_line::{self, CommandLine, ParseOutcome};
 
 /// The commands that only old releases of etcdctl have.
 #[derive(Parser)]
@@ -35,21 +35,21 @@ enum Command {
 pub(crate) fn run(etcdctl: &clap::Command, words: &[OsString]) -> Option<Result<(), Failure>> {
     let moved = command_line::define(Cli::command());
     let is_moved = command_line::depth(&moved, words) > command_line::depth(etcdctl, words);
-    is_moved.then(|| perform(&moved, words.to_vec()))
+    is_moved.then(|| execute(&moved, words.to_vec()))
 }
 
-fn perform(program: &clap::Command, words: Vec<OsString>) -> Result<(), Failure> {
-    let line = match Line::read(program, words)? {
-        Read::Line(line) => line,
-        Read::Help(text) => return output::write(text.as_bytes()),
+fn execute(root: &clap::Command, words: Vec<OsString>) -> Result<(), Failure> {
+    let line = match CommandLine::read(root, words)? {
+        ParseOutcome::Command(line) => line,
+        ParseOutcome::Help(text) => return output::write(text.as_bytes()),
     };
-    let Cli { globals, command: Command::Snapshot(snapshot) } = line.parse(program)?;
+    let Cli { globals, command: Command::Snapshot(snapshot) } = line.parse(root)?;
     let name = match snapshot {
         Snapshot::Status(_) => "status",
         Snapshot::Restore(_) => "restore",
     };
     eprintln!("Deprecated: Use `etcdutl snapshot {name}` instead.\n");
-    snapshot.run(&Session { write_out: globals.write_out, lock_timeout: super::LOCK_TIMEOUT, begin_store: None })
+    snapshot.run(&UtlContext { write_out: globals.write_out, lock_timeout: super::LOCK_TIMEOUT, create_store: None })
 }
 
 #[cfg(test)]

@@ -8,35 +8,35 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use quorate_client::failure::Failure;
 use quorate_client::go;
 
-use super::find::{long, similar};
+use super::find::{long, suggestions};
 
 /// An error in a command line.
 #[derive(Debug)]
-pub struct Mistake {
-    pub text: String,
+pub struct UsageError {
+    pub message: String,
     /// The command's usage; `None` for an unknown command.
     pub usage: Option<String>,
 }
 
-impl Mistake {
-    pub(super) fn new(command: &Command, text: String) -> Self {
-        Self { text, usage: Some(usage(command)) }
+impl UsageError {
+    pub(super) fn new(command: &Command, message: String) -> Self {
+        Self { message, usage: Some(usage(command)) }
     }
 
-    pub(super) fn unknown_command(program: &Command, typed: &OsStr) -> Self {
-        let name = program.get_name();
-        let similar = similar(program, &typed.to_string_lossy());
+    pub(super) fn unknown_command(root: &Command, typed: &OsStr) -> Self {
+        let name = root.get_name();
+        let similar = suggestions(root, &typed.to_string_lossy());
         let typed = go::quote(typed.as_bytes());
-        let text = format!("unknown command {typed} for \"{name}\"{similar}\nRun '{name} --help' for usage.");
-        Self { text, usage: None }
+        let message = format!("unknown command {typed} for \"{name}\"{similar}\nRun '{name} --help' for usage.");
+        Self { message, usage: None }
     }
 }
 
-impl From<Mistake> for Failure {
-    fn from(mistake: Mistake) -> Self {
-        match mistake.usage {
-            Some(usage) => Failure::error(format!("{}\n{usage}", mistake.text)),
-            None => Failure::error(mistake.text),
+impl From<UsageError> for Failure {
+    fn from(error: UsageError) -> Self {
+        match error.usage {
+            Some(usage) => Failure::error(format!("{}\n{usage}", error.message)),
+            None => Failure::error(error.message),
         }
     }
 }
@@ -49,7 +49,7 @@ pub(super) fn usage(command: &Command) -> String {
 /// Converts a clap error to the message that etcd's tools print.
 pub(super) fn describe(command: &Command, error: &clap::Error) -> String {
     let context = |kind| match error.get(kind) {
-        Some(ContextValue::String(text)) => text.as_str(),
+        Some(ContextValue::String(message)) => message.as_str(),
         _ => "",
     };
     if error.kind() != ErrorKind::ValueValidation {

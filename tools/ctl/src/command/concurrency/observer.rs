@@ -13,33 +13,33 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::mvccpb::event::EventType;
 use tokio::time::Instant;
 
-use super::contender::{contenders, first_by_creation};
+use super::contender::{queue_range, first_by_creation};
 
 /// Effectively no timeout: an observer waits until the cluster is available.
-const PATIENCE: Duration = Duration::from_secs(365 * 24 * 3600);
+const UNBOUNDED_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
-pub(in crate::command) struct Leaders {
+pub(in crate::command) struct ElectionObserver {
     client: Client,
     range: KeyRange,
-    stage: Stage,
+    state: LeaderState,
     /// Key and revision of the last result, to drop the duplicate that a lookup after a compaction can return.
     last: (Bytes, i64),
     /// Results that `next` hasn't returned yet. One watch response can have several.
     pending: VecDeque<RangeResponse>,
 }
 
-enum Stage {
+enum LeaderState {
     /// The current leader must be looked up.
-    Lost,
+    Unknown,
     /// There is no leader. The next key created under the prefix wins the election.
     Vacant(WatchStream),
-    Led(WatchStream),
+    Elected(WatchStream),
 }
 
-impl Leaders {
-    pub(in crate::command) fn of(client: Client, name: &[u8]) -> Self {
+impl ElectionObserver {
+    pub(in crate::command) fn new(client: Client, name: &[u8]) -> Self {
         let last = (Bytes::new(), 0);
-        Self { client, range: contenders(name), stage: Stage::Lost, last, pending: VecDeque::new() }
+        Self { client, range: queue_range(name), state: LeaderState::Unknown, last, pending: VecDeque::new() }
     }
 
     /// Returns the next leader or proclamation, or `None` if the server has ended the watch.
@@ -48,36 +48,36 @@ impl Leaders {
             if let Some(leader) = self.pending.pop_front() {
                 return Ok(Some(leader));
             }
-            let (stream, is_led) = match &mut self.stage {
-                Stage::Lost => {
+            let (stream, has_leader) = match &mut self.state {
+                LeaderState::Unknown => {
                     self.find_leader().await?;
                     continue;
                 }
-                Stage::Vacant(stream) => (stream, false),
-                Stage::Led(stream) => (stream, true),
+                LeaderState::Vacant(stream) => (stream, false),
+                LeaderState::Elected(stream) => (stream, true),
             };
-            let happening = stream.next().await?;
-            match (is_led, happening.response.compact_revision != 0) {
-                (_, true) => self.stage = Stage::Lost,
-                _ if happening.cancel_reason.is_some() => return Ok(None),
-                (true, false) => self.changes_of(happening.response),
-                (false, false) => self.first_of(happening.response),
+            let update = stream.next().await?;
+            match (has_leader, update.response.compact_revision != 0) {
+                (_, true) => self.state = LeaderState::Unknown,
+                _ if update.cancel_reason.is_some() => return Ok(None),
+                (true, false) => self.on_leader_events(update.response),
+                (false, false) => self.on_candidate_events(update.response),
             }
         }
     }
 
     async fn find_leader(&mut self) -> Result<(), Error> {
         let oldest = first_by_creation(&self.range, SortOrder::Ascend);
-        let found = self.client.call_until(oldest, Instant::now() + PATIENCE).await?;
+        let found = self.client.call_until(oldest, Instant::now() + UNBOUNDED_TIMEOUT).await?;
         let header = found.header.unwrap_or_default();
         match found.kvs.into_iter().next() {
             Some(leader) => self.follow(header, leader),
-            None => self.stage = Stage::Vacant(self.watch(self.range.clone(), header.revision + 1)),
+            None => self.state = LeaderState::Vacant(self.watch(self.range.clone(), header.revision + 1)),
         }
         Ok(())
     }
 
-    fn first_of(&mut self, response: WatchResponse) {
+    fn on_candidate_events(&mut self, response: WatchResponse) {
         let put = response.events.into_iter().find(|event| event.r#type() == EventType::Put);
         if let Some(leader) = put.and_then(|event| event.kv) {
             let revision = leader.mod_revision;
@@ -88,16 +88,16 @@ impl Leaders {
     /// Reports a leader, and watches its key.
     fn follow(&mut self, header: ResponseHeader, leader: KeyValue) {
         let key = KeyRange::single(leader.key.clone());
-        self.stage = Stage::Led(self.watch(key, header.revision + 1));
+        self.state = LeaderState::Elected(self.watch(key, header.revision + 1));
         self.add(Some(header), leader);
     }
 
-    fn changes_of(&mut self, response: WatchResponse) {
+    fn on_leader_events(&mut self, response: WatchResponse) {
         for event in response.events {
             match event.r#type() {
                 EventType::Put => self.add(response.header, event.kv.unwrap_or_default()),
                 EventType::Delete => {
-                    self.stage = Stage::Lost;
+                    self.state = LeaderState::Unknown;
                     return;
                 }
             }
