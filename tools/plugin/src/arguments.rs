@@ -10,7 +10,7 @@ use jiff::SignedDuration;
 #[command(name = "kubectl-quorate", version)]
 pub struct Arguments {
     #[command(flatten)]
-    pub site: Site,
+    pub kube: KubeFlags,
     #[command(subcommand)]
     pub command: Command,
 }
@@ -25,7 +25,7 @@ impl Arguments {
 
 /// The Kubernetes cluster and the namespace, with the same flags as in kubectl.
 #[derive(Args, Clone, Debug)]
-pub struct Site {
+pub struct KubeFlags {
     /// Kubeconfig file to use. Defaults to the files in KUBECONFIG, or to ~/.kube/config.
     #[arg(long, global = true, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
@@ -55,7 +55,7 @@ pub enum Command {
     Restart {
         name: String,
         #[command(flatten)]
-        patience: Patience,
+        wait_flags: WaitFlags,
     },
     /// Stops all members and keeps their PVCs.
     Hibernate {
@@ -64,7 +64,7 @@ pub enum Command {
         #[arg(short, long)]
         yes: bool,
         #[command(flatten)]
-        patience: Patience,
+        wait_flags: WaitFlags,
     },
     /// Starts the members of a hibernated cluster.
     Resume {
@@ -73,19 +73,19 @@ pub enum Command {
         #[arg(long, value_parser = clap::value_parser!(i32).range(1..=9))]
         replicas: Option<i32>,
         #[command(flatten)]
-        patience: Patience,
+        wait_flags: WaitFlags,
     },
     /// Prints the logs of all members, sorted by time.
     Logs {
         name: String,
         #[command(flatten)]
-        selection: Selection,
+        selection: LogFlags,
     },
     /// Opens the cluster's web console in a local browser, until Ctrl-C.
     Console {
         name: String,
         #[command(flatten)]
-        viewing: Viewing,
+        flags: ConsoleFlags,
     },
     /// Takes an on-demand backup, using the store of an EtcdBackupSchedule.
     Backup {
@@ -94,7 +94,7 @@ pub enum Command {
         #[arg(long, value_name = "NAME")]
         schedule: Option<String>,
         #[command(flatten)]
-        patience: Patience,
+        wait_flags: WaitFlags,
     },
     /// Runs etcdctl in a member's pod, with the endpoints and certificates of the cluster.
     Ctl {
@@ -129,7 +129,7 @@ pub enum Output {
 
 /// Flags of commands that can wait for the operator.
 #[derive(Args, Clone, Copy, Debug)]
-pub struct Patience {
+pub struct WaitFlags {
     /// Waits until the operation is complete, and prints its progress.
     #[arg(short, long)]
     pub wait: bool,
@@ -140,7 +140,7 @@ pub struct Patience {
 
 /// Flags that select log lines.
 #[derive(Args, Clone, Debug)]
-pub struct Selection {
+pub struct LogFlags {
     /// Keeps printing new lines, including those of members that join later.
     #[arg(short, long)]
     pub follow: bool,
@@ -160,7 +160,7 @@ pub struct Selection {
 
 /// Flags of the console.
 #[derive(Args, Clone, Copy, Debug)]
-pub struct Viewing {
+pub struct ConsoleFlags {
     /// Rejects all changes to the cluster.
     #[arg(long)]
     pub read_only: bool,
@@ -196,7 +196,7 @@ mod tests {
     fn namespace_and_context_flags_are_global() {
         for line in ["-n db --context c status sample", "status sample -n db --context c"] {
             let words = std::iter::once("kubectl-quorate").chain(line.split(' '));
-            let Site { context, namespace, .. } = Arguments::parse_from(words).site;
+            let KubeFlags { context, namespace, .. } = Arguments::parse_from(words).kube;
             assert_eq!((context.as_deref(), namespace.as_deref()), (Some("c"), Some("db")), "{line}");
         }
     }

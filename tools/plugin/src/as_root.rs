@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use tokio::process::Command;
 
 use crate::Error;
-use crate::access::Access;
+use crate::kube_client::KubeClient;
 use crate::tunnel::Tunnel;
 
 /// This binary acts as etcdctl when started with this `argv[0]`.
@@ -30,31 +30,31 @@ pub fn is_needed(cluster: &EtcdCluster) -> bool {
 }
 
 /// Tunnels to members, and the files that a client needs.
-pub struct Connection {
+pub struct RootConnection {
     tunnels: Vec<Tunnel>,
     /// Paths of the client certificate, its key and the CA. `None` without client TLS.
     pub certificates: Option<[String; 3]>,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
-impl Connection {
+impl RootConnection {
     /// Prepares the tunnels to the members in these pods.
-    pub async fn open(access: &Access, cluster: &str, pods: &[Pod]) -> Result<Self, Error> {
-        let folder = tempfile::tempdir().map_err(unprepared)?;
+    pub async fn open(access: &KubeClient, cluster: &str, pods: &[Pod]) -> Result<Self, Error> {
+        let dir = tempfile::tempdir().map_err(temp_dir_error)?;
         let host = format!("{}.{}.svc", name::client(cluster), access.namespace);
         let mut tunnels = Vec::new();
         for pod in pods {
-            tunnels.extend(Tunnel::open(&folder.path().join(tunnels.len().to_string()), &host, pod)?);
+            tunnels.extend(Tunnel::open(&dir.path().join(tunnels.len().to_string()), &host, pod)?);
         }
         if tunnels.is_empty() {
-            let remedy = format!("`kubectl quorate status {cluster}` shows the state of its members");
-            return Err(Error::situation(format!("{cluster} has no running member"), remedy));
+            let hint = format!("`kubectl quorate status {cluster}` shows the state of its members");
+            return Err(Error::precondition(format!("{cluster} has no running member"), hint));
         }
-        let certificates = match tunnels.iter().any(Tunnel::is_secured) {
-            true => Some(certificates(access, cluster, folder.path()).await?),
+        let certificates = match tunnels.iter().any(Tunnel::is_tls) {
+            true => Some(certificates(access, cluster, dir.path()).await?),
             false => None,
         };
-        Ok(Self { tunnels, certificates, _folder: folder })
+        Ok(Self { tunnels, certificates, _dir: dir })
     }
 
     pub fn endpoints(&self) -> Vec<String> {
@@ -74,14 +74,14 @@ impl Connection {
     }
 
     /// Serves the tunnels until `client` completes.
-    pub async fn during<T>(&self, access: &Access, client: impl Future<Output = T>) -> T {
+    pub async fn serve_while<T>(&self, access: &KubeClient, client: impl Future<Output = T>) -> T {
         let pods = access.api::<Pod>();
         let serving = async {
             join_all(self.tunnels.iter().map(|tunnel| tunnel.serve(&pods))).await;
             std::future::pending().await
         };
         tokio::select! {
-            ended = client => ended,
+            result = client => result,
             never = serving => never,
         }
     }
@@ -89,7 +89,7 @@ impl Connection {
     /// Runs etcdctl locally. `output` configures its stdout and stderr.
     pub async fn etcdctl(
         &self,
-        access: &Access,
+        access: &KubeClient,
         arguments: Vec<String>,
         output: fn() -> Stdio,
     ) -> Result<Output, Error> {
@@ -102,25 +102,25 @@ impl Connection {
         }
         let running = command.spawn().map_err(failed)?.wait_with_output();
         tokio::select! {
-            ended = self.during(access, running) => ended.map_err(failed),
+            result = self.serve_while(access, running) => result.map_err(failed),
             // Catch Ctrl-C, so that the temporary directory with the private key is removed.
             _ = tokio::signal::ctrl_c() => Err(Error::Exit(130)),
         }
     }
 }
 
-fn unprepared(source: io::Error) -> Error {
+fn temp_dir_error(source: io::Error) -> Error {
     Error::Preparation { what: "a directory for certificates and sockets".to_owned(), source }
 }
 
 /// Writes the client certificate, its key and the CA to files with mode 0600.
-async fn certificates(access: &Access, cluster: &str, folder: &Path) -> Result<[String; 3], Error> {
+async fn certificates(access: &KubeClient, cluster: &str, dir: &Path) -> Result<[String; 3], Error> {
     let secret = access.api::<Secret>().get(&name::client_secret(cluster)).await;
-    let data = secret.map_err(|error| access.failed::<Secret>("get", error))?.data.unwrap_or_default();
+    let data = secret.map_err(|error| access.api_error::<Secret>("get", error))?.data.unwrap_or_default();
     let write = |key: &str| -> Result<String, Error> {
-        let path = folder.join(key);
+        let path = dir.join(key);
         let content = data.get(key).map(|content| content.0.as_slice()).unwrap_or_default();
-        private_file::create(&path).and_then(|mut file| file.write_all(content)).map_err(unprepared)?;
+        private_file::create(&path).and_then(|mut file| file.write_all(content)).map_err(temp_dir_error)?;
         Ok(path.display().to_string())
     };
     Ok([write("tls.crt")?, write("tls.key")?, write("ca.crt")?])

@@ -8,24 +8,24 @@ pub enum Error {
     Configuration(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("the API server at {url} can't be reached")]
     Unreachable { url: String, source: Box<dyn std::error::Error + Send + Sync> },
-    #[error("the API server at {url} doesn't accept your credentials: {said}")]
-    Credentials { url: String, said: String },
+    #[error("the API server at {url} doesn't accept your credentials: {message}")]
+    Credentials { url: String, message: String },
     #[error("you may not {verb} {resource} in namespace {namespace}")]
     Forbidden { verb: &'static str, resource: String, namespace: String },
     #[error("the EtcdCluster CRD is not installed in this Kubernetes cluster")]
     NotInstalled,
     #[error("there is no EtcdCluster {name} in namespace {namespace}")]
-    NoCluster { name: String, namespace: String, there: Vec<String>, elsewhere: Vec<String>, kept: Vec<String> },
+    NoCluster { name: String, namespace: String, existing: Vec<String>, elsewhere: Vec<String>, retained_pvcs: Vec<String> },
     #[error("{cluster} has no member {name}")]
-    NoMember { name: String, cluster: String, there: Vec<String> },
-    #[error("the API server refuses to {verb} {resource}: {said}")]
-    Refused { verb: &'static str, resource: String, said: String },
+    NoMember { name: String, cluster: String, existing: Vec<String> },
+    #[error("the API server refuses to {verb} {resource}: {message}")]
+    Refused { verb: &'static str, resource: String, message: String },
     #[error("{what}")]
-    Situation { what: String, remedy: String },
-    #[error("{command} failed for the member {pod}: {said}")]
-    Command { pod: String, command: String, said: String },
+    Precondition { what: String, hint: String },
+    #[error("{command} failed for the member {pod}: {message}")]
+    Command { pod: String, command: String, message: String },
     #[error("{what} took longer than {limit_s} s; last status from the operator: {last}")]
-    TooLate { what: String, limit_s: i64, last: String },
+    Timeout { what: String, limit_s: i64, last: String },
     #[error("{what} can't be prepared")]
     Preparation { what: String, source: std::io::Error },
     #[error("{0}")]
@@ -40,21 +40,21 @@ pub enum Error {
 }
 
 impl Error {
-    /// Returns an error for a command that isn't possible in the current state. `remedy` is the suggested fix.
-    pub fn situation(what: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self::Situation { what: what.into(), remedy: remedy.into() }
+    /// Returns an error for a command that isn't possible in the current state. `hint` is the suggested fix.
+    pub fn precondition(what: impl Into<String>, hint: impl Into<String>) -> Self {
+        Self::Precondition { what: what.into(), hint: hint.into() }
     }
 
     /// Returns the error with its causes, and the hint on the next line.
-    pub fn explained(&self) -> String {
+    pub fn with_hint(&self) -> String {
         let text = short_error_chain(self);
-        match self.remedy() {
-            Some(remedy) => format!("{text}\n  {remedy}"),
+        match self.hint() {
+            Some(hint) => format!("{text}\n  {hint}"),
             None => text,
         }
     }
 
-    fn remedy(&self) -> Option<String> {
+    fn hint(&self) -> Option<String> {
         Some(match self {
             Self::Configuration(_) => {
                 "set KUBECONFIG or give --kubeconfig; `kubectl config get-contexts` lists the contexts".into()
@@ -69,12 +69,12 @@ impl Error {
             Self::NotInstalled => {
                 "install the operator with its CRDs, or choose another --context".into()
             }
-            Self::NoCluster { name, kept, .. } if !kept.is_empty() => format!(
+            Self::NoCluster { name, retained_pvcs, .. } if !retained_pvcs.is_empty() => format!(
                 "a deleted one has left its PVCs ({}): an EtcdCluster {name} with bootstrap.volumes starts from them, see \
                  docs/operator/restore.md#from-the-volumes-of-a-deleted-cluster",
-                kept.join(", ")
+                retained_pvcs.join(", ")
             ),
-            Self::NoCluster { name, there, elsewhere, .. } if there.is_empty() && elsewhere.is_empty() => {
+            Self::NoCluster { name, existing, elsewhere, .. } if existing.is_empty() && elsewhere.is_empty() => {
                 format!(
                     "this namespace has no EtcdCluster at all; `kubectl get etcdclusters -A` looks for {name} in all"
                 )
@@ -82,11 +82,11 @@ impl Error {
             Self::NoCluster { elsewhere, .. } if !elsewhere.is_empty() => {
                 format!("there is one in {}; choose it by --namespace", elsewhere.join(", "))
             }
-            Self::NoCluster { there, .. } | Self::NoMember { there, .. } if !there.is_empty() => {
-                format!("there are: {}", there.join(", "))
+            Self::NoCluster { existing, .. } | Self::NoMember { existing, .. } if !existing.is_empty() => {
+                format!("there are: {}", existing.join(", "))
             }
-            Self::Situation { remedy, .. } => remedy.clone(),
-            Self::TooLate { .. } => {
+            Self::Precondition { hint, .. } => hint.clone(),
+            Self::Timeout { .. } => {
                 "it continues without this command; `kubectl quorate status` shows the progress".into()
             }
             Self::NoCluster { .. }
@@ -109,12 +109,12 @@ mod tests {
     #[test]
     fn errors_include_cause_and_hint() {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
-        let no_cluster = |there: &[&str], elsewhere: &[&str]| Error::NoCluster {
+        let no_cluster = |existing: &[&str], elsewhere: &[&str]| Error::NoCluster {
             name: "smaple".into(),
             namespace: "db".into(),
-            there: names(there),
+            existing: names(existing),
             elsewhere: names(elsewhere),
-            kept: Vec::new(),
+            retained_pvcs: Vec::new(),
         };
         for (error, text) in [
             (
@@ -134,16 +134,16 @@ mod tests {
                 Error::NoCluster {
                     name: "sample".into(),
                     namespace: "db".into(),
-                    there: names(&["other"]),
+                    existing: names(&["other"]),
                     elsewhere: Vec::new(),
-                    kept: names(&["data-sample-x", "data-sample-y"]),
+                    retained_pvcs: names(&["data-sample-x", "data-sample-y"]),
                 },
                 "there is no EtcdCluster sample in namespace db\n  a deleted one has left its PVCs (data-sample-x, data-sample-y): an \
                  EtcdCluster sample with bootstrap.volumes starts from them, see \
                  docs/operator/restore.md#from-the-volumes-of-a-deleted-cluster",
             ),
             (
-                Error::NoMember { name: "a".into(), cluster: "sample".into(), there: names(&["sample-x", "sample-y"]) },
+                Error::NoMember { name: "a".into(), cluster: "sample".into(), existing: names(&["sample-x", "sample-y"]) },
                 "sample has no member a\n  there are: sample-x, sample-y",
             ),
             (
@@ -151,15 +151,15 @@ mod tests {
                 "you may not create pods/exec in namespace db\n  request an RBAC role with this permission; check with \
                  `kubectl auth can-i create pods/exec -n db`",
             ),
-            (Error::situation("sample is paused", "unpause it first"), "sample is paused\n  unpause it first"),
+            (Error::precondition("sample is paused", "unpause it first"), "sample is paused\n  unpause it first"),
         ] {
-            assert_eq!(error.explained(), text);
+            assert_eq!(error.with_hint(), text);
         }
     }
 
     #[test]
     fn error_source_is_printed_once() {
         let cause = std::io::Error::other("disk full");
-        assert_eq!(Error::Output(cause).explained(), "writing the output failed: disk full");
+        assert_eq!(Error::Output(cause).with_hint(), "writing the output failed: disk full");
     }
 }

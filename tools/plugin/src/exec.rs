@@ -10,40 +10,40 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc::{self, Receiver};
 
 use crate::Error;
-use crate::access::Access;
+use crate::kube_client::KubeClient;
 
 /// Maximum bytes captured from each of stdout and stderr.
 const OUTPUT_LIMIT: u64 = 1 << 20;
 const ETCDCTL: &str = "/usr/local/bin/etcdctl";
 /// Buffer size for forwarding stdin and output, in bytes.
-const PART: usize = 1 << 14;
+const CHUNK_SIZE: usize = 1 << 14;
 
 /// Output and result of a command.
-pub struct Ended {
-    pub out: String,
-    pub errors: String,
+pub struct CommandOutput {
+    pub stdout: String,
+    pub stderr: String,
     pub is_success: bool,
 }
 
 /// Runs etcdctl in a pod, and collects its output.
-pub async fn etcdctl(access: &Access, pod: &str, arguments: Vec<String>) -> Result<Ended, Error> {
+pub async fn etcdctl(access: &KubeClient, pod: &str, arguments: Vec<String>) -> Result<CommandOutput, Error> {
     let mut process = start(access, pod, arguments, false).await?;
-    let (out, errors) = (process.stdout(), process.stderr());
-    let (out, errors, status) = tokio::join!(read(out), read(errors), end(&mut process));
+    let (stdout, stderr) = (process.stdout(), process.stderr());
+    let (stdout, stderr, status) = tokio::join!(read(stdout), read(stderr), exit_status(&mut process));
     let is_success = status.is_some_and(|status| status.status.as_deref() == Some("Success"));
-    Ok(Ended { out, errors, is_success })
+    Ok(CommandOutput { stdout, stderr, is_success })
 }
 
-/// Starts etcdctl in a pod, attaching stdin if `reads` is true.
-async fn start(access: &Access, pod: &str, arguments: Vec<String>, reads: bool) -> Result<AttachedProcess, Error> {
-    let parameters = AttachParams::default().container(CONTAINER).stdin(reads).stdout(true).stderr(true);
+/// Starts etcdctl in a pod, attaching stdin if `uses_stdin` is true.
+async fn start(access: &KubeClient, pod: &str, arguments: Vec<String>, uses_stdin: bool) -> Result<AttachedProcess, Error> {
+    let parameters = AttachParams::default().container(CONTAINER).stdin(uses_stdin).stdout(true).stderr(true);
     let command: Vec<String> = std::iter::once(ETCDCTL.to_owned()).chain(arguments).collect();
-    let refused = |error| access.failed_at("create", "pods/exec", error);
+    let refused = |error| access.subresource_error("create", "pods/exec", error);
     access.api::<Pod>().exec(pod, command, &parameters).await.map_err(refused)
 }
 
 /// Waits for the command to exit. Returns `None` if the connection breaks first.
-async fn end(process: &mut AttachedProcess) -> Option<Status> {
+async fn exit_status(process: &mut AttachedProcess) -> Option<Status> {
     process.take_status()?.await
 }
 
@@ -56,23 +56,23 @@ async fn read(stream: Option<impl AsyncRead + Unpin>) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Runs etcdctl in a pod, forwarding its output, and stdin if `reads` is true. Returns the exit code.
-pub async fn attach(access: &Access, pod: &str, arguments: Vec<String>, reads: bool) -> Result<u8, Error> {
-    let mut process = start(access, pod, arguments, reads).await?;
-    let (input, out, errors) = (process.stdin(), process.stdout(), process.stderr());
+/// Runs etcdctl in a pod, forwarding its output, and stdin if `uses_stdin` is true. Returns the exit code.
+pub async fn attach(access: &KubeClient, pod: &str, arguments: Vec<String>, uses_stdin: bool) -> Result<u8, Error> {
+    let mut process = start(access, pod, arguments, uses_stdin).await?;
+    let (input, stdout, stderr) = (process.stdin(), process.stdout(), process.stderr());
     let finished = async {
-        let (out, errors) = tokio::join!(pass(out, std::io::stdout()), pass(errors, std::io::stderr()));
-        out.and(errors)?;
-        Ok::<_, Error>(end(&mut process).await)
+        let (stdout, stderr) = tokio::join!(forward_output(stdout, std::io::stdout()), forward_output(stderr, std::io::stderr()));
+        stdout.and(stderr)?;
+        Ok::<_, Error>(exit_status(&mut process).await)
     };
     let status = tokio::select! {
         finished = finished => finished?,
-        () = feed(input) => None,
+        () = forward_stdin(input) => None,
     };
     status.map(|status| exit_code(&status)).ok_or_else(|| Error::Command {
         pod: pod.to_owned(),
         command: "etcdctl".to_owned(),
-        said: "the connection closed before the command exited".to_owned(),
+        message: "the connection closed before the command exited".to_owned(),
     })
 }
 
@@ -87,25 +87,25 @@ fn exit_code(status: &Status) -> u8 {
 }
 
 /// Copies the command's output until EOF.
-async fn pass(from: Option<impl AsyncRead + Unpin>, mut to: impl Write) -> Result<(), Error> {
+async fn forward_output(from: Option<impl AsyncRead + Unpin>, mut to: impl Write) -> Result<(), Error> {
     let Some(mut from) = from else { return Ok(()) };
-    let mut part = vec![0; PART];
+    let mut chunk = vec![0; CHUNK_SIZE];
     loop {
         // If the connection breaks, the exit status is missing, and that is reported.
-        let length = from.read(&mut part).await.unwrap_or_default();
+        let length = from.read(&mut chunk).await.unwrap_or_default();
         if length == 0 {
             return Ok(());
         }
-        to.write_all(&part[..length]).and_then(|()| to.flush()).map_err(Error::Output)?;
+        to.write_all(&chunk[..length]).and_then(|()| to.flush()).map_err(Error::Output)?;
     }
 }
 
 /// Forwards stdin to the command. Never returns, because the command may keep running after EOF.
-async fn feed(to: Option<impl AsyncWrite + Unpin>) {
+async fn forward_stdin(to: Option<impl AsyncWrite + Unpin>) {
     if let Some(mut to) = to {
-        let mut parts = input();
-        while let Some(part) = parts.recv().await {
-            if to.write_all(&part).await.is_err() {
+        let mut chunks = spawn_stdin_reader();
+        while let Some(chunk) = chunks.recv().await {
+            if to.write_all(&chunk).await.is_err() {
                 break;
             }
         }
@@ -116,17 +116,17 @@ async fn feed(to: Option<impl AsyncWrite + Unpin>) {
 }
 
 /// Reads stdin on a detached thread, because a terminal read can't be cancelled.
-fn input() -> Receiver<Vec<u8>> {
-    let (sender, parts) = mpsc::channel(1);
+fn spawn_stdin_reader() -> Receiver<Vec<u8>> {
+    let (sender, chunks) = mpsc::channel(1);
     std::thread::spawn(move || {
-        let mut part = vec![0; PART];
-        while let Ok(length @ 1..) = std::io::stdin().read(&mut part) {
-            if sender.blocking_send(part[..length].to_vec()).is_err() {
+        let mut chunk = vec![0; CHUNK_SIZE];
+        while let Ok(length @ 1..) = std::io::stdin().read(&mut chunk) {
+            if sender.blocking_send(chunk[..length].to_vec()).is_err() {
                 return;
             }
         }
     });
-    parts
+    chunks
 }
 
 #[cfg(test)]

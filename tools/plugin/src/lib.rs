@@ -1,7 +1,7 @@
 //! The `kubectl quorate` plugin, which inspects and operates etcd clusters.
 //!
 //! - [`arguments`]: the command line.
-//! - [`access`]: the Kubernetes client.
+//! - [`kube_client`]: the Kubernetes client.
 //! - [`command`]: one module per subcommand.
 //! - [`observe`]: collects the data for `status`.
 //! - [`mod@report`]: builds and renders the status report, without I/O.
@@ -12,7 +12,7 @@
 //!
 //! This crate is internal to Quorate's binaries.
 
-pub mod access;
+pub mod kube_client;
 pub mod arguments;
 pub mod as_root;
 pub mod command;

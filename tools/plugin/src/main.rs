@@ -21,7 +21,7 @@ async fn plugin() -> ExitCode {
         Err(Error::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(Error::Exit(code)) => ExitCode::from(code),
         Err(error) => {
-            eprintln!("kubectl-quorate: {}", error.explained());
+            eprintln!("kubectl-quorate: {}", error.with_hint());
             ExitCode::FAILURE
         }
     }

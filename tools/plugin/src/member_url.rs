@@ -4,13 +4,13 @@ use k8s_openapi::api::core::v1::Pod;
 use quorate_operator::desired::pod::CONTAINER;
 
 /// Returns the client URL that the member advertises.
-pub fn of(pod: &Pod) -> Option<String> {
+pub fn from_pod(pod: &Pod) -> Option<String> {
     flag(pod, "advertise-client-urls")
 }
 
 /// Returns etcdctl's TLS flags, or none for a plaintext member. They come from the pod's command line, because the
 /// EtcdCluster may have changed since the pod was created.
-pub fn certificates(pod: &Pod) -> Vec<String> {
+pub fn tls_flags(pod: &Pod) -> Vec<String> {
     let pairs = [("cert-file", "cert"), ("key-file", "key"), ("trusted-ca-file", "cacert")];
     pairs.iter().filter_map(|(theirs, ours)| Some(format!("--{ours}={}", flag(pod, theirs)?))).collect()
 }
@@ -47,13 +47,13 @@ mod tests {
             "--key-file=/s/tls.key",
             "--trusted-ca-file=/s/ca.crt",
         ]);
-        assert_eq!(of(&secured).unwrap(), "https://a.s-peers.db.svc:2379");
-        assert_eq!(certificates(&secured), ["--cert=/s/tls.crt", "--key=/s/tls.key", "--cacert=/s/ca.crt"]);
+        assert_eq!(from_pod(&secured).unwrap(), "https://a.s-peers.db.svc:2379");
+        assert_eq!(tls_flags(&secured), ["--cert=/s/tls.crt", "--key=/s/tls.key", "--cacert=/s/ca.crt"]);
     }
 
     #[test]
     fn plaintext_member_needs_no_tls_flags() {
         let plain = pod(&["--advertise-client-urls=http://a.s-peers.db.svc:2379", "--peer-cert-file=/p/tls.crt"]);
-        assert_eq!(certificates(&plain), [""; 0]);
+        assert_eq!(tls_flags(&plain), [""; 0]);
     }
 }

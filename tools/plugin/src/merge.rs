@@ -9,7 +9,7 @@ use tokio::sync::mpsc::Receiver;
 use tokio::time::Instant;
 
 /// With `--follow`, how long a line is held back in case an older line from another member arrives.
-const PATIENCE: Duration = Duration::from_millis(300);
+const REORDER_WINDOW: Duration = Duration::from_millis(300);
 
 /// A line of a member's log.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,7 +50,7 @@ pub struct Merge {
     /// Logs that are added later.
     more: Receiver<Receiver<Line>>,
     is_complete: bool,
-    /// Whether the logs are followed. A line is then held back for at most [`PATIENCE`].
+    /// Whether the logs are followed. A line is then held back for at most [`REORDER_WINDOW`].
     follows: bool,
 }
 
@@ -75,7 +75,7 @@ impl Merge {
             let oldest = oldest.map(|(_, at)| at);
             let all_known = self.sources.iter().all(|source| source.head.is_some());
             let since = oldest.and_then(|at| Some(self.sources.get(at)?.head.as_ref()?.1));
-            let has_waited = since.is_some_and(|since| self.follows && since.elapsed() >= PATIENCE);
+            let has_waited = since.is_some_and(|since| self.follows && since.elapsed() >= REORDER_WINDOW);
             if let Some(at) = oldest
                 && (all_known || has_waited)
             {
@@ -84,7 +84,7 @@ impl Merge {
             if self.sources.is_empty() && self.is_complete {
                 return None;
             }
-            self.wait(since.filter(|_| self.follows).map(|since| since + PATIENCE)).await;
+            self.wait(since.filter(|_| self.follows).map(|since| since + REORDER_WINDOW)).await;
         }
     }
 
@@ -98,14 +98,14 @@ impl Merge {
                 None => std::future::pending().await,
             }
         };
-        let begun = tokio::select! {
+        let added = tokio::select! {
             biased;
-            begun = self.more.recv(), if !self.is_complete => Some(begun),
+            added = self.more.recv(), if !self.is_complete => Some(added),
             Some(()) = fills.next() => None,
             () = late => None,
         };
         drop(fills);
-        match begun {
+        match added {
             Some(Some(lines)) => self.add(lines),
             Some(None) => self.is_complete = true,
             None => {}
@@ -124,9 +124,9 @@ mod tests {
     }
 
     fn merge(logs: usize, follows: bool) -> (Vec<Sender<Line>>, Sender<Receiver<Line>>, Merge) {
-        let (more, begun) = mpsc::channel(1);
+        let (more, added) = mpsc::channel(1);
         let (senders, receivers) = (0..logs).map(|_| mpsc::channel(16)).unzip();
-        (senders, more, Merge::new(receivers, begun, follows))
+        (senders, more, Merge::new(receivers, added, follows))
     }
 
     #[tokio::test]
@@ -139,20 +139,20 @@ mod tests {
             }
         }
         drop(more);
-        let mut seen = Vec::new();
+        let mut merged = Vec::new();
         while let Some(line) = merge.next().await {
-            seen.push(format!("{}{}", line.member, line.text));
+            merged.push(format!("{}{}", line.member, line.text));
         }
-        assert_eq!(seen, ["a1", "b2", "b3", "a4", "a9", "b10"]);
+        assert_eq!(merged, ["a1", "b2", "b3", "a4", "a9", "b10"]);
     }
 
     #[tokio::test]
     async fn idle_log_delays_other_logs_only_by_reorder_window() {
         let (senders, _more, mut merge) = merge(2, true);
         senders[0].send(line("a", 5)).await.unwrap();
-        let begun = Instant::now();
+        let started = Instant::now();
         assert_eq!(merge.next().await.unwrap(), line("a", 5));
-        assert!(begun.elapsed() >= PATIENCE, "{:?}", begun.elapsed());
+        assert!(started.elapsed() >= REORDER_WINDOW, "{:?}", started.elapsed());
     }
 
     #[tokio::test]
@@ -176,8 +176,8 @@ mod tests {
         more.send(lines).await.unwrap();
         new.send(line("new", 1)).await.unwrap();
         senders[0].send(line("a", 2)).await.unwrap();
-        let seen = [merge.next().await.unwrap().member, merge.next().await.unwrap().member];
-        assert_eq!(seen, ["new", "a"]);
+        let merged = [merge.next().await.unwrap().member, merge.next().await.unwrap().member];
+        assert_eq!(merged, ["new", "a"]);
     }
 
     #[test]

@@ -5,30 +5,30 @@ use quorate_format::secret::{self, HIDDEN};
 use serde_json::Value;
 
 /// Annotation with a copy of the whole object.
-const COPY: &str = "kubectl.kubernetes.io/last-applied-configuration";
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// etcd's variables are redacted by name. All others are always redacted, because their names don't reveal whether they
 /// are sensitive.
-const KNOWN: &str = "ETCD_";
+const ETCD_ENV_PREFIX: &str = "ETCD_";
 
 /// Redacts an object in place, and drops `managedFields` and the last-applied annotation.
 pub fn object(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             fields.remove("managedFields");
-            fields.remove(COPY);
+            fields.remove(LAST_APPLIED);
             for (name, field) in fields {
                 match field {
                     Value::Array(variables) if matches!(name.as_str(), "env" | "extraEnv") => {
                         variables.iter_mut().for_each(variable);
                     }
-                    Value::String(text) if secret::is_secret(name) && !names_object(name) => HIDDEN.clone_into(text),
+                    Value::String(text) if secret::is_secret(name) && !is_secret_ref(name) => HIDDEN.clone_into(text),
                     field => object(field),
                 }
             }
         }
         Value::Array(items) => {
-            let texts: Option<Vec<&str>> = items.iter().map(Value::as_str).collect();
-            match texts.map(secret::arguments) {
+            let strings: Option<Vec<&str>> = items.iter().map(Value::as_str).collect();
+            match strings.map(secret::arguments) {
                 Some(arguments) => *items = arguments.into_iter().map(Value::from).collect(),
                 None => items.iter_mut().for_each(object),
             }
@@ -39,13 +39,13 @@ pub fn object(value: &mut Value) {
 
 fn variable(variable: &mut Value) {
     let Some(text) = variable["value"].as_str() else { return };
-    let name = variable["name"].as_str().filter(|name| name.starts_with(KNOWN));
+    let name = variable["name"].as_str().filter(|name| name.starts_with(ETCD_ENV_PREFIX));
     let shown = name.map_or_else(|| HIDDEN.to_owned(), |name| secret::setting(name, text));
     variable["value"] = shown.into();
 }
 
 /// Returns whether the field refers to a Secret by name, rather than holding a secret value.
-fn names_object(field: &str) -> bool {
+fn is_secret_ref(field: &str) -> bool {
     field.to_ascii_lowercase().contains("secret")
 }
 
@@ -58,7 +58,7 @@ mod tests {
     #[test]
     fn secrets_are_redacted_in_args_env_and_fields() {
         let mut found = json!({
-            "metadata": {"managedFields": [{"manager": "x"}], "annotations": {COPY: "{\"password\": \"hunter2\"}", "a": "b"}},
+            "metadata": {"managedFields": [{"manager": "x"}], "annotations": {LAST_APPLIED: "{\"password\": \"hunter2\"}", "a": "b"}},
             "spec": {"containers": [{
                 "args": ["--name=a", "--discovery-password=hunter2", "--discovery-password", "hunter2", "--log-level=info"],
                 "env": [{"name": "HTTPS_PROXY", "value": "hunter2"}, {"name": "ETCD_INITIAL_CLUSTER", "value": "a=b"},

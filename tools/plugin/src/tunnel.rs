@@ -25,32 +25,32 @@ pub struct Tunnel {
     path: PathBuf,
     pod: String,
     port: u16,
-    is_secured: bool,
+    is_tls: bool,
 }
 
 impl Tunnel {
-    /// Creates `folder` and binds a socket in it for this pod's member. Returns `None` if the pod advertises no client
-    /// URL. Keep `folder` short: socket paths are limited to 107 bytes.
-    pub fn open(folder: &Path, host: &str, pod: &Pod) -> Result<Option<Self>, Error> {
-        let Some((is_secured, port)) = member_url::of(pod).and_then(|url| parts(&url)) else { return Ok(None) };
+    /// Creates `dir` and binds a socket in it for this pod's member. Returns `None` if the pod advertises no client
+    /// URL. Keep `dir` short: socket paths are limited to 107 bytes.
+    pub fn open(dir: &Path, host: &str, pod: &Pod) -> Result<Option<Self>, Error> {
+        let Some((is_tls, port)) = member_url::from_pod(pod).and_then(|url| parse_url(&url)) else { return Ok(None) };
         let pod = pod.name_any();
-        let path = folder.join(host);
-        let opened = std::fs::create_dir(folder).and_then(|()| UnixListener::bind(&path));
+        let path = dir.join(host);
+        let opened = std::fs::create_dir(dir).and_then(|()| UnixListener::bind(&path));
         let listener = opened.map_err(|source| Error::Preparation { what: format!("the tunnel to {pod}"), source })?;
-        Ok(Some(Self { listener, path, pod, port, is_secured }))
+        Ok(Some(Self { listener, path, pod, port, is_tls }))
     }
 
     /// Returns the endpoint for etcd's clients.
     pub fn endpoint(&self) -> String {
-        format!("{}://{}", if self.is_secured { "unixs" } else { "unix" }, self.path.display())
+        format!("{}://{}", if self.is_tls { "unixs" } else { "unix" }, self.path.display())
     }
 
     pub fn pod(&self) -> &str {
         &self.pod
     }
 
-    pub fn is_secured(&self) -> bool {
-        self.is_secured
+    pub fn is_tls(&self) -> bool {
+        self.is_tls
     }
 
     /// Forwards connections until the future is dropped.
@@ -75,7 +75,7 @@ async fn connect(mut client: UnixStream, pods: Api<Pod>, pod: String, port: u16)
 }
 
 /// Returns whether a URL uses TLS, and its port.
-fn parts(url: &str) -> Option<(bool, u16)> {
+fn parse_url(url: &str) -> Option<(bool, u16)> {
     let (scheme, address) = url.split_once("://")?;
     Some((scheme == "https", address.rsplit_once(':')?.1.trim_end_matches('/').parse().ok()?))
 }
@@ -92,16 +92,16 @@ mod tests {
             "metadata": { "name": "a-cluster-with-a-rather-long-name-x7k2p" },
             "spec": { "containers": [{ "name": "etcd", "args": ["--advertise-client-urls=https://a:2379"] }] },
         }));
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let host = "a-cluster-with-a-rather-long-name-client.a-namespace-with-a-long-name.svc";
-        let tunnel = Tunnel::open(&folder.path().join("0"), host, &pod.unwrap()).unwrap().unwrap();
-        assert!(tunnel.is_secured() && tunnel.endpoint().ends_with(host));
+        let tunnel = Tunnel::open(&dir.path().join("0"), host, &pod.unwrap()).unwrap().unwrap();
+        assert!(tunnel.is_tls() && tunnel.endpoint().ends_with(host));
     }
 
     #[test]
     fn tls_and_port_are_parsed_from_client_url() {
-        assert_eq!(parts("https://a.s-peers.db.svc:2379"), Some((true, 2379)));
-        assert_eq!(parts("http://[::1]:1/"), Some((false, 1)));
-        assert_eq!(parts("https://a"), None);
+        assert_eq!(parse_url("https://a.s-peers.db.svc:2379"), Some((true, 2379)));
+        assert_eq!(parse_url("http://[::1]:1/"), Some((false, 1)));
+        assert_eq!(parse_url("https://a"), None);
     }
 }

@@ -4,26 +4,26 @@ use quorate_operator::crd::EtcdCluster;
 use quorate_operator::crd::maintenance::{UpdatePhase, Updates};
 use serde_json::json;
 
-use super::say;
+use super::stdout;
 use crate::Error;
-use crate::access::Access;
+use crate::kube_client::KubeClient;
 
-pub async fn run(access: &Access, name: &str) -> Result<(), Error> {
+pub async fn run(access: &KubeClient, name: &str) -> Result<(), Error> {
     let cluster = access.cluster(name).await?;
-    let Some(id) = waiting(&cluster) else {
-        return say::line(&format!("no update of {name} waits for an approval"));
+    let Some(id) = pending_update(&cluster) else {
+        return stdout::line(&format!("no update of {name} waits for an approval"));
     };
     access.patch(name, json!({"spec": {"maintenance": {"approvedUpdate": id}}})).await?;
-    say::line(&format!("the update {id} of {name} starts when the rollout reaches this cluster"))
+    stdout::line(&format!("the update {id} of {name} starts when the rollout reaches this cluster"))
 }
 
 /// Returns the ID of the update that awaits approval.
-fn waiting(cluster: &EtcdCluster) -> Option<String> {
+fn pending_update(cluster: &EtcdCluster) -> Option<String> {
     let update = cluster.status.as_ref()?.update.as_ref()?;
     let maintenance = &cluster.spec.maintenance;
-    let is_missing =
+    let needs_approval =
         maintenance.updates == Updates::Approved && maintenance.approved_update.as_ref() != Some(&update.id);
-    (is_missing && update.phase == Some(UpdatePhase::Waiting)).then(|| update.id.clone())
+    (needs_approval && update.phase == Some(UpdatePhase::Waiting)).then(|| update.id.clone())
 }
 
 #[cfg(test)]
@@ -45,7 +45,7 @@ mod tests {
                 "status": {"update": {"id": "b", "phase": phase, "defaultImage": "i"}},
             }))
             .unwrap();
-            assert_eq!(waiting(&cluster).as_deref(), wanted, "{maintenance} {phase}");
+            assert_eq!(pending_update(&cluster).as_deref(), wanted, "{maintenance} {phase}");
         }
     }
 }

@@ -6,40 +6,40 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use quorate_operator::observe::pod;
 
-use crate::access::Access;
-use crate::as_root::{self, Connection};
+use crate::kube_client::KubeClient;
+use crate::as_root::{self, RootConnection};
 use crate::{Error, exec, member_url};
 
 /// Commands of etcdctl that can read values or passwords from the standard input.
-const READERS: [&str; 4] = ["put", "txn", "user", "watch"];
+const STDIN_COMMANDS: [&str; 4] = ["put", "txn", "user", "watch"];
 
-pub async fn run(access: &Access, name: &str, arguments: Vec<String>) -> Result<(), Error> {
+pub async fn run(access: &KubeClient, name: &str, arguments: Vec<String>) -> Result<(), Error> {
     let cluster = access.cluster(name).await?;
-    let pods: Vec<Pod> = access.list_of::<Pod>(name).await?.into_iter().filter(pod::is_ready).collect();
+    let pods: Vec<Pod> = access.list_for_cluster::<Pod>(name).await?.into_iter().filter(pod::is_ready).collect();
     let Some(pod) = pods.first() else {
-        let remedy = format!("`kubectl quorate status {name}` says why");
-        return Err(Error::situation(format!("no member of {name} serves"), remedy));
+        let hint = format!("`kubectl quorate status {name}` says why");
+        return Err(Error::precondition(format!("no member of {name} serves"), hint));
     };
     let code = if as_root::is_needed(&cluster) && !has_flag(&arguments, "--user") {
-        let connection = Connection::open(access, name, &pods).await?;
+        let connection = RootConnection::open(access, name, &pods).await?;
         let flags = connection.flags(&connection.endpoints());
-        let ended = connection.etcdctl(access, complete(flags, arguments), Stdio::inherit).await?;
-        ended.status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1)
+        let result = connection.etcdctl(access, with_defaults(flags, arguments), Stdio::inherit).await?;
+        result.status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1)
     } else {
-        let reads = arguments.iter().any(|word| READERS.contains(&word.as_str()));
-        exec::attach(access, &pod.name_any(), complete(flags(pod, &pods), arguments), reads).await?
+        let uses_stdin = arguments.iter().any(|word| STDIN_COMMANDS.contains(&word.as_str()));
+        exec::attach(access, &pod.name_any(), with_defaults(flags(pod, &pods), arguments), uses_stdin).await?
     };
     if code == 0 { Ok(()) } else { Err(Error::Exit(code)) }
 }
 
 /// Returns the flags for the etcdctl in a pod.
 fn flags(pod: &Pod, pods: &[Pod]) -> Vec<String> {
-    let endpoints: Vec<String> = pods.iter().filter_map(member_url::of).collect();
-    member_url::certificates(pod).into_iter().chain([format!("--endpoints={}", endpoints.join(","))]).collect()
+    let endpoints: Vec<String> = pods.iter().filter_map(member_url::from_pod).collect();
+    member_url::tls_flags(pod).into_iter().chain([format!("--endpoints={}", endpoints.join(","))]).collect()
 }
 
 /// Prepends the default flags that the user hasn't overridden.
-fn complete(mut flags: Vec<String>, given: Vec<String>) -> Vec<String> {
+fn with_defaults(mut flags: Vec<String>, given: Vec<String>) -> Vec<String> {
     flags.retain(|flag| !has_flag(&given, flag.split('=').next().unwrap_or(flag)));
     [flags, given].concat()
 }
@@ -63,7 +63,7 @@ mod tests {
         };
         let pods = [pod("a"), pod("b")];
         let flags = |given: &[&str]| -> Vec<String> {
-            let all = complete(flags(&pods[0], &pods), given.iter().map(|word| (*word).to_owned()).collect());
+            let all = with_defaults(flags(&pods[0], &pods), given.iter().map(|word| (*word).to_owned()).collect());
             let (added, own) = all.split_at(all.len() - given.len());
             assert_eq!(own, given);
             added.to_vec()

@@ -5,73 +5,73 @@ use quorate_operator::crd::EtcdCluster;
 use quorate_operator::crd::status::Phase;
 use serde_json::json;
 
-use super::restart::must_be_looked_after;
-use super::{ask, follow, say};
+use super::restart::ensure_not_paused;
+use super::{prompt, follow, stdout};
 use crate::Error;
-use crate::access::Access;
-use crate::arguments::Patience;
+use crate::kube_client::KubeClient;
+use crate::arguments::WaitFlags;
 
 /// Annotation with the number of members before the hibernation.
 const REPLICAS: &str = "quorate.io/replicas-before-hibernation";
 
-pub async fn hibernate(access: &Access, name: &str, yes: bool, patience: Patience) -> Result<(), Error> {
+pub async fn hibernate(access: &KubeClient, name: &str, yes: bool, wait_flags: WaitFlags) -> Result<(), Error> {
     let cluster = access.cluster(name).await?;
-    must_be_looked_after(&cluster, name)?;
+    ensure_not_paused(&cluster, name)?;
     let replicas = cluster.spec.replicas;
     if replicas == 0 {
-        return say::line(&format!("{name} is hibernated already"));
+        return stdout::line(&format!("{name} is hibernated already"));
     }
     if !yes {
         let namespace = &access.namespace;
-        ask::confirm(&format!(
+        prompt::confirm(&format!(
             "All {replicas} members of {namespace}/{name} stop, and clients can't use the cluster. The PVCs are kept."
         ))?;
     }
     let annotations = json!({REPLICAS: replicas.to_string()});
     access.patch(name, json!({"metadata": {"annotations": annotations}, "spec": {"replicas": 0}})).await?;
-    if patience.wait {
-        follow::until(access, name, "the hibernation", patience.timeout, async |cluster| Ok(is_asleep(cluster)))
+    if wait_flags.wait {
+        follow::until(access, name, "the hibernation", wait_flags.timeout, async |cluster| Ok(is_hibernated(cluster)))
             .await?;
     }
-    say::line(&format!(
+    stdout::line(&format!(
         "{name} {}; `kubectl quorate resume {name}` starts it again",
-        if patience.wait { "is hibernated" } else { "stops" }
+        if wait_flags.wait { "is hibernated" } else { "stops" }
     ))
 }
 
-pub async fn resume(access: &Access, name: &str, replicas: Option<i32>, patience: Patience) -> Result<(), Error> {
+pub async fn resume(access: &KubeClient, name: &str, replicas: Option<i32>, wait_flags: WaitFlags) -> Result<(), Error> {
     let cluster = access.cluster(name).await?;
-    must_be_looked_after(&cluster, name)?;
-    let replicas = wanted(&cluster, name, replicas)?;
+    ensure_not_paused(&cluster, name)?;
+    let replicas = replicas_to_resume(&cluster, name, replicas)?;
     let annotations = json!({REPLICAS: null});
     access.patch(name, json!({"metadata": {"annotations": annotations}, "spec": {"replicas": replicas}})).await?;
-    if !patience.wait {
-        return say::line(&format!("{name} starts with {replicas} members"));
+    if !wait_flags.wait {
+        return stdout::line(&format!("{name} starts with {replicas} members"));
     }
-    follow::until(access, name, "the start", patience.timeout, async |cluster| Ok(follow::is_at_rest(cluster))).await?;
-    say::line(&format!("{name} serves with {replicas} members"))
+    follow::until(access, name, "the start", wait_flags.timeout, async |cluster| Ok(follow::is_settled(cluster))).await?;
+    stdout::line(&format!("{name} serves with {replicas} members"))
 }
 
 /// Returns whether all pods have terminated.
-fn is_asleep(cluster: &EtcdCluster) -> bool {
+fn is_hibernated(cluster: &EtcdCluster) -> bool {
     cluster.status.as_ref().is_some_and(|status| status.phase == Some(Phase::Hibernated) && status.replicas == 0)
 }
 
 /// Returns how many members to start: the requested number, or the number before the hibernation.
-fn wanted(cluster: &EtcdCluster, name: &str, asked: Option<i32>) -> Result<i32, Error> {
+fn replicas_to_resume(cluster: &EtcdCluster, name: &str, requested: Option<i32>) -> Result<i32, Error> {
     let running = cluster.spec.replicas;
     if running > 0 {
         let what = format!("{name} is not hibernated: its spec.replicas is {running}");
-        return Err(Error::situation(what, format!("`kubectl scale etcdcluster {name} --replicas N` changes that")));
+        return Err(Error::precondition(what, format!("`kubectl scale etcdcluster {name} --replicas N` changes that")));
     }
     let status = cluster.status.as_ref();
-    let noted = || cluster.annotations().get(REPLICAS).and_then(|text| text.parse().ok());
+    let annotated = || cluster.annotations().get(REPLICAS).and_then(|text| text.parse().ok());
     // Operators that predate `replicasBeforeHibernation` don't record the count, but the status still has the number of
     // voters.
     let voters = || i32::try_from(status?.wanted()?).ok();
-    let before = status.and_then(|status| status.replicas_before_hibernation).or_else(noted).or_else(voters);
-    let unknown = || Error::situation(format!("the number of members that {name} had is unknown"), "give --replicas");
-    asked.or(before).filter(|replicas| (1..=9).contains(replicas)).ok_or_else(unknown)
+    let before = status.and_then(|status| status.replicas_before_hibernation).or_else(annotated).or_else(voters);
+    let unknown = || Error::precondition(format!("the number of members that {name} had is unknown"), "give --replicas");
+    requested.or(before).filter(|replicas| (1..=9).contains(replicas)).ok_or_else(unknown)
 }
 
 #[cfg(test)]
@@ -91,11 +91,11 @@ mod tests {
     fn resume_restores_previous_replica_count() {
         let mut scaled = cluster(0, Some("5"));
         scaled.status = serde_json::from_value(json!({"replicasBeforeHibernation": 3})).unwrap();
-        assert_eq!(wanted(&scaled, "sample", None).unwrap(), 3, "the annotation may be from an earlier hibernation");
+        assert_eq!(replicas_to_resume(&scaled, "sample", None).unwrap(), 3, "the annotation may be from an earlier hibernation");
         let mut scaled = cluster(0, None);
         scaled.status = serde_json::from_value(json!({"ready": "0/0", "voters": 3})).unwrap();
-        assert_eq!(wanted(&scaled, "sample", None).unwrap(), 3);
-        for (replicas, before, asked, wanted_text) in [
+        assert_eq!(replicas_to_resume(&scaled, "sample", None).unwrap(), 3);
+        for (replicas, before, requested, expected) in [
             (0, Some("3"), None, Ok(3)),
             (0, Some("3"), Some(5), Ok(5)),
             (0, None, Some(1), Ok(1)),
@@ -104,8 +104,8 @@ mod tests {
             (0, Some("0"), None, Err("the number of members that sample had is unknown")),
             (3, Some("5"), None, Err("sample is not hibernated: its spec.replicas is 3")),
         ] {
-            let found = wanted(&cluster(replicas, before), "sample", asked).map_err(|error| error.to_string());
-            assert_eq!(found, wanted_text.map_err(str::to_owned), "{replicas} {before:?} {asked:?}");
+            let found = replicas_to_resume(&cluster(replicas, before), "sample", requested).map_err(|error| error.to_string());
+            assert_eq!(found, expected.map_err(str::to_owned), "{replicas} {before:?} {requested:?}");
         }
     }
 }

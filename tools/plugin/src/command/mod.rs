@@ -1,7 +1,7 @@
-//! The commands, one in each file. They use [`say`] for output, [`ask`] for confirmations, and [`follow`] to wait for the operator.
+//! The commands, one in each file. They use [`stdout`] for output, [`prompt`] for confirmations, and [`follow`] to wait for the operator.
 
 mod approve;
-mod ask;
+mod prompt;
 mod backup;
 mod certs;
 mod console;
@@ -13,29 +13,29 @@ mod pause;
 mod promote_leader;
 mod report;
 mod restart;
-mod say;
+mod stdout;
 mod status;
 
 use futures::future::LocalBoxFuture;
 
 use crate::Error;
-use crate::access::Access;
+use crate::kube_client::KubeClient;
 use crate::arguments::{Arguments, Certs, Command};
 
 /// Runs the command. The future is boxed so that the binary crate doesn't compile it again.
 pub fn run(arguments: Arguments) -> LocalBoxFuture<'static, Result<(), Error>> {
     Box::pin(async move {
-        let access = Access::open(&arguments.site).await?;
+        let access = KubeClient::open(&arguments.kube).await?;
         match arguments.command {
             Command::Status { name, output, watch } => status::run(&access, &name, output, watch).await,
             Command::PromoteLeader { name, member } => promote_leader::run(&access, &name, &member).await,
-            Command::Restart { name, patience } => restart::run(&access, &name, patience).await,
-            Command::Hibernate { name, yes, patience } => hibernate::hibernate(&access, &name, yes, patience).await,
-            Command::Resume { name, replicas, patience } => hibernate::resume(&access, &name, replicas, patience).await,
+            Command::Restart { name, wait_flags } => restart::run(&access, &name, wait_flags).await,
+            Command::Hibernate { name, yes, wait_flags } => hibernate::hibernate(&access, &name, yes, wait_flags).await,
+            Command::Resume { name, replicas, wait_flags } => hibernate::resume(&access, &name, replicas, wait_flags).await,
             Command::Logs { name, selection } => logs::run(&access, &name, &selection).await,
-            Command::Console { name, viewing } => console::run(&access, &name, viewing).await,
-            Command::Backup { name, schedule, patience } => {
-                backup::run(&access, &name, schedule.as_deref(), patience).await
+            Command::Console { name, flags } => console::run(&access, &name, flags).await,
+            Command::Backup { name, schedule, wait_flags } => {
+                backup::run(&access, &name, schedule.as_deref(), wait_flags).await
             }
             Command::Ctl { name, arguments } => ctl::run(&access, &name, arguments).await,
             Command::Report { name, file } => report::run(&access, &name, file).await,

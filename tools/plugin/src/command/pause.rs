@@ -2,13 +2,13 @@
 
 use serde_json::json;
 
-use super::say;
+use super::stdout;
 use crate::Error;
-use crate::access::Access;
+use crate::kube_client::KubeClient;
 
-pub async fn run(access: &Access, name: &str, paused: bool) -> Result<(), Error> {
+pub async fn run(access: &KubeClient, name: &str, paused: bool) -> Result<(), Error> {
     let cluster = access.cluster(name).await?;
-    let said = match (cluster.spec.paused, paused) {
+    let message = match (cluster.spec.paused, paused) {
         (true, true) => format!("{name} is paused already"),
         (false, false) => format!("{name} is not paused"),
         (false, true) => {
@@ -21,5 +21,5 @@ pub async fn run(access: &Access, name: &str, paused: bool) -> Result<(), Error>
     if cluster.spec.paused != paused {
         access.patch(name, json!({"spec": {"paused": paused}})).await?;
     }
-    say::line(&said)
+    stdout::line(&message)
 }

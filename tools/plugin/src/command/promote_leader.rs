@@ -9,102 +9,102 @@ use quorate_operator::crd::status::{EtcdClusterStatus, MemberStatus, Role};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::say;
-use crate::access::Access;
-use crate::as_root::{self, Connection};
-use crate::exec::{self, Ended};
+use super::stdout;
+use crate::kube_client::KubeClient;
+use crate::as_root::{self, RootConnection};
+use crate::exec::{self, CommandOutput};
 use crate::{Error, member_url};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const ETCDCTL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait for the transferee to report itself as leader.
-const SETTLED: Duration = Duration::from_secs(10);
-const STEP: Duration = Duration::from_millis(200);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs etcdctl for one member: in its pod, or locally if authentication is enabled.
 struct Etcdctl<'a> {
-    access: &'a Access,
-    as_root: Option<Connection>,
+    access: &'a KubeClient,
+    as_root: Option<RootConnection>,
 }
 
 impl Etcdctl<'_> {
     /// Returns the command's output.
     async fn run(&self, pod: &Pod, command: &[&str]) -> Result<String, Error> {
         let shown = format!("etcdctl {}", command.join(" "));
-        let failed = |said: &str| Error::Command { pod: pod.name_any(), command: shown.clone(), said: said.to_owned() };
+        let failed = |message: &str| Error::Command { pod: pod.name_any(), command: shown.clone(), message: message.to_owned() };
         let running = self.collect(pod, command.iter().map(|word| (*word).to_owned()).collect());
-        let too_late = |_| failed(&format!("no response in {} s", LIMIT.as_secs()));
-        let Ended { out, errors, is_success } = tokio::time::timeout(LIMIT, running).await.map_err(too_late)??;
+        let timed_out = |_| failed(&format!("no response in {} s", ETCDCTL_TIMEOUT.as_secs()));
+        let CommandOutput { stdout, stderr, is_success } = tokio::time::timeout(ETCDCTL_TIMEOUT, running).await.map_err(timed_out)??;
         if is_success {
-            return Ok(out);
+            return Ok(stdout);
         }
-        Err(failed(if errors.trim().is_empty() { out.trim() } else { errors.trim() }))
+        Err(failed(if stderr.trim().is_empty() { stdout.trim() } else { stderr.trim() }))
     }
 
-    async fn collect(&self, pod: &Pod, command: Vec<String>) -> Result<Ended, Error> {
+    async fn collect(&self, pod: &Pod, command: Vec<String>) -> Result<CommandOutput, Error> {
         let name = pod.name_any();
         let Some(connection) = &self.as_root else {
-            let url = member_url::of(pod).ok_or_else(|| no_pod(&name))?;
-            let arguments = [member_url::certificates(pod), vec![format!("--endpoints={url}")], command];
+            let url = member_url::from_pod(pod).ok_or_else(|| no_pod(&name))?;
+            let arguments = [member_url::tls_flags(pod), vec![format!("--endpoints={url}")], command];
             return exec::etcdctl(self.access, &name, arguments.concat()).await;
         };
         let flags = connection.flags(&[connection.endpoint(&name).ok_or_else(|| no_pod(&name))?]);
-        let ended = connection.etcdctl(self.access, [flags, command].concat(), Stdio::piped).await?;
+        let result = connection.etcdctl(self.access, [flags, command].concat(), Stdio::piped).await?;
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        Ok(Ended { out: text(&ended.stdout), errors: text(&ended.stderr), is_success: ended.status.success() })
+        Ok(CommandOutput { stdout: text(&result.stdout), stderr: text(&result.stderr), is_success: result.status.success() })
     }
 }
 
-pub async fn run(access: &Access, name: &str, member: &str) -> Result<(), Error> {
+pub async fn run(access: &KubeClient, name: &str, member: &str) -> Result<(), Error> {
     let cluster = access.cluster(name).await?;
     let needs_root = as_root::is_needed(&cluster);
-    let heir = heir(&cluster.status.unwrap_or_default(), name, member)?;
-    let pods = access.list_of::<Pod>(name).await?;
+    let transferee = transferee(&cluster.status.unwrap_or_default(), name, member)?;
+    let pods = access.list_for_cluster::<Pod>(name).await?;
     let pod = pods.iter().find(|pod| pod.name_any() == member).ok_or_else(|| no_pod(member))?;
-    let as_root = if needs_root { Some(Connection::open(access, name, &pods).await?) } else { None };
+    let as_root = if needs_root { Some(RootConnection::open(access, name, &pods).await?) } else { None };
     let etcdctl = Etcdctl { access, as_root };
     let before = leader(&etcdctl, pod).await?;
-    if before == heir {
-        return say::line(&format!("{member} leads already"));
+    if before == transferee {
+        return stdout::line(&format!("{member} leads already"));
     }
-    let from = member_of(&etcdctl, &pods, before).await?;
-    etcdctl.run(from, &["move-leader", &format!("{heir:x}")]).await?;
+    let from = pod_by_member_id(&etcdctl, &pods, before).await?;
+    etcdctl.run(from, &["move-leader", &format!("{transferee:x}")]).await?;
 
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         let leader = leader(&etcdctl, pod).await?;
-        if leader == heir {
-            return say::line(&format!("{member} leads; it was {} before", from.name_any()));
+        if leader == transferee {
+            return stdout::line(&format!("{member} leads; it was {} before", from.name_any()));
         }
-        if begun.elapsed() > SETTLED {
+        if started.elapsed() > TRANSFER_TIMEOUT {
             let what = format!("leadership was moved to {member}, but member {leader:x} leads");
-            return Err(Error::situation(
+            return Err(Error::precondition(
                 what,
                 format!("`kubectl quorate status {name}` shows whether {member} keeps up"),
             ));
         }
-        tokio::time::sleep(STEP).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns the ID of the member, if it can become the leader.
-fn heir(status: &EtcdClusterStatus, cluster: &str, member: &str) -> Result<u64, Error> {
+fn transferee(status: &EtcdClusterStatus, cluster: &str, member: &str) -> Result<u64, Error> {
     let names = || status.members.iter().map(|member| member.name.clone()).collect();
-    let missing = || Error::NoMember { name: member.to_owned(), cluster: cluster.to_owned(), there: names() };
+    let missing = || Error::NoMember { name: member.to_owned(), cluster: cluster.to_owned(), existing: names() };
     let found: &MemberStatus = status.members.iter().find(|one| one.name == member).ok_or_else(missing)?;
-    let can_not = |why: &str, remedy: &str| Error::situation(format!("{member} can't lead: {why}"), remedy);
+    let ineligible = |why: &str, hint: &str| Error::precondition(format!("{member} can't lead: {why}"), hint);
     let id = found.id.as_ref().and_then(|id| u64::from_str_radix(id, 16).ok());
-    let id = id.ok_or_else(|| can_not("the cluster doesn't know it yet", "wait until it has joined"))?;
+    let id = id.ok_or_else(|| ineligible("the cluster doesn't know it yet", "wait until it has joined"))?;
     if found.role == Some(Role::Learner) {
-        return Err(can_not("it is a learner", "wait until it is promoted to voter"));
+        return Err(ineligible("it is a learner", "wait until it is promoted to voter"));
     }
     if !found.ready {
-        return Err(can_not("it doesn't serve", "choose a member that is ready"));
+        return Err(ineligible("it doesn't serve", "choose a member that is ready"));
     }
     Ok(id)
 }
 
 fn no_pod(member: &str) -> Error {
-    Error::situation(format!("{member} has no running pod"), "choose a member that is ready")
+    Error::precondition(format!("{member} has no running pod"), "choose a member that is ready")
 }
 
 /// Returns the ID of the leader that this member follows.
@@ -118,25 +118,25 @@ async fn status(etcdctl: &Etcdctl<'_>, pod: &Pod) -> Result<(u64, u64), Error> {
     parse(&out).ok_or_else(|| Error::Command {
         pod: pod.name_any(),
         command: "etcdctl endpoint status".to_owned(),
-        said: format!("its output has no status with a leader: {}", out.trim()),
+        message: format!("its output has no status with a leader: {}", out.trim()),
     })
 }
 
 fn parse(out: &str) -> Option<(u64, u64)> {
-    let answers: Value = serde_json::from_str(out).ok()?;
-    let status = &answers.get(0)?["Status"];
+    let statuses: Value = serde_json::from_str(out).ok()?;
+    let status = &statuses.get(0)?["Status"];
     let id = status["header"]["member_id"].as_u64()?;
     Some((id, status["leader"].as_u64().filter(|leader| *leader != 0)?))
 }
 
 /// Returns the pod of the member with this ID. Queries each member, because the operator's status may be a minute old.
-async fn member_of<'a>(etcdctl: &Etcdctl<'_>, pods: &'a [Pod], id: u64) -> Result<&'a Pod, Error> {
+async fn pod_by_member_id<'a>(etcdctl: &Etcdctl<'_>, pods: &'a [Pod], id: u64) -> Result<&'a Pod, Error> {
     for pod in pods {
         if status(etcdctl, pod).await.is_ok_and(|(own, _)| own == id) {
             return Ok(pod);
         }
     }
-    Err(Error::situation(format!("no pod responds as the leader, member {id:x}"), "see whether all members are ready"))
+    Err(Error::precondition(format!("no pod responds as the leader, member {id:x}"), "see whether all members are ready"))
 }
 
 #[cfg(test)]
@@ -171,7 +171,7 @@ mod tests {
             ("s-e", Err("s-e can't lead: the cluster doesn't know it yet\n  wait until it has joined")),
             ("b", Err("s has no member b\n  there are: s-a, s-b, s-c, s-d, s-e")),
         ] {
-            let found = heir(&status(), "s", member).map_err(|error| error.explained());
+            let found = transferee(&status(), "s", member).map_err(|error| error.with_hint());
             assert_eq!(found, wanted.map_err(str::to_owned));
         }
     }

@@ -10,47 +10,47 @@ use quorate_operator::crd::{EtcdBackup, EtcdBackupSchedule, EtcdRestore};
 use quorate_operator::desired::pod::CONTAINER;
 use serde::Serialize;
 
-use super::say;
-use crate::access::{Access, Kind};
-use crate::observe::{Found, found};
-use crate::report::contents::{self, Happened};
+use super::stdout;
+use crate::kube_client::{KubeClient, Kind};
+use crate::observe::{ClusterObjects, objects};
+use crate::report::contents::{self, EventSummary};
 use crate::report::{report, text};
 use crate::{Error, redact};
 
 /// Maximum log lines per container.
-const LINES: i64 = 2000;
-const OPERATOR: &str = "app.kubernetes.io/name=quorate-operator";
+const TAIL_LINES: i64 = 2000;
+const OPERATOR_SELECTOR: &str = "app.kubernetes.io/name=quorate-operator";
 
 /// A section's title and body.
-type Part = (String, String);
+type Section = (String, String);
 
-pub async fn run(access: &Access, name: &str, file: Option<PathBuf>) -> Result<(), Error> {
-    let found = found::read(access, name).await?;
+pub async fn run(access: &KubeClient, name: &str, file: Option<PathBuf>) -> Result<(), Error> {
+    let found = objects::read(access, name).await?;
     let file = file.unwrap_or_else(|| format!("{name}-report.txt").into());
-    let mut parts = vec![versions(access).await, ("Status".to_owned(), text::text(&report(&found)))];
-    parts.push(("Events".to_owned(), events(&found.events, name)));
-    parts.extend(logs_of_members(access, &found).await);
-    parts.extend(logs_of_operator(access, name).await);
-    parts.push(object(&found.cluster));
-    parts.extend(found.members.iter().map(object));
-    parts.extend(found.pods.iter().map(object));
-    parts.extend(found.volumes.iter().map(object));
-    parts.extend(list::<EtcdBackupSchedule>(access, |one| one.spec.cluster_name == name).await);
-    parts.extend(list::<EtcdBackup>(access, |one| one.spec.cluster_name == name).await);
-    parts.extend(list::<EtcdRestore>(access, |one| one.spec.cluster_name == name).await);
-    std::fs::write(&file, secret::urls(&write(&parts))).map_err(Error::Output)?;
-    say::line(&format!(
+    let mut sections = vec![versions(access).await, ("Status".to_owned(), text::render(&report(&found)))];
+    sections.push(("Events".to_owned(), events(&found.events, name)));
+    sections.extend(logs_of_members(access, &found).await);
+    sections.extend(logs_of_operator(access, name).await);
+    sections.push(object(&found.cluster));
+    sections.extend(found.members.iter().map(object));
+    sections.extend(found.pods.iter().map(object));
+    sections.extend(found.pvcs.iter().map(object));
+    sections.extend(list::<EtcdBackupSchedule>(access, |one| one.spec.cluster_name == name).await);
+    sections.extend(list::<EtcdBackup>(access, |one| one.spec.cluster_name == name).await);
+    sections.extend(list::<EtcdRestore>(access, |one| one.spec.cluster_name == name).await);
+    std::fs::write(&file, secret::urls(&write(&sections))).map_err(Error::Output)?;
+    stdout::line(&format!(
         "{} has the state of {name} and the last lines of all logs. Secrets are left out, but logs can name keys of your data: read the file \
          before you publish it",
         file.display()
     ))
 }
 
-fn write(parts: &[Part]) -> String {
-    parts.iter().map(|(title, text)| format!("===== {title}\n\n{}\n\n", text.trim_end())).collect()
+fn write(sections: &[Section]) -> String {
+    sections.iter().map(|(title, text)| format!("===== {title}\n\n{}\n\n", text.trim_end())).collect()
 }
 
-async fn versions(access: &Access) -> Part {
+async fn versions(access: &KubeClient) -> Section {
     let kubernetes = match access.client.apiserver_version().await {
         Ok(version) => version.git_version,
         Err(error) => format!("unknown: {error}"),
@@ -60,27 +60,27 @@ async fn versions(access: &Access) -> Part {
 }
 
 /// Renders an object with secrets redacted.
-fn object<K: Resource<DynamicType = ()> + Serialize>(object: &K) -> Part {
+fn object<K: Resource<DynamicType = ()> + Serialize>(object: &K) -> Section {
     let title = format!("{} {}", K::kind(&()), object.name_any());
     let mut value = serde_json::to_value(object).unwrap_or_default();
     redact::object(&mut value);
     (title, format!("{value:#}"))
 }
 
-async fn list<K: Kind + Serialize>(access: &Access, is_its: impl Fn(&K) -> bool) -> Vec<Part> {
+async fn list<K: Kind + Serialize>(access: &KubeClient, is_relevant: impl Fn(&K) -> bool) -> Vec<Section> {
     match access.list::<K>(&ListParams::default()).await {
-        Ok(all) => all.iter().filter(|one| is_its(one)).map(object).collect(),
+        Ok(all) => all.iter().filter(|one| is_relevant(one)).map(object).collect(),
         Err(error) => vec![(K::plural(&()).into_owned(), format!("not shown: {error}"))],
     }
 }
 
 /// Renders, in time order, the events of objects whose names contain the cluster's name.
 fn events(all: &[Event], cluster: &str) -> String {
-    let is_its = |event: &&Event| event.involved_object.name.as_ref().is_some_and(|object| object.contains(cluster));
-    let mut events: Vec<Happened> = all.iter().filter(is_its).map(contents::happened).collect();
+    let is_relevant = |event: &&Event| event.involved_object.name.as_ref().is_some_and(|object| object.contains(cluster));
+    let mut events: Vec<EventSummary> = all.iter().filter(is_relevant).map(contents::summarize_event).collect();
     events.sort_by_key(|event| event.time.as_ref().map(|time| time.0));
-    let line = |event: &Happened| {
-        let Happened { time, type_, object, reason, message, count } = event;
+    let line = |event: &EventSummary| {
+        let EventSummary { time, type_, object, reason, message, count } = event;
         let time = time.as_ref().map(|time| time.0.to_string()).unwrap_or_default();
         let count = if *count > 1 { format!(" (x{count})") } else { String::new() };
         format!("{time} {type_} {object} {reason}{count}: {message}\n")
@@ -88,41 +88,41 @@ fn events(all: &[Event], cluster: &str) -> String {
     events.iter().map(line).collect()
 }
 
-async fn logs_of_members(access: &Access, found: &Found) -> Vec<Part> {
-    let mut parts = Vec::new();
+async fn logs_of_members(access: &KubeClient, found: &ClusterObjects) -> Vec<Section> {
+    let mut sections = Vec::new();
     for pod in &found.pods {
         let name = pod.name_any();
-        parts.push((format!("Log of {name}"), log(&access.api(), &name, CONTAINER, false).await));
+        sections.push((format!("Log of {name}"), log(&access.api(), &name, CONTAINER, false).await));
         if contents::restarts(pod).is_some_and(|restarts| restarts > 0) {
             let before = log(&access.api(), &name, CONTAINER, true).await;
-            parts.push((format!("Log of {name} before its last restart"), before));
+            sections.push((format!("Log of {name} before its last restart"), before));
         }
     }
-    parts
+    sections
 }
 
 /// Returns the lines of the operator's logs that name the cluster. The operator runs in another namespace, which the user may not see.
-async fn logs_of_operator(access: &Access, cluster: &str) -> Vec<Part> {
+async fn logs_of_operator(access: &KubeClient, cluster: &str) -> Vec<Section> {
     let pods: Api<Pod> = Api::all(access.client.clone());
-    let pods = match pods.list(&ListParams::default().labels(OPERATOR)).await {
+    let pods = match pods.list(&ListParams::default().labels(OPERATOR_SELECTOR)).await {
         Ok(pods) => pods.items,
         Err(error) => return vec![("Log of the operator".to_owned(), format!("not shown: {error}"))],
     };
-    let mut parts = Vec::new();
+    let mut sections = Vec::new();
     for pod in pods {
         let own: Api<Pod> = Api::namespaced(access.client.clone(), &pod.namespace().unwrap_or_default());
         let text = log(&own, &pod.name_any(), "operator", false).await;
         let lines: Vec<&str> = text.lines().filter(|line| line.contains(cluster)).collect();
-        parts.push((format!("Log of {}, about {cluster}", pod.name_any()), lines.join("\n")));
+        sections.push((format!("Log of {}, about {cluster}", pod.name_any()), lines.join("\n")));
     }
-    parts
+    sections
 }
 
 async fn log(pods: &Api<Pod>, pod: &str, container: &str, previous: bool) -> String {
     let parameters = LogParams {
         container: Some(container.to_owned()),
         previous,
-        tail_lines: Some(LINES),
+        tail_lines: Some(TAIL_LINES),
         timestamps: true,
         ..LogParams::default()
     };

@@ -2,28 +2,28 @@
 
 use std::time::Duration;
 
-use super::say;
+use super::stdout;
 use crate::Error;
-use crate::access::Access;
+use crate::kube_client::KubeClient;
 use crate::arguments::Output;
-use crate::observe::found;
+use crate::observe::objects;
 use crate::report::{report, text};
 
-const STEP: Duration = Duration::from_secs(2);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// Escape sequence that clears the terminal and moves the cursor to the top.
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
-pub async fn run(access: &Access, name: &str, output: Output, watch: bool) -> Result<(), Error> {
+pub async fn run(access: &KubeClient, name: &str, output: Output, watch: bool) -> Result<(), Error> {
     loop {
-        let report = report(&found::read(access, name).await?);
+        let report = report(&objects::read(access, name).await?);
         let text = match output {
-            Output::Text => text::text(&report),
+            Output::Text => text::render(&report),
             Output::Json => format!("{}\n", serde_json::to_string_pretty(&report).map_err(Error::Json)?),
         };
         if !watch {
-            return say::text(&text);
+            return stdout::text(&text);
         }
-        say::text(&format!("{CLEAR}{text}"))?;
-        tokio::time::sleep(STEP).await;
+        stdout::text(&format!("{CLEAR}{text}"))?;
+        tokio::time::sleep(REFRESH_INTERVAL).await;
     }
 }

@@ -7,10 +7,10 @@ use futures::future::join_all;
 use quorate_operator::desired::name::METRICS_PORT;
 
 use crate::Error;
-use crate::access::Access;
+use crate::kube_client::KubeClient;
 
 /// A member that takes longer is reported without metrics.
-const LIMIT: Duration = Duration::from_secs(3);
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The metrics of a member that the report needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -22,16 +22,16 @@ pub struct Gauges {
 }
 
 /// Returns the metrics of all members that respond. Returns an error if the user isn't allowed to use the proxy.
-pub async fn read(access: &Access, pods: &[String]) -> Result<BTreeMap<String, Gauges>, Error> {
-    let answers = join_all(pods.iter().map(async |pod| (pod.clone(), ask(access, pod).await))).await;
+pub async fn read(access: &KubeClient, pods: &[String]) -> Result<BTreeMap<String, Gauges>, Error> {
+    let responses = join_all(pods.iter().map(async |pod| (pod.clone(), scrape(access, pod).await))).await;
     let mut gauges = BTreeMap::new();
-    for (pod, answer) in answers {
-        match answer {
+    for (pod, response) in responses {
+        match response {
             Some(Ok(text)) => drop(gauges.insert(pod, parse(&text))),
             // A 403 applies to all pods in the namespace. Any other error means that this member is starting or
             // terminating.
             Some(Err(error)) => {
-                if let refusal @ Error::Forbidden { .. } = access.failed_at("get", "pods/proxy", error) {
+                if let refusal @ Error::Forbidden { .. } = access.subresource_error("get", "pods/proxy", error) {
                     return Err(refusal);
                 }
             }
@@ -41,10 +41,10 @@ pub async fn read(access: &Access, pods: &[String]) -> Result<BTreeMap<String, G
     Ok(gauges)
 }
 
-async fn ask(access: &Access, pod: &str) -> Option<kube::Result<String>> {
+async fn scrape(access: &KubeClient, pod: &str) -> Option<kube::Result<String>> {
     let path = format!("/api/v1/namespaces/{}/pods/{pod}:{METRICS_PORT}/proxy/metrics", access.namespace);
     let request = http::Request::get(path).body(Vec::new()).ok()?;
-    tokio::time::timeout(LIMIT, access.client.request_text(request)).await.ok()
+    tokio::time::timeout(SCRAPE_TIMEOUT, access.client.request_text(request)).await.ok()
 }
 
 /// Parses the Prometheus text format. Reads only metrics without labels.

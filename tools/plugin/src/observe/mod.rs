@@ -1,9 +1,9 @@
-//! Reads everything that `status` shows: Kubernetes objects in [`found`], metrics of the members in [`gauges`], and the Lease
+//! Reads everything that `status` shows: Kubernetes objects in [`objects`], metrics of the members in [`gauges`], and the Lease
 //! of the [`operator`].
 
-pub mod found;
+pub mod objects;
 pub mod gauges;
 pub mod operator;
 
-pub use found::Found;
+pub use objects::ClusterObjects;
 pub use gauges::Gauges;

@@ -7,7 +7,7 @@ use quorate_operator::crd::schedule::{self, EtcdBackupSchedule, RecorderPhase};
 use quorate_operator::crd::{EtcdBackup, condition, label};
 use serde::Serialize;
 
-use crate::observe::Found;
+use crate::observe::ClusterObjects;
 
 /// The backups of one schedule, or those without a schedule.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -27,15 +27,15 @@ pub struct Backups {
     pub message: Option<String>,
 }
 
-pub fn of(found: &Found) -> Vec<Backups> {
+pub fn summarize(found: &ClusterObjects) -> Vec<Backups> {
     let cluster = found.cluster.name_any();
     let schedules: Vec<_> = found.schedules.iter().filter(|schedule| schedule.spec.cluster_name == cluster).collect();
     let completed = |schedule: Option<&String>| -> Vec<&EtcdBackupStatus> {
-        let is_of = |backup: &&EtcdBackup| {
+        let belongs = |backup: &&EtcdBackup| {
             let exists = |name: &&String| schedules.iter().any(|schedule| schedule.name_any() == **name);
             backup.spec.cluster_name == cluster && backup.labels().get(label::SCHEDULE).filter(exists) == schedule
         };
-        let statuses = found.backups.iter().filter(is_of).filter_map(|backup| backup.status.as_ref());
+        let statuses = found.backups.iter().filter(belongs).filter_map(|backup| backup.status.as_ref());
         statuses.filter(|status| status.phase == Some(Phase::Completed)).collect()
     };
     let scheduled =
@@ -48,7 +48,7 @@ fn summary(completed: &[&EtcdBackupStatus]) -> Backups {
     Backups { last_success: times().max(), completed: completed.len(), oldest: times().min(), ..Backups::default() }
 }
 
-fn scheduled(found: &Found, schedule: &EtcdBackupSchedule, completed: &[&EtcdBackupStatus]) -> Backups {
+fn scheduled(found: &ClusterObjects, schedule: &EtcdBackupSchedule, completed: &[&EtcdBackupStatus]) -> Backups {
     let (status, summary) = (schedule.status.clone().unwrap_or_default(), summary(completed));
     let is_recording = status.recorder.is_some_and(|one| one.phase == RecorderPhase::Recording && one.gap.is_none());
     let id = found.cluster.status.as_ref().and_then(|status| status.cluster_id.as_ref());

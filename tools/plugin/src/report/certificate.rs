@@ -16,7 +16,7 @@ pub struct Certificate {
 }
 
 /// Returns `None` for a Secret without a certificate.
-pub fn of(secret: &Secret) -> Option<Certificate> {
+pub fn from_secret(secret: &Secret) -> Option<Certificate> {
     let pem = &secret.data.as_ref()?.get("tls.crt")?.0;
     let (_, block) = parse_x509_pem(pem).ok()?;
     let certificate = block.parse_x509().ok()?;

@@ -16,9 +16,9 @@ use serde::Serialize;
 
 use super::backups::{self, Backups};
 use super::certificate::{self, Certificate};
-use crate::observe::{Found, Gauges};
+use crate::observe::{ClusterObjects, Gauges};
 
-const EVENTS: usize = 8;
+const MAX_EVENTS: usize = 8;
 
 /// Everything that `status` prints. Scripts read it as JSON, so fields may be added but not renamed.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -58,7 +58,7 @@ pub struct Report {
     /// PVCs of members that no longer exist.
     pub unused_volumes: Vec<Volume>,
     /// The last events, the oldest first.
-    pub events: Vec<Happened>,
+    pub events: Vec<EventSummary>,
     /// Missing information, with the reasons.
     pub notes: Vec<String>,
     pub now: Time,
@@ -98,7 +98,7 @@ pub struct Volume {
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Happened {
+pub struct EventSummary {
     pub time: Option<Time>,
     #[serde(rename = "type")]
     pub type_: String,
@@ -108,27 +108,27 @@ pub struct Happened {
     pub count: i32,
 }
 
-pub fn report(found: &Found) -> Report {
-    let Found {
+pub fn report(found: &ClusterObjects) -> Report {
+    let ClusterObjects {
         cluster,
         members: _,
         pods: _,
-        volumes: _,
+        pvcs: _,
         secrets,
         schedules: _,
         backups: _,
         has_operator,
         events,
         gauges,
-        notes,
+        warnings,
         now,
     } = found;
     let status = cluster.status.clone().unwrap_or_default();
     let unseen = cluster.metadata.generation > status.observed_generation;
     let message = status.message.unwrap_or_else(|| "no operator has looked at it yet; is one running?".to_owned());
-    let mut certificates: Vec<Certificate> = secrets.iter().filter_map(certificate::of).collect();
+    let mut certificates: Vec<Certificate> = secrets.iter().filter_map(certificate::from_secret).collect();
     certificates.sort_by(|one, other| one.secret.cmp(&other.secret));
-    let unused = unused(found);
+    let unused = unused_pvcs(found);
     Report {
         name: cluster.name_any(),
         namespace: cluster.namespace().unwrap_or_default(),
@@ -149,20 +149,20 @@ pub fn report(found: &Found) -> Report {
         recovery: status.recovery,
         update: status.update,
         step: status.step,
-        conditions: status.conditions.into_iter().filter(|condition| !is_fine(condition)).collect(),
+        conditions: status.conditions.into_iter().filter(|condition| !is_healthy(condition)).collect(),
         members: members(found, status.members),
-        backups: backups::of(found),
+        backups: backups::summarize(found),
         certificates,
         unused_volumes: unused.iter().copied().map(describe).collect(),
         events: last_events(found, events),
-        notes: notes.iter().cloned().chain(earlier(found, &unused)).collect(),
+        notes: warnings.iter().cloned().chain(leftover_pvc_warning(found, &unused)).collect(),
         now: Time(*now),
     }
 }
 
 /// Returns true if the condition reports no problem. `Progressing` and `Ready` are fine whether they are true or false: while the operator
 /// changes a cluster, it isn't ready.
-fn is_fine(found: &Condition) -> bool {
+fn is_healthy(found: &Condition) -> bool {
     match found.type_.as_str() {
         condition::PROGRESSING | condition::READY => true,
         condition::DEGRADED | condition::STALLED => found.status == "False",
@@ -171,23 +171,23 @@ fn is_fine(found: &Condition) -> bool {
 }
 
 /// Returns the members in the status, plus EtcdMembers that it doesn't list yet.
-fn members(found: &Found, mut told: Vec<MemberStatus>) -> Vec<Member> {
-    for record in &found.members {
-        if told.iter().all(|status| status.name != record.name_any()) {
-            told.push(MemberStatus { name: record.name_any(), id: record.spec.id.clone(), ..MemberStatus::default() });
+fn members(found: &ClusterObjects, mut statuses: Vec<MemberStatus>) -> Vec<Member> {
+    for etcd_member in &found.members {
+        if statuses.iter().all(|status| status.name != etcd_member.name_any()) {
+            statuses.push(MemberStatus { name: etcd_member.name_any(), id: etcd_member.spec.id.clone(), ..MemberStatus::default() });
         }
     }
     let committed = found.gauges.values().filter_map(|gauges| gauges.committed).max();
-    told.into_iter().map(|status| member(found, status, committed)).collect()
+    statuses.into_iter().map(|status| member(found, status, committed)).collect()
 }
 
-fn member(found: &Found, status: MemberStatus, committed: Option<u64>) -> Member {
+fn member(found: &ClusterObjects, status: MemberStatus, committed: Option<u64>) -> Member {
     let name = status.name;
-    let record = found.members.iter().find(|record| record.name_any() == name);
-    let leaves = record.and_then(|record| record.spec.leaves);
+    let etcd_member = found.members.iter().find(|etcd_member| etcd_member.name_any() == name);
+    let leaves = etcd_member.and_then(|etcd_member| etcd_member.spec.leaves);
     let gauges = found.gauges.get(&name).copied().unwrap_or_default();
     let Gauges { applied, database_bytes, .. } = gauges;
-    let volume = found.volumes.iter().find(|claim| claim.name_any() == name::pvc(&name));
+    let volume = found.pvcs.iter().find(|pvc| pvc.name_any() == name::pvc(&name));
     Member {
         restarts: found.pods.iter().find(|pod| pod.name_any() == name).and_then(restarts),
         volume: volume.map(describe),
@@ -213,39 +213,39 @@ pub fn restarts(pod: &Pod) -> Option<i32> {
     containers.iter().find(|container| container.name == CONTAINER).map(|container| container.restart_count)
 }
 
-fn describe(claim: &PersistentVolumeClaim) -> Volume {
-    let status = claim.status.as_ref();
+fn describe(pvc: &PersistentVolumeClaim) -> Volume {
+    let status = pvc.status.as_ref();
     let size = status.and_then(|status| Some(status.capacity.as_ref()?.get("storage")?.0.clone()));
-    let requests = claim.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
+    let requests = pvc.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
     let wanted = requests.and_then(|requests| Some(requests.get("storage")?.0.clone()));
     Volume {
-        name: claim.name_any(),
+        name: pvc.name_any(),
         phase: status.and_then(|status| status.phase.clone()).unwrap_or_default(),
         wanted_size: wanted.filter(|wanted| size.as_ref() != Some(wanted)),
         size,
-        created: claim.metadata.creation_timestamp.clone(),
+        created: pvc.metadata.creation_timestamp.clone(),
     }
 }
 
 /// Returns the PVCs without an EtcdMember. Returns none if EtcdMembers can't be listed, because every PVC would then
 /// look unused.
-fn unused(found: &Found) -> Vec<&PersistentVolumeClaim> {
-    let used: BTreeSet<String> = found.members.iter().map(|record| name::pvc(&record.name_any())).collect();
+fn unused_pvcs(found: &ClusterObjects) -> Vec<&PersistentVolumeClaim> {
+    let used: BTreeSet<String> = found.members.iter().map(|etcd_member| name::pvc(&etcd_member.name_any())).collect();
     let hides_members =
         found.members.is_empty() && found.cluster.status.as_ref().is_some_and(|status| !status.members.is_empty());
     if hides_members {
         return Vec::new();
     }
-    let is_ours = |claim: &&PersistentVolumeClaim| {
-        claim.labels().contains_key(label::MEMBER) && !used.contains(&claim.name_any())
+    let is_ours = |pvc: &&PersistentVolumeClaim| {
+        pvc.labels().contains_key(label::MEMBER) && !used.contains(&pvc.name_any())
     };
-    found.volumes.iter().filter(is_ours).collect()
+    found.pvcs.iter().filter(is_ours).collect()
 }
 
 /// Returns a warning about unused PVCs of a deleted EtcdCluster of the same name.
-fn earlier(found: &Found, unused: &[&PersistentVolumeClaim]) -> Option<String> {
-    let is_earlier = |claim: &&PersistentVolumeClaim| {
-        let origin = claim.annotations().get(label::DATA_OF);
+fn leftover_pvc_warning(found: &ClusterObjects, unused: &[&PersistentVolumeClaim]) -> Option<String> {
+    let is_earlier = |pvc: &&PersistentVolumeClaim| {
+        let origin = pvc.annotations().get(label::DATA_OF);
         origin.is_some() && origin != found.cluster.metadata.uid.as_ref()
     };
     let names: Vec<String> = unused.iter().copied().filter(is_earlier).map(ResourceExt::name_any).collect();
@@ -258,10 +258,10 @@ fn earlier(found: &Found, unused: &[&PersistentVolumeClaim]) -> Option<String> {
     })
 }
 
-fn last_events(found: &Found, events: &[Event]) -> Vec<Happened> {
+fn last_events(found: &ClusterObjects, events: &[Event]) -> Vec<EventSummary> {
     let cluster = found.cluster.name_any();
     let members: BTreeSet<String> = found.members.iter().map(ResourceExt::name_any).collect();
-    let volumes: BTreeSet<String> = found.volumes.iter().map(ResourceExt::name_any).collect();
+    let volumes: BTreeSet<String> = found.pvcs.iter().map(ResourceExt::name_any).collect();
     let is_ours = |event: &&Event| {
         let object = &event.involved_object;
         let name = object.name.clone().unwrap_or_default();
@@ -278,9 +278,9 @@ fn last_events(found: &Found, events: &[Event]) -> Vec<Happened> {
         event.type_.as_deref() == Some("Warning") || event.involved_object.kind.as_deref() == Some("EtcdCluster")
     };
     ours.sort_by_key(|event| (is_notable(event), time_of(event)));
-    let mut shown = ours.split_off(ours.len().saturating_sub(EVENTS));
+    let mut shown = ours.split_off(ours.len().saturating_sub(MAX_EVENTS));
     shown.sort_by_key(|event| time_of(event));
-    shown.into_iter().map(happened).collect()
+    shown.into_iter().map(summarize_event).collect()
 }
 
 /// Returns an event's time. core/v1 and events.k8s.io/v1 store it in different fields.
@@ -293,10 +293,10 @@ fn time_of(event: &Event) -> Option<Timestamp> {
 }
 
 /// Summarizes an event, with the time of its last occurrence.
-pub fn happened(event: &Event) -> Happened {
+pub fn summarize_event(event: &Event) -> EventSummary {
     let object = &event.involved_object;
     let text = |field: &Option<String>| field.clone().unwrap_or_default();
-    Happened {
+    EventSummary {
         time: time_of(event).map(Time),
         type_: text(&event.type_),
         object: format!("{}/{}", text(&object.kind), text(&object.name)),

@@ -1,8 +1,8 @@
 //! Builds the output of `status`, without I/O. [`contents`] turns the observed objects into a report, which [`text`]
-//! renders as tables and serde as JSON. [`certificate`] parses Secrets, [`backups`] summarizes backups, and [`amount`]
+//! renders as tables and serde as JSON. [`certificate`] parses Secrets, [`backups`] summarizes backups, and [`humanize`]
 //! formats durations and sizes.
 
-pub mod amount;
+pub mod humanize;
 pub mod backups;
 pub mod certificate;
 pub mod contents;
@@ -21,13 +21,13 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::observe::{Found, Gauges};
+    use crate::observe::{ClusterObjects, Gauges};
 
     fn from<T: DeserializeOwned>(value: Value) -> T {
         serde_json::from_value(value).unwrap()
     }
 
-    fn record(name: &str, leaves: Option<&str>) -> Value {
+    fn etcd_member(name: &str, leaves: Option<&str>) -> Value {
         json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdMember", "metadata": {"name": name}, "spec": {
         "cluster": "sample", "token": "t", "peerUrl": "https://x", "begins": "Joined", "id": "a1", "leaves": leaves}})
     }
@@ -37,10 +37,10 @@ mod tests {
         {"name": "etcd", "ready": true, "restartCount": restarts, "image": "i", "imageID": "i"}]}})
     }
 
-    fn volume(member: &str, size: &str, asked: &str) -> Value {
+    fn volume(member: &str, size: &str, requested: &str) -> Value {
         json!({"metadata": {"name": format!("data-{member}"), "creationTimestamp": "2026-11-20T12:00:00Z",
             "labels": {"quorate.io/cluster": "sample", "quorate.io/member": member}},
-        "spec": {"resources": {"requests": {"storage": asked}}},
+        "spec": {"resources": {"requests": {"storage": requested}}},
         "status": {"phase": "Bound", "capacity": {"storage": size}}})
     }
 
@@ -62,7 +62,7 @@ mod tests {
     }
 
     /// Returns a cluster with three members. One of them is about to leave, and one hasn't started.
-    fn found() -> Found {
+    fn sample_objects() -> ClusterObjects {
         let cluster = json!({
             "apiVersion": "quorate.io/v1alpha1", "kind": "EtcdCluster",
             "metadata": {"name": "sample", "namespace": "db", "generation": 4, "creationTimestamp": "2026-11-20T12:00:00Z"},
@@ -94,15 +94,15 @@ mod tests {
             database_bytes: Some(24 << 20),
             quota_bytes: Some(2 << 30),
         };
-        Found {
+        ClusterObjects {
             cluster: from(cluster),
             members: vec![
-                from(record("sample-a", None)),
-                from(record("sample-b", Some("Replaced"))),
-                from(record("sample-c", None)),
+                from(etcd_member("sample-a", None)),
+                from(etcd_member("sample-b", Some("Replaced"))),
+                from(etcd_member("sample-c", None)),
             ],
             pods: vec![from(pod("sample-a", 0)), from(pod("sample-b", 7))],
-            volumes: vec![
+            pvcs: vec![
                 from(volume("sample-a", "1Gi", "2Gi")),
                 from(volume("sample-b", "1Gi", "1Gi")),
                 from(volume("sample-old", "1Gi", "1Gi")),
@@ -125,7 +125,7 @@ mod tests {
                 ("sample-a".to_owned(), gauges(1000, 1000)),
                 ("sample-b".to_owned(), gauges(990, 960)),
             ]),
-            notes: Vec::new(),
+            warnings: Vec::new(),
             now: "2026-11-23T12:00:00Z".parse().unwrap(),
         }
     }
@@ -174,20 +174,20 @@ Last events
   60m       Normal  Pod/sample-a        Happened  something happened
   30s (x3)  Normal  EtcdCluster/sample  Happened  something happened
 ";
-        assert_eq!(text::text(&report(&found())), wanted);
+        assert_eq!(text::render(&report(&sample_objects())), wanted);
     }
 
     #[test]
     fn cluster_without_status_hints_at_missing_operator() {
-        let mut found = found();
+        let mut found = sample_objects();
         found.cluster.status = None;
         found.members.clear();
         found.pods.clear();
-        found.volumes.clear();
+        found.pvcs.clear();
         found.secrets.clear();
         found.events.clear();
         found.gauges.clear();
-        found.notes = vec!["certificates are not shown: you may not list secrets in namespace db".to_owned()];
+        found.warnings = vec!["certificates are not shown: you may not list secrets in namespace db".to_owned()];
         let wanted = "\
 db/sample: Unknown
   no operator has looked at it yet; is one running?
@@ -197,23 +197,23 @@ db/sample: Unknown
 
 Note: certificates are not shown: you may not list secrets in namespace db
 ";
-        assert_eq!(text::text(&report(&found)), wanted);
+        assert_eq!(text::render(&report(&found)), wanted);
     }
 
     #[test]
     fn unobserved_generation_is_reported() {
-        let mut found = found();
+        let mut found = sample_objects();
         assert!(!report(&found).is_behind);
         found.cluster.metadata.generation = Some(5);
-        assert!(text::text(&report(&found)).contains("has not seen the last change"));
+        assert!(text::render(&report(&found)).contains("has not seen the last change"));
     }
 
     #[test]
     fn pvcs_of_deleted_cluster_are_reported() {
-        let mut found = found();
+        let mut found = sample_objects();
         let mut old = volume("sample-old", "1Gi", "1Gi");
         old["metadata"]["annotations"] = json!({"quorate.io/data-of": "another uid"});
-        found.volumes[2] = from(old);
+        found.pvcs[2] = from(old);
         let notes = report(&found).notes;
         assert!(
             notes.len() == 1 && notes[0].starts_with("data-sample-old have the data of another cluster"),
@@ -224,7 +224,7 @@ Note: certificates are not shown: you may not list secrets in namespace db
     /// Without permission to list the members, all PVCs would be reported as unused.
     #[test]
     fn no_pvc_is_reported_unused_when_members_cannot_be_listed() {
-        let mut found = found();
+        let mut found = sample_objects();
         assert_eq!(report(&found).unused_volumes.len(), 1);
         found.members.clear();
         assert_eq!(report(&found).unused_volumes, []);
@@ -232,7 +232,7 @@ Note: certificates are not shown: you may not list secrets in namespace db
 
     #[test]
     fn json_output_has_raw_numbers_and_timestamps() {
-        let value = serde_json::to_value(report(&found())).unwrap();
+        let value = serde_json::to_value(report(&sample_objects())).unwrap();
         assert_eq!(value["members"][1]["lag"], 40);
         assert_eq!(value["members"][1]["databaseBytes"], 24 << 20);
         assert_eq!(value["members"][0]["role"], "Leader");
@@ -243,7 +243,7 @@ Note: certificates are not shown: you may not list secrets in namespace db
 
     #[test]
     fn only_latest_events_are_shown_in_time_order() {
-        let mut found = found();
+        let mut found = sample_objects();
         let minute = |minute: i64| Timestamp::from_second(60 * minute).unwrap().to_string();
         let many =
             (0..20).rev().map(|at| from(event("Pod", "sample-a", json!({"lastTimestamp": minute(at), "count": at}))));
@@ -254,7 +254,7 @@ Note: certificates are not shown: you may not list secrets in namespace db
 
     #[test]
     fn backups_and_missing_operator_are_shown() {
-        let (mut found, store) = (found(), json!({"s3": {"bucket": "b"}}));
+        let (mut found, store) = (sample_objects(), json!({"s3": {"bucket": "b"}}));
         let backup = |finished: &str| {
             from(
                 json!({"metadata": {"labels": {"quorate.io/schedule": "nightly"}}, "spec": {"clusterName": "sample", "store": store},
@@ -266,7 +266,7 @@ Note: certificates are not shown: you may not list secrets in namespace db
         "status": {"phase": "Running", "message": "its pod waits", "nextTime": "2026-11-24T00:00:00Z"}});
         found.schedules = vec![from(schedule.clone())];
         found.has_operator = Some(false);
-        let shown = text::text(&report(&found));
+        let shown = text::render(&report(&found));
         let window = "2026-11-24T00:00:00Z  2 backups from 2026-11-22T03:00:00Z to 2026-11-23T03:00:00Z";
         assert!(
             ["No operator runs", window, "nightly  its pod waits"].iter().all(|part| shown.contains(part)),
@@ -274,6 +274,6 @@ Note: certificates are not shown: you may not list secrets in namespace db
         );
         schedule["status"]["recorder"] = json!({"phase": "Recording"});
         found.schedules = vec![from(schedule)];
-        assert!(text::text(&report(&found)).contains("from 2026-11-22T03:00:00Z to now"));
+        assert!(text::render(&report(&found)).contains("from 2026-11-22T03:00:00Z to now"));
     }
 }

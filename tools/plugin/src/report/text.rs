@@ -5,8 +5,8 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::backups::Backups;
-use super::contents::{Happened, Member, Report, Volume};
-use super::{amount, certificate::Certificate};
+use super::contents::{EventSummary, Member, Report, Volume};
+use super::{humanize, certificate::Certificate};
 
 /// Limit on the length of an event's message, in characters.
 const MESSAGE_LIMIT: usize = 100;
@@ -14,7 +14,7 @@ const MESSAGE_LIMIT: usize = 100;
 const NONE: &str = "-";
 
 /// Returns the report as text. Empty sections are left out.
-pub fn text(report: &Report) -> String {
+pub fn render(report: &Report) -> String {
     let now = report.now.0;
     let mut sections = vec![head(report)];
     let mut section = |title: &str, header: &[&str], rows: Vec<Vec<String>>| {
@@ -23,18 +23,18 @@ pub fn text(report: &Report) -> String {
         }
     };
     let conditions = report.conditions.iter().map(|condition| {
-        let since = amount::age(condition.last_transition_time.0, now);
+        let since = humanize::age(condition.last_transition_time.0, now);
         [&condition.type_, &condition.status, &condition.reason, &since].map(String::clone).to_vec()
     });
     section("Problems", &["CONDITION", "STATUS", "REASON", "FOR"], conditions.collect());
     let header = ["NAME", "ID", "ROLE", "READY", "VERSION", "DB", "LAG", "RESTARTS", "NODE", "VOLUME", "SIZE"];
     section("Members", &header, report.members.iter().map(member).collect());
-    let said = report.members.iter().filter_map(|member| Some(vec![member.name.clone(), member.message.clone()?]));
-    section("Messages about members", &["NAME", "MESSAGE"], said.collect());
+    let messages = report.members.iter().filter_map(|member| Some(vec![member.name.clone(), member.message.clone()?]));
+    section("Messages about members", &["NAME", "MESSAGE"], messages.collect());
     let header = ["SCHEDULE", "PHASE", "LAST SUCCESS", "NEXT RUN", "RESTORABLE"];
     section("Backups", &header, report.backups.iter().map(|one| backups(one, now)).collect());
-    let said = report.backups.iter().filter_map(|one| Some(vec![one.schedule.clone()?, one.message.clone()?]));
-    section("Messages about schedules", &["NAME", "MESSAGE"], said.collect());
+    let messages = report.backups.iter().filter_map(|one| Some(vec![one.schedule.clone()?, one.message.clone()?]));
+    section("Messages about schedules", &["NAME", "MESSAGE"], messages.collect());
     let certificates = report.certificates.iter().map(|one| certificate(one, now));
     section("Certificates", &["SECRET", "ENDS"], certificates.collect());
     let volumes = report.unused_volumes.iter().map(|one| unused(one, now));
@@ -60,10 +60,10 @@ fn head(report: &Report) -> String {
         let member = step.member.as_ref().map(|member| format!(" {member}")).unwrap_or_default();
         // The reason is usually the same as the message above.
         let reason = if step.reason == report.message { String::new() } else { format!(": {}", step.reason) };
-        format!("{}{member} for {}{reason}", step.kind, amount::age(step.since.0, now))
+        format!("{}{member} for {}{reason}", step.kind, humanize::age(step.since.0, now))
     });
     let recovery = report.recovery.as_ref().map(|recovery| {
-        let (age, number, survivor) = (amount::age(recovery.started.0, now), recovery.number, &recovery.survivor);
+        let (age, number, survivor) = (humanize::age(recovery.started.0, now), recovery.number, &recovery.survivor);
         let state = if recovery.is_done { "ago" } else { "ago, under way" };
         format!("number {number}, from the data of {survivor}, {age} {state}")
     });
@@ -85,11 +85,11 @@ fn head(report: &Report) -> String {
         ("Leader", report.leader.clone()),
         ("Version", version),
         ("Clients", clients),
-        ("Quota", report.quota_bytes.map(amount::size)),
+        ("Quota", report.quota_bytes.map(humanize::size)),
         ("Recovery", recovery),
         ("Update", update),
         ("Id", report.cluster_id.clone()),
-        ("Age", report.created.as_ref().map(|time| amount::age(time.0, now))),
+        ("Age", report.created.as_ref().map(|time| humanize::age(time.0, now))),
     ];
     text.push('\n');
     for (name, value) in rows {
@@ -114,7 +114,7 @@ fn member(member: &Member) -> Vec<String> {
         or_none(member.role.map(|role| format!("{role:?}"))),
         if member.ready { "yes" } else { "no" }.to_owned(),
         or_none(member.version.clone()),
-        or_none(member.database_bytes.map(amount::size).or_else(|| member.database_size.clone())),
+        or_none(member.database_bytes.map(humanize::size).or_else(|| member.database_size.clone())),
         or_none(member.lag.map(|lag| lag.to_string())),
         or_none(member.restarts.map(|restarts| restarts.to_string())),
         or_none(member.node.clone()),
@@ -133,7 +133,7 @@ fn backups(backups: &Backups, now: Timestamp) -> Vec<String> {
         }
         (None, None) => None,
     };
-    let last = backups.last_success.as_ref().map(|time| format!("{} ago", amount::age(time.0, now)));
+    let last = backups.last_success.as_ref().map(|time| format!("{} ago", humanize::age(time.0, now)));
     let cells = [
         backups.schedule.clone(),
         backups.phase.map(|phase| format!("{phase:?}")),
@@ -145,17 +145,17 @@ fn backups(backups: &Backups, now: Timestamp) -> Vec<String> {
 }
 
 fn certificate(certificate: &Certificate, now: Timestamp) -> Vec<String> {
-    vec![certificate.secret.clone(), amount::end(certificate.ends.0, now)]
+    vec![certificate.secret.clone(), humanize::expiry(certificate.ends.0, now)]
 }
 
 fn unused(volume: &Volume, now: Timestamp) -> Vec<String> {
-    let age = volume.created.as_ref().map(|time| amount::age(time.0, now));
+    let age = volume.created.as_ref().map(|time| humanize::age(time.0, now));
     let or_none = |text: Option<String>| text.unwrap_or_else(|| NONE.to_owned());
     vec![volume.name.clone(), volume.phase.clone(), or_none(volume.size.clone()), or_none(age)]
 }
 
-fn event(event: &Happened, now: Timestamp) -> Vec<String> {
-    let mut age = event.time.as_ref().map_or_else(|| NONE.to_owned(), |time| amount::age(time.0, now));
+fn event(event: &EventSummary, now: Timestamp) -> Vec<String> {
+    let mut age = event.time.as_ref().map_or_else(|| NONE.to_owned(), |time| humanize::age(time.0, now));
     if event.count > 1 {
         age += &format!(" (x{})", event.count);
     }

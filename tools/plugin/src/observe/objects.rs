@@ -11,18 +11,18 @@ use quorate_operator::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdMem
 use super::gauges::{self, Gauges};
 use super::operator;
 use crate::Error;
-use crate::access::Access;
+use crate::kube_client::KubeClient;
 
 /// Limit on the events that are read from the namespace.
 const EVENTS_LIMIT: u32 = 1000;
 
 /// A cluster and its objects.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub struct ClusterObjects {
     pub cluster: EtcdCluster,
     pub members: Vec<EtcdMember>,
     pub pods: Vec<Pod>,
-    pub volumes: Vec<PersistentVolumeClaim>,
+    pub pvcs: Vec<PersistentVolumeClaim>,
     pub secrets: Vec<Secret>,
     /// Schedules and backups of the whole namespace.
     pub schedules: Vec<EtcdBackupSchedule>,
@@ -34,48 +34,48 @@ pub struct Found {
     /// Metrics of the members, by name.
     pub gauges: BTreeMap<String, Gauges>,
     /// Missing information, with the reasons.
-    pub notes: Vec<String>,
+    pub warnings: Vec<String>,
     pub now: Timestamp,
 }
 
 /// Reads a cluster and its objects. Only a failure to read the EtcdCluster is an error; other failures become warnings.
-pub async fn read(access: &Access, name: &str) -> Result<Found, Error> {
+pub async fn read(access: &KubeClient, name: &str) -> Result<ClusterObjects, Error> {
     let cluster = access.cluster(name).await?;
     let all = ListParams::default().limit(EVENTS_LIMIT);
-    let (members, pods, volumes, secrets, events) = tokio::join!(
-        access.list_of::<EtcdMember>(name),
-        access.list_of::<Pod>(name),
-        access.list_of::<PersistentVolumeClaim>(name),
-        access.list_of::<Secret>(name),
+    let (members, pods, pvcs, secrets, events) = tokio::join!(
+        access.list_for_cluster::<EtcdMember>(name),
+        access.list_for_cluster::<Pod>(name),
+        access.list_for_cluster::<PersistentVolumeClaim>(name),
+        access.list_for_cluster::<Secret>(name),
         access.list::<Event>(&all),
     );
     let every = ListParams::default();
     let (schedules, backups, has_operator) = tokio::join!(
         access.list::<EtcdBackupSchedule>(&every),
         access.list::<EtcdBackup>(&every),
-        operator::runs(access)
+        operator::is_running(access)
     );
-    let mut notes = Vec::new();
-    let pods = or_note(pods, "restarts", &mut notes);
+    let mut warnings = Vec::new();
+    let pods = or_warn(pods, "restarts", &mut warnings);
     let gauges = match gauges::read(access, &running(&pods)).await {
         Ok(gauges) => gauges,
         Err(error) => {
-            notes.push(format!("lag is not shown: {error}"));
+            warnings.push(format!("lag is not shown: {error}"));
             BTreeMap::new()
         }
     };
-    Ok(Found {
+    Ok(ClusterObjects {
         cluster,
-        members: or_note(members, "new members", &mut notes),
+        members: or_warn(members, "new members", &mut warnings),
         pods,
-        volumes: or_note(volumes, "volumes", &mut notes),
-        secrets: or_note(secrets, "certificates", &mut notes),
-        schedules: or_note(schedules, "schedules", &mut notes),
-        backups: or_note(backups, "backups", &mut notes),
+        pvcs: or_warn(pvcs, "volumes", &mut warnings),
+        secrets: or_warn(secrets, "certificates", &mut warnings),
+        schedules: or_warn(schedules, "schedules", &mut warnings),
+        backups: or_warn(backups, "backups", &mut warnings),
         has_operator,
-        events: or_note(events, "events", &mut notes),
+        events: or_warn(events, "events", &mut warnings),
         gauges,
-        notes,
+        warnings,
         now: Timestamp::now(),
     })
 }
@@ -88,9 +88,9 @@ pub fn is_running(pod: &Pod) -> bool {
     pod.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Running")
 }
 
-fn or_note<T>(list: Result<Vec<T>, Error>, what: &str, notes: &mut Vec<String>) -> Vec<T> {
+fn or_warn<T>(list: Result<Vec<T>, Error>, what: &str, warnings: &mut Vec<String>) -> Vec<T> {
     list.unwrap_or_else(|error| {
-        notes.push(format!("{what} are not shown: {error}"));
+        warnings.push(format!("{what} are not shown: {error}"));
         Vec::new()
     })
 }

@@ -20,7 +20,7 @@ pub fn age(then: Timestamp, now: Timestamp) -> String {
 }
 
 /// Formats an expiry time, such as `in 80d` or `ended 3d ago`.
-pub fn end(then: Timestamp, now: Timestamp) -> String {
+pub fn expiry(then: Timestamp, now: Timestamp) -> String {
     if then > now { format!("in {}", age(now, then)) } else { format!("ended {} ago", age(then, now)) }
 }
 
@@ -60,8 +60,8 @@ mod tests {
     #[test]
     fn expiry_is_formatted_relative_to_now() {
         let at = |second| Timestamp::from_second(second).unwrap_or_default();
-        assert_eq!(end(at(400), at(100)), "in 5m");
-        assert_eq!(end(at(100), at(190)), "ended 90s ago");
+        assert_eq!(expiry(at(400), at(100)), "in 5m");
+        assert_eq!(expiry(at(100), at(190)), "ended 90s ago");
     }
 
     #[test]

@@ -14,14 +14,14 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::Error;
-use crate::arguments::Site;
+use crate::arguments::KubeFlags;
 
 /// The plugin's name in `managedFields`.
 const FIELD_MANAGER: &str = "kubectl-quorate";
 
 /// A Kubernetes client bound to one namespace.
 #[derive(Clone)]
-pub struct Access {
+pub struct KubeClient {
     pub client: Client,
     pub namespace: String,
     url: String,
@@ -32,23 +32,23 @@ pub trait Kind: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clo
 impl<K> Kind for K where K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned
 {}
 
-impl Access {
+impl KubeClient {
     /// Connects with the same configuration as kubectl. In a pod without a kubeconfig, uses the pod's service account.
-    pub async fn open(site: &Site) -> Result<Self, Error> {
-        let options = KubeConfigOptions { context: site.context.clone(), ..KubeConfigOptions::default() };
-        let config = match &site.kubeconfig {
+    pub async fn open(flags: &KubeFlags) -> Result<Self, Error> {
+        let options = KubeConfigOptions { context: flags.context.clone(), ..KubeConfigOptions::default() };
+        let config = match &flags.kubeconfig {
             Some(file) => {
                 let file = Kubeconfig::read_from(file).map_err(|error| Error::Configuration(error.into()))?;
                 Config::from_custom_kubeconfig(file, &options)
                     .await
                     .map_err(|error| Error::Configuration(error.into()))?
             }
-            None if site.context.is_some() => {
+            None if flags.context.is_some() => {
                 Config::from_kubeconfig(&options).await.map_err(|error| Error::Configuration(error.into()))?
             }
             None => Config::infer().await.map_err(|error| Error::Configuration(error.into()))?,
         };
-        let namespace = site.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
+        let namespace = flags.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
         let url = config.cluster_url.to_string();
         let client = Client::try_from(config).map_err(|error| Error::Configuration(error.into()))?;
         Ok(Self { client, namespace, url })
@@ -61,12 +61,12 @@ impl Access {
     /// Returns the cluster of this name. If it doesn't exist, the error lists the clusters that do.
     pub async fn cluster(&self, name: &str) -> Result<EtcdCluster, Error> {
         let clusters = self.api::<Decoded<EtcdCluster>>();
-        if let Some(found) = clusters.get_opt(name).await.map_err(|error| self.failed::<EtcdCluster>("get", error))? {
+        if let Some(found) = clusters.get_opt(name).await.map_err(|error| self.api_error::<EtcdCluster>("get", error))? {
             return found
                 .0
-                .map_err(|bad| Error::situation(format!("EtcdCluster {name} can't be decoded"), bad.message()));
+                .map_err(|bad| Error::precondition(format!("EtcdCluster {name} can't be decoded"), bad.message()));
         }
-        let there = match clusters.list(&ListParams::default()).await {
+        let existing = match clusters.list(&ListParams::default()).await {
             Ok(list) => list.items.iter().map(ResourceExt::name_any).collect(),
             Err(kube::Error::Api(status)) if status.is_not_found() => return Err(Error::NotInstalled),
             Err(_) => Vec::new(),
@@ -78,53 +78,53 @@ impl Access {
             Err(_) => Vec::new(),
         };
         // Also best effort: list PVCs retained from a deleted cluster.
-        let kept = self.list_of::<PersistentVolumeClaim>(name).await.unwrap_or_default();
-        let kept = kept.iter().map(ResourceExt::name_any).collect();
-        Err(Error::NoCluster { name: name.to_owned(), namespace: self.namespace.clone(), there, elsewhere, kept })
+        let retained_pvcs = self.list_for_cluster::<PersistentVolumeClaim>(name).await.unwrap_or_default();
+        let retained_pvcs = retained_pvcs.iter().map(ResourceExt::name_any).collect();
+        Err(Error::NoCluster { name: name.to_owned(), namespace: self.namespace.clone(), existing, elsewhere, retained_pvcs })
     }
 
     /// Changes the EtcdCluster resource by a merge patch.
     pub async fn patch(&self, name: &str, patch: Value) -> Result<EtcdCluster, Error> {
         let parameters = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
         let patched = self.api::<EtcdCluster>().patch(name, &parameters, &Patch::Merge(patch)).await;
-        patched.map_err(|error| self.failed::<EtcdCluster>("patch", error))
+        patched.map_err(|error| self.api_error::<EtcdCluster>("patch", error))
     }
 
     /// Creates an object in the namespace.
     pub async fn create<K: Kind + Serialize>(&self, object: &K) -> Result<K, Error> {
         let parameters = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
         let created = self.api::<K>().create(&parameters, object).await;
-        created.map_err(|error| self.failed::<K>("create", error))
+        created.map_err(|error| self.api_error::<K>("create", error))
     }
 
     /// Lists the objects of one kind, without those that can't be decoded.
     pub async fn list<K: Kind + Serialize>(&self, parameters: &ListParams) -> Result<Vec<K>, Error> {
-        let list = self.api::<Decoded<K>>().list(parameters).await.map_err(|error| self.failed::<K>("list", error))?;
+        let list = self.api::<Decoded<K>>().list(parameters).await.map_err(|error| self.api_error::<K>("list", error))?;
         Ok(list.items.into_iter().filter_map(|item| item.0.ok()).collect())
     }
 
     /// Returns the objects of one kind that belong to a cluster.
-    pub async fn list_of<K: Kind + Serialize>(&self, cluster: &str) -> Result<Vec<K>, Error> {
+    pub async fn list_for_cluster<K: Kind + Serialize>(&self, cluster: &str) -> Result<Vec<K>, Error> {
         self.list(&ListParams::default().labels(&format!("{}={cluster}", label::CLUSTER))).await
     }
 
     /// Converts a failed request into a user-facing error.
-    pub fn failed<K: Kind>(&self, verb: &'static str, error: kube::Error) -> Error {
+    pub fn api_error<K: Kind>(&self, verb: &'static str, error: kube::Error) -> Error {
         let (plural, group) = (K::plural(&()), K::group(&()));
         let resource = if group.is_empty() { plural.into_owned() } else { format!("{plural}.{group}") };
-        self.failed_at(verb, resource, error)
+        self.subresource_error(verb, resource, error)
     }
 
-    /// Like [`Self::failed`], for a subresource such as `pods/exec`.
-    pub fn failed_at(&self, verb: &'static str, resource: impl Into<String>, error: kube::Error) -> Error {
+    /// Like [`Self::api_error`], for a subresource such as `pods/exec`.
+    pub fn subresource_error(&self, verb: &'static str, resource: impl Into<String>, error: kube::Error) -> Error {
         let resource = resource.into();
         match error {
             kube::Error::Api(status) => match status.code {
-                401 => Error::Credentials { url: self.url.clone(), said: status.message },
+                401 => Error::Credentials { url: self.url.clone(), message: status.message },
                 403 => Error::Forbidden { verb, resource, namespace: self.namespace.clone() },
-                _ => Error::Refused { verb, resource, said: status.message },
+                _ => Error::Refused { verb, resource, message: status.message },
             },
-            kube::Error::Auth(error) => Error::Credentials { url: self.url.clone(), said: error.to_string() },
+            kube::Error::Auth(error) => Error::Credentials { url: self.url.clone(), message: error.to_string() },
             kube::Error::UpgradeConnection(kube::client::UpgradeConnectionError::ProtocolSwitch(status))
                 if status.as_u16() == 403 =>
             {
@@ -151,12 +151,12 @@ mod tests {
         let url = format!("http://{}", server.local_addr().unwrap());
         let mut config = Config::new(url.parse().unwrap());
         config.root_cert = Some(Vec::new());
-        let access = Access { client: Client::try_from(config).unwrap(), namespace: "db".to_owned(), url };
+        let access = KubeClient { client: Client::try_from(config).unwrap(), namespace: "db".to_owned(), url };
         let spec = json!({"clusterName": "a", "store": {"s3": {"bucket": "b"}}});
         let backup = EtcdBackup::new("now", serde_json::from_value(spec).unwrap());
         let refusal = json!({"kind": "Status", "status": "Failure", "code": 403, "message": "no"}).to_string();
         let head = format!("HTTP/1.1 403 Forbidden\r\nconnection: close\r\ncontent-length: {}", refusal.len());
-        let answer = async {
+        let serve = async {
             let mut lines = Vec::new();
             for _ in 0..2 {
                 let (mut connection, _) = server.accept().await.unwrap();
@@ -173,8 +173,8 @@ mod tests {
             }
             lines
         };
-        let ask = async { (access.create(&backup).await, access.patch("a", json!({})).await) };
-        let ((created, patched), lines) = tokio::join!(ask, answer);
+        let send = async { (access.create(&backup).await, access.patch("a", json!({})).await) };
+        let ((created, patched), lines) = tokio::join!(send, serve);
         assert!(lines.iter().all(|line| line.contains("fieldManager=kubectl-quorate")), "{lines:?}");
         assert!(matches!(created, Err(Error::Forbidden { verb: "create", .. })), "{created:?}");
         assert!(matches!(patched, Err(Error::Forbidden { verb: "patch", .. })), "{patched:?}");
