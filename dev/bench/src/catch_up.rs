@@ -13,15 +13,15 @@ use quorate_e2e::cost::Cost;
 use quorate_e2e::member::Member;
 use quorate_e2e::wait::{self, Look};
 
-use crate::driver::pace::steadily;
+use crate::driver::open_loop::at_fixed_rate;
 use crate::report::publish::publish;
 use crate::report::statistics::{median, percentile};
 
 /// Duration of the unmeasured warm-up, during which the disk flushes the previous round's writes.
-const SETTLING: Duration = Duration::from_secs(10);
+const SETTLE_TIME: Duration = Duration::from_secs(10);
 /// Duration of the writes that are measured before the new member starts.
-const UNDISTURBED: Duration = Duration::from_secs(10);
-const LIMIT: Duration = Duration::from_secs(900);
+const BASELINE_DURATION: Duration = Duration::from_secs(10);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(900);
 const CONNECTIONS: usize = 8;
 const KEYS: usize = 1000;
 
@@ -44,7 +44,7 @@ pub struct Arguments {
 
 /// Measurements of one server, with one value per round.
 #[derive(Default)]
-struct Seen {
+struct Samples {
     seconds: Vec<f64>,
     before_ms: Vec<f64>,
     during_ms: Vec<f64>,
@@ -58,14 +58,14 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
         let cluster = Cluster::builder(flavour, 3).flag("--quota-backend-bytes=8589934592").start().await?;
         crate::driver::fill::fill(&cluster.client().await?, arguments.mib).await?;
         eprintln!("{flavour}: filled");
-        clusters.push((flavour, cluster, Seen::default()));
+        clusters.push((flavour, cluster, Samples::default()));
     }
     for round in 0..arguments.rounds {
         let mut order = [0, 1];
         order.rotate_left(round % 2);
         for at in order {
-            let (flavour, cluster, seen) = &mut clusters[at];
-            add_one(*flavour, cluster, &format!("new{round}"), arguments.rate, seen).await?;
+            let (flavour, cluster, samples) = &mut clusters[at];
+            add_learner(*flavour, cluster, &format!("new{round}"), arguments.rate, samples).await?;
         }
     }
     let mut table = format!(
@@ -74,8 +74,8 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
          |---|---:|---:|---:|---:|---:|\n",
         arguments.mib, arguments.rate, arguments.rounds
     );
-    for (flavour, _, seen) in clusters {
-        let Seen { seconds, before_ms, during_ms, rate, growth_mib } = seen;
+    for (flavour, _, samples) in clusters {
+        let Samples { seconds, before_ms, during_ms, rate, growth_mib } = samples;
         let _ = writeln!(
             table,
             "| {flavour} | {:.2} | {:.1} | {:.1} | {:.0} | {:.0} |",
@@ -89,7 +89,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     publish(&table, arguments.output.as_deref())
 }
 
-async fn add_one(flavour: Flavour, cluster: &mut Cluster, name: &str, rate: u32, seen: &mut Seen) -> Result<(), Error> {
+async fn add_learner(flavour: Flavour, cluster: &mut Cluster, name: &str, rate: u32, samples: &mut Samples) -> Result<(), Error> {
     let leader = cluster.leader().await?;
     let mut clients = Vec::new();
     for _ in 0..CONNECTIONS {
@@ -101,8 +101,8 @@ async fn add_one(flavour: Flavour, cluster: &mut Cluster, name: &str, rate: u32,
 
     rustix::fs::sync();
     let write = |number: usize| put(clients[number % clients.len()].clone(), number % KEYS);
-    steadily(rate, tokio::time::sleep(SETTLING), write).await;
-    let ((), before) = steadily(rate, tokio::time::sleep(UNDISTURBED), write).await;
+    at_fixed_rate(rate, tokio::time::sleep(SETTLE_TIME), write).await;
+    let ((), before) = at_fixed_rate(rate, tokio::time::sleep(BASELINE_DURATION), write).await;
     let rss_before = rss(cluster).await?;
 
     let mut member = Member::prepare(flavour, name, cluster.folder())?;
@@ -113,11 +113,11 @@ async fn add_one(flavour: Flavour, cluster: &mut Cluster, name: &str, rate: u32,
     let list = format!("{},{}", cluster.initial_cluster(), member.initial_entry());
     let started = Instant::now();
     member.start(&list)?;
-    let mut rss_most = rss_before;
+    let mut rss_peak = rss_before;
     let caught_up = async {
-        wait::until("the new member to catch up", LIMIT, async || {
+        wait::until("the new member to catch up", CATCH_UP_TIMEOUT, async || {
             member.running()?.must_run()?;
-            rss_most = rss_most.max(rss(cluster).await?);
+            rss_peak = rss_peak.max(rss(cluster).await?);
             let wanted = revision(&mut client).await? - i64::from(rate) / 4;
             let found = match member.client().await {
                 Ok(mut client) => revision(&mut client).await,
@@ -132,16 +132,16 @@ async fn add_one(flavour: Flavour, cluster: &mut Cluster, name: &str, rate: u32,
         .await?;
         Ok::<f64, Error>(started.elapsed().as_secs_f64())
     };
-    let (seconds, meanwhile) = steadily(rate, caught_up, write).await;
+    let (seconds, meanwhile) = at_fixed_rate(rate, caught_up, write).await;
     let seconds = seconds?;
     let (before_ms, during_ms) = (percentile(&before.millis, 99), percentile(&meanwhile.millis, 99));
-    let growth_mib = (rss_most - rss_before) as f64 / f64::from(1 << 20);
+    let growth_mib = (rss_peak - rss_before) as f64 / f64::from(1 << 20);
     eprintln!("{flavour}: {seconds:.1} s, p99 {before_ms:.1} -> {during_ms:.1} ms, memory {growth_mib:+.0} MiB");
-    seen.seconds.push(seconds);
-    seen.before_ms.push(before_ms);
-    seen.during_ms.push(during_ms);
-    seen.rate.push(meanwhile.per_second());
-    seen.growth_mib.push(growth_mib);
+    samples.seconds.push(seconds);
+    samples.before_ms.push(before_ms);
+    samples.during_ms.push(during_ms);
+    samples.rate.push(meanwhile.per_second());
+    samples.growth_mib.push(growth_mib);
     let id = added.member().map(|member| member.id()).unwrap_or_default();
     client.member_remove(id).await.map_err(Error::client("member remove"))?;
     member.kill()

@@ -20,9 +20,9 @@ use crate::report::publish::publish;
 use crate::report::statistics::{median, percentile};
 
 /// Interval between puts.
-const PACE: Duration = Duration::from_millis(5);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
 /// Time without a successful write after which a cluster counts as broken.
-const LIMIT: Duration = Duration::from_secs(30);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Kills and stops the leaders of etcd and Quorate, and prints how long no write succeeded.
 #[derive(Args)]
@@ -36,7 +36,7 @@ pub struct Arguments {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum End {
+enum Shutdown {
     Killed,
     Stopped,
 }
@@ -55,20 +55,20 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
             let builder = flags.iter().fold(Cluster::builder(flavour, 3), |builder, flag| builder.flag(*flag));
             clusters.push((flavour, builder.start().await?));
         }
-        for (end, what) in [(End::Killed, "kill -9"), (End::Stopped, "SIGTERM")] {
-            let mut seen = [Vec::new(), Vec::new()];
+        for (shutdown, what) in [(Shutdown::Killed, "kill -9"), (Shutdown::Stopped, "SIGTERM")] {
+            let mut samples = [Vec::new(), Vec::new()];
             for round in 0..arguments.kills {
                 let mut order = [0, 1];
                 order.rotate_left(round % 2);
                 for at in order {
-                    let millis = end_leader(&mut clusters[at].1, end).await?.as_secs_f64() * 1000.0;
-                    seen[at].push(millis);
+                    let millis = stop_leader(&mut clusters[at].1, shutdown).await?.as_secs_f64() * 1000.0;
+                    samples[at].push(millis);
                 }
             }
-            for ((flavour, _), millis) in clusters.iter().zip(seen) {
-                let (p99, most) = (percentile(&millis, 99), percentile(&millis, 100));
+            for ((flavour, _), millis) in clusters.iter().zip(samples) {
+                let (p99, max) = (percentile(&millis, 99), percentile(&millis, 100));
                 let p50 = median(millis);
-                let _ = writeln!(table, "| {what} | {timing} | {flavour} | {p50:.0} | {p99:.0} | {most:.0} |");
+                let _ = writeln!(table, "| {what} | {timing} | {flavour} | {p50:.0} | {p99:.0} | {max:.0} |");
                 eprintln!("{what}, {timing}: {flavour}: p50 {p50:.0} ms, p99 {p99:.0} ms");
             }
         }
@@ -77,7 +77,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
 }
 
 /// Kills or stops the leader and returns how long no write succeeded. Restarts the member before it returns.
-async fn end_leader(cluster: &mut Cluster, end: End) -> Result<Duration, Error> {
+async fn stop_leader(cluster: &mut Cluster, shutdown: Shutdown) -> Result<Duration, Error> {
     let leader = cluster.leader().await?;
     let mut clients = Vec::new();
     for at in (0..3).filter(|at| *at != leader) {
@@ -87,25 +87,25 @@ async fn end_leader(cluster: &mut Cluster, end: End) -> Result<Duration, Error> 
         clients.push(client);
     }
     let started = Instant::now();
-    let took = match end {
-        End::Killed => {
+    let elapsed = match shutdown {
+        Shutdown::Killed => {
             cluster.member(leader).kill()?;
             first_write(&clients, started).await?
         }
-        End::Stopped => {
-            let (ended, took) = futures::join!(cluster.member(leader).terminate(), longest_gap(&clients, started));
-            ended?;
-            took?
+        Shutdown::Stopped => {
+            let (exited, elapsed) = futures::join!(cluster.member(leader).terminate(), longest_gap(&clients, started));
+            exited?;
+            elapsed?
         }
     };
     cluster.launch(leader)?;
     cluster.member(leader).ready().await?;
-    Ok(took)
+    Ok(elapsed)
 }
 
 async fn first_write(clients: &[Client], started: Instant) -> Result<Duration, Error> {
     let mut tries = FuturesUnordered::new();
-    let mut pace = tokio::time::interval(PACE);
+    let mut pace = tokio::time::interval(REQUEST_INTERVAL);
     for turn in 0.. {
         tokio::select! {
             _ = pace.tick() => tries.push(put(clients[turn % clients.len()].clone())),
@@ -113,18 +113,18 @@ async fn first_write(clients: &[Client], started: Instant) -> Result<Duration, E
                 return Ok(started.elapsed());
             },
         }
-        if started.elapsed() > LIMIT {
+        if started.elapsed() > FAILOVER_TIMEOUT {
             break;
         }
     }
-    Err(Error::TooLate { what: "a write".into(), waited_ms: LIMIT.as_millis(), last: "no write succeeded".into() })
+    Err(Error::TooLate { what: "a write".into(), waited_ms: FAILOVER_TIMEOUT.as_millis(), last: "no write succeeded".into() })
 }
 
-/// Returns the longest time between two successful writes. Watches for at least `WATCHED`, and until writes succeed again.
+/// Returns the longest time between two successful writes. Watches for at least `MIN_OBSERVATION`, and until writes succeed again.
 async fn longest_gap(clients: &[Client], started: Instant) -> Result<Duration, Error> {
-    const WATCHED: Duration = Duration::from_secs(2);
+    const MIN_OBSERVATION: Duration = Duration::from_secs(2);
     let mut tries = FuturesUnordered::new();
-    let mut pace = tokio::time::interval(PACE);
+    let mut pace = tokio::time::interval(REQUEST_INTERVAL);
     let (mut last, mut longest) = (started, Duration::ZERO);
     for turn in 0.. {
         tokio::select! {
@@ -134,12 +134,12 @@ async fn longest_gap(clients: &[Client], started: Instant) -> Result<Duration, E
                 last = Instant::now();
             },
         }
-        let is_over = started.elapsed() > WATCHED && last > started + WATCHED / 2;
-        if is_over || started.elapsed() > LIMIT {
+        let is_over = started.elapsed() > MIN_OBSERVATION && last > started + MIN_OBSERVATION / 2;
+        if is_over || started.elapsed() > FAILOVER_TIMEOUT {
             break;
         }
     }
-    Ok(longest.max(last.elapsed().saturating_sub(PACE)))
+    Ok(longest.max(last.elapsed().saturating_sub(REQUEST_INTERVAL)))
 }
 
 async fn put(mut client: Client) -> bool {

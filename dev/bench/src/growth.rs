@@ -13,13 +13,13 @@ use quorate_e2e::cluster::Cluster;
 
 use crate::driver::figures::{self, QUOTA};
 use crate::driver::fill;
-use crate::driver::pair::Pair;
+use crate::driver::pair::ClusterPair;
 use crate::report::plot::{self, Panel};
 use crate::report::publish::{publish, write};
 use crate::report::rows::{FLAVOURS, Row};
 
 /// Smallest number of keys.
-const LEAST: u64 = 10_000;
+const MIN_KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 256;
 /// Number of keys that change before a watch or a compaction is measured.
 const CHANGES: usize = 10_000;
@@ -27,7 +27,7 @@ const CHANGES: usize = 10_000;
 const KEYS_PER_LEASE: u64 = 10;
 const LEASE_SECONDS: i64 = 6 * 3600;
 
-const MEANING: &str = "One member of each server; the keys have 64 bytes, and their values 256 bytes.
+const LEGEND: &str = "One member of each server; the keys have 64 bytes, and their values 256 bytes.
 
 - a start: from the start of the process until the member is healthy
 - a snapshot: `etcdctl snapshot save`
@@ -43,7 +43,7 @@ const MEANING: &str = "One member of each server; the keys have 64 bytes, and th
 #[derive(Args)]
 pub struct Arguments {
     /// Largest number of keys. Each number is ten times the one before it.
-    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(LEAST..))]
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(MIN_KEYS..))]
     keys: u64,
     /// Number of times that each call is measured. Table and plot show medians.
     #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<usize>)]
@@ -58,10 +58,10 @@ pub struct Arguments {
 
 pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     let mut panels = Vec::new();
-    for keys in numbers(arguments.keys) {
+    for keys in key_counts(arguments.keys) {
         eprintln!("{keys} keys:");
         for row in measure_size(keys, arguments.rounds).await? {
-            note(&mut panels, keys, &row);
+            add_points(&mut panels, keys, &row);
         }
     }
     publish(&table(&panels, arguments.rounds), arguments.output.as_deref())?;
@@ -71,12 +71,12 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
 }
 
 /// Returns the numbers of keys that are measured.
-fn numbers(most: u64) -> impl Iterator<Item = u64> {
-    successors(Some(LEAST), |keys| keys.checked_mul(10)).take_while(move |keys| *keys <= most)
+fn key_counts(max: u64) -> impl Iterator<Item = u64> {
+    successors(Some(MIN_KEYS), |keys| keys.checked_mul(10)).take_while(move |keys| *keys <= max)
 }
 
 /// Adds the medians of a figure to its curves.
-fn note(panels: &mut Vec<Panel>, keys: u64, row: &Row) {
+fn add_points(panels: &mut Vec<Panel>, keys: u64, row: &Row) {
     let known = panels.iter().position(|panel| panel.title == row.what);
     let at = known.unwrap_or_else(|| {
         panels.push(Panel { title: row.what, unit: row.unit, curves: [Vec::new(), Vec::new()] });
@@ -88,7 +88,7 @@ fn note(panels: &mut Vec<Panel>, keys: u64, row: &Row) {
 }
 
 async fn measure_size(keys: u64, rounds: usize) -> Result<Vec<Row>, Error> {
-    let mut pair = Pair::start(1, QUOTA, rounds).await?;
+    let mut pair = ClusterPair::start(1, QUOTA, rounds).await?;
     pair.once("filling", "s", async |cluster| fill_with(cluster, keys).await).await?;
     let memory = pair
         .once("memory per key", "bytes", async |cluster| Ok(figures::costs(cluster)?.rss_bytes as f64 / keys as f64))
@@ -96,10 +96,10 @@ async fn measure_size(keys: u64, rounds: usize) -> Result<Vec<Row>, Error> {
     let count = pair.rounds("a count", "ms", async |cluster| Ok(1000.0 * figures::count(cluster, keys).await?)).await?;
     let watch = pair.rounds("a watch", "ms", async |cluster| watch(cluster, keys).await).await?;
     let compaction = pair.rounds("a compaction", "ms", async |cluster| compaction(cluster, keys).await).await?;
-    let snapshot = pair.rounds("a snapshot", "ms", async |cluster| Ok(1000.0 * figures::save(cluster).await?)).await?;
+    let snapshot = pair.rounds("a snapshot", "ms", async |cluster| Ok(1000.0 * figures::save_snapshot(cluster).await?)).await?;
     let start = pair.rounds("a start", "ms", async |cluster| Ok(1000.0 * figures::restart(cluster).await?)).await?;
     pair.once("granting leases", "s", async |cluster| grant(cluster, keys / KEYS_PER_LEASE).await).await?;
-    let checks = pair.once("lease checks", "ms/s", async |cluster| figures::at_rest(cluster).await).await?;
+    let checks = pair.once("lease checks", "ms/s", async |cluster| figures::idle_cpu(cluster).await).await?;
     let resting = pair.once("memory at rest", "MiB", async |cluster| figures::resident_mib(cluster)).await?;
     Ok(vec![start, snapshot, compaction, checks, watch, count, memory, resting])
 }
@@ -139,17 +139,17 @@ async fn watch(cluster: &mut Cluster, keys: u64) -> Result<f64, Error> {
     let mut stream = client.watch("/registry/", Some(options)).await.map_err(Error::client("a watch"))?;
     let mut received = 0;
     while received < CHANGES {
-        let answer = stream.message().await.map_err(Error::client("the events of a watch"))?;
-        let answer = answer.filter(|answer| !answer.canceled()).ok_or_else(|| Error::Answer {
+        let response = stream.message().await.map_err(Error::client("the events of a watch"))?;
+        let response = response.filter(|response| !response.canceled()).ok_or_else(|| Error::Answer {
             what: "a watch ended".into(),
             answer: format!("after {received} of {CHANGES} events"),
         })?;
-        received += answer.events().len();
+        received += response.events().len();
     }
-    let took = 1000.0 * start.elapsed().as_secs_f64();
+    let elapsed = 1000.0 * start.elapsed().as_secs_f64();
     // Each measurement begins without old versions.
     figures::compact(&cluster.members()[0].endpoint(), after).await?;
-    Ok(took)
+    Ok(elapsed)
 }
 
 /// Changes keys and returns the milliseconds in which a compaction removes their old versions.
@@ -170,7 +170,7 @@ async fn grant(cluster: &mut Cluster, leases: u64) -> Result<f64, Error> {
 /// Formats a line for each figure and server, with a column for each number of keys.
 fn table(panels: &[Panel], rounds: usize) -> String {
     let keys = || panels.iter().take(1).flat_map(|panel| &panel.curves[0]).map(|(keys, _)| plot::short(*keys));
-    let mut text = format!("{MEANING}\nMedians of {rounds}.\n\n| what | unit | server |");
+    let mut text = format!("{LEGEND}\nMedians of {rounds}.\n\n| what | unit | server |");
     text.extend(keys().map(|keys| format!(" {keys} keys |")));
     text += "\n|---|---|---|";
     text.extend(keys().map(|_| "---:|"));
@@ -190,9 +190,9 @@ mod tests {
     #[test]
     fn table_has_column_per_key_count() {
         let mut panels = Vec::new();
-        for keys in numbers(1_000_000) {
+        for keys in key_counts(1_000_000) {
             let row = Row { upstream: vec![keys as f64 / 1e4], quorate: vec![2.0], ..Row::new("a start", "ms") };
-            note(&mut panels, keys, &row);
+            add_points(&mut panels, keys, &row);
         }
         let table = table(&panels, 1);
         let (_, lines) = table.split_once("| what").unwrap();

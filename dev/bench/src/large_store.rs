@@ -14,8 +14,8 @@ use quorate_e2e::binaries::tool;
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 
-use crate::driver::figures::{self, QUOTA, STEP_LIMIT, get, must_be};
-use crate::driver::pair::Pair;
+use crate::driver::figures::{self, QUOTA, STEP_TIMEOUT, get, ensure_eq};
+use crate::driver::pair::ClusterPair;
 use crate::report::publish::publish;
 use crate::report::rows::table;
 
@@ -37,20 +37,20 @@ pub struct Arguments {
 }
 
 pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
-    let mut pair = Pair::start(3, QUOTA, arguments.rounds).await?;
+    let mut pair = ClusterPair::start(3, QUOTA, arguments.rounds).await?;
     let keys = arguments.keys;
     let rows = [
         pair.once("filling it", "s", async |cluster| fill(cluster, keys).await).await?,
         pair.once("memory of the largest member, filled", "MiB", async |cluster| figures::resident_mib(cluster))
             .await?,
-        pair.once("data directory of a member", "MiB", async |cluster| figures::folder_mib(cluster)).await?,
+        pair.once("data directory of a member", "MiB", async |cluster| figures::data_dir_mib(cluster)).await?,
         pair.rounds("counting all keys", "ms", async |cluster| Ok(1000.0 * figures::count(cluster, keys).await?))
             .await?,
         pair.rounds("a page of 500 keys", "ms", async |cluster| Ok(1000.0 * page(cluster, keys).await?)).await?,
         pair.rounds("all keys in one reply", "s", async |cluster| read_all(cluster, keys).await).await?,
         pair.once("memory of the largest member, after that", "MiB", async |cluster| figures::resident_mib(cluster))
             .await?,
-        pair.rounds("snapshot save", "s", async |cluster| figures::save(cluster).await).await?,
+        pair.rounds("snapshot save", "s", async |cluster| figures::save_snapshot(cluster).await).await?,
         pair.rounds("restart of all three to healthy", "s", async |cluster| figures::restart(cluster).await).await?,
     ];
     let rounds = arguments.rounds;
@@ -75,23 +75,23 @@ async fn fill(cluster: &mut Cluster, keys: u64) -> Result<f64, Error> {
         &format!("--key-space-size={keys}"),
         &format!("--total={keys}"),
     ];
-    Ctl::of(tool("benchmark")?).limit(STEP_LIMIT).run(&arguments).await?.success()?;
-    let took = start.elapsed().as_secs_f64();
+    Ctl::of(tool("benchmark")?).limit(STEP_TIMEOUT).run(&arguments).await?.success()?;
+    let elapsed = start.elapsed().as_secs_f64();
     // Waits until all members have applied all keys, so that this work doesn't affect the next measurements.
     cluster.hashes().await?;
-    Ok(took)
+    Ok(elapsed)
 }
 
 async fn page(cluster: &mut Cluster, keys: u64) -> Result<f64, Error> {
     let options = GetOptions::new().with_all_keys().with_limit(PAGE);
     let (seconds, counted, returned) = get(cluster, options).await?;
-    must_be(counted, keys, "count beside a page")?;
-    must_be(returned, keys.min(PAGE.unsigned_abs()), "keys of a page")?;
+    ensure_eq(counted, keys, "count beside a page")?;
+    ensure_eq(returned, keys.min(PAGE.unsigned_abs()), "keys of a page")?;
     Ok(seconds)
 }
 
 async fn read_all(cluster: &mut Cluster, keys: u64) -> Result<f64, Error> {
     let (seconds, _, returned) = get(cluster, GetOptions::new().with_all_keys()).await?;
-    must_be(returned, keys, "keys of one reply")?;
+    ensure_eq(returned, keys, "keys of one reply")?;
     Ok(seconds)
 }

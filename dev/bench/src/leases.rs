@@ -9,15 +9,15 @@ use quorate_e2e::binaries::tool;
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 
-use crate::driver::figures::{self, QUOTA, STEP_LIMIT, must_be};
+use crate::driver::figures::{self, QUOTA, STEP_TIMEOUT, ensure_eq};
 use crate::driver::fill;
-use crate::driver::pair::Pair;
+use crate::driver::pair::ClusterPair;
 use crate::driver::workload::Summary;
 use crate::report::publish::publish;
 use crate::report::rows::table;
 
 /// TTL of the leases. They must not expire before the end.
-const SECONDS: i64 = 6 * 3600;
+const TTL_SECONDS: i64 = 6 * 3600;
 /// Number of renewals in a run.
 const RENEWALS: u32 = 100_000;
 
@@ -36,13 +36,13 @@ pub struct Arguments {
 }
 
 pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
-    let mut pair = Pair::start(3, QUOTA, arguments.rounds).await?;
+    let mut pair = ClusterPair::start(3, QUOTA, arguments.rounds).await?;
     let (leases, rounds) = (arguments.leases, arguments.rounds);
     let rows = [
         pair.once("granting the leases and putting their keys", "s", async |cluster| grant(cluster, leases).await)
             .await?,
         pair.once("memory of the largest member", "MiB", async |cluster| figures::resident_mib(cluster)).await?,
-        pair.once("CPU time of all members at rest", "ms/s", async |cluster| figures::at_rest(cluster).await)
+        pair.once("CPU time of all members at rest", "ms/s", async |cluster| figures::idle_cpu(cluster).await)
             .await?,
         pair.rounds("listing all leases", "ms", async |cluster| list(cluster, leases).await).await?,
         pair.rounds("renewals by 1,000 clients", "/s", async |cluster| Ok(renew(cluster).await?.0)).await?,
@@ -62,22 +62,22 @@ async fn grant(cluster: &mut Cluster, leases: u32) -> Result<f64, Error> {
     let clients = to_leader(cluster).await?;
     let ids = 1..i64::from(leases) + 1;
     let start = Instant::now();
-    fill::grant(&clients, ids.clone(), SECONDS).await?;
+    fill::grant(&clients, ids.clone(), TTL_SECONDS).await?;
     fill::attach(&clients[0], ids).await?;
-    let took = start.elapsed().as_secs_f64();
+    let elapsed = start.elapsed().as_secs_f64();
     // Waits until all members have applied everything, so that this work doesn't affect the next measurements.
     cluster.hashes().await?;
-    Ok(took)
+    Ok(elapsed)
 }
 
 async fn revoke(cluster: &mut Cluster, leases: u32) -> Result<f64, Error> {
     let clients = to_leader(cluster).await?;
     let start = Instant::now();
     fill::revoke(&clients, 1..i64::from(leases) + 1).await?;
-    let took = start.elapsed().as_secs_f64();
+    let elapsed = start.elapsed().as_secs_f64();
     // The keys must be gone too.
     figures::count(cluster, 0).await?;
-    Ok(took)
+    Ok(elapsed)
 }
 
 async fn to_leader(cluster: &Cluster) -> Result<Vec<etcd_client::Client>, Error> {
@@ -91,9 +91,9 @@ async fn list(cluster: &mut Cluster, leases: u32) -> Result<f64, Error> {
     client.status().await.map_err(Error::client("a call, to connect"))?;
     let start = Instant::now();
     let listed = client.leases().await.map_err(Error::client("listing leases"))?;
-    let took = 1000.0 * start.elapsed().as_secs_f64();
-    must_be(listed.leases().len() as u64, leases.into(), "listed leases")?;
-    Ok(took)
+    let elapsed = 1000.0 * start.elapsed().as_secs_f64();
+    ensure_eq(listed.leases().len() as u64, leases.into(), "listed leases")?;
+    Ok(elapsed)
 }
 
 /// Renews leases with etcd's load generator. Returns the renewals per second, and the members' CPU time in
@@ -108,7 +108,7 @@ async fn renew(cluster: &mut Cluster) -> Result<(f64, f64), Error> {
         &format!("--total={RENEWALS}"),
     ];
     let before = figures::costs(cluster)?;
-    let report = Ctl::of(tool("benchmark")?).limit(STEP_LIMIT).run(&arguments).await?.success()?;
+    let report = Ctl::of(tool("benchmark")?).limit(STEP_TIMEOUT).run(&arguments).await?.success()?;
     let used = figures::costs(cluster)?.cpu_seconds - before.cpu_seconds;
     let what = "the report of the load generator".to_owned();
     let summary = Summary::parse(&report).ok_or(Error::Answer { what, answer: report })?;

@@ -11,7 +11,7 @@ mod failover;
 mod growth;
 mod hardship;
 mod kubernetes;
-mod large_answers;
+mod large_responses;
 mod large_store;
 mod leases;
 mod operator_marks;
@@ -55,7 +55,7 @@ enum Bench {
     Hardship(hardship::Arguments),
     Kubernetes(kubernetes::Arguments),
     #[command(name = "large-answers")]
-    LargeAnswers(large_answers::Arguments),
+    LargeResponses(large_responses::Arguments),
     LargeStore(large_store::Arguments),
     Leases(leases::Arguments),
     OperatorMarks(operator_marks::Arguments),
@@ -68,7 +68,7 @@ enum Bench {
 fn main() -> ExitCode {
     let Command { bench, at_most } = Command::parse();
     let measured = match bench.runtime().build() {
-        Ok(runtime) => runtime.block_on(bench.finish(at_most)),
+        Ok(runtime) => runtime.block_on(bench.run_with_timeout(at_most)),
         Err(error) => Err(Error::io("starting a runtime")(error)),
     };
     match measured {
@@ -95,7 +95,7 @@ impl Bench {
             | Self::Growth(_)
             | Self::Hardship(_)
             | Self::Kubernetes(_)
-            | Self::LargeAnswers(_)
+            | Self::LargeResponses(_)
             | Self::LargeStore(_)
             | Self::Leases(_)
             | Self::Restore(_)
@@ -108,7 +108,7 @@ impl Bench {
 
     /// Runs the benchmark, aborting on timeout or Ctrl-C. Processes are stopped and their directories removed either
     /// way.
-    async fn finish(self, minutes: u32) -> Result<(), Error> {
+    async fn run_with_timeout(self, minutes: u32) -> Result<(), Error> {
         let unfinished = |why: String| Err(Error::Answer { what: "the measurement is unfinished".into(), answer: why });
         tokio::select! {
             measured = self.measure() => measured,
@@ -132,7 +132,7 @@ impl Bench {
             Self::Growth(arguments) => growth::measure(&arguments).await,
             Self::Hardship(arguments) => hardship::measure(&arguments).await,
             Self::Kubernetes(arguments) => kubernetes::measure(&arguments).await,
-            Self::LargeAnswers(arguments) => large_answers::measure(&arguments).await,
+            Self::LargeResponses(arguments) => large_responses::measure(&arguments).await,
             Self::LargeStore(arguments) => large_store::measure(&arguments).await,
             Self::Leases(arguments) => leases::measure(&arguments).await,
             Self::OperatorMarks(arguments) => operator_marks::measure(&arguments).await,

@@ -16,12 +16,12 @@ use crate::report::publish::publish;
 use crate::report::statistics::{median, percentile};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
-const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
+const PVCS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
 /// Number of clients, and each client's interval between puts.
 const CLIENTS: usize = 4;
-const PACE: Duration = Duration::from_millis(10);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 /// Duration of the writes without a change, for comparison.
-const UNDISTURBED: Duration = Duration::from_secs(10);
+const BASELINE_DURATION: Duration = Duration::from_secs(10);
 
 /// Changes a cluster through the operator on the Kubernetes test cluster, and prints how long each change takes.
 #[derive(Args)]
@@ -35,7 +35,7 @@ pub struct Arguments {
 }
 
 /// Names and units of the measurements, in the order of the table.
-const MARKS: [(&str, &str); 8] = [
+const MEASUREMENTS: [(&str, &str); 8] = [
     ("three members ready after kubectl apply", "s"),
     ("3 to 5 members", "s"),
     ("5 to 3 members", "s"),
@@ -47,18 +47,18 @@ const MARKS: [(&str, &str); 8] = [
 ];
 
 pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
-    let mut seen = vec![Vec::new(); MARKS.len()];
+    let mut samples = vec![Vec::new(); MEASUREMENTS.len()];
     for round in 1..=arguments.rounds {
         let values = round_of_changes().await?;
         eprintln!("round {round}: {values:.1?}");
-        for (all, value) in seen.iter_mut().zip(values) {
+        for (all, value) in samples.iter_mut().zip(values) {
             all.push(value);
         }
     }
     let mut table = String::from("| | median | most |\n|---|---:|---:|\n");
-    for ((what, unit), values) in MARKS.iter().zip(seen) {
-        let most = percentile(&values, 100);
-        let _ = writeln!(table, "| {what} | {:.1} {unit} | {most:.1} {unit} |", median(values));
+    for ((what, unit), values) in MEASUREMENTS.iter().zip(samples) {
+        let max = percentile(&values, 100);
+        let _ = writeln!(table, "| {what} | {:.1} {unit} | {max:.1} {unit} |", median(values));
     }
     publish(&table, arguments.output.as_deref())
 }
@@ -74,38 +74,38 @@ async fn round_of_changes() -> Result<[f64; 8], Error> {
 
     let inside = site.inside()?;
     let dial = site.dial("sample").await?;
-    let clients = Clients::start(&inside, &dial, CLIENTS, PACE);
-    tokio::time::sleep(UNDISTURBED).await;
-    let calm = clients.end().await?;
+    let clients = Clients::start(&inside, &dial, CLIENTS, REQUEST_INTERVAL);
+    tokio::time::sleep(BASELINE_DURATION).await;
+    let baseline = clients.finish().await?;
 
-    let clients = Clients::start(&inside, &dial, CLIENTS, PACE);
-    let grown = changed(&mut site, json!({"replicas": 5}), 5).await?;
-    let shrunk = changed(&mut site, json!({"replicas": 3}), 3).await?;
-    let busy = clients.end().await?;
-    let ratio = percentile(&busy.millis, 99) / percentile(&calm.millis, 99);
+    let clients = Clients::start(&inside, &dial, CLIENTS, REQUEST_INTERVAL);
+    let grown = time_change(&mut site, json!({"replicas": 5}), 5).await?;
+    let shrunk = time_change(&mut site, json!({"replicas": 3}), 3).await?;
+    let busy = clients.finish().await?;
+    let ratio = percentile(&busy.millis, 99) / percentile(&baseline.millis, 99);
 
     let victim = member(&site.cluster("sample").await?, "Follower");
     let before = uid(&site, &victim).await?;
     let started = Instant::now();
     site.kubernetes.kubectl(&["delete", "pod", &victim, "--grace-period=0", "--force"]).await?.success()?;
-    until_another_pod(&mut site, &victim, &before).await?;
+    wait_for_replacement_pod(&mut site, &victim, &before).await?;
     let killed = seconds(started);
 
     let started = Instant::now();
-    site.kubernetes.api().expect(Method::DELETE, &format!("{CLAIMS}/data-{victim}"), None).await?;
+    site.kubernetes.api().expect(Method::DELETE, &format!("{PVCS}/data-{victim}"), None).await?;
     site.kubernetes.api().expect(Method::DELETE, &format!("{PODS}/{victim}"), None).await?;
     site.until("sample", "another member", |status| !names(status).contains(&victim)).await?;
     site.running("sample", 3).await?;
     let replaced = seconds(started);
 
-    let clients = Clients::start(&inside, &dial, CLIENTS, PACE);
-    let rolled = changed(&mut site, json!({"etcd": {"snapshotCount": 20000}}), 3).await?;
-    let during = clients.end().await?;
+    let clients = Clients::start(&inside, &dial, CLIENTS, REQUEST_INTERVAL);
+    let rolled = time_change(&mut site, json!({"etcd": {"snapshotCount": 20000}}), 3).await?;
+    let during = clients.finish().await?;
     Ok([formed, grown, shrunk, ratio, killed, replaced, rolled, during.failed as f64])
 }
 
 /// Changes the cluster's spec and returns the seconds until the operator has applied it.
-async fn changed(site: &mut Operated, spec: Value, replicas: usize) -> Result<f64, Error> {
+async fn time_change(site: &mut Operated, spec: Value, replicas: usize) -> Result<f64, Error> {
     let started = Instant::now();
     site.change("sample", spec).await?;
     site.running("sample", replicas).await?;
@@ -128,7 +128,7 @@ async fn uid(site: &Operated, pod: &str) -> Result<Value, Error> {
 }
 
 /// Waits until the pod has been replaced and the new one is ready.
-async fn until_another_pod(site: &mut Operated, name: &str, before: &Value) -> Result<(), Error> {
+async fn wait_for_replacement_pod(site: &mut Operated, name: &str, before: &Value) -> Result<(), Error> {
     let is_another = |pod: &Value| {
         let conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
         let mut ready = conditions.filter(|condition| condition["type"] == "Ready" && condition["status"] == "True");

@@ -19,14 +19,14 @@ use crate::report::publish::publish;
 const CLUSTERS: &str = "/apis/quorate.io/v1alpha1/etcdclusters";
 /// Number of clusters that are created at the same time.
 const BATCH: usize = 10;
-const LIMIT: Duration = Duration::from_secs(900);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(900);
 /// A second tag of the members' image, to trigger a rolling update.
-const NEXT: &str = "ghcr.io/quorate/quorate:v3.7.3";
-const MISSING: &str = "quorate.test/missing:e2e";
+const NEXT_IMAGE: &str = "ghcr.io/quorate/quorate:v3.7.3";
+const MISSING_IMAGE: &str = "quorate.test/missing:e2e";
 /// Where the operator serves its metrics, in the control plane's network.
 const METRICS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
 /// Time limit for the updates of all clusters.
-const UPDATED: Duration = Duration::from_secs(7200);
+const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(7200);
 
 /// Measures the operator with many idle clusters of one member each, on the Kubernetes test cluster.
 #[derive(Args)]
@@ -49,7 +49,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
         let manifests: Vec<String> = (first..last).map(manifest).collect();
         site.kubernetes.apply(&manifests.join("---\n")).await?;
         let are_running = |list: &Value| count(list, |status| status["phase"] == "Running") == last;
-        until(&site, &format!("{last} clusters"), LIMIT, are_running).await?;
+        until(&site, &format!("{last} clusters"), WAIT_TIMEOUT, are_running).await?;
         eprintln!("{last} clusters after {:.0} s", started.elapsed().as_secs_f64());
     }
     // After this time the operator has filled its caches and finished the retries of its start.
@@ -68,41 +68,41 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     let _ = writeln!(table, "| API calls per cluster and hour | {called:.2} |");
     let _ = writeln!(table, "| writes among them | {written:.2} |");
     eprintln!("{table}");
-    table += &fail(&mut site, arguments.clusters).await?;
+    table += &roll_out_missing_image(&mut site, arguments.clusters).await?;
     table += &update(&mut site, arguments.clusters).await?;
     publish(&table, arguments.output.as_deref())
 }
 
 /// Gives the operator a default image that doesn't exist, and waits until all clusters report the failure. Returns a row for the table.
-async fn fail(site: &mut Operated, clusters: usize) -> Result<String, Error> {
+async fn roll_out_missing_image(site: &mut Operated, clusters: usize) -> Result<String, Error> {
     site.kill().await?;
-    site.launch_with(MISSING)?;
-    let is_told = |status: &Value| status["message"].as_str().is_some_and(|text| text.contains("it has failed for"));
-    let list = until(site, "a failed update", LIMIT, |list| {
+    site.launch_with(MISSING_IMAGE)?;
+    let reports_failure = |status: &Value| status["message"].as_str().is_some_and(|text| text.contains("it has failed for"));
+    let list = until(site, "a failed update", WAIT_TIMEOUT, |list| {
         let failed = in_phase(list, "Failed");
-        failed > 0 && failed + count(list, is_told) >= clusters
+        failed > 0 && failed + count(list, reports_failure) >= clusters
     })
     .await?;
-    let begun = clusters - in_phase(&list, "Waiting");
-    Ok(format!("| a default image that doesn't exist: clusters that restart | {begun} |\n"))
+    let restarted = clusters - in_phase(&list, "Waiting");
+    Ok(format!("| a default image that doesn't exist: clusters that restart | {restarted} |\n"))
 }
 
 /// Rolls out a new default image to all clusters. Returns rows for the table.
 async fn update(site: &mut Operated, clusters: usize) -> Result<String, Error> {
     let before = writes(site).await?;
     site.kill().await?;
-    site.launch_with(NEXT)?;
-    let (since, mut most) = (Instant::now(), 0);
-    until(site, "the updates of all clusters", UPDATED, |list| {
-        most = most.max(in_phase(list, "Running"));
-        count(list, |status| status["update"]["phase"] == "Done" && status["image"] == NEXT) == clusters
+    site.launch_with(NEXT_IMAGE)?;
+    let (since, mut max) = (Instant::now(), 0);
+    until(site, "the updates of all clusters", ROLLOUT_TIMEOUT, |list| {
+        max = max.max(in_phase(list, "Running"));
+        count(list, |status| status["update"]["phase"] == "Done" && status["image"] == NEXT_IMAGE) == clusters
     })
     .await?;
     let (minutes, cost) = (since.elapsed().as_secs_f64() / 60.0, site.cost()?);
     let [called, written] = [calls(site).await?, writes(site).await? - before].map(|count| count / clusters as f64);
     let memory = cost.rss_bytes as f64 / f64::from(1 << 20);
     Ok(format!(
-        "| another default image, until all clusters have it | {minutes:.1} min |\n| clusters that restart at the same time, at most | {most} |\n\
+        "| another default image, until all clusters have it | {minutes:.1} min |\n| clusters that restart at the same time, at most | {max} |\n\
          | API calls for each cluster | {called:.1} |\n| writes among them | {written:.1} |\n| resident memory after it | {memory:.1} MiB |\n"
     ))
 }
@@ -115,19 +115,19 @@ fn manifest(number: usize) -> String {
     )
 }
 
-/// Lists all clusters until `is_wanted` accepts the list. Pauses between two lists, because each takes the API server some time.
+/// Lists all clusters until `predicate` accepts the list. Pauses between two lists, because each takes the API server some time.
 async fn until(
     site: &Operated,
     what: &str,
     limit: Duration,
-    mut is_wanted: impl FnMut(&Value) -> bool,
+    mut predicate: impl FnMut(&Value) -> bool,
 ) -> Result<Value, Error> {
     wait::until(what, limit, async || {
         tokio::time::sleep(Duration::from_secs(2)).await;
         let list = site.kubernetes.api().expect(Method::GET, CLUSTERS, None).await?;
         let updates = ["Waiting", "Running", "Failed", "Done"].map(|phase| (phase, in_phase(&list, phase)));
         let running = count(&list, |status| status["phase"] == "Running");
-        Ok(if is_wanted(&list) {
+        Ok(if predicate(&list) {
             Look::Yes(list)
         } else {
             Look::NotYet(format!("{running} run; updates: {updates:?}"))
@@ -137,8 +137,8 @@ async fn until(
 }
 
 /// Counts the clusters whose status matches the predicate.
-fn count(list: &Value, is_wanted: impl Fn(&Value) -> bool) -> usize {
-    list["items"].as_array().into_iter().flatten().filter(|cluster| is_wanted(&cluster["status"])).count()
+fn count(list: &Value, predicate: impl Fn(&Value) -> bool) -> usize {
+    list["items"].as_array().into_iter().flatten().filter(|cluster| predicate(&cluster["status"])).count()
 }
 
 /// Returns the number of clusters whose update is in this phase.

@@ -14,7 +14,7 @@ use quorate_e2e::cluster::Cluster;
 use crate::report::publish::publish;
 use crate::report::statistics::median;
 
-const STEP_LIMIT: Duration = Duration::from_secs(900);
+const STEP_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Restores an etcd snapshot with etcd's binaries and with Quorate's, alternately.
 #[derive(Args)]
@@ -32,27 +32,27 @@ pub struct Arguments {
 
 /// Seconds of each step, with one value per restore.
 #[derive(Default)]
-struct Seen {
+struct Samples {
     restore: Vec<f64>,
     start: Vec<f64>,
     both: Vec<f64>,
 }
 
 pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
-    let folder = tempfile::tempdir().map_err(Error::io("creating a temporary directory"))?;
-    let snapshot = folder.path().join("snapshot.db");
+    let dir = tempfile::tempdir().map_err(Error::io("creating a temporary directory"))?;
+    let snapshot = dir.path().join("snapshot.db");
     save(arguments.mib, &snapshot).await?;
-    let mut seen = [Seen::default(), Seen::default()];
+    let mut samples = [Samples::default(), Samples::default()];
     for round in 0..arguments.rounds {
         let mut order = [Flavour::Upstream, Flavour::Quorate];
         order.rotate_left(round % 2);
         for flavour in order {
             let (restore, start) = restore(flavour, &snapshot).await?;
             eprintln!("round {round}, {flavour}: {restore:.2} s to restore, {start:.2} s to start");
-            let seen = &mut seen[usize::from(flavour == Flavour::Quorate)];
-            seen.restore.push(restore);
-            seen.start.push(start);
-            seen.both.push(restore + start);
+            let samples = &mut samples[usize::from(flavour == Flavour::Quorate)];
+            samples.restore.push(restore);
+            samples.start.push(start);
+            samples.both.push(restore + start);
         }
     }
     let mut table = format!(
@@ -61,7 +61,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
          | server | `etcdutl snapshot restore` | first start | together |\n|---|---:|---:|---:|\n",
         arguments.mib, arguments.rounds
     );
-    for (flavour, Seen { restore, start, both }) in ["upstream", "quorate"].iter().zip(seen) {
+    for (flavour, Samples { restore, start, both }) in ["upstream", "quorate"].iter().zip(samples) {
         let (restore, start, both) = (median(restore), median(start), median(both));
         let _ = writeln!(table, "| {flavour} | {restore:.2} | {start:.2} | {both:.2} |");
     }
@@ -71,7 +71,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
 async fn save(mib: usize, snapshot: &Path) -> Result<(), Error> {
     let source = Cluster::builder(Flavour::Upstream, 1).flag("--quota-backend-bytes=8589934592").start().await?;
     crate::driver::fill::fill(&source.client().await?, mib).await?;
-    let ctl = Ctl::etcdctl(Flavour::Upstream, &source.endpoints())?.limit(STEP_LIMIT);
+    let ctl = Ctl::etcdctl(Flavour::Upstream, &source.endpoints())?.limit(STEP_TIMEOUT);
     ctl.run(&["snapshot", "save", &snapshot.to_string_lossy()]).await?.success().map(drop)
 }
 
@@ -93,11 +93,11 @@ async fn restore(flavour: Flavour, snapshot: &Path) -> Result<(f64, f64), Error>
     if flavour == Flavour::Quorate {
         arguments.push("--native-format".to_owned());
     }
-    let began = Instant::now();
-    Ctl::etcdutl(flavour)?.limit(STEP_LIMIT).run(&arguments).await?.success()?;
-    let restore = began.elapsed().as_secs_f64();
-    let began = Instant::now();
+    let started = Instant::now();
+    Ctl::etcdutl(flavour)?.limit(STEP_TIMEOUT).run(&arguments).await?.success()?;
+    let restore = started.elapsed().as_secs_f64();
+    let started = Instant::now();
     cluster.launch(0)?;
     cluster.member(0).ready().await?;
-    Ok((restore, began.elapsed().as_secs_f64()))
+    Ok((restore, started.elapsed().as_secs_f64()))
 }

@@ -19,9 +19,9 @@ use crate::driver::workload::{KEY, Summary, Workload};
 use crate::report::publish::publish;
 use crate::report::statistics::median;
 
-const RUN_LIMIT: Duration = Duration::from_secs(1800);
+const RUN_TIMEOUT: Duration = Duration::from_secs(1800);
 /// Minimum number of requests in a run. With fewer requests, the generator doesn't report the 99th percentile.
-const REQUESTS_AT_LEAST: u64 = 1000;
+const MIN_REQUESTS: u64 = 1000;
 
 /// Runs etcd's load generator against etcd and Quorate, alternately, and prints a table.
 #[derive(Args)]
@@ -97,8 +97,8 @@ pub async fn measure(arguments: &Arguments, workloads: &[Workload], meaning: &st
 }
 
 async fn run(workload: &Workload, cluster: &mut Cluster, scale: f64) -> Result<Sample, Error> {
-    let least = REQUESTS_AT_LEAST.div_ceil(workload.answers);
-    let total = ((workload.total as f64 * scale) as u64).max(least);
+    let min = MIN_REQUESTS.div_ceil(workload.responses_per_call);
+    let total = ((workload.total as f64 * scale) as u64).max(min);
     let mut arguments = vec![format!("--endpoints={}", cluster.endpoints().join(","))];
     if workload.to_leader {
         arguments.push("--target-leader".to_owned());
@@ -106,13 +106,13 @@ async fn run(workload: &Workload, cluster: &mut Cluster, scale: f64) -> Result<S
     arguments.extend(workload.arguments.iter().map(|&argument| argument.to_owned()));
     arguments.push(format!("{}={total}", workload.total_flag));
     let before = costs(cluster)?;
-    let report = Ctl::of(tool("benchmark")?).limit(RUN_LIMIT).run(&arguments).await?.success()?;
+    let report = Ctl::of(tool("benchmark")?).limit(RUN_TIMEOUT).run(&arguments).await?.success()?;
     let after = costs(cluster)?;
     let what = format!("the report of the load generator for {}", workload.name);
     let summary = Summary::parse(&report).ok_or(Error::Answer { what, answer: report })?;
     Ok(Sample {
         summary,
-        cpu_seconds_per_1000: (after.cpu_seconds - before.cpu_seconds) * 1000.0 / (total * workload.answers) as f64,
+        cpu_seconds_per_1000: (after.cpu_seconds - before.cpu_seconds) * 1000.0 / (total * workload.responses_per_call) as f64,
         rss_mib: after.rss_bytes as f64 / f64::from(1 << 20),
     })
 }

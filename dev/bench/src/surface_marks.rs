@@ -20,7 +20,7 @@ use crate::report::statistics::{median, percentile};
 const USER: &str = "root";
 const PASSWORD: &str = "a root's password";
 /// Interval between puts of the client that is measured during a flood.
-const PACE: Duration = Duration::from_millis(5);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Measures puts with and without a token, through gRPC and through the gateway, and during a flood of wrong passwords.
 #[derive(Args)]
@@ -44,7 +44,7 @@ pub struct Arguments {
 
 /// Measurements of one server, with one value per round.
 #[derive(Default)]
-struct Seen {
+struct Samples {
     plain: Vec<f64>,
     token: Vec<f64>,
     gateway: Vec<f64>,
@@ -54,55 +54,55 @@ struct Seen {
 
 /// Two single-member clusters, without and with authentication.
 struct Pair {
-    open: Cluster,
-    closed: Cluster,
+    without_auth: Cluster,
+    with_auth: Cluster,
 }
 
 impl Pair {
     async fn start(flavour: Flavour) -> Result<Pair, Error> {
-        let (open, closed) = (Cluster::single(flavour).await?, Cluster::single(flavour).await?);
-        let mut client = closed.client().await?;
+        let (without_auth, with_auth) = (Cluster::single(flavour).await?, Cluster::single(flavour).await?);
+        let mut client = with_auth.client().await?;
         client.user_add(USER, PASSWORD, None).await.map_err(Error::client("adding a user"))?;
         client.user_grant_role(USER, USER).await.map_err(Error::client("granting a role"))?;
         client.auth_enable().await.map_err(Error::client("enabling authentication"))?;
-        Ok(Pair { open, closed })
+        Ok(Pair { without_auth, with_auth })
     }
 
     async fn client(&self, with_token: bool) -> Result<Client, Error> {
         if !with_token {
-            return self.open.client().await;
+            return self.without_auth.client().await;
         }
         let options = ConnectOptions::new().with_user(USER, PASSWORD);
-        Client::connect(self.closed.endpoints(), Some(options)).await.map_err(Error::client("connecting with a user"))
+        Client::connect(self.with_auth.endpoints(), Some(options)).await.map_err(Error::client("connecting with a user"))
     }
 }
 
 pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     let flavours = [Flavour::Upstream, Flavour::Quorate];
     let pairs = [Pair::start(flavours[0]).await?, Pair::start(flavours[1]).await?];
-    let mut seen = [Seen::default(), Seen::default()];
+    let mut samples = [Samples::default(), Samples::default()];
     for round in 0..arguments.rounds {
         let mut order = [0, 1];
         order.rotate_left(round % 2);
         for at in order {
-            let (pair, seen) = (&pairs[at], &mut seen[at]);
-            seen.plain.push(puts_per_second(pair, false, arguments).await?);
-            seen.token.push(puts_per_second(pair, true, arguments).await?);
-            seen.gateway.push(posts_per_second(&pair.open, arguments).await?);
+            let (pair, samples) = (&pairs[at], &mut samples[at]);
+            samples.plain.push(puts_per_second(pair, false, arguments).await?);
+            samples.token.push(puts_per_second(pair, true, arguments).await?);
+            samples.gateway.push(posts_per_second(&pair.without_auth, arguments).await?);
             // Logs in before the flood, because logins don't succeed during it.
             let mut paced = pair.client(true).await?;
-            seen.quiet_p99_ms.push(p99_of_paced(&mut paced, arguments).await?);
+            samples.quiet_p99_ms.push(p99_of_paced(&mut paced, arguments).await?);
             let flood = Flood::start(pair, arguments.logins).await?;
-            seen.flooded_p99_ms.push(p99_of_paced(&mut paced, arguments).await?);
-            flood.end(pair).await?;
+            samples.flooded_p99_ms.push(p99_of_paced(&mut paced, arguments).await?);
+            flood.finish(pair).await?;
             eprintln!(
                 "round {round}, {}: {:.0} puts/s, {:.0} with a token, {:.0} by the gateway; p99 {:.1} ms, flooded {:.1} ms",
                 flavours[at],
-                last(&seen.plain),
-                last(&seen.token),
-                last(&seen.gateway),
-                last(&seen.quiet_p99_ms),
-                last(&seen.flooded_p99_ms)
+                last(&samples.plain),
+                last(&samples.token),
+                last(&samples.gateway),
+                last(&samples.quiet_p99_ms),
+                last(&samples.flooded_p99_ms)
             );
         }
     }
@@ -111,18 +111,18 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
          | server | put/s | with a token | by the gateway | put p99 ms | beside {} wrong logins |\n|---|---:|---:|---:|---:|---:|\n",
         arguments.clients, arguments.rounds, arguments.seconds, arguments.logins
     );
-    for (flavour, seen) in flavours.iter().zip(seen) {
-        let token = ratio(&seen.token, &seen.plain);
-        let gateway = ratio(&seen.gateway, &seen.plain);
-        let flooded = ratio(&seen.flooded_p99_ms, &seen.quiet_p99_ms);
+    for (flavour, samples) in flavours.iter().zip(samples) {
+        let token = ratio(&samples.token, &samples.plain);
+        let gateway = ratio(&samples.gateway, &samples.plain);
+        let flooded = ratio(&samples.flooded_p99_ms, &samples.quiet_p99_ms);
         let _ = writeln!(
             table,
             "| {flavour} | {:.0} | {:.0} ({token:.2}x) | {:.0} ({gateway:.2}x) | {:.1} | {:.1} ({flooded:.1}x) |",
-            median(seen.plain),
-            median(seen.token),
-            median(seen.gateway),
-            median(seen.quiet_p99_ms),
-            median(seen.flooded_p99_ms)
+            median(samples.plain),
+            median(samples.token),
+            median(samples.gateway),
+            median(samples.quiet_p99_ms),
+            median(samples.flooded_p99_ms)
         );
     }
     publish(&table, arguments.output.as_deref())
@@ -179,11 +179,11 @@ async fn posts_per_second(cluster: &Cluster, arguments: &Arguments) -> Result<f6
 }
 
 async fn post(gateway: &Gateway, body: String) -> Result<(), Error> {
-    let answer = gateway.ask("POST", "/v3/kv/put", body).await?;
-    if answer.code == 200 {
+    let response = gateway.ask("POST", "/v3/kv/put", body).await?;
+    if response.code == 200 {
         return Ok(());
     }
-    Err(Error::Answer { what: "a put by the gateway".into(), answer: answer.code.to_string() })
+    Err(Error::Answer { what: "a put by the gateway".into(), answer: response.code.to_string() })
 }
 
 /// Returns the 99th percentile of latency in ms, for one client that puts at a steady pace.
@@ -191,10 +191,10 @@ async fn p99_of_paced(client: &mut Client, arguments: &Arguments) -> Result<f64,
     let end = Instant::now() + Duration::from_secs(arguments.seconds);
     let mut millis = Vec::new();
     while Instant::now() < end {
-        let begun = Instant::now();
+        let started = Instant::now();
         client.put("paced", "value", None).await.map_err(Error::client("a put"))?;
-        millis.push(begun.elapsed().as_secs_f64() * 1000.0);
-        tokio::time::sleep(PACE).await;
+        millis.push(started.elapsed().as_secs_f64() * 1000.0);
+        tokio::time::sleep(REQUEST_INTERVAL).await;
     }
     Ok(percentile(&millis, 99))
 }
@@ -211,7 +211,7 @@ impl Flood {
         let mut tasks = Vec::new();
         for caller in 0..callers {
             // The client has no user of its own, so that each attempt is exactly one call.
-            let client = pair.closed.client().await?;
+            let client = pair.with_auth.client().await?;
             let stop = stop.clone();
             tasks.push(tokio::spawn(async move {
                 for attempt in 0.. {
@@ -231,7 +231,7 @@ impl Flood {
     }
 
     /// Stops the callers, and returns when the server accepts logins again.
-    async fn end(self, pair: &Pair) -> Result<(), Error> {
+    async fn finish(self, pair: &Pair) -> Result<(), Error> {
         self.stop.store(true, Ordering::Relaxed);
         for caller in self.callers {
             caller.abort();

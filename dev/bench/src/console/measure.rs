@@ -11,24 +11,24 @@ use quorate_e2e::cost::Cost;
 use quorate_e2e::process::Process;
 use tokio::time::sleep;
 
-use super::program::{Console, etcdctl};
+use super::process::{Console, etcdctl};
 use crate::driver::figures::{self, QUOTA};
 use crate::driver::fill;
-use crate::driver::pace::steadily;
-use crate::driver::pair::Pair;
+use crate::driver::open_loop::at_fixed_rate;
+use crate::driver::pair::ClusterPair;
 use crate::report::publish::publish;
 use crate::report::rows::{Row, table};
 
 /// The root Keys page, and a page that lists 100 prefixes.
-const ALL: &str = "keys";
-const FOLDERS: &str = "keys?prefix=/tenants/";
-const KEYS_PER_FOLDER: usize = 1000;
+const ROOT_PAGE: &str = "keys";
+const PREFIXES_PAGE: &str = "keys?prefix=/tenants/";
+const KEYS_PER_PREFIX: usize = 1000;
 /// Number of consoles, or of watches, that run at once. One alone needs too little CPU time to be measured.
-const AT_ONCE: usize = 20;
+const INSTANCES: usize = 20;
 /// Time allowed for the watches to start.
-const SETTLING: Duration = Duration::from_secs(5);
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// Duration of a measurement with puts.
-const SPAN: Duration = Duration::from_secs(20);
+const LOAD_DURATION: Duration = Duration::from_secs(20);
 const MIB: f64 = (1 << 20) as f64;
 
 /// Fills three etcd members and three Quorate members with keys, and measures the console beside `etcdctl watch`.
@@ -49,37 +49,37 @@ pub struct Arguments {
 
 pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     let Arguments { keys, rounds, puts, ref output } = *arguments;
-    let mut pair = Pair::start(3, QUOTA, rounds).await?;
+    let mut pair = ClusterPair::start(3, QUOTA, rounds).await?;
     pair.once("filling", "keys", async |cluster| put_keys(cluster, keys).await).await?;
     let started = pair.rounds("start", "ms", async |cluster| Ok(Console::start(cluster).await?.started_ms)).await?;
-    let all = pair.rounds("first page of the keys", "ms", async |cluster| paint(cluster, ALL).await).await?;
-    let folders = pair.rounds("page of 100 prefixes", "ms", async |cluster| paint(cluster, FOLDERS).await).await?;
+    let all = pair.rounds("first page of the keys", "ms", async |cluster| paint(cluster, ROOT_PAGE).await).await?;
+    let prefixes = pair.rounds("page of 100 prefixes", "ms", async |cluster| paint(cluster, PREFIXES_PAGE).await).await?;
     let memory = pair.rounds("memory after both pages", "MiB", async |cluster| memory(cluster).await).await?;
     let unit = "µs/s";
     let watch = pair.rounds("members' time for a watch", unit, async |cluster| watches(cluster, puts).await).await?;
-    let seen =
+    let visible =
         pair.rounds("the same for a visible overview", unit, async |cluster| consoles(cluster, true).await).await?;
     let hidden =
         pair.rounds("the same for a hidden page", unit, async |cluster| consoles(cluster, false).await).await?;
-    let share = share(&seen, &watch);
+    let relative_cost = relative_cost(&visible, &watch);
     let table = format!(
         "Three members on one machine, {keys} keys; medians of {rounds}. A page is measured in Chromium, from the \
          request until it is painted. The watch reports {puts} puts a second.\n\n{}",
-        table(&[started, all, folders, memory, watch, seen, hidden, share])
+        table(&[started, all, prefixes, memory, watch, visible, hidden, relative_cost])
     );
     publish(&table, output.as_deref())
 }
 
 /// Returns the CPU cost of a visible Overview page relative to that of a watch.
-fn share(console: &Row, watch: &Row) -> Row {
+fn relative_cost(console: &Row, watch: &Row) -> Row {
     let [upstream, quorate] = [0, 1].map(|server| vec![console.medians()[server] / watch.medians()[server]]);
     Row { upstream, quorate, ..Row::new("visible overview / watch", "x") }
 }
 
 async fn put_keys(cluster: &Cluster, keys: usize) -> Result<f64, Error> {
     let put = |number: usize| {
-        let (folder, key) = (number / KEYS_PER_FOLDER, number % KEYS_PER_FOLDER);
-        TxnOp::put(format!("/tenants/{folder:04}/{key:04}"), "value", None)
+        let (prefix, key) = (number / KEYS_PER_PREFIX, number % KEYS_PER_PREFIX);
+        TxnOp::put(format!("/tenants/{prefix:04}/{key:04}"), "value", None)
     };
     fill::put_small(&cluster.client().await?, keys, put).await?;
     // Waits until all members have applied all keys, so that this work doesn't affect the next measurements.
@@ -94,40 +94,40 @@ async fn paint(cluster: &Cluster, page: &str) -> Result<f64, Error> {
 /// Returns the memory of a console that has shown pages of the keys, in MiB.
 async fn memory(cluster: &Cluster) -> Result<f64, Error> {
     let console = Console::start(cluster).await?;
-    console.paint(&[ALL, FOLDERS]).await?;
+    console.paint(&[ROOT_PAGE, PREFIXES_PAGE]).await?;
     Ok(Cost::of(console.process.pid())?.rss_bytes as f64 / MIB)
 }
 
 /// Returns the CPU time in microseconds that all members need per second for one watch of all keys.
 async fn watches(cluster: &mut Cluster, puts: u32) -> Result<f64, Error> {
-    let before = busy(cluster, puts).await?;
+    let before = cpu_under_load(cluster, puts).await?;
     let watches: Vec<Process> =
-        (0..AT_ONCE).map(|_| etcdctl(cluster, &["watch", "--prefix", ""])).collect::<Result<_, _>>()?;
-    sleep(SETTLING).await;
-    let with = busy(cluster, puts).await?;
+        (0..INSTANCES).map(|_| etcdctl(cluster, &["watch", "--prefix", ""])).collect::<Result<_, _>>()?;
+    sleep(SETTLE_TIME).await;
+    let with = cpu_under_load(cluster, puts).await?;
     drop(watches);
-    Ok((with - before) / AT_ONCE as f64)
+    Ok((with - before) / INSTANCES as f64)
 }
 
 /// Returns the members' CPU time, in microseconds per second, for one console with a visible or hidden Overview page.
 async fn consoles(cluster: &mut Cluster, is_visible: bool) -> Result<f64, Error> {
-    let before_ms = figures::at_rest(cluster).await?;
+    let before_ms = figures::idle_cpu(cluster).await?;
     let mut consoles = Vec::new();
-    for _ in 0..AT_ONCE {
+    for _ in 0..INSTANCES {
         let console = Console::start(cluster).await?;
         console.visit(is_visible).await?;
         consoles.push(console);
     }
-    let with_ms = figures::at_rest(cluster).await?;
+    let with_ms = figures::idle_cpu(cluster).await?;
     drop(consoles);
-    Ok(1000.0 * (with_ms - before_ms) / AT_ONCE as f64)
+    Ok(1000.0 * (with_ms - before_ms) / INSTANCES as f64)
 }
 
 /// Returns the CPU time in microseconds that all members use per second while a client puts.
-async fn busy(cluster: &mut Cluster, puts: u32) -> Result<f64, Error> {
+async fn cpu_under_load(cluster: &mut Cluster, puts: u32) -> Result<f64, Error> {
     let client = cluster.client().await?;
     let before = figures::costs(cluster)?;
-    let (_, calls) = steadily(puts, sleep(SPAN), |_| {
+    let (_, calls) = at_fixed_rate(puts, sleep(LOAD_DURATION), |_| {
         let mut client = client.clone();
         async move { client.put("/written", "value", None).await.map(drop).map_err(Error::client("a put")) }
     })
@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn relative_cost_is_ratio_of_medians() {
         let row = |upstream, quorate| Row { upstream, quorate, ..Row::new("", "") };
-        let share = share(&row(vec![1.0, 9.0, 2.0], vec![3.0]), &row(vec![4.0], vec![2.0]));
-        assert_eq!(share.medians(), [0.5, 1.5]);
+        let relative_cost = relative_cost(&row(vec![1.0, 9.0, 2.0], vec![3.0]), &row(vec![4.0], vec![2.0]));
+        assert_eq!(relative_cost.medians(), [0.5, 1.5]);
     }
 }

@@ -1,6 +1,6 @@
 //! Measures `etcdctl console`: page load times, and the CPU cost on the members.
 
 mod measure;
-mod program;
+mod process;
 
 pub use measure::{Arguments, measure};

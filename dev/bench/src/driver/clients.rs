@@ -12,11 +12,11 @@ use tokio::task::JoinHandle;
 /// Running clients. Each puts one value after the other, and retries a failed put once on a new connection.
 pub struct Clients {
     stop: Arc<AtomicBool>,
-    tasks: Vec<JoinHandle<Felt>>,
+    tasks: Vec<JoinHandle<PutStats>>,
 }
 
 #[derive(Default)]
-pub struct Felt {
+pub struct PutStats {
     /// Latency of each successful put.
     pub millis: Vec<f64>,
     /// Number of puts that failed twice.
@@ -24,29 +24,29 @@ pub struct Felt {
 }
 
 impl Clients {
-    /// Starts `number` clients. Each waits for `pace` between two puts.
-    pub fn start(inside: &Inside, dial: &Dial, number: usize, pace: Duration) -> Clients {
+    /// Starts `number` clients. Each waits for `interval` between two puts.
+    pub fn start(inside: &Inside, dial: &Dial, number: usize, interval: Duration) -> Clients {
         let stop = Arc::new(AtomicBool::new(false));
-        let clients = (0..number).map(|number| client(number, dial.clone(), pace, stop.clone()));
+        let clients = (0..number).map(|number| client(number, dial.clone(), interval, stop.clone()));
         Clients { tasks: inside.enter(|| clients.map(tokio::spawn).collect()), stop }
     }
 
-    pub async fn end(self) -> Result<Felt, Error> {
+    pub async fn finish(self) -> Result<PutStats, Error> {
         self.stop.store(true, Ordering::Relaxed);
-        let mut all = Felt::default();
+        let mut all = PutStats::default();
         for task in self.tasks {
-            let ended =
+            let join_error =
                 |error: tokio::task::JoinError| Error::Answer { what: "a client".into(), answer: error.to_string() };
-            let felt = task.await.map_err(ended)?;
-            all.millis.extend(felt.millis);
-            all.failed += felt.failed;
+            let stats = task.await.map_err(join_error)?;
+            all.millis.extend(stats.millis);
+            all.failed += stats.failed;
         }
         Ok(all)
     }
 }
 
-async fn client(number: usize, dial: Dial, pace: Duration, stop: Arc<AtomicBool>) -> Felt {
-    let mut felt = Felt::default();
+async fn client(number: usize, dial: Dial, interval: Duration, stop: Arc<AtomicBool>) -> PutStats {
+    let mut stats = PutStats::default();
     let mut connection = None;
     while !stop.load(Ordering::Relaxed) {
         let started = Instant::now();
@@ -55,15 +55,15 @@ async fn client(number: usize, dial: Dial, pace: Duration, stop: Arc<AtomicBool>
             done = put(number, &dial, &mut connection).await;
         }
         match done {
-            Ok(()) => felt.millis.push(started.elapsed().as_secs_f64() * 1000.0),
+            Ok(()) => stats.millis.push(started.elapsed().as_secs_f64() * 1000.0),
             Err(error) => {
                 eprintln!("a put failed twice: {error}");
-                felt.failed += 1;
+                stats.failed += 1;
             }
         }
-        tokio::time::sleep(pace).await;
+        tokio::time::sleep(interval).await;
     }
-    felt
+    stats
 }
 
 async fn put(number: usize, dial: &Dial, connection: &mut Option<etcd_client::Client>) -> Result<(), Error> {

@@ -12,12 +12,12 @@ use quorate_e2e::cost::Cost;
 
 /// Quota above the default of 2 GiB, so that ten million keys fit.
 pub const QUOTA: &str = "--quota-backend-bytes=8589934592";
-pub const STEP_LIMIT: Duration = Duration::from_secs(1800);
+pub const STEP_TIMEOUT: Duration = Duration::from_secs(1800);
 const MIB: f64 = (1 << 20) as f64;
 /// Delay before an idle measurement, so that background work from earlier steps can finish.
-const SETTLING: Duration = Duration::from_secs(5);
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// Duration of an idle measurement. The kernel counts CPU time in steps of 10 ms.
-const REST: Duration = Duration::from_secs(20);
+const IDLE_DURATION: Duration = Duration::from_secs(20);
 
 /// Returns the total CPU time and RSS of all members.
 pub fn costs(cluster: &mut Cluster) -> Result<Cost, Error> {
@@ -40,27 +40,27 @@ pub fn resident_mib(cluster: &mut Cluster) -> Result<f64, Error> {
 }
 
 /// Returns the idle cluster's CPU time in milliseconds per second.
-pub async fn at_rest(cluster: &mut Cluster) -> Result<f64, Error> {
-    tokio::time::sleep(SETTLING).await;
+pub async fn idle_cpu(cluster: &mut Cluster) -> Result<f64, Error> {
+    tokio::time::sleep(SETTLE_TIME).await;
     let before = costs(cluster)?;
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(IDLE_DURATION).await;
     let used = costs(cluster)?.cpu_seconds - before.cpu_seconds;
-    Ok(1000.0 * used / REST.as_secs_f64())
+    Ok(1000.0 * used / IDLE_DURATION.as_secs_f64())
 }
 
 /// Returns the size of a member's data directory in MiB.
-pub fn folder_mib(cluster: &Cluster) -> Result<f64, Error> {
-    let folder = cluster.members().iter().map(|member| member.data_dir()).next().unwrap_or_default();
-    let bytes = allocated_bytes(&folder).map_err(Error::io(format!("measuring {}", folder.display())))?;
+pub fn data_dir_mib(cluster: &Cluster) -> Result<f64, Error> {
+    let dir = cluster.members().iter().map(|member| member.data_dir()).next().unwrap_or_default();
+    let bytes = allocated_bytes(&dir).map_err(Error::io(format!("measuring {}", dir.display())))?;
     Ok(bytes as f64 / MIB)
 }
 
 /// Returns the space that the directory uses on disk. It isn't the sum of the lengths, because files are preallocated and
 /// have holes.
-fn allocated_bytes(folder: &Path) -> std::io::Result<u64> {
+fn allocated_bytes(dir: &Path) -> std::io::Result<u64> {
     use std::os::unix::fs::MetadataExt;
     let mut sum = 0;
-    for entry in std::fs::read_dir(folder)? {
+    for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
         let metadata = entry.metadata()?;
         sum += if metadata.is_dir() { allocated_bytes(&entry.path())? } else { metadata.blocks() * 512 };
@@ -72,14 +72,14 @@ fn allocated_bytes(folder: &Path) -> std::io::Result<u64> {
 pub async fn count(cluster: &mut Cluster, keys: u64) -> Result<f64, Error> {
     let options = GetOptions::new().with_all_keys().with_count_only();
     let (seconds, counted, _) = get(cluster, options).await?;
-    must_be(counted, keys, "count of all keys")?;
+    ensure_eq(counted, keys, "count of all keys")?;
     Ok(seconds)
 }
 
 /// Sends a linearizable range to the first member on an open connection. Returns the seconds that it took, the count in
 /// the reply, and the number of returned keys.
 pub async fn get(cluster: &mut Cluster, options: GetOptions) -> Result<(f64, u64, u64), Error> {
-    let client = patient(&cluster.member(0).endpoint()).await?;
+    let client = connect_without_timeout(&cluster.member(0).endpoint()).await?;
     let mut kv = client.kv_client().max_decoding_message_size(i32::MAX as usize);
     kv.get("one key, to connect", None).await.map_err(Error::client("a range of one key"))?;
     let start = Instant::now();
@@ -88,33 +88,33 @@ pub async fn get(cluster: &mut Cluster, options: GetOptions) -> Result<(f64, u64
 }
 
 /// Returns an error unless both numbers are the same.
-pub fn must_be(seen: u64, expected: u64, what: &str) -> Result<(), Error> {
-    let answer = || Error::Answer { what: what.to_owned(), answer: format!("{seen} instead of {expected}") };
-    if seen == expected { Ok(()) } else { Err(answer()) }
+pub fn ensure_eq(actual: u64, expected: u64, what: &str) -> Result<(), Error> {
+    let mismatch = || Error::Answer { what: what.to_owned(), answer: format!("{actual} instead of {expected}") };
+    if actual == expected { Ok(()) } else { Err(mismatch()) }
 }
 
 /// Compacts up to the revision. Returns after the old versions have been removed.
 pub async fn compact(endpoint: &str, revision: i64) -> Result<(), Error> {
     let physical = CompactionOptions::new().with_physical();
-    let mut client = patient(endpoint).await?;
+    let mut client = connect_without_timeout(endpoint).await?;
     client.compact(revision, Some(physical)).await.map(drop).map_err(Error::client("a compaction"))
 }
 
 /// Connects without an RPC timeout. With many keys, some RPCs exceed the harness's default.
-async fn patient(endpoint: &str) -> Result<Client, Error> {
+async fn connect_without_timeout(endpoint: &str) -> Result<Client, Error> {
     Client::connect([endpoint.to_owned()], None).await.map_err(Error::client("connecting"))
 }
 
 /// Saves a snapshot of the first member and returns the seconds that it took.
-pub async fn save(cluster: &mut Cluster) -> Result<f64, Error> {
+pub async fn save_snapshot(cluster: &mut Cluster) -> Result<f64, Error> {
     let file = cluster.folder().join("saved.db");
     let endpoint = [cluster.members()[0].endpoint()];
     let start = Instant::now();
-    let ctl = Ctl::etcdctl(Flavour::Upstream, &endpoint)?.limit(STEP_LIMIT);
+    let ctl = Ctl::etcdctl(Flavour::Upstream, &endpoint)?.limit(STEP_TIMEOUT);
     ctl.run(&["snapshot", "save", &file.to_string_lossy()]).await?.success()?;
-    let took = start.elapsed().as_secs_f64();
+    let elapsed = start.elapsed().as_secs_f64();
     std::fs::remove_file(&file).map_err(Error::io(format!("removing {}", file.display())))?;
-    Ok(took)
+    Ok(elapsed)
 }
 
 /// Stops all members, and returns the seconds from their start until each is healthy.

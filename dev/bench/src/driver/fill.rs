@@ -10,23 +10,23 @@ use rand::Rng;
 
 const VALUE_BYTES: usize = 4 << 10;
 /// Number of 4 KiB values per transaction.
-const VALUES: usize = 32;
+const VALUES_PER_TXN: usize = 32;
 /// Maximum number of operations in a transaction.
-const OPERATIONS: usize = 128;
-const AT_A_TIME: usize = 32;
+const MAX_TXN_OPS: usize = 128;
+const CONCURRENT_TXNS: usize = 32;
 /// Number of concurrent calls that grant or revoke leases, and of connections for them.
-const LEASES_AT_A_TIME: usize = 512;
+const CONCURRENT_LEASE_RPCS: usize = 512;
 const CONNECTIONS: usize = 8;
 
 /// Writes `mib` MiB of values of 4 KiB, each under its own key. They are random, so they can't be compressed.
 pub async fn fill(client: &Client, mib: usize) -> Result<(), Error> {
     let keys = mib * (1 << 20) / VALUE_BYTES;
-    put_all(client, keys, VALUES, |key| TxnOp::put(format!("fill/{key:012}"), random(VALUE_BYTES), None)).await
+    put_all(client, keys, VALUES_PER_TXN, |key| TxnOp::put(format!("fill/{key:012}"), random(VALUE_BYTES), None)).await
 }
 
 /// Sends a put for each number below `keys`, as many as fit in a transaction.
 pub async fn put_small(client: &Client, keys: usize, put: impl Fn(usize) -> TxnOp) -> Result<(), Error> {
-    put_all(client, keys, OPERATIONS, put).await
+    put_all(client, keys, MAX_TXN_OPS, put).await
 }
 
 async fn put_all(client: &Client, keys: usize, puts: usize, put: impl Fn(usize) -> TxnOp) -> Result<(), Error> {
@@ -35,7 +35,7 @@ async fn put_all(client: &Client, keys: usize, puts: usize, put: impl Fn(usize) 
         let mut client = client.clone();
         async move { client.txn(Txn::new().and_then(puts)).await.map(drop).map_err(Error::client("filling")) }
     });
-    transactions.buffer_unordered(AT_A_TIME).try_collect().await
+    transactions.buffer_unordered(CONCURRENT_TXNS).try_collect().await
 }
 
 /// Returns a value that can't be compressed.
@@ -61,7 +61,7 @@ pub async fn grant(clients: &[Client], ids: Range<i64>, seconds: i64) -> Result<
         let id = LeaseGrantOptions::new().with_id(id);
         async move { client.lease_grant(seconds, Some(id)).await.map(drop).map_err(Error::client("granting leases")) }
     });
-    calls.buffer_unordered(LEASES_AT_A_TIME).try_collect().await
+    calls.buffer_unordered(CONCURRENT_LEASE_RPCS).try_collect().await
 }
 
 /// Revokes leases, which deletes their keys.
@@ -70,7 +70,7 @@ pub async fn revoke(clients: &[Client], ids: Range<i64>) -> Result<(), Error> {
         let mut client = client.clone();
         async move { client.lease_revoke(id).await.map(drop).map_err(Error::client("revoking leases")) }
     });
-    calls.buffer_unordered(LEASES_AT_A_TIME).try_collect().await
+    calls.buffer_unordered(CONCURRENT_LEASE_RPCS).try_collect().await
 }
 
 /// Puts a key for each of these leases.

@@ -3,6 +3,6 @@
 pub(crate) mod clients;
 pub(crate) mod figures;
 pub(crate) mod fill;
-pub(crate) mod pace;
+pub(crate) mod open_loop;
 pub(crate) mod pair;
 pub(crate) mod workload;

@@ -6,17 +6,17 @@ use quorate_e2e::cluster::Cluster;
 
 use crate::report::rows::Row;
 
-pub struct Pair {
+pub struct ClusterPair {
     upstream: Cluster,
     quorate: Cluster,
     rounds: usize,
 }
 
-impl Pair {
-    /// Starts both clusters. [`Pair::rounds()`] will measure a figure `rounds` times.
-    pub async fn start(members: usize, flag: &str, rounds: usize) -> Result<Pair, Error> {
+impl ClusterPair {
+    /// Starts both clusters. [`ClusterPair::rounds()`] will measure a figure `rounds` times.
+    pub async fn start(members: usize, flag: &str, rounds: usize) -> Result<ClusterPair, Error> {
         let start = |flavour| Cluster::builder(flavour, members).flag(flag).start();
-        Ok(Pair { upstream: start(Flavour::Upstream).await?, quorate: start(Flavour::Quorate).await?, rounds })
+        Ok(ClusterPair { upstream: start(Flavour::Upstream).await?, quorate: start(Flavour::Quorate).await?, rounds })
     }
 
     /// Takes a measurement once on each cluster.

@@ -13,12 +13,12 @@ pub struct Workload {
     pub total_flag: &'static str,
     pub total: u64,
     /// Number of requests that the generator counts for each call. A put counts once for each of its watchers.
-    pub answers: u64,
+    pub responses_per_call: u64,
 }
 
 /// Defaults for workloads: calls go to the leader and count once.
-const CALLS: Workload =
-    Workload { name: "", to_leader: true, arguments: &[], total_flag: "--total", total: 100_000, answers: 1 };
+const DEFAULTS: Workload =
+    Workload { name: "", to_leader: true, arguments: &[], total_flag: "--total", total: 100_000, responses_per_call: 1 };
 
 /// Arguments for puts from 1000 clients on 100 connections.
 const PUT_FROM_1000: &[&str] = &[
@@ -45,24 +45,24 @@ pub const PUTS_AND_RANGES: [Workload; 5] = [
             "--key-space-size=100000",
         ],
         total: 3_000,
-        ..CALLS
+        ..DEFAULTS
     },
-    Workload { name: "put, 1000 clients, 100 connections, to the leader", arguments: PUT_FROM_1000, ..CALLS },
+    Workload { name: "put, 1000 clients, 100 connections, to the leader", arguments: PUT_FROM_1000, ..DEFAULTS },
     Workload {
         name: "put, 1000 clients, 100 connections, over all members",
         to_leader: false,
         arguments: PUT_FROM_1000,
-        ..CALLS
+        ..DEFAULTS
     },
     Workload {
         name: "range of one key, linearizable, 1000 clients, to the leader",
         arguments: &["--conns=100", "--clients=1000", "range", KEY, "--consistency=l"],
-        ..CALLS
+        ..DEFAULTS
     },
     Workload {
         name: "range of one key, serializable, 1000 clients, to the leader",
         arguments: &["--conns=100", "--clients=1000", "range", KEY, "--consistency=s"],
-        ..CALLS
+        ..DEFAULTS
     },
 ];
 
@@ -82,7 +82,7 @@ pub const FAN_OUT: [Workload; 1] = [Workload {
     ],
     total_flag: "--put-total",
     total: 300,
-    answers: 10_000,
+    responses_per_call: 10_000,
 }];
 
 /// Key that the ranges read. It is written before the first run.

@@ -24,7 +24,7 @@ pub const SERIES: [(Call, Role); 4] = [
 const IDLE: Duration = Duration::from_secs(2);
 /// Number of calls in each series, and the time between two of them.
 const CALLS: u32 = 400;
-const PACE: Duration = Duration::from_millis(20);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
 const KEY: &str = "distance";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,16 +43,16 @@ pub enum Role {
 
 /// Measurements of one server at one round-trip time.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Seen {
+pub struct Samples {
     /// Increase of the Raft term.
     pub elections: u64,
     /// Latency of each call of each of the [`SERIES`], from when it was due. `None` if the call failed.
     pub latencies_ms: [Vec<Option<f64>>; 4],
 }
 
-impl Seen {
+impl Samples {
     /// Adds the measurements of another round.
-    pub fn add(&mut self, Seen { elections, latencies_ms }: Seen) {
+    pub fn add(&mut self, Samples { elections, latencies_ms }: Samples) {
         self.elections += elections;
         self.latencies_ms.iter_mut().zip(latencies_ms).for_each(|(all, more)| all.extend(more));
     }
@@ -64,7 +64,7 @@ pub fn name(round_trip_ms: u64) -> String {
 }
 
 /// Measures a new cluster of three with default flags.
-pub async fn run(round_trip_ms: u64, flavour: Flavour) -> Result<Seen, Error> {
+pub async fn run(round_trip_ms: u64, flavour: Flavour) -> Result<Samples, Error> {
     let mut cluster = Cluster::builder(flavour, 3).prepare()?;
     let links = cluster.link_all().await?;
     cluster.launch_all().await?;
@@ -78,15 +78,15 @@ pub async fn run(round_trip_ms: u64, flavour: Flavour) -> Result<Seen, Error> {
     links.iter().for_each(|link| link.delay(Duration::from_millis(round_trip_ms / 2)));
     sleep(IDLE).await;
 
-    let begun = Instant::now();
+    let started = Instant::now();
     let [a, b, c, d] = [0, 1, 2, 3].map(|at| {
         let (call, role) = SERIES[at];
         let client = if role == Role::Leader { &leader } else { &follower };
         // Stagger the series, so that their calls don't arrive together.
-        series(client, call, begun + PACE / 4 * at as u32)
+        series(client, call, started + REQUEST_INTERVAL / 4 * at as u32)
     });
     let latencies_ms = tokio::join!(a, b, c, d).into();
-    Ok(Seen { elections: term(&cluster).await? - first_term, latencies_ms })
+    Ok(Samples { elections: term(&cluster).await? - first_term, latencies_ms })
 }
 
 /// Returns the latest term that any member knows.
@@ -101,7 +101,7 @@ async fn term(cluster: &Cluster) -> Result<u64, Error> {
 /// Sends each call on schedule, even if earlier ones haven't finished. Failed calls aren't retried.
 async fn series(client: &Client, call: Call, first: Instant) -> Vec<Option<f64>> {
     join_all((0..CALLS).map(|number| async move {
-        let (mut client, due) = (client.clone(), first + PACE * number);
+        let (mut client, due) = (client.clone(), first + REQUEST_INTERVAL * number);
         sleep_until(due).await;
         let succeeds = async {
             match call {

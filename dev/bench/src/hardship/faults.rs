@@ -8,14 +8,14 @@ use quorate_e2e::member::connect;
 use quorate_e2e::wait::{self, Look};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::rows::{Fault, Members};
+use super::scenarios::{Fault, Members};
 use crate::driver::fill;
 
 /// TTL of the leases that must not expire during the measurement.
-const STAYING_SECONDS: i64 = 3600;
+const LONG_TTL_SECONDS: i64 = 3600;
 /// TTL of the leases that must expire during the measurement. They are granted last, and the load starts
 /// before they expire.
-const EXPIRING_SECONDS: i64 = 20;
+const SHORT_TTL_SECONDS: i64 = 20;
 /// Remaining TTL of the first expiring lease when the load starts.
 const REMAINING_SECONDS: i64 = 5;
 
@@ -26,8 +26,8 @@ pub async fn prepare(fault: Fault, cluster: &mut Machines, leader: usize) -> Res
             cluster.kill(follower(cluster, leader)).await?;
             fill::fill(&connect(&cluster.endpoints()[leader..=leader]).await?, mib).await
         }
-        Fault::ExpiringLeases { all, expiring } => make_leases(&cluster.endpoints()[leader], all, expiring).await,
-        Fault::SlowSyncs { .. }
+        Fault::ExpiringLeases { all, expiring } => grant_leases(&cluster.endpoints()[leader], all, expiring).await,
+        Fault::SlowFsyncs { .. }
         | Fault::PausedLeader { .. }
         | Fault::LeaderReachesOne
         | Fault::LostFromLeader
@@ -37,11 +37,11 @@ pub async fn prepare(fault: Fault, cluster: &mut Machines, leader: usize) -> Res
 }
 
 /// Injects the fault and returns after `time`. Faults without a duration of their own stay in effect.
-pub async fn endure(fault: Fault, cluster: &mut Machines, leader: usize, time: Duration) -> Result<(), Error> {
+pub async fn inject(fault: Fault, cluster: &mut Machines, leader: usize, time: Duration) -> Result<(), Error> {
     let end = Instant::now() + time;
     let others: Vec<usize> = (0..cluster.size()).filter(|at| *at != leader).collect();
     match fault {
-        Fault::SlowSyncs { of, delay_ms } => {
+        Fault::SlowFsyncs { of, delay_ms } => {
             let slow = (0..cluster.size()).filter(|at| of == Members::All || *at == leader);
             slow.filter_map(|at| cluster.member(at))
                 .for_each(|member| member.disk.delay(Duration::from_millis(delay_ms)));
@@ -89,15 +89,15 @@ fn follower(cluster: &Machines, leader: usize) -> usize {
 
 /// Grants `all` leases. The last `expiring` of them have a key each and expire soon. Returns shortly before the first
 /// one expires.
-async fn make_leases(leader: &str, all: usize, expiring: usize) -> Result<(), Error> {
+async fn grant_leases(leader: &str, all: usize, expiring: usize) -> Result<(), Error> {
     let clients = fill::connections(leader).await?;
     let first = (all - expiring) as i64 + 1;
-    fill::grant(&clients, 1..first, STAYING_SECONDS).await?;
+    fill::grant(&clients, 1..first, LONG_TTL_SECONDS).await?;
     let expiring = first..all as i64 + 1;
-    fill::grant(&clients, expiring.clone(), EXPIRING_SECONDS).await?;
+    fill::grant(&clients, expiring.clone(), SHORT_TTL_SECONDS).await?;
     fill::attach(&clients[0], expiring).await?;
     let mut client = clients[0].clone();
-    let limit = Duration::from_secs(EXPIRING_SECONDS as u64);
+    let limit = Duration::from_secs(SHORT_TTL_SECONDS as u64);
     wait::until("the first lease to near its expiry", limit, async || {
         let lease = client.lease_time_to_live(first, None).await.map_err(Error::client("reading a lease's TTL"))?;
         let left = lease.ttl();

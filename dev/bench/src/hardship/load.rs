@@ -17,17 +17,17 @@ use quorate_e2e::wait::{self, Look};
 use crate::report::statistics::percentile;
 
 /// Interval between writes, over all clients.
-const PACE: Duration = Duration::from_millis(10);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 /// Timeout of a write, from its scheduled time. This is a typical timeout for etcd clients.
 pub const DEADLINE: Duration = Duration::from_secs(5);
 const CLIENTS: usize = 4;
 /// Backoff after a write has failed on every member, so that retries add little load.
-const REST: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const KEYS: usize = 1000;
 pub const VALUE_BYTES: usize = 100;
 /// Number of successful writes before the fault, and the time limit for them.
-const WARM: usize = 300;
-const WARM_LIMIT: Duration = Duration::from_secs(60);
+const WARM_UP_WRITES: usize = 300;
+const WARM_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A scheduled write. All times are relative to the creation of the load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub struct Write {
 
 /// Statistics of the writes in a time span.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Figures {
+pub struct WriteStats {
     /// Longest time without a successful write.
     pub gap_ms: f64,
     /// Percentage of the due writes that succeeded.
@@ -48,13 +48,13 @@ pub struct Figures {
     pub p99_ms: f64,
 }
 
-impl Figures {
-    pub fn of(writes: &[Write], span: &Range<Duration>) -> Figures {
+impl WriteStats {
+    pub fn from_writes(writes: &[Write], span: &Range<Duration>) -> WriteStats {
         let due: Vec<&Write> = writes.iter().filter(|write| span.contains(&write.due)).collect();
         let latencies: Vec<f64> =
             due.iter().map(|write| millis(write.succeeded.map_or(DEADLINE, |at| at - write.due))).collect();
         let succeeded = due.iter().filter(|write| write.succeeded.is_some()).count();
-        Figures {
+        WriteStats {
             gap_ms: millis(longest_gap(writes.iter().filter_map(|write| write.succeeded), span)),
             succeeded: 100.0 * succeeded as f64 / due.len() as f64,
             p99_ms: percentile(&latencies, 99),
@@ -75,7 +75,7 @@ pub fn millis(time: Duration) -> f64 {
 
 /// Clients that each have a connection to every member.
 pub struct Load {
-    began: Instant,
+    started: Instant,
     clients: Vec<Vec<Client>>,
     succeeded: Cell<usize>,
 }
@@ -90,35 +90,35 @@ impl Load {
             }
             clients.push(client);
         }
-        Ok(Load { began: Instant::now(), clients, succeeded: Cell::new(0) })
+        Ok(Load { started: Instant::now(), clients, succeeded: Cell::new(0) })
     }
 
     /// Writes until the future `until` completes. Returns its result and all writes.
     pub async fn run<T>(&self, until: impl Future<Output = T>) -> (T, Vec<Write>) {
         let mut writes = Vec::new();
-        let mut under_way = FuturesUnordered::new();
+        let mut in_flight = FuturesUnordered::new();
         tokio::pin!(until);
         let mut due = self.elapsed();
         let mut number = 0;
         let result = loop {
             tokio::select! {
                 result = &mut until => break result,
-                Some(write) = under_way.next() => writes.push(write),
-                () = tokio::time::sleep_until((self.began + due).into()) => {
-                    under_way.push(self.write(number, due));
-                    due += PACE;
+                Some(write) = in_flight.next() => writes.push(write),
+                () = tokio::time::sleep_until((self.started + due).into()) => {
+                    in_flight.push(self.write(number, due));
+                    due += REQUEST_INTERVAL;
                     number += 1;
                 }
             }
         };
-        writes.extend(under_way.collect::<Vec<_>>().await);
+        writes.extend(in_flight.collect::<Vec<_>>().await);
         (result, writes)
     }
 
-    /// Waits until [`WARM`] more writes have succeeded.
+    /// Waits until [`WARM_UP_WRITES`] more writes have succeeded.
     pub async fn warm_up(&self) -> Result<(), Error> {
-        let wanted = self.succeeded.get() + WARM;
-        wait::until("writes before the fault", WARM_LIMIT, async || {
+        let wanted = self.succeeded.get() + WARM_UP_WRITES;
+        wait::until("writes before the fault", WARM_UP_TIMEOUT, async || {
             let succeeded = self.succeeded.get();
             Ok(if succeeded >= wanted { Look::Yes(()) } else { Look::NotYet(format!("{succeeded} of {wanted}")) })
         })
@@ -127,11 +127,11 @@ impl Load {
 
     /// Returns the time since the load was created.
     pub fn elapsed(&self) -> Duration {
-        self.began.elapsed()
+        self.started.elapsed()
     }
 
     async fn write(&self, number: usize, due: Duration) -> Write {
-        let deadline = self.began + due + DEADLINE;
+        let deadline = self.started + due + DEADLINE;
         let succeeded = tokio::time::timeout_at(deadline.into(), self.put(number)).await.ok().map(|()| self.elapsed());
         self.succeeded.update(|writes| writes + usize::from(succeeded.is_some()));
         Write { due, succeeded }
@@ -148,7 +148,7 @@ impl Load {
                     return;
                 }
             }
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 }
@@ -170,27 +170,27 @@ mod tests {
             .map(|at| at * 100)
             .map(|due| write(due, Some(if (1200..1700).contains(&due) { 1700 } else { due + 1 })))
             .collect();
-        let figures = Figures::of(&writes, &SPAN);
-        assert_eq!(figures, Figures { gap_ms: 599.0, succeeded: 100.0, p99_ms: 500.0 });
+        let figures = WriteStats::from_writes(&writes, &SPAN);
+        assert_eq!(figures, WriteStats { gap_ms: 599.0, succeeded: 100.0, p99_ms: 500.0 });
     }
 
     #[test]
     fn failed_write_counts_as_full_timeout() {
         let writes = [write(1000, Some(1001)), write(1400, None), write(1800, Some(1803))];
-        let figures = Figures::of(&writes, &SPAN);
+        let figures = WriteStats::from_writes(&writes, &SPAN);
         assert_eq!((figures.succeeded.round(), figures.p99_ms), (67.0, 5000.0));
     }
 
     #[test]
     fn gap_is_whole_span_without_successful_write() {
         let writes = [write(900, Some(999)), write(1000, None), write(1900, Some(2000))];
-        assert_eq!(Figures::of(&writes, &SPAN).gap_ms, 1000.0);
+        assert_eq!(WriteStats::from_writes(&writes, &SPAN).gap_ms, 1000.0);
     }
 
     #[test]
     fn write_due_before_span_ends_gap_but_is_not_counted() {
         let writes = [write(900, Some(1500)), write(1600, Some(1601))];
-        let figures = Figures::of(&writes, &SPAN);
-        assert_eq!(figures, Figures { gap_ms: 500.0, succeeded: 100.0, p99_ms: 1.0 });
+        let figures = WriteStats::from_writes(&writes, &SPAN);
+        assert_eq!(figures, WriteStats { gap_ms: 500.0, succeeded: 100.0, p99_ms: 1.0 });
     }
 }

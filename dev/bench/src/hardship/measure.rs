@@ -8,9 +8,9 @@ use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::environment::machines::Machines;
 
-use super::distance::{self, ROUND_TRIPS_MS, Seen};
-use super::load::{Figures, Load};
-use super::rows::{ROWS, Row};
+use super::distance::{self, ROUND_TRIPS_MS, Samples};
+use super::load::{WriteStats, Load};
+use super::scenarios::{SCENARIOS, Scenario};
 use super::table::{Rounds, cells, table};
 use super::{distance_table, faults};
 use crate::report::publish::publish;
@@ -45,14 +45,14 @@ fn order(round: usize, row: usize) -> [usize; 2] {
 /// Returns the WAN latency table, or `None` if `--only` selects none of its rows.
 async fn measure_distances(arguments: &Arguments) -> Result<Option<String>, Error> {
     let selected = ROUND_TRIPS_MS.into_iter().filter(|ms| distance::name(*ms).contains(&arguments.only));
-    let mut rows: Vec<(u64, [Seen; 2])> = selected.map(|ms| (ms, Default::default())).collect();
+    let mut rows: Vec<(u64, [Samples; 2])> = selected.map(|ms| (ms, Default::default())).collect();
     for round in 0..arguments.rounds {
         for (at, (round_trip_ms, all)) in rows.iter_mut().enumerate() {
             for server in order(round, at) {
-                let seen = distance::run(*round_trip_ms, FLAVOURS[server]).await?;
-                let (name, cells) = (distance::name(*round_trip_ms), distance_table::cells(&seen));
+                let samples = distance::run(*round_trip_ms, FLAVOURS[server]).await?;
+                let (name, cells) = (distance::name(*round_trip_ms), distance_table::cells(&samples));
                 eprintln!("round {}: {name}: {}: {cells}", round + 1, FLAVOURS[server]);
-                all[server].add(seen);
+                all[server].add(samples);
             }
         }
     }
@@ -61,10 +61,10 @@ async fn measure_distances(arguments: &Arguments) -> Result<Option<String>, Erro
 
 /// Returns the fault table, or `None` if `--only` selects none of its rows.
 async fn measure_faults(arguments: &Arguments) -> Result<Option<String>, Error> {
-    let rows: Vec<Row> = ROWS.into_iter().filter(|row| row.name.contains(&arguments.only)).collect();
-    let mut seen: Vec<(&str, [Rounds; 2])> = rows.iter().map(|row| (row.name, Default::default())).collect();
+    let rows: Vec<Scenario> = SCENARIOS.into_iter().filter(|row| row.name.contains(&arguments.only)).collect();
+    let mut samples: Vec<(&str, [Rounds; 2])> = rows.iter().map(|row| (row.name, Default::default())).collect();
     for round in 0..arguments.rounds {
-        for (at, (row, (_, rounds))) in rows.iter().zip(&mut seen).enumerate() {
+        for (at, (row, (_, rounds))) in rows.iter().zip(&mut samples).enumerate() {
             for server in order(round, at) {
                 let figures = run(row, FLAVOURS[server]).await?;
                 eprintln!("round {}: {}: {}: {}", round + 1, row.name, FLAVOURS[server], cells(figures));
@@ -72,27 +72,27 @@ async fn measure_faults(arguments: &Arguments) -> Result<Option<String>, Error> 
             }
         }
     }
-    Ok((!seen.is_empty()).then(|| table(&seen)))
+    Ok((!samples.is_empty()).then(|| table(&samples)))
 }
 
 /// Measures a fault on a new cluster. Returns `None` if the cluster had no leader.
-async fn run(row: &Row, flavour: Flavour) -> Result<Option<Figures>, Error> {
+async fn run(row: &Scenario, flavour: Flavour) -> Result<Option<WriteStats>, Error> {
     let mut cluster = Machines::prepare(flavour, row.members, row.flags).await?;
     (0..row.members).try_for_each(|at| cluster.launch(at))?;
     let Some(leader) = cluster.leader().await? else { return Ok(None) };
     faults::prepare(row.fault, &mut cluster, leader).await?;
     let load = Load::connect(&cluster.endpoints()).await?;
     let time = Duration::from_secs(row.seconds);
-    let (endured, writes) = load
+    let (fault_span, writes) = load
         .run(async {
             load.warm_up().await?;
             let Some(leader) = cluster.leader().await? else { return Ok(None) };
-            let begun = load.elapsed();
-            faults::endure(row.fault, &mut cluster, leader, time).await?;
-            Ok::<_, Error>(Some(begun..begun + time))
+            let started = load.elapsed();
+            faults::inject(row.fault, &mut cluster, leader, time).await?;
+            Ok::<_, Error>(Some(started..started + time))
         })
         .await;
-    let Some(span) = endured? else { return Ok(None) };
-    let figures = Figures::of(&writes, &span);
+    let Some(span) = fault_span? else { return Ok(None) };
+    let figures = WriteStats::from_writes(&writes, &span);
     Ok((figures.succeeded > 0.0 || cluster.has_leader().await).then_some(figures))
 }

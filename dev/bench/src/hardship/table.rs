@@ -2,25 +2,25 @@
 
 use std::fmt::Write as _;
 
-use super::load::Figures;
+use super::load::WriteStats;
 use crate::report::statistics::median;
 
 /// Tolerances for run-to-run noise. A duration is worse only if it exceeds both the absolute and the relative
 /// tolerance.
-const SAME_GAP_MS: f64 = 100.0;
-pub const SAME_LATENCY_MS: f64 = 20.0;
-const SAME_RATIO: f64 = 1.25;
+const GAP_TOLERANCE_MS: f64 = 100.0;
+pub const LATENCY_TOLERANCE_MS: f64 = 20.0;
+const RATIO_TOLERANCE: f64 = 1.25;
 /// Tolerance for the success rate, in percentage points.
-pub const SAME_SHARE: f64 = 0.5;
+pub const SUCCESS_TOLERANCE: f64 = 0.5;
 
 /// Figures of one fault and one server, with one value per round. A value is `None` if no member became the leader.
-pub type Rounds = Vec<Option<Figures>>;
+pub type Rounds = Vec<Option<WriteStats>>;
 
 /// Returns the median of each figure, or `None` if a round had no leader.
-fn medians(rounds: &[Option<Figures>]) -> Option<Figures> {
-    let rounds: Vec<Figures> = rounds.iter().copied().collect::<Option<_>>()?;
-    let median = |value: fn(&Figures) -> f64| median(rounds.iter().map(value).collect());
-    Some(Figures {
+fn medians(rounds: &[Option<WriteStats>]) -> Option<WriteStats> {
+    let rounds: Vec<WriteStats> = rounds.iter().copied().collect::<Option<_>>()?;
+    let median = |value: fn(&WriteStats) -> f64| median(rounds.iter().map(value).collect());
+    Some(WriteStats {
         gap_ms: median(|figures| figures.gap_ms),
         succeeded: median(|figures| figures.succeeded),
         p99_ms: median(|figures| figures.p99_ms),
@@ -28,24 +28,24 @@ fn medians(rounds: &[Option<Figures>]) -> Option<Figures> {
 }
 
 /// Returns the names of the figures in which Quorate is worse.
-fn worse(upstream: Option<Figures>, ours: Option<Figures>) -> Vec<&'static str> {
+fn worse(upstream: Option<WriteStats>, ours: Option<WriteStats>) -> Vec<&'static str> {
     let (upstream, ours) = match (upstream, ours) {
         (_, None) if upstream.is_some() => return vec!["no leader"],
         (Some(upstream), Some(ours)) => (upstream, ours),
         _ => return Vec::new(),
     };
     [
-        (is_longer(ours.gap_ms, upstream.gap_ms, SAME_GAP_MS), "longest gap"),
-        (ours.succeeded < upstream.succeeded - SAME_SHARE, "succeeded"),
-        (is_longer(ours.p99_ms, upstream.p99_ms, SAME_LATENCY_MS), "p99"),
+        (is_longer(ours.gap_ms, upstream.gap_ms, GAP_TOLERANCE_MS), "longest gap"),
+        (ours.succeeded < upstream.succeeded - SUCCESS_TOLERANCE, "succeeded"),
+        (is_longer(ours.p99_ms, upstream.p99_ms, LATENCY_TOLERANCE_MS), "p99"),
     ]
     .into_iter()
     .filter_map(|(is_worse, name)| is_worse.then_some(name))
     .collect()
 }
 
-pub fn is_longer(ours_ms: f64, upstream_ms: f64, same_ms: f64) -> bool {
-    ours_ms > (upstream_ms * SAME_RATIO).max(upstream_ms + same_ms)
+pub fn is_longer(ours_ms: f64, upstream_ms: f64, tolerance_ms: f64) -> bool {
+    ours_ms > (upstream_ms * RATIO_TOLERANCE).max(upstream_ms + tolerance_ms)
 }
 
 /// Returns the last cell of a row. `worse` names the figures in which Quorate is worse.
@@ -70,10 +70,10 @@ pub fn table(rows: &[(&str, [Rounds; 2])]) -> String {
     text
 }
 
-pub fn cells(figures: Option<Figures>) -> String {
+pub fn cells(figures: Option<WriteStats>) -> String {
     figures.map_or_else(
         || "no leader | | ".to_owned(),
-        |Figures { gap_ms, succeeded, p99_ms }| format!("{gap_ms:.0} | {succeeded:.1} % | {p99_ms:.0}"),
+        |WriteStats { gap_ms, succeeded, p99_ms }| format!("{gap_ms:.0} | {succeeded:.1} % | {p99_ms:.0}"),
     )
 }
 
@@ -81,8 +81,8 @@ pub fn cells(figures: Option<Figures>) -> String {
 mod tests {
     use super::*;
 
-    fn figures(gap_ms: f64, succeeded: f64, p99_ms: f64) -> Option<Figures> {
-        Some(Figures { gap_ms, succeeded, p99_ms })
+    fn figures(gap_ms: f64, succeeded: f64, p99_ms: f64) -> Option<WriteStats> {
+        Some(WriteStats { gap_ms, succeeded, p99_ms })
     }
 
     #[test]
@@ -102,8 +102,8 @@ mod tests {
 
     #[test]
     fn single_leaderless_round_is_reported() {
-        let seen = figures(10.0, 100.0, 5.0);
-        let text = table(&[("a fault", [vec![seen, seen], vec![seen, None]])]);
+        let samples = figures(10.0, 100.0, 5.0);
+        let text = table(&[("a fault", [vec![samples, samples], vec![samples, None]])]);
         assert!(text.ends_with(
             "| a fault | upstream | 10 | 100.0 % | 5 |  |\n| a fault | quorate | no leader | |  | no: no leader |\n"
         ));

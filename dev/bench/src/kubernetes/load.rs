@@ -11,19 +11,19 @@ use quorate_e2e::wait::{self, Look};
 use tokio::task::JoinSet;
 
 use super::objects::{self, EVENTS, LEASES, NODES, PODS, PODS_PER_NODE, PODS_PER_SLICE, SLICES};
-use crate::driver::pace::{Calls, steadily};
+use crate::driver::open_loop::{CallStats, at_fixed_rate};
 
 /// Time limit for the API server to create its namespaces.
-const NAMESPACE_LIMIT: Duration = Duration::from_secs(60);
-const CREATED_AT_A_TIME: usize = 64;
+const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(60);
+const CONCURRENT_CREATES: usize = 64;
 /// Interval between renewals of a node's Lease, as with Kubernetes' defaults.
 const RENEWAL_SECONDS: usize = 10;
 /// Ratio of Lease renewals to other writes.
 const RENEWALS: usize = 10;
 /// Number of writes with which a pod is replaced.
-const REPLACEMENT: usize = 5;
+const WRITES_PER_REPLACEMENT: usize = 5;
 /// Interval between lists by a controller, and the number of pods in each.
-const LIST_PAUSE: Duration = Duration::from_secs(1);
+const LIST_INTERVAL: Duration = Duration::from_secs(1);
 const PAGE: usize = 500;
 
 /// Kinds of objects created before the steady load.
@@ -48,20 +48,20 @@ impl<'a> Load<'a> {
     }
 
     /// Creates all objects, many at a time.
-    pub async fn create(&self) -> Result<Calls, Error> {
-        wait::until("the namespace of the Leases", NAMESPACE_LIMIT, async || {
-            let (code, answer) = self.api.call(Method::GET, "/api/v1/namespaces/kube-node-lease", None).await?;
-            Ok(if code == 200 { Look::Yes(()) } else { Look::NotYet(answer.to_string()) })
+    pub async fn create(&self) -> Result<CallStats, Error> {
+        wait::until("the namespace of the Leases", NAMESPACE_TIMEOUT, async || {
+            let (code, response) = self.api.call(Method::GET, "/api/v1/namespaces/kube-node-lease", None).await?;
+            Ok(if code == 200 { Look::Yes(()) } else { Look::NotYet(response.to_string()) })
         })
         .await?;
-        let began = Instant::now();
+        let started = Instant::now();
         let slices = self.pods() / PODS_PER_SLICE;
         let kinds =
             [(Kind::Node, self.nodes), (Kind::Lease, self.nodes), (Kind::Pod, self.pods()), (Kind::Slice, slices)];
         let calls = kinds.into_iter().flat_map(|(kind, all)| (0..all).map(move |number| self.create_one(kind, number)));
-        let calls = futures::stream::iter(calls).buffer_unordered(CREATED_AT_A_TIME);
+        let calls = futures::stream::iter(calls).buffer_unordered(CONCURRENT_CREATES);
         let millis = calls.try_collect().await?;
-        Ok(Calls { millis, seconds: began.elapsed().as_secs_f64(), failure: None })
+        Ok(CallStats { millis, seconds: started.elapsed().as_secs_f64(), failure: None })
     }
 
     fn pods(&self) -> usize {
@@ -70,36 +70,36 @@ impl<'a> Load<'a> {
 
     /// Creates an object and returns the milliseconds that it took.
     async fn create_one(&self, kind: Kind, number: usize) -> Result<f64, Error> {
-        let began = Instant::now();
+        let started = Instant::now();
         let (path, object) = match kind {
             Kind::Node => (NODES, objects::node(number)),
             Kind::Lease => {
                 self.renew(number, 0).await?;
-                return Ok(1000.0 * began.elapsed().as_secs_f64());
+                return Ok(1000.0 * started.elapsed().as_secs_f64());
             }
             Kind::Pod => (PODS, objects::pod(number, number / PODS_PER_NODE)),
             Kind::Slice => (SLICES, objects::slice(number, None)),
         };
         self.api.expect(Method::POST, path, Some(&object)).await?;
-        Ok(1000.0 * began.elapsed().as_secs_f64())
+        Ok(1000.0 * started.elapsed().as_secs_f64())
     }
 
     /// Writes like a running cluster while controllers list and watch. Returns the writes, and the milliseconds that
     /// each list took.
-    pub async fn run(&self, time: Duration) -> Result<(Calls, Vec<f64>), Error> {
+    pub async fn run(&self, time: Duration) -> Result<(CallStats, Vec<f64>), Error> {
         let _watches = self.watch().await?;
         let rate = self.nodes / RENEWAL_SECONDS * (RENEWALS + 1) / RENEWALS;
-        let (lists, writes) = steadily(rate as u32, self.list(time), |number| self.write(number)).await;
+        let (lists, writes) = at_fixed_rate(rate as u32, self.list(time), |number| self.write(number)).await;
         Ok((writes.complete()?, lists?))
     }
 
     async fn write(&self, number: usize) -> Result<(), Error> {
-        let (round, place) = (number / (RENEWALS + 1), number % (RENEWALS + 1));
-        if place < RENEWALS {
-            let renewal = round * RENEWALS + place;
+        let (round, offset) = (number / (RENEWALS + 1), number % (RENEWALS + 1));
+        if offset < RENEWALS {
+            let renewal = round * RENEWALS + offset;
             self.renew(renewal % self.nodes, renewal + 1).await
         } else {
-            self.replace(round / REPLACEMENT, round % REPLACEMENT).await
+            self.replace(round / WRITES_PER_REPLACEMENT, round % WRITES_PER_REPLACEMENT).await
         }
     }
 
@@ -112,8 +112,8 @@ impl<'a> Load<'a> {
         } else {
             (Method::PUT, format!("{LEASES}/{}", objects::node_name(node)))
         };
-        let answer = self.api.expect(method, &path, Some(&lease)).await?;
-        self.leases.borrow_mut()[node] = answer["metadata"]["resourceVersion"].as_str().unwrap_or_default().to_owned();
+        let response = self.api.expect(method, &path, Some(&lease)).await?;
+        self.leases.borrow_mut()[node] = response["metadata"]["resourceVersion"].as_str().unwrap_or_default().to_owned();
         Ok(())
     }
 
@@ -128,7 +128,7 @@ impl<'a> Load<'a> {
                 let path = format!("{SLICES}/{}", objects::slice_name(slice));
                 (Method::PUT, path, Some(objects::slice(slice, Some(old))))
             }
-            _ => (Method::POST, EVENTS.to_owned(), Some(objects::event(old * REPLACEMENT + step, new))),
+            _ => (Method::POST, EVENTS.to_owned(), Some(objects::event(old * WRITES_PER_REPLACEMENT + step, new))),
         };
         self.api.expect(method, &path, object.as_ref()).await.map(drop)
     }
@@ -136,13 +136,13 @@ impl<'a> Load<'a> {
     /// Lists a page of pods repeatedly. These are consistent reads, so the API server must query a member for the
     /// current revision.
     async fn list(&self, time: Duration) -> Result<Vec<f64>, Error> {
-        let began = Instant::now();
+        let started = Instant::now();
         let mut millis = Vec::new();
-        while began.elapsed() < time {
+        while started.elapsed() < time {
             let start = Instant::now();
             self.api.expect(Method::GET, &format!("{PODS}?limit={PAGE}"), None).await?;
             millis.push(1000.0 * start.elapsed().as_secs_f64());
-            tokio::time::sleep(LIST_PAUSE).await;
+            tokio::time::sleep(LIST_INTERVAL).await;
         }
         Ok(millis)
     }

@@ -18,9 +18,9 @@ use crate::report::rows::{FLAVOURS, Row, table};
 use crate::report::statistics::{median, percentile};
 
 /// Delay after creating the objects, so that the members and the API server can finish background work.
-const SETTLING: Duration = Duration::from_secs(10);
+const SETTLE_TIME: Duration = Duration::from_secs(10);
 /// Duration of the steady load.
-const RUNNING: Duration = Duration::from_secs(60);
+const LOAD_DURATION: Duration = Duration::from_secs(60);
 /// Number of times that the API server is restarted. Each run returns the median.
 const RESTARTS: usize = 3;
 
@@ -78,23 +78,23 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
 /// Returns the values of [`FIGURES`].
 async fn run(flavour: Flavour, nodes: usize) -> Result<[f64; FIGURES.len()], Error> {
     let mut cluster = Cluster::builder(flavour, 3).flag(QUOTA).start().await?;
-    let (endpoints, folder) = (cluster.endpoints(), cluster.folder().to_owned());
-    let start = || ApiServer::start(&endpoints, &folder, "kube-apiserver", &[]);
+    let (endpoints, dir) = (cluster.endpoints(), cluster.folder().to_owned());
+    let start = || ApiServer::start(&endpoints, &dir, "kube-apiserver", &[]);
 
     let api = start().await?;
     let load = Load::new(&api, nodes);
     let created = load.create().await?;
-    tokio::time::sleep(SETTLING).await;
+    tokio::time::sleep(SETTLE_TIME).await;
     let before = costs(&mut cluster)?;
-    let (writes, lists) = load.run(RUNNING).await?;
+    let (writes, lists) = load.run(LOAD_DURATION).await?;
     let after = costs(&mut cluster)?;
     drop(api);
 
     let mut ready = Vec::new();
     for _ in 0..RESTARTS {
-        let began = Instant::now();
+        let started = Instant::now();
         let api = start().await?;
-        ready.push(began.elapsed().as_secs_f64());
+        ready.push(started.elapsed().as_secs_f64());
         drop(api);
     }
     Ok([

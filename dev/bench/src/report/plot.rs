@@ -58,27 +58,27 @@ pub fn svg(what: &str, panels: &[Panel]) -> String {
 impl Panel {
     fn draw(&self) -> String {
         let points = || self.curves.iter().flatten();
-        let across = Axis::over(points().map(|(x, _)| *x), LEFT, WIDTH - RIGHT);
-        let up = Axis::over(points().map(|(_, y)| *y), HEIGHT - BOTTOM, TOP);
+        let x_axis = Axis::over(points().map(|(x, _)| *x), LEFT, WIDTH - RIGHT);
+        let y_axis = Axis::over(points().map(|(_, y)| *y), HEIGHT - BOTTOM, TOP);
         let mut text = format!("<text class=\"title\" x=\"{LEFT}\" y=\"18\">{}, {}</text>\n", self.title, self.unit);
-        for value in across.marks() {
-            let x = across.place(value);
-            text += &format!("<path d=\"M{x:.1} {:.1}V{:.1}\"/>", up.start, up.end);
-            let y = up.start + 15.0;
+        for value in x_axis.ticks() {
+            let x = x_axis.position(value);
+            text += &format!("<path d=\"M{x:.1} {:.1}V{:.1}\"/>", y_axis.start, y_axis.end);
+            let y = y_axis.start + 15.0;
             text += &format!("<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"middle\">{}</text>\n", short(value));
         }
-        for value in up.marks() {
-            let y = up.place(value);
-            text += &format!("<path d=\"M{:.1} {y:.1}H{:.1}\"/>", across.start, across.end);
-            let (x, y) = (across.start - 6.0, y + 4.0);
+        for value in y_axis.ticks() {
+            let y = y_axis.position(value);
+            text += &format!("<path d=\"M{:.1} {y:.1}H{:.1}\"/>", x_axis.start, x_axis.end);
+            let (x, y) = (x_axis.start - 6.0, y + 4.0);
             text += &format!("<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"end\">{}</text>\n", short(value));
         }
         for (flavour, curve) in FLAVOURS.into_iter().zip(&self.curves) {
             // A logarithmic axis has no zero.
             let drawn = curve.iter().filter(|(x, y)| *x > 0.0 && *y > 0.0);
-            let places: Vec<_> = drawn.map(|(x, y)| (across.place(*x), up.place(*y))).collect();
-            text += &polyline(flavour, &places);
-            for (x, y) in places {
+            let positions: Vec<_> = drawn.map(|(x, y)| (x_axis.position(*x), y_axis.position(*y))).collect();
+            text += &polyline(flavour, &positions);
+            for (x, y) in positions {
                 text += &format!("<circle class=\"{flavour}\" cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\"/>\n");
             }
         }
@@ -105,18 +105,18 @@ impl Axis {
     /// Returns an axis that includes all positive values.
     fn over(values: impl Iterator<Item = f64>, start: f64, end: f64) -> Axis {
         let exponents: Vec<f64> = values.filter(|value| *value > 0.0).map(f64::log10).collect();
-        let least = exponents.iter().copied().reduce(f64::min).unwrap_or_default();
-        let most = exponents.iter().copied().reduce(f64::max).unwrap_or_default();
-        let from = least.floor() as i32;
-        Axis { from, to: (most.ceil() as i32).max(from + 1), start, end }
+        let min = exponents.iter().copied().reduce(f64::min).unwrap_or_default();
+        let max = exponents.iter().copied().reduce(f64::max).unwrap_or_default();
+        let from = min.floor() as i32;
+        Axis { from, to: (max.ceil() as i32).max(from + 1), start, end }
     }
 
     /// Returns the powers of ten on the axis.
-    fn marks(&self) -> impl Iterator<Item = f64> {
+    fn ticks(&self) -> impl Iterator<Item = f64> {
         (self.from..=self.to).map(|exponent| 10_f64.powi(exponent))
     }
 
-    fn place(&self, value: f64) -> f64 {
+    fn position(&self, value: f64) -> f64 {
         let share = (value.log10() - f64::from(self.from)) / f64::from(self.to - self.from);
         self.start + share * (self.end - self.start)
     }

@@ -45,14 +45,14 @@ pub struct Arguments {
     rounds: usize,
     /// Measures only this kind of response.
     #[arg(long)]
-    only: Option<Beside>,
+    only: Option<Background>,
     /// Also writes the table to this file.
     #[arg(long)]
     output: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Beside {
+enum Background {
     Nothing,
     NothingForLong,
     Range,
@@ -63,8 +63,8 @@ enum Beside {
     Compaction,
 }
 
-impl Beside {
-    fn words(self) -> &'static str {
+impl Background {
+    fn label(self) -> &'static str {
         match self {
             Self::Nothing => "nothing, for a second",
             Self::NothingForLong => "nothing, for 15 seconds",
@@ -86,8 +86,8 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
         clusters.push((flavour, cluster));
     }
     let mut table = String::from("| meanwhile | server | p99 ms | longest put ms |\n|---|---|---:|---:|\n");
-    for beside in Beside::value_variants().iter().copied() {
-        if arguments.only.is_some_and(|only| only != beside) {
+    for background in Background::value_variants().iter().copied() {
+        if arguments.only.is_some_and(|only| only != background) {
             continue;
         }
         let mut rounds = [Vec::new(), Vec::new()];
@@ -95,46 +95,46 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
             let mut order = [0, 1];
             order.rotate_left(round % 2);
             for at in order {
-                rounds[at].push(time_puts(&clusters[at].1, beside, arguments).await?);
+                rounds[at].push(time_puts(&clusters[at].1, background, arguments).await?);
             }
         }
         for ((flavour, _), rounds) in clusters.iter().zip(rounds) {
             let [p99, longest] =
                 [99, 100].map(|percent| rounds.iter().map(|puts| percentile(puts, percent)).collect::<Vec<_>>());
-            eprintln!("{}, {flavour}: {longest:.1?} ms", beside.words());
-            let _ = writeln!(table, "| {} | {flavour} | {:.2} | {:.1} |", beside.words(), median(p99), median(longest));
+            eprintln!("{}, {flavour}: {longest:.1?} ms", background.label());
+            let _ = writeln!(table, "| {} | {flavour} | {:.2} | {:.1} |", background.label(), median(p99), median(longest));
         }
     }
     publish(&table, arguments.output.as_deref())
 }
 
 /// Returns the durations of all puts in milliseconds.
-async fn time_puts(cluster: &Cluster, beside: Beside, arguments: &Arguments) -> Result<Vec<f64>, Error> {
+async fn time_puts(cluster: &Cluster, background: Background, arguments: &Arguments) -> Result<Vec<f64>, Error> {
     let mut client = cluster.client().await?;
     let endpoint = cluster.endpoints().remove(0);
     let bytes = arguments.mib << 20;
-    if beside == Beside::Compaction {
+    if background == Background::Compaction {
         // Each key gets a new version, and the compaction removes the old one.
         put_small(&client, arguments.keys, |key| TxnOp::put(format!("small/{key:09}"), "value", None)).await?;
     }
     // The first put opens the connection before the measurement starts.
     let put = client.put("beside", "value", None).await.map_err(Error::client("a put"))?;
     let revision = put.header().map(etcd_client::ResponseHeader::revision).unwrap_or_default();
-    let other = on_a_thread(async move {
-        match beside {
-            Beside::Nothing => tokio::time::sleep(Duration::from_secs(1)).await,
+    let other = spawn_on_thread(async move {
+        match background {
+            Background::Nothing => tokio::time::sleep(Duration::from_secs(1)).await,
             // A baseline about as long as a compaction, because the maximum latency grows with the sample size.
-            Beside::NothingForLong => tokio::time::sleep(Duration::from_secs(15)).await,
-            Beside::Compaction => compact(&endpoint, revision).await?,
-            _ => read(&endpoint, beside, bytes).await?,
+            Background::NothingForLong => tokio::time::sleep(Duration::from_secs(15)).await,
+            Background::Compaction => compact(&endpoint, revision).await?,
+            _ => read(&endpoint, background, bytes).await?,
         }
         Ok(())
     });
     let mut millis = Vec::new();
     while !other.is_finished() {
-        let begun = Instant::now();
+        let started = Instant::now();
         client.put("beside", "value", None).await.map_err(Error::client("a put"))?;
-        millis.push(begun.elapsed().as_secs_f64() * 1000.0);
+        millis.push(started.elapsed().as_secs_f64() * 1000.0);
     }
     match other.join() {
         Ok(done) => done.map(|()| millis),
@@ -142,7 +142,7 @@ async fn time_puts(cluster: &Cluster, beside: Beside, arguments: &Arguments) -> 
     }
 }
 
-fn on_a_thread(work: impl Future<Output = Result<(), Error>> + Send + 'static) -> JoinHandle<Result<(), Error>> {
+fn spawn_on_thread(work: impl Future<Output = Result<(), Error>> + Send + 'static) -> JoinHandle<Result<(), Error>> {
     thread::spawn(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.map_err(Error::io("starting a runtime"))?.block_on(work)
@@ -157,17 +157,17 @@ fn field(number: u8, value: impl AsRef<[u8]>) -> Vec<u8> {
 
 /// Sends a request and discards the response until it ends. A watch doesn't end by itself, so it is closed after `bytes`
 /// bytes.
-async fn read(endpoint: &str, beside: Beside, bytes: usize) -> Result<(), Error> {
+async fn read(endpoint: &str, background: Background, bytes: usize) -> Result<(), Error> {
     let range = [field(1, KEY), field(2, KEY_END)].concat();
-    let (path, message) = match beside {
+    let (path, message) = match background {
         // Transaction whose `success` branch has one operation, which reads the range.
-        Beside::Transaction => ("etcdserverpb.KV/Txn", field(2, field(1, range))),
+        Background::Transaction => ("etcdserverpb.KV/Txn", field(2, field(1, range))),
         // Watch that starts at revision 1.
-        Beside::Watch => ("etcdserverpb.Watch/Watch", field(1, [&range[..], &[3 << 3, 1]].concat())),
-        Beside::Snapshot => ("etcdserverpb.Maintenance/Snapshot", Vec::new()),
+        Background::Watch => ("etcdserverpb.Watch/Watch", field(1, [&range[..], &[3 << 3, 1]].concat())),
+        Background::Snapshot => ("etcdserverpb.Maintenance/Snapshot", Vec::new()),
         _ => ("etcdserverpb.KV/Range", range),
     };
-    let is_json = beside == Beside::Json;
+    let is_json = background == Background::Json;
     let (path, kind, body) = if is_json {
         // The keys are `fill/` and `fill0` in base64.
         ("v3/kv/range", "application/json", br#"{"key":"ZmlsbC8=","range_end":"ZmlsbDA="}"#.to_vec())
@@ -175,7 +175,7 @@ async fn read(endpoint: &str, beside: Beside, bytes: usize) -> Result<(), Error>
         let framed = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
         (path, "application/grpc", framed)
     };
-    let is_open = beside == Beside::Watch;
+    let is_open = background == Background::Watch;
     // A watch ends when its stream of requests ends, so that stream stays open.
     let rest = if is_open { stream::pending().left_stream() } else { stream::empty().right_stream() };
     let body = stream::iter([Ok::<_, Infallible>(Frame::data(Bytes::from(body)))]).chain(rest);
@@ -186,9 +186,9 @@ async fn read(endpoint: &str, beside: Beside, bytes: usize) -> Result<(), Error>
         .map_err(|error| Error::Answer { what: path.to_owned(), answer: error.to_string() })?;
     let client = legacy::Client::builder(TokioExecutor::new()).http2_only(!is_json).build::<_, _>(HttpConnector::new());
     let broken = |error: &dyn std::error::Error| Error::Answer { what: path.to_owned(), answer: error.to_string() };
-    let mut answer = client.request(request).await.map_err(|error| broken(&error))?.into_body();
+    let mut response = client.request(request).await.map_err(|error| broken(&error))?.into_body();
     let mut got = 0;
-    while let Some(frame) = answer.frame().await {
+    while let Some(frame) = response.frame().await {
         got += frame.map_err(|error| broken(&error))?.data_ref().map_or(0, Bytes::len);
         if is_open && got >= bytes {
             return Ok(());

@@ -8,11 +8,11 @@ use futures::stream::FuturesUnordered;
 use quorate_e2e::Error;
 
 /// Maximum number of concurrent calls. Further calls wait.
-const UNDER_WAY: usize = 2000;
+const MAX_IN_FLIGHT: usize = 2000;
 
 /// The results of a run.
 #[derive(Debug, Default)]
-pub struct Calls {
+pub struct CallStats {
     /// Latency of each successful call, from the time when it was due. It includes the time that the call waited to be
     /// sent.
     pub millis: Vec<f64>,
@@ -22,17 +22,17 @@ pub struct Calls {
     pub failure: Option<Error>,
 }
 
-impl Calls {
+impl CallStats {
     pub fn per_second(&self) -> f64 {
         self.millis.len() as f64 / self.seconds
     }
 
     /// Returns an error if any call failed, because omitting its latency would flatter the results.
-    pub fn complete(mut self) -> Result<Calls, Error> {
+    pub fn complete(mut self) -> Result<CallStats, Error> {
         self.failure.take().map_or(Ok(self), Err)
     }
 
-    fn note(&mut self, call: Result<f64, Error>) {
+    fn record(&mut self, call: Result<f64, Error>) {
         match call {
             Ok(millis) => self.millis.push(millis),
             Err(error) => self.failure = Some(error),
@@ -42,26 +42,26 @@ impl Calls {
 
 /// Sends `rate` calls per second until the future `until` completes. Returns its result and the finished calls. `call`
 /// gets the number of the call.
-pub async fn steadily<T, C: Future<Output = Result<(), Error>>>(
+pub async fn at_fixed_rate<T, C: Future<Output = Result<(), Error>>>(
     rate: u32,
     until: impl Future<Output = T>,
     mut call: impl FnMut(usize) -> C,
-) -> (T, Calls) {
-    let began = Instant::now();
-    let mut due = began;
-    let mut calls = Calls::default();
-    let mut under_way = FuturesUnordered::new();
+) -> (T, CallStats) {
+    let started = Instant::now();
+    let mut due = started;
+    let mut calls = CallStats::default();
+    let mut in_flight = FuturesUnordered::new();
     let mut number = 0;
     tokio::pin!(until);
     loop {
         tokio::select! {
             result = &mut until => {
-                calls.seconds = began.elapsed().as_secs_f64();
+                calls.seconds = started.elapsed().as_secs_f64();
                 return (result, calls);
             }
-            Some(done) = under_way.next() => calls.note(done),
-            () = tokio::time::sleep_until(due.into()), if under_way.len() < UNDER_WAY => {
-                under_way.push(timed(call(number), due));
+            Some(done) = in_flight.next() => calls.record(done),
+            () = tokio::time::sleep_until(due.into()), if in_flight.len() < MAX_IN_FLIGHT => {
+                in_flight.push(timed(call(number), due));
                 due += Duration::from_secs(1) / rate;
                 number += 1;
             }
@@ -89,7 +89,7 @@ mod tests {
             }
             "ended"
         };
-        let (result, calls) = steadily(1000, until, |number| {
+        let (result, calls) = at_fixed_rate(1000, until, |number| {
             sent.set(number + 1);
             let refused = || Error::Answer { what: "the first call".into(), answer: "refused".into() };
             async move { if number == 0 { Err(refused()) } else { Ok(()) } }

@@ -2,7 +2,7 @@
 
 /// A fault, and the cluster on which it is measured. Each is a line of the table.
 #[derive(Clone, Copy, Debug)]
-pub struct Row {
+pub struct Scenario {
     /// Name in the table.
     pub name: &'static str,
     pub members: usize,
@@ -16,7 +16,7 @@ pub struct Row {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// Each fsync takes `delay_ms` longer.
-    SlowSyncs { of: Members, delay_ms: u64 },
+    SlowFsyncs { of: Members, delay_ms: u64 },
     /// The leader's process is suspended, and resumed after `seconds`.
     PausedLeader { seconds: u64 },
     /// The leader can communicate with only one other member. The other members can communicate with each other.
@@ -40,33 +40,33 @@ pub enum Members {
     Leader,
 }
 
-pub const ROWS: [Row; 13] = [
-    slow_syncs("syncs of all members take 50 ms", Members::All, 50),
-    slow_syncs("syncs of all members take 100 ms", Members::All, 100),
-    slow_syncs("syncs of all members take 350 ms", Members::All, 350),
-    slow_syncs("syncs of the leader take 50 ms", Members::Leader, 50),
-    slow_syncs("syncs of the leader take 100 ms", Members::Leader, 100),
-    slow_syncs("syncs of the leader take 350 ms", Members::Leader, 350),
+pub const SCENARIOS: [Scenario; 13] = [
+    slow_fsyncs("syncs of all members take 50 ms", Members::All, 50),
+    slow_fsyncs("syncs of all members take 100 ms", Members::All, 100),
+    slow_fsyncs("syncs of all members take 350 ms", Members::All, 350),
+    slow_fsyncs("syncs of the leader take 50 ms", Members::Leader, 50),
+    slow_fsyncs("syncs of the leader take 100 ms", Members::Leader, 100),
+    slow_fsyncs("syncs of the leader take 350 ms", Members::Leader, 350),
     row("the leader is paused for 5 s", Fault::PausedLeader { seconds: 5 }),
-    Row { members: 4, ..row("the leader of four reaches one of the others", Fault::LeaderReachesOne) },
+    Scenario { members: 4, ..row("the leader of four reaches one of the others", Fault::LeaderReachesOne) },
     row("packets from the leader are lost", Fault::LostFromLeader),
     row("packets to the leader are lost", Fault::LostToLeader),
     row("one of three members is down", Fault::FollowerDown),
-    Row {
+    Scenario {
         flags: &["--snapshot-count=100", "--snapshot-catchup-entries=100"],
         seconds: 20,
         ..row("a member with syncs of 100 ms gets a snapshot of 128 MiB", Fault::CatchUp { mib: 128, delay_ms: 100 })
     },
-    Row {
+    Scenario {
         seconds: 20,
         ..row("10,000 of 200,000 leases expire at once", Fault::ExpiringLeases { all: 200_000, expiring: 10_000 })
     },
 ];
 
-const fn row(name: &'static str, fault: Fault) -> Row {
-    Row { name, members: 3, flags: &[], fault, seconds: 15 }
+const fn row(name: &'static str, fault: Fault) -> Scenario {
+    Scenario { name, members: 3, flags: &[], fault, seconds: 15 }
 }
 
-const fn slow_syncs(name: &'static str, of: Members, delay_ms: u64) -> Row {
-    row(name, Fault::SlowSyncs { of, delay_ms })
+const fn slow_fsyncs(name: &'static str, of: Members, delay_ms: u64) -> Scenario {
+    row(name, Fault::SlowFsyncs { of, delay_ms })
 }

@@ -16,10 +16,10 @@ use quorate_e2e::process::Process;
 use quorate_e2e::wait::{self, Look};
 
 /// Interval for polling a starting console's output.
-const STEP: Duration = Duration::from_millis(1);
-const LIMIT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A script that returns the time to first contentful paint, in milliseconds.
-const PAINTED: &str = "return performance.getEntriesByName('first-contentful-paint')[0]?.startTime ?? null";
+const FIRST_PAINT_SCRIPT: &str = "return performance.getEntriesByName('first-contentful-paint')[0]?.startTime ?? null";
 
 /// Starts etcdctl for a cluster. Its output is in a file of its own.
 pub fn etcdctl(cluster: &Cluster, arguments: &[&str]) -> Result<Process, Error> {
@@ -40,14 +40,14 @@ pub struct Console {
 
 impl Console {
     pub async fn start(cluster: &Cluster) -> Result<Console, Error> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut process = etcdctl(cluster, &["console", "--no-browser"])?;
         loop {
-            if let Some(address) = address_in(&process.log()) {
-                return Ok(Console { process, address, started_ms: 1000.0 * begun.elapsed().as_secs_f64() });
+            if let Some(address) = parse_url(&process.log()) {
+                return Ok(Console { process, address, started_ms: 1000.0 * started.elapsed().as_secs_f64() });
             }
             process.must_run()?;
-            tokio::time::sleep(STEP).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -61,8 +61,8 @@ impl Console {
         let mut painted_ms = f64::NAN;
         for page in pages {
             browser.open(&format!("{}{page}", overview.as_str().unwrap_or_default())).await?;
-            painted_ms = wait::until(&format!("the page {page}"), LIMIT, async || {
-                let painted = browser.run(PAINTED).await?;
+            painted_ms = wait::until(&format!("the page {page}"), PAGE_TIMEOUT, async || {
+                let painted = browser.run(FIRST_PAINT_SCRIPT).await?;
                 Ok(painted.as_f64().map_or_else(|| Look::NotYet("nothing was painted".into()), Look::Yes))
             })
             .await?;
@@ -72,14 +72,14 @@ impl Console {
 
     /// Loads the overview as a browser does. If it stays visible, a task receives its live updates until the console exits.
     pub async fn visit(&self, stays_visible: bool) -> Result<(), Error> {
-        let entered = get(&self.address, "text/html", "").await?;
-        let cookie = entered.headers().get(header::SET_COOKIE).and_then(|cookie| cookie.to_str().ok());
+        let login = get(&self.address, "text/html", "").await?;
+        let cookie = login.headers().get(header::SET_COOKIE).and_then(|cookie| cookie.to_str().ok());
         let cookie = cookie.unwrap_or_default().to_owned();
-        let folder = cookie.split("; ").find_map(|attribute| attribute.strip_prefix("Path=")).unwrap_or_default();
+        let base_path = cookie.split("; ").find_map(|attribute| attribute.strip_prefix("Path=")).unwrap_or_default();
         let host = self.address.split("/?").next().unwrap_or_default();
         let accepted = if stays_visible { "text/event-stream" } else { "text/html" };
         let value = cookie.split(';').next().unwrap_or_default();
-        let mut changes = get(&format!("{host}{folder}overview"), accepted, value).await?.into_body();
+        let mut changes = get(&format!("{host}{base_path}overview"), accepted, value).await?.into_body();
         if stays_visible {
             tokio::spawn(async move { while let Some(Ok(_)) = changes.frame().await {} });
         }
@@ -88,7 +88,7 @@ impl Console {
 }
 
 /// Extracts the URL from the console's output, once its line is complete.
-fn address_in(output: &str) -> Option<String> {
+fn parse_url(output: &str) -> Option<String> {
     let (line, _) = output.split_once("\nCtrl-C")?;
     line.split_whitespace().find(|word| word.starts_with("http://")).map(str::to_owned)
 }
@@ -98,8 +98,8 @@ async fn get(url: &str, accepted: &str, cookie: &str) -> Result<Response<Incomin
     let request = Request::get(url).header(header::ACCEPT, accepted).header(header::COOKIE, cookie);
     let request = request.body(Empty::<Bytes>::new()).map_err(|error| failed(&error))?;
     let client = Client::builder(TokioExecutor::new()).build_http();
-    let answer = client.request(request).await.map_err(|error| failed(&error))?;
-    if answer.status().is_success() { Ok(answer) } else { Err(failed(&answer.status())) }
+    let response = client.request(request).await.map_err(|error| failed(&error))?;
+    if response.status().is_success() { Ok(response) } else { Err(failed(&response.status())) }
 }
 
 #[cfg(test)]
@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn url_is_parsed_only_from_complete_line() {
         let output = "The console is at http://127.0.0.1:4000/?token=ab\nCtrl-C stops it.\n";
-        assert_eq!(address_in(output).as_deref(), Some("http://127.0.0.1:4000/?token=ab"));
-        assert_eq!(address_in(&output[..40]), None);
+        assert_eq!(parse_url(output).as_deref(), Some("http://127.0.0.1:4000/?token=ab"));
+        assert_eq!(parse_url(&output[..40]), None);
     }
 }
