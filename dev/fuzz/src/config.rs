@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use quorate_config::flag::value::{format_nanoseconds, parse_duration, parse_int, parse_uint};
 use quorate_config::{Command, Config, FeatureGates, Sources, Url};
 
-use crate::{Verdict, refused};
+use crate::{Verdict, rejected};
 
 /// Fuzzes a whole configuration. The input has one argument or variable (`ETCD_…=…`) per line. After an empty line, it
 /// has the content of the configuration file.
@@ -19,7 +19,7 @@ pub fn sources(input: &[u8]) -> Verdict {
     let (variables, args): (Vec<&str>, Vec<&str>) = lines.lines().partition(|line| line.starts_with("ETCD_"));
     let variables: Vec<_> = variables.iter().filter_map(|line| line.split_once('=')).collect();
     let is_command_line = variables.is_empty();
-    let Some(config) = read(&args, variables, file) else { return Verdict::Refused };
+    let Some(config) = read(&args, variables, file) else { return Verdict::Rejected };
     for url in config.listen_client_urls.iter().chain(&config.advertise_peer_urls) {
         assert_eq!(Url::parse(url.as_str()).as_ref(), Ok(url));
     }
@@ -27,7 +27,7 @@ pub fn sources(input: &[u8]) -> Verdict {
         let variables = variables.iter().map(|(name, value)| (name.as_str(), *value)).collect();
         assert_eq!(read(&[], variables, file).as_ref(), Some(&config));
     }
-    Verdict::Taken
+    Verdict::Accepted
 }
 
 /// Returns the configuration, or `None` if the process wouldn't serve.
@@ -69,23 +69,23 @@ fn as_variables<'a>(args: &[&'a str]) -> Option<Vec<(String, &'a str)>> {
 /// Fuzzes the parsers for URLs, durations, numbers and feature gates. Values must round-trip through formatting and
 /// parsing.
 pub fn values(input: &[u8]) -> Verdict {
-    let Ok(text) = str::from_utf8(input) else { return Verdict::Refused };
-    same(text, Url::parse, Url::to_string)
-        .or(same(text, parse_duration, |nanoseconds| format_nanoseconds(*nanoseconds)))
-        .or(same(text, parse_int, i64::to_string))
-        .or(same(text, parse_uint, u64::to_string))
-        .or(FeatureGates::parse(text).map_or_else(refused, |_| Verdict::Taken))
+    let Ok(text) = str::from_utf8(input) else { return Verdict::Rejected };
+    check_round_trip(text, Url::parse, Url::to_string)
+        .or(check_round_trip(text, parse_duration, |nanoseconds| format_nanoseconds(*nanoseconds)))
+        .or(check_round_trip(text, parse_int, i64::to_string))
+        .or(check_round_trip(text, parse_uint, u64::to_string))
+        .or(FeatureGates::parse(text).map_or_else(rejected, |_| Verdict::Accepted))
 }
 
-fn same<T: PartialEq + Debug, E: Display>(
+fn check_round_trip<T: PartialEq + Debug, E: Display>(
     text: &str,
     read: impl Fn(&str) -> Result<T, E>,
     print: impl Fn(&T) -> String,
 ) -> Verdict {
     let value = match read(text) {
         Ok(value) => value,
-        Err(error) => return refused(error),
+        Err(error) => return rejected(error),
     };
     assert_eq!(read(&print(&value)).ok().as_ref(), Some(&value));
-    Verdict::Taken
+    Verdict::Accepted
 }

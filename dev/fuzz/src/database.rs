@@ -10,7 +10,7 @@ use quorate_format::{contents, snapshot_file};
 use crate::Verdict;
 
 /// Offset of the metadata in a meta page, after the page's header. `META_BYTES` is its size, without the checksum that follows it.
-const META: usize = 16;
+const META_OFFSET: usize = 16;
 const META_BYTES: usize = 56;
 /// The smallest page size, so that a small input can have several pages.
 pub(crate) const PAGE_BYTES: usize = 1024;
@@ -21,36 +21,36 @@ pub(crate) const WORD_BYTES: usize = 4;
 ///
 /// If the file passes the check, all rows must be readable, and each must be found by its key.
 pub fn database(input: &[u8]) -> Verdict {
-    let mut bytes = pages(input);
-    seal(&mut bytes, 0);
-    seal(&mut bytes, PAGE_BYTES);
+    let mut bytes = expand_pages(input);
+    write_meta_checksum(&mut bytes, 0);
+    write_meta_checksum(&mut bytes, PAGE_BYTES);
     let size_bytes = bytes.len() as u64;
     if let Err(error) = snapshot_file::verify(&mut &*bytes, size_bytes) {
         assert!(!error.to_string().is_empty());
     }
     let mut file = tempfile::tempfile().expect("a file");
     file.write_all(&bytes).expect("a file that can be written");
-    let Ok(reader) = Reader::new(file) else { return Verdict::Refused };
-    let is_whole = reader.check().is_ok();
+    let Ok(reader) = Reader::new(file) else { return Verdict::Rejected };
+    let is_valid = reader.check().is_ok();
     let _ = contents::of(&reader);
     let names = match reader.buckets() {
         Ok(names) => names,
         Err(error) => {
-            assert!(!is_whole, "{error}");
-            return Verdict::Refused;
+            assert!(!is_valid, "{error}");
+            return Verdict::Rejected;
         }
     };
     for name in names {
         let bucket = reader.bucket(&name);
-        assert!(!is_whole || matches!(bucket, Ok(Some(_))), "{bucket:?}");
+        assert!(!is_valid || matches!(bucket, Ok(Some(_))), "{bucket:?}");
         if let Ok(Some(bucket)) = bucket {
-            read(&bucket, is_whole);
+            read_bucket(&bucket, is_valid);
         }
     }
-    if is_whole { Verdict::Taken } else { Verdict::Refused }
+    if is_valid { Verdict::Accepted } else { Verdict::Rejected }
 }
 
-fn pages(mut input: &[u8]) -> Vec<u8> {
+fn expand_pages(mut input: &[u8]) -> Vec<u8> {
     let mut pages = Vec::new();
     while let [words, rest @ ..] = input {
         let (content, after) = rest.split_at(rest.len().min(usize::from(*words) * WORD_BYTES));
@@ -62,7 +62,7 @@ fn pages(mut input: &[u8]) -> Vec<u8> {
     pages
 }
 
-fn read(bucket: &Bucket<'_>, is_whole: bool) {
+fn read_bucket(bucket: &Bucket<'_>, is_valid: bool) {
     let mut keep = KeepSet::new(i64::MAX);
     let mut hasher = Hasher::new(-1, i64::MAX);
     let mut rows = bucket.rows();
@@ -73,11 +73,11 @@ fn read(bucket: &Bucket<'_>, is_whole: bool) {
             // The format allows buckets within buckets, but etcd doesn't use them.
             Err(Error::Damaged { reason: "a bucket where a row should be", .. }) => return,
             Err(error) => {
-                assert!(!is_whole, "{error}");
+                assert!(!is_valid, "{error}");
                 return;
             }
         };
-        if is_whole {
+        if is_valid {
             assert_eq!(bucket.get(&row.key).expect("a valid file"), Some(row.value.clone()));
         }
         if let Ok(key) = RevisionKey::parse(&row.key) {
@@ -88,8 +88,8 @@ fn read(bucket: &Bucket<'_>, is_whole: bool) {
 }
 
 /// Writes the checksum of a meta page: FNV-1a over the bytes before it.
-fn seal(bytes: &mut [u8], page: usize) {
-    let Some(meta) = bytes.get_mut(page + META..page + META + META_BYTES + 8) else { return };
+fn write_meta_checksum(bytes: &mut [u8], page: usize) {
+    let Some(meta) = bytes.get_mut(page + META_OFFSET..page + META_OFFSET + META_BYTES + 8) else { return };
     let (content, checksum) = meta.split_at_mut(META_BYTES);
     let hash = content
         .iter()

@@ -30,25 +30,25 @@ mod replay;
 #[cfg(test)]
 mod seeds;
 
-/// Whether the parser accepted an input. Either is fine for fuzzed inputs. Seeds must be `Taken`, because a rejected
+/// Whether the parser accepted an input. Either is fine for fuzzed inputs. Seeds must be `Accepted`, because a rejected
 /// seed covers only the first check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    Taken,
-    Refused,
+    Accepted,
+    Rejected,
 }
 
 impl Verdict {
-    /// Returns `Taken` if at least one of two parsers accepted the input.
+    /// Returns `Accepted` if at least one of two parsers accepted the input.
     fn or(self, other: Self) -> Self {
-        if self == Self::Taken { self } else { other }
+        if self == Self::Accepted { self } else { other }
     }
 }
 
-/// Returns [`Verdict::Refused`]. Panics if the error has no message.
-fn refused(reason: impl std::fmt::Display) -> Verdict {
+/// Returns [`Verdict::Rejected`]. Panics if the error has no message.
+fn rejected(reason: impl std::fmt::Display) -> Verdict {
     assert!(!reason.to_string().is_empty(), "the error has no message");
-    Verdict::Refused
+    Verdict::Rejected
 }
 
 /// Function that tests one input.

@@ -6,12 +6,12 @@ use prost::Message;
 use quorate_consensus as consensus;
 use quorate_consensus::transport::wire;
 
-use crate::{Verdict, refused};
+use crate::{Verdict, rejected};
 
 /// Fuzzes a peer message. The first byte selects the type, and the rest is the encoded message. Valid messages must
 /// round-trip.
 pub fn message(input: &[u8]) -> Verdict {
-    let Some((kind, message)) = input.split_first() else { return Verdict::Refused };
+    let Some((kind, message)) = input.split_first() else { return Verdict::Rejected };
     match kind % 7 {
         0 => check(message, |request| wire::append_request_from_wire(request).map(wire::append_request)),
         1 => check(message, |response| wire::append_response(response).map(wire::append_response_to_wire)),
@@ -22,22 +22,22 @@ pub fn message(input: &[u8]) -> Verdict {
         }),
         5 => check(message, |change| wire::member_change_from_wire(change).map(wire::member_change)),
         _ => match consensus::members_of(message) {
-            Ok(_) => Verdict::Taken,
-            Err(error) => refused(error),
+            Ok(_) => Verdict::Accepted,
+            Err(error) => rejected(error),
         },
     }
 }
 
-fn check<M>(message: &[u8], through: impl Fn(M) -> Result<M, wire::Error>) -> Verdict
+fn check<M>(message: &[u8], round_trip: impl Fn(M) -> Result<M, wire::Error>) -> Verdict
 where
     M: Message + Default + Clone + PartialEq + Debug,
 {
-    let Ok(message) = M::decode(message) else { return Verdict::Refused };
-    match through(message) {
+    let Ok(message) = M::decode(message) else { return Verdict::Rejected };
+    match round_trip(message) {
         Ok(sent) => {
-            assert_eq!(through(sent.clone()).as_ref().ok(), Some(&sent));
-            Verdict::Taken
+            assert_eq!(round_trip(sent.clone()).as_ref().ok(), Some(&sent));
+            Verdict::Accepted
         }
-        Err(error) => refused(error),
+        Err(error) => rejected(error),
     }
 }

@@ -28,14 +28,14 @@ const PAGES_FIELD: usize = 56;
 #[test]
 fn every_target_accepts_its_seeds() {
     for (name, target) in TARGETS {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(name);
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(name);
         let seeds = seeds(name);
         assert!(!seeds.is_empty(), "{name} has no seeds");
         for (number, seed) in seeds.iter().enumerate() {
-            assert_eq!(target(seed), Verdict::Taken, "{name}: {}", seed.escape_ascii());
+            assert_eq!(target(seed), Verdict::Accepted, "{name}: {}", seed.escape_ascii());
             if std::env::var_os("QUORATE_WRITE_SEEDS").is_some() {
-                std::fs::create_dir_all(&folder).unwrap();
-                std::fs::write(folder.join(format!("seed-{number}")), seed).unwrap();
+                std::fs::create_dir_all(&dir).unwrap();
+                std::fs::write(dir.join(format!("seed-{number}")), seed).unwrap();
             }
         }
     }
@@ -44,7 +44,7 @@ fn every_target_accepts_its_seeds() {
 fn seeds(target: &str) -> Seeds {
     match target {
         "config_sources" => sources(),
-        "config_values" => texts(&[
+        "config_values" => string_seeds(&[
             "http://127.0.0.1:2379",
             "HTTPS://[::1]:2380",
             "unix:///run/etcd.sock",
@@ -53,16 +53,16 @@ fn seeds(target: &str) -> Seeds {
             "0x1_f",
             "CompactHashCheck=true,AllBeta=false",
         ]),
-        "database" => vec![short(&database()), short(&deep_database())],
+        "database" => vec![pack_pages(&database()), pack_pages(&deep_database())],
         "gateway_body" => bodies(),
-        "gateway_headers" => texts(&[
+        "gateway_headers" => string_seeds(&[
             "authorization: Bearer a.7\ngrpc-metadata-hasleader: true\ngrpc-timeout: 5S",
             "connection: keep-alive, Upgrade\nupgrade: websocket\nsec-websocket-protocol: Bearer, a.7",
             "cookie: a=b; token=a.7\ngrpc-metadata-x-bin: AAA=",
         ]),
         "peer" => peers(),
         "stored" => vec![pair("key", "value").encode_to_vec(), mvccpb::KeyValue::default().encode_to_vec()],
-        "text" => texts(&[
+        "text" => string_seeds(&[
             r#"mod("key") > "7""#,
             r#"value("k\x00") != "a b""#,
             r#"lease("k") = "ff""#,
@@ -70,7 +70,7 @@ fn seeds(target: &str) -> Seeds {
             "get --prefix key --limit 3 --sort-by MODIFY --order DESCEND",
             "del 'a b' c --prev-kv",
         ]),
-        "token" => texts(&[
+        "token" => string_seeds(&[
             r#"{"username":"root","revision":7,"exp":99999999999}"#,
             r#"{"username":"a","revision":3.5,"nbf":1,"aud":["x"],"iss":"y"}"#,
         ]),
@@ -81,14 +81,14 @@ fn seeds(target: &str) -> Seeds {
             // A Kubernetes ConfigMap in protobuf.
             b"k8s\0\n\x0f\n\x02v1\x12\tConfigMap\x12\r\n\x03\n\x01a\x12\x06\n\x01k\x12\x01v".to_vec(),
         ],
-        "wal_log" => vec![log()],
+        "wal_log" => vec![wal_records()],
         "wal_segment" => vec![segment()],
         _ => Vec::new(),
     }
 }
 
-fn texts(texts: &[&str]) -> Seeds {
-    texts.iter().map(|text| text.as_bytes().to_vec()).collect()
+fn string_seeds(strings: &[&str]) -> Seeds {
+    strings.iter().map(|text| text.as_bytes().to_vec()).collect()
 }
 
 /// Returns configurations: all flags with their defaults from the help text, and examples of flags that can't all be used together.
@@ -106,7 +106,7 @@ fn sources() -> Seeds {
         .map(|(name, default)| format!("--{name}={}", default.split('\'').next().unwrap()))
         .filter(|flag| !flag.ends_with('=') && !flag.contains('$'))
         .collect();
-    let mut seeds = texts(&[
+    let mut seeds = string_seeds(&[
         "--name=a\n--listen-client-urls=http://0.0.0.0:2379\n--advertise-client-urls=http://10.0.0.1:2379\n--auth-token=jwt,sign-method=HS256",
         "ETCD_NAME=a\nETCD_INITIAL_CLUSTER=a=http://10.0.0.1:2380\nETCD_AUTO_COMPACTION_RETENTION=30m\nETCD_ENABLE_V2=false",
         "--log-outputs=a.log\n--enable-log-rotation=true\n--log-rotation-config-json={\"maxsize\": 1, \"compress\": true}",
@@ -222,16 +222,16 @@ fn peers() -> Seeds {
     ];
     let entries =
         (10..).zip(payloads).map(|(index, payload)| peer::LogEntry { term: 2, index, payload: Some(payload) });
-    let sum = Some(peer::RowSum { index: 7, lineage: 1, sum: u64::MAX });
-    let beat = Some(peer::Beat { refuses_growth: true, sum, differs: false, lacks_committed: true });
-    let append = peer::AppendRequest { vote, prev: last, entries: entries.collect(), committed: last, beat, sum: None };
+    let checksum = Some(peer::RowSum { index: 7, lineage: 1, sum: u64::MAX });
+    let heartbeat = Some(peer::Beat { refuses_growth: true, sum: checksum, differs: false, lacks_committed: true });
+    let append = peer::AppendRequest { vote, prev: last, entries: entries.collect(), committed: last, beat: heartbeat, sum: None };
     let conflict = peer::append_response::Result::HigherVote(voted);
     let added = peer::Member { id: 9, peer_urls: vec!["http://10.0.0.3:2380".to_owned()], wants_vote: true };
     let messages = [
         append.encode_to_vec(),
         peer::AppendResponse {
             result: Some(conflict),
-            beat: Some(peer::BeatAnswer { disk_is_full: true, sum, applied: 9 }),
+            beat: Some(peer::BeatAnswer { disk_is_full: true, sum: checksum, applied: 9 }),
         }
         .encode_to_vec(),
         peer::VoteRequest { vote, last_log_id: last, leadership_transfer: true }.encode_to_vec(),
@@ -244,7 +244,7 @@ fn peers() -> Seeds {
 }
 
 /// Returns records in the input format of [`crate::wal::log`].
-fn log() -> Vec<u8> {
+fn wal_records() -> Vec<u8> {
     let voters = Some(raftpb::ConfState { voters: vec![1], ..Default::default() });
     let snapshot = |index, term, conf_state| walpb::Snapshot { index: Some(index), term: Some(term), conf_state };
     let entry = |term, index| raftpb::Entry {
@@ -311,7 +311,7 @@ fn database() -> Vec<u8> {
 }
 
 /// Returns the pages in the input format of the target `database`, which omits the zeros at the end of each page.
-fn short(pages: &[u8]) -> Vec<u8> {
+fn pack_pages(pages: &[u8]) -> Vec<u8> {
     let page = |page: &[u8]| {
         let used = page.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1).next_multiple_of(WORD_BYTES);
         [&[(used / WORD_BYTES) as u8], &page[..used]].concat()

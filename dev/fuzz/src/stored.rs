@@ -11,7 +11,7 @@ use crate::Verdict;
 /// Fuzzes an encoded `mvccpb.KeyValue`. The store's fast parser must agree with prost, and forwarding the pair in a
 /// response must not change it.
 pub fn pair(input: &[u8]) -> Verdict {
-    let Ok(decoded) = KeyValue::decode(input) else { return Verdict::Refused };
+    let Ok(decoded) = KeyValue::decode(input) else { return Verdict::Rejected };
     let KeyValue { key, create_revision, mod_revision, version, value, lease } = &decoded;
     let (create_revision, mod_revision, version, lease) = (*create_revision, *mod_revision, *version, *lease);
     let expected = KeyValueRef { key, create_revision, mod_revision, version, value, lease };
@@ -22,7 +22,7 @@ pub fn pair(input: &[u8]) -> Verdict {
     assert_eq!(KeyValueRef::parse(&expected.encode()), Some(expected));
 
     let reply = plain::RangeResponse { kvs: vec![decoded], ..Default::default() }.encode_to_vec();
-    let passed = served::RangeResponse::decode(&*reply).expect("a reply in both views");
-    assert_eq!(passed.encode_to_vec(), reply);
-    Verdict::Taken
+    let forwarded = served::RangeResponse::decode(&*reply).expect("a reply in both views");
+    assert_eq!(forwarded.encode_to_vec(), reply);
+    Verdict::Accepted
 }

@@ -32,7 +32,7 @@ pub fn token(input: &[u8]) -> Verdict {
     let message = format!("{HEADER}.{}", URL_SAFE_NO_PAD.encode(input));
     let key = EncodingKey::from_secret(SECRET).expect("a good key");
     let signature = crypto::sign(message.as_bytes(), &key, Algorithm::HS256).expect("a good key");
-    let Some(caller) = JWT.caller(&format!("{message}.{signature}")) else { return Verdict::Refused };
+    let Some(caller) = JWT.caller(&format!("{message}.{signature}")) else { return Verdict::Rejected };
     assert!(caller.revision > 0, "revision 0 means a caller without authentication");
-    Verdict::Taken
+    Verdict::Accepted
 }

@@ -10,18 +10,18 @@ use quorate_store::apply::{Entry, Outcome, Payload};
 use quorate_store::backend::MemoryBackend;
 use quorate_store::{Options, Store, Writer};
 
-use crate::{Verdict, refused};
+use crate::{Verdict, rejected};
 
 /// Default of `--max-txn-ops`.
 const MAX_OPS: usize = 128;
 /// How often the transaction is applied. Each run sees the writes of the earlier ones.
-const TIMES: u64 = 3;
+const APPLY_COUNT: u64 = 3;
 
 /// Fuzzes a `TxnRequest`. A valid one must round-trip through a Raft entry, and apply deterministically to two stores.
 pub fn txn(input: &[u8]) -> Verdict {
-    let Ok(request) = pb::TxnRequest::decode(input) else { return Verdict::Refused };
+    let Ok(request) = pb::TxnRequest::decode(input) else { return Verdict::Rejected };
     if let Err(status) = check_txn(&request, MAX_OPS) {
-        return refused(status.message());
+        return rejected(status.message());
     }
     let entry = pb::InternalRaftRequest { txn: Some(request.clone()), ..Default::default() };
     assert_eq!(pb::InternalRaftRequest::decode(&*entry.encode_to_vec()).as_ref(), Ok(&entry));
@@ -33,7 +33,7 @@ pub fn txn(input: &[u8]) -> Verdict {
         assert_eq!(one.store.revision(), 1, "a transaction with only ranges has written something");
     }
     let _ = one.store.read_txn(&request);
-    Verdict::Taken
+    Verdict::Accepted
 }
 
 struct Applied {
@@ -48,6 +48,6 @@ fn apply(request: &pb::InternalRaftRequest) -> Applied {
         Store::open_on(Arc::new(MemoryBackend::default()), Options::default()).expect("a store in memory");
     let entry =
         |index| Entry { position: Position::new(1, index), payload: Payload::Request(Box::new(request.clone())) };
-    let outcomes = writer.apply((1..=TIMES).map(entry).collect()).expect("a store in memory");
+    let outcomes = writer.apply((1..=APPLY_COUNT).map(entry).collect()).expect("a store in memory");
     Applied { store, outcomes, _writer: writer }
 }

@@ -13,7 +13,7 @@ use quorate_wal::{Options, Recovered, Wal};
 
 use crate::Verdict;
 
-const FOLDER: &str = "/wal";
+const WAL_DIR: &str = "/wal";
 const SEGMENT_BYTES: usize = 64 << 10;
 /// Types of WAL records.
 const METADATA: i64 = 1;
@@ -27,9 +27,9 @@ pub fn segment(input: &[u8]) -> Verdict {
     for record in &records {
         encoder.append(record, &mut written);
     }
-    let (again, end) = self::records(&written);
-    assert_eq!((again, end), (records.clone(), None));
-    if records.is_empty() { Verdict::Refused } else { Verdict::Taken }
+    let (decoded, end) = self::records(&written);
+    assert_eq!((decoded, end), (records.clone(), None));
+    if records.is_empty() { Verdict::Rejected } else { Verdict::Accepted }
 }
 
 /// Returns the records of a segment. Also returns the error if reading stopped before the end.
@@ -53,11 +53,11 @@ fn records(segment: &[u8]) -> (Vec<Record>, Option<String>) {
 pub fn log(input: &[u8]) -> Verdict {
     let segment = frames(input);
     if segment.len() > SEGMENT_BYTES {
-        return Verdict::Refused;
+        return Verdict::Rejected;
     }
     let disk = MemoryDisk::default();
-    let path = Path::new(FOLDER).join(SegmentName::default().to_string());
-    disk.create_dir(Path::new(FOLDER)).expect("a directory in memory");
+    let path = Path::new(WAL_DIR).join(SegmentName::default().to_string());
+    disk.create_dir(Path::new(WAL_DIR)).expect("a directory in memory");
     let file = disk.create(&path).expect("a file in memory");
     file.allocate(SEGMENT_BYTES as u64).expect("a file in memory");
     file.write_all_at(&segment, 0).expect("a file in memory");
@@ -68,13 +68,13 @@ pub fn log(input: &[u8]) -> Verdict {
         assert_eq!(open(&disk), Some(Recovered { torn_bytes: 0, ..recovered.clone() }));
     }
     // Break the reference cycle between the disk and its files, which would leak.
-    disk.remove_dir_all(Path::new(FOLDER)).expect("a directory in memory");
-    if recovered.is_some() { Verdict::Taken } else { Verdict::Refused }
+    disk.remove_dir_all(Path::new(WAL_DIR)).expect("a directory in memory");
+    if recovered.is_some() { Verdict::Accepted } else { Verdict::Rejected }
 }
 
 fn open(disk: &MemoryDisk) -> Option<Recovered> {
     let options = Options { segment_bytes: SEGMENT_BYTES as u64, disk: Arc::new(disk.clone()), ..Options::default() };
-    match Wal::open_without_thread(Path::new(FOLDER), options) {
+    match Wal::open_without_thread(Path::new(WAL_DIR), options) {
         Ok((log, recovered, _)) => {
             let entries = log.read(recovered.first_index()..recovered.last.index + 1, usize::MAX);
             assert_eq!(
