@@ -6,12 +6,12 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::files;
-use crate::place::Place;
-use crate::processor::Processor;
+use crate::paths::Paths;
+use crate::arch::Arch;
 use crate::run::{self, Failure};
 
 /// All of our binaries, each with its package.
-pub const PROGRAMS: [(&str, &str); 6] = [
+pub const BINARIES: [(&str, &str); 6] = [
     ("etcd", "quorate-server"),
     ("etcdctl", "quorate-ctl"),
     ("etcdutl", "quorate-ctl"),
@@ -26,55 +26,55 @@ pub enum Build {
     /// A plain `cargo build`: quick to compile, and linked dynamically.
     Development,
     /// Optimised, and linked statically.
-    Release(Processor),
+    Release(Arch),
 }
 
 impl Build {
-    pub fn processor(self) -> Processor {
+    pub fn arch(self) -> Arch {
         match self {
-            Build::Development => Processor::HERE,
-            Build::Release(processor) => processor,
+            Build::Development => Arch::HOST,
+            Build::Release(arch) => arch,
         }
     }
 
     /// Returns the command `cargo build`, without a choice of packages.
-    pub fn command(self, place: &Place) -> Result<Command, Failure> {
+    pub fn command(self, paths: &Paths) -> Result<Command, Failure> {
         match self {
-            Build::Development => Ok(run::cargo(place, &["build"])),
-            Build::Release(processor) => processor.release_build(place),
+            Build::Development => Ok(run::cargo(paths, &["build"])),
+            Build::Release(arch) => arch.release_build(paths),
         }
     }
 }
 
 pub fn all() -> [&'static str; 6] {
-    PROGRAMS.map(|(program, _)| program)
+    BINARIES.map(|(binary, _)| binary)
 }
 
 /// Builds the named binaries in release mode, or all if `names` is empty, and copies them to `bin/`.
-pub fn binaries(place: &Place, names: &[String]) -> Result<(), Failure> {
+pub fn binaries(paths: &Paths, names: &[String]) -> Result<(), Failure> {
     if let Some(unknown) = names.iter().find(|name| !all().contains(&name.as_str())) {
         return Err(Failure(format!("no binary is named {unknown}: choose from {}", all().join(", "))));
     }
     let chosen = if names.is_empty() { all().to_vec() } else { names.iter().map(String::as_str).collect() };
-    files::make_folder(&place.bin())?;
-    for executable in compile(place, Build::Release(Processor::HERE), &chosen)? {
+    files::create_dir(&paths.bin())?;
+    for executable in compile(paths, Build::Release(Arch::HOST), &chosen)? {
         let name = executable.file_name().unwrap_or_default();
-        replace(&executable, &place.bin().join(name))?;
+        replace(&executable, &paths.bin().join(name))?;
         eprintln!("bin/{}", name.display());
     }
     Ok(())
 }
 
 /// Builds binaries and returns their paths.
-pub fn compile(place: &Place, build: Build, programs: &[&str]) -> Result<Vec<PathBuf>, Failure> {
-    Ok(executables(&messages(build.command(place)?, programs)?))
+pub fn compile(paths: &Paths, build: Build, names: &[&str]) -> Result<Vec<PathBuf>, Failure> {
+    Ok(executables(&messages(build.command(paths)?, names)?))
 }
 
 /// Runs the command `cargo build` for these binaries, and returns its JSON messages.
-pub fn messages(mut build: Command, programs: &[&str]) -> Result<String, Failure> {
+pub fn messages(mut build: Command, names: &[&str]) -> Result<String, Failure> {
     // With `--workspace`, dependencies have the same features in every build, so cargo compiles them once.
     build.args(["--workspace", "--message-format=json-render-diagnostics"]);
-    build.args(programs.iter().flat_map(|program| ["--bin", program]));
+    build.args(names.iter().flat_map(|binary| ["--bin", binary]));
     run::output(build)
 }
 
@@ -89,9 +89,9 @@ pub fn executables(messages: &str) -> Vec<PathBuf> {
 
 /// Copies `from` next to `to`, then renames the copy: a running binary can't be overwritten, but it can be replaced.
 fn replace(from: &Path, to: &Path) -> Result<(), Failure> {
-    let beside = to.with_extension("new");
-    std::fs::copy(from, &beside).map_err(Failure::io(format!("copying {}", from.display())))?;
-    std::fs::rename(&beside, to).map_err(Failure::io(format!("replacing {}", to.display())))
+    let temp_path = to.with_extension("new");
+    std::fs::copy(from, &temp_path).map_err(Failure::io(format!("copying {}", from.display())))?;
+    std::fs::rename(&temp_path, to).map_err(Failure::io(format!("replacing {}", to.display())))
 }
 
 #[cfg(test)]
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn unknown_binary_is_rejected_before_building() {
-        let Failure(text) = binaries(&Place::find().unwrap(), &["etcdd".to_owned()]).unwrap_err();
+        let Failure(text) = binaries(&Paths::find().unwrap(), &["etcdd".to_owned()]).unwrap_err();
         assert!(text.contains("no binary is named etcdd: choose from etcd, etcdctl"), "{text}");
     }
 }

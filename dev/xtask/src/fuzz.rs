@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::build;
-use crate::place::Place;
+use crate::paths::Paths;
 use crate::run::{self, Failure};
 
 #[derive(clap::Args)]
@@ -24,15 +24,15 @@ pub struct Arguments {
     keep: bool,
 }
 
-pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
+pub fn run(paths: &Paths, arguments: &Arguments) -> Result<(), Failure> {
     let Arguments { targets, seconds, keep } = arguments;
-    let targets = if targets.is_empty() { all(place)? } else { targets.clone() };
-    let program = program(place)?;
+    let targets = if targets.is_empty() { all(paths)? } else { targets.clone() };
+    let binary = build_fuzzer(paths)?;
     for name in &targets {
-        let target = Target::new(place, &program, name)?;
-        target.search(*seconds)?;
+        let target = Target::new(paths, &binary, name)?;
+        target.fuzz(*seconds)?;
         if *keep {
-            target.keep()?;
+            target.minimize_corpus()?;
         }
     }
     Ok(())
@@ -40,34 +40,34 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
 
 /// A fuzz target and the directories of its inputs.
 struct Target<'a> {
-    place: &'a Place,
-    program: &'a Path,
+    paths: &'a Paths,
+    binary: &'a Path,
     name: &'a str,
     /// Inputs found on this machine, in the cache.
-    found: PathBuf,
+    cached: PathBuf,
     /// Inputs kept in the repository, in `dev/fuzz/corpus/`.
-    kept: PathBuf,
+    corpus: PathBuf,
     findings: PathBuf,
 }
 
 impl<'a> Target<'a> {
-    fn new(place: &'a Place, program: &'a Path, name: &'a str) -> Result<Self, Failure> {
-        let folder = place.checkout.join("dev/fuzz");
-        let kept = folder.join("corpus").join(name);
-        if !kept.is_dir() {
+    fn new(paths: &'a Paths, binary: &'a Path, name: &'a str) -> Result<Self, Failure> {
+        let dir = paths.checkout.join("dev/fuzz");
+        let corpus = dir.join("corpus").join(name);
+        if !corpus.is_dir() {
             return Err(Failure(format!(
                 "{} is missing: write the seeds first, see dev/fuzz/src/seeds.rs",
-                kept.display()
+                corpus.display()
             )));
         }
-        let found = made(place.cache.join("fuzz").join(name))?;
-        Ok(Self { place, program, name, found, kept, findings: folder.join("findings").join(name) })
+        let cached = ensure_dir(paths.cache.join("fuzz").join(name))?;
+        Ok(Self { paths, binary, name, cached, corpus, findings: dir.join("findings").join(name) })
     }
 
-    fn search(&self, seconds: u32) -> Result<(), Failure> {
-        let Self { found, kept, findings, .. } = self;
-        made(findings.clone())?;
-        let mut command = self.command(&[found, kept]);
+    fn fuzz(&self, seconds: u32) -> Result<(), Failure> {
+        let Self { cached, corpus, findings, .. } = self;
+        ensure_dir(findings.clone())?;
+        let mut command = self.command(&[cached, corpus]);
         command.arg(format!("-max_total_time={seconds}")).arg(format!("-artifact_prefix={}/", findings.display()));
         // `-timeout` is in seconds for each input, `-rss_limit_mb` in MiB for the whole process.
         command.args(["-timeout=10", "-rss_limit_mb=2048"]);
@@ -76,52 +76,52 @@ impl<'a> Target<'a> {
         result
     }
 
-    fn keep(&self) -> Result<(), Failure> {
-        let Self { found, kept, .. } = self;
-        let fewest = made(found.with_extension("fewest"))?;
-        let mut command = self.command(&[&fewest, kept, found]);
+    fn minimize_corpus(&self) -> Result<(), Failure> {
+        let Self { cached, corpus, .. } = self;
+        let minimized = ensure_dir(cached.with_extension("fewest"))?;
+        let mut command = self.command(&[&minimized, corpus, cached]);
         // With counters, libFuzzer would also keep inputs that only reach the same code more often. Those stay in the cache.
         command.args(["-set_cover_merge=1", "-use_counters=0"]);
         run::run(command)?;
-        let replacing = || Failure::io(format!("replacing {}", kept.display()));
-        std::fs::remove_dir_all(kept).map_err(replacing())?;
-        made(kept.clone())?;
-        for entry in std::fs::read_dir(&fewest).map_err(replacing())? {
+        let replacing = || Failure::io(format!("replacing {}", corpus.display()));
+        std::fs::remove_dir_all(corpus).map_err(replacing())?;
+        ensure_dir(corpus.clone())?;
+        for entry in std::fs::read_dir(&minimized).map_err(replacing())? {
             let entry = entry.map_err(replacing())?;
             // Copied, not renamed: the cache may be on another file system.
-            std::fs::copy(entry.path(), kept.join(entry.file_name())).map_err(replacing())?;
+            std::fs::copy(entry.path(), corpus.join(entry.file_name())).map_err(replacing())?;
         }
-        std::fs::remove_dir_all(&fewest).map_err(replacing())
+        std::fs::remove_dir_all(&minimized).map_err(replacing())
     }
 
-    fn command(&self, folders: &[&PathBuf]) -> Command {
-        let mut command = run::command(self.place, self.program, folders);
+    fn command(&self, dirs: &[&PathBuf]) -> Command {
+        let mut command = run::command(self.paths, self.binary, dirs);
         command.env("QUORATE_FUZZ_TARGET", self.name);
         command
     }
 }
 
 /// Builds the binary that contains all targets, and returns its path.
-fn program(place: &Place) -> Result<PathBuf, Failure> {
+fn build_fuzzer(paths: &Paths) -> Result<PathBuf, Failure> {
     let mut arguments = vec!["build", "--message-format=json-render-diagnostics"];
     arguments.extend(["--workspace", "--features", "quorate-fuzz/libfuzzer", "--bin", "fuzz"]);
-    let mut command = run::cargo(place, &arguments);
-    command.env("RUSTC_WORKSPACE_WRAPPER", place.checkout.join("dev/scripts/rustc-counting"));
+    let mut command = run::cargo(paths, &arguments);
+    command.env("RUSTC_WORKSPACE_WRAPPER", paths.checkout.join("dev/scripts/rustc-counting"));
     let messages = run::output(command)?;
     build::executables(&messages).pop().ok_or_else(|| Failure("cargo reports no executable".into()))
 }
 
 /// Returns the names of all targets. Each target has a directory in `dev/fuzz/corpus/`.
-fn all(place: &Place) -> Result<Vec<String>, Failure> {
-    let folder = place.checkout.join("dev/fuzz/corpus");
-    let entries = std::fs::read_dir(&folder).map_err(Failure::io(format!("listing {}", folder.display())))?;
+fn all(paths: &Paths) -> Result<Vec<String>, Failure> {
+    let dir = paths.checkout.join("dev/fuzz/corpus");
+    let entries = std::fs::read_dir(&dir).map_err(Failure::io(format!("listing {}", dir.display())))?;
     let mut names: Vec<String> =
         entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     names.sort();
     Ok(names)
 }
 
-fn made(folder: PathBuf) -> Result<PathBuf, Failure> {
-    std::fs::create_dir_all(&folder).map_err(Failure::io(format!("creating {}", folder.display())))?;
-    Ok(folder)
+fn ensure_dir(dir: PathBuf) -> Result<PathBuf, Failure> {
+    std::fs::create_dir_all(&dir).map_err(Failure::io(format!("creating {}", dir.display())))?;
+    Ok(dir)
 }

@@ -1,18 +1,18 @@
 //! Automation that `make` calls, with the same commands on a developer's machine and in CI.
 //!
-//! - [`build`] builds our binaries. [`release`] builds packages, archives and images of them, for each [`Processor`].
+//! - [`build`] builds our binaries. [`release`] builds packages, archives and images of them, for each [`Arch`].
 //! - [`prerequisite`] builds the tools and images that tests need. [`mod@test`] runs the tests.
 //! - [`verify`] runs the checks that a commit must pass, among them the layout rules of [`tidy`].
 //! - [`mod@fuzz`] fuzzes the parsers of untrusted input. [`mutants`] runs mutation tests of the simulator.
-//! - [`place`], [`sources`], [`files`] and [`run`] have the paths, files and commands of all tasks.
+//! - [`paths`], [`sources`], [`files`] and [`run`] have the paths, files and commands of all tasks.
 
 mod build;
 mod files;
 mod fuzz;
 mod mutants;
-mod place;
+mod paths;
 mod prerequisite;
-mod processor;
+mod arch;
 mod release;
 mod run;
 mod sources;
@@ -24,9 +24,9 @@ use std::process::ExitCode;
 
 use build::Build;
 use clap::{Parser, Subcommand};
-use place::Place;
+use paths::Paths;
 use prerequisite::{azurite, clients, debian, earlier, images, schemathesis, tools};
-use processor::Processor;
+use arch::Arch;
 use run::Failure;
 
 #[derive(Parser)]
@@ -61,7 +61,7 @@ enum Task {
     /// Builds the files of a release in bin/release/.
     Release {
         /// Architectures to build for. All if omitted.
-        processors: Vec<Processor>,
+        archs: Vec<Arch>,
     },
     /// Builds everything that the tests need and runs them. The last line is `N passed, M failed`.
     Test {
@@ -92,26 +92,26 @@ fn main() -> ExitCode {
 }
 
 fn perform(task: Task) -> Result<(), Failure> {
-    let place = Place::find()?;
+    let paths = Paths::find()?;
     match task {
-        Task::Build { names } => build::binaries(&place, &names),
-        Task::Tools { groups } => tools::build(&place, &groups),
+        Task::Build { names } => build::binaries(&paths, &names),
+        Task::Tools { groups } => tools::build(&paths, &groups),
         Task::Clients => {
-            clients::build(&place).and_then(|()| schemathesis::build(&place)).and_then(|()| azurite::build(&place))
+            clients::build(&paths).and_then(|()| schemathesis::build(&paths)).and_then(|()| azurite::build(&paths))
         }
-        Task::Debian => debian::build(&place),
-        Task::Images => images::build(&place),
-        Task::Earlier => earlier::build(&place),
-        Task::Previous => earlier::previous(&place),
-        Task::Release { processors } => {
-            let processors = if processors.is_empty() { Processor::ALL.to_vec() } else { processors };
-            release::make(&place, &processors.into_iter().map(Build::Release).collect::<Vec<_>>(), place.release())
+        Task::Debian => debian::build(&paths),
+        Task::Images => images::build(&paths),
+        Task::Earlier => earlier::build(&paths),
+        Task::Previous => earlier::previous(&paths),
+        Task::Release { archs } => {
+            let archs = if archs.is_empty() { Arch::ALL.to_vec() } else { archs };
+            release::build_artifacts(&paths, &archs.into_iter().map(Build::Release).collect::<Vec<_>>(), paths.release())
         }
-        Task::Test { groups } => test::run(&place, &groups),
-        Task::Verify => verify::verify(&place),
-        Task::Fix => verify::fix(&place),
-        Task::Fuzz(arguments) => fuzz::run(&place, &arguments),
-        Task::Mutants(arguments) => mutants::run(&place, &arguments),
-        Task::Tidy => tidy::check(&place.checkout),
+        Task::Test { groups } => test::run(&paths, &groups),
+        Task::Verify => verify::verify(&paths),
+        Task::Fix => verify::fix(&paths),
+        Task::Fuzz(arguments) => fuzz::run(&paths, &arguments),
+        Task::Mutants(arguments) => mutants::run(&paths, &arguments),
+        Task::Tidy => tidy::check(&paths.checkout),
     }
 }

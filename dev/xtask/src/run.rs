@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::place::Place;
+use crate::paths::Paths;
 
 /// Error of a task, as a message for the user.
 #[derive(Debug, PartialEq, Eq)]
@@ -19,27 +19,27 @@ impl Failure {
 }
 
 /// Returns a command that runs in the root of the checkout.
-pub fn command<A: AsRef<OsStr>>(place: &Place, program: impl AsRef<OsStr>, arguments: &[A]) -> Command {
-    let mut command = Command::new(program);
-    command.args(arguments).current_dir(&place.checkout);
+pub fn command<A: AsRef<OsStr>>(paths: &Paths, binary: impl AsRef<OsStr>, arguments: &[A]) -> Command {
+    let mut command = Command::new(binary);
+    command.args(arguments).current_dir(&paths.checkout);
     command
 }
 
 /// Returns a command for the cargo that started this task.
-pub fn cargo<A: AsRef<OsStr>>(place: &Place, arguments: &[A]) -> Command {
-    like_cargo(place, std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()), arguments)
+pub fn cargo<A: AsRef<OsStr>>(paths: &Paths, arguments: &[A]) -> Command {
+    like_cargo(paths, std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()), arguments)
 }
 
-/// Returns a command for cargo or one of its plugins, with the target directory of `place`.
-pub fn like_cargo<A: AsRef<OsStr>>(place: &Place, program: impl AsRef<OsStr>, arguments: &[A]) -> Command {
-    let mut command = command(place, program, arguments);
+/// Returns a command for cargo or one of its plugins, with the target directory of `paths`.
+pub fn like_cargo<A: AsRef<OsStr>>(paths: &Paths, binary: impl AsRef<OsStr>, arguments: &[A]) -> Command {
+    let mut command = command(paths, binary, arguments);
     // `cargo run` has set these for xtask. Some build scripts run again when they change.
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
             command.env_remove(name);
         }
     }
-    command.env("CARGO_TARGET_DIR", &place.target);
+    command.env("CARGO_TARGET_DIR", &paths.target);
     command
 }
 
@@ -71,8 +71,8 @@ pub fn output(mut command: Command) -> Result<String, Failure> {
 
 /// Formats the command as a user would type it.
 fn show(command: &Command) -> String {
-    let program = Path::new(command.get_program()).file_name().unwrap_or_default();
-    std::iter::once(program).chain(command.get_args()).map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ")
+    let binary = Path::new(command.get_program()).file_name().unwrap_or_default();
+    std::iter::once(binary).chain(command.get_args()).map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ")
 }
 
 /// Formats bytes as lower-case hex digits.
@@ -80,12 +80,12 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Creates the symbolic link `name` to `target` in `folder`, which is created if missing. An existing link is replaced
+/// Creates the symbolic link `name` to `target` in `dir`, which is created if missing. An existing link is replaced
 /// atomically.
-pub fn link(target: &Path, folder: &Path, name: &str) -> Result<(), Failure> {
-    std::fs::create_dir_all(folder).map_err(Failure::io(format!("creating {}", folder.display())))?;
-    let beside = folder.join(format!("{name}.new"));
-    let _ = std::fs::remove_file(&beside); // A run that was killed before the rename leaves this file.
-    std::os::unix::fs::symlink(target, &beside).map_err(Failure::io(format!("linking {}", beside.display())))?;
-    std::fs::rename(&beside, folder.join(name)).map_err(Failure::io(format!("linking {name}")))
+pub fn link(target: &Path, dir: &Path, name: &str) -> Result<(), Failure> {
+    std::fs::create_dir_all(dir).map_err(Failure::io(format!("creating {}", dir.display())))?;
+    let temp_path = dir.join(format!("{name}.new"));
+    let _ = std::fs::remove_file(&temp_path); // A run that was killed before the rename leaves this file.
+    std::os::unix::fs::symlink(target, &temp_path).map_err(Failure::io(format!("linking {}", temp_path.display())))?;
+    std::fs::rename(&temp_path, dir.join(name)).map_err(Failure::io(format!("linking {name}")))
 }

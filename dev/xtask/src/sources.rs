@@ -17,11 +17,11 @@ pub fn list(checkout: &Path) -> Result<BTreeSet<PathBuf>, Failure> {
     Ok(files)
 }
 
-fn collect(checkout: &Path, folder: &Path, files: &mut BTreeSet<PathBuf>) -> Result<(), Failure> {
-    let listing = || format!("listing {}", checkout.join(folder).display());
-    for entry in std::fs::read_dir(checkout.join(folder)).map_err(Failure::io(listing()))? {
+fn collect(checkout: &Path, dir: &Path, files: &mut BTreeSet<PathBuf>) -> Result<(), Failure> {
+    let listing = || format!("listing {}", checkout.join(dir).display());
+    for entry in std::fs::read_dir(checkout.join(dir)).map_err(Failure::io(listing()))? {
         let entry = entry.map_err(Failure::io(listing()))?;
-        let (path, kind) = (folder.join(entry.file_name()), entry.file_type().map_err(Failure::io(listing()))?);
+        let (path, kind) = (dir.join(entry.file_name()), entry.file_type().map_err(Failure::io(listing()))?);
         if kind.is_symlink() || SKIPPED.iter().any(|skipped| path == Path::new(skipped)) {
             continue;
         }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::place::Place;
+use crate::paths::Paths;
 use crate::prerequisite::cargo_tool;
 use crate::run::{self, Failure, cargo};
 use crate::tidy;
@@ -12,20 +12,20 @@ use crate::tidy;
 const CLIPPY: [&str; 4] = ["clippy", "--workspace", "--all-targets", "--test=*"];
 
 /// Runs all checks that must pass before a commit. Changes nothing in the checkout.
-pub fn verify(place: &Place) -> Result<(), Failure> {
-    run::run(cargo(place, &["fmt", "--all", "--check"]))?;
-    tidy::check(&place.checkout)?;
-    run::run(cargo(place, &[&CLIPPY[..], &["--", "--deny", "warnings"]].concat()))?;
-    run::run(documentation(place))?;
-    let deny = cargo_tool::deny(place)?;
+pub fn verify(paths: &Paths) -> Result<(), Failure> {
+    run::run(cargo(paths, &["fmt", "--all", "--check"]))?;
+    tidy::check(&paths.checkout)?;
+    run::run(cargo(paths, &[&CLIPPY[..], &["--", "--deny", "warnings"]].concat()))?;
+    run::run(documentation(paths))?;
+    let deny = cargo_tool::deny(paths)?;
     // Advisories need a database from the network, so they are checked separately with `cargo-deny check advisories`.
-    run::run(run::command(place, deny, &["check", "--hide-inclusion-graph", "bans", "licenses", "sources"]))
+    run::run(run::command(paths, deny, &["check", "--hide-inclusion-graph", "bans", "licenses", "sources"]))
 }
 
 /// Returns the command that runs rustdoc. rustdoc needs the metadata of each crate, which clippy has already produced. Cargo reuses it only
 /// if the environment is the one that cargo-clippy sets. Otherwise it checks every crate again.
-fn documentation(place: &Place) -> Command {
-    let mut command = cargo(place, &["doc", "--workspace", "--no-deps"]);
+fn documentation(paths: &Paths) -> Command {
+    let mut command = cargo(paths, &["doc", "--workspace", "--no-deps"]);
     command.env("RUSTDOCFLAGS", "--deny warnings");
     if let Some(cargo) = std::env::var_os("CARGO") {
         command.env("RUSTC_WORKSPACE_WRAPPER", Path::new(&cargo).with_file_name("clippy-driver"));
@@ -36,20 +36,20 @@ fn documentation(place: &Place) -> Command {
 
 /// Applies clippy's suggestions, writes the generated CRDs, the operator's reference page, the schema of a chart and the transcripts, and
 /// formats the code.
-pub fn fix(place: &Place) -> Result<(), Failure> {
-    run::run(cargo(place, &[&CLIPPY[..], &["--fix", "--allow-dirty", "--allow-staged"]].concat()))?;
+pub fn fix(paths: &Paths) -> Result<(), Failure> {
+    run::run(cargo(paths, &[&CLIPPY[..], &["--fix", "--allow-dirty", "--allow-staged"]].concat()))?;
     let operator = ["run", "--bin", "quorate-operator", "--"];
-    for folder in ["crds", "charts/quorate-operator/files/crds"] {
-        run::run(cargo(place, &[&operator[..], &["crds", "--folder", folder]].concat()))?;
+    for dir in ["crds", "charts/quorate-operator/files/crds"] {
+        run::run(cargo(paths, &[&operator[..], &["crds", "--folder", dir]].concat()))?;
     }
     for (command, file) in
         [("reference", "docs/operator/reference.md"), ("values-schema", "charts/etcd-cluster/values.schema.json")]
     {
-        let text = run::output(cargo(place, &[&operator[..], &[command]].concat()))?;
-        std::fs::write(place.checkout.join(file), text).map_err(Failure::io(format!("writing {file}")))?;
+        let text = run::output(cargo(paths, &[&operator[..], &[command]].concat()))?;
+        std::fs::write(paths.checkout.join(file), text).map_err(Failure::io(format!("writing {file}")))?;
     }
-    let mut transcripts = cargo(place, &["test", "--lib", "transcript::"]);
+    let mut transcripts = cargo(paths, &["test", "--lib", "transcript::"]);
     transcripts.env("QUORATE_WRITE_TRANSCRIPTS", "1");
     run::run(transcripts)?;
-    run::run(cargo(place, &["fmt", "--all"]))
+    run::run(cargo(paths, &["fmt", "--all"]))
 }

@@ -4,38 +4,38 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::place::Place;
+use crate::paths::Paths;
 use crate::run::{self, Failure};
 use crate::{build, sources};
 
-/// Builds the simulator with the file contents in `texts`, keyed by path relative to the checkout. Returns the binary's
+/// Builds the simulator with the file contents in `contents`, keyed by path relative to the checkout. Returns the binary's
 /// path.
-pub fn build(place: &Place, texts: &BTreeMap<PathBuf, String>) -> Result<PathBuf, Failure> {
-    let folder = place.cache.join("mutants");
+pub fn build(paths: &Paths, contents: &BTreeMap<PathBuf, String>) -> Result<PathBuf, Failure> {
+    let dir = paths.cache.join("mutants");
     // Use a separate target directory, or cargo would confuse the copy's crates with the checkout's.
-    let copy = Place { checkout: folder.join("source"), cache: place.cache.clone(), target: folder.join("target") };
-    update(&place.checkout, &copy.checkout, texts)?;
+    let copy = Paths { checkout: dir.join("source"), cache: paths.cache.clone(), target: dir.join("target") };
+    update(&paths.checkout, &copy.checkout, contents)?;
     let arguments = ["build", "--workspace", "--message-format=json-render-diagnostics", "--bin", "quorate-simulator"];
     let messages = run::output(run::cargo(&copy, &arguments))?;
     build::executables(&messages).pop().ok_or_else(|| Failure("cargo reports no executable".into()))
 }
 
-/// Syncs `copy` with the checkout, overridden by `texts`. Leaves unchanged files untouched, so that cargo doesn't
+/// Syncs `copy` with the checkout, overridden by `contents`. Leaves unchanged files untouched, so that cargo doesn't
 /// recompile them.
-fn update(checkout: &Path, copy: &Path, texts: &BTreeMap<PathBuf, String>) -> Result<(), Failure> {
+fn update(checkout: &Path, copy: &Path, contents: &BTreeMap<PathBuf, String>) -> Result<(), Failure> {
     let copying = |file: &Path| Failure::io(format!("copying {}", file.display()));
     let files = sources::list(checkout)?;
     for file in &files {
         let target = copy.join(file);
-        let wanted = match texts.get(file) {
+        let wanted = match contents.get(file) {
             Some(text) => text.clone().into_bytes(),
             None => std::fs::read(checkout.join(file)).map_err(copying(file))?,
         };
         if std::fs::read(&target).is_ok_and(|present| present == wanted) {
             continue;
         }
-        let folder = target.parent().unwrap_or(copy);
-        std::fs::create_dir_all(folder).map_err(copying(file))?;
+        let dir = target.parent().unwrap_or(copy);
+        std::fs::create_dir_all(dir).map_err(copying(file))?;
         std::fs::write(&target, wanted).map_err(copying(file))?;
     }
     // Remove stale files, or a moved module would exist twice.
@@ -51,8 +51,8 @@ mod tests {
 
     #[test]
     fn update_syncs_copy_without_touching_unchanged_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let (checkout, copy) = (folder.path().join("checkout"), folder.path().join("copy"));
+        let dir = tempfile::tempdir().unwrap();
+        let (checkout, copy) = (dir.path().join("checkout"), dir.path().join("copy"));
         std::fs::create_dir_all(checkout.join("a")).unwrap();
         for file in ["a/same", "a/changed", "moved"] {
             std::fs::write(checkout.join(file), "old").unwrap();

@@ -13,9 +13,9 @@ mod trial;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::place::Place;
+use crate::paths::Paths;
 use crate::run::Failure;
-use switches::Switched;
+use switches::MutatedSources;
 
 #[derive(clap::Args)]
 pub struct Arguments {
@@ -27,21 +27,21 @@ pub struct Arguments {
     minutes: u64,
 }
 
-pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
+pub fn run(paths: &Paths, arguments: &Arguments) -> Result<(), Failure> {
     let Arguments { only, minutes } = arguments;
-    let Switched { mut names, texts, misfits } = switches::put_in(&place.checkout)?;
-    if !misfits.is_empty() {
-        return Err(Failure(misfits.join("\n")));
+    let MutatedSources { mut names, contents, errors } = switches::apply_all(&paths.checkout)?;
+    if !errors.is_empty() {
+        return Err(Failure(errors.join("\n")));
     }
     if let Some(unknown) = only.iter().find(|name| !names.contains(name)) {
         return Err(Failure(format!("no mutant has the name {unknown}")));
     }
     names.retain(|name| only.is_empty() || only.contains(name));
-    let program = copy::build(place, &texts)?;
-    trial::run(&program, &names, Duration::from_secs(60 * minutes))
+    let binary = copy::build(paths, &contents)?;
+    trial::run(&binary, &names, Duration::from_secs(60 * minutes))
 }
 
 /// Returns an error message for each mutant that no longer applies to the source.
-pub fn misfits(checkout: &Path) -> Result<Vec<String>, Failure> {
-    Ok(switches::put_in(checkout)?.misfits)
+pub fn check(checkout: &Path) -> Result<Vec<String>, Failure> {
+    Ok(switches::apply_all(checkout)?.errors)
 }

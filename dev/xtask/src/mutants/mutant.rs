@@ -50,30 +50,30 @@ impl Mutant {
     pub fn find(&self, source: &str) -> Option<Range<usize>> {
         let Self { before, old, after, .. } = self;
         let wanted: Vec<char> =
-            [before, old, after].into_iter().flat_map(|part| letters(part)).map(|(_, letter)| letter).collect();
-        let source: Vec<(usize, char)> = letters(source).collect();
-        let is_wanted = |place: &&[(usize, char)]| place.iter().map(|(_, letter)| letter).eq(&wanted);
-        let mut places = source.windows(wanted.len()).filter(is_wanted);
-        let place = places.next()?;
-        if places.next().is_some() {
+            [before, old, after].into_iter().flat_map(|part| non_whitespace(part)).map(|(_, ch)| ch).collect();
+        let source: Vec<(usize, char)> = non_whitespace(source).collect();
+        let is_wanted = |span: &&[(usize, char)]| span.iter().map(|(_, ch)| ch).eq(&wanted);
+        let mut spans = source.windows(wanted.len()).filter(is_wanted);
+        let span = spans.next()?;
+        if spans.next().is_some() {
             return None;
         }
-        let changed = &place[letters(before).count()..][..letters(old).count()];
-        let ((start, _), (last, letter)) = (changed.first()?, changed.last()?);
-        Some(*start..last + letter.len_utf8())
+        let changed = &span[non_whitespace(before).count()..][..non_whitespace(old).count()];
+        let ((start, _), (last, ch)) = (changed.first()?, changed.last()?);
+        Some(*start..last + ch.len_utf8())
     }
 
-    /// Returns code that runs the mutation if this mutant is selected, and `product` otherwise.
-    pub fn switch(&self, product: &str) -> String {
+    /// Returns code that runs the mutation if this mutant is selected, and `original` otherwise.
+    pub fn switch(&self, original: &str) -> String {
         let Self { name, new, .. } = self;
         // The newlines terminate any trailing `//` comment.
-        format!("if crate::mutated({name:?}) {{\n{new}\n}} else {{\n{product}\n}}")
+        format!("if crate::mutated({name:?}) {{\n{new}\n}} else {{\n{original}\n}}")
     }
 }
 
 /// Returns the non-whitespace characters with their byte offsets.
-fn letters(text: &str) -> impl Iterator<Item = (usize, char)> {
-    text.char_indices().filter(|(_, letter)| !letter.is_whitespace())
+fn non_whitespace(text: &str) -> impl Iterator<Item = (usize, char)> {
+    text.char_indices().filter(|(_, ch)| !ch.is_whitespace())
 }
 
 #[cfg(test)]
@@ -82,17 +82,17 @@ mod tests {
 
     const SOURCE: &str = "fn a() { first(1, 2); second(1, 2); }\nfn b() { second(\n    1,\n    2\n); }\n";
 
-    fn place(change: &str) -> Option<&'static str> {
+    fn locate(change: &str) -> Option<&'static str> {
         let mutant = Mutant::parse("wrong", &format!("It goes wrong.\n\na.rs\n{change}")).unwrap();
-        mutant.find(SOURCE).map(|place| &SOURCE[place])
+        mutant.find(SOURCE).map(|span| &SOURCE[span])
     }
 
     #[test]
     fn find_ignores_whitespace_and_requires_unique_match() {
-        assert_eq!(place("-first(1,\n-2)\n+third()"), Some("first(1, 2)"));
-        assert_eq!(place("-second(1, 2)\n"), None, "it is there twice");
-        assert_eq!(place(" fn b() {\n-second(1, 2)\n ;"), Some("second(\n    1,\n    2\n)"));
-        assert_eq!(place("-third()\n"), None);
+        assert_eq!(locate("-first(1,\n-2)\n+third()"), Some("first(1, 2)"));
+        assert_eq!(locate("-second(1, 2)\n"), None, "it is there twice");
+        assert_eq!(locate(" fn b() {\n-second(1, 2)\n ;"), Some("second(\n    1,\n    2\n)"));
+        assert_eq!(locate("-third()\n"), None);
     }
 
     #[test]

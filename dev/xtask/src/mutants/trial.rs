@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::switches::CHOICE;
+use super::switches::MUTANT_ENV;
 use crate::run::Failure;
 
 /// Most characters of a finding to print.
@@ -23,15 +23,15 @@ struct Detection {
     finding: String,
 }
 
-/// Tries each mutant for at most `limit`, and prints a line about it. Fails unless all are found.
-pub fn run(program: &Path, names: &[String], limit: Duration) -> Result<(), Failure> {
+/// Tries each mutant for at most `timeout`, and prints a line about it. Fails unless all are found.
+pub fn run(binary: &Path, names: &[String], timeout: Duration) -> Result<(), Failure> {
     let width = names.iter().map(String::len).max().unwrap_or_default();
     println!("{:width$}  {:>6}  {:>7}  finding", "mutant", "seed", "seconds");
     let mut found = 0;
     for name in names {
-        let begun = Instant::now();
-        let trial = search(|mutant, seed| simulate(program, mutant, seed), name, limit);
-        let seconds = begun.elapsed().as_secs();
+        let started = Instant::now();
+        let trial = search(|mutant, seed| simulate(binary, mutant, seed), name, timeout);
+        let seconds = started.elapsed().as_secs();
         found += usize::from(trial.is_some());
         let (seed, finding) = match trial {
             Some(Detection { seed, finding }) => (seed.to_string(), finding.chars().take(FINDING_LENGTH).collect()),
@@ -39,7 +39,7 @@ pub fn run(program: &Path, names: &[String], limit: Duration) -> Result<(), Fail
         };
         println!("{name:width$}  {seed:>6}  {seconds:>7}  {finding}");
     }
-    println!("to see the events of a finding: {CHOICE}=MUTANT {} --seed SEED --trace", program.display());
+    println!("to see the events of a finding: {MUTANT_ENV}=MUTANT {} --seed SEED --trace", binary.display());
     println!("{found} of {} mutants found", names.len());
     if found == names.len() { Ok(()) } else { Err(Failure("the simulator has missed a mutant".into())) }
 }
@@ -48,11 +48,11 @@ pub fn run(program: &Path, names: &[String], limit: Duration) -> Result<(), Fail
 fn search(
     simulate: impl Fn(&str, u64) -> io::Result<Option<String>> + Sync,
     mutant: &str,
-    limit: Duration,
+    timeout: Duration,
 ) -> Option<Detection> {
-    let (begun, next, found) = (Instant::now(), AtomicU64::new(1), OnceLock::new());
+    let (started, next, found) = (Instant::now(), AtomicU64::new(1), OnceLock::new());
     let try_seeds = || {
-        while found.get().is_none() && begun.elapsed() < limit {
+        while found.get().is_none() && started.elapsed() < timeout {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             let Some(finding) = simulate(mutant, seed)? else {
                 continue;
@@ -74,9 +74,9 @@ fn search(
 }
 
 /// Simulates a seed and returns the violation, if any.
-fn simulate(program: &Path, mutant: &str, seed: u64) -> io::Result<Option<String>> {
-    let mut command = Command::new(program);
-    command.args(["--seed", &seed.to_string()]).env(CHOICE, mutant).stdin(Stdio::null()).stderr(Stdio::null());
+fn simulate(binary: &Path, mutant: &str, seed: u64) -> io::Result<Option<String>> {
+    let mut command = Command::new(binary);
+    command.args(["--seed", &seed.to_string()]).env(MUTANT_ENV, mutant).stdin(Stdio::null()).stderr(Stdio::null());
     let output = command.output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     let report = text.lines().rev().find_map(|line| serde_json::from_str::<Value>(line).ok());

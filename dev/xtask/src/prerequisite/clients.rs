@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
-use crate::place::Place;
+use crate::paths::Paths;
 use crate::prerequisite::tools;
 use crate::run::{self, Failure};
 
@@ -17,7 +17,7 @@ struct Language {
     /// Commands that all succeed if the language's toolchain is installed.
     toolchain: &'static [&'static [&'static str]],
     /// Builds the client. The first path is the directory of the sources, the second one receives the result.
-    build: fn(&Place, &Path, &Path) -> Result<(), Failure>,
+    build: fn(&Paths, &Path, &Path) -> Result<(), Failure>,
 }
 
 const LANGUAGES: [Language; 4] = [
@@ -28,9 +28,9 @@ const LANGUAGES: [Language; 4] = [
 ];
 
 /// Builds the clients that the cache lacks, and links all of them in `bin/clients/`.
-pub fn build(place: &Place) -> Result<(), Failure> {
+pub fn build(paths: &Paths) -> Result<(), Failure> {
     for language in LANGUAGES.iter().filter(|language| language.is_installed()) {
-        run::link(&build_one(place, language)?, &place.clients(), language.name)?;
+        run::link(&build_one(paths, language)?, &paths.clients(), language.name)?;
     }
     Ok(())
 }
@@ -47,65 +47,65 @@ impl Language {
     }
 }
 
-fn build_one(place: &Place, language: &Language) -> Result<PathBuf, Failure> {
-    let sources = place.checkout.join("e2e/clients").join(language.name);
-    let folder = place.cache.join("clients").join(format!("{}-{}", language.name, key(&sources)?));
-    complete(folder, |folder| (language.build)(place, &sources, folder))
+fn build_one(paths: &Paths, language: &Language) -> Result<PathBuf, Failure> {
+    let sources = paths.checkout.join("e2e/clients").join(language.name);
+    let dir = paths.cache.join("clients").join(format!("{}-{}", language.name, cache_key(&sources)?));
+    build_once(dir, |dir| (language.build)(paths, &sources, dir))
 }
 
-/// Returns `folder` if an earlier run has completed it. Otherwise empties it and calls `make` to fill it.
-pub fn complete(folder: PathBuf, make: impl FnOnce(&Path) -> Result<(), Failure>) -> Result<PathBuf, Failure> {
-    let complete = folder.join("complete");
-    if complete.is_file() {
-        return Ok(folder);
+/// Returns `dir` if an earlier run has completed it. Otherwise empties it and calls `populate` to fill it.
+pub fn build_once(dir: PathBuf, populate: impl FnOnce(&Path) -> Result<(), Failure>) -> Result<PathBuf, Failure> {
+    let marker = dir.join("complete");
+    if marker.is_file() {
+        return Ok(dir);
     }
     // Built at its final path, not in another directory that is renamed: a Python environment contains its own path.
-    let _ = std::fs::remove_dir_all(&folder);
-    std::fs::create_dir_all(&folder).map_err(Failure::io(format!("creating {}", folder.display())))?;
-    make(&folder)?;
-    std::fs::write(&complete, "").map_err(Failure::io(format!("writing {}", complete.display())))?;
-    Ok(folder)
+    let _ = std::fs::remove_dir_all(&dir);
+    std::fs::create_dir_all(&dir).map_err(Failure::io(format!("creating {}", dir.display())))?;
+    populate(&dir)?;
+    std::fs::write(&marker, "").map_err(Failure::io(format!("writing {}", marker.display())))?;
+    Ok(dir)
 }
 
-fn go(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failure> {
-    let mut command = tools::go_build(place, &folder.join("client"));
+fn go(paths: &Paths, sources: &Path, dir: &Path) -> Result<(), Failure> {
+    let mut command = tools::go_build(paths, &dir.join("client"));
     command.arg(".").current_dir(sources);
     run::run(command)
 }
 
-fn python(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failure> {
-    environment(place, sources, folder)?;
-    copy(sources, folder, &["client.py"])
+fn python(paths: &Paths, sources: &Path, dir: &Path) -> Result<(), Failure> {
+    create_venv(paths, sources, dir)?;
+    copy(sources, dir, &["client.py"])
 }
 
 /// Creates a Python environment in `environment/` of the directory, with the packages that `requirements.txt` of the sources pins.
-pub fn environment(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failure> {
-    let mut environment = run::command(place, "python3", &["-m", "venv"]);
-    environment.arg(folder.join("environment"));
+pub fn create_venv(paths: &Paths, sources: &Path, dir: &Path) -> Result<(), Failure> {
+    let mut environment = run::command(paths, "python3", &["-m", "venv"]);
+    environment.arg(dir.join("environment"));
     run::run(environment)?;
     let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--requirement"];
-    let mut install = run::command(place, folder.join("environment/bin/python"), &pip);
+    let mut install = run::command(paths, dir.join("environment/bin/python"), &pip);
     install.arg(sources.join("requirements.txt"));
     run::run(install)
 }
 
-fn javascript(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failure> {
-    copy(sources, folder, &["client.js"])?;
-    packages(place, sources, folder)
+fn javascript(paths: &Paths, sources: &Path, dir: &Path) -> Result<(), Failure> {
+    copy(sources, dir, &["client.js"])?;
+    npm_install(paths, sources, dir)
 }
 
-/// Installs the npm packages pinned by `package-lock.json` into `node_modules/` under `folder`.
-pub fn packages(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failure> {
-    copy(sources, folder, &["package.json", "package-lock.json"])?;
-    let mut command = run::command(place, "npm", &["ci", "--silent", "--ignore-scripts", "--no-audit", "--no-fund"]);
-    command.current_dir(folder);
+/// Installs the npm packages pinned by `package-lock.json` into `node_modules/` under `dir`.
+pub fn npm_install(paths: &Paths, sources: &Path, dir: &Path) -> Result<(), Failure> {
+    copy(sources, dir, &["package.json", "package-lock.json"])?;
+    let mut command = run::command(paths, "npm", &["ci", "--silent", "--ignore-scripts", "--no-audit", "--no-fund"]);
+    command.current_dir(dir);
     run::run(command)
 }
 
-fn java(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failure> {
-    copy(sources, folder, &["pom.xml", "src/main/java/Client.java"])?;
-    let mut command = run::command(place, "mvn", &["--quiet", "--batch-mode", "package"]);
-    command.current_dir(folder);
+fn java(paths: &Paths, sources: &Path, dir: &Path) -> Result<(), Failure> {
+    copy(sources, dir, &["pom.xml", "src/main/java/Client.java"])?;
+    let mut command = run::command(paths, "mvn", &["--quiet", "--batch-mode", "package"]);
+    command.current_dir(dir);
     run::run(command)
 }
 
@@ -120,7 +120,7 @@ fn copy(from: &Path, to: &Path, files: &[&str]) -> Result<(), Failure> {
 }
 
 /// Returns the first 16 hex digits of the hash over the names and contents of all source files.
-pub fn key(sources: &Path) -> Result<String, Failure> {
+pub fn cache_key(sources: &Path) -> Result<String, Failure> {
     let mut files = Vec::new();
     list(sources, &mut files)?;
     files.sort();
@@ -132,9 +132,9 @@ pub fn key(sources: &Path) -> Result<String, Failure> {
     Ok(run::hex(&hash.finalize()[..8]))
 }
 
-fn list(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), Failure> {
-    let failure = || format!("listing {}", folder.display());
-    for entry in std::fs::read_dir(folder).map_err(Failure::io(failure()))? {
+fn list(dir: &Path, files: &mut Vec<PathBuf>) -> Result<(), Failure> {
+    let failure = || format!("listing {}", dir.display());
+    for entry in std::fs::read_dir(dir).map_err(Failure::io(failure()))? {
         let path = entry.map_err(Failure::io(failure()))?.path();
         if path.is_dir() { list(&path, files)? } else { files.push(path) }
     }
@@ -150,16 +150,16 @@ mod tests {
         let sources = tempfile::tempdir().unwrap();
         std::fs::create_dir(sources.path().join("src")).unwrap();
         std::fs::write(sources.path().join("src/main"), "a").unwrap();
-        let before = key(sources.path()).unwrap();
-        assert_eq!(key(sources.path()).unwrap(), before);
+        let before = cache_key(sources.path()).unwrap();
+        assert_eq!(cache_key(sources.path()).unwrap(), before);
         std::fs::write(sources.path().join("src/main"), "b").unwrap();
-        assert_ne!(key(sources.path()).unwrap(), before);
+        assert_ne!(cache_key(sources.path()).unwrap(), before);
     }
 
     #[test]
     fn languages_match_client_directories() {
-        let folder = Place::find().unwrap().checkout.join("e2e/clients");
-        let entries = std::fs::read_dir(folder).unwrap();
+        let dir = Paths::find().unwrap().checkout.join("e2e/clients");
+        let entries = std::fs::read_dir(dir).unwrap();
         let mut found: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
         let mut known: Vec<_> = LANGUAGES.iter().map(|language| language.name.to_owned()).collect();
         found.sort();

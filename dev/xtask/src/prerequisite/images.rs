@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use sha2::{Digest, Sha256};
 
-use crate::place::Place;
+use crate::paths::Paths;
 use crate::run::{self, Failure};
 
 /// Images that are built from the same Dockerfile.
@@ -22,12 +22,12 @@ struct Group {
     sources: &'static [&'static str],
     /// Binaries that go into the images, and their directory.
     binaries: &'static [&'static str],
-    directory: fn(&Place) -> PathBuf,
+    directory: fn(&Paths) -> PathBuf,
     /// Fills an empty directory with the files that the Dockerfile copies.
-    lay_out: fn(&Place, &Path) -> Result<(), Failure>,
+    lay_out: fn(&Paths, &Path) -> Result<(), Failure>,
 }
 
-const FOREIGN: [&str; 5] = ["coredns", "etcd", "etcdctl", "etcdutl", "versitygw"];
+const THIRD_PARTY: [&str; 5] = ["coredns", "etcd", "etcdctl", "etcdutl", "versitygw"];
 
 const GROUPS: [Group; 2] = [
     Group {
@@ -36,7 +36,7 @@ const GROUPS: [Group; 2] = [
         images: &["server", "debug", "operator"],
         sources: &["dev/scripts/image-root"],
         binaries: &["etcd", "etcdctl", "etcdutl", "quorate-operator", "quorate-backup"],
-        directory: binaries,
+        directory: binaries_dir,
         lay_out: lay_out_ours,
     },
     Group {
@@ -44,110 +44,110 @@ const GROUPS: [Group; 2] = [
         dockerfile: "e2e/images/Dockerfile",
         images: &["pause", "coredns", "upstream-etcd", "versitygw"],
         sources: &["e2e/images/pause.c"],
-        binaries: &FOREIGN,
-        directory: Place::tools,
-        lay_out: lay_out_foreign,
+        binaries: &THIRD_PARTY,
+        directory: Paths::tools,
+        lay_out: lay_out_third_party,
     },
 ];
 
 /// Time without use after which the archives of an earlier build are removed.
-const UNUSED_LIMIT: Duration = Duration::from_hours(24);
+const MAX_UNUSED_AGE: Duration = Duration::from_hours(24);
 
 /// Builds the archives that the cache lacks, and links all archives in `bin/images/`.
-pub fn build(place: &Place) -> Result<(), Failure> {
+pub fn build(paths: &Paths) -> Result<(), Failure> {
     for group in &GROUPS {
-        let built = build_group(place, group)?;
+        let built = build_group(paths, group)?;
         for image in group.images {
             let file = format!("{image}.tar");
-            run::link(&built.join(&file), &place.images(), &file)?;
+            run::link(&built.join(&file), &paths.images(), &file)?;
         }
         remove_unused(&built, group)?;
     }
     Ok(())
 }
 
-fn build_group(place: &Place, group: &Group) -> Result<PathBuf, Failure> {
-    let folder = place.cache.join("images").join(format!("{}-{}", group.name, key(place, group)?));
-    if !folder.is_dir() {
+fn build_group(paths: &Paths, group: &Group) -> Result<PathBuf, Failure> {
+    let dir = paths.cache.join("images").join(format!("{}-{}", group.name, cache_key(paths, group)?));
+    if !dir.is_dir() {
         // Built in another directory and then renamed, so that a directory with the final name is always complete.
-        let unfinished = folder.with_extension(format!("{}.unfinished", std::process::id()));
-        let context = unfinished.join("context");
+        let staging = dir.with_extension(format!("{}.unfinished", std::process::id()));
+        let context = staging.join("context");
         std::fs::create_dir_all(&context).map_err(Failure::io(format!("creating {}", context.display())))?;
-        (group.lay_out)(place, &context)?;
+        (group.lay_out)(paths, &context)?;
         for image in group.images {
-            archive(place, &place.checkout.join(group.dockerfile), image, image, &unfinished)?;
+            archive(paths, &paths.checkout.join(group.dockerfile), image, image, &staging)?;
         }
-        clear(&unfinished)?;
-        match std::fs::rename(&unfinished, &folder) {
+        clear(&staging)?;
+        match std::fs::rename(&staging, &dir) {
             // Another run may have finished the same build first.
-            Err(_) if folder.is_dir() => std::fs::remove_dir_all(&unfinished)
-                .map_err(Failure::io(format!("removing {}", unfinished.display())))?,
-            renamed => renamed.map_err(Failure::io(format!("renaming {}", unfinished.display())))?,
+            Err(_) if dir.is_dir() => std::fs::remove_dir_all(&staging)
+                .map_err(Failure::io(format!("removing {}", staging.display())))?,
+            renamed => renamed.map_err(Failure::io(format!("renaming {}", staging.display())))?,
         }
     }
-    Ok(folder)
+    Ok(dir)
 }
 
-/// Builds one target of a Dockerfile from the directory `context` in `unfinished`. Writes it to `IMAGE.tar` there, which containerd can import.
-pub fn archive(place: &Place, dockerfile: &Path, target: &str, image: &str, unfinished: &Path) -> Result<(), Failure> {
+/// Builds one target of a Dockerfile from the directory `context` in `staging`. Writes it to `IMAGE.tar` there, which containerd can import.
+pub fn archive(paths: &Paths, dockerfile: &Path, target: &str, image: &str, staging: &Path) -> Result<(), Failure> {
     let buildah = || {
         // The build has its own storage: it leaves nothing in the system's storage, and parallel builds don't wait for
         // each other.
-        let mut command = run::command(place, "buildah", &["--storage-driver=vfs"]);
-        command.arg("--root").arg(unfinished.join("storage")).arg("--runroot").arg(unfinished.join("run"));
+        let mut command = run::command(paths, "buildah", &["--storage-driver=vfs"]);
+        command.arg("--root").arg(staging.join("storage")).arg("--runroot").arg(staging.join("run"));
         command
     };
     let name = format!("quorate.test/{image}:e2e");
-    let context = unfinished.join("context");
+    let context = staging.join("context");
     let mut build = buildah();
     build.args(["build", "--quiet", "--isolation=chroot", "--pull-never", "--target", target, "--tag", &name]);
     build.arg(format!("--build-context=binaries={}", context.display()));
     build.arg("--file").arg(dockerfile).arg(context);
     run::run(build)?;
     let mut push = buildah();
-    let file = unfinished.join(format!("{image}.tar"));
+    let file = staging.join(format!("{image}.tar"));
     push.args(["push", "--quiet", &name]).arg(format!("docker-archive:{}:{name}", file.display()));
     run::run(push)
 }
 
 /// Removes the build context and buildah's storage.
-pub fn clear(unfinished: &Path) -> Result<(), Failure> {
-    for spent in ["context", "storage", "run"].map(|name| unfinished.join(name)) {
+pub fn clear(staging: &Path) -> Result<(), Failure> {
+    for spent in ["context", "storage", "run"].map(|name| staging.join(name)) {
         std::fs::remove_dir_all(&spent).map_err(Failure::io(format!("removing {}", spent.display())))?;
     }
     Ok(())
 }
 
 /// Returns the directory of our binaries. As for the e2e tests, `QUORATE_BIN` overrides the development builds.
-fn binaries(place: &Place) -> PathBuf {
-    std::env::var_os("QUORATE_BIN").map_or_else(|| place.development(), PathBuf::from)
+fn binaries_dir(paths: &Paths) -> PathBuf {
+    std::env::var_os("QUORATE_BIN").map_or_else(|| paths.development(), PathBuf::from)
 }
 
-fn lay_out_ours(place: &Place, context: &Path) -> Result<(), Failure> {
-    lay_out(place, &binaries(place), context)
+fn lay_out_ours(paths: &Paths, context: &Path) -> Result<(), Failure> {
+    lay_out(paths, &binaries_dir(paths), context)
 }
 
 /// Fills `context` with the files of the images that contain these binaries.
-pub fn lay_out(place: &Place, binaries: &Path, context: &Path) -> Result<(), Failure> {
-    let mut command = run::command(place, place.checkout.join("dev/scripts/image-root"), &[binaries]);
+pub fn lay_out(paths: &Paths, binaries: &Path, context: &Path) -> Result<(), Failure> {
+    let mut command = run::command(paths, paths.checkout.join("dev/scripts/image-root"), &[binaries]);
     command.arg(context);
     run::run(command)
 }
 
-fn lay_out_foreign(place: &Place, context: &Path) -> Result<(), Failure> {
-    for name in FOREIGN {
-        std::fs::copy(place.tools().join(name), context.join(name)).map_err(Failure::io(format!("copying {name}")))?;
+fn lay_out_third_party(paths: &Paths, context: &Path) -> Result<(), Failure> {
+    for name in THIRD_PARTY {
+        std::fs::copy(paths.tools().join(name), context.join(name)).map_err(Failure::io(format!("copying {name}")))?;
     }
-    let mut command = run::command(place, "cc", &["-static", "-Os", "-s", "-Wall", "-Werror", "-o"]);
-    command.arg(context.join("pause")).arg(place.checkout.join("e2e/images/pause.c"));
+    let mut command = run::command(paths, "cc", &["-static", "-Os", "-s", "-Wall", "-Werror", "-o"]);
+    command.arg(context.join("pause")).arg(paths.checkout.join("e2e/images/pause.c"));
     run::run(command)
 }
 
 /// Returns the first 16 hex digits of the hash over all files that affect the build.
-fn key(place: &Place, group: &Group) -> Result<String, Failure> {
-    let mut files: Vec<PathBuf> = vec![place.checkout.join(group.dockerfile)];
-    files.extend(group.sources.iter().map(|source| place.checkout.join(source)));
-    files.extend(group.binaries.iter().map(|name| (group.directory)(place).join(name)));
+fn cache_key(paths: &Paths, group: &Group) -> Result<String, Failure> {
+    let mut files: Vec<PathBuf> = vec![paths.checkout.join(group.dockerfile)];
+    files.extend(group.sources.iter().map(|source| paths.checkout.join(source)));
+    files.extend(group.binaries.iter().map(|name| (group.directory)(paths).join(name)));
     let mut hash = Sha256::new();
     for path in files {
         let bytes = std::fs::read(&path).map_err(Failure::io(format!("reading {}", path.display())))?;
@@ -158,11 +158,11 @@ fn key(place: &Place, group: &Group) -> Result<String, Failure> {
     Ok(run::hex(&hash.finalize()[..8]))
 }
 
-/// Records that `built` is in use, and removes other builds of the group that have been unused for [`UNUSED_LIMIT`].
+/// Records that `built` is in use, and removes other builds of the group that have been unused for [`MAX_UNUSED_AGE`].
 /// Each build is as large as its binaries.
 fn remove_unused(built: &Path, group: &Group) -> Result<(), Failure> {
     let now = SystemTime::now();
-    let used = std::fs::File::open(built).and_then(|folder| folder.set_modified(now));
+    let used = std::fs::File::open(built).and_then(|dir| dir.set_modified(now));
     used.map_err(Failure::io(format!("touching {}", built.display())))?;
     let Some(all) = built.parent() else {
         return Ok(());
@@ -172,7 +172,7 @@ fn remove_unused(built: &Path, group: &Group) -> Result<(), Failure> {
         let entry = entry.map_err(Failure::io(listing()))?;
         let is_ours = entry.file_name().to_string_lossy().starts_with(&format!("{}-", group.name));
         let modified = entry.metadata().and_then(|metadata| metadata.modified()).map_err(Failure::io(listing()))?;
-        if is_ours && now.duration_since(modified).is_ok_and(|unused| unused > UNUSED_LIMIT) {
+        if is_ours && now.duration_since(modified).is_ok_and(|unused| unused > MAX_UNUSED_AGE) {
             std::fs::remove_dir_all(entry.path())
                 .map_err(Failure::io(format!("removing {}", entry.path().display())))?;
         }

@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::place::Place;
+use crate::paths::Paths;
 use crate::run::{self, Failure};
 
 /// Fields of the mixin, each with the file that it is written to. The dashboard is the older one (`grafana7x`): it has all queries of the
@@ -14,40 +14,40 @@ const PARTS: [(&str, &str); 2] =
     [("prometheusAlerts", "etcd-rules.json"), ("grafanaDashboards", "etcd-dashboard.json")];
 
 /// Writes the rendered files to `bin/tools/`, and links promtool there.
-pub fn build(place: &Place) -> Result<(), Failure> {
-    let mixin = module(place)?.join("contrib/mixin");
+pub fn build(paths: &Paths) -> Result<(), Failure> {
+    let mixin = module(paths)?.join("contrib/mixin");
     for (field, file) in PARTS {
         let text = format!("((import 'mixin.libsonnet') + {{ _config+:: {{ grafana7x: true }} }}).{field}");
-        let mut command = run::command(place, place.tools().join("jsonnet"), &["--exec", &text]);
+        let mut command = run::command(paths, paths.tools().join("jsonnet"), &["--exec", &text]);
         command.current_dir(&mixin);
         let rendered = run::output(command)?;
-        let (new, target) = (place.tools().join(format!("{file}.new")), place.tools().join(file));
+        let (new, target) = (paths.tools().join(format!("{file}.new")), paths.tools().join(file));
         std::fs::write(&new, rendered).map_err(Failure::io(format!("writing {}", new.display())))?;
         std::fs::rename(&new, &target).map_err(Failure::io(format!("writing {}", target.display())))?;
     }
-    run::link(&promtool(place)?, &place.tools(), "promtool")
+    run::link(&promtool(paths)?, &paths.tools(), "promtool")
 }
 
 /// Returns the directory of etcd's module, in the version that `e2e/tools/etcd-tools` pins.
-fn module(place: &Place) -> Result<PathBuf, Failure> {
-    let mut command = run::command(place, "go", &["mod", "download", "-json", "go.etcd.io/etcd/v3"]);
-    command.current_dir(place.checkout.join("e2e/tools/etcd-tools"));
-    let told = run::output(command)?;
-    let folder = told.lines().find_map(|line| line.trim().strip_prefix(r#""Dir": ""#)?.strip_suffix("\","));
-    folder.map(PathBuf::from).ok_or_else(|| Failure(format!("go reports no directory for etcd's module: {told}")))
+fn module(paths: &Paths) -> Result<PathBuf, Failure> {
+    let mut command = run::command(paths, "go", &["mod", "download", "-json", "go.etcd.io/etcd/v3"]);
+    command.current_dir(paths.checkout.join("e2e/tools/etcd-tools"));
+    let stdout = run::output(command)?;
+    let dir = stdout.lines().find_map(|line| line.trim().strip_prefix(r#""Dir": ""#)?.strip_suffix("\","));
+    dir.map(PathBuf::from).ok_or_else(|| Failure(format!("go reports no directory for etcd's module: {stdout}")))
 }
 
 /// Returns the path of the promtool in `PATH`. If there is no such binary, returns the one in the cache, which is extracted if missing.
-fn promtool(place: &Place) -> Result<PathBuf, Failure> {
+fn promtool(paths: &Paths) -> Result<PathBuf, Failure> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    if let Some(own) = std::env::split_paths(&path).map(|folder| folder.join("promtool")).find(|file| file.is_file()) {
+    if let Some(own) = std::env::split_paths(&path).map(|dir| dir.join("promtool")).find(|file| file.is_file()) {
         return Ok(own);
     }
-    let folder = place.cache.join("tools/promtool");
-    let file = folder.join("promtool");
+    let dir = paths.cache.join("tools/promtool");
+    let file = dir.join("promtool");
     if !file.is_file() {
-        std::fs::create_dir_all(&folder).map_err(Failure::io(format!("creating {}", folder.display())))?;
-        let unpacked = unpack(place, &folder)?;
+        std::fs::create_dir_all(&dir).map_err(Failure::io(format!("creating {}", dir.display())))?;
+        let unpacked = unpack(paths, &dir)?;
         std::fs::rename(unpacked.join("usr/bin/promtool"), &file)
             .map_err(Failure::io(format!("moving promtool to {}", file.display())))?;
         std::fs::remove_dir_all(&unpacked).map_err(Failure::io(format!("removing {}", unpacked.display())))?;
@@ -55,11 +55,11 @@ fn promtool(place: &Place) -> Result<PathBuf, Failure> {
     Ok(file)
 }
 
-/// Downloads Debian's package `prometheus` and extracts it into a new directory inside `folder`. Returns the new directory.
-fn unpack(place: &Place, folder: &Path) -> Result<PathBuf, Failure> {
-    let unpacked = folder.join(format!("{}.unfinished", std::process::id()));
+/// Downloads Debian's package `prometheus` and extracts it into a new directory inside `dir`. Returns the new directory.
+fn unpack(paths: &Paths, dir: &Path) -> Result<PathBuf, Failure> {
+    let unpacked = dir.join(format!("{}.unfinished", std::process::id()));
     std::fs::create_dir_all(&unpacked).map_err(Failure::io(format!("creating {}", unpacked.display())))?;
-    let mut download = run::command(place, "apt-get", &["download", "--quiet", "prometheus"]);
+    let mut download = run::command(paths, "apt-get", &["download", "--quiet", "prometheus"]);
     download.current_dir(&unpacked);
     let remedy = "run `apt-get update` first, or install promtool, which is a part of Prometheus";
     run::run(download).map_err(|Failure(text)| Failure(format!("{text}: {remedy}")))?;
@@ -67,7 +67,7 @@ fn unpack(place: &Place, folder: &Path) -> Result<PathBuf, Failure> {
     let package =
         entries.flatten().map(|entry| entry.path()).find(|path| path.extension().is_some_and(|is| is == "deb"));
     let package = package.ok_or_else(|| Failure(format!("apt-get has left no package in {}", unpacked.display())))?;
-    let mut extract = run::command(place, "dpkg-deb", &["--extract"]);
+    let mut extract = run::command(paths, "dpkg-deb", &["--extract"]);
     extract.arg(package).arg(&unpacked);
     run::run(extract)?;
     Ok(unpacked)

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use sha2::{Digest, Sha256};
 
-use crate::place::Place;
+use crate::paths::Paths;
 use crate::prerequisite::{clients, mixin};
 use crate::run::{self, Failure};
 
@@ -75,61 +75,61 @@ const GROUPS: [Group; 9] = [
 
 /// Builds the named groups, or all groups if `names` is empty, unless the cache has them. Links their tools in
 /// `bin/tools/`.
-pub fn build(place: &Place, names: &[String]) -> Result<(), Failure> {
+pub fn build(paths: &Paths, names: &[String]) -> Result<(), Failure> {
     if let Some(unknown) = names.iter().find(|name| !GROUPS.iter().any(|group| group.name == name.as_str())) {
         let known: Vec<_> = GROUPS.iter().map(|group| group.name).collect();
         return Err(Failure(format!("no group of tools is named {unknown}: choose from {}", known.join(", "))));
     }
     let is_chosen = |group: &&Group| names.is_empty() || names.iter().any(|name| name == group.name);
     for group in GROUPS.iter().filter(is_chosen) {
-        let built = build_group(place, group)?;
+        let built = build_group(paths, group)?;
         for (name, _) in group.tools {
-            run::link(&built.join(name), &place.tools(), name)?;
+            run::link(&built.join(name), &paths.tools(), name)?;
         }
         if group.name == "mixin" {
-            mixin::build(place)?;
+            mixin::build(paths)?;
         }
     }
     Ok(())
 }
 
-fn build_group(place: &Place, group: &Group) -> Result<PathBuf, Failure> {
-    let module = place.checkout.join("e2e/tools").join(group.module);
-    let folder = place.cache.join("tools").join(format!("{}-{}", group.name, key(&module, group)?));
-    if folder.is_dir() {
-        return Ok(folder);
+fn build_group(paths: &Paths, group: &Group) -> Result<PathBuf, Failure> {
+    let module = paths.checkout.join("e2e/tools").join(group.module);
+    let dir = paths.cache.join("tools").join(format!("{}-{}", group.name, cache_key(&module, group)?));
+    if dir.is_dir() {
+        return Ok(dir);
     }
     // Built in another directory and then renamed, so that a directory with the final name is always complete.
-    let unfinished = folder.with_extension(format!("{}.unfinished", std::process::id()));
-    std::fs::create_dir_all(&unfinished).map_err(Failure::io(format!("creating {}", unfinished.display())))?;
+    let staging = dir.with_extension(format!("{}.unfinished", std::process::id()));
+    std::fs::create_dir_all(&staging).map_err(Failure::io(format!("creating {}", staging.display())))?;
     for (name, package) in group.tools {
-        let mut command = go_build(place, &unfinished.join(name));
+        let mut command = go_build(paths, &staging.join(name));
         command.arg(package).current_dir(&module);
         run::run(command)?;
     }
-    match std::fs::rename(&unfinished, &folder) {
+    match std::fs::rename(&staging, &dir) {
         // Another run may have finished the same build first.
-        Err(_) if folder.is_dir() => {
-            std::fs::remove_dir_all(&unfinished).map_err(Failure::io(format!("removing {}", unfinished.display())))?;
+        Err(_) if dir.is_dir() => {
+            std::fs::remove_dir_all(&staging).map_err(Failure::io(format!("removing {}", staging.display())))?;
         }
-        renamed => renamed.map_err(Failure::io(format!("renaming {}", unfinished.display())))?,
+        renamed => renamed.map_err(Failure::io(format!("renaming {}", staging.display())))?,
     }
-    Ok(folder)
+    Ok(dir)
 }
 
 /// Returns the command `go build` without its package. All builds have the same settings, so that Go compiles a package only once.
-pub fn go_build(place: &Place, program: &Path) -> Command {
+pub fn go_build(paths: &Paths, binary: &Path) -> Command {
     // The compiler takes less time if it writes no debug information and collects its garbage less often. The code is the same.
     let options = ["build", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false"];
-    let mut command = run::command(place, "go", &options);
-    command.arg(format!("-ldflags={LDFLAGS}")).arg("-o").arg(program).env("CGO_ENABLED", "0").env("GOGC", "400");
+    let mut command = run::command(paths, "go", &options);
+    command.arg(format!("-ldflags={LDFLAGS}")).arg("-o").arg(binary).env("CGO_ENABLED", "0").env("GOGC", "400");
     command
 }
 
 /// Returns the first 16 hex digits of the hash over everything that affects the build.
-fn key(module: &Path, group: &Group) -> Result<String, Failure> {
+fn cache_key(module: &Path, group: &Group) -> Result<String, Failure> {
     let mut hash = Sha256::new();
-    hash.update(clients::key(module)?);
+    hash.update(clients::cache_key(module)?);
     hash.update(LDFLAGS);
     for (name, package) in group.tools {
         hash.update(format!("{name}={package};"));
@@ -147,20 +147,20 @@ mod tests {
         let write = |name: &str, text: &str| std::fs::write(module.path().join(name), text).unwrap();
         write("go.mod", "module x\n");
         write("go.sum", "a\n");
-        let before = key(module.path(), &GROUPS[0]).unwrap();
-        assert_eq!(key(module.path(), &GROUPS[0]).unwrap(), before);
-        assert_ne!(key(module.path(), &GROUPS[1]).unwrap(), before);
+        let before = cache_key(module.path(), &GROUPS[0]).unwrap();
+        assert_eq!(cache_key(module.path(), &GROUPS[0]).unwrap(), before);
+        assert_ne!(cache_key(module.path(), &GROUPS[1]).unwrap(), before);
         write("go.sum", "b\n");
-        assert_ne!(key(module.path(), &GROUPS[0]).unwrap(), before);
+        assert_ne!(cache_key(module.path(), &GROUPS[0]).unwrap(), before);
         assert_eq!(before.len(), 16);
     }
 
     #[test]
     fn every_tool_is_listed_in_its_go_mod() {
-        let place = Place::find().unwrap();
+        let paths = Paths::find().unwrap();
         for group in &GROUPS {
             let text =
-                std::fs::read_to_string(place.checkout.join("e2e/tools").join(group.module).join("go.mod")).unwrap();
+                std::fs::read_to_string(paths.checkout.join("e2e/tools").join(group.module).join("go.mod")).unwrap();
             for (_, package) in group.tools {
                 // `go mod tidy` writes a single tool on the line of the keyword `tool`, and several tools in a list.
                 let is_listed = ["\t", "tool "].iter().any(|before| text.contains(&format!("{before}{package}\n")));

@@ -5,82 +5,82 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::{Release, image, parcel};
+use super::{Release, image, archive};
 use crate::files;
-use crate::place::Place;
+use crate::paths::Paths;
 use crate::prerequisite::tools;
 use crate::run::{self, Failure};
 
 /// Name of the package in catalogues.
 const PACKAGE: &str = "quorate-operator";
 /// Kinds that OLM creates from the ClusterServiceVersion.
-const MADE_BY_MANAGER: [&str; 6] =
+const CREATED_BY_OLM: [&str; 6] =
     ["Deployment", "ClusterRole", "ClusterRoleBinding", "Role", "RoleBinding", "ServiceAccount"];
 /// Labels by which Helm finds its objects.
-const OF_HELM: [&str; 2] = ["helm.sh/chart", "app.kubernetes.io/managed-by"];
+const HELM_LABELS: [&str; 2] = ["helm.sh/chart", "app.kubernetes.io/managed-by"];
 /// UI descriptors for fields in OpenShift's console.
-const HINTS: [(&str, &str); 3] = [
+const UI_DESCRIPTORS: [(&str, &str); 3] = [
     ("replicas", "urn:alm:descriptor:com.tectonic.ui:podCount"),
     ("phase", "urn:alm:descriptor:io.kubernetes.phase"),
     ("conditions", "urn:alm:descriptor:io.kubernetes.conditions"),
 ];
 
 /// Writes the archive of the bundle.
-pub(super) fn pack(place: &Place, release: &Release, work: &Path) -> Result<(), Failure> {
+pub(super) fn pack(paths: &Paths, release: &Release, work: &Path) -> Result<(), Failure> {
     let stem = format!("{PACKAGE}-bundle-v{}", release.version);
     let parent = work.join("bundle");
-    for (path, text) in make(place, release, &render(place)?)? {
+    for (path, text) in bundle_files(paths, release, &render(paths)?)? {
         files::write(&parent.join(&stem).join(path), text)?;
     }
-    parcel::pack(place, release, &parent, &stem, &release.folder.join(format!("{stem}.tar.gz")))
+    archive::pack(paths, release, &parent, &stem, &release.dir.join(format!("{stem}.tar.gz")))
 }
 
 /// Renders the operator's chart as for OpenShift, without fixed UIDs, so that every platform accepts the objects.
-fn render(place: &Place) -> Result<Vec<Value>, Failure> {
-    tools::build(place, &["helm".to_owned()])?;
+fn render(paths: &Paths) -> Result<Vec<Value>, Failure> {
+    tools::build(paths, &["helm".to_owned()])?;
     let options = ["--kube-version=1.36", "--api-versions=security.openshift.io/v1", "--set=crds.install=false"];
-    let mut helm = run::command(place, place.tools().join("helm"), &["template", PACKAGE, "charts/quorate-operator"]);
+    let mut helm = run::command(paths, paths.tools().join("helm"), &["template", PACKAGE, "charts/quorate-operator"]);
     helm.args(options);
     parse(&run::output(helm)?)
 }
 
 /// Returns all files of the bundle, each with its path and its text. `chart` has the objects of the operator's chart.
-fn make(place: &Place, release: &Release, chart: &[Value]) -> Result<Vec<(String, String)>, Failure> {
-    let mut definitions = Vec::new();
+fn bundle_files(paths: &Paths, release: &Release, chart: &[Value]) -> Result<Vec<(String, String)>, Failure> {
+    let mut crds = Vec::new();
     let mut bundle = Vec::new();
-    for name in files::names(&place.checkout.join("crds"))? {
-        let text = files::read(&place.checkout.join("crds").join(&name))?;
-        definitions.extend(parse(&text)?);
+    for name in files::names(&paths.checkout.join("crds"))? {
+        let text = files::read(&paths.checkout.join("crds").join(&name))?;
+        crds.extend(parse(&text)?);
         bundle.push((format!("manifests/{name}"), text));
     }
-    for object in chart.iter().filter(|object| !MADE_BY_MANAGER.iter().any(|kind| object["kind"] == *kind)) {
+    for object in chart.iter().filter(|object| !CREATED_BY_OLM.iter().any(|kind| object["kind"] == *kind)) {
         if object["kind"] != "PodDisruptionBudget" {
             return Err(Failure(format!("the chart has a {}, which the bundle can't contain", object["kind"])));
         }
-        bundle.push((format!("manifests/{PACKAGE}.poddisruptionbudget.yaml"), print(&anywhere(object))?));
+        bundle.push((format!("manifests/{PACKAGE}.poddisruptionbudget.yaml"), to_yaml(&strip_install_metadata(object))?));
     }
-    let version = service_version(place, release, chart, &definitions)?;
-    bundle.push((format!("manifests/{PACKAGE}.clusterserviceversion.yaml"), print(&version)?));
-    let annotations = text(place, "annotations.yaml")?;
+    let version = service_version(paths, release, chart, &crds)?;
+    bundle.push((format!("manifests/{PACKAGE}.clusterserviceversion.yaml"), to_yaml(&version)?));
+    let annotations = read_olm_file(paths, "annotations.yaml")?;
     bundle.push(("bundle.Dockerfile".to_owned(), dockerfile(&parse(&annotations)?)));
     bundle.push(("metadata/annotations.yaml".to_owned(), annotations));
-    bundle.push(("tests/scorecard/config.yaml".to_owned(), text(place, "scorecard.yaml")?));
+    bundle.push(("tests/scorecard/config.yaml".to_owned(), read_olm_file(paths, "scorecard.yaml")?));
     Ok(bundle)
 }
 
 /// Builds the ClusterServiceVersion (CSV).
-fn service_version(place: &Place, release: &Release, chart: &[Value], definitions: &[Value]) -> Result<Value, Failure> {
-    let mut version = only(&parse(&text(place, "csv.yaml")?)?, "ClusterServiceVersion")?.clone();
-    let operator = anywhere(only(chart, "Deployment")?);
+fn service_version(paths: &Paths, release: &Release, chart: &[Value], crds: &[Value]) -> Result<Value, Failure> {
+    let mut version = only(&parse(&read_olm_file(paths, "csv.yaml")?)?, "ClusterServiceVersion")?.clone();
+    let operator = strip_install_metadata(only(chart, "Deployment")?);
     let pod = &operator["spec"]["template"]["spec"];
-    let rights = |kind: &str| -> Result<Value, Failure> {
+    let permissions = |kind: &str| -> Result<Value, Failure> {
         Ok(json!([{"serviceAccountName": pod["serviceAccountName"], "rules": only(chart, kind)?["rules"]}]))
     };
-    let mut examples = parse(&files::read(&place.checkout.join("docs/operator/sample.yaml"))?)?;
-    examples.extend(parse(&text(place, "examples.yaml")?)?);
+    let mut examples = parse(&files::read(&paths.checkout.join("docs/operator/sample.yaml"))?)?;
+    examples.extend(parse(&read_olm_file(paths, "examples.yaml")?)?);
     let created = format!("--date=@{}", release.time);
-    let created = run::output(run::command(place, "date", &["--utc", &created, "+%Y-%m-%dT%H:%M:%SZ"]))?;
-    let icon = run::output(run::command(place, "base64", &["--wrap=0", "tools/console/src/assets/icon.svg"]))?;
+    let created = run::output(run::command(paths, "date", &["--utc", &created, "+%Y-%m-%dT%H:%M:%SZ"]))?;
+    let icon = run::output(run::command(paths, "base64", &["--wrap=0", "tools/console/src/assets/icon.svg"]))?;
     let images = image::images(release).map(|(name, images)| json!({"name": name, "image": images.first()}));
 
     version["metadata"]["name"] = json!(format!("{PACKAGE}.v{}", release.version));
@@ -92,30 +92,30 @@ fn service_version(place: &Place, release: &Release, chart: &[Value], definition
     annotations["olm.skipRange"] = json!(format!("<{}", release.version));
     let spec = &mut version["spec"];
     spec["version"] = json!(release.version);
-    spec["minKubeVersion"] = json!(least_kubernetes(place)?);
+    spec["minKubeVersion"] = json!(min_kube_version(paths)?);
     spec["icon"] = json!([{"base64data": icon.trim(), "mediatype": "image/svg+xml"}]);
     spec["relatedImages"] = json!(images);
     spec["install"] = json!({"strategy": "deployment", "spec": {
         "deployments": [{"name": operator["metadata"]["name"], "label": operator["metadata"]["labels"], "spec": operator["spec"]}],
-        "clusterPermissions": rights("ClusterRole")?,
-        "permissions": rights("Role")?,
+        "clusterPermissions": permissions("ClusterRole")?,
+        "permissions": permissions("Role")?,
     }});
     let notes = spec["customresourcedefinitions"]["owned"].take();
-    let owned = definitions.iter().map(|definition| describe(definition, &notes));
+    let owned = crds.iter().map(|crd| describe(crd, &notes));
     spec["customresourcedefinitions"]["owned"] = owned.collect();
     Ok(version)
 }
 
 /// Builds a CRD's entry in the CSV. `notes` supplies the fields that the CRD lacks.
-fn describe(definition: &Value, notes: &Value) -> Value {
-    let (kind, version) = (&definition["spec"]["names"]["kind"], &definition["spec"]["versions"][0]);
+fn describe(crd: &Value, notes: &Value) -> Value {
+    let (kind, version) = (&crd["spec"]["names"]["kind"], &crd["spec"]["versions"][0]);
     let schema = &version["schema"]["openAPIV3Schema"];
     let notes = notes.as_array().into_iter().flatten().find(|notes| notes["kind"] == *kind);
     json!({
         "kind": kind,
-        "name": definition["metadata"]["name"],
+        "name": crd["metadata"]["name"],
         "version": version["name"],
-        "displayName": words(kind.as_str().unwrap_or_default()),
+        "displayName": display_name(kind.as_str().unwrap_or_default()),
         "description": schema["description"],
         "resources": notes.map(|notes| &notes["resources"]),
         "specDescriptors": fields(&schema["properties"]["spec"]),
@@ -128,33 +128,33 @@ fn fields(schema: &Value) -> Vec<Value> {
     let fields = schema["properties"].as_object().into_iter().flatten();
     let described = fields.map(|(name, field)| {
         let about = field["description"].as_str().unwrap_or_default();
-        let hints = HINTS.iter().filter(|(hinted, _)| hinted == name).map(|(_, hint)| *hint);
+        let hints = UI_DESCRIPTORS.iter().filter(|(hinted, _)| hinted == name).map(|(_, hint)| *hint);
         let hints: Vec<&str> = hints.collect();
-        json!({"path": name, "displayName": words(name), "description": about, "x-descriptors": hints})
+        json!({"path": name, "displayName": display_name(name), "description": about, "x-descriptors": hints})
     });
     described.collect()
 }
 
 /// Returns a name such as `imagePullSecrets` as words.
-fn words(name: &str) -> String {
+fn display_name(name: &str) -> String {
     if name == "tls" {
         return "TLS".to_owned();
     }
-    let mut words = String::new();
-    for letter in name.chars() {
-        if words.is_empty() {
-            words.extend(letter.to_uppercase());
+    let mut display_name = String::new();
+    for ch in name.chars() {
+        if display_name.is_empty() {
+            display_name.extend(ch.to_uppercase());
         } else {
-            words.extend(letter.is_uppercase().then_some(' '));
-            words.extend(letter.to_lowercase());
+            display_name.extend(ch.is_uppercase().then_some(' '));
+            display_name.extend(ch.to_lowercase());
         }
     }
-    words
+    display_name
 }
 
 /// Returns the chart's minimum Kubernetes version.
-fn least_kubernetes(place: &Place) -> Result<String, Failure> {
-    let chart = files::read(&place.checkout.join("charts/quorate-operator/Chart.yaml"))?;
+fn min_kube_version(paths: &Paths) -> Result<String, Failure> {
+    let chart = files::read(&paths.checkout.join("charts/quorate-operator/Chart.yaml"))?;
     let least = chart.lines().find_map(|line| line.strip_prefix("kubeVersion: \">=")?.strip_suffix("-0\""));
     least.map(str::to_owned).ok_or_else(|| Failure("Chart.yaml has no kubeVersion such as \">=1.30.0-0\"".into()))
 }
@@ -163,24 +163,24 @@ fn least_kubernetes(place: &Place) -> Result<String, Failure> {
 fn dockerfile(annotations: &[Value]) -> String {
     let annotations = annotations.iter().flat_map(|object| object["annotations"].as_object()).flatten();
     let labels = annotations.map(|(name, value)| format!("LABEL {name}={value}\n"));
-    let copies = ["manifests", "metadata", "tests"].map(|folder| format!("COPY {folder} /{folder}/\n"));
+    let copies = ["manifests", "metadata", "tests"].map(|dir| format!("COPY {dir} /{dir}/\n"));
     ["FROM scratch\n".to_owned()].into_iter().chain(labels).chain(copies).collect()
 }
 
 /// Returns an object without its namespace and without the labels of Helm.
-fn anywhere(object: &Value) -> Value {
-    fn forget_helm(value: &mut Value) {
+fn strip_install_metadata(object: &Value) -> Value {
+    fn remove_helm_labels(value: &mut Value) {
         match value {
             Value::Object(fields) => {
-                fields.retain(|name, _| !OF_HELM.contains(&name.as_str()));
-                fields.values_mut().for_each(forget_helm);
+                fields.retain(|name, _| !HELM_LABELS.contains(&name.as_str()));
+                fields.values_mut().for_each(remove_helm_labels);
             }
-            Value::Array(items) => items.iter_mut().for_each(forget_helm),
+            Value::Array(items) => items.iter_mut().for_each(remove_helm_labels),
             _ => {}
         }
     }
     let mut object = object.clone();
-    forget_helm(&mut object);
+    remove_helm_labels(&mut object);
     if let Some(metadata) = object["metadata"].as_object_mut() {
         metadata.remove("namespace");
     }
@@ -197,8 +197,8 @@ fn only<'a>(objects: &'a [Value], kind: &str) -> Result<&'a Value, Failure> {
 }
 
 /// Reads a file in `dev/packaging/olm/`.
-fn text(place: &Place, name: &str) -> Result<String, Failure> {
-    files::read(&place.checkout.join("dev/packaging/olm").join(name))
+fn read_olm_file(paths: &Paths, name: &str) -> Result<String, Failure> {
+    files::read(&paths.checkout.join("dev/packaging/olm").join(name))
 }
 
 /// Parses the documents of a YAML file. Those with nothing but comments are left out.
@@ -209,7 +209,7 @@ fn parse(text: &str) -> Result<Vec<Value>, Failure> {
     documents.map_err(|error| Failure(format!("reading YAML: {error}")))
 }
 
-fn print(object: &Value) -> Result<String, Failure> {
+fn to_yaml(object: &Value) -> Result<String, Failure> {
     serde_norway::to_string(object).map_err(|error| Failure(format!("writing YAML: {error}")))
 }
 
@@ -239,7 +239,7 @@ spec:
 
     fn bundle() -> Vec<(String, String)> {
         let release = Release::for_test(Path::new("/nonexistent"));
-        make(&Place::find().unwrap(), &release, &parse(CHART).unwrap()).unwrap()
+        bundle_files(&Paths::find().unwrap(), &release, &parse(CHART).unwrap()).unwrap()
     }
 
     fn file(name: &str) -> Value {
@@ -258,8 +258,8 @@ spec:
         let deployment = &install["deployments"][0];
         assert_eq!((&deployment["name"], &deployment["label"]), (&json!("quorate-operator"), &json!({"a": "b"})));
         assert_eq!(deployment["spec"]["template"]["metadata"]["labels"], json!({"a": "b"}));
-        let rights = |resource: &str| json!([{"serviceAccountName": "robot", "rules": [{"resources": [resource]}]}]);
-        assert_eq!((&install["clusterPermissions"], &install["permissions"]), (&rights("pods"), &rights("leases")));
+        let permissions = |resource: &str| json!([{"serviceAccountName": "robot", "rules": [{"resources": [resource]}]}]);
+        assert_eq!((&install["clusterPermissions"], &install["permissions"]), (&permissions("pods"), &permissions("leases")));
         assert_eq!(
             file("poddisruptionbudget.yaml")["metadata"],
             json!({"name": "quorate-operator", "labels": {"a": "b"}})
@@ -294,7 +294,7 @@ spec:
     fn unsupported_chart_object_is_error() {
         let chart = parse(&format!("{CHART}---\nkind: NetworkPolicy\n")).unwrap();
         let release = Release::for_test(Path::new("/nonexistent"));
-        let Failure(why) = make(&Place::find().unwrap(), &release, &chart).unwrap_err();
+        let Failure(why) = bundle_files(&Paths::find().unwrap(), &release, &chart).unwrap_err();
         assert!(why.contains("NetworkPolicy"), "{why}");
     }
 
@@ -314,7 +314,7 @@ spec:
         for (name, expected) in
             [("imagePullSecrets", "Image pull secrets"), ("EtcdCluster", "Etcd cluster"), ("tls", "TLS")]
         {
-            assert_eq!(words(name), expected);
+            assert_eq!(display_name(name), expected);
         }
     }
 }

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use super::Release;
-use crate::build::PROGRAMS;
+use crate::build::BINARIES;
 use crate::files;
-use crate::place::Place;
+use crate::paths::Paths;
 use crate::run::{self, Failure};
 
 /// Name prefixes of licence files.
@@ -28,9 +28,9 @@ pub(super) struct Component {
 }
 
 /// Returns the sorted components of all binaries.
-pub(super) fn find(place: &Place) -> Result<Vec<Component>, Failure> {
+pub(super) fn find(paths: &Paths) -> Result<Vec<Component>, Failure> {
     let options = ["metadata", "--format-version=1", "--locked", "--filter-platform=x86_64-unknown-linux-gnu"];
-    let metadata = run::output(run::cargo(place, &options))?;
+    let metadata = run::output(run::cargo(paths, &options))?;
     let metadata =
         serde_json::from_str(&metadata).map_err(|error| Failure(format!("reading cargo's metadata: {error}")))?;
     let mut components = crates(&metadata);
@@ -39,8 +39,8 @@ pub(super) fn find(place: &Place) -> Result<Vec<Component>, Failure> {
         ("glibc", "LGPL-2.1-or-later", ["getconf", "GNU_LIBC_VERSION"]),
         ("libstdc++", "GPL-3.0-or-later WITH GCC-exception-3.1", ["c++", "-dumpfullversion"]),
     ] {
-        let told = run::output(run::command(place, command[0], &command[1..]))?;
-        let version = told.split_whitespace().last().unwrap_or("unknown").to_owned();
+        let output = run::output(run::command(paths, command[0], &command[1..]))?;
+        let version = output.split_whitespace().last().unwrap_or("unknown").to_owned();
         let url = format!("pkg:generic/{name}@{version}").replace('+', "%2B");
         components.push(Component { name: name.to_owned(), version, licence: licence.to_owned(), url, source: None });
     }
@@ -54,9 +54,9 @@ fn crates(metadata: &Value) -> Vec<Component> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let packages: BTreeMap<String, Value> =
         list(&metadata["packages"]).into_iter().map(|package| (text(&package["id"]), package)).collect();
-    let needs: BTreeMap<String, Vec<Value>> =
+    let dependencies: BTreeMap<String, Vec<Value>> =
         list(&metadata["resolve"]["nodes"]).iter().map(|node| (text(&node["id"]), list(&node["deps"]))).collect();
-    let is_ours = |package: &Value| PROGRAMS.iter().any(|(_, name)| package["name"] == *name);
+    let is_ours = |package: &Value| BINARIES.iter().any(|(_, name)| package["name"] == *name);
     let mut waiting: Vec<&str> =
         packages.iter().filter(|(_, package)| is_ours(package)).map(|(id, _)| id.as_str()).collect();
     let mut seen = BTreeSet::new();
@@ -68,12 +68,12 @@ fn crates(metadata: &Value) -> Vec<Component> {
         if !seen.insert(id) {
             continue;
         }
-        let linked = needs
+        let linked = dependencies
             .get(id)
             .into_iter()
             .flatten()
-            .filter(|need| list(&need["dep_kinds"]).iter().any(|kind| kind["kind"].is_null()));
-        waiting.extend(linked.filter_map(|need| need["pkg"].as_str()));
+            .filter(|dependency| list(&dependency["dep_kinds"]).iter().any(|kind| kind["kind"].is_null()));
+        waiting.extend(linked.filter_map(|dependency| dependency["pkg"].as_str()));
         // Our own crates come from no registry.
         if !package["source"].is_null() {
             let (name, version) = (text(&package["name"]), text(&package["version"]));
@@ -91,7 +91,7 @@ fn crates(metadata: &Value) -> Vec<Component> {
 }
 
 /// Returns the SBOM in CycloneDX format.
-pub(super) fn bill(release: &Release, components: &[Component]) -> String {
+pub(super) fn sbom(release: &Release, components: &[Component]) -> String {
     let listed: Vec<Value> = components
         .iter()
         .map(|component| {
@@ -113,14 +113,14 @@ pub(super) fn bill(release: &Release, components: &[Component]) -> String {
         "purl": format!("pkg:github/quorate/quorate@{}", release.commit),
         "licenses": [{"expression": "Apache-2.0"}],
     });
-    let bill = json!({
+    let sbom = json!({
         "bomFormat": "CycloneDX",
         "specVersion": "1.5",
         "version": 1,
         "metadata": {"component": own},
         "components": listed,
     });
-    format!("{bill:#}\n")
+    format!("{sbom:#}\n")
 }
 
 /// Returns the licence notices. Components with identical licence files are grouped, and those without any come first.
@@ -129,11 +129,11 @@ pub(super) fn licences(components: &[Component]) -> Result<String, Failure> {
     for component in components {
         // `-sys` crates vendor a library's source in a subdirectory.
         let depth = usize::from(component.name.ends_with("-sys"));
-        let mut texts = component.source.as_deref().map_or(Ok(Vec::new()), |source| read_texts(source, depth))?;
-        if texts.is_empty() {
-            texts.push(String::new());
+        let mut contents = component.source.as_deref().map_or(Ok(Vec::new()), |source| read_licences(source, depth))?;
+        if contents.is_empty() {
+            contents.push(String::new());
         }
-        for text in texts {
+        for text in contents {
             let title = format!("{} {} ({})", component.name, component.version, component.licence);
             titles.entry(text).or_default().push(title);
         }
@@ -143,20 +143,20 @@ pub(super) fn licences(components: &[Component]) -> Result<String, Failure> {
 }
 
 /// Returns the licences in a directory, and in directories up to `depth` levels below.
-fn read_texts(folder: &Path, depth: usize) -> Result<Vec<String>, Failure> {
-    let mut texts = Vec::new();
-    for name in files::names(folder)? {
-        let path = folder.join(&name);
+fn read_licences(dir: &Path, depth: usize) -> Result<Vec<String>, Failure> {
+    let mut contents = Vec::new();
+    for name in files::names(dir)? {
+        let path = dir.join(&name);
         if path.is_dir() {
             if depth > 0 {
-                texts.extend(read_texts(&path, depth - 1)?);
+                contents.extend(read_licences(&path, depth - 1)?);
             }
         } else if LICENCES.iter().any(|start| name.to_uppercase().starts_with(start)) {
             let text = std::fs::read(&path).map_err(Failure::io(format!("reading {}", path.display())))?;
-            texts.push(String::from_utf8_lossy(&text).replace('\r', "").trim().to_owned());
+            contents.push(String::from_utf8_lossy(&text).replace('\r', "").trim().to_owned());
         }
     }
-    Ok(texts)
+    Ok(contents)
 }
 
 #[cfg(test)]
@@ -173,7 +173,7 @@ mod tests {
     #[test]
     fn sbom_lists_only_linked_third_party_crates() {
         let (own, registry) = (Value::Null, json!("registry+x"));
-        let need = |name: &str, kind: Value| json!({"pkg": name, "dep_kinds": [{"kind": kind}]});
+        let dependency = |name: &str, kind: Value| json!({"pkg": name, "dep_kinds": [{"kind": kind}]});
         let metadata = json!({
             "packages": [
                 package("quorate-server", &own, "lib"), package("quorate-tls", &own, "lib"),
@@ -182,11 +182,11 @@ mod tests {
             ],
             "resolve": {"nodes": [
                 {"id": "quorate-server", "deps": [
-                    need("quorate-tls", Value::Null), need("derive", Value::Null), need("cc", json!("build")),
-                    need("proptest", json!("dev")),
+                    dependency("quorate-tls", Value::Null), dependency("derive", Value::Null), dependency("cc", json!("build")),
+                    dependency("proptest", json!("dev")),
                 ]},
-                {"id": "quorate-tls", "deps": [need("rustls", Value::Null)]},
-                {"id": "derive", "deps": [need("cc", Value::Null)]},
+                {"id": "quorate-tls", "deps": [dependency("rustls", Value::Null)]},
+                {"id": "derive", "deps": [dependency("cc", Value::Null)]},
             ]},
         });
         let found = crates(&metadata);
@@ -197,16 +197,16 @@ mod tests {
 
     #[test]
     fn identical_licences_are_grouped() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let component = |name: &str, text: &str| {
-            let source = folder.path().join(name);
+            let source = dir.path().join(name);
             files::write(&source.join("LICENSE-MIT"), text).unwrap();
             files::write(&source.join("README.md"), "no licence").unwrap();
             let (licence, url) = ("MIT".to_owned(), String::new());
             Component { name: name.to_owned(), version: "1".to_owned(), licence, url, source: Some(source) }
         };
-        let told = licences(&[component("a", "free\n"), component("b", "free\r\n"), component("c", "other")]).unwrap();
-        assert!(told.starts_with("a 1 (MIT)\nb 1 (MIT)\n\nfree\n"), "{told}");
-        assert!(told.contains("c 1 (MIT)\n\nother") && !told.contains("no licence"), "{told}");
+        let output = licences(&[component("a", "free\n"), component("b", "free\r\n"), component("c", "other")]).unwrap();
+        assert!(output.starts_with("a 1 (MIT)\nb 1 (MIT)\n\nfree\n"), "{output}");
+        assert!(output.contains("c 1 (MIT)\n\nother") && !output.contains("no licence"), "{output}");
     }
 }

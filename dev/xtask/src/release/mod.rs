@@ -3,7 +3,7 @@
 //! Every file depends only on the commit and on the versions of compilers and packers: all times are the commit's, lists are sorted, and
 //! owners and permissions are fixed. Builds are therefore reproducible.
 //!
-//! - [`parcel`]: the archives of binaries. [`debian`]: the packages. [`image`]: the container images. [`chart`]: the Helm charts.
+//! - [`archive`]: the archives of binaries. [`debian`]: the packages. [`image`]: the container images. [`chart`]: the Helm charts.
 //! - [`bundle`]: the operator for the Operator Lifecycle Manager.
 //! - [`components`]: the list of all components and their licences. [`notes`]: the release notes.
 
@@ -13,7 +13,7 @@ mod components;
 mod debian;
 mod image;
 mod notes;
-mod parcel;
+mod archive;
 
 use std::path::{Path, PathBuf};
 
@@ -21,8 +21,8 @@ use sha2::{Digest, Sha256};
 
 use crate::build::{self, Build};
 use crate::files;
-use crate::place::Place;
-use crate::processor::Processor;
+use crate::paths::Paths;
+use crate::arch::Arch;
 use crate::run::{self, Failure};
 
 /// Metadata shared by all release artifacts.
@@ -32,97 +32,97 @@ struct Release {
     /// Time of the commit, in seconds since 1970.
     time: String,
     /// Directory for the finished files.
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl Release {
     /// Reads the version and the commit of the checkout.
-    fn of(place: &Place, folder: PathBuf) -> Result<Release, Failure> {
-        let git = |arguments: &[&str]| run::output(run::command(place, "git", arguments));
+    fn from_checkout(paths: &Paths, dir: PathBuf) -> Result<Release, Failure> {
+        let git = |arguments: &[&str]| run::output(run::command(paths, "git", arguments));
         if !git(&["status", "--porcelain"])?.is_empty() {
             eprintln!("release: the checkout has changes that aren't committed, and they are in this release");
         }
-        let told = git(&["log", "-1", "--format=%H %ct"])?;
-        let (commit, time) = told.trim().split_once(' ').ok_or_else(|| Failure("git reports no commit".into()))?;
-        Ok(Release { version: version(place)?, commit: commit.to_owned(), time: time.to_owned(), folder })
+        let stdout = git(&["log", "-1", "--format=%H %ct"])?;
+        let (commit, time) = stdout.trim().split_once(' ').ok_or_else(|| Failure("git reports no commit".into()))?;
+        Ok(Release { version: version(paths)?, commit: commit.to_owned(), time: time.to_owned(), dir })
     }
 
     #[cfg(test)]
-    fn for_test(folder: &Path) -> Release {
+    fn for_test(dir: &Path) -> Release {
         let (commit, time) = ("0123456789abcdef".to_owned(), "1700000000".to_owned());
-        Release { version: "0.0.0".to_owned(), commit, time, folder: folder.to_owned() }
+        Release { version: "0.0.0".to_owned(), commit, time, dir: dir.to_owned() }
     }
 }
 
 /// Returns the version of our packages in Cargo.toml.
-fn version(place: &Place) -> Result<String, Failure> {
-    let text = files::read(&place.checkout.join("Cargo.toml"))?;
+fn version(paths: &Paths) -> Result<String, Failure> {
+    let text = files::read(&paths.checkout.join("Cargo.toml"))?;
     let version = text.lines().find_map(|line| line.strip_prefix("version = \"")?.strip_suffix('"'));
     version.map(str::to_owned).ok_or_else(|| Failure("Cargo.toml has no version".into()))
 }
 
-/// Builds all files of a release in `folder`, with the binaries of these builds.
-pub fn make(place: &Place, builds: &[Build], folder: PathBuf) -> Result<(), Failure> {
-    let release = Release::of(place, folder)?;
+/// Builds all files of a release in `dir`, with the binaries of these builds.
+pub fn build_artifacts(paths: &Paths, builds: &[Build], dir: PathBuf) -> Result<(), Failure> {
+    let release = Release::from_checkout(paths, dir)?;
     // Start empty, so that no stale artifact ends up in this release.
-    let work = release.folder.join("work");
-    let _ = std::fs::remove_dir_all(&release.folder);
-    files::make_folder(&work)?;
-    let components = components::find(place)?;
+    let work = release.dir.join("work");
+    let _ = std::fs::remove_dir_all(&release.dir);
+    files::create_dir(&work)?;
+    let components = components::find(paths)?;
     let licences = components::licences(&components)?;
     for build in builds {
-        let programs = compile(place, &release, *build, &work)?;
-        parcel::server(place, &release, build.processor(), &programs, &licences)?;
-        parcel::plugin(place, &release, build.processor(), &programs, &licences)?;
-        debian::package(place, &release, build.processor(), &programs, &licences)?;
+        let binaries = compile(paths, &release, *build, &work)?;
+        archive::server(paths, &release, build.arch(), &binaries, &licences)?;
+        archive::plugin(paths, &release, build.arch(), &binaries, &licences)?;
+        debian::package(paths, &release, build.arch(), &binaries, &licences)?;
     }
-    image::layout(place, &release, &builds.iter().map(|build| build.processor()).collect::<Vec<_>>(), &work)?;
-    chart::pack(place, &release)?;
-    bundle::pack(place, &release, &work)?;
-    notes::write(place, &release)?;
-    let bill = release.folder.join(format!("quorate-v{}.cdx.json", release.version));
-    files::write(&bill, components::bill(&release, &components))?;
-    files::remove_folder(&work)?;
-    sums(&release.folder)
+    image::layout(paths, &release, &builds.iter().map(|build| build.arch()).collect::<Vec<_>>(), &work)?;
+    chart::pack(paths, &release)?;
+    bundle::pack(paths, &release, &work)?;
+    notes::write(paths, &release)?;
+    let bill = release.dir.join(format!("quorate-v{}.cdx.json", release.version));
+    files::write(&bill, components::sbom(&release, &components))?;
+    files::remove_dir(&work)?;
+    write_checksums(&release.dir)
 }
 
-/// Builds only the Debian package in `folder`, for this machine, from binaries that may be of another version.
-pub fn package(place: &Place, programs: &Path, version: &str, folder: &Path) -> Result<(), Failure> {
-    let release = Release { version: version.to_owned(), ..Release::of(place, folder.to_owned())? };
-    let licences = components::licences(&components::find(place)?)?;
-    debian::package(place, &release, Processor::HERE, programs, &licences)
+/// Builds only the Debian package in `dir`, for this machine, from binaries that may be of another version.
+pub fn package(paths: &Paths, binaries: &Path, version: &str, dir: &Path) -> Result<(), Failure> {
+    let release = Release { version: version.to_owned(), ..Release::from_checkout(paths, dir.to_owned())? };
+    let licences = components::licences(&components::find(paths)?)?;
+    debian::package(paths, &release, Arch::HOST, binaries, &licences)
 }
 
 /// Builds all binaries for one architecture, and returns a directory of copies without debug info. The build ID is
 /// removed too, because it hashes debug info that contains the checkout's path.
-fn compile(place: &Place, release: &Release, build: Build, work: &Path) -> Result<PathBuf, Failure> {
-    let processor = build.processor();
-    let folder = work.join(processor.name());
-    files::make_folder(&folder)?;
-    let mut cargo = build.command(place)?;
+fn compile(paths: &Paths, release: &Release, build: Build, work: &Path) -> Result<PathBuf, Failure> {
+    let arch = build.arch();
+    let dir = work.join(arch.name());
+    files::create_dir(&dir)?;
+    let mut cargo = build.command(paths)?;
     // In a development build, a new value would make cargo compile the server again.
     if matches!(build, Build::Release(_)) {
         cargo.env("QUORATE_GIT_SHA", &release.commit[..release.commit.len().min(9)]);
     }
-    for program in build::executables(&build::messages(cargo, &build::all())?) {
+    for binary in build::executables(&build::messages(cargo, &build::all())?) {
         let options = ["--strip-debug", "--remove-section=.note.gnu.build-id", "-o"];
-        let mut strip = run::command(place, format!("{}-linux-gnu-strip", processor.name()), &options);
-        strip.arg(folder.join(program.file_name().unwrap_or_default())).arg(&program);
+        let mut strip = run::command(paths, format!("{}-linux-gnu-strip", arch.name()), &options);
+        strip.arg(dir.join(binary.file_name().unwrap_or_default())).arg(&binary);
         run::run(strip)?;
     }
-    Ok(folder)
+    Ok(dir)
 }
 
 /// Writes the checksums of all files in the directory, in the format of `sha256sum --check`.
-fn sums(folder: &Path) -> Result<(), Failure> {
+fn write_checksums(dir: &Path) -> Result<(), Failure> {
     let mut text = String::new();
-    for name in files::names(folder)? {
-        let path = folder.join(&name);
+    for name in files::names(dir)? {
+        let path = dir.join(&name);
         let bytes = std::fs::read(&path).map_err(Failure::io(format!("reading {}", path.display())))?;
         text += &format!("{}  {name}\n", run::hex(&Sha256::digest(bytes)[..]));
     }
     eprint!("{text}");
-    files::write(&folder.join("SHA256SUMS"), text)
+    files::write(&dir.join("SHA256SUMS"), text)
 }
 
 #[cfg(test)]
@@ -133,26 +133,26 @@ mod tests {
 
     #[test]
     fn chart_versions_match_cargo_version() {
-        let place = Place::find().unwrap();
-        let version = version(&place).unwrap();
+        let paths = Paths::find().unwrap();
+        let version = version(&paths).unwrap();
         for chart in chart::CHARTS {
-            let text = std::fs::read_to_string(place.checkout.join("charts").join(chart).join("Chart.yaml")).unwrap();
+            let text = std::fs::read_to_string(paths.checkout.join("charts").join(chart).join("Chart.yaml")).unwrap();
             assert!(text.contains(&format!("\nversion: {version}\n")), "{chart}");
         }
     }
 
     #[test]
     fn checksums_are_sorted_and_pass_sha256sum() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         for name in ["b", "a"] {
-            std::fs::write(folder.path().join(name), name).unwrap();
+            std::fs::write(dir.path().join(name), name).unwrap();
         }
-        sums(folder.path()).unwrap();
-        let text = std::fs::read_to_string(folder.path().join("SHA256SUMS")).unwrap();
+        write_checksums(dir.path()).unwrap();
+        let text = std::fs::read_to_string(dir.path().join("SHA256SUMS")).unwrap();
         let names: Vec<_> = text.lines().map(|line| line.split_once("  ").unwrap().1).collect();
         assert_eq!(names, ["a", "b"]);
         let mut check = Command::new("sha256sum");
-        check.args(["--check", "--quiet", "SHA256SUMS"]).current_dir(folder.path());
+        check.args(["--check", "--quiet", "SHA256SUMS"]).current_dir(dir.path());
         assert!(check.status().unwrap().success());
     }
 
@@ -172,33 +172,33 @@ mod tests {
 
     /// Runs the publish script for version 1.2.3 with stub tools. Returns whether it succeeded, and the stubs'
     /// invocations.
-    fn publish(folder: &Path, tag: &str, damage: Option<&str>) -> (bool, String) {
-        let notes = folder.join("notes");
-        for program in ["skopeo", "helm", "gh"] {
-            let text = format!("#!/bin/sh\necho {program} \"$@\" >>'{}'\n", notes.display());
-            files::write(&folder.join("binaries").join(program), text).unwrap();
+    fn publish(dir: &Path, tag: &str, corrupt_file: Option<&str>) -> (bool, String) {
+        let notes = dir.join("notes");
+        for binary in ["skopeo", "helm", "gh"] {
+            let text = format!("#!/bin/sh\necho {binary} \"$@\" >>'{}'\n", notes.display());
+            files::write(&dir.join("binaries").join(binary), text).unwrap();
         }
         for (name, text) in
             [("index.json", INDEX), ("quorate-operator-1.2.3.tgz", "chart"), ("release-notes.md", "new")]
         {
-            files::write(&folder.join("bin/release").join(name), text).unwrap();
+            files::write(&dir.join("bin/release").join(name), text).unwrap();
         }
-        let run = |command: &mut Command| command.current_dir(folder).env("TAG", tag).status().unwrap().success();
+        let run = |command: &mut Command| command.current_dir(dir).env("TAG", tag).status().unwrap().success();
         assert!(run(Command::new("sh").args(["-c", PREPARE])));
-        if let Some(file) = damage {
-            files::write(&folder.join("bin/release").join(file), "other").unwrap();
+        if let Some(file) = corrupt_file {
+            files::write(&dir.join("bin/release").join(file), "other").unwrap();
         }
         let path = std::env::var("PATH").unwrap();
-        let mut script = Command::new(Place::find().unwrap().checkout.join("dev/scripts/publish"));
-        script.arg("registry.test/q").env("PATH", format!("{}:{path}", folder.join("binaries").display()));
+        let mut script = Command::new(Paths::find().unwrap().checkout.join("dev/scripts/publish"));
+        script.arg("registry.test/q").env("PATH", format!("{}:{path}", dir.join("binaries").display()));
         let succeeded = run(script.env_remove("REGISTRY_PASSWORD"));
         (succeeded, std::fs::read_to_string(notes).unwrap_or_default())
     }
 
     #[test]
     fn publish_uploads_images_charts_and_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let (succeeded, calls) = publish(folder.path(), "v1.2.3", None);
+        let dir = tempfile::tempdir().unwrap();
+        let (succeeded, calls) = publish(dir.path(), "v1.2.3", None);
         assert!(succeeded, "{calls}");
         let calls: Vec<&str> = calls.lines().collect();
         assert!(
@@ -212,9 +212,9 @@ mod tests {
 
     #[test]
     fn publish_rejects_wrong_tag_and_checksum_mismatch() {
-        for (tag, damage) in [("v1.2.4", None), ("v1.2.3", Some("quorate-operator-1.2.3.tgz"))] {
-            let folder = tempfile::tempdir().unwrap();
-            assert_eq!(publish(folder.path(), tag, damage), (false, String::new()));
+        for (tag, corrupt_file) in [("v1.2.4", None), ("v1.2.3", Some("quorate-operator-1.2.3.tgz"))] {
+            let dir = tempfile::tempdir().unwrap();
+            assert_eq!(publish(dir.path(), tag, corrupt_file), (false, String::new()));
         }
     }
 }

@@ -2,14 +2,14 @@
 
 use super::Release;
 use crate::files;
-use crate::place::Place;
+use crate::paths::Paths;
 use crate::run::Failure;
 
 const REPOSITORY: &str = "https://github.com/quorate/quorate";
 
-pub(super) fn write(place: &Place, release: &Release) -> Result<(), Failure> {
-    let changelog = files::read(&place.checkout.join("CHANGELOG.md"))?;
-    files::write(&release.folder.join("release-notes.md"), notes(&changelog, &release.version)?)
+pub(super) fn write(paths: &Paths, release: &Release) -> Result<(), Failure> {
+    let changelog = files::read(&paths.checkout.join("CHANGELOG.md"))?;
+    files::write(&release.dir.join("release-notes.md"), notes(&changelog, &release.version)?)
 }
 
 /// Returns the changes of the version. Before the release has a heading of its own, these are the unreleased ones.
@@ -39,12 +39,12 @@ mod tests {
 
     #[test]
     fn notes_are_changelog_section_with_absolute_links() {
-        let told = notes(CHANGELOG, "0.2.0").unwrap();
+        let actual = notes(CHANGELOG, "0.2.0").unwrap();
         let root = format!("{REPOSITORY}/blob/v0.2.0");
         let line = format!(
             "- Use [TLS]({root}/docs/tls.md) and [packages]({root}/README.md#install-it) as [etcd](https://etcd.io) does."
         );
-        assert_eq!(told, format!("### Server\n\n{line}\n"));
+        assert_eq!(actual, format!("### Server\n\n{line}\n"));
         assert_eq!(notes(CHANGELOG, "0.1.0").unwrap(), "- First.\n");
     }
 

@@ -7,9 +7,9 @@ use clap::ValueEnum;
 
 use super::needs;
 use crate::build::{self, Build};
-use crate::place::Place;
+use crate::paths::Paths;
 use crate::prerequisite::{azurite, clients, debian, earlier, images, schemathesis, tools};
-use crate::processor::{self, Processor};
+use crate::arch::{self, Arch};
 use crate::release;
 use crate::run::Failure;
 
@@ -103,44 +103,44 @@ impl Group {
     }
 
     /// Builds the group's prerequisites, and passes their paths to `tests` through the environment.
-    pub fn prepare(self, place: &Place, tests: &mut Command) -> Result<(), Failure> {
+    pub fn prepare(self, paths: &Paths, tests: &mut Command) -> Result<(), Failure> {
         if matches!(self, Group::InProcess | Group::Simulation) {
             return Ok(());
         }
-        build::compile(place, Build::Development, &build::all())?;
-        tests.env("QUORATE_BIN", if self == Group::Emulated { place.emulated() } else { place.development() });
+        build::compile(paths, Build::Development, &build::all())?;
+        tests.env("QUORATE_BIN", if self == Group::Emulated { paths.emulated() } else { paths.development() });
         if matches!(self, Group::ProcessesBasic | Group::Emulated) {
-            tools::build(place, &["etcd".to_owned(), "etcd-tools".to_owned()])?;
+            tools::build(paths, &["etcd".to_owned(), "etcd-tools".to_owned()])?;
         } else {
-            tools::build(place, &[])?;
+            tools::build(paths, &[])?;
         }
         match self {
             Group::InProcess | Group::Simulation | Group::ProcessesBasic => Ok(()),
             Group::ProcessesExtra | Group::Processes => {
-                clients::build(place)?;
-                schemathesis::build(place)?;
-                if needs::is_met(place, "node")? {
-                    azurite::build(place)?;
+                clients::build(paths)?;
+                schemathesis::build(paths)?;
+                if needs::is_met(paths, "node")? {
+                    azurite::build(paths)?;
                 }
-                earlier::previous(place)
+                earlier::previous(paths)
             }
-            Group::Kubernetes => images::build(place).and_then(|()| earlier::images(place)),
+            Group::Kubernetes => images::build(paths).and_then(|()| earlier::images(paths)),
             Group::Install => {
-                images::build(place)?;
-                debian::build(place)?;
+                images::build(paths)?;
+                debian::build(paths)?;
                 // Not bin/release/, which `make publish` would upload.
-                let directory = place.development().join("packages");
+                let directory = paths.development().join("packages");
                 tests.env("QUORATE_RELEASE", &directory);
-                release::make(place, &[Build::Development], directory)
+                release::build_artifacts(paths, &[Build::Development], directory)
             }
             Group::Release => {
-                images::build(place)?;
-                debian::build(place)?;
-                debian::earlier(place)?;
+                images::build(paths)?;
+                debian::build(paths)?;
+                debian::earlier(paths)?;
                 tests.env("QUORATE_STATIC", "1");
-                release::make(place, &Processor::ALL.map(Build::Release), place.release())
+                release::build_artifacts(paths, &Arch::ALL.map(Build::Release), paths.release())
             }
-            Group::Emulated => processor::emulated(place),
+            Group::Emulated => arch::emulated(paths),
         }
     }
 }
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn every_integration_test_belongs_to_a_group() {
-        let files = sources::list(&Place::find().unwrap().checkout).unwrap();
+        let files = sources::list(&Paths::find().unwrap().checkout).unwrap();
         let suite = |file: &str| Some(file.split_once("/tests/")?.1.split(['/', '.']).next()?.to_owned());
         let found: BTreeSet<String> = files.iter().filter_map(|file| suite(file.to_str()?)).collect();
         let known = Group::value_variants().iter().flat_map(|group| group.suites());

@@ -16,20 +16,20 @@ use std::time::Instant;
 pub use group::Group;
 use report::Report;
 
-use crate::place::Place;
+use crate::paths::Paths;
 use crate::prerequisite::cargo_tool;
 use crate::run::{self, Failure};
 
 /// Runs the groups, or those of `make test` if `groups` is empty. Fails if a test failed or no test ran. In CI, a skipped test fails too.
-pub fn run(place: &Place, groups: &[Group]) -> Result<(), Failure> {
+pub fn run(paths: &Paths, groups: &[Group]) -> Result<(), Failure> {
     let groups = if groups.is_empty() { &Group::FIRST_TIER } else { groups };
-    let nextest = cargo_tool::nextest(place)?;
+    let nextest = cargo_tool::nextest(paths)?;
     // Tests on real processes often wait. Simulations never wait and have no time limit, so they use the CPUs meanwhile.
     let (background, foreground): (Vec<_>, Vec<_>) =
         groups.iter().flat_map(Group::parts).partition(|group| **group == Group::Simulation);
     let (mut report, simulated) = thread::scope(|scope| {
-        let simulated = scope.spawn(|| run_in_order(place, &nextest, &background));
-        (run_in_order(place, &nextest, &foreground), simulated.join())
+        let simulated = scope.spawn(|| run_in_order(paths, &nextest, &background));
+        (run_in_order(paths, &nextest, &foreground), simulated.join())
     });
     report.append(simulated.unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
     if std::env::var_os("CI").is_some_and(|value| !value.is_empty()) {
@@ -39,12 +39,12 @@ pub fn run(place: &Place, groups: &[Group]) -> Result<(), Failure> {
     if report.failed.is_empty() && report.passed > 0 { Ok(()) } else { Err(Failure("the tests did not pass".into())) }
 }
 
-fn run_in_order(place: &Place, nextest: &Path, groups: &[Group]) -> Report {
+fn run_in_order(paths: &Paths, nextest: &Path, groups: &[Group]) -> Report {
     let mut report = Report::default();
     for group in groups {
         let start = Instant::now();
         // A failed build must not prevent the other groups from running.
-        if let Err(Failure(text)) = run_group(place, nextest, *group, &mut report) {
+        if let Err(Failure(text)) = run_group(paths, nextest, *group, &mut report) {
             report.failed.push(text);
         }
         report.durations.push((group.name(), start.elapsed()));
@@ -52,22 +52,22 @@ fn run_in_order(place: &Place, nextest: &Path, groups: &[Group]) -> Report {
     report
 }
 
-fn run_group(place: &Place, nextest: &Path, group: Group, report: &mut Report) -> Result<(), Failure> {
+fn run_group(paths: &Paths, nextest: &Path, group: Group, report: &mut Report) -> Result<(), Failure> {
     if group.needs_root() && !needs::is_root() {
         report.skipped.push(format!("the group {} needs root", group.name()));
         return Ok(());
     }
-    let mut nextest = command(place, nextest, group);
-    group.prepare(place, &mut nextest)?;
+    let mut nextest = command(paths, nextest, group);
+    group.prepare(paths, &mut nextest)?;
     let mut filter = group.filter().to_owned();
-    for test in needs::unmet(place, |file| group.has_ignored_tests_of(file))? {
+    for test in needs::unmet(paths, |file| group.has_ignored_tests_of(file))? {
         filter += &format!(" and not test(/(^|::){}$/)", test.name);
         report.skipped.push(format!("{} needs {}", test.name, test.need));
     }
     nextest.args(["--filterset", &filter]);
 
     // .config/nextest.toml names this file.
-    let junit = place.checkout.join("target/nextest").join(group.profile()).join("junit.xml");
+    let junit = paths.checkout.join("target/nextest").join(group.profile()).join("junit.xml");
     let _ = std::fs::remove_file(&junit);
     let (failed_before, outcome) = (report.failed.len(), run::run(nextest));
     report.add(&std::fs::read_to_string(junit).unwrap_or_default());
@@ -75,10 +75,10 @@ fn run_group(place: &Place, nextest: &Path, group: Group, report: &mut Report) -
     if report.failed.len() == failed_before { outcome } else { Ok(()) }
 }
 
-fn command(place: &Place, binary: &Path, group: Group) -> Command {
+fn command(paths: &Paths, binary: &Path, group: Group) -> Command {
     // At the lowest priority, simulations don't delay tests that have time limits.
     let niceness = if group == Group::Simulation { "19" } else { "0" };
-    let mut nextest = run::like_cargo(place, "nice", &["-n", niceness]);
+    let mut nextest = run::like_cargo(paths, "nice", &["-n", niceness]);
     nextest.arg(binary).args(["nextest", "run", "--workspace", "--profile", group.profile()]).args(group.arguments());
     if !matches!(group, Group::InProcess | Group::Simulation) {
         // Each test starts up to three members, so three tests keep two CPUs busy. The basic ones wait more.

@@ -4,7 +4,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use crate::place::Place;
+use crate::paths::Paths;
 use crate::prerequisite::{clients, earlier};
 use crate::run::{self, Failure};
 use crate::{files, sources};
@@ -18,12 +18,12 @@ pub struct Need {
 }
 
 /// Returns the tests in the chosen files that can't run on this machine, each with its first missing prerequisite.
-pub fn unmet(place: &Place, is_chosen: impl Fn(&Path) -> bool) -> Result<Vec<Need>, Failure> {
+pub fn unmet(paths: &Paths, is_chosen: impl Fn(&Path) -> bool) -> Result<Vec<Need>, Failure> {
     let mut unmet: Vec<Need> = Vec::new();
-    for file in sources::list(&place.checkout)? {
+    for file in sources::list(&paths.checkout)? {
         if file.extension().is_some_and(|extension| extension == "rs") && is_chosen(&file) {
-            for test in declared(&files::read(&place.checkout.join(file))?) {
-                if !is_met(place, &test.need)? && unmet.last().is_none_or(|last| last.name != test.name) {
+            for test in declared(&files::read(&paths.checkout.join(file))?) {
+                if !is_met(paths, &test.need)? && unmet.last().is_none_or(|last| last.name != test.name) {
                     unmet.push(test);
                 }
             }
@@ -47,13 +47,13 @@ fn declared(source: &str) -> Vec<Need> {
     found
 }
 
-pub fn is_met(place: &Place, need: &str) -> Result<bool, Failure> {
+pub fn is_met(paths: &Paths, need: &str) -> Result<bool, Failure> {
     Ok(match need {
         // These only exclude a test from `make test`. The slower groups always build the tools.
         "time" | "tools" => true,
         "root" => is_root(),
         "ipv6" => std::net::TcpListener::bind("[::1]:0").is_ok(),
-        "history" => earlier::is_available(place),
+        "history" => earlier::is_available(paths),
         "browser" => run::succeeds(&["chromedriver", "--version"]),
         _ => clients::has_toolchain(need).ok_or_else(|| Failure(format!("no prerequisite is named {need:?}")))?,
     })
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn unknown_prerequisite_is_rejected() {
-        let Failure(text) = is_met(&Place::find().unwrap(), "luck").unwrap_err();
+        let Failure(text) = is_met(&Paths::find().unwrap(), "luck").unwrap_err();
         assert_eq!(text, "no prerequisite is named \"luck\"");
     }
 }

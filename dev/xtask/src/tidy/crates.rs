@@ -21,7 +21,7 @@ const ALLOWED: [(&str, &str); 10] = [
     ("e2e/", ""),
 ];
 
-pub(super) fn check(file: &File, breaches: &mut Vec<String>) {
+pub(super) fn check(file: &File, violations: &mut Vec<String>) {
     let rule = ALLOWED.iter().find(|(start, _)| file.path.starts_with(start) && file.path.ends_with("/Cargo.toml"));
     let Some((start, allowed)) = rule else { return };
     for (number, line) in (1..).zip(file.text.lines()) {
@@ -29,7 +29,7 @@ pub(super) fn check(file: &File, breaches: &mut Vec<String>) {
         if let Some(name) =
             name.filter(|name| !LIBRARIES.split(' ').chain(allowed.split(' ')).any(|other| other == *name))
         {
-            breaches.push(format!("{}:{number}: `{start}` must not depend on `quorate-{name}`", file.path));
+            violations.push(format!("{}:{number}: `{start}` must not depend on `quorate-{name}`", file.path));
         }
     }
 }
@@ -38,16 +38,16 @@ pub(super) fn check(file: &File, breaches: &mut Vec<String>) {
 mod tests {
     use super::*;
 
-    fn breaches(path: &str, text: &str) -> usize {
-        let mut breaches = Vec::new();
-        check(&File { path: path.into(), text: text.into() }, &mut breaches);
-        breaches.len()
+    fn violations(path: &str, text: &str) -> usize {
+        let mut violations = Vec::new();
+        check(&File { path: path.into(), text: text.into() }, &mut violations);
+        violations.len()
     }
 
     #[test]
     fn products_do_not_depend_on_each_other() {
-        assert_eq!(breaches("tools/ctl/Cargo.toml", "[dependencies]\nquorate-server.workspace = true\n"), 1);
-        assert_eq!(breaches("server/Cargo.toml", "[dependencies]\nquorate-ctl = { path = \"../ctl\" }\n"), 1);
-        assert_eq!(breaches("tools/ctl/Cargo.toml", "[dependencies]\nquorate-proto.workspace = true\n"), 0);
+        assert_eq!(violations("tools/ctl/Cargo.toml", "[dependencies]\nquorate-server.workspace = true\n"), 1);
+        assert_eq!(violations("server/Cargo.toml", "[dependencies]\nquorate-ctl = { path = \"../ctl\" }\n"), 1);
+        assert_eq!(violations("tools/ctl/Cargo.toml", "[dependencies]\nquorate-proto.workspace = true\n"), 0);
     }
 }

@@ -5,20 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::File;
 
 /// Directory whose tests name pages that don't exist.
-const MADE_UP: &str = "dev/xtask/";
+const EXEMPT_DIR: &str = "dev/xtask/";
 
-pub(super) fn check(files: &[File], breaches: &mut Vec<String>) {
+pub(super) fn check(files: &[File], violations: &mut Vec<String>) {
     let pages = files.iter().filter(|file| is_page(file));
     let pages: BTreeMap<&str, BTreeSet<String>> =
-        pages.map(|page| (page.path.as_str(), sections(&page.text))).collect();
-    for file in files.iter().filter(|file| !file.path.starts_with(MADE_UP)) {
+        pages.map(|page| (page.path.as_str(), anchors(&page.text))).collect();
+    for file in files.iter().filter(|file| !file.path.starts_with(EXEMPT_DIR)) {
         for (number, line) in (1..).zip(file.text.lines()) {
             let targets = if is_page(file) { links(&file.path, line) } else { mentions(line) };
             for target in targets {
                 let (page, section) = target.split_once('#').unwrap_or((target.as_str(), ""));
                 let is_there = pages.get(page).is_some_and(|known| section.is_empty() || known.contains(section));
                 if !is_there {
-                    breaches.push(format!("{}:{number}: {target} doesn't exist", file.path));
+                    violations.push(format!("{}:{number}: {target} doesn't exist", file.path));
                 }
             }
         }
@@ -30,18 +30,18 @@ fn is_page(file: &File) -> bool {
 }
 
 /// Returns the anchors of a page's headings, as GitHub generates them.
-fn sections(text: &str) -> BTreeSet<String> {
+fn anchors(text: &str) -> BTreeSet<String> {
     let mut is_code = false;
     let headings = text.lines().filter(|line| {
         is_code ^= line.trim_start().starts_with("```");
         !is_code && line.starts_with('#')
     });
-    let letter = |letter: char| match letter {
+    let ch = |ch: char| match ch {
         ' ' => Some('-'),
-        '-' | '_' => Some(letter),
+        '-' | '_' => Some(ch),
         other => other.is_alphanumeric().then_some(other),
     };
-    let section = |heading: &str| heading.to_lowercase().chars().filter_map(letter).collect();
+    let section = |heading: &str| heading.to_lowercase().chars().filter_map(ch).collect();
     headings.map(|heading| section(heading.trim_start_matches('#').trim())).collect()
 }
 
@@ -49,19 +49,19 @@ fn sections(text: &str) -> BTreeSet<String> {
 fn links(from: &str, line: &str) -> Vec<String> {
     let text: String = line.split('`').step_by(2).collect();
     let targets = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-    let (folder, _) = from.rsplit_once('/').unwrap_or_default();
+    let (dir, _) = from.rsplit_once('/').unwrap_or_default();
     let inside = targets.filter(|target| !target.contains("://"));
     let found = inside.filter_map(|target| match target.split('#').next() {
         Some("") => Some(format!("{from}{target}")),
-        Some(page) if page.ends_with(".md") => Some(resolve(folder, target)),
+        Some(page) if page.ends_with(".md") => Some(resolve(dir, target)),
         _ => None,
     });
     found.collect()
 }
 
 /// Returns the path of a link below the checkout.
-fn resolve(folder: &str, target: &str) -> String {
-    let mut parts: Vec<&str> = folder.split('/').filter(|part| !part.is_empty()).collect();
+fn resolve(dir: &str, target: &str) -> String {
+    let mut parts: Vec<&str> = dir.split('/').filter(|part| !part.is_empty()).collect();
     for part in target.split('/') {
         if part == ".." {
             parts.pop();
@@ -74,7 +74,7 @@ fn resolve(folder: &str, target: &str) -> String {
 
 /// Returns the pages that a line of code or a chart names, such as `docs/operator/metrics.md#alerts`.
 fn mentions(line: &str) -> Vec<String> {
-    let is_outside = |letter: char| !letter.is_ascii_alphanumeric() && !"/._-#".contains(letter);
+    let is_outside = |ch: char| !ch.is_ascii_alphanumeric() && !"/._-#".contains(ch);
     let named = line.match_indices("docs/").map(|(start, _)| {
         let rest = &line[start..];
         rest[..rest.find(is_outside).unwrap_or(rest.len())].trim_end_matches('.')
@@ -86,14 +86,14 @@ fn mentions(line: &str) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn breaches(path: &str, text: &str) -> Vec<String> {
+    fn violations(path: &str, text: &str) -> Vec<String> {
         let page = File {
             path: "docs/operator/a.md".into(),
             text: "# A\n\n## It's *here*\n\n```sh\n# no heading\n```\n".into(),
         };
-        let mut breaches = Vec::new();
-        check(&[page, File { path: path.into(), text: text.into() }], &mut breaches);
-        breaches
+        let mut violations = Vec::new();
+        check(&[page, File { path: path.into(), text: text.into() }], &mut violations);
+        violations
     }
 
     #[test]
@@ -105,7 +105,7 @@ mod tests {
             ("src/a.rs", "// See docs/operator/a.md#its-here.\n"),
             ("charts/a.yaml", "url: https://a.test/docs/operator/a.md#a"),
         ] {
-            assert!(breaches(path, text).is_empty(), "{text}");
+            assert!(violations(path, text).is_empty(), "{text}");
         }
     }
 
@@ -119,7 +119,7 @@ mod tests {
             ("src/a.rs", "\"see docs/operator/a.md#there\""),
             ("charts/a.yaml", "url: docs/c.md"),
         ] {
-            assert_eq!(breaches(path, text).len(), 1, "{text}");
+            assert_eq!(violations(path, text).len(), 1, "{text}");
         }
     }
 }

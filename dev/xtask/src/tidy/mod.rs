@@ -3,14 +3,14 @@
 //! - [`text`]: forbidden text, and the length of files.
 //! - [`name`]: forbidden file names, and the size of directories.
 //! - [`links`]: links to pages that don't exist.
-//! - [`rooms`]: dependencies between the modules of the server, and of the operator.
+//! - [`layers`]: dependencies between the modules of the server, and of the operator.
 //! - [`crates`]: dependencies between our crates.
 //! - [`mutants`]: mutants that no longer apply to the source.
 
 mod crates;
 mod links;
 mod name;
-mod rooms;
+mod layers;
 mod text;
 
 use std::path::Path;
@@ -19,7 +19,7 @@ use crate::run::Failure;
 use crate::{mutants, sources};
 
 /// Extensions of the files that are checked.
-const READ: [&str; 9] = ["rs", "toml", "md", "sh", "yaml", "yml", "proto", "mod", "json"];
+const CHECKED_EXTENSIONS: [&str; 9] = ["rs", "toml", "md", "sh", "yaml", "yml", "proto", "mod", "json"];
 
 /// A file to check.
 pub(crate) struct File {
@@ -31,26 +31,26 @@ pub(crate) struct File {
 /// Checks all rules. The failure lists every violation.
 pub fn check(checkout: &Path) -> Result<(), Failure> {
     let files = read(checkout)?;
-    let mut breaches = Vec::new();
+    let mut violations = Vec::new();
     for file in &files {
-        text::check(file, &mut breaches);
-        name::check(file, &mut breaches);
-        rooms::check(file, &mut breaches);
-        crates::check(file, &mut breaches);
+        text::check(file, &mut violations);
+        name::check(file, &mut violations);
+        layers::check(file, &mut violations);
+        crates::check(file, &mut violations);
     }
-    breaches.extend(mutants::misfits(checkout)?);
-    name::check_directories(&files, &mut breaches);
-    links::check(&files, &mut breaches);
-    if breaches.is_empty() {
+    violations.extend(mutants::check(checkout)?);
+    name::check_directories(&files, &mut violations);
+    links::check(&files, &mut violations);
+    if violations.is_empty() {
         eprintln!("tidy: {} files follow the layout rules", files.len());
         return Ok(());
     }
-    breaches.sort();
-    Err(Failure(format!("layout rules are broken:\n  {}", breaches.join("\n  "))))
+    violations.sort();
+    Err(Failure(format!("layout rules are broken:\n  {}", violations.join("\n  "))))
 }
 
 fn read(checkout: &Path) -> Result<Vec<File>, Failure> {
-    let paths = sources::list(checkout)?.into_iter().filter(|path| is_read(path));
+    let paths = sources::list(checkout)?.into_iter().filter(|path| is_checked(path));
     paths
         .map(|path| {
             let text = std::fs::read_to_string(checkout.join(&path));
@@ -60,19 +60,19 @@ fn read(checkout: &Path) -> Result<Vec<File>, Failure> {
         .collect()
 }
 
-fn is_read(path: &Path) -> bool {
+fn is_checked(path: &Path) -> bool {
     let extension = path.extension().unwrap_or_default().to_string_lossy();
-    READ.contains(&extension.as_ref()) || path.file_name().is_some_and(|name| name == "Makefile")
+    CHECKED_EXTENSIONS.contains(&extension.as_ref()) || path.file_name().is_some_and(|name| name == "Makefile")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::place::Place;
+    use crate::paths::Paths;
 
     #[test]
     fn read_includes_sources_and_skips_git_dir() {
-        let files = read(&Place::find().unwrap().checkout).unwrap();
+        let files = read(&Paths::find().unwrap().checkout).unwrap();
         assert!(files.iter().any(|file| file.path == "dev/xtask/src/tidy/mod.rs"));
         assert!(files.iter().any(|file| file.path.starts_with("tools/ctl/src/bin/")));
         assert!(!files.iter().any(|file| file.path.starts_with(".git/")));
@@ -81,11 +81,11 @@ mod tests {
     #[test]
     fn every_violation_is_reported_with_its_path() {
         let checkout = tempfile::tempdir().unwrap();
-        let folder = checkout.path().join("server/src/bootstrap");
-        std::fs::create_dir_all(&folder).unwrap();
+        let dir = checkout.path().join("server/src/bootstrap");
+        std::fs::create_dir_all(&dir).unwrap();
         std::fs::create_dir_all(checkout.path().join("server/simulator/mutants")).unwrap();
-        std::fs::write(folder.join("mod.rs"), "//! Bootstrap.\nuse crate::node::Node;\n").unwrap();
-        std::fs::write(folder.join("util.rs"), "//! Odds and ends.\n").unwrap();
+        std::fs::write(dir.join("mod.rs"), "//! Bootstrap.\nuse crate::node::Node;\n").unwrap();
+        std::fs::write(dir.join("util.rs"), "//! Odds and ends.\n").unwrap();
         let Failure(text) = check(checkout.path()).unwrap_err();
         assert!(text.contains("server/src/bootstrap/mod.rs:2:"), "{text}");
         assert!(text.contains("server/src/bootstrap/util.rs:"), "{text}");

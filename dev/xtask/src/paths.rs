@@ -6,7 +6,7 @@ use crate::run::Failure;
 
 /// Directories that the tasks use.
 #[derive(Debug)]
-pub struct Place {
+pub struct Paths {
     /// The root of the repository.
     pub checkout: PathBuf,
     /// `QUORATE_CACHE` if set, else `~/.cache/quorate`. Without a home directory, `.cache/quorate` in the checkout.
@@ -15,9 +15,9 @@ pub struct Place {
     pub target: PathBuf,
 }
 
-impl Place {
+impl Paths {
     /// Reads the directories from environment variables.
-    pub fn find() -> Result<Place, Failure> {
+    pub fn find() -> Result<Paths, Failure> {
         let crate_dir = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
         let checkout = crate_dir.as_deref().and_then(|directory| directory.ancestors().nth(2));
         let checkout = checkout.ok_or_else(|| Failure("run this tool with `cargo xtask`".into()))?.to_path_buf();
@@ -27,7 +27,7 @@ impl Place {
             None => home.unwrap_or_else(|| checkout.clone()).join(".cache/quorate"),
         };
         let target = checkout.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()));
-        Ok(Place { checkout, cache, target })
+        Ok(Paths { checkout, cache, target })
     }
 
     /// Returns the directory that contains copies of our binaries.

@@ -40,16 +40,16 @@ const OPERATOR: Crate = Crate {
     shared: &["crd"],
 };
 
-pub(super) fn check(file: &File, breaches: &mut Vec<String>) {
-    for of in [SERVER, OPERATOR] {
-        if let Some(inside) = file.path.strip_prefix(of.sources).filter(|path| path.ends_with(".rs")) {
-            of.check(file, inside, breaches);
+pub(super) fn check(file: &File, violations: &mut Vec<String>) {
+    for rules in [SERVER, OPERATOR] {
+        if let Some(inside) = file.path.strip_prefix(rules.sources).filter(|path| path.ends_with(".rs")) {
+            rules.check(file, inside, violations);
         }
     }
 }
 
 impl Crate {
-    fn check(&self, file: &File, inside: &str, breaches: &mut Vec<String>) {
+    fn check(&self, file: &File, inside: &str, violations: &mut Vec<String>) {
         let own = inside.split('/').next().unwrap_or(inside).trim_end_matches(".rs");
         if self.wiring.contains(&own) || inside.contains("/fixture") {
             return;
@@ -59,7 +59,7 @@ impl Crate {
         for (number, named) in named_modules(&file.text) {
             let is_listed = self.modules.iter().any(|(module, _)| *module == named);
             if is_listed && named != own && !allowed.contains(&named.as_str()) {
-                breaches.push(format!("{}:{number}: the module `{own}` must not use `{named}`", file.path));
+                violations.push(format!("{}:{number}: the module `{own}` must not use `{named}`", file.path));
             }
         }
     }
@@ -105,10 +105,10 @@ fn first_name(path: &str) -> &str {
 mod tests {
     use super::*;
 
-    fn breaches(path: &str, text: &str) -> Vec<String> {
-        let mut breaches = Vec::new();
-        check(&File { path: path.into(), text: text.into() }, &mut breaches);
-        breaches
+    fn violations(path: &str, text: &str) -> Vec<String> {
+        let mut violations = Vec::new();
+        check(&File { path: path.into(), text: text.into() }, &mut violations);
+        violations
     }
 
     #[test]
@@ -121,7 +121,7 @@ mod tests {
             ("operator/src/plan/membership/scale_up.rs", "use crate::observe::View;"),
             ("operator/src/watch.rs", "use crate::reconcile;"),
         ] {
-            assert!(breaches(path, allowed).is_empty(), "{path}: {allowed}");
+            assert!(violations(path, allowed).is_empty(), "{path}: {allowed}");
         }
     }
 
@@ -134,12 +134,12 @@ mod tests {
             ("operator/src/observe/members/auth.rs", "use crate::plan::auth::Found;"),
             ("operator/src/quorum_size.rs", "use crate::observe::View;"),
         ] {
-            assert_eq!(breaches(path, refused).len(), 1, "{path}: {refused}");
+            assert_eq!(violations(path, refused).len(), 1, "{path}: {refused}");
         }
     }
 
     #[test]
     fn paths_in_comments_are_ignored() {
-        assert!(breaches("server/src/recovery/mod.rs", "//! Unlike [`crate::node`], bytes only.").is_empty());
+        assert!(violations("server/src/recovery/mod.rs", "//! Unlike [`crate::node`], bytes only.").is_empty());
     }
 }

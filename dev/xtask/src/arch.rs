@@ -8,47 +8,47 @@ use clap::ValueEnum;
 
 use crate::build::{self, Build};
 use crate::files;
-use crate::place::Place;
+use crate::paths::Paths;
 use crate::run::{self, Failure};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Processor {
+pub enum Arch {
     #[value(name = "x86_64")]
     X86,
     #[value(name = "aarch64")]
     Arm,
 }
 
-impl Processor {
-    pub const ALL: [Processor; 2] = [Processor::X86, Processor::Arm];
+impl Arch {
+    pub const ALL: [Arch; 2] = [Arch::X86, Arch::Arm];
     /// The architecture of this machine.
-    pub const HERE: Processor = if cfg!(target_arch = "aarch64") { Processor::Arm } else { Processor::X86 };
+    pub const HOST: Arch = if cfg!(target_arch = "aarch64") { Arch::Arm } else { Arch::X86 };
 
     /// Returns the name that the kernel, GCC and Rust use.
     pub fn name(self) -> &'static str {
         match self {
-            Processor::X86 => "x86_64",
-            Processor::Arm => "aarch64",
+            Arch::X86 => "x86_64",
+            Arch::Arm => "aarch64",
         }
     }
 
     /// Returns the name that Debian, Go and container images use.
-    pub fn architecture(self) -> &'static str {
+    pub fn debian_name(self) -> &'static str {
         match self {
-            Processor::X86 => "amd64",
-            Processor::Arm => "arm64",
+            Arch::X86 => "amd64",
+            Arch::Arm => "arm64",
         }
     }
 
     /// Returns the command `cargo build` for static, reproducible binaries of this architecture, and installs what it needs.
-    pub fn release_build(self, place: &Place) -> Result<Command, Failure> {
+    pub fn release_build(self, paths: &Paths) -> Result<Command, Failure> {
         let name = self.name();
         let triple = format!("{name}-unknown-linux-gnu");
-        let mut build = run::cargo(place, &["build", "--release", "--target", &triple]);
+        let mut build = run::cargo(paths, &["build", "--release", "--target", &triple]);
         let mut compiler = "c++".to_owned();
-        if self != Processor::HERE {
-            run::run(run::command(place, place.checkout.join("dev/scripts/install-packages"), &[name]))?;
-            run::run(run::command(place, "rustup", &["target", "add", &triple]))?;
+        if self != Arch::HOST {
+            run::run(run::command(paths, paths.checkout.join("dev/scripts/install-packages"), &[name]))?;
+            run::run(run::command(paths, "rustup", &["target", "add", &triple]))?;
             compiler = format!("{name}-linux-gnu-g++");
             build.arg(format!("--config=target.{triple}.linker='{name}-linux-gnu-gcc'"));
             // bindgen's libclang knows only the C headers of this machine.
@@ -56,16 +56,16 @@ impl Processor {
             build.env(format!("BINDGEN_EXTRA_CLANG_ARGS_{}", triple.replace('-', "_")), headers);
         }
         // librocksdb-sys asks for a shared C++ library. The linker takes the static one if it finds that first.
-        let libraries = place.target.join(&triple).join("static");
-        let cxx = run::output(run::command(place, compiler, &["-print-file-name=libstdc++.a"]))?;
+        let libraries = paths.target.join(&triple).join("static");
+        let cxx = run::output(run::command(paths, compiler, &["-print-file-name=libstdc++.a"]))?;
         run::link(Path::new(cxx.trim()), &libraries, "libstdc++.a")?;
 
         let mut flags = vec!["-Ctarget-feature=+crt-static".to_owned(), format!("-Lnative={}", libraries.display())];
-        if self == Processor::Arm {
+        if self == Arch::Arm {
             // Here Rust uses GNU ld, which reads each library once. The C++ library comes after the C library and needs more of it.
             flags.push("-Clink-arg=-Wl,-Bstatic,--start-group,-lc,-lgcc,-lgcc_eh,--end-group".to_owned());
         }
-        flags.extend(remapped(place).map(|(from, to)| format!("--remap-path-prefix={}={to}", from.display())));
+        flags.extend(remapped(paths).map(|(from, to)| format!("--remap-path-prefix={}={to}", from.display())));
         // Cargo adds these to the flags of .cargo/config.toml. RUSTFLAGS would replace them.
         build.arg(format!("--config=target.{triple}.rustflags={}", serde_json::json!(flags)));
         Ok(build)
@@ -74,27 +74,27 @@ impl Processor {
 
 /// Returns the local path prefixes that would appear in panic messages, each with a fixed replacement for reproducible
 /// builds.
-fn remapped(place: &Place) -> impl Iterator<Item = (PathBuf, &'static str)> {
+fn remapped(paths: &Paths) -> impl Iterator<Item = (PathBuf, &'static str)> {
     let home = || std::env::home_dir().unwrap_or_default().join(".cargo");
     let cargo = std::env::var_os("CARGO_HOME").map_or_else(home, PathBuf::from);
     // With a mirror of crates.io, the directory of the crates has the mirror's name.
     let sources = cargo.join("registry/src");
     let registries = files::names(&sources).unwrap_or_default().into_iter().map(move |name| sources.join(name));
     let registries = registries.map(|path| (path, "cargo/registry/src/index.crates.io-1949cf8c6b5b557f"));
-    [(cargo, "cargo"), (place.target.clone(), "target")].into_iter().chain(registries)
+    [(cargo, "cargo"), (paths.target.clone(), "target")].into_iter().chain(registries)
 }
 
 /// Cross-compiles the server and its tools for the other architecture, and writes QEMU wrapper scripts to
 /// `bin/emulated/`.
-pub fn emulated(place: &Place) -> Result<(), Failure> {
-    let Some(other) = Processor::ALL.into_iter().find(|processor| *processor != Processor::HERE) else {
+pub fn emulated(paths: &Paths) -> Result<(), Failure> {
+    let Some(other) = Arch::ALL.into_iter().find(|arch| *arch != Arch::HOST) else {
         return Ok(());
     };
-    for program in build::compile(place, Build::Release(other), &["etcd", "etcdctl", "etcdutl"])? {
-        let script = place.emulated().join(program.file_name().unwrap_or_default());
+    for binary in build::compile(paths, Build::Release(other), &["etcd", "etcdctl", "etcdutl"])? {
+        let script = paths.emulated().join(binary.file_name().unwrap_or_default());
         files::write(
             &script,
-            format!("#!/bin/sh\nexec qemu-{}-static '{}' \"$@\"\n", other.name(), program.display()),
+            format!("#!/bin/sh\nexec qemu-{}-static '{}' \"$@\"\n", other.name(), binary.display()),
         )?;
         std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755))
             .map_err(Failure::io(format!("setting the mode of {}", script.display())))?;
