@@ -102,7 +102,7 @@ fn write_script(kubernetes: &Kubernetes, path: &Path) -> Result<(), Error> {
     for (name, value) in command.get_envs().filter(|(name, _)| *name == "KUBECONFIG") {
         let _ = write!(script, " '{}={}'", name.to_string_lossy(), value.unwrap_or_default().to_string_lossy());
     }
-    let (tools, own) = (binaries::tool("kubectl")?.with_file_name(""), binaries::own_dir());
+    let (tools, own) = (binaries::tool("kubectl")?.with_file_name(""), binaries::bin_dir());
     let (tools, own) = (tools.display(), own.display());
     // Entering the network changes the working directory, so the script changes it back.
     let _ = writeln!(script, " \"PATH={tools}:{own}:$PATH\" sh -c 'cd \"$0\" && exec \"$@\"' \"$PWD\" \"$@\"");

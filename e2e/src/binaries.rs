@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::Error;
 
-const PREPARE: &str = "`make test-all` prepares it";
+const PREPARE_HINT: &str = "`make test-all` prepares it";
 
 /// Implementation of etcd that a test runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -42,7 +42,7 @@ impl Flavour {
 
     fn find(self, name: &str) -> Result<PathBuf, Error> {
         match self {
-            Flavour::Quorate => present(own_dir().join(name), "run `cargo build`, or set QUORATE_BIN"),
+            Flavour::Quorate => require_file(bin_dir().join(name), "run `cargo build`, or set QUORATE_BIN"),
             Flavour::Upstream => tool(name),
         }
     }
@@ -74,31 +74,31 @@ pub fn plugin() -> Result<PathBuf, Error> {
 
 /// Returns the path of a third-party tool, such as `benchmark`, `etcd-dump-logs` or `kubectl`.
 pub fn tool(name: &str) -> Result<PathBuf, Error> {
-    present(directory("QUORATE_TOOLS", "bin/tools").join(name), PREPARE)
+    require_file(dir_from_env("QUORATE_TOOLS", "bin/tools").join(name), PREPARE_HINT)
 }
 
 /// Returns the path of the archive of an image, such as `server`, `debug` or `pause`.
 pub fn image(name: &str) -> Result<PathBuf, Error> {
-    present(images_dir().join(format!("{name}.tar")), PREPARE)
+    require_file(images_dir().join(format!("{name}.tar")), PREPARE_HINT)
 }
 
 /// Returns the directory of the test client written in `language`.
 pub fn client(language: &str) -> Result<PathBuf, Error> {
-    present(directory("QUORATE_CLIENTS", "bin/clients").join(language), PREPARE)
+    require_file(dir_from_env("QUORATE_CLIENTS", "bin/clients").join(language), PREPARE_HINT)
 }
 
 /// Returns a path in a release that was built from git history, such as `previous/etcd` or `earlier-operator/charts`.
 pub fn from_history(path: &str) -> Result<PathBuf, Error> {
-    present(repository().join("bin").join(path), PREPARE)
+    require_file(repository().join("bin").join(path), PREPARE_HINT)
 }
 
 /// Returns the path of the release artifact whose name has this prefix and suffix, with any version in between.
-pub fn released(start: &str, end: &str) -> Result<PathBuf, Error> {
-    let release = directory("QUORATE_RELEASE", "bin/release");
+pub fn release_artifact(start: &str, end: &str) -> Result<PathBuf, Error> {
+    let release = dir_from_env("QUORATE_RELEASE", "bin/release");
     let entries = std::fs::read_dir(&release).into_iter().flatten().flatten();
     let mut names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
     let name = names.find(|name| name.starts_with(start) && name.ends_with(end));
-    present(release.join(name.unwrap_or(format!("{start}…{end}"))), "run `make release`, or set QUORATE_RELEASE")
+    require_file(release.join(name.unwrap_or(format!("{start}…{end}"))), "run `make release`, or set QUORATE_RELEASE")
 }
 
 /// Returns the root directory of a minimal Debian.
@@ -106,27 +106,27 @@ pub fn debian() -> Result<PathBuf, Error> {
     std::fs::canonicalize(tool("debian")?).map_err(Error::io("resolving the link to Debian"))
 }
 
-fn present(path: PathBuf, remedy: &'static str) -> Result<PathBuf, Error> {
+fn require_file(path: PathBuf, remedy: &'static str) -> Result<PathBuf, Error> {
     if path.exists() { Ok(path) } else { Err(Error::Missing { path, remedy }) }
 }
 
 /// Returns the directory of our binaries: `QUORATE_BIN`, or the current executable's build directory, such as
 /// `target/debug`.
-pub fn own_dir() -> PathBuf {
+pub fn bin_dir() -> PathBuf {
     std::env::var_os("QUORATE_BIN").map(PathBuf::from).unwrap_or_else(|| {
-        let program = std::env::current_exe().unwrap_or_default();
+        let executable = std::env::current_exe().unwrap_or_default();
         // cargo keeps test binaries one level further down.
-        program.ancestors().skip(1).find(|directory| !directory.ends_with("deps")).unwrap_or(&program).to_owned()
+        executable.ancestors().skip(1).find(|directory| !directory.ends_with("deps")).unwrap_or(&executable).to_owned()
     })
 }
 
 /// Returns the directory of the images.
 pub fn images_dir() -> PathBuf {
-    directory("QUORATE_IMAGES", "bin/images")
+    dir_from_env("QUORATE_IMAGES", "bin/images")
 }
 
 /// Returns the directory in an environment variable, or `default` relative to the repository root.
-fn directory(variable: &str, default: &str) -> PathBuf {
+fn dir_from_env(variable: &str, default: &str) -> PathBuf {
     std::env::var_os(variable).map_or_else(|| repository().join(default), PathBuf::from)
 }
 

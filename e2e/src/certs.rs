@@ -12,8 +12,8 @@ use time::{Duration, OffsetDateTime};
 use crate::Error;
 
 /// A CA that writes the certificates it issues to a directory.
-pub struct Authority {
-    folder: PathBuf,
+pub struct TestCa {
+    dir: PathBuf,
     name: String,
     issuer: Issuer<'static, KeyPair>,
     next_serial: u64,
@@ -21,7 +21,7 @@ pub struct Authority {
 
 /// Parameters of a certificate to issue.
 #[derive(Debug, Clone)]
-pub struct Wanted {
+pub struct CertSpec {
     /// The certificate has no common name if this is empty.
     pub common_name: String,
     /// SANs: host names and IP addresses.
@@ -30,7 +30,7 @@ pub struct Wanted {
     pub expired: bool,
 }
 
-impl Wanted {
+impl CertSpec {
     /// Returns parameters with SANs for `localhost` and 127.0.0.1.
     pub fn local(common_name: &str) -> Self {
         Self {
@@ -43,49 +43,49 @@ impl Wanted {
 
 /// Files and serial number of a signed certificate.
 #[derive(Debug, Clone)]
-pub struct Signed {
+pub struct IssuedCert {
     pub cert: PathBuf,
     pub key: PathBuf,
     pub serial: u64,
 }
 
-impl Authority {
+impl TestCa {
     /// Creates a self-signed CA and writes its certificate to `NAME.crt`.
-    pub fn new(folder: &Path, name: &str) -> Result<Self, Error> {
+    pub fn new(dir: &Path, name: &str) -> Result<Self, Error> {
         let mut params = CertificateParams::new(Vec::new()).map_err(Error::certificate)?;
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate().map_err(Error::certificate)?;
         let certificate = params.self_signed(&key).map_err(Error::certificate)?;
-        write(&folder.join(format!("{name}.crt")), &certificate.pem())?;
+        write(&dir.join(format!("{name}.crt")), &certificate.pem())?;
         let issuer = Issuer::new(params, key);
-        Ok(Self { folder: folder.to_owned(), name: name.to_owned(), issuer, next_serial: 1000 })
+        Ok(Self { dir: dir.to_owned(), name: name.to_owned(), issuer, next_serial: 1000 })
     }
 
     /// Returns the path of the CA certificate.
     pub fn certificate(&self) -> PathBuf {
-        self.folder.join(format!("{}.crt", self.name))
+        self.dir.join(format!("{}.crt", self.name))
     }
 
     /// Issues a certificate with a new key, and atomically writes each of `FILE.crt` and `FILE.key`.
-    pub fn sign(&mut self, file: &str, wanted: &Wanted) -> Result<Signed, Error> {
-        let mut params = CertificateParams::new(wanted.names.clone()).map_err(Error::certificate)?;
+    pub fn sign(&mut self, file: &str, spec: &CertSpec) -> Result<IssuedCert, Error> {
+        let mut params = CertificateParams::new(spec.names.clone()).map_err(Error::certificate)?;
         params.distinguished_name = DistinguishedName::new();
-        if !wanted.common_name.is_empty() {
-            params.distinguished_name.push(DnType::CommonName, wanted.common_name.as_str());
+        if !spec.common_name.is_empty() {
+            params.distinguished_name.push(DnType::CommonName, spec.common_name.as_str());
         }
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         self.next_serial += 1;
         params.serial_number = Some(SerialNumber::from(self.next_serial));
         let now = OffsetDateTime::now_utc();
         params.not_before = now - Duration::days(2);
-        params.not_after = if wanted.expired { now - Duration::hours(1) } else { now + Duration::days(30) };
+        params.not_after = if spec.expired { now - Duration::hours(1) } else { now + Duration::days(30) };
         let key = KeyPair::generate().map_err(Error::certificate)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(Error::certificate)?;
-        let signed = Signed {
-            cert: self.folder.join(format!("{file}.crt")),
-            key: self.folder.join(format!("{file}.key")),
+        let signed = IssuedCert {
+            cert: self.dir.join(format!("{file}.crt")),
+            key: self.dir.join(format!("{file}.key")),
             serial: self.next_serial,
         };
         write(&signed.key, &key.serialize_pem())?;
@@ -113,7 +113,7 @@ impl Authority {
             key_identifier_method: KeyIdMethod::Sha256,
         };
         let list = list.signed_by(&self.issuer).map_err(Error::certificate)?;
-        let path = self.folder.join(file);
+        let path = self.dir.join(file);
         write(&path, &list.pem().map_err(Error::certificate)?)?;
         Ok(path)
     }

@@ -10,10 +10,10 @@ use crate::Error;
 use crate::binaries::Flavour;
 use crate::environment::link::Link;
 use crate::member::{Member, connect};
-use crate::wait::{self, Look};
+use crate::wait::{self, Check};
 
 /// Timeout for the members to agree on a leader or on a revision.
-const LEADER_LIMIT: Duration = Duration::from_secs(30);
+const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Members and the directory with their data. Dropping the cluster kills the processes and removes the directory.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub struct Cluster {
     initial_cluster: String,
     // Declared after `members`, because fields are dropped in this order and the processes must exit before their directory
     // is removed.
-    folder: TempDir,
+    dir: TempDir,
 }
 
 /// Settings of a cluster to start.
@@ -49,23 +49,23 @@ impl Builder {
 
     /// Creates the directory and reserves the ports, but starts no member.
     pub fn prepare(self) -> Result<Cluster, Error> {
-        self.make(false)
+        self.build(false)
     }
 
     /// Like [`Builder::prepare`], but with TLS for clients and peers. The caller must add the flags for the
     /// certificates.
     pub fn prepare_secured(self) -> Result<Cluster, Error> {
-        self.make(true)
+        self.build(true)
     }
 
-    fn make(self, secured: bool) -> Result<Cluster, Error> {
-        let folder = tempfile::Builder::new()
+    fn build(self, secured: bool) -> Result<Cluster, Error> {
+        let dir = tempfile::Builder::new()
             .prefix("quorate-e2e-")
             .tempdir()
             .map_err(Error::io("creating a temporary directory"))?;
         let mut members = Vec::new();
         for at in 0..self.size {
-            let mut member = Member::prepare(self.flavour, &format!("m{at}"), folder.path())?;
+            let mut member = Member::prepare(self.flavour, &format!("m{at}"), dir.path())?;
             if secured {
                 member.secure_clients()?;
                 member.secure_peers();
@@ -73,12 +73,12 @@ impl Builder {
             self.flags.iter().for_each(|flag| member.flag(flag.clone()));
             members.push(member);
         }
-        Ok(Cluster { initial_cluster: list(&members), members, folder })
+        Ok(Cluster { initial_cluster: initial_cluster_flag(&members), members, dir })
     }
 }
 
 /// Returns the value of `--initial-cluster` for these members.
-fn list(members: &[Member]) -> String {
+fn initial_cluster_flag(members: &[Member]) -> String {
     members.iter().map(Member::initial_entry).collect::<Vec<_>>().join(",")
 }
 
@@ -96,7 +96,7 @@ impl Cluster {
     /// Routes peer traffic to member `at` through a fault-injecting proxy. Call it before the first start.
     pub async fn link(&mut self, at: usize) -> Result<Link, Error> {
         let link = self.members[at].link().await?;
-        self.initial_cluster = list(&self.members);
+        self.initial_cluster = initial_cluster_flag(&self.members);
         Ok(link)
     }
 
@@ -112,7 +112,7 @@ impl Cluster {
     /// Starts the first `count` members as a cluster without the others, and waits until each is healthy.
     pub async fn launch_first(&mut self, count: usize) -> Result<(), Error> {
         let first = &mut self.members[..count];
-        let list = list(first);
+        let list = initial_cluster_flag(first);
         first.iter_mut().try_for_each(|member| member.start(&list))?;
         for member in first {
             member.ready().await?;
@@ -126,10 +126,10 @@ impl Cluster {
         let peer_url = self.members[at].peer_url();
         let mut client = self.members[self.leader().await?].client().await?;
         self.members[at].flag("--initial-cluster-state=existing");
-        wait::until("the addition of a member", LEADER_LIMIT, async || {
+        wait::until("the addition of a member", AGREEMENT_TIMEOUT, async || {
             Ok(match client.member_add([peer_url.clone()], None).await {
-                Ok(added) => Look::Yes(added.member().map_or(0, etcd_client::Member::id)),
-                Err(error) => Look::NotYet(error.to_string()),
+                Ok(added) => Check::Ready(added.member().map_or(0, etcd_client::Member::id)),
+                Err(error) => Check::Pending(error.to_string()),
             })
         })
         .await
@@ -166,8 +166,8 @@ impl Cluster {
     }
 
     /// Returns the directory with the data and logs of all members. It is removed with the cluster.
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     /// Returns the value of `--initial-cluster` for these members.
@@ -187,31 +187,31 @@ impl Cluster {
 
     /// Waits until all running members agree on a leader, and returns its index in [`Cluster::members`].
     pub async fn leader(&self) -> Result<usize, Error> {
-        wait::until("agreement on a leader", LEADER_LIMIT, async || Ok(self.look_for_leader().await)).await
+        wait::until("agreement on a leader", AGREEMENT_TIMEOUT, async || Ok(self.probe_leader().await)).await
     }
 
     /// Transfers leadership to member `at`.
-    pub async fn lead(&self, at: usize) -> Result<(), Error> {
+    pub async fn transfer_leadership(&self, at: usize) -> Result<(), Error> {
         let id = self.members[at].id().await?;
-        wait::until(&format!("the leadership of {}", self.members[at].name()), LEADER_LIMIT, async || {
+        wait::until(&format!("the leadership of {}", self.members[at].name()), AGREEMENT_TIMEOUT, async || {
             let leader = self.leader().await?;
             if leader == at {
-                return Ok(Look::Yes(()));
+                return Ok(Check::Ready(()));
             }
             // The transfer fails while the transferee lags.
             let moved = self.members[leader].client().await?.move_leader(id).await;
-            Ok(Look::NotYet(format!("{moved:?}")))
+            Ok(Check::Pending(format!("{moved:?}")))
         })
         .await
     }
 
-    async fn look_for_leader(&self) -> Look<usize> {
+    async fn probe_leader(&self) -> Check<usize> {
         let mut leaders = Vec::new();
         let mut found = None;
         for (at, member) in self.members.iter().enumerate().filter(|(_, member)| member.is_started()) {
             let status = match member.client().await {
                 Ok(mut client) => client.status().await,
-                Err(error) => return Look::NotYet(error.to_string()),
+                Err(error) => return Check::Pending(error.to_string()),
             };
             match status {
                 Ok(status) => {
@@ -221,19 +221,19 @@ impl Cluster {
                     }
                     leaders.push(status.leader());
                 }
-                Err(error) => return Look::NotYet(error.to_string()),
+                Err(error) => return Check::Pending(error.to_string()),
             }
         }
         leaders.dedup();
         match (found, leaders.as_slice()) {
-            (Some(at), [_]) => Look::Yes(at),
-            _ => Look::NotYet(format!("leaders seen: {leaders:x?}")),
+            (Some(at), [_]) => Check::Ready(at),
+            _ => Check::Pending(format!("leaders seen: {leaders:x?}")),
         }
     }
 
     /// Waits until all running members have the same revision, and returns the HashKV of each member at that revision.
     pub async fn hashes(&self) -> Result<Vec<u32>, Error> {
-        let revision = wait::until("equal revisions", LEADER_LIMIT, async || {
+        let revision = wait::until("equal revisions", AGREEMENT_TIMEOUT, async || {
             let mut revisions = Vec::new();
             for member in self.started() {
                 let status = member.client().await?.status().await.map_err(Error::client("status"))?;
@@ -241,8 +241,8 @@ impl Cluster {
             }
             revisions.dedup();
             Ok(match revisions.as_slice() {
-                [revision] => Look::Yes(*revision),
-                _ => Look::NotYet(format!("revisions: {revisions:?}")),
+                [revision] => Check::Ready(*revision),
+                _ => Check::Pending(format!("revisions: {revisions:?}")),
             })
         })
         .await?;
@@ -255,12 +255,12 @@ impl Cluster {
     }
 
     /// Waits until all running members have the same revision. Returns an error if their data differs then.
-    pub async fn must_agree(&self) -> Result<(), Error> {
+    pub async fn check_hashes_match(&self) -> Result<(), Error> {
         let hashes = self.hashes().await?;
         if hashes.windows(2).all(|pair| pair[0] == pair[1]) {
             return Ok(());
         }
-        Err(Error::Answer { what: "the members have different data".to_owned(), answer: format!("HashKV {hashes:?}") })
+        Err(Error::Unexpected { what: "the members have different data".to_owned(), detail: format!("HashKV {hashes:?}") })
     }
 
     fn started(&self) -> impl Iterator<Item = &Member> {

@@ -7,7 +7,7 @@ use std::{fs, io};
 use crate::Error;
 
 /// Contents of a directory at one moment.
-pub struct Contents {
+pub struct DirSnapshot {
     root: PathBuf,
     entries: BTreeMap<PathBuf, Entry>,
 }
@@ -27,16 +27,16 @@ pub enum Change {
     Removed(PathBuf),
 }
 
-impl Contents {
+impl DirSnapshot {
     /// Reads everything below `root`. Doesn't follow symbolic links.
-    pub fn of(root: &Path) -> Result<Contents, Error> {
+    pub fn capture(root: &Path) -> Result<DirSnapshot, Error> {
         let entries = read(root).map_err(Error::io(format!("reading all files below {}", root.display())))?;
-        Ok(Contents { root: root.to_owned(), entries })
+        Ok(DirSnapshot { root: root.to_owned(), entries })
     }
 
     /// Reads the directory again, and returns all differences.
     pub fn changes(&self) -> Result<Vec<Change>, Error> {
-        let mut now = Contents::of(&self.root)?.entries;
+        let mut now = DirSnapshot::capture(&self.root)?.entries;
         let mut changes = Vec::new();
         for (path, before) in &self.entries {
             match now.remove(path) {
@@ -88,7 +88,7 @@ mod tests {
         for name in ["below/altered", "kept", "removed"] {
             fs::write(path(name), "a").unwrap();
         }
-        let contents = Contents::of(root.path()).unwrap();
+        let contents = DirSnapshot::capture(root.path()).unwrap();
         assert_eq!(contents.changes().unwrap(), []);
 
         fs::write(path("below/altered"), "b").unwrap();

@@ -17,10 +17,10 @@ pub enum Error {
     Missing { path: PathBuf, remedy: &'static str },
     /// A process exited unexpectedly.
     #[error("{name} exited ({status}); the end of its log:\n{log}")]
-    Ended { name: String, status: String, log: String },
+    Exited { name: String, status: String, log: String },
     /// A condition didn't become true within its timeout.
     #[error("timed out after {waited_ms} ms waiting for {what}; last seen: {last}")]
-    TooLate { what: String, waited_ms: u128, last: String },
+    Timeout { what: String, waited_ms: u128, last: String },
     /// A call of the etcd client failed.
     #[error("{what}")]
     Client {
@@ -31,8 +31,8 @@ pub enum Error {
     #[error("creating a certificate")]
     Certificate(#[source] rcgen::Error),
     /// A response was not as expected.
-    #[error("{what}: {answer}")]
-    Answer { what: String, answer: String },
+    #[error("{what}: {detail}")]
+    Unexpected { what: String, detail: String },
 }
 
 impl Error {

@@ -12,12 +12,12 @@ use crate::client::health;
 use crate::environment::link::Link;
 use crate::port::Port;
 use crate::process::Process;
-use crate::wait::{self, Look};
+use crate::wait::{self, Check};
 
 /// Timeout for a started member to become healthy.
-const READY_LIMIT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for a call. After it, the outcome is unknown.
-const CALL_LIMIT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// `GOMAXPROCS` values that members alternate between, to cover both the single-threaded and the multi-threaded
 /// runtime.
 const THREADS: [&str; 2] = ["1", "4"];
@@ -28,10 +28,10 @@ pub struct Member {
     name: String,
     flavour: Flavour,
     /// Server to run instead of the flavour's.
-    program: Option<PathBuf>,
+    binary: Option<PathBuf>,
     /// Command that runs the server, such as `strace` with its options.
     wrapper: Vec<String>,
-    folder: PathBuf,
+    dir: PathBuf,
     client: Port,
     peer: Port,
     /// URL of a link in front of the peer port.
@@ -46,13 +46,13 @@ pub struct Member {
 
 impl Member {
     /// Reserves the ports of a member. Starts nothing. The data directory will be `folder/NAME.etcd`.
-    pub fn prepare(flavour: Flavour, name: &str, folder: &Path) -> Result<Member, Error> {
+    pub fn prepare(flavour: Flavour, name: &str, dir: &Path) -> Result<Member, Error> {
         Ok(Member {
             name: name.to_owned(),
             flavour,
-            program: None,
+            binary: None,
             wrapper: Vec::new(),
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             client: Port::reserve()?,
             peer: Port::reserve()?,
             link_url: None,
@@ -95,12 +95,12 @@ impl Member {
     /// Selects the binary for all later starts. The data directory stays.
     pub fn set_flavour(&mut self, flavour: Flavour) {
         self.flavour = flavour;
-        self.program = None;
+        self.binary = None;
     }
 
     /// Selects another release of the server for all later starts, until [`Member::set_flavour`] is called.
-    pub fn set_program(&mut self, program: &Path) {
-        self.program = Some(program.to_owned());
+    pub fn set_binary(&mut self, binary: &Path) {
+        self.binary = Some(binary.to_owned());
     }
 
     /// Sets a wrapper command for later starts. It must `exec` the server. An empty slice removes the wrapper.
@@ -120,14 +120,14 @@ impl Member {
     }
 
     pub fn data_dir(&self) -> PathBuf {
-        self.folder.join(format!("{}.etcd", self.name))
+        self.dir.join(format!("{}.etcd", self.name))
     }
 
     /// Returns the largest SST file of a store that was never replaced by a snapshot. `None` until the store is flushed.
-    pub fn largest_table(&self) -> Option<PathBuf> {
+    pub fn largest_sst(&self) -> Option<PathBuf> {
         let files = std::fs::read_dir(self.data_dir().join("member/store/rows-1")).ok()?.flatten();
-        let tables = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "sst"));
-        tables.max_by_key(|table| table.metadata().map_or(0, |about| about.len())).map(|table| table.path())
+        let ssts = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "sst"));
+        ssts.max_by_key(|sst| sst.metadata().map_or(0, |metadata| metadata.len())).map(|sst| sst.path())
     }
 
     /// Returns the address for clients, without a scheme.
@@ -152,14 +152,14 @@ impl Member {
     /// Starts the process with this value of `--initial-cluster`, or without the flag if the value is empty. [`Member::ready`] waits until
     /// it is healthy.
     pub fn start(&mut self, initial_cluster: &str) -> Result<(), Error> {
-        let program = self.program.clone().map_or_else(|| self.flavour.etcd(), Ok)?;
+        let binary = self.binary.clone().map_or_else(|| self.flavour.etcd(), Ok)?;
         let mut command = match self.wrapper.split_first() {
             Some((wrapper, options)) => {
                 let mut command = Command::new(wrapper);
-                command.args(options).arg(program);
+                command.args(options).arg(binary);
                 command
             }
-            None => Command::new(program),
+            None => Command::new(binary),
         };
         // The developer's environment variables, such as `ETCD_*` or proxy settings, must not affect the member.
         command.env_clear();
@@ -180,7 +180,7 @@ impl Member {
         if !initial_cluster.is_empty() {
             command.args(["--initial-cluster", initial_cluster]);
         }
-        let log = self.folder.join(format!("{}.log", self.name));
+        let log = self.dir.join(format!("{}.log", self.name));
         self.process = Some(Process::start(&format!("{} {}", self.flavour, self.name), command, &log)?);
         Ok(())
     }
@@ -189,9 +189,9 @@ impl Member {
     pub async fn ready(&mut self) -> Result<(), Error> {
         let address = self.metrics.as_ref().unwrap_or(&self.client).address();
         let what = format!("health of {}", self.name);
-        wait::until(&what, READY_LIMIT, async || {
-            self.running()?.must_run()?;
-            Ok(Look::ok(health::is_healthy(address).await))
+        wait::until(&what, READY_TIMEOUT, async || {
+            self.running()?.check_running()?;
+            Ok(Check::from_result(health::is_healthy(address).await))
         })
         .await
     }
@@ -199,7 +199,7 @@ impl Member {
     /// Returns the process, or an error if it wasn't started.
     pub fn running(&mut self) -> Result<&mut Process, Error> {
         let name = &self.name;
-        self.process.as_mut().ok_or_else(|| Error::Ended {
+        self.process.as_mut().ok_or_else(|| Error::Exited {
             name: name.clone(),
             status: "not started".into(),
             log: String::new(),
@@ -253,7 +253,7 @@ pub async fn connect(endpoints: &[String]) -> Result<Client, Error> {
 }
 
 pub(crate) fn connect_options() -> ConnectOptions {
-    ConnectOptions::new().with_connect_timeout(CALL_LIMIT).with_timeout(CALL_LIMIT)
+    ConnectOptions::new().with_connect_timeout(REQUEST_TIMEOUT).with_timeout(REQUEST_TIMEOUT)
 }
 
 /// Returns the number of threads for a member: `QUORATE_E2E_THREADS`, or else a number that depends on the names of the test and the

@@ -29,18 +29,18 @@ pub fn flags(help: &str) -> Surface {
 }
 
 /// Returns all subcommands of a tool and their flags, each prefixed with the tool's name.
-pub async fn commands(ctl: &Ctl, program: &str) -> Result<Surface, Error> {
+pub async fn commands(ctl: &Ctl, binary: &str) -> Result<Surface, Error> {
     let mut surface = Surface::new();
-    let mut left = vec![Vec::<String>::new()];
-    while let Some(path) = left.pop() {
+    let mut pending = vec![Vec::<String>::new()];
+    while let Some(path) = pending.pop() {
         let mut arguments = path.clone();
         arguments.push("--help".to_owned());
         let help = ctl.run(&arguments).await?;
         let help = format!("{}{}", help.stdout, help.stderr);
-        let name = [&[program.to_owned()], &path[..]].concat().join(" ");
+        let name = [&[binary.to_owned()], &path[..]].concat().join(" ");
         surface.extend(options(&help, &name));
         for command in subcommands(&help) {
-            left.push([&path[..], &[command]].concat());
+            pending.push([&path[..], &[command]].concat());
         }
         surface.insert(name, String::new());
     }

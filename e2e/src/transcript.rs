@@ -3,7 +3,7 @@
 
 use crate::Error;
 use crate::client::ctl::{Ctl, Output};
-use crate::client::terminal::Answer;
+use crate::client::terminal::PromptReply;
 
 /// JSON fields and columns whose numbers differ between runs.
 const VARIABLE_FIELDS: [&str; 9] =
@@ -19,17 +19,17 @@ pub struct Step {
     pub line: &'static str,
     pub input: &'static str,
     /// Replies to password prompts. If there are any, the tool runs on a pseudoterminal.
-    pub answers: &'static [Answer],
+    pub prompts: &'static [PromptReply],
 }
 
 /// Returns a step without input.
 pub const fn step(line: &'static str) -> Step {
-    typed(line, "")
+    with_stdin(line, "")
 }
 
 /// Returns a step with `input` on stdin.
-pub const fn typed(line: &'static str, input: &'static str) -> Step {
-    Step { line, input, answers: &[] }
+pub const fn with_stdin(line: &'static str, input: &'static str) -> Step {
+    Step { line, input, prompts: &[] }
 }
 
 /// Returns steps without input.
@@ -44,8 +44,8 @@ pub const fn steps<const N: usize>(lines: [&'static str; N]) -> [Step; N] {
 }
 
 /// Returns a step that runs on a terminal.
-pub const fn asked(line: &'static str, answers: &'static [Answer]) -> Step {
-    Step { line, input: "", answers }
+pub const fn with_prompts(line: &'static str, prompts: &'static [PromptReply]) -> Step {
+    Step { line, input: "", prompts }
 }
 
 /// Runs the steps one after the other and returns the normalised transcript.
@@ -58,20 +58,20 @@ pub async fn record(ctl: &Ctl, steps: &[Step]) -> Result<String, Error> {
             (ctl, line) = (ctl.variable(name, value), rest);
         }
         let arguments: Vec<String> = line.split(' ').map(|argument| argument.replace('_', " ")).collect();
-        let output = match step.answers {
+        let output = match step.prompts {
             [] => ctl.run_with_input(&arguments, step.input).await?,
-            answers => ctl.run_on_terminal(&arguments, answers).await?,
+            prompts => ctl.run_on_terminal(&arguments, prompts).await?,
         };
         let Output { stdout, stderr, code } = output;
         // Our help is worded differently from upstream's, so only its presence is compared.
         let is_help = stdout.lines().any(|line| line.starts_with("Usage:"));
         let stdout = if is_help { "(help)\n".to_owned() } else { normalise(&stdout) };
-        let (said, usage) = match stderr.find("Usage:").filter(|at| *at == 0 || stderr[..*at].ends_with('\n')) {
+        let (errors, usage) = match stderr.find("Usage:").filter(|at| *at == 0 || stderr[..*at].ends_with('\n')) {
             Some(at) => (&stderr[..at], "! (usage)\n"),
             None => (stderr.as_str(), ""),
         };
-        let said: String = normalise(said).lines().map(|line| format!("! {line}\n")).collect();
-        session += &format!("$ {}\n{stdout}{said}{usage}", step.line);
+        let errors: String = normalise(errors).lines().map(|line| format!("! {line}\n")).collect();
+        session += &format!("$ {}\n{stdout}{errors}{usage}", step.line);
         if code != 0 {
             session += &format!("[exit code {code}]\n");
         }
@@ -98,16 +98,16 @@ pub fn difference(part: &str, expected: &str, got: &str) -> String {
 /// they prompt for a password, and it fails without a terminal.
 pub fn normalise(text: &str) -> String {
     let is_noise = |line: &&str| line.starts_with(r#"{"level":"#) || line.starts_with("stty: ");
-    text.lines().filter(|line| !is_noise(line)).map(|line| normal_line(line) + "\n").collect()
+    text.lines().filter(|line| !is_noise(line)).map(|line| normalise_line(line) + "\n").collect()
 }
 
-fn normal_line(line: &str) -> String {
+fn normalise_line(line: &str) -> String {
     // The width of a table's columns depends on the ids in them.
     if line.starts_with(['┌', '├', '└']) {
         return "─".to_owned();
     }
     if line.starts_with('│') && line.contains("  ") {
-        return normal_line(&line.split_whitespace().collect::<Vec<_>>().join(" "));
+        return normalise_line(&line.split_whitespace().collect::<Vec<_>>().join(" "));
     }
     let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | ':' | '_' | 'µ');
     let mut out = String::new();

@@ -4,38 +4,38 @@ use std::time::{Duration, Instant};
 
 use crate::Error;
 
-const STEP: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Result of a check.
-pub enum Look<T> {
+pub enum Check<T> {
     /// The condition is true.
-    Yes(T),
+    Ready(T),
     /// The condition isn't true yet. The string describes the observed state for the timeout error.
-    NotYet(String),
+    Pending(String),
 }
 
-impl<T> Look<T> {
-    /// Maps `Err` to [`Look::NotYet`], so that the check is retried.
-    pub fn ok(result: Result<T, impl ToString>) -> Look<T> {
-        result.map_or_else(|error| Look::NotYet(error.to_string()), Look::Yes)
+impl<T> Check<T> {
+    /// Maps `Err` to [`Check::Pending`], so that the check is retried.
+    pub fn from_result(result: Result<T, impl ToString>) -> Check<T> {
+        result.map_or_else(|error| Check::Pending(error.to_string()), Check::Ready)
     }
 }
 
-/// Polls a condition until it is true or `limit` expires. An error from the check is returned immediately.
+/// Polls a condition until it is true or `timeout` expires. An error from the check is returned immediately.
 pub async fn until<T>(
     what: &str,
-    limit: Duration,
-    mut look: impl AsyncFnMut() -> Result<Look<T>, Error>,
+    timeout: Duration,
+    mut check: impl AsyncFnMut() -> Result<Check<T>, Error>,
 ) -> Result<T, Error> {
     let start = Instant::now();
     loop {
-        let last = match look().await? {
-            Look::Yes(value) => return Ok(value),
-            Look::NotYet(last) => last,
+        let last = match check().await? {
+            Check::Ready(value) => return Ok(value),
+            Check::Pending(last) => last,
         };
-        if start.elapsed() >= limit {
-            return Err(Error::TooLate { what: what.to_owned(), waited_ms: start.elapsed().as_millis(), last });
+        if start.elapsed() >= timeout {
+            return Err(Error::Timeout { what: what.to_owned(), waited_ms: start.elapsed().as_millis(), last });
         }
-        tokio::time::sleep(STEP).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use hyper::Method;
 use quorate_e2e::Error;
-use quorate_e2e::history::Dial;
-use quorate_e2e::kubernetes::{Image, Operated, bucket};
+use quorate_e2e::history::Dialer;
+use quorate_e2e::kubernetes::{Image, OperatorEnv, bucket};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
@@ -44,7 +44,7 @@ pub struct Arguments {
     output: Option<PathBuf>,
 }
 
-async fn create_resource(site: &Operated, kind: &str, name: &str, spec: &Value) -> Result<(), Error> {
+async fn create_resource(site: &OperatorEnv, kind: &str, name: &str, spec: &Value) -> Result<(), Error> {
     let object = json!({"apiVersion": "quorate.io/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
     site.kubernetes.apply(&object.to_string()).await.map(drop)
 }
@@ -60,13 +60,13 @@ fn cluster(more: &Value) -> Value {
 }
 
 pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
-    let mut site = Operated::with_images(1, &[&bucket::IMAGES[..], &[Image::UpstreamEtcd]].concat()).await?;
+    let mut site = OperatorEnv::with_images(1, &[&bucket::IMAGES[..], &[Image::UpstreamEtcd]].concat()).await?;
     site.kubernetes.apply(bucket::MANIFEST).await?;
     create_resource(&site, "EtcdCluster", "sample", &cluster(&json!({}))).await?;
-    site.running("sample", 3).await?;
+    site.wait_running("sample", 3).await?;
     let dial = site.dial("sample").await?;
     let (full, mib) = (dial.clone(), arguments.mib);
-    let inside = site.inside()?;
+    let inside = site.netns_runtime()?;
     inside.run(async move { fill(&full.connect(0).await?, mib).await }).await??;
 
     let mut table = String::from("| | |\n|---|---:|\n");
@@ -117,7 +117,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
 }
 
 /// Creates a backup and returns the seconds until it is complete.
-async fn backup(site: &Operated, name: &str) -> Result<f64, Error> {
+async fn backup(site: &OperatorEnv, name: &str) -> Result<f64, Error> {
     let started = Instant::now();
     create_resource(site, "EtcdBackup", name, &json!({"clusterName": "sample", "store": bucket::store()})).await?;
     let path = format!("{API}/etcdbackups/{name}");
@@ -125,15 +125,15 @@ async fn backup(site: &Operated, name: &str) -> Result<f64, Error> {
     let over = site.kubernetes.api().until("a backup", WAIT_TIMEOUT, &path, is_over).await?;
     match over["status"]["phase"] == "Completed" {
         true => Ok(started.elapsed().as_secs_f64()),
-        false => Err(Error::Answer { what: "a backup".into(), answer: over["status"].to_string() }),
+        false => Err(Error::Unexpected { what: "a backup".into(), detail: over["status"].to_string() }),
     }
 }
 
 /// Measures the RPO: the maximum age, in seconds, of the newest change in the object store while clients write.
-async fn recovery_point(site: &mut Operated, dial: &Dial) -> Result<f64, Error> {
+async fn recovery_point(site: &mut OperatorEnv, dial: &Dialer) -> Result<f64, Error> {
     let spec = json!({"clusterName": "sample", "schedule": "0 0 1 1 *", "store": bucket::store(), "recorder": {}});
     create_resource(site, "EtcdBackupSchedule", "recorded", &spec).await?;
-    let inside = site.inside()?;
+    let inside = site.netns_runtime()?;
     let clients = Clients::start(&inside, dial, CLIENTS, REQUEST_INTERVAL);
     let path = "/api/v1/namespaces/default/pods?labelSelector=quorate.io%2Fschedule%3Drecorded";
     let runs = |pods: &Value| pods["items"][0]["status"]["containerStatuses"][0]["ready"] == true;
@@ -161,7 +161,7 @@ fn parse_timestamp(text: &str) -> Option<time::OffsetDateTime> {
 }
 
 async fn get(url: &str) -> Result<Value, Error> {
-    let failed = |error: &dyn std::fmt::Display| Error::Answer { what: url.to_owned(), answer: error.to_string() };
+    let failed = |error: &dyn std::fmt::Display| Error::Unexpected { what: url.to_owned(), detail: error.to_string() };
     let client = hyper_util::client::legacy::Client::builder(hyper_util::rt::TokioExecutor::new());
     let client = client.build_http::<http_body_util::Empty<hyper::body::Bytes>>();
     let response = client.get(url.parse().map_err(|error| failed(&error))?).await.map_err(|error| failed(&error))?;
@@ -171,15 +171,15 @@ async fn get(url: &str) -> Result<Value, Error> {
 
 /// Migrates an etcd cluster to Quorate. Returns the write downtime of the cutover in seconds, and the mirror's lag in
 /// revisions just before it.
-async fn measure_migration(site: &mut Operated) -> Result<(f64, Value), Error> {
+async fn measure_migration(site: &mut OperatorEnv) -> Result<(f64, Value), Error> {
     let image = Image::UpstreamEtcd.name();
     let (repository, tag) = image.rsplit_once(':').unwrap_or((&image, "latest"));
     let upstream = json!({"image": {"repository": repository, "tag": tag, "pullPolicy": "Never"}});
     create_resource(site, "EtcdCluster", "old", &cluster(&upstream)).await?;
-    site.running("old", 3).await?;
+    site.wait_running("old", 3).await?;
     let old = site.dial("old").await?;
     let full = old.clone();
-    let inside = site.inside()?;
+    let inside = site.netns_runtime()?;
     inside.run(async move { fill(&full.connect(0).await?, 400).await }).await??;
     let clients = Clients::start(&inside, &old, CLIENTS, REQUEST_INTERVAL);
     let migrate = json!({"endpoints": ["https://old-client.default.svc:2379"], "tlsSecret": "old-client-tls"});
@@ -191,7 +191,7 @@ async fn measure_migration(site: &mut Operated) -> Result<(f64, Value), Error> {
     let lag = site.cluster("new").await?["status"]["migration"]["lag"].take();
     clients.finish().await?;
     let stopped = Instant::now();
-    site.change("new", json!({"cutOver": true})).await?;
+    site.patch_spec("new", json!({"cutOver": true})).await?;
     let new = site.dial("new").await?;
     let first = async move {
         loop {
@@ -204,7 +204,7 @@ async fn measure_migration(site: &mut Operated) -> Result<(f64, Value), Error> {
         }
     };
     let downtime = tokio::time::timeout(WAIT_TIMEOUT, inside.run(first)).await;
-    downtime.map_err(|_| Error::Answer { what: "the new cluster".into(), answer: "it accepts no writes".into() })?
+    downtime.map_err(|_| Error::Unexpected { what: "the new cluster".into(), detail: "it accepts no writes".into() })?
         .map(|downtime| (downtime, lag))
 }
 

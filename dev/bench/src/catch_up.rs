@@ -9,9 +9,9 @@ use etcd_client::{Client, MemberAddOptions};
 use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::cost::Cost;
+use quorate_e2e::resource_usage::ResourceUsage;
 use quorate_e2e::member::Member;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 
 use crate::driver::open_loop::at_fixed_rate;
 use crate::report::publish::publish;
@@ -97,7 +97,7 @@ async fn add_learner(flavour: Flavour, cluster: &mut Cluster, name: &str, rate: 
     }
     let mut client = clients[0].clone();
     let rss =
-        async |cluster: &mut Cluster| Ok::<u64, Error>(Cost::of(cluster.member(leader).running()?.pid())?.rss_bytes);
+        async |cluster: &mut Cluster| Ok::<u64, Error>(ResourceUsage::from_pid(cluster.member(leader).running()?.pid())?.rss_bytes);
 
     rustix::fs::sync();
     let write = |number: usize| put(clients[number % clients.len()].clone(), number % KEYS);
@@ -105,7 +105,7 @@ async fn add_learner(flavour: Flavour, cluster: &mut Cluster, name: &str, rate: 
     let ((), before) = at_fixed_rate(rate, tokio::time::sleep(BASELINE_DURATION), write).await;
     let rss_before = rss(cluster).await?;
 
-    let mut member = Member::prepare(flavour, name, cluster.folder())?;
+    let mut member = Member::prepare(flavour, name, cluster.dir())?;
     member.flag("--initial-cluster-state=existing");
     member.flag("--quota-backend-bytes=8589934592");
     let add = MemberAddOptions::new().with_is_learner();
@@ -116,7 +116,7 @@ async fn add_learner(flavour: Flavour, cluster: &mut Cluster, name: &str, rate: 
     let mut rss_peak = rss_before;
     let caught_up = async {
         wait::until("the new member to catch up", CATCH_UP_TIMEOUT, async || {
-            member.running()?.must_run()?;
+            member.running()?.check_running()?;
             rss_peak = rss_peak.max(rss(cluster).await?);
             let wanted = revision(&mut client).await? - i64::from(rate) / 4;
             let found = match member.client().await {
@@ -124,9 +124,9 @@ async fn add_learner(flavour: Flavour, cluster: &mut Cluster, name: &str, rate: 
                 Err(error) => Err(error),
             };
             Ok(match found {
-                Ok(found) if found >= wanted => Look::Yes(()),
-                Ok(found) => Look::NotYet(format!("revision {found}, not {wanted}")),
-                Err(error) => Look::NotYet(error.to_string()),
+                Ok(found) if found >= wanted => Check::Ready(()),
+                Ok(found) => Check::Pending(format!("revision {found}, not {wanted}")),
+                Err(error) => Check::Pending(error.to_string()),
             })
         })
         .await?;

@@ -117,7 +117,7 @@ async fn first_write(clients: &[Client], started: Instant) -> Result<Duration, E
             break;
         }
     }
-    Err(Error::TooLate { what: "a write".into(), waited_ms: FAILOVER_TIMEOUT.as_millis(), last: "no write succeeded".into() })
+    Err(Error::Timeout { what: "a write".into(), waited_ms: FAILOVER_TIMEOUT.as_millis(), last: "no write succeeded".into() })
 }
 
 /// Returns the longest time between two successful writes. Watches for at least `MIN_OBSERVATION`, and until writes succeed again.

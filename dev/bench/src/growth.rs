@@ -140,9 +140,9 @@ async fn watch(cluster: &mut Cluster, keys: u64) -> Result<f64, Error> {
     let mut received = 0;
     while received < CHANGES {
         let response = stream.message().await.map_err(Error::client("the events of a watch"))?;
-        let response = response.filter(|response| !response.canceled()).ok_or_else(|| Error::Answer {
+        let response = response.filter(|response| !response.canceled()).ok_or_else(|| Error::Unexpected {
             what: "a watch ended".into(),
-            answer: format!("after {received} of {CHANGES} events"),
+            detail: format!("after {received} of {CHANGES} events"),
         })?;
         received += response.events().len();
     }

@@ -138,7 +138,7 @@ async fn time_puts(cluster: &Cluster, background: Background, arguments: &Argume
     }
     match other.join() {
         Ok(done) => done.map(|()| millis),
-        Err(_) => Err(Error::Answer { what: "the other client".into(), answer: "it panicked".into() }),
+        Err(_) => Err(Error::Unexpected { what: "the other client".into(), detail: "it panicked".into() }),
     }
 }
 
@@ -183,9 +183,9 @@ async fn read(endpoint: &str, background: Background, bytes: usize) -> Result<()
         .header("content-type", kind)
         .header("te", "trailers")
         .body(StreamBody::new(body.boxed()))
-        .map_err(|error| Error::Answer { what: path.to_owned(), answer: error.to_string() })?;
+        .map_err(|error| Error::Unexpected { what: path.to_owned(), detail: error.to_string() })?;
     let client = legacy::Client::builder(TokioExecutor::new()).http2_only(!is_json).build::<_, _>(HttpConnector::new());
-    let broken = |error: &dyn std::error::Error| Error::Answer { what: path.to_owned(), answer: error.to_string() };
+    let broken = |error: &dyn std::error::Error| Error::Unexpected { what: path.to_owned(), detail: error.to_string() };
     let mut response = client.request(request).await.map_err(|error| broken(&error))?.into_body();
     let mut got = 0;
     while let Some(frame) = response.frame().await {
@@ -195,7 +195,7 @@ async fn read(endpoint: &str, background: Background, bytes: usize) -> Result<()
         }
     }
     if got < bytes {
-        return Err(Error::Answer { what: path.to_owned(), answer: format!("{got} bytes") });
+        return Err(Error::Unexpected { what: path.to_owned(), detail: format!("{got} bytes") });
     }
     Ok(())
 }

@@ -75,7 +75,7 @@ async fn fill(cluster: &mut Cluster, keys: u64) -> Result<f64, Error> {
         &format!("--key-space-size={keys}"),
         &format!("--total={keys}"),
     ];
-    Ctl::of(tool("benchmark")?).limit(STEP_TIMEOUT).run(&arguments).await?.success()?;
+    Ctl::new(tool("benchmark")?).timeout(STEP_TIMEOUT).run(&arguments).await?.success()?;
     let elapsed = start.elapsed().as_secs_f64();
     // Waits until all members have applied all keys, so that this work doesn't affect the next measurements.
     cluster.hashes().await?;

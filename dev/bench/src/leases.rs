@@ -108,9 +108,9 @@ async fn renew(cluster: &mut Cluster) -> Result<(f64, f64), Error> {
         &format!("--total={RENEWALS}"),
     ];
     let before = figures::costs(cluster)?;
-    let report = Ctl::of(tool("benchmark")?).limit(STEP_TIMEOUT).run(&arguments).await?.success()?;
+    let report = Ctl::new(tool("benchmark")?).timeout(STEP_TIMEOUT).run(&arguments).await?.success()?;
     let used = figures::costs(cluster)?.cpu_seconds - before.cpu_seconds;
     let what = "the report of the load generator".to_owned();
-    let summary = Summary::parse(&report).ok_or(Error::Answer { what, answer: report })?;
+    let summary = Summary::parse(&report).ok_or(Error::Unexpected { what, detail: report })?;
     Ok((summary.requests_per_second, 1e6 * used / f64::from(RENEWALS)))
 }

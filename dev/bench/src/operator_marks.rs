@@ -8,7 +8,7 @@ use clap::Args;
 use hyper::Method;
 use quorate_e2e::Error;
 use quorate_e2e::binaries::{Flavour, repository};
-use quorate_e2e::kubernetes::{Datastore, Operated};
+use quorate_e2e::kubernetes::{Datastore, OperatorEnv};
 use serde_json::{Value, json};
 
 use crate::driver::clients::Clients;
@@ -64,15 +64,15 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
 }
 
 async fn round_of_changes() -> Result<[f64; 8], Error> {
-    let mut site = Operated::install(3, Flavour::Quorate, Datastore::Upstream).await?;
+    let mut site = OperatorEnv::install(3, Flavour::Quorate, Datastore::Upstream).await?;
     let started = Instant::now();
     let seconds = |since: Instant| since.elapsed().as_secs_f64();
     let sample = repository().join("docs/operator/sample.yaml").display().to_string();
     site.kubernetes.kubectl(&["apply", "--filename", &sample]).await?.success()?;
-    site.running("sample", 3).await?;
+    site.wait_running("sample", 3).await?;
     let formed = seconds(started);
 
-    let inside = site.inside()?;
+    let inside = site.netns_runtime()?;
     let dial = site.dial("sample").await?;
     let clients = Clients::start(&inside, &dial, CLIENTS, REQUEST_INTERVAL);
     tokio::time::sleep(BASELINE_DURATION).await;
@@ -95,7 +95,7 @@ async fn round_of_changes() -> Result<[f64; 8], Error> {
     site.kubernetes.api().expect(Method::DELETE, &format!("{PVCS}/data-{victim}"), None).await?;
     site.kubernetes.api().expect(Method::DELETE, &format!("{PODS}/{victim}"), None).await?;
     site.until("sample", "another member", |status| !names(status).contains(&victim)).await?;
-    site.running("sample", 3).await?;
+    site.wait_running("sample", 3).await?;
     let replaced = seconds(started);
 
     let clients = Clients::start(&inside, &dial, CLIENTS, REQUEST_INTERVAL);
@@ -105,10 +105,10 @@ async fn round_of_changes() -> Result<[f64; 8], Error> {
 }
 
 /// Changes the cluster's spec and returns the seconds until the operator has applied it.
-async fn time_change(site: &mut Operated, spec: Value, replicas: usize) -> Result<f64, Error> {
+async fn time_change(site: &mut OperatorEnv, spec: Value, replicas: usize) -> Result<f64, Error> {
     let started = Instant::now();
-    site.change("sample", spec).await?;
-    site.running("sample", replicas).await?;
+    site.patch_spec("sample", spec).await?;
+    site.wait_running("sample", replicas).await?;
     Ok(started.elapsed().as_secs_f64())
 }
 
@@ -123,12 +123,12 @@ fn member(cluster: &Value, role: &str) -> String {
     member.and_then(|member| member["name"].as_str()).unwrap_or_default().to_owned()
 }
 
-async fn uid(site: &Operated, pod: &str) -> Result<Value, Error> {
+async fn uid(site: &OperatorEnv, pod: &str) -> Result<Value, Error> {
     Ok(site.kubernetes.api().expect(Method::GET, &format!("{PODS}/{pod}"), None).await?["metadata"]["uid"].take())
 }
 
 /// Waits until the pod has been replaced and the new one is ready.
-async fn wait_for_replacement_pod(site: &mut Operated, name: &str, before: &Value) -> Result<(), Error> {
+async fn wait_for_replacement_pod(site: &mut OperatorEnv, name: &str, before: &Value) -> Result<(), Error> {
     let is_another = |pod: &Value| {
         let conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
         let mut ready = conditions.filter(|condition| condition["type"] == "Ready" && condition["status"] == "True");

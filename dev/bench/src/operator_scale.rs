@@ -10,8 +10,8 @@ use clap::Args;
 use hyper::Method;
 use quorate_e2e::Error;
 use quorate_e2e::client::health;
-use quorate_e2e::kubernetes::Operated;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::kubernetes::OperatorEnv;
+use quorate_e2e::wait::{self, Check};
 use serde_json::Value;
 
 use crate::report::publish::publish;
@@ -42,7 +42,7 @@ pub struct Arguments {
 }
 
 pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
-    let mut site = Operated::start(3).await?;
+    let mut site = OperatorEnv::start(3).await?;
     let started = Instant::now();
     for first in (0..arguments.clusters).step_by(BATCH) {
         let last = (first + BATCH).min(arguments.clusters);
@@ -54,10 +54,10 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     }
     // After this time the operator has filled its caches and finished the retries of its start.
     tokio::time::sleep(Duration::from_secs(90)).await;
-    let (cost, calls, writes) = (site.cost()?, calls(&site).await?, writes(&site).await?);
+    let (cost, calls, writes) = (site.resource_usage()?, calls(&site).await?, writes(&site).await?);
     let since = Instant::now();
     tokio::time::sleep(Duration::from_secs(60 * arguments.minutes)).await;
-    let (later, hours) = (site.cost()?, since.elapsed().as_secs_f64() / 3600.0);
+    let (later, hours) = (site.resource_usage()?, since.elapsed().as_secs_f64() / 3600.0);
     let busy = 100.0 * (later.cpu_seconds - cost.cpu_seconds) / since.elapsed().as_secs_f64();
     let (called, written) = (self::calls(&site).await? - calls, self::writes(&site).await? - writes);
     let mut table = String::from("| | |\n|---|---:|\n");
@@ -74,7 +74,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
 }
 
 /// Gives the operator a default image that doesn't exist, and waits until all clusters report the failure. Returns a row for the table.
-async fn roll_out_missing_image(site: &mut Operated, clusters: usize) -> Result<String, Error> {
+async fn roll_out_missing_image(site: &mut OperatorEnv, clusters: usize) -> Result<String, Error> {
     site.kill().await?;
     site.launch_with(MISSING_IMAGE)?;
     let reports_failure = |status: &Value| status["message"].as_str().is_some_and(|text| text.contains("it has failed for"));
@@ -88,7 +88,7 @@ async fn roll_out_missing_image(site: &mut Operated, clusters: usize) -> Result<
 }
 
 /// Rolls out a new default image to all clusters. Returns rows for the table.
-async fn update(site: &mut Operated, clusters: usize) -> Result<String, Error> {
+async fn update(site: &mut OperatorEnv, clusters: usize) -> Result<String, Error> {
     let before = writes(site).await?;
     site.kill().await?;
     site.launch_with(NEXT_IMAGE)?;
@@ -98,7 +98,7 @@ async fn update(site: &mut Operated, clusters: usize) -> Result<String, Error> {
         count(list, |status| status["update"]["phase"] == "Done" && status["image"] == NEXT_IMAGE) == clusters
     })
     .await?;
-    let (minutes, cost) = (since.elapsed().as_secs_f64() / 60.0, site.cost()?);
+    let (minutes, cost) = (since.elapsed().as_secs_f64() / 60.0, site.resource_usage()?);
     let [called, written] = [calls(site).await?, writes(site).await? - before].map(|count| count / clusters as f64);
     let memory = cost.rss_bytes as f64 / f64::from(1 << 20);
     Ok(format!(
@@ -117,7 +117,7 @@ fn manifest(number: usize) -> String {
 
 /// Lists all clusters until `predicate` accepts the list. Pauses between two lists, because each takes the API server some time.
 async fn until(
-    site: &Operated,
+    site: &OperatorEnv,
     what: &str,
     limit: Duration,
     mut predicate: impl FnMut(&Value) -> bool,
@@ -128,9 +128,9 @@ async fn until(
         let updates = ["Waiting", "Running", "Failed", "Done"].map(|phase| (phase, in_phase(&list, phase)));
         let running = count(&list, |status| status["phase"] == "Running");
         Ok(if predicate(&list) {
-            Look::Yes(list)
+            Check::Ready(list)
         } else {
-            Look::NotYet(format!("{running} run; updates: {updates:?}"))
+            Check::Pending(format!("{running} run; updates: {updates:?}"))
         })
     })
     .await
@@ -147,8 +147,8 @@ fn in_phase(list: &Value, phase: &str) -> usize {
 }
 
 /// Returns the number of requests that the operator has sent to the API server since its start.
-async fn calls(site: &Operated) -> Result<f64, Error> {
-    let (_, text) = site.inside()?.run(health::get(METRICS, "/metrics")).await??;
+async fn calls(site: &OperatorEnv) -> Result<f64, Error> {
+    let (_, text) = site.netns_runtime()?.run(health::get(METRICS, "/metrics")).await??;
     Ok(sum(text.lines().filter(|line| line.starts_with("quorate_operator_api_requests_total{"))))
 }
 
@@ -159,7 +159,7 @@ fn sum<'a>(lines: impl Iterator<Item = &'a str>) -> f64 {
 
 /// Returns the number of write requests that the API server has received for the resource types that only the operator
 /// writes.
-async fn writes(site: &Operated) -> Result<f64, Error> {
+async fn writes(site: &OperatorEnv) -> Result<f64, Error> {
     let text = site.kubernetes.kubectl(&["get", "--raw", "/metrics"]).await?.success()?;
     let is_write = |line: &&str| {
         let has =

@@ -71,7 +71,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
 async fn save(mib: usize, snapshot: &Path) -> Result<(), Error> {
     let source = Cluster::builder(Flavour::Upstream, 1).flag("--quota-backend-bytes=8589934592").start().await?;
     crate::driver::fill::fill(&source.client().await?, mib).await?;
-    let ctl = Ctl::etcdctl(Flavour::Upstream, &source.endpoints())?.limit(STEP_TIMEOUT);
+    let ctl = Ctl::etcdctl(Flavour::Upstream, &source.endpoints())?.timeout(STEP_TIMEOUT);
     ctl.run(&["snapshot", "save", &snapshot.to_string_lossy()]).await?.success().map(drop)
 }
 
@@ -94,7 +94,7 @@ async fn restore(flavour: Flavour, snapshot: &Path) -> Result<(f64, f64), Error>
         arguments.push("--native-format".to_owned());
     }
     let started = Instant::now();
-    Ctl::etcdutl(flavour)?.limit(STEP_TIMEOUT).run(&arguments).await?.success()?;
+    Ctl::etcdutl(flavour)?.timeout(STEP_TIMEOUT).run(&arguments).await?.success()?;
     let restore = started.elapsed().as_secs_f64();
     let started = Instant::now();
     cluster.launch(0)?;

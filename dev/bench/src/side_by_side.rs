@@ -61,9 +61,9 @@ pub async fn measure(arguments: &Arguments, workloads: &[Workload], meaning: &st
     let chosen = || workloads.iter().copied().filter(|workload| workload.name.contains(&arguments.only));
     if chosen().next().is_none() {
         let names: Vec<&str> = workloads.iter().map(|workload| workload.name).collect();
-        return Err(Error::Answer {
+        return Err(Error::Unexpected {
             what: "--only must be a part of one of these names".into(),
-            answer: names.join("; "),
+            detail: names.join("; "),
         });
     }
     let mut clusters = Vec::new();
@@ -106,10 +106,10 @@ async fn run(workload: &Workload, cluster: &mut Cluster, scale: f64) -> Result<S
     arguments.extend(workload.arguments.iter().map(|&argument| argument.to_owned()));
     arguments.push(format!("{}={total}", workload.total_flag));
     let before = costs(cluster)?;
-    let report = Ctl::of(tool("benchmark")?).limit(RUN_TIMEOUT).run(&arguments).await?.success()?;
+    let report = Ctl::new(tool("benchmark")?).timeout(RUN_TIMEOUT).run(&arguments).await?.success()?;
     let after = costs(cluster)?;
     let what = format!("the report of the load generator for {}", workload.name);
-    let summary = Summary::parse(&report).ok_or(Error::Answer { what, answer: report })?;
+    let summary = Summary::parse(&report).ok_or(Error::Unexpected { what, detail: report })?;
     Ok(Sample {
         summary,
         cpu_seconds_per_1000: (after.cpu_seconds - before.cpu_seconds) * 1000.0 / (total * workload.responses_per_call) as f64,

@@ -12,7 +12,7 @@ use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::gateway::Gateway;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 
 use crate::report::publish::publish;
 use crate::report::statistics::{median, percentile};
@@ -179,11 +179,11 @@ async fn posts_per_second(cluster: &Cluster, arguments: &Arguments) -> Result<f6
 }
 
 async fn post(gateway: &Gateway, body: String) -> Result<(), Error> {
-    let response = gateway.ask("POST", "/v3/kv/put", body).await?;
+    let response = gateway.send("POST", "/v3/kv/put", body).await?;
     if response.code == 200 {
         return Ok(());
     }
-    Err(Error::Answer { what: "a put by the gateway".into(), answer: response.code.to_string() })
+    Err(Error::Unexpected { what: "a put by the gateway".into(), detail: response.code.to_string() })
 }
 
 /// Returns the 99th percentile of latency in ms, for one client that puts at a steady pace.
@@ -239,7 +239,7 @@ impl Flood {
             let _ = caller.await;
         }
         let done = wait::until("a login after the flood", Duration::from_secs(60), async || {
-            Ok(Look::ok(pair.client(true).await.map(drop)))
+            Ok(Check::from_result(pair.client(true).await.map(drop)))
         });
         done.await
     }

@@ -9,18 +9,18 @@ use tokio::io::AsyncWriteExt;
 
 use crate::Error;
 use crate::binaries::Flavour;
-use crate::client::terminal::{self, Answer};
+use crate::client::terminal::{self, PromptReply};
 
-/// Timeout after which a command is killed. [`Ctl::limit`] changes it.
-const LIMIT: Duration = Duration::from_secs(120);
+/// Timeout after which a command is killed. [`Ctl::timeout`] changes it.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A command-line tool, with arguments that every call starts with.
 #[derive(Clone, Debug)]
 pub struct Ctl {
     binary: PathBuf,
-    first_arguments: Vec<String>,
+    base_arguments: Vec<String>,
     variables: Vec<(String, String)>,
-    limit: Duration,
+    timeout: Duration,
 }
 
 /// Output and exit code of a call.
@@ -38,9 +38,9 @@ impl Output {
         if self.code == 0 {
             return Ok(self.stdout);
         }
-        Err(Error::Answer {
+        Err(Error::Unexpected {
             what: format!("exit code {}", self.code),
-            answer: format!("{}{}", self.stdout, self.stderr),
+            detail: format!("{}{}", self.stdout, self.stderr),
         })
     }
 }
@@ -48,26 +48,26 @@ impl Output {
 impl Ctl {
     /// Returns etcdctl for the given endpoints.
     pub fn etcdctl(flavour: Flavour, endpoints: &[String]) -> Result<Ctl, Error> {
-        let first_arguments = vec![format!("--endpoints={}", endpoints.join(","))];
-        Ok(Ctl { first_arguments, ..Ctl::of(flavour.etcdctl()?) })
+        let base_arguments = vec![format!("--endpoints={}", endpoints.join(","))];
+        Ok(Ctl { base_arguments, ..Ctl::new(flavour.etcdctl()?) })
     }
 
     pub fn etcdutl(flavour: Flavour) -> Result<Ctl, Error> {
-        Ok(Ctl::of(flavour.etcdutl()?))
+        Ok(Ctl::new(flavour.etcdutl()?))
     }
 
-    pub fn of(binary: PathBuf) -> Ctl {
-        Ctl { binary, first_arguments: Vec::new(), variables: Vec::new(), limit: LIMIT }
+    pub fn new(binary: PathBuf) -> Ctl {
+        Ctl { binary, base_arguments: Vec::new(), variables: Vec::new(), timeout: DEFAULT_TIMEOUT }
     }
 
     /// Copies the binary and arguments of `command`, but not its environment.
-    pub(crate) fn like(command: &std::process::Command) -> Ctl {
-        command.get_args().map(OsStr::to_string_lossy).fold(Ctl::of(command.get_program().into()), Ctl::argument)
+    pub(crate) fn from_command(command: &std::process::Command) -> Ctl {
+        command.get_args().map(OsStr::to_string_lossy).fold(Ctl::new(command.get_program().into()), Ctl::argument)
     }
 
     /// Adds an argument that precedes those of every call.
     pub fn argument(mut self, argument: impl Into<String>) -> Ctl {
-        self.first_arguments.push(argument.into());
+        self.base_arguments.push(argument.into());
         self
     }
 
@@ -78,8 +78,8 @@ impl Ctl {
     }
 
     /// Sets the timeout after which a call is killed.
-    pub fn limit(mut self, limit: Duration) -> Ctl {
-        self.limit = limit;
+    pub fn timeout(mut self, timeout: Duration) -> Ctl {
+        self.timeout = timeout;
         self
     }
 
@@ -89,8 +89,8 @@ impl Ctl {
     }
 
     /// Runs the tool on a pseudoterminal and replies to its password prompts.
-    pub async fn run_on_terminal<A: AsRef<OsStr>>(&self, arguments: &[A], answers: &[Answer]) -> Result<Output, Error> {
-        terminal::run(self.command(arguments), answers).await
+    pub async fn run_on_terminal<A: AsRef<OsStr>>(&self, arguments: &[A], prompts: &[PromptReply]) -> Result<Output, Error> {
+        terminal::run(self.command(arguments), prompts).await
     }
 
     /// Runs the tool with `input` on stdin.
@@ -103,11 +103,11 @@ impl Ctl {
             // A tool that doesn't read stdin may already have exited.
             let _ = stdin.write_all(input.as_bytes()).await;
         }
-        let ended = tokio::time::timeout(self.limit, child.wait_with_output()).await;
-        let output = ended
-            .map_err(|_| Error::TooLate {
+        let result = tokio::time::timeout(self.timeout, child.wait_with_output()).await;
+        let output = result
+            .map_err(|_| Error::Timeout {
                 what: format!("the exit of {what}"),
-                waited_ms: self.limit.as_millis(),
+                waited_ms: self.timeout.as_millis(),
                 last: "running".into(),
             })?
             .map_err(Error::io(format!("waiting for {what}")))?;
@@ -120,7 +120,7 @@ impl Ctl {
 
     fn command<A: AsRef<OsStr>>(&self, arguments: &[A]) -> std::process::Command {
         let mut command = std::process::Command::new(&self.binary);
-        command.args(&self.first_arguments).args(arguments);
+        command.args(&self.base_arguments).args(arguments);
         // The developer's environment variables, such as `ETCDCTL_*` or proxy settings, must not affect the tool. Some tools need `HOME`.
         // Some need `PATH` to start subprocesses: the command that runs under a lock, or stty, which hides a typed password.
         command.env_clear().env("HOME", std::env::temp_dir());

@@ -18,9 +18,9 @@ use crate::binaries::Flavour;
 use crate::cluster::Cluster;
 
 /// Timeout for a response.
-const LIMIT: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Capacity of a stream's request queue.
-const WAITING_REQUESTS: usize = 8;
+const REQUEST_QUEUE_SIZE: usize = 8;
 /// Fields that differ between runs, or between servers because they describe the server itself.
 const VARIABLE_FIELDS: [&str; 11] = [
     "cluster_id",
@@ -40,7 +40,7 @@ const ID_DIGITS: usize = 15;
 /// Minimum length of the address of a running member. Its port has more digits than the ports that the tests choose.
 const ADDRESS_CHARS: usize = "http://127.0.0.1:1024".len();
 /// Prefixes of error messages about malformed JSON. The rest of such a message depends on the parser.
-const PARSERS_WORDS: [&str; 4] = ["proto:", "invalid character", "unexpected EOF", "invalid value"];
+const PARSER_ERROR_PREFIXES: [&str; 4] = ["proto:", "invalid character", "unexpected EOF", "invalid value"];
 
 /// A request in a table of test steps.
 #[derive(Clone, Copy, Debug)]
@@ -60,23 +60,23 @@ impl Step {
 
 /// Returns a POST request.
 pub const fn post(path: &'static str, body: &'static str) -> Step {
-    of("POST", path, body)
+    with_method("POST", path, body)
 }
 
 /// Returns a request with any method.
-pub const fn of(method: &'static str, path: &'static str, body: &'static str) -> Step {
+pub const fn with_method(method: &'static str, path: &'static str, body: &'static str) -> Step {
     Step { method, path, body, only_first_line: false }
 }
 
 /// A fully buffered HTTP response.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     pub code: u16,
     pub headers: Vec<(String, String)>,
     pub body: String,
 }
 
-impl Answer {
+impl HttpResponse {
     /// Returns the status, content type and normalised body as text.
     pub fn comparable(&self) -> String {
         let kind = self.headers.iter().find(|(name, _)| name == "content-type");
@@ -90,41 +90,41 @@ impl Answer {
 pub fn lines(text: &str) -> Vec<Value> {
     let parsed: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(text).into_iter().collect();
     match parsed {
-        Ok(lines) => lines.into_iter().map(normal).collect(),
+        Ok(lines) => lines.into_iter().map(normalise_json).collect(),
         Err(_) => vec![Value::from(text)],
     }
 }
 
 /// Replaces values that differ between runs.
-pub fn normal(value: Value) -> Value {
+pub fn normalise_json(value: Value) -> Value {
     match value {
         Value::Object(fields) => {
             let field = |(name, value): (String, Value)| {
                 let value = match name.as_str() {
                     // The field `leader` can also be an object with the key of an election, which doesn't differ.
                     variable if VARIABLE_FIELDS.contains(&variable) && !value.is_object() => Value::from("VARIES"),
-                    "TTL" => seconds(value),
-                    "members" => in_order(normal(value)),
-                    _ => normal(value),
+                    "TTL" => round_ttl(value),
+                    "members" => sorted(normalise_json(value)),
+                    _ => normalise_json(value),
                 };
                 (name, value)
             };
             fields.into_iter().map(field).collect()
         }
-        Value::Array(items) => items.into_iter().map(normal).collect(),
+        Value::Array(items) => items.into_iter().map(normalise_json).collect(),
         Value::String(text) if text.len() >= ID_DIGITS && text.bytes().all(|byte| byte.is_ascii_digit()) => {
             Value::from("ID")
         }
         Value::String(text) if text.starts_with("http://127.0.0.1:") && text.len() >= ADDRESS_CHARS => {
             Value::from("ADDRESS")
         }
-        Value::String(text) if PARSERS_WORDS.iter().any(|words| text.starts_with(words)) => Value::from("NO REQUEST"),
+        Value::String(text) if PARSER_ERROR_PREFIXES.iter().any(|words| text.starts_with(words)) => Value::from("NO REQUEST"),
         other => other,
     }
 }
 
 /// Sorts members by their normalised text. Servers list them by id, and ids are random.
-fn in_order(list: Value) -> Value {
+fn sorted(list: Value) -> Value {
     match list {
         Value::Array(mut items) => {
             items.sort_by_key(Value::to_string);
@@ -135,7 +135,7 @@ fn in_order(list: Value) -> Value {
 }
 
 /// Rounds a TTL just below 600 s up to 600, to hide the seconds since the lease was granted.
-fn seconds(given: Value) -> Value {
+fn round_ttl(given: Value) -> Value {
     match given.as_str().and_then(|text| text.parse::<i64>().ok()) {
         Some(seconds) if (590..600).contains(&seconds) => Value::from("600"),
         _ => given,
@@ -145,7 +145,7 @@ fn seconds(given: Value) -> Value {
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
 /// Starts upstream's server and the server under test, and returns both with their gateways.
-pub async fn both() -> Result<[(Cluster, Gateway); 2], Error> {
+pub async fn start_both() -> Result<[(Cluster, Gateway); 2], Error> {
     let theirs = Cluster::single(Flavour::Upstream).await?;
     let ours = Cluster::single(Flavour::under_test()).await?;
     Ok([theirs, ours].map(|cluster| {
@@ -167,48 +167,48 @@ impl Gateway {
     }
 
     /// Sends a request and buffers the whole response.
-    pub async fn ask(&self, method: &str, path: &str, body: String) -> Result<Answer, Error> {
-        self.ask_with(method, path, &[], body).await
+    pub async fn send(&self, method: &str, path: &str, body: String) -> Result<HttpResponse, Error> {
+        self.send_with_headers(method, path, &[], body).await
     }
 
-    pub async fn ask_with(
+    pub async fn send_with_headers(
         &self,
         method: &str,
         path: &str,
         headers: &[(&str, &str)],
         body: String,
-    ) -> Result<Answer, Error> {
+    ) -> Result<HttpResponse, Error> {
         let what = format!("{method} {path}");
         let body = Body::new(Full::new(Bytes::from(body)));
-        let answer = async {
+        let exchange = async {
             let response = self.request(method, path, headers, body).await?;
             let code = response.status().as_u16();
             let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
             let headers = response.headers().iter();
             let headers = headers.map(|(name, value)| (name.to_string(), text(value.as_bytes()))).collect();
-            let body = response.into_body().collect().await.map_err(|error| unanswered(&what, &error))?;
-            Ok(Answer { code, headers, body: text(&body.to_bytes()) })
+            let body = response.into_body().collect().await.map_err(|error| request_error(&what, &error))?;
+            Ok(HttpResponse { code, headers, body: text(&body.to_bytes()) })
         };
-        tokio::time::timeout(LIMIT, answer).await.map_err(|_| too_late(&what))?
+        tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await.map_err(|_| timeout_error(&what))?
     }
 
     /// Sends the steps in order, and returns each request with its normalised response.
     pub async fn record(&self, steps: &[Step]) -> Result<Vec<String>, Error> {
-        let mut known = Known::default();
+        let mut state = SessionState::default();
         let mut session = Vec::new();
         for Step { method, path, body, only_first_line } in steps {
-            let sent = body.replace("ADDED", &known.added).replace("LEADER", &known.leader);
-            let headers = [("authorization", known.token.as_str())];
-            let headers = if known.token.is_empty() { &[] } else { headers.as_slice() };
-            let answer = match only_first_line {
+            let sent = body.replace("ADDED", &state.added).replace("LEADER", &state.leader);
+            let headers = [("authorization", state.token.as_str())];
+            let headers = if state.token.is_empty() { &[] } else { headers.as_slice() };
+            let response = match only_first_line {
                 true => self.first_line(path, headers, sent).await?,
                 false => {
-                    let answer = self.ask_with(method, path, headers, sent).await?;
-                    known.learn(&answer);
-                    answer.comparable()
+                    let response = self.send_with_headers(method, path, headers, sent).await?;
+                    state.update(&response);
+                    response.comparable()
                 }
             };
-            session.push(format!("{method} {path} {body}\n{answer}"));
+            session.push(format!("{method} {path} {body}\n{response}"));
         }
         Ok(session)
     }
@@ -216,25 +216,25 @@ impl Gateway {
     async fn first_line(&self, path: &str, headers: &[(&str, &str)], body: String) -> Result<String, Error> {
         let response = self.request("POST", path, headers, Body::new(Full::new(Bytes::from(body)))).await?;
         let code = response.status();
-        let answer = Replies::Begun(response.into_body());
-        let mut stream = Stream { path: path.to_owned(), requests: None, answer, read: Vec::new() };
+        let replies = ResponseState::Streaming(response.into_body());
+        let mut stream = Stream { path: path.to_owned(), requests: None, response: replies, buffer: Vec::new() };
         Ok(format!("{code}\n{}", stream.line().await?.unwrap_or_default()))
     }
 
     /// Opens a bidirectional streaming RPC.
     pub fn open(&self, path: &str) -> Stream {
-        let (requests, body) = mpsc::channel::<Bytes>(WAITING_REQUESTS);
+        let (requests, body) = mpsc::channel::<Bytes>(REQUEST_QUEUE_SIZE);
         let body = futures::stream::unfold(body, async |mut body| {
             let chunk = body.recv().await?;
             Some((Ok(Frame::data(chunk)), body))
         });
         let (gateway, owned_path) = (self.clone(), path.to_owned());
         // Runs in a task, because the server may send its response headers only after the first request.
-        let answer = tokio::spawn(async move {
+        let response = tokio::spawn(async move {
             let body = Body::new(StreamBody::new(body));
             Ok(gateway.request("POST", &owned_path, &[], body).await?.into_body())
         });
-        Stream { path: path.to_owned(), requests: Some(requests), answer: Replies::Awaited(answer), read: Vec::new() }
+        Stream { path: path.to_owned(), requests: Some(requests), response: ResponseState::Pending(response), buffer: Vec::new() }
     }
 
     async fn request(
@@ -245,19 +245,19 @@ impl Gateway {
         body: Body,
     ) -> Result<Response<Incoming>, Error> {
         let what = format!("{method} {path}");
-        let method = Method::from_bytes(method.as_bytes()).map_err(|error| unanswered(&what, &error))?;
+        let method = Method::from_bytes(method.as_bytes()).map_err(|error| request_error(&what, &error))?;
         let mut request = Request::builder().method(method).uri(format!("http://{}{path}", self.endpoint));
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let request = request.body(body).map_err(|error| unanswered(&what, &error))?;
-        self.client.request(request).await.map_err(|error| unanswered(&what, &error))
+        let request = request.body(body).map_err(|error| request_error(&what, &error))?;
+        self.client.request(request).await.map_err(|error| request_error(&what, &error))
     }
 }
 
 /// Values from earlier responses that later requests need.
 #[derive(Default)]
-struct Known {
+struct SessionState {
     /// Id of the member that was added last.
     added: String,
     /// Key that proves the leadership of an election, as JSON.
@@ -265,9 +265,9 @@ struct Known {
     token: String,
 }
 
-impl Known {
-    fn learn(&mut self, answer: &Answer) {
-        let reply: Value = serde_json::from_str(&answer.body).unwrap_or_default();
+impl SessionState {
+    fn update(&mut self, response: &HttpResponse) {
+        let reply: Value = serde_json::from_str(&response.body).unwrap_or_default();
         let text = |value: &Value| value.as_str().map(str::to_owned);
         self.added = text(&reply["member"]["ID"]).unwrap_or_else(|| self.added.clone());
         self.token = text(&reply["token"]).unwrap_or_else(|| self.token.clone());
@@ -283,70 +283,70 @@ pub struct Stream {
     path: String,
     /// `None` once the request stream is closed.
     requests: Option<mpsc::Sender<Bytes>>,
-    answer: Replies,
+    response: ResponseState,
     /// Received bytes of a line that isn't complete yet.
-    read: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
 #[derive(Debug)]
-enum Replies {
-    Awaited(JoinHandle<Result<Incoming, Error>>),
-    Begun(Incoming),
+enum ResponseState {
+    Pending(JoinHandle<Result<Incoming, Error>>),
+    Streaming(Incoming),
 }
 
 impl Stream {
     pub async fn send(&self, request: &str) -> Result<(), Error> {
-        let gone = || Error::Answer { what: self.path.clone(), answer: "the request stream is closed".into() };
+        let gone = || Error::Unexpected { what: self.path.clone(), detail: "the request stream is closed".into() };
         let requests = self.requests.as_ref().ok_or_else(gone)?;
         requests.send(Bytes::from(request.to_owned())).await.map_err(|_| gone())
     }
 
-    pub fn end_requests(&mut self) {
+    pub fn close_send(&mut self) {
         self.requests = None;
     }
 
     /// Returns the next reply, normalised, or `None` at the end.
     pub async fn line(&mut self) -> Result<Option<Value>, Error> {
         let what = self.path.clone();
-        tokio::time::timeout(LIMIT, self.next_line()).await.map_err(|_| too_late(&what))?
+        tokio::time::timeout(RESPONSE_TIMEOUT, self.next_line()).await.map_err(|_| timeout_error(&what))?
     }
 
     async fn next_line(&mut self) -> Result<Option<Value>, Error> {
         loop {
-            if let Some(end) = self.read.iter().position(|&byte| byte == b'\n') {
-                let line: Vec<u8> = self.read.drain(..=end).collect();
-                let value = serde_json::from_slice(&line).map_err(|error| unanswered(&self.path, &error))?;
-                return Ok(Some(normal(value)));
+            if let Some(end) = self.buffer.iter().position(|&byte| byte == b'\n') {
+                let line: Vec<u8> = self.buffer.drain(..=end).collect();
+                let value = serde_json::from_slice(&line).map_err(|error| request_error(&self.path, &error))?;
+                return Ok(Some(normalise_json(value)));
             }
-            let body = match &mut self.answer {
-                Replies::Begun(body) => body,
-                Replies::Awaited(answer) => {
-                    let begun = answer.await.map_err(|error| unanswered(&self.path, &error))??;
-                    self.answer = Replies::Begun(begun);
+            let body = match &mut self.response {
+                ResponseState::Streaming(body) => body,
+                ResponseState::Pending(response) => {
+                    let incoming = response.await.map_err(|error| request_error(&self.path, &error))??;
+                    self.response = ResponseState::Streaming(incoming);
                     continue;
                 }
             };
             let Some(frame) = body.frame().await else { return Ok(None) };
-            let frame = frame.map_err(|error| unanswered(&self.path, &error))?;
-            self.read.extend_from_slice(&frame.into_data().unwrap_or_default());
+            let frame = frame.map_err(|error| request_error(&self.path, &error))?;
+            self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
         }
     }
 }
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        if let Replies::Awaited(answer) = &self.answer {
-            answer.abort();
+        if let ResponseState::Pending(response) = &self.response {
+            response.abort();
         }
     }
 }
 
-fn unanswered(what: &str, error: &dyn std::error::Error) -> Error {
-    Error::Answer { what: what.to_owned(), answer: error.to_string() }
+fn request_error(what: &str, error: &dyn std::error::Error) -> Error {
+    Error::Unexpected { what: what.to_owned(), detail: error.to_string() }
 }
 
-fn too_late(what: &str) -> Error {
-    Error::TooLate { what: what.to_owned(), waited_ms: LIMIT.as_millis(), last: "no response".into() }
+fn timeout_error(what: &str) -> Error {
+    Error::Timeout { what: what.to_owned(), waited_ms: RESPONSE_TIMEOUT.as_millis(), last: "no response".into() }
 }
 
 #[cfg(test)]

@@ -9,11 +9,11 @@ use tokio::net::TcpStream;
 use crate::Error;
 
 /// Timeout for a health probe.
-const PROBE_LIMIT: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a request. The first profile of a process takes seconds, and longer on a busy machine.
-const LIMIT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum response size.
-const ANSWER_LIMIT_BYTES: u64 = 4 << 20;
+const MAX_RESPONSE_BYTES: u64 = 4 << 20;
 
 /// Sends `GET path` and returns the status code and body.
 pub async fn get(address: SocketAddr, path: &str) -> Result<(u16, String), Error> {
@@ -33,8 +33,8 @@ pub async fn send(method: &str, address: SocketAddr, path: &str) -> Result<(u16,
 
 async fn send_with(method: &str, address: SocketAddr, path: &str, body: &str) -> Result<(u16, String), Error> {
     let what = format!("{method} http://{address}{path}");
-    let too_late = || Error::TooLate { what: what.clone(), waited_ms: LIMIT.as_millis(), last: "no response".into() };
-    tokio::time::timeout(LIMIT, exchange(method, address, path, body, &what)).await.map_err(|_| too_late())?
+    let timeout_error = || Error::Timeout { what: what.clone(), waited_ms: REQUEST_TIMEOUT.as_millis(), last: "no response".into() };
+    tokio::time::timeout(REQUEST_TIMEOUT, exchange(method, address, path, body, &what)).await.map_err(|_| timeout_error())?
 }
 
 async fn exchange(
@@ -49,36 +49,36 @@ async fn exchange(
     let length = if body.is_empty() { String::new() } else { format!("Content-Length: {}\r\n", body.len()) };
     let request = format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\n{length}\r\n{body}");
     stream.write_all(request.as_bytes()).await.map_err(Error::io(what))?;
-    let mut answer = Vec::new();
-    let mut stream = stream.take(ANSWER_LIMIT_BYTES);
+    let mut response = Vec::new();
+    let mut stream = stream.take(MAX_RESPONSE_BYTES);
     // etcd's peer port doesn't always close the connection after a response.
-    while !is_whole(&answer) && stream.read_buf(&mut answer).await.map_err(Error::io(what))? > 0 {}
-    let answer = String::from_utf8_lossy(&answer).into_owned();
-    let code = answer.split(' ').nth(1).and_then(|code| code.parse().ok());
-    match (code, answer.split_once("\r\n\r\n")) {
+    while !is_complete(&response) && stream.read_buf(&mut response).await.map_err(Error::io(what))? > 0 {}
+    let response = String::from_utf8_lossy(&response).into_owned();
+    let code = response.split(' ').nth(1).and_then(|code| code.parse().ok());
+    match (code, response.split_once("\r\n\r\n")) {
         (Some(code), Some((_, body))) => Ok((code, body.to_owned())),
-        _ => Err(Error::Answer { what: what.to_owned(), answer }),
+        _ => Err(Error::Unexpected { what: what.to_owned(), detail: response }),
     }
 }
 
 /// Returns an error unless the member reports that it is healthy: it has a leader and can serve a linearizable read.
 pub async fn is_healthy(address: SocketAddr) -> Result<(), String> {
-    match tokio::time::timeout(PROBE_LIMIT, get(address, "/health")).await {
+    match tokio::time::timeout(PROBE_TIMEOUT, get(address, "/health")).await {
         Ok(Ok((200, body))) if body.contains(r#""health":"true""#) => Ok(()),
         Ok(Ok((code, body))) => Err(format!("{code} {body}")),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no response in {PROBE_LIMIT:?}")),
+        Err(_) => Err(format!("no response in {PROBE_TIMEOUT:?}")),
     }
 }
 
 /// Returns whether the response has as many bytes as its `Content-Length` declares. Without that header, the response ends with the
 /// connection.
-fn is_whole(answer: &[u8]) -> bool {
-    let text = String::from_utf8_lossy(answer);
+fn is_complete(response: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(response);
     let Some((head, _)) = text.split_once("\r\n\r\n") else { return false };
     let header = |line: &str| {
         line.split_once(": ").filter(|(name, _)| name.eq_ignore_ascii_case("content-length"))?.1.parse().ok()
     };
     let length: Option<usize> = head.lines().find_map(header);
-    length.is_some_and(|length| answer.len() >= head.len() + 4 + length)
+    length.is_some_and(|length| response.len() >= head.len() + 4 + length)
 }

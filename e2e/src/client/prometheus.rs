@@ -23,64 +23,64 @@ const INTERVAL_SECONDS: usize = 30;
 const FIRED: &str = r#"max by (alertname, severity) (max_over_time(ALERTS{alertstate="firing"}[1d]))"#;
 
 /// Dashboard of a cluster's members, and the selector in its queries.
-const MEMBERS: &str = "charts/quorate-operator/files/dashboards/members.json";
-const OF_CLUSTER: &str = r#"namespace="$namespace",quorate_io_cluster="$cluster""#;
+const MEMBERS_DASHBOARD: &str = "charts/quorate-operator/files/dashboards/members.json";
+const CLUSTER_SELECTOR: &str = r#"namespace="$namespace",quorate_io_cluster="$cluster""#;
 
 /// Scrapes of members, in the order in which they were taken.
 #[derive(Debug)]
 pub struct Scrapes {
     members: Vec<(String, SocketAddr)>,
     /// Directory for promtool's input.
-    folder: PathBuf,
+    dir: PathBuf,
     rules: PathBuf,
     /// Queries of the dashboards.
     panels: Vec<String>,
     /// Metrics that the rules and the dashboards use. Other metrics aren't stored.
-    names: BTreeSet<String>,
+    metric_names: BTreeSet<String>,
     /// Values of each series, one per scrape. A value is `None` if the scrape didn't contain the series.
     series: BTreeMap<String, Vec<Option<String>>>,
     count: usize,
 }
 
 impl Scrapes {
-    /// Prepares scrapes of all members. [`Scrapes::take`] takes them.
-    pub fn of(cluster: &Cluster) -> Result<Scrapes, Error> {
+    /// Prepares scrapes of all members. [`Scrapes::scrape`] takes them.
+    pub fn new(cluster: &Cluster) -> Result<Scrapes, Error> {
         let rules = tool("etcd-rules.json")?;
         let mut expressions = Vec::new();
         let mut panels = Vec::new();
         collect(&read(&rules)?, &mut expressions);
         collect(&read(&tool("etcd-dashboard.json")?)?, &mut panels);
-        collect(&read(&repository().join(MEMBERS))?, &mut panels);
-        let names = expressions.iter().chain(&panels).flat_map(|text| names(text)).collect();
+        collect(&read(&repository().join(MEMBERS_DASHBOARD))?, &mut panels);
+        let metric_names = expressions.iter().chain(&panels).flat_map(|text| metric_names(text)).collect();
         let members = cluster.members().iter().map(|member| {
-            let address = member.endpoint().parse().map_err(|_| Error::Answer {
+            let address = member.endpoint().parse().map_err(|_| Error::Unexpected {
                 what: format!("the endpoint of {} is not a socket address", member.name()),
-                answer: member.endpoint(),
+                detail: member.endpoint(),
             })?;
             Ok((member.name().to_owned(), address))
         });
         Ok(Scrapes {
             members: members.collect::<Result<_, Error>>()?,
-            folder: cluster.folder().to_owned(),
+            dir: cluster.dir().to_owned(),
             rules,
             panels,
-            names,
+            metric_names,
             series: BTreeMap::new(),
             count: 0,
         })
     }
 
     /// Scrapes every member once. An unreachable member gets `up` = 0.
-    pub async fn take(&mut self) {
+    pub async fn scrape(&mut self) {
         for (name, address) in self.members.clone() {
             let scraped = match health::get(address, "/metrics").await {
                 Ok((200, text)) => text,
                 _ => String::new(),
             };
-            self.note(&format!(r#"up{{job="etcd",instance="{name}"}}"#), f64::from(!scraped.is_empty()));
+            self.record(&format!(r#"up{{job="etcd",instance="{name}"}}"#), f64::from(!scraped.is_empty()));
             for (series, value) in scraped.lines().filter_map(|line| parse(line, &name)) {
-                if self.names.contains(series.split('{').next().unwrap_or_default()) {
-                    self.note(&series, value);
+                if self.metric_names.contains(series.split('{').next().unwrap_or_default()) {
+                    self.record(&series, value);
                 }
             }
         }
@@ -94,7 +94,7 @@ impl Scrapes {
     }
 
     /// Returns an error unless exactly these alerts have fired. Each alert is a name with a severity.
-    pub async fn fired(&self, expected: &[(&str, &str)]) -> Result<(), Error> {
+    pub async fn check_alerts(&self, expected: &[(&str, &str)]) -> Result<(), Error> {
         let samples = expected.iter().map(|(name, severity)| {
             json!({ "labels": format!(r#"{{alertname="{name}", severity="{severity}"}}"#), "value": 1 })
         });
@@ -107,15 +107,15 @@ impl Scrapes {
     }
 
     /// Returns an error unless every query of the dashboards and every metric of the rules returns a number.
-    pub async fn answered(&self) -> Result<(), Error> {
+    pub async fn check_queries(&self) -> Result<(), Error> {
         let window = format!("{}s", 4 * INTERVAL_SECONDS);
         let queries = self.panels.iter().map(|query| {
-            let query = query.replace(OF_CLUSTER, r#"job="etcd""#);
+            let query = query.replace(CLUSTER_SELECTOR, r#"job="etcd""#);
             let query = query.replace("$__rate_interval", &window).replace("$cluster", "etcd");
             // The comparison removes NaN, which isn't equal to itself. An average without samples is NaN and leaves a panel empty.
             format!("count(({query}) == ({query})) > bool 0")
         });
-        let metrics = self.names.iter().map(|name| format!(r#"count({name}{{job="etcd"}}) > bool 0"#));
+        let metrics = self.metric_names.iter().map(|name| format!(r#"count({name}{{job="etcd"}}) > bool 0"#));
         let checks = queries.chain(metrics).map(
             |query| json!({ "expr": query, "eval_time": self.end(), "exp_samples": [{ "labels": "{}", "value": 1 }] }),
         );
@@ -139,12 +139,12 @@ impl Scrapes {
                 "promql_expr_test": checks,
             }],
         });
-        let file = self.folder.join("promtool.json");
+        let file = self.dir.join("promtool.json");
         fs::write(&file, input.to_string()).map_err(Error::io(format!("writing {}", file.display())))?;
-        let output = Ctl::of(tool("promtool")?).run(&["test", "rules", &file.to_string_lossy()]).await?;
+        let output = Ctl::new(tool("promtool")?).run(&["test", "rules", &file.to_string_lossy()]).await?;
         match output.code {
             0 => Ok(()),
-            _ => Err(Error::Answer { what: "promtool".into(), answer: output.stdout + &output.stderr }),
+            _ => Err(Error::Unexpected { what: "promtool".into(), detail: output.stdout + &output.stderr }),
         }
     }
 
@@ -152,7 +152,7 @@ impl Scrapes {
         format!("{}s", self.count.saturating_sub(1) * INTERVAL_SECONDS)
     }
 
-    fn note(&mut self, series: &str, value: f64) {
+    fn record(&mut self, series: &str, value: f64) {
         let values = self.series.entry(series.to_owned()).or_default();
         values.resize(self.count, None);
         values.push(Some(value.to_string()));
@@ -162,7 +162,7 @@ impl Scrapes {
 fn read(file: &std::path::Path) -> Result<Value, Error> {
     let text = fs::read_to_string(file).map_err(Error::io(format!("reading {}", file.display())))?;
     serde_json::from_str(&text)
-        .map_err(|error| Error::Answer { what: format!("{}", file.display()), answer: error.to_string() })
+        .map_err(|error| Error::Unexpected { what: format!("{}", file.display()), detail: error.to_string() })
 }
 
 /// Collects the values of all fields named `expr`, at any depth.
@@ -178,7 +178,7 @@ fn collect(value: &Value, expressions: &mut Vec<String>) {
 }
 
 /// Returns the metrics that an expression uses.
-fn names(expression: &str) -> impl Iterator<Item = String> {
+fn metric_names(expression: &str) -> impl Iterator<Item = String> {
     let words = expression.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let metrics =
         words.filter(|word| ["etcd_", "grpc_server_", "process_"].iter().any(|start| word.starts_with(start)));
@@ -199,15 +199,15 @@ mod tests {
 
     #[test]
     fn parse_adds_job_and_instance_labels() {
-        let told = |line| parse(line, "m0");
-        assert_eq!(told("a 1"), Some((r#"a{job="etcd",instance="m0"}"#.into(), 1.0)));
-        assert_eq!(told(r#"a{b="c d"} 2e+09"#), Some((r#"a{job="etcd",instance="m0",b="c d"}"#.into(), 2e9)));
-        assert_eq!(told("# TYPE a counter"), None);
+        let parsed = |line| parse(line, "m0");
+        assert_eq!(parsed("a 1"), Some((r#"a{job="etcd",instance="m0"}"#.into(), 1.0)));
+        assert_eq!(parsed(r#"a{b="c d"} 2e+09"#), Some((r#"a{job="etcd",instance="m0",b="c d"}"#.into(), 2e9)));
+        assert_eq!(parsed("# TYPE a counter"), None);
     }
 
     #[test]
     fn metric_names_are_extracted_from_promql() {
         let text = r#"sum(rate(etcd_a_total{grpc_code="x"}[5m])) / grpc_server_b > 1"#;
-        assert_eq!(names(text).collect::<Vec<_>>(), ["etcd_a_total", "grpc_server_b"]);
+        assert_eq!(metric_names(text).collect::<Vec<_>>(), ["etcd_a_total", "grpc_server_b"]);
     }
 }

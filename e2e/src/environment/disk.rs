@@ -35,18 +35,18 @@ struct State {
 
 impl Disk {
     /// Intercepts the fsyncs of `command` once it is spawned. Initially, no fault is injected.
-    pub fn below(command: &mut Command) -> Result<Disk, Error> {
+    pub fn attach(command: &mut Command) -> Result<Disk, Error> {
         let (near, far) = UnixStream::pair().map_err(Error::io("creating a pair of sockets"))?;
         // SAFETY: between fork and exec, the closure only makes system calls and allocates no memory.
         unsafe {
-            command.pre_exec(move || hand_over(&far, &hold_syncs()?));
+            command.pre_exec(move || send_fd(&far, &install_seccomp_filter()?));
         }
         let state = Arc::new(State::default());
-        let seen = state.clone();
+        let shared = state.clone();
         // The thread exits with the process, or when the command is dropped without being spawned.
         std::thread::spawn(move || {
-            if let Some(syncs) = take_over(&near) {
-                serve(&syncs, &seen);
+            if let Some(notify_fd) = receive_fd(&near) {
+                serve(&notify_fd, &shared);
             }
         });
         Ok(Disk(state))
@@ -65,7 +65,7 @@ impl Disk {
 
 /// Installs a seccomp filter that suspends this process and its children at each fsync. Returns the notification
 /// descriptor.
-fn hold_syncs() -> std::io::Result<OwnedFd> {
+fn install_seccomp_filter() -> std::io::Result<OwnedFd> {
     let instruction = |code: u32, k: u32, jt, jf| libc::sock_filter { code: code as u16, jt, jf, k };
     let is_equal = libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K;
     let mut filter = [
@@ -76,7 +76,7 @@ fn hold_syncs() -> std::io::Result<OwnedFd> {
         instruction(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_USER_NOTIF, 0, 0),
         instruction(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ALLOW, 0, 0),
     ];
-    let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
+    let bpf = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
     // `WAIT_KILLABLE_RECV` lets only fatal signals interrupt a suspended sync. Otherwise any signal would restart the sync and its delay.
     let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV;
     // SAFETY: the filter's pointer and length match, and it outlives the calls. The new descriptor has no other owner.
@@ -85,48 +85,48 @@ fn hold_syncs() -> std::io::Result<OwnedFd> {
         if libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0 {
             return Err(std::io::Error::last_os_error());
         }
-        match libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program) {
+        match libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const bpf) {
             listener @ 0.. => Ok(OwnedFd::from_raw_fd(listener as i32)),
             _ => Err(std::io::Error::last_os_error()),
         }
     }
 }
 
-fn hand_over(to: &UnixStream, syncs: &OwnedFd) -> std::io::Result<()> {
+fn send_fd(to: &UnixStream, notify_fd: &OwnedFd) -> std::io::Result<()> {
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
     let mut control = SendAncillaryBuffer::new(&mut space);
-    let rights = [syncs.as_fd()];
-    control.push(SendAncillaryMessage::ScmRights(&rights));
+    let fds = [notify_fd.as_fd()];
+    control.push(SendAncillaryMessage::ScmRights(&fds));
     sendmsg(to, &[IoSlice::new(b"s")], &mut control, SendFlags::empty())?;
     Ok(())
 }
 
 /// Receives the descriptor for notifications, or returns `None` if the process was not started.
-fn take_over(from: &UnixStream) -> Option<OwnedFd> {
+fn receive_fd(from: &UnixStream) -> Option<OwnedFd> {
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     recvmsg(from, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC).ok()?;
     control.drain().find_map(|message| match message {
-        RecvAncillaryMessage::ScmRights(mut rights) => rights.next(),
+        RecvAncillaryMessage::ScmRights(mut fds) => fds.next(),
         _ => None,
     })
 }
 
 /// Resumes or fails each fsync after its delay. Returns when the last process has exited.
-fn serve(syncs: &OwnedFd, state: &State) {
+fn serve(notify_fd: &OwnedFd, state: &State) {
     let mut held: VecDeque<(Instant, u64)> = VecDeque::new();
     loop {
         let now = Instant::now();
         while let Some((_, id)) = held.pop_front_if(|(due, _)| *due <= now) {
-            answer(syncs, id, state.is_broken.load(Ordering::Relaxed));
+            respond(notify_fd, id, state.is_broken.load(Ordering::Relaxed));
         }
-        let rest_ms = held.front().map_or(-1, |(due, _)| (*due - now).as_millis() as i32 + 1);
-        let mut poll = libc::pollfd { fd: syncs.as_raw_fd(), events: libc::POLLIN, revents: 0 };
+        let timeout_ms = held.front().map_or(-1, |(due, _)| (*due - now).as_millis() as i32 + 1);
+        let mut poll = libc::pollfd { fd: notify_fd.as_raw_fd(), events: libc::POLLIN, revents: 0 };
         // SAFETY: the pointer refers to one element, which outlives the call.
-        unsafe { libc::poll(&raw mut poll, 1, rest_ms) };
+        unsafe { libc::poll(&raw mut poll, 1, timeout_ms) };
         if poll.revents & libc::POLLIN != 0 {
             let delay = Duration::from_millis(state.delay_ms.load(Ordering::Relaxed));
-            held.extend(next(syncs).map(|id| (Instant::now() + delay, id)));
+            held.extend(next(notify_fd).map(|id| (Instant::now() + delay, id)));
         } else if poll.revents != 0 {
             return;
         }
@@ -134,19 +134,19 @@ fn serve(syncs: &OwnedFd, state: &State) {
 }
 
 /// Returns the notification ID of the next suspended fsync, or `None` if its thread was killed.
-fn next(syncs: &OwnedFd) -> Option<u64> {
+fn next(notify_fd: &OwnedFd) -> Option<u64> {
     // SAFETY: the kernel requires a structure of zeros and fills it in.
     unsafe {
         let mut sync: libc::seccomp_notif = zeroed();
-        (libc::ioctl(syncs.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_RECV, &raw mut sync) == 0).then_some(sync.id)
+        (libc::ioctl(notify_fd.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_RECV, &raw mut sync) == 0).then_some(sync.id)
     }
 }
 
-fn answer(syncs: &OwnedFd, id: u64, fails: bool) {
+fn respond(notify_fd: &OwnedFd, id: u64, fails: bool) {
     let (error, flags) = if fails { (-libc::EIO, 0) } else { (0, libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32) };
-    let mut answer = libc::seccomp_notif_resp { id, val: 0, error, flags };
+    let mut response = libc::seccomp_notif_resp { id, val: 0, error, flags };
     // SAFETY: the structure outlives the call. The call fails only if the thread has been killed.
-    unsafe { libc::ioctl(syncs.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_SEND, &raw mut answer) };
+    unsafe { libc::ioctl(notify_fd.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_SEND, &raw mut response) };
 }
 
 #[cfg(test)]
@@ -156,17 +156,17 @@ mod tests {
     const DELAY: Duration = Duration::from_millis(300);
 
     /// Runs concurrent processes that each fsync one file, and returns the elapsed time.
-    fn run(programs: usize, delay: Duration) -> Duration {
-        let folder = tempfile::tempdir().unwrap();
+    fn run(processes: usize, delay: Duration) -> Duration {
+        let dir = tempfile::tempdir().unwrap();
         let script = r#"for at in $(seq "$0"); do dd if=/dev/zero of="$at" count=1 conv=fdatasync & done; wait"#;
         let mut command = Command::new("sh");
-        command.args(["-c", script, &programs.to_string()]).current_dir(folder.path());
-        let disk = Disk::below(&mut command).unwrap();
+        command.args(["-c", script, &processes.to_string()]).current_dir(dir.path());
+        let disk = Disk::attach(&mut command).unwrap();
         disk.delay(delay);
-        let begun = Instant::now();
+        let started = Instant::now();
         assert!(command.output().unwrap().status.success());
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), programs);
-        begun.elapsed()
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), processes);
+        started.elapsed()
     }
 
     #[test]

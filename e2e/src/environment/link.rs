@@ -16,8 +16,8 @@ use crate::Error;
 use crate::port::Port;
 
 /// Maximum number of delayed chunks in one direction of a connection.
-const PIECES: usize = 1024;
-const PIECE_BYTES: usize = 16 << 10;
+const MAX_QUEUED_CHUNKS: usize = 1024;
+const CHUNK_BYTES: usize = 16 << 10;
 
 /// A proxy that forwards connections. Dropping it closes them.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ struct State {
     /// 0 means no limit.
     bytes_per_second: AtomicU64,
     is_cut: AtomicBool,
-    carried_bytes: AtomicU64,
+    forwarded_bytes: AtomicU64,
 }
 
 impl State {
@@ -62,19 +62,19 @@ impl Link {
         self.state.bytes_per_second.store(bytes_per_second.unwrap_or(0), Ordering::Relaxed);
     }
 
-    /// Partitions the link until [`Link::mend`] is called. A connection is closed when it sends data.
+    /// Partitions the link until [`Link::heal`] is called. A connection is closed when it sends data.
     pub fn cut(&self) {
         self.state.is_cut.store(true, Ordering::Relaxed);
     }
 
     /// Heals the partition.
-    pub fn mend(&self) {
+    pub fn heal(&self) {
         self.state.is_cut.store(false, Ordering::Relaxed);
     }
 
     /// Returns the number of bytes that the link has forwarded in both directions.
-    pub fn carried_bytes(&self) -> u64 {
-        self.state.carried_bytes.load(Ordering::Relaxed)
+    pub fn forwarded_bytes(&self) -> u64 {
+        self.state.forwarded_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the URL at which the link accepts connections.
@@ -108,32 +108,32 @@ async fn forward(near: TcpStream, target: SocketAddr, state: Arc<State>) {
         return;
     }
     let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
-    tokio::join!(pass(near_in, far_out, &state), pass(far_in, near_out, &state));
+    tokio::join!(relay(near_in, far_out, &state), relay(far_in, near_out, &state));
 }
 
-async fn pass(mut from: OwnedReadHalf, to: OwnedWriteHalf, state: &State) {
-    let (sender, receiver) = mpsc::channel(PIECES);
-    let arriving = arrive(receiver, to);
-    let leaving = async move {
-        let mut piece = vec![0; PIECE_BYTES];
-        while let Ok(length @ 1..) = from.read(&mut piece).await {
+async fn relay(mut from: OwnedReadHalf, to: OwnedWriteHalf, state: &State) {
+    let (sender, receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
+    let writer = deliver(receiver, to);
+    let reader = async move {
+        let mut chunk = vec![0; CHUNK_BYTES];
+        while let Ok(length @ 1..) = from.read(&mut chunk).await {
             let due = Instant::now() + state.delay();
-            if state.is_cut.load(Ordering::Relaxed) || sender.send((due, piece[..length].to_vec())).await.is_err() {
+            if state.is_cut.load(Ordering::Relaxed) || sender.send((due, chunk[..length].to_vec())).await.is_err() {
                 break;
             }
-            state.carried_bytes.fetch_add(length as u64, Ordering::Relaxed);
+            state.forwarded_bytes.fetch_add(length as u64, Ordering::Relaxed);
             if let limit @ 1.. = state.bytes_per_second.load(Ordering::Relaxed) {
                 tokio::time::sleep(Duration::from_secs_f64(length as f64 / limit as f64)).await;
             }
         }
     };
-    tokio::join!(leaving, arriving);
+    tokio::join!(reader, writer);
 }
 
-async fn arrive(mut pieces: mpsc::Receiver<(Instant, Vec<u8>)>, mut to: OwnedWriteHalf) {
-    while let Some((due, piece)) = pieces.recv().await {
+async fn deliver(mut chunks: mpsc::Receiver<(Instant, Vec<u8>)>, mut to: OwnedWriteHalf) {
+    while let Some((due, chunk)) = chunks.recv().await {
         tokio::time::sleep_until(due).await;
-        if to.write_all(&piece).await.is_err() {
+        if to.write_all(&chunk).await.is_err() {
             break;
         }
     }
@@ -149,15 +149,15 @@ mod tests {
         let link = Link::start(listener.local_addr().unwrap()).await.unwrap();
         let delay = Duration::from_millis(50);
         link.delay(delay);
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut near = TcpStream::connect(link.url().strip_prefix("http://").unwrap()).await.unwrap();
         let (mut far, _) = listener.accept().await.unwrap();
-        let sent = vec![7; 3 * PIECE_BYTES];
+        let sent = vec![7; 3 * CHUNK_BYTES];
         near.write_all(&sent).await.unwrap();
         near.shutdown().await.unwrap();
         let mut arrived = Vec::new();
         far.read_to_end(&mut arrived).await.unwrap();
         assert_eq!(arrived, sent);
-        assert!(begun.elapsed() >= delay);
+        assert!(started.elapsed() >= delay);
     }
 }

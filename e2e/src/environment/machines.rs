@@ -21,15 +21,15 @@ use crate::Error;
 use crate::binaries::Flavour;
 use crate::client::health;
 use crate::environment::disk::Disk;
-use crate::kubernetes::sandbox::{Kind, Sandbox};
+use crate::kubernetes::sandbox::{SandboxKind, Sandbox};
 use crate::member::connect;
 use crate::process::Process;
-use crate::wait::{self, Look};
+use crate::wait::{self, Check};
 
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 /// Timeout for the members to be healthy and to have a leader.
-const LIMIT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const BRIDGE: &str = "ip link set lo up
 ip link add members type bridge
 ip address add 10.201.0.1/24 dev members
@@ -42,7 +42,7 @@ pub struct Machines {
     flavour: Flavour,
     flags: Vec<String>,
     _bridge: Sandbox,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 #[derive(Debug)]
@@ -63,29 +63,29 @@ impl Machines {
     /// Creates the machines, but starts no member. Moves this thread into the machines' network. All connections, processes and threads
     /// that this thread starts later are in that network too.
     pub async fn prepare(flavour: Flavour, size: usize, flags: &[&str]) -> Result<Machines, Error> {
-        let folder = tempfile::Builder::new()
+        let dir = tempfile::Builder::new()
             .prefix("quorate-e2e-")
             .tempdir()
             .map_err(Error::io("creating a temporary directory"))?;
-        let log = folder.path().join("machines.log");
-        let bridge = Sandbox::start::<&str>("the machines' bridge", Kind::Network, &log, BRIDGE, &[]).await?;
+        let log = dir.path().join("machines.log");
+        let bridge = Sandbox::start::<&str>("the machines' bridge", SandboxKind::Network, &log, BRIDGE, &[]).await?;
         enter(bridge.pid())?;
         let mut machines = Vec::new();
         for at in 0..size {
-            let log = folder.path().join(format!("machine{at}.log"));
+            let log = dir.path().join(format!("machine{at}.log"));
             let name = format!("the machine of m{at}");
-            let sandbox = Sandbox::start::<&str>(&name, Kind::Network, &log, "ip link set lo up", &[]).await?;
-            let cable = format!(
+            let sandbox = Sandbox::start::<&str>(&name, SandboxKind::Network, &log, "ip link set lo up", &[]).await?;
+            let add_veth = format!(
                 "ip link add machine{at} type veth peer name eth0 netns {}; ip link set machine{at} master members up",
                 sandbox.pid().as_raw_nonzero()
             );
-            run(bridge.command("sh"), ["-ec", &cable]).await?;
-            let plug = format!("ip address add {}/24 dev eth0; ip link set eth0 up", address(at));
-            run(sandbox.command("sh"), ["-ec", &plug]).await?;
+            run(bridge.command("sh"), ["-ec", &add_veth]).await?;
+            let add_address = format!("ip address add {}/24 dev eth0; ip link set eth0 up", address(at));
+            run(sandbox.command("sh"), ["-ec", &add_address]).await?;
             machines.push(Machine { member: None, sandbox });
         }
         let flags = flags.iter().map(|&flag| flag.to_owned()).collect();
-        Ok(Machines { machines, flavour, flags, _bridge: bridge, folder })
+        Ok(Machines { machines, flavour, flags, _bridge: bridge, dir })
     }
 
     /// Starts or restarts a member, without fsync latency.
@@ -99,13 +99,13 @@ impl Machines {
         command
             .args(["--name", &name, "--initial-cluster", &all.join(",")])
             .arg("--data-dir")
-            .arg(self.folder.path().join(format!("{name}.etcd")))
+            .arg(self.dir.path().join(format!("{name}.etcd")))
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
             .args(["--log-outputs", "stderr"])
             .args(&self.flags);
-        let log = self.folder.path().join(format!("{name}.log"));
-        let disk = Disk::below(&mut command)?;
+        let log = self.dir.path().join(format!("{name}.log"));
+        let disk = Disk::attach(&mut command)?;
         let process = Process::start(&format!("{} {name}", self.flavour), command, &log)?;
         self.machines[at].member = Some(Member { process, disk });
         Ok(())
@@ -113,23 +113,23 @@ impl Machines {
 
     /// Waits until all running members are healthy, and returns the index of their leader. Returns `None` on timeout.
     pub async fn leader(&mut self) -> Result<Option<usize>, Error> {
-        let found = wait::until("the health of all members and a leader", LIMIT, async || {
+        let found = wait::until("the health of all members and a leader", READY_TIMEOUT, async || {
             let mut leader = None;
             for (at, machine) in self.machines.iter_mut().enumerate() {
                 let Some(member) = &mut machine.member else { continue };
-                member.process.must_run()?;
+                member.process.check_running()?;
                 if let Err(last) = health::is_healthy(client_address(at)).await {
-                    return Ok(Look::NotYet(format!("m{at}: {last}")));
+                    return Ok(Check::Pending(format!("m{at}: {last}")));
                 }
                 if known_leader(at).await.is_some_and(|(own, leader)| own == leader) {
                     leader = Some(at);
                 }
             }
-            Ok(leader.map_or_else(|| Look::NotYet("no member leads".into()), Look::Yes))
+            Ok(leader.map_or_else(|| Check::Pending("no member leads".into()), Check::Ready))
         })
         .await;
         match found {
-            Err(Error::TooLate { .. }) => Ok(None),
+            Err(Error::Timeout { .. }) => Ok(None),
             found => found.map(Some),
         }
     }
@@ -165,11 +165,11 @@ impl Machines {
         // meanwhile.
         tokio::task::spawn_blocking(|| member.process.kill())
             .await
-            .map_err(|error| Error::Answer { what: format!("the task that kills m{at}"), answer: error.to_string() })?
+            .map_err(|error| Error::Unexpected { what: format!("the task that kills m{at}"), detail: error.to_string() })?
     }
 
     /// Drops all later packets from machine `from` to machine `to`.
-    pub async fn lose(&self, from: usize, to: usize) -> Result<(), Error> {
+    pub async fn drop_packets(&self, from: usize, to: usize) -> Result<(), Error> {
         let source = address(from).to_string();
         run(self.machines[to].sandbox.command("iptables"), ["--append", "INPUT", "--source", &source, "--jump", "DROP"])
             .await
@@ -207,6 +207,6 @@ async fn run<A: AsRef<OsStr>>(mut command: Command, arguments: impl IntoIterator
     if output.status.success() {
         return Ok(());
     }
-    let answer = [output.stdout, output.stderr].concat();
-    Err(Error::Answer { what, answer: String::from_utf8_lossy(&answer).into_owned() })
+    let response = [output.stdout, output.stderr].concat();
+    Err(Error::Unexpected { what, detail: String::from_utf8_lossy(&response).into_owned() })
 }

@@ -6,5 +6,5 @@ pub mod link;
 pub mod machines;
 pub(crate) mod namespace;
 pub mod network;
-pub mod root;
+pub mod chroot;
 pub mod volume;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use crate::Error;
 use crate::process::Process;
-use crate::wait::{self, Look};
+use crate::wait::{self, Check};
 
-const LIMIT: Duration = Duration::from_secs(20);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Creates namespaces that exist as long as the returned process. `kinds` are options of `unshare`. `setup` is a shell command that runs
 /// first in the namespaces, with `argument` as `$1`.
@@ -27,10 +27,10 @@ pub async fn hold(
     let script = format!("{setup} && echo ready && exec sleep infinity");
     command.args(kinds).args(["sh", "-c", &script, "sh"]).arg(argument);
     let mut holder = Process::start(what, command, log)?;
-    wait::until(what, LIMIT, async || {
-        holder.must_run()?;
+    wait::until(what, SETUP_TIMEOUT, async || {
+        holder.check_running()?;
         let log = holder.log();
-        Ok(if log.contains("ready") { Look::Yes(()) } else { Look::NotYet(log) })
+        Ok(if log.contains("ready") { Check::Ready(()) } else { Check::Pending(log) })
     })
     .await?;
     Ok(holder)

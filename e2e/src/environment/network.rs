@@ -10,9 +10,9 @@ use crate::binaries::tool;
 use crate::client::ctl::Ctl;
 use crate::environment::namespace;
 use crate::process::Process;
-use crate::wait::{self, Look};
+use crate::wait::{self, Check};
 
-const LIMIT: Duration = Duration::from_secs(20);
+const READY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A network that exists as long as this value. Its loopback interface has all addresses of 127.0.0.0/8.
 #[derive(Debug)]
@@ -25,12 +25,12 @@ pub struct Network {
 
 impl Network {
     /// Starts the network and its DNS server. `zone` has the records of `example.test`.
-    pub async fn start(folder: &Path, zone: &str) -> Result<Network, Error> {
-        let resolver = folder.join("resolv.conf");
+    pub async fn start(dir: &Path, zone: &str) -> Result<Network, Error> {
+        let resolver = dir.join("resolv.conf");
         write(&resolver, "nameserver 127.0.0.1\noptions timeout:2 attempts:2\n")?;
-        let zone_file = folder.join("example.test.zone");
+        let zone_file = dir.join("example.test.zone");
         write(&zone_file, zone)?;
-        let corefile = folder.join("Corefile");
+        let corefile = dir.join("Corefile");
         let text = format!(
             "example.test:53 {{\n  bind 127.0.0.1\n  errors\n  file {} {{\n    reload 200ms\n  }}\n}}\n",
             zone_file.display()
@@ -38,24 +38,24 @@ impl Network {
         write(&corefile, &text)?;
 
         let setup = "ip link set lo up && mount --bind \"$1\" /etc/resolv.conf";
-        let log = folder.join("namespace.log");
+        let log = dir.join("namespace.log");
         let holder = namespace::hold("a network namespace", &["--net", "--mount"], setup, &resolver, &log).await?;
 
         let mut command = enter(&holder, &tool("coredns")?);
         command.arg("-conf").arg(&corefile);
-        let mut server = Process::start("coredns", command, &folder.join("coredns.log"))?;
-        wait::until("a name server", LIMIT, async || {
-            server.must_run()?;
+        let mut server = Process::start("coredns", command, &dir.join("coredns.log"))?;
+        wait::until("a name server", READY_TIMEOUT, async || {
+            server.check_running()?;
             let log = server.log();
-            Ok(if log.contains("CoreDNS-") { Look::Yes(()) } else { Look::NotYet(log) })
+            Ok(if log.contains("CoreDNS-") { Check::Ready(()) } else { Check::Pending(log) })
         })
         .await?;
         Ok(Network { zone: zone_file, server, holder })
     }
 
     /// Returns a command that runs in the network.
-    pub fn command(&self, program: &Path) -> Command {
-        enter(&self.holder, program)
+    pub fn command(&self, binary: &Path) -> Command {
+        enter(&self.holder, binary)
     }
 
     /// Returns the process of the DNS server.
@@ -64,8 +64,8 @@ impl Network {
     }
 
     /// Returns a tool that runs in the network.
-    pub fn ctl(&self, program: &Path) -> Ctl {
-        Ctl::like(&self.command(program))
+    pub fn ctl(&self, binary: &Path) -> Ctl {
+        Ctl::from_command(&self.command(binary))
     }
 
     /// Replaces the records. The server loads them if their serial number is higher.
@@ -74,13 +74,13 @@ impl Network {
     }
 }
 
-fn enter(holder: &Process, program: &Path) -> Command {
+fn enter(holder: &Process, binary: &Path) -> Command {
     let mut command = Command::new("nsenter");
     command.args(["--target", &holder.pid().as_raw_nonzero().to_string(), "--net", "--mount"]);
     if !rustix::process::geteuid().is_root() {
         command.args(["--user", "--preserve-credentials"]);
     }
-    command.arg("--").arg(program).env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
+    command.arg("--").arg(binary).env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
     command
 }
 

@@ -7,7 +7,7 @@ use super::operation::{Call, Operation, Outcome, Version};
 
 /// Counts about an accepted history. A test can require minimum values, so that an empty history doesn't pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Verdict {
+pub struct HistoryStats {
     /// Number of acknowledged writes.
     pub writes: usize,
     /// Number of successful reads.
@@ -22,19 +22,19 @@ pub struct Verdict {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
     #[error("the committed events are out of order: {after:?} follows revision {before}")]
-    Disorder { before: i64, after: Event },
+    OutOfOrder { before: i64, after: Event },
     #[error("an acknowledged write is missing: {0:?}")]
     Lost(Box<Operation>),
     #[error("no client wrote this: {0:?}")]
     Phantom(Event),
     #[error("a failed write was applied: {0:?}")]
-    RefusedAppeared(Event),
+    FailedWriteApplied(Event),
     #[error("a write was applied more than once: {0:?}")]
     Repeated(Event),
     #[error(
         "an operation began after another had returned revision {floor}, but took effect at {revision}: {operation:?}"
     )]
-    TimeTravel { operation: Box<Operation>, revision: i64, floor: i64 },
+    RealTimeOrder { operation: Box<Operation>, revision: i64, floor: i64 },
     #[error("a read at its revision should have found {expected:?}: {operation:?}")]
     WrongRead { operation: Box<Operation>, expected: Option<Version> },
     #[error("a transaction took the wrong branch; the key was {actual:?}: {operation:?}")]
@@ -42,37 +42,37 @@ pub enum Violation {
     #[error("a response is newer than the whole history, which ends at revision {end}: {operation:?}")]
     Future { operation: Box<Operation>, end: i64 },
     #[error("a response does not match its request type: {0:?}")]
-    Misfit(Box<Operation>),
+    ResponseMismatch(Box<Operation>),
     #[error("two writes have the same value; the history cannot be checked: {0}")]
     AmbiguousValue(String),
 }
 
 /// Checks the clients' operations against the committed events.
-pub fn check(operations: &[Operation], committed: &Committed) -> Result<Verdict, Violation> {
-    in_order(committed)?;
-    let appeared = explain_events(operations, committed)?;
+pub fn check(operations: &[Operation], committed: &Committed) -> Result<HistoryStats, Violation> {
+    check_revision_order(committed)?;
+    let appeared = match_events(operations, committed)?;
     let versions = committed.by_key();
-    let mut verdict = Verdict::default();
+    let mut stats = HistoryStats::default();
     for (at, operation) in operations.iter().enumerate() {
-        check_answer(operation, &versions, committed.revision)?;
+        check_response(operation, &versions, committed.revision)?;
         match &operation.outcome {
-            Outcome::Written { .. } | Outcome::Deleted { .. } => verdict.writes += 1,
-            Outcome::Read { .. } => verdict.reads += 1,
-            Outcome::Unknown if appeared.contains_key(&at) => verdict.appeared += 1,
-            Outcome::Unknown => verdict.vanished += 1,
+            Outcome::Written { .. } | Outcome::Deleted { .. } => stats.writes += 1,
+            Outcome::Read { .. } => stats.reads += 1,
+            Outcome::Unknown if appeared.contains_key(&at) => stats.appeared += 1,
+            Outcome::Unknown => stats.vanished += 1,
             Outcome::Failed => {}
         }
     }
     check_real_time(operations, &appeared)?;
-    Ok(verdict)
+    Ok(stats)
 }
 
 /// Checks that revisions increase strictly. They must, because every write of this traffic changes only one key.
-fn in_order(committed: &Committed) -> Result<(), Violation> {
+fn check_revision_order(committed: &Committed) -> Result<(), Violation> {
     let mut before = 0;
     for event in &committed.events {
         if event.revision <= before {
-            return Err(Violation::Disorder { before, after: event.clone() });
+            return Err(Violation::OutOfOrder { before, after: event.clone() });
         }
         before = event.revision;
     }
@@ -81,7 +81,7 @@ fn in_order(committed: &Committed) -> Result<(), Violation> {
 
 /// Finds the operation that caused each event, and the event of each acknowledged write. Returns the revisions of the
 /// applied operations that got no response, by their index in `operations`.
-fn explain_events(operations: &[Operation], committed: &Committed) -> Result<HashMap<usize, i64>, Violation> {
+fn match_events(operations: &[Operation], committed: &Committed) -> Result<HashMap<usize, i64>, Violation> {
     let by_value = writers(operations)?;
     let mut known: HashMap<i64, usize> = HashMap::new();
     for (at, operation) in operations.iter().enumerate() {
@@ -96,7 +96,7 @@ fn explain_events(operations: &[Operation], committed: &Committed) -> Result<Has
     }
 
     let mut appeared = HashMap::new();
-    let mut open_deletes = OpenDeletes::new(operations);
+    let mut open_deletes = IndeterminateDeletes::new(operations);
     for event in &committed.events {
         let writer = match &event.value {
             Some(value) => by_value.get(value.as_str()).copied(),
@@ -113,7 +113,7 @@ fn explain_events(operations: &[Operation], committed: &Committed) -> Result<Has
                     return Err(Violation::Repeated(event.clone()));
                 }
             }
-            Outcome::Failed | Outcome::Read { .. } => return Err(Violation::RefusedAppeared(event.clone())),
+            Outcome::Failed | Outcome::Read { .. } => return Err(Violation::FailedWriteApplied(event.clone())),
             Outcome::Written { revision } | Outcome::Deleted { revision, .. } if revision == event.revision => {
                 known.remove(&event.revision);
             }
@@ -141,12 +141,12 @@ fn writers(operations: &[Operation]) -> Result<HashMap<&str, usize>, Violation> 
 
 /// Deletes without a response, by key. The event of a delete has no value that identifies the operation, so each event
 /// is assigned to the earliest such delete of its key.
-struct OpenDeletes<'a> {
+struct IndeterminateDeletes<'a> {
     by_key: HashMap<&'a str, Vec<usize>>,
 }
 
-impl<'a> OpenDeletes<'a> {
-    fn new(operations: &'a [Operation]) -> OpenDeletes<'a> {
+impl<'a> IndeterminateDeletes<'a> {
+    fn new(operations: &'a [Operation]) -> IndeterminateDeletes<'a> {
         let mut by_key: HashMap<&str, Vec<usize>> = HashMap::new();
         for (at, operation) in operations.iter().enumerate() {
             if let (Call::Delete { key }, Outcome::Unknown) = (&operation.call, &operation.outcome) {
@@ -158,7 +158,7 @@ impl<'a> OpenDeletes<'a> {
         for open in by_key.values_mut() {
             open.sort_by_key(|&at| std::cmp::Reverse(operations[at].invoked_ns));
         }
-        OpenDeletes { by_key }
+        IndeterminateDeletes { by_key }
     }
 
     fn take(&mut self, key: &str) -> Option<usize> {
@@ -167,7 +167,7 @@ impl<'a> OpenDeletes<'a> {
 }
 
 /// Checks one response against the committed events.
-fn check_answer(operation: &Operation, versions: &Versions<'_>, end: i64) -> Result<(), Violation> {
+fn check_response(operation: &Operation, versions: &Versions<'_>, end: i64) -> Result<(), Violation> {
     if operation.outcome.revision().is_some_and(|revision| revision > end) {
         return Err(Violation::Future { operation: Box::new(operation.clone()), end });
     }
@@ -183,17 +183,17 @@ fn check_answer(operation: &Operation, versions: &Versions<'_>, end: i64) -> Res
             if *found == expected { Ok(()) } else { Err(wrong_read(operation, expected)) }
         }
         (Call::PutIf { expected, .. }, Outcome::Written { revision }) => {
-            judged(operation, *expected, versions.at(key, revision - 1), true)
+            check_condition(operation, *expected, versions.at(key, revision - 1), true)
         }
         (Call::PutIf { expected, .. }, Outcome::Read { revision, found }) => {
             let actual = versions.at(key, *revision);
             if *found != actual {
                 return Err(wrong_read(operation, actual));
             }
-            judged(operation, *expected, actual, false)
+            check_condition(operation, *expected, actual, false)
         }
         (Call::Put { .. } | Call::Delete { .. } | Call::Get { .. } | Call::PutIf { .. }, _) => {
-            Err(Violation::Misfit(Box::new(operation.clone())))
+            Err(Violation::ResponseMismatch(Box::new(operation.clone())))
         }
     }
 }
@@ -203,7 +203,7 @@ fn wrong_read(operation: &Operation, expected: Option<Version>) -> Violation {
 }
 
 /// Checks the result of a condition on the modification revision. That revision is 0 for a missing key.
-fn judged(operation: &Operation, expected: i64, actual: Option<Version>, held: bool) -> Result<(), Violation> {
+fn check_condition(operation: &Operation, expected: i64, actual: Option<Version>, held: bool) -> Result<(), Violation> {
     let holds = actual.as_ref().map_or(0, |version| version.mod_revision) == expected;
     if holds == held {
         Ok(())
@@ -215,19 +215,19 @@ fn judged(operation: &Operation, expected: i64, actual: Option<Version>, held: b
 /// Checks real-time order: an operation invoked after another has returned must not have a lower revision, and a write
 /// must have a higher one.
 fn check_real_time(operations: &[Operation], appeared: &HashMap<usize, i64>) -> Result<(), Violation> {
-    let mut ended: Vec<(u64, i64)> = operations
+    let mut returned: Vec<(u64, i64)> = operations
         .iter()
         .filter_map(|operation| Some((operation.returned_ns, operation.outcome.revision()?)))
         .collect();
-    ended.sort_unstable();
-    let mut begun: Vec<usize> = (0..operations.len()).collect();
-    begun.sort_unstable_by_key(|&at| operations[at].invoked_ns);
+    returned.sort_unstable();
+    let mut invoked: Vec<usize> = (0..operations.len()).collect();
+    invoked.sort_unstable_by_key(|&at| operations[at].invoked_ns);
 
-    let mut ended = ended.into_iter().peekable();
+    let mut returned = returned.into_iter().peekable();
     let mut floor = 0;
-    for at in begun {
+    for at in invoked {
         let operation = &operations[at];
-        while let Some((_, revision)) = ended.next_if(|(returned_ns, _)| *returned_ns < operation.invoked_ns) {
+        while let Some((_, revision)) = returned.next_if(|(returned_ns, _)| *returned_ns < operation.invoked_ns) {
             floor = floor.max(revision);
         }
         if !operation.call.is_linearizable() {
@@ -239,7 +239,7 @@ fn check_real_time(operations: &[Operation], appeared: &HashMap<usize, i64>) -> 
             Outcome::Deleted { .. } | Outcome::Read { .. } | Outcome::Failed => false,
         };
         if revision < floor + i64::from(writes) {
-            return Err(Violation::TimeTravel { operation: Box::new(operation.clone()), revision, floor });
+            return Err(Violation::RealTimeOrder { operation: Box::new(operation.clone()), revision, floor });
         }
     }
     Ok(())
@@ -304,8 +304,8 @@ mod tests {
             delete(Outcome::Deleted { revision: 4, deleted: 0 }, (100, 110)),
             get(4, None, (120, 130)),
         ];
-        let verdict = check(&operations, &committed(&[(2, "a"), (3, "b"), (4, "")])).unwrap();
-        assert_eq!(verdict, Verdict { writes: 4, reads: 3, appeared: 0, vanished: 0 });
+        let stats = check(&operations, &committed(&[(2, "a"), (3, "b"), (4, "")])).unwrap();
+        assert_eq!(stats, HistoryStats { writes: 4, reads: 3, appeared: 0, vanished: 0 });
     }
 
     #[test]
@@ -316,8 +316,8 @@ mod tests {
             delete(Outcome::Unknown, (20, 30)),
             get(3, None, (40, 50)),
         ];
-        let verdict = check(&operations, &committed(&[(2, "a"), (3, "")])).unwrap();
-        assert_eq!(verdict, Verdict { writes: 0, reads: 1, appeared: 2, vanished: 1 });
+        let stats = check(&operations, &committed(&[(2, "a"), (3, "")])).unwrap();
+        assert_eq!(stats, HistoryStats { writes: 0, reads: 1, appeared: 2, vanished: 1 });
     }
 
     #[test]
@@ -344,7 +344,7 @@ mod tests {
         let operations =
             [put("a", written(2), (0, 10)), put("b", written(3), (20, 30)), get(2, Some(("a", 2)), (40, 50))];
         let got = check(&operations, &committed(&[(2, "a"), (3, "b")]));
-        assert!(matches!(got, Err(Violation::TimeTravel { revision: 2, floor: 3, .. })), "{got:?}");
+        assert!(matches!(got, Err(Violation::RealTimeOrder { revision: 2, floor: 3, .. })), "{got:?}");
     }
 
     #[test]
@@ -372,14 +372,14 @@ mod tests {
     fn write_violating_real_time_order_is_rejected() {
         let operations = [put("a", written(3), (0, 10)), put("b", written(2), (20, 30))];
         let got = check(&operations, &committed(&[(2, "b"), (3, "a")]));
-        assert!(matches!(got, Err(Violation::TimeTravel { revision: 2, floor: 3, .. })), "{got:?}");
+        assert!(matches!(got, Err(Violation::RealTimeOrder { revision: 2, floor: 3, .. })), "{got:?}");
     }
 
     #[test]
     fn indeterminate_write_applied_before_invocation_is_rejected() {
         let operations = [put("a", written(3), (0, 10)), put("b", Outcome::Unknown, (20, 30))];
         let got = check(&operations, &committed(&[(2, "b"), (3, "a")]));
-        assert!(matches!(got, Err(Violation::TimeTravel { revision: 2, .. })), "{got:?}");
+        assert!(matches!(got, Err(Violation::RealTimeOrder { revision: 2, .. })), "{got:?}");
     }
 
     #[test]
@@ -393,10 +393,10 @@ mod tests {
     #[test]
     fn failed_write_that_was_applied_is_rejected() {
         let got = check(&[put("a", Outcome::Failed, (0, 10))], &committed(&[(2, "a")]));
-        assert!(matches!(got, Err(Violation::RefusedAppeared(_))), "{got:?}");
+        assert!(matches!(got, Err(Violation::FailedWriteApplied(_))), "{got:?}");
         let refused = put_if(0, "a", Outcome::Read { revision: 2, found: None }, (0, 10));
         let got = check(&[refused], &committed(&[(2, "a")]));
-        assert!(matches!(got, Err(Violation::RefusedAppeared(_))), "{got:?}");
+        assert!(matches!(got, Err(Violation::FailedWriteApplied(_))), "{got:?}");
     }
 
     #[test]
@@ -422,7 +422,7 @@ mod tests {
     fn unordered_events_and_future_revisions_are_rejected() {
         let operations = [put("a", written(2), (0, 10)), put("b", written(3), (0, 10))];
         let got = check(&operations, &committed(&[(3, "b"), (2, "a")]));
-        assert!(matches!(got, Err(Violation::Disorder { .. })), "{got:?}");
+        assert!(matches!(got, Err(Violation::OutOfOrder { .. })), "{got:?}");
         let got = check(&[put("a", written(2), (0, 10)), get(9, Some(("a", 2)), (20, 30))], &committed(&[(2, "a")]));
         assert!(matches!(got, Err(Violation::Future { .. })), "{got:?}");
     }

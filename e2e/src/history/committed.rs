@@ -9,7 +9,7 @@ use super::operation::Version;
 use crate::Error;
 
 /// Timeout for the watch to return all events up to the current revision.
-const LIMIT: Duration = Duration::from_secs(60);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Change of a key at a revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,9 +41,9 @@ impl Committed {
         let marker = format!("{prefix}~end");
         client.put(marker.as_str(), "", None).await.map_err(Error::client("writing the end marker"))?;
         let read = Self::until_marker(client, prefix, &marker);
-        let events = tokio::time::timeout(LIMIT, read).await.map_err(|_| Error::TooLate {
+        let events = tokio::time::timeout(WATCH_TIMEOUT, read).await.map_err(|_| Error::Timeout {
             what: format!("the watch of all events up to revision {revision}"),
-            waited_ms: LIMIT.as_millis(),
+            waited_ms: WATCH_TIMEOUT.as_millis(),
             last: "an unfinished watch".into(),
         })??;
         Ok(Committed { events, revision })
@@ -55,9 +55,9 @@ impl Committed {
         let mut events = Vec::new();
         while let Some(response) = stream.message().await.map_err(Error::client("reading the watch"))? {
             if response.canceled() {
-                return Err(Error::Answer {
+                return Err(Error::Unexpected {
                     what: "a watch from revision 1 was cancelled".into(),
-                    answer: response.cancel_reason().to_owned(),
+                    detail: response.cancel_reason().to_owned(),
                 });
             }
             for event in response.events() {
@@ -71,7 +71,7 @@ impl Committed {
                 events.push(Event { revision: kv.mod_revision(), key, value });
             }
         }
-        Err(Error::Answer { what: "the watch ended early".into(), answer: format!("{} events", events.len()) })
+        Err(Error::Unexpected { what: "the watch ended early".into(), detail: format!("{} events", events.len()) })
     }
 
     /// Returns the events of each key in order.

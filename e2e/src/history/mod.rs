@@ -8,7 +8,7 @@ mod committed;
 mod operation;
 mod traffic;
 
-pub use check::{Verdict, Violation, check};
+pub use check::{HistoryStats, Violation, check};
 pub use committed::{Committed, Event};
 pub use operation::{Call, Operation, Outcome, Version};
-pub use traffic::{Dial, Progress, Traffic};
+pub use traffic::{Dialer, Progress, Traffic};

@@ -15,28 +15,28 @@ use crate::Error;
 use crate::member;
 
 /// Timeout for a call. After it, the outcome is unknown.
-const CALL_LIMIT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of calls that a client records, so that a history fits in memory: 4 million calls of 8 clients.
-const CALLS_LIMIT: usize = 500_000;
+const MAX_OPERATIONS: usize = 500_000;
 /// Pause after a failure, so that a stopped member doesn't fill the history with refused connections.
-const REST: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// Pause between the requests of a client of [`Traffic::start_light`].
-const LIGHT_PAUSE: Duration = Duration::from_millis(20);
+const THINK_TIME: Duration = Duration::from_millis(20);
 
 /// Endpoints and connection options of clients.
 #[derive(Clone, Debug)]
-pub struct Dial {
+pub struct Dialer {
     endpoints: Vec<String>,
     options: Arc<Mutex<ConnectOptions>>,
 }
 
-impl Dial {
-    pub fn new(endpoints: Vec<String>, options: ConnectOptions) -> Dial {
-        Dial { endpoints, options: Arc::new(Mutex::new(options)) }
+impl Dialer {
+    pub fn new(endpoints: Vec<String>, options: ConnectOptions) -> Dialer {
+        Dialer { endpoints, options: Arc::new(Mutex::new(options)) }
     }
 
     /// Replaces the options for all later connections of this value and its clones.
-    pub fn renew(&self, options: ConnectOptions) {
+    pub fn set_options(&self, options: ConnectOptions) {
         *self.options.lock() = options;
     }
 
@@ -49,9 +49,9 @@ impl Dial {
     }
 }
 
-impl<T: AsRef<[String]> + ?Sized> From<&T> for Dial {
+impl<T: AsRef<[String]> + ?Sized> From<&T> for Dialer {
     fn from(endpoints: &T) -> Self {
-        Dial::new(endpoints.as_ref().to_vec(), member::connect_options())
+        Dialer::new(endpoints.as_ref().to_vec(), member::connect_options())
     }
 }
 
@@ -77,18 +77,18 @@ impl Progress {
 impl Traffic {
     /// Starts clients that use `keys` keys with the prefix. Each client uses one member at a time, and changes to the
     /// next one after a failure.
-    pub fn start(dial: impl Into<Dial>, prefix: &str, clients: usize, keys: u32, seed: u64) -> Traffic {
+    pub fn start(dial: impl Into<Dialer>, prefix: &str, clients: usize, keys: u32, seed: u64) -> Traffic {
         Self::start_with_pause(dial.into(), prefix, clients, keys, seed, None)
     }
 
     /// Like [`Traffic::start`], but pauses between requests to leave CPU time for a Kubernetes cluster on the same
     /// machine.
-    pub fn start_light(dial: Dial, prefix: &str, clients: usize, keys: u32, seed: u64) -> Traffic {
-        Self::start_with_pause(dial, prefix, clients, keys, seed, Some(LIGHT_PAUSE))
+    pub fn start_light(dial: Dialer, prefix: &str, clients: usize, keys: u32, seed: u64) -> Traffic {
+        Self::start_with_pause(dial, prefix, clients, keys, seed, Some(THINK_TIME))
     }
 
     fn start_with_pause(
-        dial: Dial,
+        dial: Dialer,
         prefix: &str,
         clients: usize,
         keys: u32,
@@ -109,7 +109,7 @@ impl Traffic {
                     keys,
                     random: StdRng::seed_from_u64(seed.wrapping_add(number as u64)),
                     start,
-                    seen: 0,
+                    last_mod_revision: 0,
                     recorded: Vec::new(),
                 };
                 tokio::spawn(worker.run(stop.clone(), progress.clone(), pause))
@@ -128,9 +128,9 @@ impl Traffic {
         self.stop.store(true, Ordering::Relaxed);
         let mut operations = Vec::new();
         for client in self.clients {
-            let recorded = client.await.map_err(|error| Error::Answer {
+            let recorded = client.await.map_err(|error| Error::Unexpected {
                 what: "a workload client task failed".into(),
-                answer: error.to_string(),
+                detail: error.to_string(),
             })?;
             operations.extend(recorded);
         }
@@ -140,7 +140,7 @@ impl Traffic {
 
 struct Worker {
     number: usize,
-    dial: Dial,
+    dial: Dialer,
     at: usize,
     connection: Option<Client>,
     prefix: String,
@@ -148,34 +148,34 @@ struct Worker {
     random: StdRng,
     start: Instant,
     /// Modification revision that this client saw last. The next transaction uses it in its condition.
-    seen: i64,
+    last_mod_revision: i64,
     recorded: Vec<Operation>,
 }
 
 impl Worker {
     async fn run(mut self, stop: Arc<AtomicBool>, progress: Progress, pause: Option<Duration>) -> Vec<Operation> {
-        while !stop.load(Ordering::Relaxed) && self.recorded.len() < CALLS_LIMIT {
+        while !stop.load(Ordering::Relaxed) && self.recorded.len() < MAX_OPERATIONS {
             let Some(mut client) = self.connected().await else { continue };
             let call = self.next_call();
             let invoked_ns = self.now_ns();
-            let outcome = match tokio::time::timeout(CALL_LIMIT, perform(&mut client, &call)).await {
+            let outcome = match tokio::time::timeout(REQUEST_TIMEOUT, perform(&mut client, &call)).await {
                 Ok(Ok(outcome)) => outcome,
-                Ok(Err(error)) => outcome_of(&error),
+                Ok(Err(error)) => classify_error(&error),
                 Err(_) => Outcome::Unknown,
             };
             let returned_ns = self.now_ns();
             match &outcome {
                 Outcome::Failed | Outcome::Unknown => {
                     self.at += 1;
-                    tokio::time::sleep(REST).await;
+                    tokio::time::sleep(RETRY_INTERVAL).await;
                 }
                 Outcome::Written { revision } | Outcome::Deleted { revision, .. } => {
-                    self.seen = *revision;
+                    self.last_mod_revision = *revision;
                     self.connection = Some(client);
                     progress.0.fetch_add(1, Ordering::Relaxed);
                 }
                 Outcome::Read { found, .. } => {
-                    self.seen = found.as_ref().map_or(0, |version| version.mod_revision);
+                    self.last_mod_revision = found.as_ref().map_or(0, |version| version.mod_revision);
                     self.connection = Some(client);
                     progress.0.fetch_add(1, Ordering::Relaxed);
                 }
@@ -196,7 +196,7 @@ impl Worker {
             Ok(client) => Some(client),
             Err(_) => {
                 self.at += 1;
-                tokio::time::sleep(REST).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
                 None
             }
         }
@@ -208,7 +208,7 @@ impl Worker {
         match self.random.random_range(0..10) {
             0..=3 => Call::Put { key, value },
             4 => Call::Delete { key },
-            5..=6 => Call::PutIf { key, expected: self.seen, value },
+            5..=6 => Call::PutIf { key, expected: self.last_mod_revision, value },
             7..=8 => Call::Get { key, serializable: false },
             _ => Call::Get { key, serializable: true },
         }
@@ -223,31 +223,31 @@ impl Worker {
 async fn perform(client: &mut Client, call: &Call) -> Result<Outcome, etcd_client::Error> {
     match call {
         Call::Put { key, value } => {
-            let answer = client.put(key.as_str(), value.as_str(), None).await?;
-            Ok(Outcome::Written { revision: answer.header().map_or(0, |header| header.revision()) })
+            let response = client.put(key.as_str(), value.as_str(), None).await?;
+            Ok(Outcome::Written { revision: response.header().map_or(0, |header| header.revision()) })
         }
         Call::Delete { key } => {
-            let answer = client.delete(key.as_str(), None).await?;
-            let revision = answer.header().map_or(0, |header| header.revision());
-            Ok(Outcome::Deleted { revision, deleted: answer.deleted() })
+            let response = client.delete(key.as_str(), None).await?;
+            let revision = response.header().map_or(0, |header| header.revision());
+            Ok(Outcome::Deleted { revision, deleted: response.deleted() })
         }
         Call::Get { key, serializable } => {
             let options = serializable.then(|| GetOptions::new().with_serializable());
-            let answer = client.get(key.as_str(), options).await?;
-            let revision = answer.header().map_or(0, |header| header.revision());
-            Ok(Outcome::Read { revision, found: answer.kvs().first().map(version) })
+            let response = client.get(key.as_str(), options).await?;
+            let revision = response.header().map_or(0, |header| header.revision());
+            Ok(Outcome::Read { revision, found: response.kvs().first().map(version) })
         }
         Call::PutIf { key, expected, value } => {
             let txn = Txn::new()
                 .when([Compare::mod_revision(key.as_str(), CompareOp::Equal, *expected)])
                 .and_then([TxnOp::put(key.as_str(), value.as_str(), None)])
                 .or_else([TxnOp::get(key.as_str(), None)]);
-            let answer = client.txn(txn).await?;
-            let revision = answer.header().map_or(0, |header| header.revision());
-            if answer.succeeded() {
+            let response = client.txn(txn).await?;
+            let revision = response.header().map_or(0, |header| header.revision());
+            if response.succeeded() {
                 return Ok(Outcome::Written { revision });
             }
-            let found = answer.op_responses().into_iter().find_map(|response| match response {
+            let found = response.op_responses().into_iter().find_map(|response| match response {
                 TxnOpResponse::Get(get) => get.kvs().first().map(version),
                 _ => None,
             });
@@ -262,7 +262,7 @@ fn version(kv: &etcd_client::KeyValue) -> Version {
 
 /// Classifies an error. Errors that the server returns before it proposes are certain failures. After any other error,
 /// the write may have been applied.
-fn outcome_of(error: &etcd_client::Error) -> Outcome {
+fn classify_error(error: &etcd_client::Error) -> Outcome {
     match error {
         etcd_client::Error::GRpcStatus(status)
             if matches!(status.code(), tonic::Code::InvalidArgument | tonic::Code::OutOfRange) =>

@@ -11,17 +11,17 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::UnixStream;
 
-use super::access::{Access, User};
+use super::credentials::{Credentials, User};
 use super::sandbox::Sandbox;
 use crate::Error;
 use crate::binaries::tool;
 use crate::process::Process;
-use crate::wait::{self, Look};
+use crate::wait::{self, Check};
 
 /// Timeout for a call. It includes the time that the datastore may need to elect a leader.
-const CALL_LIMIT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Each poll costs a millisecond of CPU time in the API server and its proxy.
-const STEP: Duration = Duration::from_millis(230);
+const POLL_INTERVAL: Duration = Duration::from_millis(230);
 
 /// The Kubernetes API, reached through a Unix socket. Its path is the same in every network namespace.
 #[derive(Clone, Debug)]
@@ -33,13 +33,13 @@ impl Api {
     /// Starts `kubectl proxy`, which adds TLS and the administrator's token to the calls.
     pub(super) fn start(
         sandbox: &Sandbox,
-        access: &Access,
-        folder: &Path,
+        credentials: &Credentials,
+        dir: &Path,
         logs: &Path,
     ) -> Result<(Process, Api), Error> {
-        let socket = folder.join("api.sock");
+        let socket = dir.join("api.sock");
         let mut command = sandbox.command(tool("kubectl")?);
-        command.arg("--kubeconfig").arg(access.kubeconfig(&User::Admin));
+        command.arg("--kubeconfig").arg(credentials.kubeconfig(&User::Admin));
         command.arg("proxy").arg(format!("--unix-socket={}", socket.display()));
         let proxy = Process::start("kubectl proxy", command, &logs.join("kubectl-proxy.log"))?;
         Ok((proxy, Api { socket }))
@@ -48,9 +48,9 @@ impl Api {
     /// Sends a request and returns the status code and body. A body that isn't JSON is returned as a string.
     pub async fn call(&self, method: Method, path: &str, body: Option<&Value>) -> Result<(u16, Value), Error> {
         let what = format!("{method} {path}");
-        let too_late =
-            || Error::TooLate { what: what.clone(), waited_ms: CALL_LIMIT.as_millis(), last: "no response".into() };
-        tokio::time::timeout(CALL_LIMIT, self.exchange(method, path, body, &what)).await.map_err(|_| too_late())?
+        let timeout_error =
+            || Error::Timeout { what: what.clone(), waited_ms: REQUEST_TIMEOUT.as_millis(), last: "no response".into() };
+        tokio::time::timeout(REQUEST_TIMEOUT, self.exchange(method, path, body, &what)).await.map_err(|_| timeout_error())?
     }
 
     async fn exchange(
@@ -60,7 +60,7 @@ impl Api {
         body: Option<&Value>,
         what: &str,
     ) -> Result<(u16, Value), Error> {
-        let failed = |error: hyper::Error| Error::Answer { what: what.to_owned(), answer: format!("{error:?}") };
+        let failed = |error: hyper::Error| Error::Unexpected { what: what.to_owned(), detail: format!("{error:?}") };
         let stream = UnixStream::connect(&self.socket).await.map_err(Error::io(what))?;
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
         let kind = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
@@ -71,17 +71,17 @@ impl Api {
             .header("host", "localhost")
             .header("content-type", kind)
             .body(Full::new(bytes))
-            .map_err(|error| Error::Answer { what: what.to_owned(), answer: error.to_string() })?;
-        let answer = async {
+            .map_err(|error| Error::Unexpected { what: what.to_owned(), detail: error.to_string() })?;
+        let round_trip = async {
             let response = sender.send_request(request).await.map_err(failed)?;
             let code = response.status().as_u16();
             let bytes = response.into_body().collect().await.map_err(failed)?.to_bytes();
             let text = || Value::String(String::from_utf8_lossy(&bytes).into_owned());
             Ok((code, serde_json::from_slice(&bytes).unwrap_or_else(|_| text())))
         };
-        tokio::pin!(answer);
+        tokio::pin!(round_trip);
         tokio::select! {
-            answer = &mut answer => answer,
+            round_trip = &mut answer => round_trip,
             // If the connection closed without an error, the response has arrived.
             ended = connection => match ended {
                 Ok(()) => answer.await,
@@ -94,31 +94,31 @@ impl Api {
     pub async fn expect(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, Error> {
         let what = format!("{method} {path}");
         match self.call(method, path, body).await? {
-            (200..300, answer) => Ok(answer),
-            (code, answer) => Err(Error::Answer { what, answer: format!("{code} {answer}") }),
+            (200..300, response) => Ok(response),
+            (code, response) => Err(Error::Unexpected { what, detail: format!("{code} {response}") }),
         }
     }
 
-    /// Reads an object or list until `is_wanted` returns true, for at most `limit`.
+    /// Reads an object or list until `predicate` returns true, for at most `timeout`.
     pub async fn until(
         &self,
         what: &str,
-        limit: Duration,
+        timeout: Duration,
         path: &str,
-        is_wanted: impl Fn(&Value) -> bool,
+        predicate: impl Fn(&Value) -> bool,
     ) -> Result<Value, Error> {
-        wait::until(what, limit, async || Ok(self.look(path, &is_wanted).await)).await
+        wait::until(what, timeout, async || Ok(self.poll(path, &predicate).await)).await
     }
 
-    /// Reads an object or list once. If `is_wanted` returns false, waits for `STEP` before it returns.
-    pub(super) async fn look(&self, path: &str, is_wanted: impl Fn(&Value) -> bool) -> Look<Value> {
+    /// Reads an object or list once. If `predicate` returns false, waits for `POLL_INTERVAL` before it returns.
+    pub(super) async fn poll(&self, path: &str, predicate: impl Fn(&Value) -> bool) -> Check<Value> {
         let last = match self.call(Method::GET, path, None).await {
-            Ok((200, object)) if is_wanted(&object) => return Look::Yes(object),
-            Ok((code, answer)) => format!("{code} {answer}"),
+            Ok((200, object)) if predicate(&object) => return Check::Ready(object),
+            Ok((code, response)) => format!("{code} {response}"),
             Err(error) => format!("{error:?}"),
         };
-        tokio::time::sleep(STEP).await;
-        Look::NotYet(last)
+        tokio::time::sleep(POLL_INTERVAL).await;
+        Check::Pending(last)
     }
 }
 

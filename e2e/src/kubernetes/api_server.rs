@@ -16,12 +16,12 @@ use crate::Error;
 use crate::binaries::tool;
 use crate::port::Port;
 use crate::process::Process;
-use crate::wait::{self, Look};
+use crate::wait::{self, Check};
 
 /// Timeout from the start until `/readyz` succeeds. Before that, the server writes a few hundred objects.
-const READY_LIMIT: Duration = Duration::from_secs(180);
+const READY_TIMEOUT: Duration = Duration::from_secs(180);
 /// Timeout for a call. It includes the time that the cluster may need to elect a leader.
-const CALL_LIMIT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Token of the only user, which has all permissions.
 const TOKEN: &str = "e2e-admin-token";
 
@@ -37,13 +37,13 @@ pub struct ApiServer {
 
 impl ApiServer {
     /// Starts a kube-apiserver with these etcd endpoints (`host:port`) and additional flags. Its files are in the
-    /// subdirectory `name` of `folder`.
-    pub async fn start(endpoints: &[String], folder: &Path, name: &str, flags: &[&str]) -> Result<ApiServer, Error> {
-        let folder = folder.join(name);
-        std::fs::create_dir_all(&folder).map_err(Error::io(format!("creating {}", folder.display())))?;
-        let key = folder.join("service-account.key");
-        make_key(&key)?;
-        let tokens = folder.join("tokens.csv");
+    /// subdirectory `name` of `dir`.
+    pub async fn start(endpoints: &[String], dir: &Path, name: &str, flags: &[&str]) -> Result<ApiServer, Error> {
+        let dir = dir.join(name);
+        std::fs::create_dir_all(&dir).map_err(Error::io(format!("creating {}", dir.display())))?;
+        let key = dir.join("service-account.key");
+        generate_key(&key)?;
+        let tokens = dir.join("tokens.csv");
         std::fs::write(&tokens, format!("{TOKEN},admin,admin,system:masters\n"))
             .map_err(Error::io(format!("writing {}", tokens.display())))?;
 
@@ -55,7 +55,7 @@ impl ApiServer {
             .arg("--bind-address=127.0.0.1")
             .arg("--advertise-address=10.0.0.1")
             .arg(format!("--secure-port={}", secure_port.number()))
-            .arg(format!("--cert-dir={}", folder.join("certificates").display()))
+            .arg(format!("--cert-dir={}", dir.join("certificates").display()))
             .arg(format!("--token-auth-file={}", tokens.display()))
             .arg("--service-account-issuer=https://kubernetes.default.svc")
             .arg(format!("--service-account-key-file={}", key.display()))
@@ -64,19 +64,19 @@ impl ApiServer {
             .arg("--authorization-mode=RBAC")
             .arg("--disable-admission-plugins=ServiceAccount")
             .args(flags);
-        let server = Process::start(name, command, &folder.join("kube-apiserver.log"))?;
+        let server = Process::start(name, command, &dir.join("kube-apiserver.log"))?;
 
         let proxy_port = Port::reserve()?;
         let mut command = Command::new(tool("kubectl")?);
         command
-            .env("HOME", &folder)
+            .env("HOME", &dir)
             .arg("--kubeconfig=/dev/null")
             .arg(format!("--server=https://127.0.0.1:{}", secure_port.number()))
             .arg("--insecure-skip-tls-verify")
             .arg(format!("--token={TOKEN}"))
             .args(["proxy", "--address=127.0.0.1"])
             .arg(format!("--port={}", proxy_port.number()));
-        let proxy = Process::start("kubectl proxy", command, &folder.join("proxy.log"))?;
+        let proxy = Process::start("kubectl proxy", command, &dir.join("proxy.log"))?;
 
         let http = Client::builder(TokioExecutor::new()).build_http();
         let mut api_server = ApiServer { server, proxy, proxy_port, http, _secure_port: secure_port };
@@ -86,12 +86,12 @@ impl ApiServer {
 
     /// Waits until `/readyz` succeeds. Returns an error if the process has exited.
     pub async fn ready(&mut self) -> Result<(), Error> {
-        wait::until("readiness of kube-apiserver", READY_LIMIT, async || {
-            self.must_run()?;
+        wait::until("readiness of kube-apiserver", READY_TIMEOUT, async || {
+            self.check_running()?;
             Ok(match self.call(Method::GET, "/readyz?verbose", None).await {
-                Ok((200, _)) => Look::Yes(()),
-                Ok((code, answer)) => Look::NotYet(format!("{code} {answer}")),
-                Err(error) => Look::NotYet(error.to_string()),
+                Ok((200, _)) => Check::Ready(()),
+                Ok((code, response)) => Check::Pending(format!("{code} {response}")),
+                Err(error) => Check::Pending(error.to_string()),
             })
         })
         .await
@@ -99,9 +99,9 @@ impl ApiServer {
 
     /// Returns an error if the server or its proxy has exited. kube-apiserver exits if it can't reach its storage for
     /// too long.
-    pub fn must_run(&mut self) -> Result<(), Error> {
-        self.server.must_run()?;
-        self.proxy.must_run()
+    pub fn check_running(&mut self) -> Result<(), Error> {
+        self.server.check_running()?;
+        self.proxy.check_running()
     }
 
     /// Sends a request and returns the status code and body. A body that isn't JSON is returned as a string.
@@ -110,13 +110,13 @@ impl ApiServer {
         let exchange = async {
             let response = self.send(method, path, body).await?;
             let code = response.status().as_u16();
-            let answer = |error: hyper::Error| Error::Answer { what: what.clone(), answer: error.to_string() };
-            let bytes = response.into_body().collect().await.map_err(answer)?.to_bytes();
+            let to_error = |error: hyper::Error| Error::Unexpected { what: what.clone(), detail: error.to_string() };
+            let bytes = response.into_body().collect().await.map_err(to_error)?.to_bytes();
             let json = serde_json::from_slice(&bytes);
             Ok((code, json.unwrap_or_else(|_| Value::String(String::from_utf8_lossy(&bytes).into_owned()))))
         };
-        tokio::time::timeout(CALL_LIMIT, exchange).await.unwrap_or_else(|_| {
-            Err(Error::TooLate { what: what.clone(), waited_ms: CALL_LIMIT.as_millis(), last: "no response".into() })
+        tokio::time::timeout(REQUEST_TIMEOUT, exchange).await.unwrap_or_else(|_| {
+            Err(Error::Timeout { what: what.clone(), waited_ms: REQUEST_TIMEOUT.as_millis(), last: "no response".into() })
         })
     }
 
@@ -124,8 +124,8 @@ impl ApiServer {
     pub async fn expect(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, Error> {
         let what = format!("{method} {path}");
         match self.call(method, path, body).await? {
-            (200..300, answer) => Ok(answer),
-            (code, answer) => Err(Error::Answer { what, answer: format!("{code} {answer}") }),
+            (200..300, response) => Ok(response),
+            (code, response) => Err(Error::Unexpected { what, detail: format!("{code} {response}") }),
         }
     }
 
@@ -134,13 +134,13 @@ impl ApiServer {
         let response = self.send(Method::GET, path, None).await?;
         match response.status().as_u16() {
             200 => Ok(Watch { body: response.into_body(), buffered: Vec::new() }),
-            code => Err(Error::Answer { what: format!("watch {path}"), answer: code.to_string() }),
+            code => Err(Error::Unexpected { what: format!("watch {path}"), detail: code.to_string() }),
         }
     }
 
     async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Response<Incoming>, Error> {
         let what = format!("{method} {path}");
-        let failed = |error: String| Error::Answer { what: what.clone(), answer: error };
+        let failed = |error: String| Error::Unexpected { what: what.clone(), detail: error };
         let bytes = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
         let request = Request::builder()
             .method(method)
@@ -162,7 +162,7 @@ pub struct Watch {
 impl Watch {
     /// Returns the next event, or `None` if the server has closed the watch.
     pub async fn next(&mut self) -> Result<Option<Value>, Error> {
-        let bad = |answer: String| Error::Answer { what: "reading a watch".into(), answer };
+        let bad = |response: String| Error::Unexpected { what: "reading a watch".into(), detail: response };
         loop {
             if let Some(end) = self.buffered.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = self.buffered.drain(..=end).collect();
@@ -183,7 +183,7 @@ impl Watch {
 
 /// Creates a key for signing the tokens of service accounts. Uses openssl, which every machine that runs these tests
 /// has.
-pub fn make_key(path: &Path) -> Result<(), Error> {
+pub fn generate_key(path: &Path) -> Result<(), Error> {
     let what = || format!("openssl ecparam -genkey for {}", path.display());
     let output = Command::new("openssl")
         .args(["ecparam", "-name", "prime256v1", "-genkey", "-noout", "-out"])
@@ -193,5 +193,5 @@ pub fn make_key(path: &Path) -> Result<(), Error> {
     if output.status.success() {
         return Ok(());
     }
-    Err(Error::Answer { what: what(), answer: String::from_utf8_lossy(&output.stderr).into_owned() })
+    Err(Error::Unexpected { what: what(), detail: String::from_utf8_lossy(&output.stderr).into_owned() })
 }

@@ -4,19 +4,19 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use super::access::{Access, User};
+use super::credentials::{Credentials, User};
 use super::api::Api;
-use super::network::{self, Version};
+use super::network::{self, IpFamily};
 use super::sandbox::Sandbox;
 use crate::binaries::tool;
 use crate::process::Process;
 use crate::{Error, wait};
 
 /// Timeout from the start until `/readyz` succeeds. Before that, the server writes a few hundred objects.
-const READY_LIMIT: Duration = Duration::from_secs(120);
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Seconds without a heartbeat after which a node is marked NotReady. The default of 50 s is too long for tests. The
 /// tests' kubelets renew their leases every [`super::node::settings::LEASE_S`] / 4 seconds.
-const SILENCE_LIMIT_S: u32 = 12;
+const NODE_GRACE_PERIOD_S: u32 = 12;
 /// Seconds after which pods are evicted from a lost node, unless they have their own toleration. The default is 300 s.
 const TOLERATION_S: u32 = 10;
 
@@ -34,17 +34,17 @@ impl ControlPlane {
     /// Starts the API server and waits until it is ready.
     pub(super) async fn start(
         sandbox: &Sandbox,
-        access: &Access,
+        credentials: &Credentials,
         endpoints: &[String],
-        folder: &Path,
+        dir: &Path,
         logs: &Path,
     ) -> Result<ControlPlane, Error> {
         let server = Process::start(
             "kube-apiserver",
-            api_server(sandbox, access, endpoints)?,
+            api_server(sandbox, credentials, endpoints)?,
             &logs.join("kube-apiserver.log"),
         )?;
-        let (proxy, api) = Api::start(sandbox, access, folder, logs)?;
+        let (proxy, api) = Api::start(sandbox, credentials, dir, logs)?;
         let (logs, endpoints) = (logs.to_owned(), endpoints.to_vec());
         let mut control_plane = ControlPlane { processes: vec![server, proxy], api, logs, endpoints };
         control_plane.ready().await?;
@@ -52,24 +52,24 @@ impl ControlPlane {
     }
 
     async fn ready(&mut self) -> Result<(), Error> {
-        wait::until("readiness of kube-apiserver", READY_LIMIT, async || {
-            self.must_run()?;
-            Ok(self.api.look("/readyz", |_| true).await)
+        wait::until("readiness of kube-apiserver", READY_TIMEOUT, async || {
+            self.check_running()?;
+            Ok(self.api.poll("/readyz", |_| true).await)
         })
         .await
         .map(drop)
     }
 
-    /// Kills the API server and the controller manager, and restarts them after `away`, as if their machine had
+    /// Kills the API server and the controller manager, and restarts them after `downtime`, as if their machine had
     /// rebooted. A controller manager left running would exit if it had just started. Otherwise it would back off
     /// exponentially, up to 1000 s, and meanwhile new pods would get no EndpointSlice or DNS name.
-    pub(super) async fn interrupt(&mut self, sandbox: &Sandbox, access: &Access, away: Duration) -> Result<(), Error> {
+    pub(super) async fn interrupt(&mut self, sandbox: &Sandbox, credentials: &Credentials, downtime: Duration) -> Result<(), Error> {
         self.kill("kube-controller-manager")?;
         self.kill("kube-apiserver")?;
-        tokio::time::sleep(away).await;
-        self.start_one("kube-apiserver", api_server(sandbox, access, &self.endpoints)?)?;
+        tokio::time::sleep(downtime).await;
+        self.start_one("kube-apiserver", api_server(sandbox, credentials, &self.endpoints)?)?;
         self.ready().await?;
-        self.start_one("kube-controller-manager", controllers(sandbox, access)?)
+        self.start_one("kube-controller-manager", controllers(sandbox, credentials)?)
     }
 
     fn kill(&mut self, name: &str) -> Result<(), Error> {
@@ -77,10 +77,10 @@ impl ControlPlane {
     }
 
     /// Starts the controllers and the scheduler.
-    pub(super) fn start_controllers(&mut self, sandbox: &Sandbox, access: &Access) -> Result<(), Error> {
-        self.start_one("kube-controller-manager", controllers(sandbox, access)?)?;
+    pub(super) fn start_controllers(&mut self, sandbox: &Sandbox, credentials: &Credentials) -> Result<(), Error> {
+        self.start_one("kube-controller-manager", controllers(sandbox, credentials)?)?;
         let mut scheduler = sandbox.command(tool("kube-scheduler")?);
-        scheduler.arg("--kubeconfig").arg(access.kubeconfig(&User::Scheduler)).arg("--leader-elect=false");
+        scheduler.arg("--kubeconfig").arg(credentials.kubeconfig(&User::Scheduler)).arg("--leader-elect=false");
         self.start_one("kube-scheduler", scheduler)
     }
 
@@ -101,13 +101,13 @@ impl ControlPlane {
     }
 
     /// Returns an error if a process has exited.
-    pub fn must_run(&mut self) -> Result<(), Error> {
-        self.processes.iter_mut().try_for_each(Process::must_run)
+    pub fn check_running(&mut self) -> Result<(), Error> {
+        self.processes.iter_mut().try_for_each(Process::check_running)
     }
 }
 
-fn api_server(sandbox: &Sandbox, access: &Access, endpoints: &[String]) -> Result<Command, Error> {
-    let (own, services) = (access.stack.first().control_plane(), access.stack.list(Version::services));
+fn api_server(sandbox: &Sandbox, credentials: &Credentials, endpoints: &[String]) -> Result<Command, Error> {
+    let (own, services) = (credentials.stack.primary().control_plane(), credentials.stack.list(IpFamily::service_cidr));
     let mut command = sandbox.command(tool("kube-apiserver")?);
     command
         .arg(format!("--etcd-servers={}", endpoints.join(",")))
@@ -117,15 +117,15 @@ fn api_server(sandbox: &Sandbox, access: &Access, endpoints: &[String]) -> Resul
         .arg(format!("--service-cluster-ip-range={services}"))
         .arg(format!("--service-account-issuer=https://kubernetes.default.svc.{}", network::DOMAIN))
         .arg("--tls-cert-file")
-        .arg(&access.api_server.cert)
+        .arg(&credentials.api_server.cert)
         .arg("--tls-private-key-file")
-        .arg(&access.api_server.key)
+        .arg(&credentials.api_server.key)
         .arg("--token-auth-file")
-        .arg(&access.tokens)
+        .arg(&credentials.tokens)
         .arg("--service-account-key-file")
-        .arg(&access.service_account_key)
+        .arg(&credentials.service_account_key)
         .arg("--service-account-signing-key-file")
-        .arg(&access.service_account_key)
+        .arg(&credentials.service_account_key)
         .args(["--authorization-mode=Node,RBAC", "--enable-admission-plugins=NodeRestriction"])
         .arg("--allow-privileged")
         // By default, `exec` and `logs` would resolve the names of nodes, which no DNS server knows.
@@ -135,18 +135,18 @@ fn api_server(sandbox: &Sandbox, access: &Access, endpoints: &[String]) -> Resul
     Ok(command)
 }
 
-fn controllers(sandbox: &Sandbox, access: &Access) -> Result<Command, Error> {
-    let services = access.stack.list(Version::services);
+fn controllers(sandbox: &Sandbox, credentials: &Credentials) -> Result<Command, Error> {
+    let services = credentials.stack.list(IpFamily::service_cidr);
     let mut command = sandbox.command(tool("kube-controller-manager")?);
     command
         .arg("--kubeconfig")
-        .arg(access.kubeconfig(&User::Controllers))
+        .arg(credentials.kubeconfig(&User::Controllers))
         .arg("--root-ca-file")
-        .arg(&access.authority)
+        .arg(&credentials.ca)
         .arg("--service-account-private-key-file")
-        .arg(&access.service_account_key)
+        .arg(&credentials.service_account_key)
         .arg(format!("--service-cluster-ip-range={services}"))
-        .arg(format!("--node-monitor-grace-period={SILENCE_LIMIT_S}s"))
+        .arg(format!("--node-monitor-grace-period={NODE_GRACE_PERIOD_S}s"))
         .args(["--node-monitor-period=1s", "--use-service-account-credentials", "--leader-elect=false"])
         // Tests create many objects in a short time. The default limits would slow them down.
         .args(["--kube-api-qps=200", "--kube-api-burst=400"]);

@@ -7,9 +7,9 @@ use super::sandbox::Sandbox;
 use crate::Error;
 use crate::binaries::{Flavour, tool};
 use crate::process::Process;
-use crate::wait::{self, Look};
+use crate::wait::{self, Check};
 
-const READY_LIMIT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Kind of datastore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,16 +45,16 @@ impl Datastore {
 #[derive(Debug)]
 pub struct Members {
     datastore: Datastore,
-    folder: PathBuf,
+    dir: PathBuf,
     logs: PathBuf,
     processes: Vec<Option<Process>>,
 }
 
 impl Members {
     /// Starts all members. [`Members::ready`] waits until they are healthy.
-    pub fn start(datastore: Datastore, sandbox: &Sandbox, folder: &Path, logs: &Path) -> Result<Members, Error> {
+    pub fn start(datastore: Datastore, sandbox: &Sandbox, dir: &Path, logs: &Path) -> Result<Members, Error> {
         let processes = (0..datastore.size()).map(|_| None).collect();
-        let mut members = Members { datastore, folder: folder.to_owned(), logs: logs.to_owned(), processes };
+        let mut members = Members { datastore, dir: dir.to_owned(), logs: logs.to_owned(), processes };
         for at in 0..datastore.size() {
             members.launch(at, sandbox)?;
         }
@@ -68,7 +68,7 @@ impl Members {
             .map(|at| format!("{}=http://{}:2380", self::name(at), self::address(at)))
             .collect();
         let mut command = sandbox.command(self.datastore.flavour().etcd()?);
-        command.args(["--name", &name, "--data-dir"]).arg(self.folder.join(format!("{name}.etcd")));
+        command.args(["--name", &name, "--data-dir"]).arg(self.dir.join(format!("{name}.etcd")));
         for flag in ["--listen-client-urls", "--advertise-client-urls"] {
             command.arg(format!("{flag}=http://{address}:2379"));
         }
@@ -94,15 +94,15 @@ impl Members {
     pub async fn ready(&mut self, sandbox: &Sandbox) -> Result<(), Error> {
         let etcdctl = tool("etcdctl")?;
         let endpoints = format!("--endpoints={}", self.datastore.endpoints().join(","));
-        wait::until("health of the datastore", READY_LIMIT, async || {
+        wait::until("health of the datastore", READY_TIMEOUT, async || {
             for process in self.processes.iter_mut().flatten() {
-                process.must_run()?;
+                process.check_running()?;
             }
             let mut command = tokio::process::Command::from(sandbox.command(&etcdctl));
             command.args([&endpoints, "--command-timeout=2s", "endpoint", "health"]).kill_on_drop(true);
             let output = command.output().await.map_err(Error::io("starting etcdctl"))?;
-            let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-            Ok(if output.status.success() { Look::Yes(()) } else { Look::NotYet(said) })
+            let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+            Ok(if output.status.success() { Check::Ready(()) } else { Check::Pending(printed) })
         })
         .await
     }

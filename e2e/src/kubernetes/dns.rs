@@ -1,12 +1,12 @@
 //! Cluster DNS: a CoreDNS Deployment and the `kube-dns` Service.
 
-use super::network::{self, Version};
+use super::network::{self, IpFamily};
 use super::node::image::Image;
 
 /// Returns the CoreDNS manifest. The TTL is one second, so that tests don't wait for stale records to expire.
 #[allow(clippy::too_many_lines, reason = "one manifest")]
-pub(super) fn manifest(replicas: usize, version: Version) -> String {
-    let (image, address, domain) = (Image::Coredns.name(), version.name_service(), network::DOMAIN);
+pub(super) fn manifest(replicas: usize, version: IpFamily) -> String {
+    let (image, address, domain) = (Image::Coredns.name(), version.dns_service(), network::DOMAIN);
     format!(
         r#"
 apiVersion: v1

@@ -1,29 +1,29 @@
 //! Kubernetes for tests, made of its real components.
 //!
 //! - [`api_server`]: a single kube-apiserver, whose storage is a cluster under test.
-//! - [`whole`]: a cluster that runs pods. It has a [`datastore`], a [`control_plane`], and each [`node`] in a [`sandbox`].
-//! - [`access`], [`api`]: its credentials, and HTTP calls to it.
-//! - [`operated`], [`bucket`], [`openshift`]: add the operator, an S3 store, or OpenShift's rules for pods.
+//! - [`full_cluster`]: a cluster that runs pods. It has a [`datastore`], a [`control_plane`], and each [`node`] in a [`sandbox`].
+//! - [`credentials`], [`api`]: its credentials, and HTTP calls to it.
+//! - [`operator_env`], [`bucket`], [`openshift`]: add the operator, an S3 store, or OpenShift's rules for pods.
 
-pub mod access;
+pub mod credentials;
 pub mod api;
 pub mod api_server;
 pub mod bucket;
 pub mod control_plane;
 pub mod datastore;
 mod dns;
-mod inside;
+mod netns;
 mod network;
 pub mod node;
 pub mod openshift;
-pub mod operated;
+pub mod operator_env;
 pub mod sandbox;
-pub mod whole;
+pub mod full_cluster;
 
 pub use api_server::{ApiServer, Watch};
 pub use datastore::Datastore;
-pub use inside::Inside;
-pub use network::Stack;
+pub use netns::NetnsRuntime;
+pub use network::IpStack;
 pub use node::image::Image;
-pub use operated::Operated;
-pub use whole::Kubernetes;
+pub use operator_env::OperatorEnv;
+pub use full_cluster::Kubernetes;

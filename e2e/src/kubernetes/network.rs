@@ -12,7 +12,7 @@ pub(super) const API_PORT: u16 = 6443;
 
 /// IP versions of the nodes, pods and Services.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Stack {
+pub enum IpStack {
     #[default]
     V4,
     V6,
@@ -20,37 +20,37 @@ pub enum Stack {
     Dual,
 }
 
-impl Stack {
-    pub(super) fn versions(self) -> &'static [Version] {
+impl IpStack {
+    pub(super) fn versions(self) -> &'static [IpFamily] {
         match self {
-            Stack::V4 => &[Version::V4],
-            Stack::V6 => &[Version::V6],
-            Stack::Dual => &[Version::V4, Version::V6],
+            IpStack::V4 => &[IpFamily::V4],
+            IpStack::V6 => &[IpFamily::V6],
+            IpStack::Dual => &[IpFamily::V4, IpFamily::V6],
         }
     }
 
     /// Returns the version that the API server and the DNS server use.
-    pub(super) fn first(self) -> Version {
-        if self == Stack::V6 { Version::V6 } else { Version::V4 }
+    pub(super) fn primary(self) -> IpFamily {
+        if self == IpStack::V6 { IpFamily::V6 } else { IpFamily::V4 }
     }
 
     /// Returns a value for each IP version, separated by commas.
-    pub(super) fn list<T: Borrow<str>>(self, value: impl Fn(Version) -> T) -> String {
+    pub(super) fn list<T: Borrow<str>>(self, value: impl Fn(IpFamily) -> T) -> String {
         self.versions().iter().map(|version| value(*version)).collect::<Vec<_>>().join(",")
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Version {
+pub(super) enum IpFamily {
     V4,
     V6,
 }
 
-impl Version {
+impl IpFamily {
     fn choose(self, v4: &'static str, v6: &'static str) -> &'static str {
         match self {
-            Version::V4 => v4,
-            Version::V6 => v6,
+            IpFamily::V4 => v4,
+            IpFamily::V6 => v6,
         }
     }
 
@@ -65,7 +65,7 @@ impl Version {
     }
 
     /// Returns the address range of Services.
-    pub(super) fn services(self) -> &'static str {
+    pub(super) fn service_cidr(self) -> &'static str {
         self.choose("10.96.0.0/24", "fd00:96::/112")
     }
 
@@ -75,39 +75,39 @@ impl Version {
     }
 
     /// Returns the address of the DNS server's Service.
-    pub(super) fn name_service(self) -> &'static str {
+    pub(super) fn dns_service(self) -> &'static str {
         self.choose("10.96.0.10", "fd00:96::a")
     }
 
     /// Returns the address range of all pods.
-    pub(super) fn pods(self) -> &'static str {
+    pub(super) fn pod_cidr(self) -> &'static str {
         self.choose("10.244.0.0/16", "fd00:244::/48")
     }
 
     /// Returns the address range for the pods of node `number`.
-    pub(super) fn pods_of(self, number: usize) -> String {
+    pub(super) fn node_pod_cidr(self, number: usize) -> String {
         match self {
-            Version::V4 => format!("10.244.{number}.0/24"),
-            Version::V6 => format!("fd00:244:0:{number}::/64"),
+            IpFamily::V4 => format!("10.244.{number}.0/24"),
+            IpFamily::V6 => format!("fd00:244:0:{number}::/64"),
         }
     }
 
     /// Returns the destination CIDR of the default route.
-    pub(super) fn everything(self) -> &'static str {
+    pub(super) fn default_route(self) -> &'static str {
         self.choose("0.0.0.0/0", "::/0")
     }
 
     /// Returns the address of node `number`.
     pub(super) fn node(self, number: usize) -> String {
         match self {
-            Version::V4 => format!("10.200.0.{}", 10 + number),
-            Version::V6 => format!("fd00:200::{:x}", 10 + number),
+            IpFamily::V4 => format!("10.200.0.{}", 10 + number),
+            IpFamily::V6 => format!("fd00:200::{:x}", 10 + number),
         }
     }
 
     /// Returns a shell command that adds the route to the pods of node `number`.
     pub(super) fn route_to_pods(self, number: usize) -> String {
-        self.add_route(&format!("{} via {}", self.pods_of(number), self.node(number)))
+        self.add_route(&format!("{} via {}", self.node_pod_cidr(number), self.node(number)))
     }
 
     pub(super) fn iptables(self) -> &'static str {

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use super::Kubernetes;
 use crate::Error;
-use crate::wait::{self, Look};
+use crate::wait::{self, Check};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const POLICY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// First of the 10,000 user and group ids that the namespaces may use. OpenShift gives each namespace a range of its own.
 pub const FIRST_ID: u64 = 1_000_650_000;
@@ -87,15 +87,15 @@ spec: {policyName: allowed-ids, validationActions: [Deny]}
 pub async fn enforce(kubernetes: &Kubernetes) -> Result<(), Error> {
     kubernetes.apply(MANIFEST).await?;
     // Policies take effect some time after their creation.
-    wait::until("the ids that OpenShift chooses", LIMIT, async || {
+    wait::until("the ids that OpenShift chooses", POLICY_TIMEOUT, async || {
         let chosen = probe(kubernetes, json!({})).await?;
         let other = probe(kubernetes, json!({"runAsUser": 65532})).await?;
         let is_enforced = chosen == Some(FIRST_ID) && other.is_none();
-        Ok(if is_enforced { Look::Yes(()) } else { Look::NotYet(format!("{chosen:?} and {other:?}")) })
+        Ok(if is_enforced { Check::Ready(()) } else { Check::Pending(format!("{chosen:?} and {other:?}")) })
     })
     .await?;
     let is_known = |list: &Value| list.to_string().contains("security.openshift.io");
-    kubernetes.api().until("OpenShift's API", LIMIT, "/apis", is_known).await.map(drop)
+    kubernetes.api().until("OpenShift's API", POLICY_TIMEOUT, "/apis", is_known).await.map(drop)
 }
 
 /// Returns the user id that a pod with this security context would get, or `None` if it would get no id or Kubernetes refuses the pod.
@@ -103,6 +103,6 @@ async fn probe(kubernetes: &Kubernetes, context: Value) -> Result<Option<u64>, E
     let spec = json!({"containers": [{"name": "any", "image": "any"}], "securityContext": context});
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "probe"}, "spec": spec});
     let path = "/api/v1/namespaces/default/pods?dryRun=All";
-    let (_, answer) = kubernetes.api().call(Method::POST, path, Some(&pod)).await?;
-    Ok(answer["spec"]["securityContext"]["runAsUser"].as_u64())
+    let (_, response) = kubernetes.api().call(Method::POST, path, Some(&pod)).await?;
+    Ok(response["spec"]["securityContext"]["runAsUser"].as_u64())
 }

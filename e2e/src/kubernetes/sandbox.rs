@@ -9,12 +9,12 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::Error;
 use crate::process::Process;
-use crate::wait::{self, Look};
+use crate::wait::{self, Check};
 
-const LIMIT: Duration = Duration::from_secs(20);
+const SANDBOX_TIMEOUT: Duration = Duration::from_secs(20);
 /// Search path with the directories of system binaries, which not every user's `PATH` contains.
 pub(super) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-const CONTROL_GROUPS: &str = "/sys/fs/cgroup";
+const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
 /// Shell script for cgroup v1. It creates the cgroup `$0` for each controller and joins it, then runs `unshare` with its arguments. Each
 /// machine needs its own root cgroup: a kubelet treats every container as its own if it can see the container's cgroup.
@@ -43,7 +43,7 @@ exec unshare --cgroup sh -ec '
 /// couldn't move a process into a container's cgroup from outside the namespace's root.
 const ENTER_V2: &str = r#"echo $$ >"/sys/fs/cgroup/$0/init/cgroup.procs"; exec "$@""#;
 /// Shell script that mounts the cgroups `$0` in place of the root cgroups, so that only they are visible.
-const SHOW_GROUPS: &str = r#"
+const MOUNT_CGROUPS: &str = r#"
 for controller in /sys/fs/cgroup/*/ /sys/fs/cgroup; do
   if [ -d "$controller/$0" ]; then mount --bind "$controller/$0" "$controller"; fi
 done
@@ -54,18 +54,18 @@ done
 pub struct Sandbox {
     /// The process `unshare`. It is in the network and mount namespaces, and waits for the machine's PID 1.
     holder: Process,
-    kind: Kind,
+    kind: SandboxKind,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum SandboxKind {
     /// No PID namespace. The processes are children of the test and die with it.
     Network,
     /// Adds PID and cgroup namespaces. Processes may daemonize, as containers do, and still die with the machine's PID
     /// 1.
     Machine {
         /// Name of the machine's cgroup, unique on the host.
-        groups: String,
+        cgroup: String,
     },
 }
 
@@ -74,34 +74,34 @@ impl Sandbox {
     /// so on.
     pub async fn start<A: AsRef<OsStr>>(
         name: &str,
-        kind: Kind,
+        kind: SandboxKind,
         log: &Path,
         script: &str,
         arguments: &[A],
     ) -> Result<Sandbox, Error> {
         if !rustix::process::geteuid().is_root() {
-            return Err(Error::Answer { what: "a sandbox".into(), answer: "only root can run containers".into() });
+            return Err(Error::Unexpected { what: "a sandbox".into(), detail: "only root can run containers".into() });
         }
         let join = if has_cgroup_v2() { JOIN_V2 } else { JOIN_V1 };
-        let (join, show, hold, groups) = match &kind {
-            Kind::Network => ("exec unshare \"$@\"", "", "exec sleep infinity", "sh"),
+        let (join, show, hold, cgroup) = match &kind {
+            SandboxKind::Network => ("exec unshare \"$@\"", "", "exec sleep infinity", "sh"),
             // As PID 1, the shell inherits orphaned processes, and reaps them while it waits.
-            Kind::Machine { groups } => (join, SHOW_GROUPS, "sleep infinity & wait", groups.as_str()),
+            SandboxKind::Machine { cgroup } => (join, MOUNT_CGROUPS, "sleep infinity & wait", cgroup.as_str()),
         };
         let mut command = Command::new("sh");
-        command.args(["-ec", join, groups, "--net", "--mount"]);
-        if kind != Kind::Network {
+        command.args(["-ec", join, cgroup, "--net", "--mount"]);
+        if kind != SandboxKind::Network {
             command.args(["--pid", "--fork", "--kill-child", "--mount-proc"]);
         }
         let script = format!("{show}{script}\necho ready\n{hold}");
-        command.args(["sh", "-ec", &script, groups]).args(arguments).env_clear().env("PATH", PATH);
+        command.args(["sh", "-ec", &script, cgroup]).args(arguments).env_clear().env("PATH", PATH);
         // The log may contain the output of an earlier sandbox with the same name.
         let before = std::fs::read_to_string(log).unwrap_or_default().matches("ready\n").count();
         let mut holder = Process::start(name, command, log)?;
-        wait::until(&format!("the namespaces of {name}"), LIMIT, async || {
-            holder.must_run()?;
+        wait::until(&format!("the namespaces of {name}"), SANDBOX_TIMEOUT, async || {
+            holder.check_running()?;
             let log = holder.log();
-            Ok(if log.matches("ready\n").count() > before { Look::Yes(()) } else { Look::NotYet(log) })
+            Ok(if log.matches("ready\n").count() > before { Check::Ready(()) } else { Check::Pending(log) })
         })
         .await?;
         Ok(Sandbox { holder, kind })
@@ -113,38 +113,38 @@ impl Sandbox {
     }
 
     /// Returns a command that runs in the network and mounts of the sandbox, as a child of the process that starts it.
-    pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
-        self.enter(Command::new("nsenter"), &[], program)
+    pub fn command(&self, binary: impl AsRef<OsStr>) -> Command {
+        self.enter(Command::new("nsenter"), &[], binary)
     }
 
     /// Returns a command that runs inside the machine. All processes that it starts die with the machine.
-    pub fn command_inside(&self, program: impl AsRef<OsStr>) -> Command {
+    pub fn command_inside(&self, binary: impl AsRef<OsStr>) -> Command {
         match &self.kind {
-            Kind::Network => self.command(program),
+            SandboxKind::Network => self.command(binary),
             // The holder itself is outside the PID namespace, but its children are inside.
-            Kind::Machine { groups } => {
+            SandboxKind::Machine { cgroup } => {
                 let mut command = Command::new(if has_cgroup_v2() { "sh" } else { "nsenter" });
                 if has_cgroup_v2() {
-                    command.args(["-ec", ENTER_V2, groups, "nsenter"]);
+                    command.args(["-ec", ENTER_V2, cgroup, "nsenter"]);
                 }
                 let pids = format!("--pid=/proc/{}/ns/pid_for_children", self.pid().as_raw_nonzero());
-                self.enter(command, &["--cgroup", &pids], program)
+                self.enter(command, &["--cgroup", &pids], binary)
             }
         }
     }
 
     /// Completes a command that ends with `nsenter`.
-    fn enter(&self, mut command: Command, more: &[&str], program: impl AsRef<OsStr>) -> Command {
+    fn enter(&self, mut command: Command, more: &[&str], binary: impl AsRef<OsStr>) -> Command {
         command.args(["--target", &self.pid().as_raw_nonzero().to_string(), "--net", "--mount"]).args(more);
         // A higher `GOGC` saves CPU time in Go binaries.
-        command.arg("--").arg(program).env_clear().env("PATH", PATH).env("GOGC", "300");
+        command.arg("--").arg(binary).env_clear().env("PATH", PATH).env("GOGC", "300");
         command
     }
 
     /// Kills all processes in the machine, waits for them to exit, and removes its cgroups.
-    pub fn end(&mut self) -> Result<(), Error> {
-        let Kind::Machine { groups } = &self.kind else { return Ok(()) };
-        if self.holder.ended()?.is_none() {
+    pub fn shut_down(&mut self) -> Result<(), Error> {
+        let SandboxKind::Machine { cgroup } = &self.kind else { return Ok(()) };
+        if self.holder.try_wait()?.is_none() {
             // Killing PID 1 makes the kernel kill all other processes in the namespace. `unshare` exits last.
             let pid = self.pid().as_raw_nonzero();
             let children = format!("/proc/{pid}/task/{pid}/children");
@@ -160,15 +160,15 @@ impl Sandbox {
         if has_cgroup_v2() {
             // The `nsenter` processes in the leaf exit just after the machine. A leftover cgroup couldn't be joined at
             // the next boot.
-            let (group, begun) = (Path::new(CONTROL_GROUPS).join(groups), Instant::now());
-            while group.exists() && begun.elapsed() < LIMIT {
+            let (group, started) = (Path::new(CGROUP_ROOT).join(cgroup), Instant::now());
+            while group.exists() && started.elapsed() < SANDBOX_TIMEOUT {
                 #[expect(clippy::disallowed_methods, reason = "a destructor calls this, and can't await")]
                 std::thread::sleep(Duration::from_millis(10));
-                remove_groups(&group);
+                remove_cgroup_tree(&group);
             }
         } else {
-            for controller in std::fs::read_dir(CONTROL_GROUPS).into_iter().flatten().flatten() {
-                remove_groups(&controller.path().join(groups));
+            for controller in std::fs::read_dir(CGROUP_ROOT).into_iter().flatten().flatten() {
+                remove_cgroup_tree(&controller.path().join(cgroup));
             }
         }
         Ok(())
@@ -179,21 +179,21 @@ impl Drop for Sandbox {
     fn drop(&mut self) {
         // If this fails, the holder is still killed when it is dropped, and the kernel then kills all processes in the
         // machine.
-        let _ = self.end();
+        let _ = self.shut_down();
     }
 }
 
 /// Under v1, the directory only has a mount for each controller.
 fn has_cgroup_v2() -> bool {
-    Path::new(CONTROL_GROUPS).join("cgroup.procs").exists()
+    Path::new(CGROUP_ROOT).join("cgroup.procs").exists()
 }
 
 /// Removes a cgroup after its subgroups. The files in a group disappear with it. A group that isn't empty or
 /// doesn't exist is skipped.
-fn remove_groups(group: &Path) {
+fn remove_cgroup_tree(group: &Path) {
     for entry in std::fs::read_dir(group).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            remove_groups(&entry.path());
+            remove_cgroup_tree(&entry.path());
         }
     }
     let _ = std::fs::remove_dir(group);
@@ -206,6 +206,6 @@ pub(super) fn run(mut command: Command) -> Result<String, Error> {
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    let answer = [output.stdout, output.stderr].concat();
-    Err(Error::Answer { what, answer: String::from_utf8_lossy(&answer).into_owned() })
+    let response = [output.stdout, output.stderr].concat();
+    Err(Error::Unexpected { what, detail: String::from_utf8_lossy(&response).into_owned() })
 }

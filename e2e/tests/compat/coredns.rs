@@ -13,13 +13,13 @@ use quorate_e2e::binaries::{Flavour, tool};
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::port::Port;
 use quorate_e2e::process::Process;
-use quorate_e2e::secured::Secured;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::tls_cluster::TlsCluster;
+use quorate_e2e::wait::{self, Check};
 
 /// How long requests may fail after a member is killed.
-const LIMIT: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const NAME: &str = "a.skydns.local.";
-const ROLE: &[&[&str]] = &[
+const AUTH_SETUP: &[&[&str]] = &[
     &["user", "add", "root:secret"],
     &["user", "grant-role", "root", "root"],
     &["role", "add", "dns"],
@@ -29,7 +29,7 @@ const ROLE: &[&[&str]] = &[
     &["auth", "enable"],
 ];
 
-fn start_coredns(secured: &Secured, port: &Port) -> Process {
+fn start_coredns(secured: &TlsCluster, port: &Port) -> Process {
     let endpoints: Vec<String> = secured.cluster.members().iter().map(|member| member.client_url()).collect();
     let file = |path: &Path| path.display().to_string();
     let corefile = format!(
@@ -39,13 +39,13 @@ fn start_coredns(secured: &Secured, port: &Port) -> Process {
         endpoints.join(" "),
         file(&secured.client.cert),
         file(&secured.client.key),
-        file(&secured.authority.certificate()),
+        file(&secured.ca.certificate()),
     );
-    let path = secured.folder.path().join("Corefile");
+    let path = secured.dir.path().join("Corefile");
     std::fs::write(&path, corefile).unwrap();
     let mut command = Command::new(tool("coredns").unwrap());
     command.arg("-conf").arg(path);
-    Process::start("coredns", command, &secured.folder.path().join("coredns.log")).unwrap()
+    Process::start("coredns", command, &secured.dir.path().join("coredns.log")).unwrap()
 }
 
 /// Returns a resolver that uses only this server and has no cache.
@@ -60,12 +60,12 @@ fn resolver(server: SocketAddr) -> TokioResolver {
 }
 
 /// Returns the addresses of [`NAME`], or an empty list if the name doesn't exist.
-async fn ask(resolver: &TokioResolver) -> Vec<IpAddr> {
-    wait::until("a DNS response", LIMIT, async || {
+async fn resolve(resolver: &TokioResolver) -> Vec<IpAddr> {
+    wait::until("a DNS response", RECOVERY_TIMEOUT, async || {
         Ok(match resolver.ipv4_lookup(NAME).await {
-            Ok(found) => Look::Yes(found.answers().iter().filter_map(|record| address(&record.data)).collect()),
-            Err(error) if error.is_nx_domain() => Look::Yes(Vec::new()),
-            Err(error) => Look::NotYet(error.to_string()),
+            Ok(found) => Check::Ready(found.answers().iter().filter_map(|record| address(&record.data)).collect()),
+            Err(error) if error.is_nx_domain() => Check::Ready(Vec::new()),
+            Err(error) => Check::Pending(error.to_string()),
         })
     })
     .await
@@ -81,9 +81,9 @@ fn address(data: &RData) -> Option<IpAddr> {
 
 /// Retries an etcdctl write until it succeeds.
 async fn write(ctl: &Ctl, arguments: &[&str]) {
-    wait::until("a write", LIMIT, async || {
+    wait::until("a write", RECOVERY_TIMEOUT, async || {
         let output = ctl.run(arguments).await?;
-        Ok(if output.code == 0 { Look::Yes(()) } else { Look::NotYet(output.stderr) })
+        Ok(if output.code == 0 { Check::Ready(()) } else { Check::Pending(output.stderr) })
     })
     .await
     .unwrap();
@@ -92,28 +92,28 @@ async fn write(ctl: &Ctl, arguments: &[&str]) {
 #[tokio::test]
 #[ignore = "needs tools"]
 async fn coredns_serves_latest_record_after_any_member_is_killed() {
-    let mut secured = Secured::prepare(Flavour::under_test(), 3, &[]).unwrap();
+    let mut secured = TlsCluster::prepare(Flavour::under_test(), 3, &[]).unwrap();
     secured.start().await.unwrap();
     let ctl = secured.ctl(Flavour::Upstream, Some(&secured.client)).unwrap();
-    for step in ROLE {
+    for step in AUTH_SETUP {
         ctl.run(step).await.unwrap().success().unwrap();
     }
     let ctl = ctl.argument("--user=root:secret");
     let port = Port::reserve().unwrap();
     let mut coredns = start_coredns(&secured, &port);
     let resolver = resolver(port.address());
-    assert!(ask(&resolver).await.is_empty());
+    assert!(resolve(&resolver).await.is_empty());
 
     // Kill each member in turn, so that the leader is killed too.
     for at in 0..3 {
         secured.cluster.member(at).kill().unwrap();
         let address = Ipv4Addr::new(10, 0, 0, at as u8 + 1);
         write(&ctl, &["put", "/skydns/local/skydns/a", &format!("{{\"host\":\"{address}\"}}")]).await;
-        assert_eq!(ask(&resolver).await, [address]);
+        assert_eq!(resolve(&resolver).await, [address]);
         secured.cluster.launch(at).unwrap();
         secured.cluster.member(at).ready().await.unwrap();
     }
     write(&ctl, &["del", "/skydns/local/skydns/a"]).await;
-    assert!(ask(&resolver).await.is_empty());
-    coredns.must_run().unwrap();
+    assert!(resolve(&resolver).await.is_empty());
+    coredns.check_running().unwrap();
 }

@@ -10,28 +10,28 @@ use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::kubernetes::{ApiServer, Watch};
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 use serde_json::{Value, json};
 
 const OBJECTS: usize = 5000;
-const PAGE: usize = 500;
+const PAGE_SIZE: usize = 500;
 /// Number of objects written during the leader failover.
-const MORE_OBJECTS: usize = 500;
+const FAILOVER_OBJECTS: usize = 500;
 const CONCURRENT_CALLS: usize = 16;
 /// How long a watch may take to report all objects.
-const WATCH_LIMIT: Duration = Duration::from_secs(60);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long requests may fail after the leader is killed.
-const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const WIDGETS: &str = "/apis/e2e.quorate.test/v1/namespaces/default/widgets";
 
-fn map(name: &str) -> Value {
+fn config_map(name: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name, "labels": {"set": "e2e"}},
         "data": {"name": name, "filler": "x".repeat(600)}})
 }
 
-fn widget_definition() -> Value {
+fn widget_crd() -> Value {
     json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
         "metadata": {"name": "widgets.e2e.quorate.test"},
         "spec": {"group": "e2e.quorate.test", "scope": "Namespaced",
@@ -48,13 +48,13 @@ fn name_of(object: &Value) -> String {
 /// created the object.
 async fn create(api: &ApiServer, names: &[String]) {
     let one = |name: &String| {
-        let object = map(name);
+        let object = config_map(name);
         async move {
-            wait::until("the creation of an object", RECOVERY_LIMIT, async || {
-                Ok(match api.call(Method::POST, MAPS, Some(&object)).await {
-                    Ok((201 | 409, _)) => Look::Yes(()),
-                    Ok((code, answer)) => Look::NotYet(format!("{code} {answer}")),
-                    Err(error) => Look::NotYet(error.to_string()),
+            wait::until("the creation of an object", RECOVERY_TIMEOUT, async || {
+                Ok(match api.call(Method::POST, CONFIG_MAPS, Some(&object)).await {
+                    Ok((201 | 409, _)) => Check::Ready(()),
+                    Ok((code, response)) => Check::Pending(format!("{code} {response}")),
+                    Err(error) => Check::Pending(error.to_string()),
                 })
             })
             .await
@@ -71,7 +71,7 @@ async fn list(api: &ApiServer, expected: usize) -> Vec<String> {
     let mut token = String::new();
     let mut version = None;
     loop {
-        let path = format!("{MAPS}?limit={PAGE}&continue={token}");
+        let path = format!("{CONFIG_MAPS}?limit={PAGE_SIZE}&continue={token}");
         let page = api.expect(Method::GET, &path, None).await.unwrap();
         names.extend(page["items"].as_array().unwrap().iter().map(name_of));
         let metadata = &page["metadata"];
@@ -89,14 +89,14 @@ async fn list(api: &ApiServer, expected: usize) -> Vec<String> {
 }
 
 /// Reads a watch until it has reported each name as added, which must happen only once per name.
-async fn added(watch: &mut Watch, names: &[String]) {
+async fn wait_for_added(watch: &mut Watch, names: &[String]) {
     let mut missing: BTreeSet<&str> = names.iter().map(String::as_str).collect();
     let mut seen: BTreeMap<String, usize> = BTreeMap::new();
     let read = async {
         while !missing.is_empty() {
-            let event = watch.next().await?.ok_or(Error::Answer {
+            let event = watch.next().await?.ok_or(Error::Unexpected {
                 what: "the watch ended".into(),
-                answer: format!("{} objects missing", missing.len()),
+                detail: format!("{} objects missing", missing.len()),
             })?;
             let name = name_of(&event["object"]);
             if event["type"] == "ADDED" {
@@ -106,18 +106,18 @@ async fn added(watch: &mut Watch, names: &[String]) {
         }
         Ok::<(), Error>(())
     };
-    tokio::time::timeout(WATCH_LIMIT, read).await.unwrap().unwrap();
+    tokio::time::timeout(WATCH_TIMEOUT, read).await.unwrap().unwrap();
     assert!(seen.values().all(|times| *times == 1), "an object was added twice: {seen:?}");
 }
 
-async fn use_a_custom_resource(api: &ApiServer) {
-    let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
-    api.expect(Method::POST, definitions, Some(&widget_definition())).await.unwrap();
+async fn check_custom_resource(api: &ApiServer) {
+    let crds = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    api.expect(Method::POST, crds, Some(&widget_crd())).await.unwrap();
     let widget = json!({"apiVersion": "e2e.quorate.test/v1", "kind": "Widget", "metadata": {"name": "one"}, "size": 7});
-    wait::until("the new kind to be served", RECOVERY_LIMIT, async || {
+    wait::until("the new kind to be served", RECOVERY_TIMEOUT, async || {
         Ok(match api.call(Method::POST, WIDGETS, Some(&widget)).await {
-            Ok((201, _)) => Look::Yes(()),
-            other => Look::NotYet(format!("{other:?}")),
+            Ok((201, _)) => Check::Ready(()),
+            other => Check::Pending(format!("{other:?}")),
         })
     })
     .await
@@ -130,44 +130,44 @@ async fn use_a_custom_resource(api: &ApiServer) {
 #[ignore = "needs tools, time"]
 async fn kube_apiserver_survives_leader_failover() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
-    let folder = cluster.folder().to_owned();
-    let mut api = ApiServer::start(&cluster.endpoints(), &folder, "kube-apiserver", &[]).await.unwrap();
-    use_a_custom_resource(&api).await;
+    let dir = cluster.dir().to_owned();
+    let mut api = ApiServer::start(&cluster.endpoints(), &dir, "kube-apiserver", &[]).await.unwrap();
+    check_custom_resource(&api).await;
 
     // The API server has created its own objects in this namespace. They are counted first.
     let names: Vec<String> = (0..OBJECTS).map(|n| format!("object-{n:05}")).collect();
-    let start = api.expect(Method::GET, &format!("{MAPS}?limit=1"), None).await.unwrap();
+    let start = api.expect(Method::GET, &format!("{CONFIG_MAPS}?limit=1"), None).await.unwrap();
     let others = start["items"].as_array().unwrap().len()
         + start["metadata"]["remainingItemCount"].as_u64().unwrap_or(0) as usize;
     let from = start["metadata"]["resourceVersion"].as_str().unwrap();
-    let mut watch = api.watch(&format!("{MAPS}?watch=1&resourceVersion={from}")).await.unwrap();
+    let mut watch = api.watch(&format!("{CONFIG_MAPS}?watch=1&resourceVersion={from}")).await.unwrap();
     create(&api, &names).await;
-    added(&mut watch, &names).await;
+    wait_for_added(&mut watch, &names).await;
     list(&api, OBJECTS + others).await;
 
     // Without its watch cache, this API server reads every page and count from the cluster.
     let flags = ["--watch-cache=false"];
     let mut uncached =
-        ApiServer::start(&cluster.endpoints(), &folder, "kube-apiserver-uncached", &flags).await.unwrap();
+        ApiServer::start(&cluster.endpoints(), &dir, "kube-apiserver-uncached", &flags).await.unwrap();
     let listed = list(&uncached, OBJECTS + others).await;
-    uncached.must_run().unwrap();
+    uncached.check_running().unwrap();
     drop(uncached);
 
     // The leader is killed during writes and while a watch is open.
-    let more: Vec<String> = (0..MORE_OBJECTS).map(|n| format!("survivor-{n:05}")).collect();
+    let more: Vec<String> = (0..FAILOVER_OBJECTS).map(|n| format!("survivor-{n:05}")).collect();
     let leader = cluster.leader().await.unwrap();
-    let (first, second) = more.split_at(MORE_OBJECTS / 4);
+    let (first, second) = more.split_at(FAILOVER_OBJECTS / 4);
     create(&api, first).await;
     let ((), ()) = tokio::join!(create(&api, second), async { cluster.member(leader).kill().unwrap() });
-    added(&mut watch, &more).await;
+    wait_for_added(&mut watch, &more).await;
     api.ready().await.unwrap();
-    let after = list(&api, OBJECTS + MORE_OBJECTS + others).await;
+    let after = list(&api, OBJECTS + FAILOVER_OBJECTS + others).await;
     assert!(listed.iter().chain(&more).all(|name| after.binary_search(name).is_ok()), "an object is lost");
 
     // The killed member starts again and must have the same data as the others.
     cluster.launch(leader).unwrap();
     cluster.member(leader).ready().await.unwrap();
-    api.must_run().unwrap();
+    api.check_running().unwrap();
     drop(api);
-    cluster.must_agree().await.unwrap();
+    cluster.check_hashes_match().await.unwrap();
 }

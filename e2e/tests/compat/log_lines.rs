@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 /// etcdctl commands for a single-member cluster. `SNAPSHOT` is a placeholder for an unused path, `MEMBER` for the ID of
 /// the added member.
-const CALLS: [&str; 19] = [
+const COMMANDS: [&str; 19] = [
     "put a 1",
     "put a 2",
     "compact 3 --physical",
@@ -89,12 +89,12 @@ const MESSAGES: [(&str, &[&str]); 32] = [
 
 /// Runs the commands and stops the member, then stops the leader of a three-member cluster. Returns the log lines of
 /// both.
-async fn log(flavour: Flavour) -> Vec<Map<String, Value>> {
+async fn collect_log_lines(flavour: Flavour) -> Vec<Map<String, Value>> {
     let mut single = Cluster::single(flavour).await.unwrap();
     let ctl = Ctl::etcdctl(Flavour::Upstream, &single.endpoints()).unwrap();
-    let snapshot = single.folder().join("snapshot").display().to_string();
+    let snapshot = single.dir().join("snapshot").display().to_string();
     let mut member = String::new();
-    for call in CALLS {
+    for call in COMMANDS {
         let call = call.replace("SNAPSHOT", &snapshot).replace("MEMBER", &member);
         let printed = ctl.run(&call.split(' ').collect::<Vec<_>>()).await.unwrap().success().unwrap();
         if call.starts_with("member add") {
@@ -102,21 +102,21 @@ async fn log(flavour: Flavour) -> Vec<Map<String, Value>> {
             member = printed.split_whitespace().nth(1).unwrap().to_owned();
         }
     }
-    let mut log = stopped(&mut single, 0).await;
+    let mut log = stop_and_read_log(&mut single, 0).await;
     let mut cluster = Cluster::builder(flavour, 3).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
-    log += &stopped(&mut cluster, leader).await;
+    log += &stop_and_read_log(&mut cluster, leader).await;
     log.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 
-async fn stopped(cluster: &mut Cluster, at: usize) -> String {
+async fn stop_and_read_log(cluster: &mut Cluster, at: usize) -> String {
     cluster.member(at).terminate().await.unwrap();
-    std::fs::read_to_string(cluster.folder().join(format!("m{at}.log"))).unwrap()
+    std::fs::read_to_string(cluster.dir().join(format!("m{at}.log"))).unwrap()
 }
 
 #[tokio::test]
 async fn log_lines_used_by_alerts_match_etcd() {
-    let (theirs, ours) = (log(Flavour::Upstream).await, log(Flavour::Quorate).await);
+    let (theirs, ours) = (collect_log_lines(Flavour::Upstream).await, collect_log_lines(Flavour::Quorate).await);
     let fields = |lines: &[Map<String, Value>], message: &str| -> BTreeSet<String> {
         let line = lines.iter().find(|line| line.get("msg").is_some_and(|text| text == message));
         line.unwrap_or_else(|| panic!("no line {message:?}: {lines:#?}")).keys().cloned().collect()

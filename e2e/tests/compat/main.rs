@@ -2,16 +2,16 @@
 //! against Quorate.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
 
-mod auth_table;
+mod rbac;
 mod bad_input;
 mod clients;
 mod coredns;
 mod gateway;
-mod gateway_tables;
+mod gateway_requests;
 mod kube_apiserver;
 mod log_lines;
 mod metrics;
 mod openapi;
-mod rules;
+mod alerts;
 mod surface;
 mod tools;

@@ -7,10 +7,10 @@ use etcd_client::{Client, CompactionOptions, Compare, CompareOp, DeleteOptions, 
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::health;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 
 /// Metrics that depend on client requests. For duration histograms, only the sample count (`_count`) is compared.
-const COUNTED: &[&str] = &[
+const COMPARED_METRICS: &[&str] = &[
     "etcd_debugging_auth_revision",
     "etcd_debugging_lease_granted_total",
     "etcd_debugging_lease_renewed_total",
@@ -42,7 +42,7 @@ const COUNTED: &[&str] = &[
     "etcd_server_request_duration_seconds_count",
 ];
 
-async fn use_it(client: &mut Client) {
+async fn run_workload(client: &mut Client) {
     client.put("a", "1", None).await.unwrap();
     client.put("b", "22", None).await.unwrap();
     client.get("a", None).await.unwrap();
@@ -60,9 +60,9 @@ async fn use_it(client: &mut Client) {
     for key in ["l1", "l2"] {
         client.put(key, "x", Some(PutOptions::new().with_lease(lease))).await.unwrap();
     }
-    let (mut keeper, mut kept) = client.lease_keep_alive(lease).await.unwrap();
+    let (mut keeper, mut renewals) = client.lease_keep_alive(lease).await.unwrap();
     keeper.keep_alive().await.unwrap();
-    kept.message().await.unwrap().unwrap();
+    renewals.message().await.unwrap().unwrap();
     client.put("none", "x", Some(PutOptions::new().with_lease(7))).await.unwrap_err();
     client.lease_revoke(lease).await.unwrap();
     client.lease_revoke(7).await.unwrap_err();
@@ -81,16 +81,16 @@ async fn use_it(client: &mut Client) {
 }
 
 /// Scrapes the compared metrics, leaving out series that the member's internal requests change.
-async fn counted(cluster: &Cluster) -> BTreeMap<String, String> {
+async fn scrape(cluster: &Cluster) -> BTreeMap<String, String> {
     let address: SocketAddr = cluster.members()[0].endpoint().parse().unwrap();
     let (_, scraped) = health::get(address, "/metrics").await.unwrap();
     let series = scraped.lines().filter_map(|line| line.rsplit_once(' '));
-    let is_counted = |series: &str| COUNTED.contains(&series.split('{').next().unwrap_or_default());
-    let of_clients = |series: &str| {
+    let is_counted = |series: &str| COMPARED_METRICS.contains(&series.split('{').next().unwrap_or_default());
+    let is_client_series = |series: &str| {
         // A member sends internal requests, for example at startup. etcd's health checks also count as Range requests.
         !["Cluster", "unknown", "AuthStatus", "success=\"true\",type=\"Range\""].iter().any(|own| series.contains(own))
     };
-    let counted = series.filter(|(series, _)| is_counted(series) && of_clients(series));
+    let counted = series.filter(|(series, _)| is_counted(series) && is_client_series(series));
     counted.map(|(series, value)| (series.to_owned(), value.to_owned())).collect()
 }
 
@@ -100,12 +100,12 @@ async fn metrics_match_etcd_after_same_requests() {
     for flavour in [Flavour::Upstream, Flavour::Quorate] {
         let cluster = Cluster::single(flavour).await.unwrap();
         let mut client = cluster.client().await.unwrap();
-        use_it(&mut client).await;
+        run_workload(&mut client).await;
         all.push((cluster, client));
     }
     // Retry, because a scrape can arrive before the last requests are counted.
     let compared = wait::until("the same numbers", std::time::Duration::from_secs(10), async || {
-        let (theirs, ours) = (counted(&all[0].0).await, counted(&all[1].0).await);
+        let (theirs, ours) = (scrape(&all[0].0).await, scrape(&all[1].0).await);
         let names: std::collections::BTreeSet<&String> = theirs.keys().chain(ours.keys()).collect();
         let differ = |name: &&&String| theirs.get(**name) != ours.get(**name);
         let differences: Vec<String> = names
@@ -114,7 +114,7 @@ async fn metrics_match_etcd_after_same_requests() {
             .map(|name| format!("{name}: {:?} there, {:?} here", theirs.get(*name), ours.get(*name)))
             .collect();
         assert!(theirs.len() > 20, "{theirs:?}");
-        Ok(if differences.is_empty() { Look::Yes(()) } else { Look::NotYet(differences.join("\n")) })
+        Ok(if differences.is_empty() { Check::Ready(()) } else { Check::Pending(differences.join("\n")) })
     });
     compared.await.unwrap();
 }

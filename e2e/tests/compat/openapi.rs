@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use quorate_e2e::binaries::{Flavour, repository, tool};
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::cost::Cost;
+use quorate_e2e::resource_usage::ResourceUsage;
 
 /// Time limit for schemathesis. It sends 3,400 requests, which take half a minute on an idle machine.
-const LIMIT: Duration = Duration::from_secs(300);
+const RUN_TIMEOUT: Duration = Duration::from_secs(300);
 /// Limit on the member's RSS after all requests. An empty member uses less than 100 MiB, and invalid requests must not
 /// leak memory.
 const MEMORY_LIMIT_BYTES: u64 = 300 << 20;
 /// Minimum number of requests, for 44 operations. With fewer, the test would check almost nothing.
-const LEAST_REQUESTS: u64 = 44 * 15;
+const MIN_REQUESTS: u64 = 44 * 15;
 
 /// Returns the number in a line such as `  3394 generated, …`.
-fn generated(printed: &str) -> Option<u64> {
+fn request_count(printed: &str) -> Option<u64> {
     let line = printed.lines().find(|line| line.contains(" generated,"))?;
     line.trim().split(' ').next()?.parse().ok()
 }
@@ -28,23 +28,23 @@ async fn gateway_conforms_to_openapi_spec_under_fuzzing() {
     let mut server = Cluster::single(Flavour::Quorate).await.unwrap();
     let url = format!("http://{}", server.endpoints()[0]);
     let configuration = repository().join("e2e/schemathesis");
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mut command = tokio::process::Command::new(tool("schemathesis").unwrap());
     // schemathesis writes files to its working directory.
-    command.kill_on_drop(true).current_dir(folder.path());
+    command.kill_on_drop(true).current_dir(dir.path());
     command.env("SCHEMATHESIS_HOOKS", configuration.join("checks.py"));
     command.arg("--config-file").arg(configuration.join("schemathesis.toml"));
     command.args(["run", &format!("{url}/v3/openapi.json"), "--url", &url, "--no-color"]);
     command.args(["--phases", "examples,coverage,fuzzing"]);
-    let output = tokio::time::timeout(LIMIT, command.output()).await.unwrap().unwrap();
+    let output = tokio::time::timeout(RUN_TIMEOUT, command.output()).await.unwrap().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{printed}\n{}", String::from_utf8_lossy(&output.stderr));
-    assert!(generated(&printed).unwrap() > LEAST_REQUESTS, "{printed}");
+    assert!(request_count(&printed).unwrap() > MIN_REQUESTS, "{printed}");
 
     let process = server.member(0).running().unwrap();
-    process.must_run().unwrap();
+    process.check_running().unwrap();
     assert!(!process.log().contains("panicked"), "{}", process.log());
-    let used = Cost::of(process.pid()).unwrap().rss_bytes;
+    let used = ResourceUsage::from_pid(process.pid()).unwrap().rss_bytes;
     assert!(used < MEMORY_LIMIT_BYTES, "{used} bytes");
 }
 
@@ -52,6 +52,6 @@ async fn gateway_conforms_to_openapi_spec_under_fuzzing() {
 fn request_count_is_parsed_from_schemathesis_output() {
     let printed =
         "Warnings:\n  20 operations mostly rejected generated data\nTest cases:\n  3394 generated, 50 found\n";
-    assert_eq!(generated(printed), Some(3394));
-    assert_eq!(generated("Test cases:\n"), None);
+    assert_eq!(request_count(printed), Some(3394));
+    assert_eq!(request_count("Test cases:\n"), None);
 }

@@ -77,14 +77,14 @@ async fn single(flavour: Flavour) -> Cluster {
 }
 
 async fn flags(flavour: Flavour) -> Surface {
-    let help = Ctl::of(flavour.etcd().unwrap()).run(&["--help"]).await.unwrap();
+    let help = Ctl::new(flavour.etcd().unwrap()).run(&["--help"]).await.unwrap();
     surface::flags(&format!("{}{}", help.stdout, help.stderr))
 }
 
 async fn commands(flavour: Flavour) -> Surface {
-    let etcdctl = Ctl::of(flavour.etcdctl().unwrap());
+    let etcdctl = Ctl::new(flavour.etcdctl().unwrap());
     let mut all = surface::commands(&etcdctl, "etcdctl").await.unwrap();
-    all.extend(surface::commands(&Ctl::of(flavour.etcdutl().unwrap()), "etcdutl").await.unwrap());
+    all.extend(surface::commands(&Ctl::new(flavour.etcdutl().unwrap()), "etcdutl").await.unwrap());
     // `etcdctl options` lists the flags that all commands have.
     let options = etcdctl.run(&["options"]).await.unwrap().stdout;
     all.extend(surface::options(&options, "etcdctl options"));
@@ -92,7 +92,7 @@ async fn commands(flavour: Flavour) -> Surface {
 }
 
 /// Sends many kinds of requests, because a labelled metric only appears after its first sample.
-async fn use_it(cluster: &Cluster) {
+async fn run_workload(cluster: &Cluster) {
     let mut client = cluster.members()[0].client().await.unwrap();
     let lease = client.lease_grant(60, None).await.unwrap().id();
     client.put("a", "1", Some(PutOptions::new().with_lease(lease))).await.unwrap();
@@ -111,7 +111,7 @@ async fn use_it(cluster: &Cluster) {
 }
 
 async fn metrics(cluster: &Cluster) -> Surface {
-    use_it(cluster).await;
+    run_workload(cluster).await;
     let address: SocketAddr = cluster.members()[0].endpoint().parse().unwrap();
     for path in ["/health", "/livez", "/readyz"] {
         health::get(address, path).await.unwrap();
@@ -138,19 +138,19 @@ async fn paths(cluster: &Cluster) -> Surface {
 }
 
 /// Returns the content of all files in a directory and its subdirectories.
-fn texts(folder: &Path) -> Vec<String> {
-    let paths = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+fn read_files(dir: &Path) -> Vec<String> {
+    let paths = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     paths
-        .flat_map(|path| if path.is_dir() { texts(&path) } else { vec![std::fs::read_to_string(path).unwrap()] })
+        .flat_map(|path| if path.is_dir() { read_files(&path) } else { vec![std::fs::read_to_string(path).unwrap()] })
         .collect()
 }
 
 /// Checks that every test cited in docs/compatibility.md exists.
-fn check_names(page: &str) {
+fn check_cited_tests(page: &str) {
     let (_, table) = page.split_once("<!-- behaviour -->\n").unwrap();
     let (table, _) = table.split_once("<!-- end -->").unwrap();
     let tests: Vec<String> =
-        ["tools", "e2e/tests", "server"].iter().flat_map(|at| texts(&repository().join(at))).collect();
+        ["tools", "e2e/tests", "server"].iter().flat_map(|at| read_files(&repository().join(at))).collect();
     let mut names = 0;
     for row in table.lines().filter(|line| line.starts_with('|')) {
         let [_, _, _, shown, _] = row.split('|').collect::<Vec<_>>()[..] else { panic!("{row}") };
@@ -174,21 +174,21 @@ async fn compatibility_doc_lists_exactly_all_differences_from_etcd() {
     ];
     let file = repository().join("docs/compatibility.md");
     let page = std::fs::read_to_string(&file).unwrap();
-    let mut now = page.clone();
+    let mut updated = page.clone();
     for (name, differences) in &tables {
-        now = surface::with_table(&now, name, differences).unwrap_or_else(|| panic!("the page has no table {name}"));
+        updated = surface::with_table(&updated, name, differences).unwrap_or_else(|| panic!("the page has no table {name}"));
     }
     if std::env::var_os("QUORATE_WRITE_PAGE").is_some() {
-        std::fs::write(&file, &now).unwrap();
+        std::fs::write(&file, &updated).unwrap();
     } else {
-        let changed: Vec<&str> = now.lines().filter(|line| !page.contains(line)).collect();
-        let gone: Vec<&str> = page.lines().filter(|line| !now.contains(line)).collect();
+        let changed: Vec<&str> = updated.lines().filter(|line| !page.contains(line)).collect();
+        let gone: Vec<&str> = page.lines().filter(|line| !updated.contains(line)).collect();
         assert!(
-            now == page,
+            updated == page,
             "run `make compatibility`\nmissing rows: {changed:#?}\noutdated rows: {gone:#?}\n(if both are empty, a row is duplicated)"
         );
     }
-    let unexplained: Vec<&str> = now.lines().filter(|line| line.ends_with(&format!("| {UNEXPLAINED} |"))).collect();
+    let unexplained: Vec<&str> = updated.lines().filter(|line| line.ends_with(&format!("| {UNEXPLAINED} |"))).collect();
     assert!(unexplained.is_empty(), "without a reason: {unexplained:#?}");
-    check_names(&now);
+    check_cited_tests(&updated);
 }

@@ -3,15 +3,15 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_e2e::binaries::released;
-use quorate_e2e::environment::root::Root;
+use quorate_e2e::binaries::release_artifact;
+use quorate_e2e::environment::chroot::Chroot;
 use quorate_e2e::kubernetes::api::is_true;
 use quorate_e2e::kubernetes::{Image, Kubernetes};
 use serde_json::Value;
 
 use super::ARCHITECTURE;
 
-const LIMIT: Duration = Duration::from_secs(90);
+const READY_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns the path of the blob that an OCI descriptor refers to.
 fn blob(layout: &Path, descriptor: &Value) -> PathBuf {
@@ -23,8 +23,8 @@ fn read(path: &Path) -> Value {
 }
 
 /// Extracts the OCI layout. Returns the config and layer paths of the image `name` for the host architecture.
-async fn image(layout: &Root, name: &str) -> (Value, Vec<PathBuf>) {
-    layout.unpack(&released("quorate-images-v", ".tar").unwrap(), 0).await.unwrap();
+async fn image(layout: &Chroot, name: &str) -> (Value, Vec<PathBuf>) {
+    layout.unpack(&release_artifact("quorate-images-v", ".tar").unwrap(), 0).await.unwrap();
     let layout = layout.path();
     let find = |index: &Value, is_wanted: &dyn Fn(&Value) -> bool| {
         let found = index["manifests"].as_array().unwrap().iter().find(|entry| is_wanted(entry));
@@ -39,11 +39,11 @@ async fn image(layout: &Root, name: &str) -> (Value, Vec<PathBuf>) {
 
 #[tokio::test]
 async fn image_runs_as_non_root_and_trusts_no_private_ca() {
-    let layout = Root::new().unwrap();
+    let layout = Chroot::new().unwrap();
     let (config, layers) = image(&layout, "ghcr.io/quorate/quorate:v3.7.3").await;
     assert_eq!(config["config"]["Cmd"][0], "/usr/local/bin/etcd");
     assert_eq!(config["config"]["User"], "65532:65532");
-    let root = Root::new().unwrap();
+    let root = Chroot::new().unwrap();
     for layer in layers {
         root.unpack(&layer, 0).await.unwrap();
     }
@@ -53,8 +53,8 @@ async fn image_runs_as_non_root_and_trusts_no_private_ca() {
         let added = std::fs::read_to_string(added.unwrap().path()).unwrap();
         assert!(!trusted.contains(added.trim()), "the image trusts {added}");
     }
-    let folder = config["config"]["WorkingDir"].as_str().unwrap();
-    root.must_serve("/usr/local/bin", folder, 65532).await.unwrap();
+    let dir = config["config"]["WorkingDir"].as_str().unwrap();
+    root.smoke_test("/usr/local/bin", dir, 65532).await.unwrap();
 }
 
 #[tokio::test]
@@ -68,10 +68,10 @@ async fn image_runs_in_kubernetes_pod() {
     );
     kubernetes.apply(&pod).await.unwrap();
     let path = "/api/v1/namespaces/default/pods/etcd";
-    kubernetes.api().until("a ready member", LIMIT, path, |pod| is_true(pod, "Ready")).await.unwrap();
-    for (command, answer) in [("put", "OK\n"), ("get", "greeting\nhello\n")] {
+    kubernetes.api().until("a ready member", READY_TIMEOUT, path, |pod| is_true(pod, "Ready")).await.unwrap();
+    for (command, expected) in [("put", "OK\n"), ("get", "greeting\nhello\n")] {
         let arguments = ["exec", "etcd", "--", "etcdctl", command, "greeting", "hello"];
         let arguments = if command == "get" { &arguments[..6] } else { &arguments[..] };
-        assert_eq!(kubernetes.kubectl(arguments).await.unwrap().success().unwrap(), answer);
+        assert_eq!(kubernetes.kubectl(arguments).await.unwrap().success().unwrap(), expected);
     }
 }

@@ -1,6 +1,6 @@
 //! Tests the Debian package.
 
-use quorate_e2e::binaries::released;
+use quorate_e2e::binaries::release_artifact;
 use quorate_e2e::environment::debian::Debian;
 
 use super::ARCHITECTURE;
@@ -8,10 +8,10 @@ use super::ARCHITECTURE;
 #[tokio::test]
 async fn deb_service_starts_only_when_enabled_and_purge_keeps_data() {
     let debian = Debian::start().await.unwrap();
-    let package = debian.receive(&released("quorate_", &format!("_{ARCHITECTURE}.deb")).unwrap()).unwrap();
+    let package = debian.copy_in(&release_artifact("quorate_", &format!("_{ARCHITECTURE}.deb")).unwrap()).unwrap();
     let install = format!("apt-get install --yes {package} 2>&1");
-    let told = debian.run(&install).await.unwrap();
-    assert!(told.contains("start the server with `systemctl enable --now quorate`"), "{told}");
+    let output = debian.run(&install).await.unwrap();
+    assert!(output.contains("start the server with `systemctl enable --now quorate`"), "{output}");
     // The service must not start on install: an empty server could take over the clients of an existing etcd.
     assert!(debian.run("systemctl is-active quorate").await.is_err());
     debian.run("systemctl enable --now quorate").await.unwrap();

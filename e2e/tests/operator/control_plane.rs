@@ -7,13 +7,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
 use quorate_e2e::binaries::{repository, tool};
-use quorate_e2e::kubernetes::{Kubernetes, Operated, api_server};
+use quorate_e2e::kubernetes::{Kubernetes, OperatorEnv, api_server};
 use quorate_e2e::process::Process;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 use serde_json::Value;
 
 /// Timeout for the first start, in which the API server writes a few hundred objects.
-const READY: Duration = Duration::from_secs(120);
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
 const PORT: &str = "16443";
 const TOKEN: &str = "token-of-the-tenant";
 
@@ -23,35 +23,35 @@ fn block(page: &str, text: &str) -> String {
 }
 
 /// Runs kubectl with the API server under test.
-async fn tenant(kubernetes: &Kubernetes, arguments: &[&str]) -> Result<String, quorate_e2e::Error> {
+async fn tenant_kubectl(kubernetes: &Kubernetes, arguments: &[&str]) -> Result<String, quorate_e2e::Error> {
     let (server, token) = (format!("--server=https://127.0.0.1:{PORT}"), format!("--token={TOKEN}"));
     let mut all = vec!["--kubeconfig=/dev/null", "--insecure-skip-tls-verify", &server, &token];
     all.extend(arguments);
     kubernetes.kubectl(&all).await?.success()
 }
 
-/// Writes the client Secret's files to `folder`, which stands in for the documented mount path.
-async fn files(kubernetes: &Kubernetes, folder: &Path) {
+/// Writes the client Secret's files to `dir`, which stands in for the documented mount path.
+async fn write_client_certs(kubernetes: &Kubernetes, dir: &Path) {
     let secret = "/api/v1/namespaces/default/secrets/tenant-client-tls";
     let secret = kubernetes.api().expect(Method::GET, secret, None).await.unwrap();
     for file in ["ca.crt", "tls.crt", "tls.key"] {
         let bytes = STANDARD.decode(secret["data"][file].as_str().unwrap()).unwrap();
-        std::fs::write(folder.join(file), bytes).unwrap();
+        std::fs::write(dir.join(file), bytes).unwrap();
     }
 }
 
-fn start(kubernetes: &Kubernetes, page: &str, folder: &Path) -> Process {
+fn start(kubernetes: &Kubernetes, page: &str, dir: &Path) -> Process {
     let args = block(page, "--etcd-servers=");
     let flags =
         args.lines().filter_map(|line| line.trim().strip_prefix("- ")).filter(|line| line.starts_with("--etcd-"));
     let here = |flag: &str| {
-        flag.replace(".tenants.svc", ".default.svc").replace("/etc/kubernetes/etcd", &folder.display().to_string())
+        flag.replace(".tenants.svc", ".default.svc").replace("/etc/kubernetes/etcd", &dir.display().to_string())
     };
     let flags: Vec<String> = flags.map(here).collect();
     assert_eq!(flags.len(), 4, "{flags:?}");
-    let key = folder.join("service-account.key");
-    api_server::make_key(&key).unwrap();
-    let tokens = folder.join("tokens.csv");
+    let key = dir.join("service-account.key");
+    api_server::generate_key(&key).unwrap();
+    let tokens = dir.join("tokens.csv");
     std::fs::write(&tokens, format!("{TOKEN},admin,admin,system:masters\n")).unwrap();
     let mut command = kubernetes.command(&tool("kube-apiserver").unwrap());
     command.args(flags);
@@ -59,7 +59,7 @@ fn start(kubernetes: &Kubernetes, page: &str, folder: &Path) -> Process {
         "--bind-address=127.0.0.1",
         "--advertise-address=10.0.0.1",
         &format!("--secure-port={PORT}"),
-        &format!("--cert-dir={}", folder.display()),
+        &format!("--cert-dir={}", dir.display()),
         &format!("--token-auth-file={}", tokens.display()),
         "--service-account-issuer=https://kubernetes.default.svc",
         &format!("--service-account-key-file={}", key.display()),
@@ -68,42 +68,42 @@ fn start(kubernetes: &Kubernetes, page: &str, folder: &Path) -> Process {
         "--authorization-mode=RBAC",
         "--disable-admission-plugins=ServiceAccount",
     ]);
-    Process::start("the tenant's kube-apiserver", command, &kubernetes.folder().join("logs/tenant.log")).unwrap()
+    Process::start("the tenant's kube-apiserver", command, &kubernetes.dir().join("logs/tenant.log")).unwrap()
 }
 
 #[tokio::test]
 async fn kube_apiserver_on_etcdcluster_survives_leader_loss() {
     let page = std::fs::read_to_string(repository().join("docs/operator/control-plane.md")).unwrap();
-    let mut site = Operated::start(1).await.unwrap();
+    let mut env = OperatorEnv::start(1).await.unwrap();
     let manifest = block(&page, "kind: EtcdCluster").replace("spec:\n", "spec:\n  image: {pullPolicy: Never}\n");
-    site.kubernetes.apply(&manifest).await.unwrap();
-    let cluster = site.running("tenant", 3).await.unwrap();
+    env.kubernetes.apply(&manifest).await.unwrap();
+    let cluster = env.wait_running("tenant", 3).await.unwrap();
     assert_eq!(cluster["status"]["clientEndpoint"], "https://tenant-client.default.svc:2379");
     assert_eq!(cluster["status"]["clientSecret"], "tenant-client-tls");
 
-    let folder = site.kubernetes.folder().join("tenant");
-    std::fs::create_dir(&folder).unwrap();
-    files(&site.kubernetes, &folder).await;
-    let mut server = start(&site.kubernetes, &page, &folder);
-    wait::until("the tenant's API server", READY, async || {
-        server.must_run()?;
-        Ok(match tenant(&site.kubernetes, &["get", "--raw", "/readyz"]).await {
-            Ok(_) => Look::Yes(()),
-            Err(error) => Look::NotYet(format!("{error:?}")),
+    let dir = env.kubernetes.dir().join("tenant");
+    std::fs::create_dir(&dir).unwrap();
+    write_client_certs(&env.kubernetes, &dir).await;
+    let mut server = start(&env.kubernetes, &page, &dir);
+    wait::until("the tenant's API server", READY_TIMEOUT, async || {
+        server.check_running()?;
+        Ok(match tenant_kubectl(&env.kubernetes, &["get", "--raw", "/readyz"]).await {
+            Ok(_) => Check::Ready(()),
+            Err(error) => Check::Pending(format!("{error:?}")),
         })
     })
     .await
     .unwrap();
-    tenant(&site.kubernetes, &["create", "namespace", "before"]).await.unwrap();
+    tenant_kubectl(&env.kubernetes, &["create", "namespace", "before"]).await.unwrap();
 
     let leader = cluster["status"]["leader"].as_str().unwrap();
-    site.kubernetes.kubectl(&["delete", "pod", leader, "--now"]).await.unwrap().success().unwrap();
-    tenant(&site.kubernetes, &["create", "namespace", "after"]).await.unwrap();
-    site.running("tenant", 3).await.unwrap();
-    let names = tenant(&site.kubernetes, &["get", "namespaces", "--output", "json"]).await.unwrap();
+    env.kubernetes.kubectl(&["delete", "pod", leader, "--now"]).await.unwrap().success().unwrap();
+    tenant_kubectl(&env.kubernetes, &["create", "namespace", "after"]).await.unwrap();
+    env.wait_running("tenant", 3).await.unwrap();
+    let names = tenant_kubectl(&env.kubernetes, &["get", "namespaces", "--output", "json"]).await.unwrap();
     let names: Value = serde_json::from_str(&names).unwrap();
     let names: Vec<&str> =
         names["items"].as_array().unwrap().iter().map(|one| one["metadata"]["name"].as_str().unwrap()).collect();
     assert!(names.contains(&"before") && names.contains(&"after"), "{names:?}");
-    server.must_run().unwrap();
+    server.check_running().unwrap();
 }

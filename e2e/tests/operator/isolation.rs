@@ -5,17 +5,17 @@ use quorate_e2e::kubernetes::Kubernetes;
 use serde_json::{Value, json};
 
 use crate::scenarios;
-use crate::support::extremes::Extremes;
+use crate::support::extremes::SpecMutator;
 use crate::support::namespace::{
-    Namespace, condition, is_current, items, once, plural, resource, single, text, to_bucket,
+    Namespace, condition, is_current, items, one_shot_schedule, plural, resource, single_member_spec, text, backup_spec,
 };
 
 /// Default seed of the generated objects. `QUORATE_E2E_SEED` overrides it.
 const SEED: u64 = 1;
-const OBJECTS_OF_A_KIND: usize = 16;
+const OBJECTS_PER_KIND: usize = 16;
 /// Maximum number of extreme values per object. With more, the first value that the operator rejects would mask the
 /// others.
-const VALUES_LIMIT: usize = 4;
+const MAX_EXTREME_VALUES: usize = 4;
 /// Maximum number of mutations tried per object.
 const ATTEMPTS: usize = 40;
 
@@ -26,7 +26,7 @@ fn unreadable() -> [(Value, &'static str); 4] {
     let sidecar =
         json!({"name": "side", "image": "absent", "livenessProbe": {"tcpSocket": {"port": 99_999_999_999_i64}}});
     let port = json!({"name": "side", "image": "absent", "ports": [{"containerPort": 99_999_999_999_i64}]});
-    let cluster = |name: &str, more: Value| resource("EtcdCluster", name, single(more));
+    let cluster = |name: &str, more: Value| resource("EtcdCluster", name, single_member_spec(more));
     [
         (cluster("latest", json!({"bootstrap": {"restore": latest}})), "select.time"),
         (cluster("port", json!({"podTemplate": {"containers": [port]}})), "containerPort"),
@@ -39,7 +39,7 @@ fn unreadable() -> [(Value, &'static str); 4] {
 pub async fn store_unreadable_resources(namespace: Namespace<'_>) {
     // Kubernetes 1.34 ignores the format `int32`, but the version under test enforces it, so widen it in the CRD
     // temporarily.
-    let (api, path) = (namespace.kubernetes.api(), definition_of("EtcdCluster"));
+    let (api, path) = (namespace.kubernetes.api(), crd_path("EtcdCluster"));
     let versions = api.expect(Method::GET, &path, None).await.unwrap()["spec"]["versions"].take();
     let unbounded: Value = serde_json::from_str(&versions.to_string().replace(r#""int32""#, r#""int64""#)).unwrap();
     let set = async |versions: Value| {
@@ -56,7 +56,7 @@ pub async fn store_unreadable_resources(namespace: Namespace<'_>) {
     set(versions).await;
 }
 
-fn definition_of(kind: &str) -> String {
+fn crd_path(kind: &str) -> String {
     format!("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{}.quorate.io", plural(kind))
 }
 
@@ -76,8 +76,8 @@ pub async fn unreadable_resources_name_their_fields(namespace: Namespace<'_>) {
         }
 
         object["metadata"]["name"] = json!("another");
-        let (code, answer) = dry_run(namespace, &object).await;
-        assert!(code == 422 && text(&answer["message"]).contains(field), "{field}: {code} {answer}");
+        let (code, response) = dry_run(namespace, &object).await;
+        assert!(code == 422 && text(&response["message"]).contains(field), "{field}: {code} {response}");
     }
 }
 
@@ -88,14 +88,14 @@ async fn dry_run(namespace: Namespace<'_>, object: &Value) -> (u16, Value) {
 
 /// Creates objects of a kind by mutating valid specs with extreme values that the API server accepts.
 async fn generate(namespace: Namespace<'_>, kind: &str, valid: &[Value], seed: u64) {
-    let definition = namespace.kubernetes.api().expect(Method::GET, &definition_of(kind), None).await.unwrap();
-    let schema = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
-    let mut extremes = Extremes::new(schema, seed);
-    for (number, valid) in valid.iter().cycle().take(OBJECTS_OF_A_KIND).enumerate() {
-        let (name, wanted) = (format!("generated-{number}"), 1 + number % VALUES_LIMIT);
+    let crd = namespace.kubernetes.api().expect(Method::GET, &crd_path(kind), None).await.unwrap();
+    let schema = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
+    let mut extremes = SpecMutator::new(schema, seed);
+    for (number, valid) in valid.iter().cycle().take(OBJECTS_PER_KIND).enumerate() {
+        let (name, wanted) = (format!("generated-{number}"), 1 + number % MAX_EXTREME_VALUES);
         let (mut spec, mut accepted) = (valid.clone(), 0);
         for _ in 0..ATTEMPTS {
-            let changed = extremes.change(&spec);
+            let changed = extremes.mutate(&spec);
             if changed != spec && dry_run(namespace, &resource(kind, &name, changed.clone())).await.0 == 201 {
                 (spec, accepted) = (changed, accepted + 1);
             }
@@ -113,14 +113,14 @@ async fn fill(kubernetes: &Kubernetes, seed: u64) -> Namespace<'_> {
     let namespace = Namespace::create(kubernetes, "generated").await;
     let id = namespace.cluster("sample", json!({})).await["status"]["clusterId"].take();
     namespace.back_up("good").await;
-    namespace.limit(json!({"pods": "0"})).await;
+    namespace.set_quota(json!({"pods": "0"})).await;
     let origin = json!({"backupName": "good"});
     let member =
         json!({"cluster": "generated-0", "begins": "Joined", "peerUrl": "https://a.invalid:2380", "token": "a"});
     for (kind, valid) in [
-        ("EtcdCluster", vec![single(json!({})), single(json!({"bootstrap": {"restore": origin}}))]),
-        ("EtcdBackup", vec![to_bucket(json!({}))]),
-        ("EtcdBackupSchedule", vec![once(json!({})), once(json!({"recorder": {}, "retention": {"keepLast": 1}}))]),
+        ("EtcdCluster", vec![single_member_spec(json!({})), single_member_spec(json!({"bootstrap": {"restore": origin}}))]),
+        ("EtcdBackup", vec![backup_spec(json!({}))]),
+        ("EtcdBackupSchedule", vec![one_shot_schedule(json!({})), one_shot_schedule(json!({"recorder": {}, "retention": {"keepLast": 1}}))]),
         ("EtcdRestore", vec![json!({"clusterName": "sample", "origin": origin, "confirm": id})]),
         ("EtcdMember", vec![member]),
     ] {
@@ -130,7 +130,7 @@ async fn fill(kubernetes: &Kubernetes, seed: u64) -> Namespace<'_> {
 }
 
 /// Checks that the operator recreates a member's pod, and takes a backup.
-async fn is_repaired_and_backed_up(namespace: Namespace<'_>, backup: &str) {
+async fn check_repair_and_backup(namespace: Namespace<'_>, backup: &str) {
     let cluster = namespace.get("etcdclusters/sample").await;
     let pod = format!("pods/{}", text(&cluster["status"]["members"][0]["name"]));
     namespace.delete(&pod).await;
@@ -142,19 +142,19 @@ async fn is_repaired_and_backed_up(namespace: Namespace<'_>, backup: &str) {
 #[tokio::test]
 async fn resources_with_extreme_values_do_not_affect_other_clusters() {
     let seed = std::env::var("QUORATE_E2E_SEED").map_or(SEED, |seed| seed.parse().unwrap());
-    let mut site = scenarios::start().await;
-    let other = Namespace::create(&site.kubernetes, "other").await;
-    let (generated, _) = tokio::join!(fill(&site.kubernetes, seed), other.cluster("sample", json!({})));
+    let mut env = scenarios::start().await;
+    let other = Namespace::create(&env.kubernetes, "other").await;
+    let (generated, _) = tokio::join!(fill(&env.kubernetes, seed), other.cluster("sample", json!({})));
     other.put("sample", "greeting", "hello").await;
-    is_repaired_and_backed_up(other, "before").await;
+    check_repair_and_backup(other, "before").await;
     for plural in ["etcdclusters", "etcdbackups", "etcdbackupschedules", "etcdrestores"] {
         generated.until(&format!("a status of all {plural}"), plural, |list| items(list).iter().all(is_current)).await;
     }
 
     // On startup the operator lists all objects of a kind at once, so one bad object could fail the whole list.
-    site.kill().await.unwrap();
-    site.launch().unwrap();
-    is_repaired_and_backed_up(Namespace { kubernetes: &site.kubernetes, name: "other" }, "after").await;
-    let log = std::fs::read_to_string(site.kubernetes.folder().join("logs/operator.log")).unwrap();
+    env.kill().await.unwrap();
+    env.launch().unwrap();
+    check_repair_and_backup(Namespace { kubernetes: &env.kubernetes, name: "other" }, "after").await;
+    let log = std::fs::read_to_string(env.kubernetes.dir().join("logs/operator.log")).unwrap();
     assert_eq!(log.lines().find(|line| line.contains("panicked")), None);
 }

@@ -3,7 +3,7 @@
 use quorate_e2e::kubernetes::Kubernetes;
 use serde_json::{Value, json};
 
-use crate::support::namespace::{Namespace, items, single, text};
+use crate::support::namespace::{Namespace, items, single_member_spec, text};
 use crate::support::store;
 
 const MANIFEST: &str = r#"
@@ -33,7 +33,7 @@ spec:
 const CLUSTER: &str = "etcdclusters/sample";
 const SCHEDULE: &str = "etcdbackupschedules/daily";
 
-pub async fn usual_spellings_and_long_names_work(kubernetes: &Kubernetes) {
+pub async fn common_value_formats_and_long_names_are_accepted(kubernetes: &Kubernetes) {
     let namespace = Namespace::create(kubernetes, "spellings").await;
     kubernetes.apply(MANIFEST).await.unwrap();
     let cluster = namespace.ready(CLUSTER).await;
@@ -49,7 +49,7 @@ pub async fn usual_spellings_and_long_names_work(kubernetes: &Kubernetes) {
     // CEL transition rules compare a changed resource with the stored one, so they read all of these values again.
     kubernetes.apply(&MANIFEST.replace("@daily", "0 0/6 * * *").replace("size: 1Gi", "size: 2Gi")).await.unwrap();
     assert_eq!(next_hour(namespace).await % 6, 0);
-    namespace.change(CLUSTER, json!({"repair": {"auto": "DataLoss"}})).await;
+    namespace.patch_spec(CLUSTER, json!({"repair": {"auto": "DataLoss"}})).await;
     namespace.ready(CLUSTER).await;
 
     let long = "b".repeat(77);
@@ -57,7 +57,7 @@ pub async fn usual_spellings_and_long_names_work(kubernetes: &Kubernetes) {
 
     // `512m` is half a byte. The paused cluster starts no pod with it.
     let mistaken = json!({"paused": true, "resources": {"requests": {"memory": "512m"}}});
-    namespace.add("EtcdCluster", "mistaken", single(mistaken)).await;
+    namespace.add("EtcdCluster", "mistaken", single_member_spec(mistaken)).await;
     namespace.warning("mistaken", |event: &Value| text(&event["message"]).contains("512Mi")).await;
 }
 

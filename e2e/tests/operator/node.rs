@@ -8,11 +8,11 @@ use hyper::Method;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::kubernetes::api::is_true;
 use quorate_e2e::kubernetes::{Datastore, Image, Kubernetes};
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 use serde_json::Value;
 
 /// Timeout for a pod to start or terminate on a busy machine.
-const LIMIT: Duration = Duration::from_secs(90);
+const POD_TIMEOUT: Duration = Duration::from_secs(90);
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
@@ -123,9 +123,9 @@ spec:
     )
 }
 
-async fn is_ready(kubernetes: &Kubernetes, pod: &str) -> Value {
+async fn wait_ready(kubernetes: &Kubernetes, pod: &str) -> Value {
     let what = format!("readiness of the pod {pod}");
-    kubernetes.api().until(&what, LIMIT, &format!("{PODS}/{pod}"), |pod| is_true(pod, "Ready")).await.unwrap()
+    kubernetes.api().until(&what, POD_TIMEOUT, &format!("{PODS}/{pod}"), |pod| is_true(pod, "Ready")).await.unwrap()
 }
 
 async fn exec(kubernetes: &Kubernetes, pod: &str, command: &[&str]) -> String {
@@ -137,9 +137,9 @@ async fn exec(kubernetes: &Kubernetes, pod: &str, command: &[&str]) -> String {
 async fn greeting(kubernetes: &Kubernetes, from: &str, address: &str) -> String {
     let url = format!("http://{address}/index.html");
     let arguments = ["exec", from, "--", "timeout", "3", "wget", "-qO-", &url];
-    wait::until(&format!("a response from {url}"), LIMIT, async || {
+    wait::until(&format!("a response from {url}"), POD_TIMEOUT, async || {
         let output = kubernetes.kubectl(&arguments).await?;
-        Ok(if output.code == 0 { Look::Yes(output.stdout) } else { Look::NotYet(output.stderr) })
+        Ok(if output.code == 0 { Check::Ready(output.stdout) } else { Check::Pending(output.stderr) })
     })
     .await
     .unwrap()
@@ -149,63 +149,63 @@ async fn pods_reach_each_other(kubernetes: &Kubernetes) {
     for (name, node) in [("one", "node-1"), ("two", "node-2")] {
         kubernetes.apply(&greeter(name, node)).await.unwrap();
     }
-    let one = is_ready(kubernetes, "one").await;
-    let two = is_ready(kubernetes, "two").await;
+    let one = wait_ready(kubernetes, "one").await;
+    let two = wait_ready(kubernetes, "two").await;
     let address = |pod: &Value| format!("{}:8080", pod["status"]["podIP"].as_str().unwrap());
     assert_eq!(greeting(kubernetes, "one", &address(&two)).await, "this is two\n");
     assert_eq!(greeting(kubernetes, "two", &address(&one)).await, "this is one\n");
     // Uses the full name of the other pod's Service, and then the short name of the pod's own Service.
     assert_eq!(greeting(kubernetes, "one", "two.default.svc.cluster.local").await, "this is two\n");
     assert_eq!(greeting(kubernetes, "one", "one.default").await, "this is one\n");
-    let log = wait::until("the line of a log", LIMIT, async || {
+    let log = wait::until("the line of a log", POD_TIMEOUT, async || {
         let line = kubernetes.kubectl(&["logs", "two"]).await?.success()?;
-        Ok(if line.is_empty() { Look::NotYet(line) } else { Look::Yes(line) })
+        Ok(if line.is_empty() { Check::Pending(line) } else { Check::Ready(line) })
     });
     assert_eq!(log.await.unwrap(), "this is two\n");
 
     // Processes in the control plane's network can reach pods by the same names.
     let url = "http://two.default.svc.cluster.local/index.html";
-    let answer = wait::until("a response in the control plane's network", LIMIT, async || {
+    let response = wait::until("a response in the control plane's network", POD_TIMEOUT, async || {
         let mut command = kubernetes.command("curl".as_ref());
         command.args(["--silent", "--show-error", "--fail", "--max-time", "10", url]);
         let output = tokio::process::Command::from(command).output().await.unwrap();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        Ok(if output.status.success() { Look::Yes(text(&output.stdout)) } else { Look::NotYet(text(&output.stderr)) })
+        Ok(if output.status.success() { Check::Ready(text(&output.stdout)) } else { Check::Pending(text(&output.stderr)) })
     });
-    assert_eq!(answer.await.unwrap(), "this is two\n");
+    assert_eq!(response.await.unwrap(), "this is two\n");
     let releases = kubernetes.helm(&["list", "--output=json"]).await.unwrap().success().unwrap();
     assert_eq!(releases.trim(), "[]");
 }
 
-async fn a_member_keeps_its_data(kubernetes: &Kubernetes) {
+async fn check_pvc_lifecycle(kubernetes: &Kubernetes) {
     kubernetes.apply(&member()).await.unwrap();
-    is_ready(kubernetes, "member").await;
+    wait_ready(kubernetes, "member").await;
     assert_eq!(exec(kubernetes, "member", &["etcdctl", "put", "key", "value"]).await, "OK\n");
 
     // Expand the PVC while a pod uses it.
-    let claim = "/api/v1/namespaces/default/persistentvolumeclaims/data";
+    let pvc = "/api/v1/namespaces/default/persistentvolumeclaims/data";
     let more = serde_json::json!({"spec": {"resources": {"requests": {"storage": "2Gi"}}}});
-    kubernetes.api().expect(Method::PATCH, claim, Some(&more)).await.unwrap();
-    let has_grown = |claim: &Value| claim["status"]["capacity"]["storage"] == "2Gi";
-    kubernetes.api().until("PVC expansion", LIMIT, claim, has_grown).await.unwrap();
+    kubernetes.api().expect(Method::PATCH, pvc, Some(&more)).await.unwrap();
+    let has_grown = |pvc: &Value| pvc["status"]["capacity"]["storage"] == "2Gi";
+    kubernetes.api().until("PVC expansion", POD_TIMEOUT, pvc, has_grown).await.unwrap();
 
     kubernetes.kubectl(&["delete", "pod", "member"]).await.unwrap().success().unwrap();
     kubernetes.apply(&member().replace("1Gi", "2Gi")).await.unwrap();
-    is_ready(kubernetes, "member").await;
+    wait_ready(kubernetes, "member").await;
     assert_eq!(exec(kubernetes, "member", &["etcdctl", "get", "key"]).await, "key\nvalue\n");
 
     // The PV is deleted with its PVC.
     kubernetes.kubectl(&["delete", "pod/member", "pvc/data"]).await.unwrap().success().unwrap();
     let volumes = "/api/v1/persistentvolumes";
     let is_empty = |volumes: &Value| volumes["items"].as_array().is_some_and(Vec::is_empty);
-    kubernetes.api().until("PV deletion", LIMIT, volumes, is_empty).await.unwrap();
+    kubernetes.api().until("PV deletion", POD_TIMEOUT, volumes, is_empty).await.unwrap();
 }
 
 async fn members_find_each_other(kubernetes: &Kubernetes) {
     kubernetes.apply(&members()).await.unwrap();
     let mut nodes = BTreeSet::new();
     for at in 0..3 {
-        let pod = is_ready(kubernetes, &format!("trio-{at}")).await;
+        let pod = wait_ready(kubernetes, &format!("trio-{at}")).await;
         nodes.insert(pod["spec"]["nodeName"].as_str().unwrap().to_owned());
     }
     assert_eq!(nodes.len(), 2, "all members are on one node");
@@ -215,51 +215,51 @@ async fn members_find_each_other(kubernetes: &Kubernetes) {
     kubernetes.kubectl(&all).await.unwrap().success().unwrap();
 }
 
-async fn a_lost_node_comes_back(kubernetes: &mut Kubernetes) {
-    kubernetes.cut(2).unwrap();
+async fn check_node_recovery(kubernetes: &mut Kubernetes) {
+    kubernetes.disconnect(2).unwrap();
     kubernetes.unready(2).await.unwrap();
-    kubernetes.join(2).unwrap();
+    kubernetes.reconnect(2).unwrap();
     kubernetes.ready(2).await.unwrap();
 
-    kubernetes.lose(2).unwrap();
+    kubernetes.power_off(2).unwrap();
     kubernetes.unready(2).await.unwrap();
     kubernetes.restart(2).await.unwrap();
     kubernetes.ready(2).await.unwrap();
     kubernetes.apply(&greeter("three", "node-2")).await.unwrap();
-    is_ready(kubernetes, "three").await;
+    wait_ready(kubernetes, "three").await;
     assert_eq!(greeting(kubernetes, "one", "three").await, "this is three\n");
 }
 
 /// Returns the processes and cgroups whose command line, mounts or name mention a directory.
-fn users(folder: &str) -> Vec<String> {
-    let mut users = Vec::new();
+fn references(dir: &str) -> Vec<String> {
+    let mut references = Vec::new();
     for process in std::fs::read_dir("/proc").unwrap().flatten() {
         for file in ["cmdline", "mountinfo"] {
             let text = std::fs::read(process.path().join(file)).unwrap_or_default();
-            if String::from_utf8_lossy(&text).contains(folder) {
-                users.push(process.path().join(file).display().to_string());
+            if String::from_utf8_lossy(&text).contains(dir) {
+                references.push(process.path().join(file).display().to_string());
             }
         }
     }
     for controller in std::fs::read_dir("/sys/fs/cgroup").into_iter().flatten().flatten() {
         let groups = std::fs::read_dir(controller.path()).into_iter().flatten().flatten();
         let names = groups.map(|group| group.path().display().to_string());
-        users.extend(names.filter(|name| name.contains(folder)));
+        references.extend(names.filter(|name| name.contains(dir)));
     }
-    users
+    references
 }
 
 async fn check(mut kubernetes: Kubernetes) {
     pods_reach_each_other(&kubernetes).await;
-    a_member_keeps_its_data(&kubernetes).await;
+    check_pvc_lifecycle(&kubernetes).await;
     members_find_each_other(&kubernetes).await;
-    a_lost_node_comes_back(&mut kubernetes).await;
-    kubernetes.must_run().unwrap();
+    check_node_recovery(&mut kubernetes).await;
+    kubernetes.check_running().unwrap();
 
-    let folder = kubernetes.folder().file_name().unwrap().to_string_lossy().into_owned();
-    assert!(!users(&folder).is_empty());
+    let dir = kubernetes.dir().file_name().unwrap().to_string_lossy().into_owned();
+    assert!(!references(&dir).is_empty());
     drop(kubernetes);
-    assert_eq!(users(&folder), [""; 0], "leaked processes or cgroups");
+    assert_eq!(references(&dir), [""; 0], "leaked processes or cgroups");
 }
 
 async fn start(datastore: Datastore) -> Kubernetes {

@@ -2,44 +2,44 @@
 //! scenarios concurrently as two CPUs allow.
 
 use quorate_e2e::kubernetes::api::is_true;
-use quorate_e2e::kubernetes::{Operated, bucket};
+use quorate_e2e::kubernetes::{OperatorEnv, bucket};
 
-use crate::data::{admission, comeback, export, permissions};
+use crate::data::{admission, recreate, velero, permissions};
 use crate::support::namespace::{Namespace, side_by_side};
 use crate::{auth, manifests};
 
 /// Starts a Kubernetes cluster with the operator and the bucket.
-pub async fn start() -> Operated {
-    let site = Operated::with_images(1, &bucket::IMAGES).await.unwrap();
-    site.kubernetes.apply(bucket::MANIFEST).await.unwrap();
-    let default = Namespace { kubernetes: &site.kubernetes, name: "default" };
+pub async fn start() -> OperatorEnv {
+    let env = OperatorEnv::with_images(1, &bucket::IMAGES).await.unwrap();
+    env.kubernetes.apply(bucket::MANIFEST).await.unwrap();
+    let default = Namespace { kubernetes: &env.kubernetes, name: "default" };
     default.until("the store", "pods/store", |pod| is_true(pod, "Ready")).await;
-    site
+    env
 }
 
 #[tokio::test]
 async fn deleted_clusters_and_namespaces_are_restored_with_their_data() {
-    let site = start().await;
+    let env = start().await;
     side_by_side!(
-        &site.kubernetes,
-        export::a_restored_namespace_comes_back_with_its_data_and_its_backups,
-        export::a_drill_in_another_kubernetes_deletes_no_backup_of_the_original,
-        comeback::a_deleted_cluster_comes_back_with_its_data_and_a_deleted_namespace_leaves_no_volume,
-        comeback::a_store_with_backups_of_two_clusters_is_restored_only_after_a_choice,
+        &env.kubernetes,
+        velero::namespace_restore_keeps_data_and_backups,
+        velero::copy_in_other_kubernetes_cluster_keeps_source_backups,
+        recreate::pvs_survive_cluster_deletion_but_not_namespace_deletion,
+        recreate::restore_from_shared_prefix_requires_selection,
     )
     .await;
 }
 
 #[tokio::test]
 async fn clusters_and_backups_survive_admission_file_and_auth_errors() {
-    let site = start().await;
+    let env = start().await;
     side_by_side!(
-        &site.kubernetes,
-        permissions::a_member_is_replaced_for_lost_data_but_not_for_wrong_permissions,
-        auth::a_cluster_without_tls_serves_after_authentication_was_enabled_by_hand,
-        admission::a_delayed_backup_keeps_its_resource,
-        admission::a_backup_waits_for_a_policy_but_not_for_an_injected_sidecar,
-        manifests::usual_spellings_and_long_names_work,
+        &env.kubernetes,
+        permissions::member_is_replaced_on_data_loss_but_not_on_eacces,
+        auth::plaintext_cluster_survives_manual_auth_enable,
+        admission::backup_delayed_by_quota_is_not_pruned,
+        admission::backup_waits_for_admission_and_ignores_sidecar,
+        manifests::common_value_formats_and_long_names_are_accepted,
     )
     .await;
 }

@@ -6,27 +6,27 @@ use std::path::Path;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
-use quorate_e2e::certs::{Authority, Wanted};
-use quorate_e2e::kubernetes::Operated;
-use quorate_e2e::kubernetes::operated::LIMIT;
+use quorate_e2e::certs::{TestCa, CertSpec};
+use quorate_e2e::kubernetes::OperatorEnv;
+use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
 use serde_json::{Value, json};
 
 use crate::support::etcdctl::etcdctl;
 
 /// Creates a namespace with certificates from a CA that both parts trust.
-async fn give(site: &Operated, authority: &mut Authority, namespace: &str) {
-    site.kubernetes.kubectl(&["create", "namespace", namespace]).await.unwrap().success().unwrap();
+async fn create_namespace_with_certs(env: &OperatorEnv, ca: &mut TestCa, namespace: &str) {
+    env.kubernetes.kubectl(&["create", "namespace", namespace]).await.unwrap().success().unwrap();
     let names = ["*.span-peers", "span-peers", "span-client"].map(|host| format!("{host}.{namespace}.svc")).to_vec();
     for secret in ["server", "client", "peer"] {
-        let wanted = Wanted { common_name: "root".to_owned(), names: names.clone(), expired: false };
-        let signed = authority.sign(&format!("{namespace}-{secret}"), &wanted).unwrap();
+        let spec = CertSpec { common_name: "root".to_owned(), names: names.clone(), expired: false };
+        let signed = ca.sign(&format!("{namespace}-{secret}"), &spec).unwrap();
         let file = |path: &Path| STANDARD.encode(std::fs::read(path).unwrap());
-        let data = json!({"tls.crt": file(&signed.cert), "tls.key": file(&signed.key), "ca.crt": file(&authority.certificate())});
+        let data = json!({"tls.crt": file(&signed.cert), "tls.key": file(&signed.key), "ca.crt": file(&ca.certificate())});
         let object = json!({
             "apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
             "metadata": {"name": secret, "namespace": namespace}, "data": data,
         });
-        site.kubernetes.apply(&object.to_string()).await.unwrap();
+        env.kubernetes.apply(&object.to_string()).await.unwrap();
     }
 }
 
@@ -50,7 +50,7 @@ fn resource(namespace: &str, members: &[&str], list: &str) -> Value {
 }
 
 /// Waits until this part has all of its members and the whole cluster has this number of voters.
-async fn runs(site: &Operated, namespace: &str, ready: &str, voters: i64) -> Value {
+async fn wait_running(env: &OperatorEnv, namespace: &str, ready: &str, voters: i64) -> Value {
     let path = format!("/apis/quorate.io/v1alpha1/namespaces/{namespace}/etcdclusters/span");
     let is_done = |cluster: &Value| {
         let status = &cluster["status"];
@@ -59,40 +59,40 @@ async fn runs(site: &Operated, namespace: &str, ready: &str, voters: i64) -> Val
             && status["voters"] == voters
             && status["observedGeneration"] == cluster["metadata"]["generation"]
     };
-    site.kubernetes.api().until(&format!("{ready} in {namespace}"), LIMIT, &path, is_done).await.unwrap()
+    env.kubernetes.api().until(&format!("{ready} in {namespace}"), CONVERGE_TIMEOUT, &path, is_done).await.unwrap()
 }
 
 #[tokio::test]
 async fn cluster_spanning_two_sites_scales_and_replaces_members() {
-    let site = Operated::start(1).await.unwrap();
-    let folder = site.kubernetes.folder().join("authority");
-    std::fs::create_dir(&folder).unwrap();
-    let mut authority = Authority::new(&folder, "both").unwrap();
+    let env = OperatorEnv::start(1).await.unwrap();
+    let dir = env.kubernetes.dir().join("authority");
+    std::fs::create_dir(&dir).unwrap();
+    let mut ca = TestCa::new(&dir, "both").unwrap();
     let url = |member: &str, namespace: &str| format!("{member}=https://{member}.span-peers.{namespace}.svc:2380");
     let list = [url("e1", "east"), url("w1", "west"), url("w2", "west")].join(",");
     for (namespace, members) in [("east", &["e1"][..]), ("west", &["w1", "w2"])] {
-        give(&site, &mut authority, namespace).await;
-        site.kubernetes.apply(&resource(namespace, members, &list).to_string()).await.unwrap();
+        create_namespace_with_certs(&env, &mut ca, namespace).await;
+        env.kubernetes.apply(&resource(namespace, members, &list).to_string()).await.unwrap();
     }
-    let east = runs(&site, "east", "1/1", 3).await;
-    let west = runs(&site, "west", "2/2", 3).await;
+    let east = wait_running(&env, "east", "1/1", 3).await;
+    let west = wait_running(&env, "west", "2/2", 3).await;
     assert_eq!(east["status"]["clusterId"], west["status"]["clusterId"]);
-    assert_eq!(etcdctl(&site.kubernetes, "span", "east", &["put", "greeting", "hello"]).await, "OK\n");
-    assert_eq!(etcdctl(&site.kubernetes, "span", "west", &["get", "greeting"]).await, "greeting\nhello\n");
+    assert_eq!(etcdctl(&env.kubernetes, "span", "east", &["put", "greeting", "hello"]).await, "OK\n");
+    assert_eq!(etcdctl(&env.kubernetes, "span", "west", &["get", "greeting"]).await, "greeting\nhello\n");
 
     // Both parts grow at the same time. Then a member loses its PVC.
     for (namespace, replicas) in [("east", 2), ("west", 3)] {
         let path = format!("/apis/quorate.io/v1alpha1/namespaces/{namespace}/etcdclusters/span");
         let body = json!({"spec": {"replicas": replicas}});
-        site.kubernetes.api().expect(Method::PATCH, &path, Some(&body)).await.unwrap();
+        env.kubernetes.api().expect(Method::PATCH, &path, Some(&body)).await.unwrap();
     }
-    runs(&site, "east", "2/2", 5).await;
-    runs(&site, "west", "3/3", 5).await;
+    wait_running(&env, "east", "2/2", 5).await;
+    wait_running(&env, "west", "3/3", 5).await;
     for object in ["persistentvolumeclaims/data-e1", "pods/e1"] {
         let path = format!("/api/v1/namespaces/east/{object}");
-        site.kubernetes.api().expect(Method::DELETE, &path, None).await.unwrap();
+        env.kubernetes.api().expect(Method::DELETE, &path, None).await.unwrap();
     }
-    site.gone("/apis/quorate.io/v1alpha1/namespaces/east/etcdmembers/e1").await.unwrap();
-    runs(&site, "east", "2/2", 5).await;
-    assert_eq!(etcdctl(&site.kubernetes, "span", "east", &["get", "greeting"]).await, "greeting\nhello\n");
+    env.wait_deleted("/apis/quorate.io/v1alpha1/namespaces/east/etcdmembers/e1").await.unwrap();
+    wait_running(&env, "east", "2/2", 5).await;
+    assert_eq!(etcdctl(&env.kubernetes, "span", "east", &["get", "greeting"]).await, "greeting\nhello\n");
 }

@@ -3,11 +3,11 @@
 use std::process::Command;
 
 use quorate_e2e::binaries::repository;
-use quorate_e2e::environment::root::Root;
+use quorate_e2e::environment::chroot::Chroot;
 
 #[tokio::test]
 async fn cargo_install_builds_working_server_and_tools() {
-    let root = Root::new().unwrap();
+    let root = Chroot::new().unwrap();
     let mut cargo = Command::new("cargo");
     cargo.args(["install", "--locked", "--quiet", "--git"]).arg(format!("file://{}", repository().display()));
     cargo.args(["quorate-server", "quorate-ctl", "--root"]).arg(root.path()).current_dir(root.path());
@@ -18,8 +18,8 @@ async fn cargo_install_builds_working_server_and_tools() {
     // With a shared target directory, the second package and later runs reuse the compiled dependencies.
     cargo.env("CARGO_TARGET_DIR", repository().join("target/install"));
     assert!(cargo.status().unwrap().success());
-    for program in ["bin/etcd", "bin/etcdctl", "bin/etcdutl"] {
-        root.copy_libraries(program).await.unwrap();
+    for binary in ["bin/etcd", "bin/etcdctl", "bin/etcdutl"] {
+        root.copy_libraries(binary).await.unwrap();
     }
-    root.must_serve("/bin", "/", 0).await.unwrap();
+    root.smoke_test("/bin", "/", 0).await.unwrap();
 }

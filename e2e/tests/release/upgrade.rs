@@ -1,10 +1,10 @@
 //! Upgrades the Debian package.
 
-use quorate_e2e::binaries::{released, tool};
+use quorate_e2e::binaries::{release_artifact, tool};
 use quorate_e2e::environment::debian::Debian;
 
 /// File name suffix that selects the package for the host architecture.
-const ENDING: &str = if cfg!(target_arch = "aarch64") { "_arm64.deb" } else { "_amd64.deb" };
+const DEB_SUFFIX: &str = if cfg!(target_arch = "aarch64") { "_arm64.deb" } else { "_amd64.deb" };
 
 #[tokio::test]
 #[ignore = "needs history"]
@@ -12,7 +12,7 @@ async fn deb_upgrade_keeps_data_users_and_settings() {
     let mut debian = Debian::start().await.unwrap();
     // The earlier release needs to resolve `localhost`.
     debian.run("echo 127.0.0.1 localhost >/etc/hosts").await.unwrap();
-    let earlier = debian.receive(&tool(&format!("quorate_0.0.1-1{ENDING}")).unwrap()).unwrap();
+    let earlier = debian.copy_in(&tool(&format!("quorate_0.0.1-1{DEB_SUFFIX}")).unwrap()).unwrap();
     debian.run(&format!("apt-get install --yes {earlier}")).await.unwrap();
     debian.run("echo ETCD_HEARTBEAT_INTERVAL=123 >>/etc/default/quorate").await.unwrap();
     debian.run("systemctl enable --now quorate").await.unwrap();
@@ -22,7 +22,7 @@ async fn deb_upgrade_keeps_data_users_and_settings() {
         debian.run(&format!("etcdctl {command}")).await.unwrap();
     }
 
-    let package = debian.receive(&released("quorate_", ENDING).unwrap()).unwrap();
+    let package = debian.copy_in(&release_artifact("quorate_", DEB_SUFFIX).unwrap()).unwrap();
     debian.run(&format!("apt-get install --yes {package}")).await.unwrap();
     debian.until("systemctl is-active quorate").await.unwrap();
     assert_ne!(debian.run(state).await.unwrap(), before);

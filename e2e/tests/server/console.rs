@@ -11,27 +11,27 @@ use futures::future::join_all;
 use quorate_e2e::binaries::{Flavour, repository};
 use quorate_e2e::client::browser::Browser;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::cost::Cost;
+use quorate_e2e::resource_usage::ResourceUsage;
 use quorate_e2e::process::Process;
-use quorate_e2e::secured::Secured;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::tls_cluster::TlsCluster;
+use quorate_e2e::wait::{self, Check};
 use serde_json::json;
 
-use crate::proxy::grpc_proxy::{until_watchers, watchers};
+use crate::proxy::grpc_proxy::{wait_for_watchers, watcher_count};
 
 /// How long to write keys, to fill the charts for a screenshot.
-const TRAFFIC: Duration = Duration::from_secs(60);
+const TRAFFIC_DURATION: Duration = Duration::from_secs(60);
 /// A lease TTL that outlasts any test.
-const LONG_S: i64 = 600;
-const LIMIT: Duration = Duration::from_secs(60);
+const LONG_TTL_S: i64 = 600;
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Starts `etcdctl console` with these flags and waits for its URL. Logs go to `folder`.
-async fn serve(folder: &Path, flags: &[String]) -> Process {
+/// Starts `etcdctl console` with these flags and waits for its URL. Logs go to `dir`.
+async fn serve(dir: &Path, flags: &[String]) -> Process {
     let mut command = Command::new(Flavour::Quorate.etcdctl().unwrap());
     command.env_clear().args(["console", "--no-browser"]).args(flags);
-    let log = tempfile::Builder::new().prefix("console-").tempdir_in(folder).unwrap().keep().join("log");
+    let log = tempfile::Builder::new().prefix("console-").tempdir_in(dir).unwrap().keep().join("log");
     let mut process = Process::start("etcdctl console", command, &log).unwrap();
-    process.logs("Ctrl-C stops it.").await.unwrap();
+    process.wait_for_log("Ctrl-C stops it.").await.unwrap();
     process
 }
 
@@ -39,33 +39,33 @@ async fn serve(folder: &Path, flags: &[String]) -> Process {
 struct Console {
     browser: Browser,
     process: Process,
-    pages: String,
-    folder: PathBuf,
+    base_url: String,
+    dir: PathBuf,
 }
 
 impl Console {
     /// Starts the console with these flags of etcdctl, and a browser.
-    async fn start(folder: &Path, flags: &[String]) -> Console {
-        let process = serve(folder, flags).await;
-        let said = process.log();
-        let address = said.split_whitespace().find(|word| word.starts_with("http://")).unwrap();
+    async fn start(dir: &Path, flags: &[String]) -> Console {
+        let process = serve(dir, flags).await;
+        let output = process.log();
+        let address = output.split_whitespace().find(|word| word.starts_with("http://")).unwrap();
         let browser = Browser::start(1280, 1040).await.unwrap();
         browser.open(address).await.unwrap();
-        browser.shows(" reachable").await.unwrap();
-        let pages = browser.run("return location.href").await.unwrap().as_str().unwrap().to_owned();
-        Console { browser, process, pages, folder: folder.to_owned() }
+        browser.wait_for_text(" reachable").await.unwrap();
+        let base_url = browser.run("return location.href").await.unwrap().as_str().unwrap().to_owned();
+        Console { browser, process, base_url, dir: dir.to_owned() }
     }
 
-    async fn of(cluster: &Cluster) -> Console {
-        Console::start(cluster.folder(), &[format!("--endpoints={}", cluster.endpoints()[0])]).await
+    async fn for_cluster(cluster: &Cluster) -> Console {
+        Console::start(cluster.dir(), &[format!("--endpoints={}", cluster.endpoints()[0])]).await
     }
 
     async fn open(&self, page: &str) {
-        self.browser.open(&format!("{}{page}", self.pages)).await.unwrap();
+        self.browser.open(&format!("{}{page}", self.base_url)).await.unwrap();
     }
 
     async fn shows(&self, text: &str) -> String {
-        self.browser.shows(text).await.unwrap()
+        self.browser.wait_for_text(text).await.unwrap()
     }
 
     async fn click(&self, text: &str) {
@@ -81,25 +81,25 @@ impl Console {
         self.shows(result).await;
     }
 
-    async fn photograph(&self, name: &str, flavour: Flavour) {
-        let folder = if writes_pictures() && flavour == Flavour::Quorate {
+    async fn screenshot(&self, name: &str, flavour: Flavour) {
+        let dir = if writes_screenshots() && flavour == Flavour::Quorate {
             repository().join("docs/images")
         } else {
-            self.folder.clone()
+            self.dir.clone()
         };
-        std::fs::create_dir_all(&folder).unwrap();
-        self.browser.photograph(&folder.join(format!("console-{name}.png"))).await.unwrap();
+        std::fs::create_dir_all(&dir).unwrap();
+        self.browser.screenshot(&dir.join(format!("console-{name}.png"))).await.unwrap();
     }
 }
 
-fn writes_pictures() -> bool {
+fn writes_screenshots() -> bool {
     std::env::var_os("QUORATE_WRITE_SCREENSHOTS").is_some()
 }
 
 async fn write_for(time: Duration, client: &mut Client) {
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut number = 0;
-    while begun.elapsed() < time {
+    while started.elapsed() < time {
         client.put(format!("/app/visits/{}", number % 100), number.to_string(), None).await.unwrap();
         number += 1;
     }
@@ -108,13 +108,13 @@ async fn write_for(time: Duration, client: &mut Client) {
 async fn shows_members_and_moves_leadership(flavour: Flavour) {
     let mut cluster = Cluster::builder(flavour, 3).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
-    let console = Console::of(&cluster).await;
+    let console = Console::for_cluster(&cluster).await;
     let page = console.shows("3 of 3 members reachable").await;
     for member in cluster.members() {
         assert!(page.contains(member.name()), "{page}");
     }
-    if writes_pictures() {
-        write_for(TRAFFIC / 2, &mut cluster.client().await.unwrap()).await;
+    if writes_screenshots() {
+        write_for(TRAFFIC_DURATION / 2, &mut cluster.client().await.unwrap()).await;
     }
     console.click("Make leader…").await;
     console.shows("What will happen").await;
@@ -123,10 +123,10 @@ async fn shows_members_and_moves_leadership(flavour: Flavour) {
     console.click("Overview").await;
     console.shows(&format!("previous leader: {}", cluster.members()[leader].name())).await;
     assert_ne!(cluster.leader().await.unwrap(), leader);
-    if writes_pictures() {
-        write_for(TRAFFIC / 2, &mut cluster.client().await.unwrap()).await;
+    if writes_screenshots() {
+        write_for(TRAFFIC_DURATION / 2, &mut cluster.client().await.unwrap()).await;
     }
-    console.photograph("overview", flavour).await;
+    console.screenshot("overview", flavour).await;
     cluster.member(2).kill().unwrap();
     let page = console.shows(&format!("{} is unreachable from this machine", cluster.members()[2].name())).await;
     assert!(page.contains(&cluster.members()[2].client_url()), "{page}");
@@ -139,18 +139,18 @@ async fn overview_shows_members_and_transfers_leadership() {
     shows_members_and_moves_leadership(Flavour::Upstream).await;
 }
 
-async fn repairs_a_full_database(flavour: Flavour) {
+async fn recovers_from_nospace(flavour: Flavour) {
     let cluster = Cluster::builder(flavour, 1).flag("--quota-backend-bytes=4000000").start().await.unwrap();
     let mut client = cluster.client().await.unwrap();
     let value: Vec<u8> = (0..200_000).map(|_| rand::random()).collect();
-    wait::until("a full database", LIMIT, async || {
+    wait::until("a full database", WAIT_TIMEOUT, async || {
         let is_full =
             client.put("large", value.clone(), None).await.is_err_and(|error| error.to_string().contains("space"));
-        Ok(if is_full { Look::Yes(()) } else { Look::NotYet("there is space".to_owned()) })
+        Ok(if is_full { Check::Ready(()) } else { Check::Pending("there is space".to_owned()) })
     })
     .await
     .unwrap();
-    let console = Console::of(&cluster).await;
+    let console = Console::for_cluster(&cluster).await;
     console.shows("has a NOSPACE alarm: the cluster rejects writes").await;
     // Compacting to the same revision again must succeed too.
     for _ in 0..2 {
@@ -168,8 +168,8 @@ async fn repairs_a_full_database(flavour: Flavour) {
 #[tokio::test]
 #[ignore = "needs browser"]
 async fn console_recovers_from_nospace_alarm() {
-    repairs_a_full_database(Flavour::Quorate).await;
-    repairs_a_full_database(Flavour::Upstream).await;
+    recovers_from_nospace(Flavour::Quorate).await;
+    recovers_from_nospace(Flavour::Upstream).await;
 }
 
 async fn finds_and_creates_keys(flavour: Flavour) {
@@ -180,7 +180,7 @@ async fn finds_and_creates_keys(flavour: Flavour) {
     // A Namespace with the name `shop`, as an API server stores it.
     let stored = b"k8s\0\x0a\x0f\x0a\x02v1\x12\x09Namespace\x12\x08\x0a\x06\x0a\x04shop";
     client.put("/registry/namespaces/shop", stored.to_vec(), None).await.unwrap();
-    let console = Console::of(&cluster).await;
+    let console = Console::for_cluster(&cluster).await;
     console.open("key?key=/registry/namespaces/shop").await;
     let page = console.shows("kind: Namespace").await;
     assert!(page.contains("name: shop") && page.contains("Namespace shop"), "{page}");
@@ -198,8 +198,8 @@ async fn finds_and_creates_keys(flavour: Flavour) {
     console.click("Save").await;
     console.shows(r#""a": "<img src=x>""#).await;
     assert_eq!(console.browser.run("return document.querySelectorAll('main img').length").await.unwrap(), 0);
-    for (form, text) in [("YAML", "a: <img src=x>"), ("Hex", "7b 22 61 22")] {
-        console.click(form).await;
+    for (format, text) in [("YAML", "a: <img src=x>"), ("Hex", "7b 22 61 22")] {
+        console.click(format).await;
         console.shows(text).await;
     }
     console.click("Delete…").await;
@@ -208,10 +208,10 @@ async fn finds_and_creates_keys(flavour: Flavour) {
     console.click("Delete").await;
     console.shows("/many/new wasn't deleted").await;
 
-    let file = cluster.folder().join("import.jsonl");
+    let file = cluster.dir().join("import.jsonl");
     std::fs::write(&file, "{\"key\": \"/many/new\", \"value\": \"imported\"}\n\nno JSON\n").unwrap();
     console.open("import").await;
-    console.browser.choose("input[type=file]", &file).await.unwrap();
+    console.browser.select_file("input[type=file]", &file).await.unwrap();
     console.browser.run("document.querySelector('[name=replace]').click()").await.unwrap();
     console.click("Preview").await;
     console.shows("Different: 1 key. Unchanged: 0 keys. 1 line can't be read; the first is line 3.").await;
@@ -232,7 +232,7 @@ async fn console_finds_creates_and_formats_keys() {
 async fn watch_page_keeps_filter_matches_when_dropping_rows() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let mut client = cluster.client().await.unwrap();
-    let console = Console::of(&cluster).await;
+    let console = Console::for_cluster(&cluster).await;
     console.open("watch?prefix=/").await;
     console.shows("No changes yet.").await;
     console.browser.fill("[data-filter]", "needle").await.unwrap();
@@ -255,7 +255,7 @@ async fn read_only_console_hides_actions_and_rejects_wrong_token() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     cluster.client().await.unwrap().put("/a", "1", None).await.unwrap();
     let flags = [format!("--endpoints={}", cluster.endpoints()[0]), "--read-only".to_owned()];
-    let console = Console::start(cluster.folder(), &flags).await;
+    let console = Console::start(cluster.dir(), &flags).await;
     for (page, text) in [("overview", "1 of 1 member"), ("key?key=/a", "History"), ("edit?key=/a", "--read-only")] {
         console.open(page).await;
         let shown = console.shows(text).await;
@@ -275,7 +275,7 @@ async fn changes_and_restores_keys(flavour: Flavour) {
         let value = format!("{{\"name\":\"billing\",\"replicas\":{replicas},\"regions\":[\"eu\",\"us\"]}}");
         client.put("/app/config/billing", value, None).await.unwrap();
     }
-    let console = Console::of(&cluster).await;
+    let console = Console::for_cluster(&cluster).await;
     console.browser.press("gk").await.unwrap();
     console.click("/app/").await;
     console.click("config/").await;
@@ -287,7 +287,7 @@ async fn changes_and_restores_keys(flavour: Flavour) {
     console.click("billing").await;
     let page = console.shows("Changes from version 1 to 2").await;
     assert!(page.contains("-   \"replicas\": 2,") && page.contains("+   \"replicas\": 3,"), "{page}");
-    console.photograph("key", flavour).await;
+    console.screenshot("key", flavour).await;
     console.browser.press("e").await.unwrap();
     console.shows("It is saved only if").await;
     client.put("/app/config/billing", "theirs", None).await.unwrap();
@@ -318,29 +318,29 @@ async fn console_edits_and_restores_keys_and_detects_conflicts() {
     changes_and_restores_keys(Flavour::Upstream).await;
 }
 
-async fn deletes_and_imports_a_prefix(flavour: Flavour) {
+async fn deletes_and_imports_prefix(flavour: Flavour) {
     let cluster = Cluster::single(flavour).await.unwrap();
     let mut client = cluster.client().await.unwrap();
     for number in 0..1200 {
         client.put(format!("/shop/carts/{number:04}"), number.to_string(), None).await.unwrap();
     }
     client.put("/shop/orders", "stays", None).await.unwrap();
-    let console = Console::of(&cluster).await;
+    let console = Console::for_cluster(&cluster).await;
     console.open("keys?prefix=/shop/carts/").await;
     let script = "return fetch('export?prefix=/shop/carts/').then((response) => response.text())";
-    let file = cluster.folder().join("export.jsonl");
+    let file = cluster.dir().join("export.jsonl");
     std::fs::write(&file, console.browser.run(script).await.unwrap().as_str().unwrap()).unwrap();
 
     console.click("Delete all…").await;
     let plan = console.shows("and 1,180 more").await;
     assert!(plan.contains("This deletes 1,200 keys") && plan.contains("/shop/carts/0000"), "{plan}");
-    console.photograph("plan", flavour).await;
+    console.screenshot("plan", flavour).await;
     console.click("Delete these keys").await;
     console.shows("No keys are left.").await;
     assert_eq!(client.get("/shop/orders", None).await.unwrap().count(), 1);
 
     console.open("import").await;
-    console.browser.choose("input[type=file]", &file).await.unwrap();
+    console.browser.select_file("input[type=file]", &file).await.unwrap();
     console.click("Preview").await;
     console.shows("New: 1,200 keys. Different: 0 keys.").await;
     console.click("Import 1,200 keys").await;
@@ -352,23 +352,23 @@ async fn deletes_and_imports_a_prefix(flavour: Flavour) {
 #[tokio::test]
 #[ignore = "needs browser"]
 async fn console_exports_deletes_and_reimports_prefix() {
-    deletes_and_imports_a_prefix(Flavour::Quorate).await;
-    deletes_and_imports_a_prefix(Flavour::Upstream).await;
+    deletes_and_imports_prefix(Flavour::Quorate).await;
+    deletes_and_imports_prefix(Flavour::Upstream).await;
 }
 
 async fn watches_and_shows_locks(flavour: Flavour) {
     let cluster = Cluster::single(flavour).await.unwrap();
     let mut client = cluster.client().await.unwrap();
-    let console = Console::of(&cluster).await;
-    assert_eq!(watchers(&cluster).await, 0, "the overview needs no watch");
+    let console = Console::for_cluster(&cluster).await;
+    assert_eq!(watcher_count(&cluster).await, 0, "the overview needs no watch");
     console.open("keys?prefix=/w/").await;
     for (is_hidden, watches) in [(false, 1), (true, 0), (false, 1)] {
-        let turn = format!(
+        let set_visibility = format!(
             "Object.defineProperty(document, 'hidden', {{ value: {is_hidden}, configurable: true }});
              document.dispatchEvent(new Event('visibilitychange'))"
         );
-        console.browser.run(&turn).await.unwrap();
-        until_watchers(&cluster, watches).await;
+        console.browser.run(&set_visibility).await.unwrap();
+        wait_for_watchers(&cluster, watches).await;
     }
     console.open("watch?prefix=/w/").await;
     console.shows("No changes yet.").await;
@@ -380,7 +380,7 @@ async fn watches_and_shows_locks(flavour: Flavour) {
                      for (const kind of ['rows', 'main']) other.addEventListener(kind, () => done(1));
                  })))";
     console.browser.run(pages).await.unwrap();
-    until_watchers(&cluster, 1).await;
+    wait_for_watchers(&cluster, 1).await;
     console.click("Pause").await;
     client.put("/w/second", "2", None).await.unwrap();
     let paused = console.shows("Paused. 1 change waiting.").await;
@@ -388,12 +388,12 @@ async fn watches_and_shows_locks(flavour: Flavour) {
     console.click("Resume").await;
     console.shows("/w/second").await;
 
-    let lease = client.lease_grant(LONG_S, None).await.unwrap().id();
+    let lease = client.lease_grant(LONG_TTL_S, None).await.unwrap().id();
     client.lock("jobs/nightly", Some(LockOptions::new().with_lease(lease))).await.unwrap();
     let mut second = Client::connect(cluster.endpoints(), None).await.unwrap();
-    let other = client.lease_grant(LONG_S, None).await.unwrap().id();
+    let other = client.lease_grant(LONG_TTL_S, None).await.unwrap().id();
     let waiting = async { second.lock("jobs/nightly", Some(LockOptions::new().with_lease(other))).await };
-    let looking = async {
+    let polling = async {
         loop {
             console.open("locks").await;
             if console.shows("holder").await.contains("1 waiting") {
@@ -403,12 +403,12 @@ async fn watches_and_shows_locks(flavour: Flavour) {
     };
     tokio::select! {
         locked = waiting => panic!("two clients hold the lock: {locked:?}"),
-        () = looking => {}
+        () = polling => {}
     }
     console.open("leases").await;
     let leases = console.shows(&format!("{lease:x}")).await;
     assert!(leases.contains(&format!("jobs/nightly/{lease:x}")) && leases.contains(" min"), "{leases}");
-    client.lease_grant(LONG_S, Some(LeaseGrantOptions::new().with_id(-0x1f))).await.unwrap();
+    client.lease_grant(LONG_TTL_S, Some(LeaseGrantOptions::new().with_id(-0x1f))).await.unwrap();
     console.open("leases").await;
     console.click("-1f").await;
     console.shows("etcdctl lease timetolive --keys -- -1f").await;
@@ -418,11 +418,11 @@ async fn watches_and_shows_locks(flavour: Flavour) {
 
     console.open("overview").await;
     let copied = console.browser.run("return withConnectionFlags('etcdctl get /w/first')").await.unwrap();
-    let wanted = format!("etcdctl --endpoints={} get /w/first", cluster.endpoints()[0]);
-    assert_eq!(copied.as_str(), Some(wanted.as_str()), "a copied command reaches the same cluster");
+    let expected = format!("etcdctl --endpoints={} get /w/first", cluster.endpoints()[0]);
+    assert_eq!(copied.as_str(), Some(expected.as_str()), "a copied command reaches the same cluster");
     let Console { browser, process, .. } = console;
     process.kill().unwrap();
-    browser.shows("The console has exited").await.unwrap();
+    browser.wait_for_text("The console has exited").await.unwrap();
 }
 
 #[tokio::test]
@@ -433,10 +433,10 @@ async fn console_shows_watch_events_locks_and_leases() {
 }
 
 async fn respects_permissions(flavour: Flavour) {
-    let mut secured = Secured::prepare(flavour, 1, &[]).unwrap();
+    let mut secured = TlsCluster::prepare(flavour, 1, &[]).unwrap();
     secured.start().await.unwrap();
     let ctl = secured.ctl(Flavour::Quorate, Some(&secured.client)).unwrap();
-    let granted = ctl.run(&["lease", "grant", &LONG_S.to_string()]).await.unwrap().success().unwrap();
+    let granted = ctl.run(&["lease", "grant", &LONG_TTL_S.to_string()]).await.unwrap().success().unwrap();
     let leased = format!("put /secret 1 --lease={}", granted.split(' ').nth(1).unwrap());
     for line in [
         "put /app/a 1",
@@ -455,7 +455,7 @@ async fn respects_permissions(flavour: Flavour) {
     let flags = |user: &str| {
         vec![
             format!("--endpoints={}", secured.cluster.members()[0].client_url()),
-            format!("--cacert={}", secured.authority.certificate().display()),
+            format!("--cacert={}", secured.ca.certificate().display()),
             format!("--cert={}", secured.client.cert.display()),
             format!("--key={}", secured.client.key.display()),
             format!("--user={user}:hush"),
@@ -464,7 +464,7 @@ async fn respects_permissions(flavour: Flavour) {
             "--command-timeout=60s".to_owned(),
         ]
     };
-    let alice = Console::start(secured.cluster.folder(), &flags("alice")).await;
+    let alice = Console::start(secured.cluster.dir(), &flags("alice")).await;
     alice.open("keys?prefix=/app/").await;
     let page = alice.shows("read-only").await;
     assert!(page.contains("user alice") && !page.contains("New key") && !page.contains("hush"), "{page}");
@@ -479,11 +479,11 @@ async fn respects_permissions(flavour: Flavour) {
     alice.click("Show").await;
     alice.shows("No client holds a lock").await;
 
-    let root = Console::start(secured.cluster.folder(), &flags("root")).await;
-    wait::until("metrics over TLS", LIMIT, async || {
+    let root = Console::start(secured.cluster.dir(), &flags("root")).await;
+    wait::until("metrics over TLS", WAIT_TIMEOUT, async || {
         let page = root.browser.text().await?;
         let has_metrics = page.contains("1 of 1 member reachable") && !page.contains("/metrics");
-        Ok(if has_metrics { Look::Yes(()) } else { Look::NotYet(page) })
+        Ok(if has_metrics { Check::Ready(()) } else { Check::Pending(page) })
     })
     .await
     .unwrap();
@@ -503,7 +503,7 @@ async fn console_uses_mtls_and_respects_permissions() {
 
 /// A script that returns the horizontal overflow in pixels, the controls without an accessible name, and the number of
 /// `<h1>` elements.
-const LOOK: &str = "
+const AUDIT_SCRIPT: &str = "
     const isNamed = (control) => control.innerText.trim() || control.ariaLabel || control.labels?.length;
     const nameless = [...document.querySelectorAll('a, button, input, textarea')].filter((control) => !isNamed(control));
     const { scrollWidth } = document.documentElement;
@@ -516,19 +516,19 @@ async fn pages_fit_phone_label_controls_and_support_dark_mode() {
     let mut client = cluster.client().await.unwrap();
     let key = format!("/app/{}", "long".repeat(40));
     client.put(key.as_str(), "a value of some length ".repeat(20), None).await.unwrap();
-    let lease = client.lease_grant(LONG_S, None).await.unwrap().id();
+    let lease = client.lease_grant(LONG_TTL_S, None).await.unwrap().id();
     client.campaign("boss", "a member with a long name", lease).await.unwrap();
-    let console = Console::of(&cluster).await;
+    let console = Console::for_cluster(&cluster).await;
     let screen = json!({ "width": 390, "height": 844, "deviceScaleFactor": 1, "mobile": false });
     console.browser.command("Emulation.setDeviceMetricsOverride", &screen).await.unwrap();
     let pages = ["overview", "keys", "watch", "leases", "locks", "access", "import", "edit?new=1", "act?do=compact"];
-    let of_key = ["key", "edit", "act?do=delete"].map(|page| {
+    let key_pages = ["key", "edit", "act?do=delete"].map(|page| {
         let mark = if page.contains('?') { '&' } else { '?' };
         format!("{page}{mark}key={key}")
     });
-    for page in pages.into_iter().chain(of_key.iter().map(String::as_str)) {
+    for page in pages.into_iter().chain(key_pages.iter().map(String::as_str)) {
         console.open(page).await;
-        assert_eq!(console.browser.run(LOOK).await.unwrap(), json!([0, [], 1]), "{page}");
+        assert_eq!(console.browser.run(AUDIT_SCRIPT).await.unwrap(), json!([0, [], 1]), "{page}");
     }
     console.open("locks").await;
     let height = console.browser.run("return document.querySelector('td.key').offsetHeight").await.unwrap();
@@ -538,19 +538,19 @@ async fn pages_fit_phone_label_controls_and_support_dark_mode() {
     console.shows("1 of 1 member reachable").await;
     let scroll = "window.table = document.querySelector('.scroll'); table.scrollLeft = 100; return table.scrollLeft";
     assert_eq!(console.browser.run(scroll).await.unwrap(), 100);
-    wait::until("a new table", LIMIT, async || {
+    wait::until("a new table", WAIT_TIMEOUT, async || {
         let is_old = console.browser.run("return table.isConnected").await? == true;
-        Ok(if is_old { Look::NotYet("it is the same".to_owned()) } else { Look::Yes(()) })
+        Ok(if is_old { Check::Pending("it is the same".to_owned()) } else { Check::Ready(()) })
     })
     .await
     .unwrap();
     assert_eq!(console.browser.run("return document.querySelector('.scroll').scrollLeft").await.unwrap(), 100);
 
-    let ground = "return getComputedStyle(document.body).backgroundColor";
-    let light = console.browser.run(ground).await.unwrap();
+    let background = "return getComputedStyle(document.body).backgroundColor";
+    let light = console.browser.run(background).await.unwrap();
     let dark = json!({ "features": [{ "name": "prefers-color-scheme", "value": "dark" }] });
     console.browser.command("Emulation.setEmulatedMedia", &dark).await.unwrap();
-    assert_ne!(console.browser.run(ground).await.unwrap(), light);
+    assert_ne!(console.browser.run(background).await.unwrap(), light);
 }
 
 #[tokio::test]
@@ -572,7 +572,7 @@ async fn console_memory_stays_below_100_mib_with_million_keys() {
         }
     };
     join_all((0..CLIENTS).map(write)).await;
-    let console = Console::of(&cluster).await;
+    let console = Console::for_cluster(&cluster).await;
     for (page, text) in [
         ("keys", "1,000,000 keys"),
         ("keys?prefix=/tenants/", "1,000,000 keys"),
@@ -582,6 +582,6 @@ async fn console_memory_stays_below_100_mib_with_million_keys() {
         console.open(page).await;
         console.shows(text).await;
     }
-    let bytes = Cost::of(console.process.pid()).unwrap().rss_bytes;
+    let bytes = ResourceUsage::from_pid(console.process.pid()).unwrap().rss_bytes;
     assert!(bytes < 100 << 20, "{bytes} bytes");
 }

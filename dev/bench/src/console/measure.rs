@@ -7,7 +7,7 @@ use clap::Args;
 use etcd_client::TxnOp;
 use quorate_e2e::Error;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::cost::Cost;
+use quorate_e2e::resource_usage::ResourceUsage;
 use quorate_e2e::process::Process;
 use tokio::time::sleep;
 
@@ -95,7 +95,7 @@ async fn paint(cluster: &Cluster, page: &str) -> Result<f64, Error> {
 async fn memory(cluster: &Cluster) -> Result<f64, Error> {
     let console = Console::start(cluster).await?;
     console.paint(&[ROOT_PAGE, PREFIXES_PAGE]).await?;
-    Ok(Cost::of(console.process.pid())?.rss_bytes as f64 / MIB)
+    Ok(ResourceUsage::from_pid(console.process.pid())?.rss_bytes as f64 / MIB)
 }
 
 /// Returns the CPU time in microseconds that all members need per second for one watch of all keys.

@@ -13,7 +13,7 @@ use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::browser::Browser;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::process::Process;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 
 /// Interval for polling a starting console's output.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -25,7 +25,7 @@ const FIRST_PAINT_SCRIPT: &str = "return performance.getEntriesByName('first-con
 pub fn etcdctl(cluster: &Cluster, arguments: &[&str]) -> Result<Process, Error> {
     let mut command = Command::new(Flavour::Quorate.etcdctl()?);
     command.env_clear().arg(format!("--endpoints={}", cluster.endpoints().join(","))).args(arguments);
-    let log = cluster.folder().join(format!("etcdctl-{:016x}.log", rand::random::<u64>()));
+    let log = cluster.dir().join(format!("etcdctl-{:016x}.log", rand::random::<u64>()));
     Process::start("etcdctl", command, &log)
 }
 
@@ -46,7 +46,7 @@ impl Console {
             if let Some(address) = parse_url(&process.log()) {
                 return Ok(Console { process, address, started_ms: 1000.0 * started.elapsed().as_secs_f64() });
             }
-            process.must_run()?;
+            process.check_running()?;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -56,14 +56,14 @@ impl Console {
     pub async fn paint(&self, pages: &[&str]) -> Result<f64, Error> {
         let browser = Browser::start(1280, 1040).await?;
         browser.open(&self.address).await?;
-        browser.shows(" reachable").await?;
+        browser.wait_for_text(" reachable").await?;
         let overview = browser.run("return location.href").await?;
         let mut painted_ms = f64::NAN;
         for page in pages {
             browser.open(&format!("{}{page}", overview.as_str().unwrap_or_default())).await?;
             painted_ms = wait::until(&format!("the page {page}"), PAGE_TIMEOUT, async || {
                 let painted = browser.run(FIRST_PAINT_SCRIPT).await?;
-                Ok(painted.as_f64().map_or_else(|| Look::NotYet("nothing was painted".into()), Look::Yes))
+                Ok(painted.as_f64().map_or_else(|| Check::Pending("nothing was painted".into()), Check::Ready))
             })
             .await?;
         }
@@ -94,7 +94,7 @@ fn parse_url(output: &str) -> Option<String> {
 }
 
 async fn get(url: &str, accepted: &str, cookie: &str) -> Result<Response<Incoming>, Error> {
-    let failed = |reason: &dyn std::fmt::Display| Error::Answer { what: url.to_owned(), answer: reason.to_string() };
+    let failed = |reason: &dyn std::fmt::Display| Error::Unexpected { what: url.to_owned(), detail: reason.to_string() };
     let request = Request::get(url).header(header::ACCEPT, accepted).header(header::COOKIE, cookie);
     let request = request.body(Empty::<Bytes>::new()).map_err(|error| failed(&error))?;
     let client = Client::builder(TokioExecutor::new()).build_http();

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_e2e::Error;
-use quorate_e2e::history::Dial;
-use quorate_e2e::kubernetes::Inside;
+use quorate_e2e::history::Dialer;
+use quorate_e2e::kubernetes::NetnsRuntime;
 use tokio::task::JoinHandle;
 
 /// Running clients. Each puts one value after the other, and retries a failed put once on a new connection.
@@ -25,7 +25,7 @@ pub struct PutStats {
 
 impl Clients {
     /// Starts `number` clients. Each waits for `interval` between two puts.
-    pub fn start(inside: &Inside, dial: &Dial, number: usize, interval: Duration) -> Clients {
+    pub fn start(inside: &NetnsRuntime, dial: &Dialer, number: usize, interval: Duration) -> Clients {
         let stop = Arc::new(AtomicBool::new(false));
         let clients = (0..number).map(|number| client(number, dial.clone(), interval, stop.clone()));
         Clients { tasks: inside.enter(|| clients.map(tokio::spawn).collect()), stop }
@@ -36,7 +36,7 @@ impl Clients {
         let mut all = PutStats::default();
         for task in self.tasks {
             let join_error =
-                |error: tokio::task::JoinError| Error::Answer { what: "a client".into(), answer: error.to_string() };
+                |error: tokio::task::JoinError| Error::Unexpected { what: "a client".into(), detail: error.to_string() };
             let stats = task.await.map_err(join_error)?;
             all.millis.extend(stats.millis);
             all.failed += stats.failed;
@@ -45,7 +45,7 @@ impl Clients {
     }
 }
 
-async fn client(number: usize, dial: Dial, interval: Duration, stop: Arc<AtomicBool>) -> PutStats {
+async fn client(number: usize, dial: Dialer, interval: Duration, stop: Arc<AtomicBool>) -> PutStats {
     let mut stats = PutStats::default();
     let mut connection = None;
     while !stop.load(Ordering::Relaxed) {
@@ -66,7 +66,7 @@ async fn client(number: usize, dial: Dial, interval: Duration, stop: Arc<AtomicB
     stats
 }
 
-async fn put(number: usize, dial: &Dial, connection: &mut Option<etcd_client::Client>) -> Result<(), Error> {
+async fn put(number: usize, dial: &Dialer, connection: &mut Option<etcd_client::Client>) -> Result<(), Error> {
     let mut client = match connection.take() {
         Some(client) => client,
         None => dial.connect(0).await?,

@@ -8,7 +8,7 @@ use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::cost::Cost;
+use quorate_e2e::resource_usage::ResourceUsage;
 
 /// Quota above the default of 2 GiB, so that ten million keys fit.
 pub const QUOTA: &str = "--quota-backend-bytes=8589934592";
@@ -20,10 +20,10 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 const IDLE_DURATION: Duration = Duration::from_secs(20);
 
 /// Returns the total CPU time and RSS of all members.
-pub fn costs(cluster: &mut Cluster) -> Result<Cost, Error> {
-    let mut sum = Cost::default();
+pub fn costs(cluster: &mut Cluster) -> Result<ResourceUsage, Error> {
+    let mut sum = ResourceUsage::default();
     for at in 0..cluster.members().len() {
-        let cost = Cost::of(cluster.member(at).running()?.pid())?;
+        let cost = ResourceUsage::from_pid(cluster.member(at).running()?.pid())?;
         sum.cpu_seconds += cost.cpu_seconds;
         sum.rss_bytes += cost.rss_bytes;
     }
@@ -34,7 +34,7 @@ pub fn costs(cluster: &mut Cluster) -> Result<Cost, Error> {
 pub fn resident_mib(cluster: &mut Cluster) -> Result<f64, Error> {
     let mut largest = 0;
     for at in 0..cluster.members().len() {
-        largest = largest.max(Cost::of(cluster.member(at).running()?.pid())?.rss_bytes);
+        largest = largest.max(ResourceUsage::from_pid(cluster.member(at).running()?.pid())?.rss_bytes);
     }
     Ok(largest as f64 / MIB)
 }
@@ -89,7 +89,7 @@ pub async fn get(cluster: &mut Cluster, options: GetOptions) -> Result<(f64, u64
 
 /// Returns an error unless both numbers are the same.
 pub fn ensure_eq(actual: u64, expected: u64, what: &str) -> Result<(), Error> {
-    let mismatch = || Error::Answer { what: what.to_owned(), answer: format!("{actual} instead of {expected}") };
+    let mismatch = || Error::Unexpected { what: what.to_owned(), detail: format!("{actual} instead of {expected}") };
     if actual == expected { Ok(()) } else { Err(mismatch()) }
 }
 
@@ -107,10 +107,10 @@ async fn connect_without_timeout(endpoint: &str) -> Result<Client, Error> {
 
 /// Saves a snapshot of the first member and returns the seconds that it took.
 pub async fn save_snapshot(cluster: &mut Cluster) -> Result<f64, Error> {
-    let file = cluster.folder().join("saved.db");
+    let file = cluster.dir().join("saved.db");
     let endpoint = [cluster.members()[0].endpoint()];
     let start = Instant::now();
-    let ctl = Ctl::etcdctl(Flavour::Upstream, &endpoint)?.limit(STEP_TIMEOUT);
+    let ctl = Ctl::etcdctl(Flavour::Upstream, &endpoint)?.timeout(STEP_TIMEOUT);
     ctl.run(&["snapshot", "save", &file.to_string_lossy()]).await?.success()?;
     let elapsed = start.elapsed().as_secs_f64();
     std::fs::remove_file(&file).map_err(Error::io(format!("removing {}", file.display())))?;

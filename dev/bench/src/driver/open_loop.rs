@@ -91,7 +91,7 @@ mod tests {
         };
         let (result, calls) = at_fixed_rate(1000, until, |number| {
             sent.set(number + 1);
-            let refused = || Error::Answer { what: "the first call".into(), answer: "refused".into() };
+            let refused = || Error::Unexpected { what: "the first call".into(), detail: "refused".into() };
             async move { if number == 0 { Err(refused()) } else { Ok(()) } }
         })
         .await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_e2e::Error;
 use quorate_e2e::environment::machines::Machines;
 use quorate_e2e::member::connect;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::scenarios::{Fault, Members};
@@ -55,18 +55,18 @@ pub async fn inject(fault: Fault, cluster: &mut Machines, leader: usize, time: D
         }
         Fault::LeaderReachesOne => {
             for other in others.into_iter().skip(1) {
-                cluster.lose(leader, other).await?;
-                cluster.lose(other, leader).await?;
+                cluster.drop_packets(leader, other).await?;
+                cluster.drop_packets(other, leader).await?;
             }
         }
         Fault::LostFromLeader => {
             for other in others {
-                cluster.lose(leader, other).await?;
+                cluster.drop_packets(leader, other).await?;
             }
         }
         Fault::LostToLeader => {
             for other in others {
-                cluster.lose(other, leader).await?;
+                cluster.drop_packets(other, leader).await?;
             }
         }
         Fault::FollowerDown => cluster.kill(follower(cluster, leader)).await?,
@@ -101,7 +101,7 @@ async fn grant_leases(leader: &str, all: usize, expiring: usize) -> Result<(), E
     wait::until("the first lease to near its expiry", limit, async || {
         let lease = client.lease_time_to_live(first, None).await.map_err(Error::client("reading a lease's TTL"))?;
         let left = lease.ttl();
-        Ok(if left <= REMAINING_SECONDS { Look::Yes(()) } else { Look::NotYet(format!("{left} s are left")) })
+        Ok(if left <= REMAINING_SECONDS { Check::Ready(()) } else { Check::Pending(format!("{left} s are left")) })
     })
     .await
 }

@@ -12,7 +12,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quorate_e2e::Error;
 use quorate_e2e::member::connect;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 
 use crate::report::statistics::percentile;
 
@@ -120,7 +120,7 @@ impl Load {
         let wanted = self.succeeded.get() + WARM_UP_WRITES;
         wait::until("writes before the fault", WARM_UP_TIMEOUT, async || {
             let succeeded = self.succeeded.get();
-            Ok(if succeeded >= wanted { Look::Yes(()) } else { Look::NotYet(format!("{succeeded} of {wanted}")) })
+            Ok(if succeeded >= wanted { Check::Ready(()) } else { Check::Pending(format!("{succeeded} of {wanted}")) })
         })
         .await
     }

@@ -7,7 +7,7 @@ use futures::{StreamExt, TryStreamExt};
 use hyper::Method;
 use quorate_e2e::Error;
 use quorate_e2e::kubernetes::ApiServer;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 use tokio::task::JoinSet;
 
 use super::objects::{self, EVENTS, LEASES, NODES, PODS, PODS_PER_NODE, PODS_PER_SLICE, SLICES};
@@ -51,7 +51,7 @@ impl<'a> Load<'a> {
     pub async fn create(&self) -> Result<CallStats, Error> {
         wait::until("the namespace of the Leases", NAMESPACE_TIMEOUT, async || {
             let (code, response) = self.api.call(Method::GET, "/api/v1/namespaces/kube-node-lease", None).await?;
-            Ok(if code == 200 { Look::Yes(()) } else { Look::NotYet(response.to_string()) })
+            Ok(if code == 200 { Check::Ready(()) } else { Check::Pending(response.to_string()) })
         })
         .await?;
         let started = Instant::now();

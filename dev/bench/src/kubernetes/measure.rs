@@ -50,7 +50,7 @@ pub struct Arguments {
 }
 
 pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
-    let version = Ctl::of(tool("kube-apiserver")?).run(&["--version"]).await?.success()?;
+    let version = Ctl::new(tool("kube-apiserver")?).run(&["--version"]).await?.success()?;
     let mut text = format!(
         "Three members store the objects of one kube-apiserver ({}); medians of {}. First, 64 clients create all \
          objects. Then the cluster runs for a minute: every node renews its Lease every 10 s, for every ten renewals \
@@ -78,7 +78,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
 /// Returns the values of [`FIGURES`].
 async fn run(flavour: Flavour, nodes: usize) -> Result<[f64; FIGURES.len()], Error> {
     let mut cluster = Cluster::builder(flavour, 3).flag(QUOTA).start().await?;
-    let (endpoints, dir) = (cluster.endpoints(), cluster.folder().to_owned());
+    let (endpoints, dir) = (cluster.endpoints(), cluster.dir().to_owned());
     let start = || ApiServer::start(&endpoints, &dir, "kube-apiserver", &[]);
 
     let api = start().await?;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use crate::Error;
 use crate::binaries::{self, Flavour};
 
-const SERVED: &str = "v3.7.3";
+const ETCD_VERSION_TAG: &str = "v3.7.3";
 
 /// An image for the tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -69,14 +69,14 @@ impl Image {
 
     /// Returns further names for the image: the names that a release uses, and the version of etcd that the server
     /// implements.
-    pub fn other_names(self) -> Vec<String> {
+    pub fn aliases(self) -> Vec<String> {
         let release = concat!("v", env!("CARGO_PKG_VERSION"));
         match self {
             Image::Server => {
-                [release, SERVED].map(|tag| format!("ghcr.io/quorate/quorate:{tag}")).into_iter().collect()
+                [release, ETCD_VERSION_TAG].map(|tag| format!("ghcr.io/quorate/quorate:{tag}")).into_iter().collect()
             }
             Image::Operator => vec![format!("ghcr.io/quorate/quorate-operator:{release}")],
-            Image::UpstreamEtcd => vec![format!("quorate.test/{}:{SERVED}", self.stem())],
+            Image::UpstreamEtcd => vec![format!("quorate.test/{}:{ETCD_VERSION_TAG}", self.stem())],
             // The archive has all names.
             Image::Released => Vec::new(),
             Image::EarlierOperator | Image::PreviousOperator | Image::PreviousServer => Vec::new(),
@@ -87,7 +87,7 @@ impl Image {
     /// Returns the path of the image's archive.
     pub fn archive(self) -> Result<PathBuf, Error> {
         match self {
-            Image::Released => binaries::released("quorate-images-v", ".tar"),
+            Image::Released => binaries::release_artifact("quorate-images-v", ".tar"),
             _ => binaries::image(self.stem()),
         }
     }

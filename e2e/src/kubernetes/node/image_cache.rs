@@ -28,22 +28,22 @@ const SAVE: &str = r#"if [ ! -d "$1/$2" ]; then rm -rf "${1:?}"/*; copy "$3" "$1
 
 /// The cache's entry for a list of images.
 pub(crate) struct Entry {
-    folder: PathBuf,
+    dir: PathBuf,
     /// Hash of the archives' sizes and times, and of the images' names.
     version: String,
 }
 
 impl Entry {
-    pub(crate) fn of(images: &[Image]) -> Result<Entry, Error> {
+    pub(crate) fn for_images(images: &[Image]) -> Result<Entry, Error> {
         let mut hash = DefaultHasher::new();
         for image in images {
             let archive = image.archive()?;
             let stamp = archive.metadata().and_then(|file| Ok((file.len(), file.modified()?)));
-            (stamp.map_err(Error::io(format!("reading {}", archive.display())))?, image.other_names()).hash(&mut hash);
+            (stamp.map_err(Error::io(format!("reading {}", archive.display())))?, image.aliases()).hash(&mut hash);
         }
         let names: Vec<String> = images.iter().map(|image| format!("{image:?}")).collect();
         Ok(Entry {
-            folder: images_dir().join("imported").join(names.join("+")),
+            dir: images_dir().join("imported").join(names.join("+")),
             version: format!("{:x}", hash.finish()),
         })
     }
@@ -60,7 +60,7 @@ impl Entry {
 
     fn run(&self, script: &str, root: &Path) -> Result<String, Error> {
         let mut command = Command::new("sh");
-        command.args(["-ec", &format!("{PRELUDE}{script}"), "sh"]).arg(&self.folder).arg(&self.version).arg(root);
+        command.args(["-ec", &format!("{PRELUDE}{script}"), "sh"]).arg(&self.dir).arg(&self.version).arg(root);
         run(command)
     }
 }

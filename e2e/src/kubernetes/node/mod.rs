@@ -13,19 +13,19 @@ use std::time::Duration;
 
 use image::Image;
 
-use super::access::{Access, User, write};
-use super::network::{self, Stack, Version};
-use super::sandbox::{self, Kind, Sandbox, run};
+use super::credentials::{Credentials, User, write};
+use super::network::{self, IpStack, IpFamily};
+use super::sandbox::{self, SandboxKind, Sandbox, run};
 use crate::Error;
 use crate::binaries::tool;
 use crate::process::Process;
-use crate::wait::{self, Look};
+use crate::wait::{self, Check};
 
-const CONTAINERD_LIMIT: Duration = Duration::from_secs(30);
+const CONTAINERD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Shell script that prepares the machine. It gives the machine its own disk for containers and volumes, its own directory for logs, and a
 /// `/run` that is empty after each start.
-const PREPARATION: &str = r#"
+const SETUP_SCRIPT: &str = r#"
 ip link set lo up
 mount --bind "$1" /var/lib
 mount --bind "$2" /var/log
@@ -41,14 +41,14 @@ done
 /// Shell script that stands in for `ip6tables-restore`. kube-router 2.1.0 gives sets of IPv6 addresses names with the prefix `inet6:`, but
 /// leaves it out in its rules (cloudnativelabs/kube-router#1653), and then enforces nothing. The script is in the first directory of `PATH`, the
 /// real binary in another one.
-const RESTORE: &str = r#"#!/bin/sh
+const IP6TABLES_RESTORE_SHIM: &str = r#"#!/bin/sh
 PATH=${PATH#*:}
 sed 's/--match-set KUBE/--match-set inet6:KUBE/g' | ip6tables-restore "$@"
 "#;
 
 /// Shell script that stands in for `ipset`, and hides the existing sets. For each IP version, kube-router 2.1.0 reads all sets, changes those of
 /// that version, and writes all of them back. In half of all cases, it would undo the changes of the other version.
-const IPSET: &str = r#"#!/bin/sh
+const IPSET_SHIM: &str = r#"#!/bin/sh
 PATH=${PATH#*:}
 [ "$1" = save ] || exec ipset "$@"
 "#;
@@ -59,12 +59,12 @@ pub struct Node {
     number: usize,
     /// Number of nodes in the cluster.
     count: usize,
-    stack: Stack,
+    stack: IpStack,
     /// Directory with the node's disk and configuration files.
-    folder: PathBuf,
+    dir: PathBuf,
     /// Directory with `kubelet.log` and other logs. Its subdirectory `pods/` has the logs of the containers.
     logs: PathBuf,
-    groups: String,
+    cgroup: String,
     machine: Option<Machine>,
 }
 
@@ -80,30 +80,30 @@ impl Node {
     pub(super) fn prepare(
         number: usize,
         count: usize,
-        stack: Stack,
-        folder: &Path,
+        stack: IpStack,
+        dir: &Path,
         logs: &Path,
     ) -> Result<Node, Error> {
         let name = name(number);
         // cgroups are shared with other tests on this machine. The directory's name is unique.
-        let unique = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let unique = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let node = Node {
             number,
             count,
             stack,
-            folder: folder.join(&name),
+            dir: dir.join(&name),
             logs: logs.join(&name),
-            groups: format!("{unique}-{name}"),
+            cgroup: format!("{unique}-{name}"),
             machine: None,
         };
-        for folder in [node.disk(), node.volumes(), node.folder.join("cni"), node.logs.clone()] {
-            std::fs::create_dir_all(&folder).map_err(Error::io(format!("creating {}", folder.display())))?;
+        for dir in [node.disk(), node.volumes(), node.dir.join("cni"), node.logs.clone()] {
+            std::fs::create_dir_all(&dir).map_err(Error::io(format!("creating {}", dir.display())))?;
         }
-        let resolver = node.folder.join("resolv.conf");
+        let resolver = node.dir.join("resolv.conf");
         write(&resolver, "")?;
-        write(&node.folder.join("containerd.toml"), &settings::containerd(&node.folder.join("cni")))?;
-        write(&node.folder.join("cni/pods.conflist"), &settings::cni(number, stack))?;
-        write(&node.folder.join("kubelet.yaml"), &settings::kubelet(number, &resolver, stack))?;
+        write(&node.dir.join("containerd.toml"), &settings::containerd(&node.dir.join("cni")))?;
+        write(&node.dir.join("cni/pods.conflist"), &settings::cni(number, stack))?;
+        write(&node.dir.join("kubelet.yaml"), &settings::kubelet(number, &resolver, stack))?;
         Ok(node)
     }
 
@@ -114,24 +114,24 @@ impl Node {
 
     /// Returns the directory that is `/var/lib` on the node.
     fn disk(&self) -> PathBuf {
-        self.folder.join("disk")
+        self.dir.join("disk")
     }
 
     /// Returns the directory with the node's volumes, as a path outside the node.
     pub fn volumes(&self) -> PathBuf {
-        let inside = volumes::FOLDER.trim_start_matches("/var/lib/");
+        let inside = volumes::VOLUMES_DIR.trim_start_matches("/var/lib/");
         self.disk().join(inside)
     }
 
     /// Starts the machine for the first time, with these images.
     pub(super) async fn boot_with(&mut self, control_plane: &Sandbox, images: &[Image]) -> Result<(), Error> {
-        let (cached, root) = (image_cache::Entry::of(images)?, self.disk().join("containerd"));
+        let (cached, root) = (image_cache::Entry::for_images(images)?, self.disk().join("containerd"));
         if !cached.restore(&root)? {
             self.boot(control_plane).await?;
             for image in images {
                 self.load(*image).await?;
             }
-            self.lose(control_plane)?;
+            self.power_off(control_plane)?;
             cached.save(&root)?;
         }
         self.boot(control_plane).await
@@ -141,19 +141,19 @@ impl Node {
     pub(super) async fn boot(&mut self, control_plane: &Sandbox) -> Result<(), Error> {
         let log = self.logs.join("machine.log");
         let arguments = [self.disk(), self.logs.clone()];
-        let kind = Kind::Machine { groups: self.groups.clone() };
-        let sandbox = Sandbox::start(&self.name(), kind, &log, PREPARATION, &arguments).await?;
+        let kind = SandboxKind::Machine { cgroup: self.cgroup.clone() };
+        let sandbox = Sandbox::start(&self.name(), kind, &log, SETUP_SCRIPT, &arguments).await?;
         run(self.link(control_plane, &sandbox))?;
         run(self.addresses(&sandbox))?;
         let mut command = sandbox.command_inside("containerd");
-        command.arg("--config").arg(self.folder.join("containerd.toml"));
+        command.arg("--config").arg(self.dir.join("containerd.toml"));
         let name = format!("containerd of {}", self.name());
         let mut containerd = Process::start(&name, command, &self.logs.join("containerd.log"))?;
         // The socket is visible only in the machine's mounts, which can be reached through the holder's directory in `/proc`.
         let socket = format!("/proc/{}/root{}", sandbox.pid().as_raw_nonzero(), settings::CONTAINERD_SOCKET);
-        wait::until(&format!("the socket of {name}"), CONTAINERD_LIMIT, async || {
-            containerd.must_run()?;
-            Ok(if Path::new(&socket).exists() { Look::Yes(()) } else { Look::NotYet("no socket".into()) })
+        wait::until(&format!("the socket of {name}"), CONTAINERD_TIMEOUT, async || {
+            containerd.check_running()?;
+            Ok(if Path::new(&socket).exists() { Check::Ready(()) } else { Check::Pending("no socket".into()) })
         })
         .await?;
         self.machine = Some(Machine { sandbox, processes: vec![containerd] });
@@ -187,7 +187,7 @@ impl Node {
     pub(super) async fn load(&self, image: Image) -> Result<(), Error> {
         let archive = image.archive()?.display().to_string();
         self.images(&["import", &archive]).await?;
-        for name in image.other_names() {
+        for name in image.aliases() {
             self.images(&["tag", "--force", &image.name(), &name]).await?;
         }
         Ok(())
@@ -204,51 +204,51 @@ impl Node {
         if output.status.success() {
             return Ok(());
         }
-        let answer = [output.stdout, output.stderr].concat();
-        Err(Error::Answer { what, answer: String::from_utf8_lossy(&answer).into_owned() })
+        let response = [output.stdout, output.stderr].concat();
+        Err(Error::Unexpected { what, detail: String::from_utf8_lossy(&response).into_owned() })
     }
 
     /// Starts kubelet and kube-proxy, which need the API server.
-    pub(super) fn start_kubelet(&mut self, access: &Access) -> Result<(), Error> {
+    pub(super) fn start_kubelet(&mut self, credentials: &Credentials) -> Result<(), Error> {
         let (name, addresses) = (self.name(), self.stack.list(|version| version.node(self.number)));
         let Some(machine) = &mut self.machine else { return Ok(()) };
         let mut kubelet = machine.sandbox.command_inside(tool("kubelet")?);
         kubelet
             .arg("--config")
-            .arg(self.folder.join("kubelet.yaml"))
+            .arg(self.dir.join("kubelet.yaml"))
             .arg("--kubeconfig")
-            .arg(access.kubeconfig(&User::Kubelet(name.clone())))
+            .arg(credentials.kubeconfig(&User::Kubelet(name.clone())))
             .args(["--root-dir=/var/lib/kubelet", "--cert-dir=/var/lib/kubelet/pki"])
             .arg(format!("--hostname-override={name}"))
             .arg(format!("--node-ip={addresses}"));
-        let proxy = proxy(&machine.sandbox, access, self.number)?;
-        for (program, command) in [("kubelet", kubelet), ("kube-proxy", proxy)] {
-            let log = self.logs.join(format!("{program}.log"));
-            machine.processes.push(Process::start(&format!("{program} of {name}"), command, &log)?);
+        let proxy = proxy(&machine.sandbox, credentials, self.number)?;
+        for (binary, command) in [("kubelet", kubelet), ("kube-proxy", proxy)] {
+            let log = self.logs.join(format!("{binary}.log"));
+            machine.processes.push(Process::start(&format!("{binary} of {name}"), command, &log)?);
         }
         Ok(())
     }
 
     /// Starts kube-router, which enforces NetworkPolicies. Without it, the node allows all connections.
-    pub(super) fn enforce_policies(&mut self, access: &Access) -> Result<(), Error> {
-        let (name, stack, programs) = (self.name(), self.stack, self.folder.join("shims"));
+    pub(super) fn enforce_policies(&mut self, credentials: &Credentials) -> Result<(), Error> {
+        let (name, stack, shim_dir) = (self.name(), self.stack, self.dir.join("shims"));
         let Some(machine) = &mut self.machine else { return Ok(()) };
-        std::fs::create_dir_all(&programs).map_err(Error::io(format!("creating {}", programs.display())))?;
-        for (name, text) in [("ip6tables-restore", RESTORE), ("ipset", IPSET)] {
-            let script = programs.join(name);
+        std::fs::create_dir_all(&shim_dir).map_err(Error::io(format!("creating {}", shim_dir.display())))?;
+        for (name, text) in [("ip6tables-restore", IP6TABLES_RESTORE_SHIM), ("ipset", IPSET_SHIM)] {
+            let script = shim_dir.join(name);
             write(&script, text)?;
             std::fs::set_permissions(&script, Permissions::from_mode(0o755))
                 .map_err(Error::io(format!("marking {} executable", script.display())))?;
         }
         let mut command = machine.sandbox.command_inside(tool("kube-router")?);
         command
-            .env("PATH", format!("{}:{}", programs.display(), sandbox::PATH))
+            .env("PATH", format!("{}:{}", shim_dir.display(), sandbox::PATH))
             .arg("--kubeconfig")
-            .arg(access.kubeconfig(&User::Admin))
+            .arg(credentials.kubeconfig(&User::Admin))
             .arg(format!("--hostname-override={name}"))
-            .arg(format!("--service-cluster-ip-range={}", stack.list(Version::services)))
-            .arg(format!("--enable-ipv4={}", stack.versions().contains(&Version::V4)))
-            .arg(format!("--enable-ipv6={}", stack.versions().contains(&Version::V6)))
+            .arg(format!("--service-cluster-ip-range={}", stack.list(IpFamily::service_cidr)))
+            .arg(format!("--enable-ipv4={}", stack.versions().contains(&IpFamily::V4)))
+            .arg(format!("--enable-ipv6={}", stack.versions().contains(&IpFamily::V6)))
             .args(["--run-firewall=true", "--run-router=false", "--run-service-proxy=false", "--health-port=0"]);
         let log = self.logs.join("kube-router.log");
         machine.processes.push(Process::start(&format!("kube-router of {name}"), command, &log)?);
@@ -256,9 +256,9 @@ impl Node {
     }
 
     /// Simulates a power failure: kills all processes and keeps the disk.
-    pub(super) fn lose(&mut self, control_plane: &Sandbox) -> Result<(), Error> {
+    pub(super) fn power_off(&mut self, control_plane: &Sandbox) -> Result<(), Error> {
         let Some(Machine { mut sandbox, processes }) = self.machine.take() else { return Ok(()) };
-        sandbox.end()?;
+        sandbox.shut_down()?;
         drop(processes);
         // The kernel removes the network link together with the machine's network, but possibly only after a while.
         let name = self.name();
@@ -278,25 +278,25 @@ impl Node {
     }
 
     /// Returns a command that runs on the node as root, or `None` if the node is switched off.
-    pub fn command(&self, program: &str) -> Option<Command> {
-        self.machine.as_ref().map(|machine| machine.sandbox.command_inside(program))
+    pub fn command(&self, binary: &str) -> Option<Command> {
+        self.machine.as_ref().map(|machine| machine.sandbox.command_inside(binary))
     }
 
     /// Returns an error if a process of the node has exited unexpectedly.
-    pub(super) fn must_run(&mut self) -> Result<(), Error> {
-        self.machine.iter_mut().flat_map(|machine| &mut machine.processes).try_for_each(Process::must_run)
+    pub(super) fn check_running(&mut self) -> Result<(), Error> {
+        self.machine.iter_mut().flat_map(|machine| &mut machine.processes).try_for_each(Process::check_running)
     }
 }
 
 /// Returns the command for a kube-proxy that makes Services reachable in the sandbox's network. The kube-proxy acts as node `number`.
-pub(super) fn proxy(sandbox: &Sandbox, access: &Access, number: usize) -> Result<Command, Error> {
-    run(shell(sandbox, &untranslated(access.stack)))?;
+pub(super) fn proxy(sandbox: &Sandbox, credentials: &Credentials, number: usize) -> Result<Command, Error> {
+    run(shell(sandbox, &drop_untranslated_script(credentials.stack)))?;
     let mut command = sandbox.command_inside(tool("kube-proxy")?);
     command
         .arg("--kubeconfig")
-        .arg(access.kubeconfig(&User::Proxy))
+        .arg(credentials.kubeconfig(&User::Proxy))
         .arg(format!("--hostname-override={}", name(number)))
-        .arg(format!("--cluster-cidr={}", access.stack.list(Version::pods)))
+        .arg(format!("--cluster-cidr={}", credentials.stack.list(IpFamily::pod_cidr)))
         .args(["--proxy-mode=iptables", "--oom-score-adj=0", "--conntrack-max-per-core=0"])
         .args(["--conntrack-tcp-timeout-established=0s", "--conntrack-tcp-timeout-close-wait=0s"]);
     Ok(command)
@@ -305,10 +305,10 @@ pub(super) fn proxy(sandbox: &Sandbox, access: &Access, number: usize) -> Result
 /// Returns a script that drops packets to a Service if kube-proxy's rules haven't translated their address. kube-proxy writes its tables
 /// one after another. A connection that starts in between would otherwise fail, and so would every later connection from the same port. If
 /// the packet is dropped, the client sends it again after a second.
-fn untranslated(stack: Stack) -> String {
+fn drop_untranslated_script(stack: IpStack) -> String {
     let mut script = String::new();
     for (version, chain) in stack.versions().iter().flat_map(|version| [(version, "OUTPUT"), (version, "FORWARD")]) {
-        let (iptables, services) = (version.iptables(), version.services());
+        let (iptables, services) = (version.iptables(), version.service_cidr());
         script += &format!("{iptables} --append {chain} --protocol tcp --destination {services} --jump DROP\n");
     }
     script

@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use super::image::Image;
-use crate::kubernetes::network::{self, Stack};
+use crate::kubernetes::network::{self, IpStack};
 
 /// Duration of a kubelet's lease in seconds. The kubelet renews the lease four times in this time.
 pub(crate) const LEASE_S: u32 = 12;
@@ -41,9 +41,9 @@ conf_dir = "{cni}"
 
 /// Returns the CNI configuration. Each pod has its own link. All of its packets therefore pass the
 /// node's rules for Services, even packets to a pod on the same node.
-pub(crate) fn cni(node: usize, stack: Stack) -> String {
-    let ranges = stack.list(|version| format!(r#"[{{"subnet": "{}"}}]"#, version.pods_of(node)));
-    let routes = stack.list(|version| format!(r#"{{"dst": "{}"}}"#, version.everything()));
+pub(crate) fn cni(node: usize, stack: IpStack) -> String {
+    let ranges = stack.list(|version| format!(r#"[{{"subnet": "{}"}}]"#, version.node_pod_cidr(node)));
+    let routes = stack.list(|version| format!(r#"{{"dst": "{}"}}"#, version.default_route()));
     format!(
         r#"{{"cniVersion": "0.4.0", "name": "pods", "plugins": [
   {{"type": "ptp", "ipMasq": false,
@@ -55,8 +55,8 @@ pub(crate) fn cni(node: usize, stack: Stack) -> String {
 }
 
 /// Returns kubelet's configuration.
-pub(crate) fn kubelet(node: usize, resolver: &Path, stack: Stack) -> String {
-    let (address, dns, domain) = (stack.first().node(node), stack.first().name_service(), network::DOMAIN);
+pub(crate) fn kubelet(node: usize, resolver: &Path, stack: IpStack) -> String {
+    let (address, dns, domain) = (stack.primary().node(node), stack.primary().dns_service(), network::DOMAIN);
     let resolver = resolver.display();
     format!(
         r#"apiVersion: kubelet.config.k8s.io/v1beta1

@@ -18,10 +18,10 @@ use crate::kubernetes::api::Api;
 pub(crate) const CLASS: &str = "local";
 const PROVISIONER: &str = "quorate.test/local";
 /// Directory of the volumes in the mounts of a node. [`crate::kubernetes::node`] has the path outside the node.
-pub(crate) const FOLDER: &str = "/var/lib/volumes";
-const STEP: Duration = Duration::from_millis(500);
+pub(crate) const VOLUMES_DIR: &str = "/var/lib/volumes";
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-const CLAIMS: &str = "/api/v1/persistentvolumeclaims?resourceVersion=0";
+const PVCS: &str = "/api/v1/persistentvolumeclaims?resourceVersion=0";
 const VOLUMES: &str = "/api/v1/persistentvolumes";
 
 /// A provisioner that runs in the background until it is dropped.
@@ -39,11 +39,11 @@ impl Provisioner {
         api.expect(Method::POST, "/apis/storage.k8s.io/v1/storageclasses", Some(&class)).await?;
         let task = tokio::spawn(async move {
             loop {
-                if let Err(error) = round(&api, &nodes).await {
+                if let Err(error) = reconcile(&api, &nodes).await {
                     // The next iteration retries. If a test times out waiting for a PV, this log shows why.
-                    note(&log, &error);
+                    log_error(&log, &error);
                 }
-                tokio::time::sleep(STEP).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         });
         Ok(Provisioner { task })
@@ -56,69 +56,69 @@ impl Drop for Provisioner {
     }
 }
 
-fn note(log: &Path, error: &Error) {
+fn log_error(log: &Path, error: &Error) {
     if let Ok(mut file) = std::fs::File::options().create(true).append(true).open(log) {
         let _ = writeln!(file, "{error:?}");
     }
 }
 
-async fn round(api: &Api, nodes: &[(String, PathBuf)]) -> Result<(), Error> {
-    let claims = api.expect(Method::GET, CLAIMS, None).await?;
+async fn reconcile(api: &Api, nodes: &[(String, PathBuf)]) -> Result<(), Error> {
+    let pvcs = api.expect(Method::GET, PVCS, None).await?;
     let volumes = api.expect(Method::GET, &format!("{VOLUMES}?resourceVersion=0"), None).await?;
     let volumes = items(&volumes);
-    for claim in items(&claims).iter().filter(|claim| claim["spec"]["storageClassName"] == CLASS) {
-        if claim["spec"]["volumeName"].is_null() {
-            provide(api, nodes, claim).await?;
-        } else if claim["status"]["phase"] == "Bound" {
-            grow(api, claim).await?;
+    for pvc in items(&pvcs).iter().filter(|pvc| pvc["spec"]["storageClassName"] == CLASS) {
+        if pvc["spec"]["volumeName"].is_null() {
+            provision(api, nodes, pvc).await?;
+        } else if pvc["status"]["phase"] == "Bound" {
+            expand(api, pvc).await?;
         }
     }
-    let has_gone = |volume: &&Value| {
+    let is_reclaimable = |volume: &&Value| {
         volume["status"]["phase"] == "Released" && volume["spec"]["persistentVolumeReclaimPolicy"] == "Delete"
     };
-    for volume in volumes.iter().filter(has_gone) {
+    for volume in volumes.iter().filter(is_reclaimable) {
         remove(api, nodes, volume).await?;
     }
     Ok(())
 }
 
 /// Creates the PV for a PVC once the scheduler has chosen a node.
-async fn provide(api: &Api, nodes: &[(String, PathBuf)], claim: &Value) -> Result<(), Error> {
-    let chosen = &claim["metadata"]["annotations"]["volume.kubernetes.io/selected-node"];
-    let Some((node, folder)) = nodes.iter().find(|(name, _)| *chosen == name.as_str()) else { return Ok(()) };
-    let metadata = &claim["metadata"];
+async fn provision(api: &Api, nodes: &[(String, PathBuf)], pvc: &Value) -> Result<(), Error> {
+    let chosen = &pvc["metadata"]["annotations"]["volume.kubernetes.io/selected-node"];
+    let Some((node, dir)) = nodes.iter().find(|(name, _)| *chosen == name.as_str()) else { return Ok(()) };
+    let metadata = &pvc["metadata"];
     let name = format!("pvc-{}", metadata["uid"].as_str().unwrap_or_default());
-    let folder = folder.join(&name);
-    std::fs::create_dir_all(&folder).map_err(Error::io(format!("creating {}", folder.display())))?;
+    let dir = dir.join(&name);
+    std::fs::create_dir_all(&dir).map_err(Error::io(format!("creating {}", dir.display())))?;
     let here = json!([{"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}]}]);
     let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume",
         "metadata": {"name": name, "annotations": {"pv.kubernetes.io/provisioned-by": PROVISIONER}},
         "spec": {
-            "capacity": {"storage": claim["spec"]["resources"]["requests"]["storage"]},
-            "accessModes": claim["spec"]["accessModes"],
+            "capacity": {"storage": pvc["spec"]["resources"]["requests"]["storage"]},
+            "accessModes": pvc["spec"]["accessModes"],
             "persistentVolumeReclaimPolicy": "Delete",
             "storageClassName": CLASS,
             "claimRef": {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": metadata["namespace"],
                 "name": metadata["name"], "uid": metadata["uid"]},
-            "local": {"path": format!("{FOLDER}/{name}")},
+            "local": {"path": format!("{VOLUMES_DIR}/{name}")},
             "nodeAffinity": {"required": {"nodeSelectorTerms": here}}}});
     match api.call(Method::POST, VOLUMES, Some(&volume)).await? {
         (201 | 409, _) => Ok(()),
-        (code, answer) => Err(Error::Answer { what: format!("creating {name}"), answer: format!("{code} {answer}") }),
+        (code, response) => Err(Error::Unexpected { what: format!("creating {name}"), detail: format!("{code} {response}") }),
     }
 }
 
 /// Expands a PV to the size that its PVC requests.
-async fn grow(api: &Api, claim: &Value) -> Result<(), Error> {
-    let wanted = &claim["spec"]["resources"]["requests"]["storage"];
-    if claim["status"]["capacity"]["storage"] == *wanted {
+async fn expand(api: &Api, pvc: &Value) -> Result<(), Error> {
+    let wanted = &pvc["spec"]["resources"]["requests"]["storage"];
+    if pvc["status"]["capacity"]["storage"] == *wanted {
         return Ok(());
     }
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let volume = format!("{VOLUMES}/{}", text(&claim["spec"]["volumeName"]));
+    let volume = format!("{VOLUMES}/{}", text(&pvc["spec"]["volumeName"]));
     let capacity = json!({"capacity": {"storage": wanted}});
     api.expect(Method::PATCH, &volume, Some(&json!({"spec": capacity}))).await?;
-    let (namespace, name) = (text(&claim["metadata"]["namespace"]), text(&claim["metadata"]["name"]));
+    let (namespace, name) = (text(&pvc["metadata"]["namespace"]), text(&pvc["metadata"]["name"]));
     let status = format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims/{name}/status");
     api.expect(Method::PATCH, &status, Some(&json!({"status": capacity}))).await.map(drop)
 }
@@ -128,8 +128,8 @@ async fn remove(api: &Api, nodes: &[(String, PathBuf)], volume: &Value) -> Resul
         return Ok(());
     }
     let name = volume["metadata"]["name"].as_str().unwrap_or_default();
-    for folder in nodes.iter().map(|(_, folder)| folder.join(name)).filter(|folder| folder.is_dir()) {
-        std::fs::remove_dir_all(&folder).map_err(Error::io(format!("removing {}", folder.display())))?;
+    for dir in nodes.iter().map(|(_, dir)| dir.join(name)).filter(|dir| dir.is_dir()) {
+        std::fs::remove_dir_all(&dir).map_err(Error::io(format!("removing {}", dir.display())))?;
     }
     api.call(Method::DELETE, &format!("{VOLUMES}/{name}"), None).await.map(drop)
 }

@@ -1,10 +1,10 @@
 //! Client certificate authentication with a common name (CN) that is empty or names an unknown user.
 
 use quorate_e2e::binaries::Flavour;
-use quorate_e2e::certs::Wanted;
-use quorate_e2e::secured::Secured;
+use quorate_e2e::certs::CertSpec;
+use quorate_e2e::tls_cluster::TlsCluster;
 
-const CALLS: &[&[&str]] = &[
+const COMMANDS: &[&[&str]] = &[
     &["get", "k"],
     &["put", "k", "v"],
     &["del", "k"],
@@ -27,32 +27,32 @@ const CALLS: &[&[&str]] = &[
 ];
 
 /// Returns the result of each command: `ok` or the error message.
-async fn answers(flavour: Flavour) -> Vec<String> {
-    let mut secured = Secured::prepare(flavour, 1, &[]).unwrap();
+async fn run_commands(flavour: Flavour) -> Vec<String> {
+    let mut secured = TlsCluster::prepare(flavour, 1, &[]).unwrap();
     secured.start().await.unwrap();
-    let root = secured.authority.sign("root", &Wanted::local("root")).unwrap();
+    let root = secured.ca.sign("root", &CertSpec::local("root")).unwrap();
     let root = secured.ctl(Flavour::Upstream, Some(&root)).unwrap();
     for arguments in [&["user", "add", "root:r"][..], &["user", "grant-role", "root", "root"], &["auth", "enable"]] {
         root.run(arguments).await.unwrap().success().unwrap();
     }
-    let mut told = Vec::new();
+    let mut responses = Vec::new();
     for name in ["", "stranger"] {
-        let certificate = secured.authority.sign("caller", &Wanted::local(name)).unwrap();
+        let certificate = secured.ca.sign("caller", &CertSpec::local(name)).unwrap();
         let caller = secured.ctl(Flavour::Upstream, Some(&certificate)).unwrap();
-        for arguments in CALLS {
+        for arguments in COMMANDS {
             let output = caller.run(arguments).await.unwrap();
             // Skip etcdctl's JSON log lines, which contain timestamps.
             let error = output.stderr.lines().rfind(|line| !line.starts_with('{')).unwrap_or_default();
-            let answer = if output.code == 0 { "ok" } else { error };
-            told.push(format!("{name:?} {}: {answer}", arguments.join(" ")));
+            let response = if output.code == 0 { "ok" } else { error };
+            responses.push(format!("{name:?} {}: {response}", arguments.join(" ")));
         }
     }
-    told
+    responses
 }
 
 #[tokio::test]
 async fn client_cert_with_empty_or_unknown_cn_is_authorized_like_etcd() {
-    let expected = answers(Flavour::Upstream).await;
-    assert!(expected.iter().filter(|line| !line.ends_with("ok")).count() > CALLS.len(), "{expected:#?}");
-    assert_eq!(answers(Flavour::under_test()).await, expected);
+    let expected = run_commands(Flavour::Upstream).await;
+    assert!(expected.iter().filter(|line| !line.ends_with("ok")).count() > COMMANDS.len(), "{expected:#?}");
+    assert_eq!(run_commands(Flavour::under_test()).await, expected);
 }

@@ -3,8 +3,8 @@
 use quorate_proto::authpb::Permission;
 use quorate_proto::etcdserverpb as pb;
 
-use super::wire::{Header, framed};
-use super::{Report, agree};
+use super::raw_client::{Header, framed};
+use super::{Recorder, assert_matches_etcd};
 
 const RANGE: &str = "etcdserverpb.KV/Range";
 
@@ -31,42 +31,42 @@ fn headers() -> Vec<(&'static str, Vec<Header<'static>>)> {
     ]
 }
 
-async fn login(report: &Report, name: &str) -> String {
+async fn login(recorder: &Recorder, name: &str) -> String {
     let request = pb::AuthenticateRequest { name: name.to_owned(), password: "p".to_owned() };
-    let answer: pb::AuthenticateResponse = report.wire.ask("etcdserverpb.Auth/Authenticate", &[], &request).await;
-    answer.token
+    let response: pb::AuthenticateResponse = recorder.wire.unary("etcdserverpb.Auth/Authenticate", &[], &request).await;
+    response.token
 }
 
 /// Creates the users `root`, `reader` and `leaver`, and enables authentication. `reader` may read the key `k`.
-async fn prepare(report: &mut Report) {
+async fn set_up_auth(recorder: &mut Recorder) {
     let text = str::to_owned;
     for name in ["root", "reader", "leaver"] {
         let user = pb::AuthUserAddRequest { name: text(name), password: text("p"), ..Default::default() };
-        report.ask("etcdserverpb.Auth/UserAdd", name, user).await;
+        recorder.call("etcdserverpb.Auth/UserAdd", name, user).await;
     }
-    report.ask("etcdserverpb.Auth/RoleAdd", "reads", pb::AuthRoleAddRequest { name: text("reads") }).await;
+    recorder.call("etcdserverpb.Auth/RoleAdd", "reads", pb::AuthRoleAddRequest { name: text("reads") }).await;
     let perm = Some(Permission { perm_type: 0, key: "k".into(), range_end: "".into() });
     let grant = pb::AuthRoleGrantPermissionRequest { name: text("reads"), perm };
-    report.ask("etcdserverpb.Auth/RoleGrantPermission", "reads", grant).await;
+    recorder.call("etcdserverpb.Auth/RoleGrantPermission", "reads", grant).await;
     for (user, role) in [("root", "root"), ("reader", "reads")] {
         let grant = pb::AuthUserGrantRoleRequest { user: text(user), role: text(role) };
-        report.ask("etcdserverpb.Auth/UserGrantRole", user, grant).await;
+        recorder.call("etcdserverpb.Auth/UserGrantRole", user, grant).await;
     }
-    report.ask("etcdserverpb.Auth/AuthEnable", "", pb::AuthEnableRequest {}).await;
-    report.token = login(report, "root").await;
+    recorder.call("etcdserverpb.Auth/AuthEnable", "", pb::AuthEnableRequest {}).await;
+    recorder.token = login(recorder, "root").await;
 }
 
-async fn tokens(report: &mut Report) {
-    prepare(report).await;
-    let (reader, leaver) = (login(report, "reader").await, login(report, "leaver").await);
-    let gone = pb::AuthUserDeleteRequest { name: "leaver".to_owned() };
-    report.ask("etcdserverpb.Auth/UserDelete", "one with a token", gone).await;
+async fn send_token_cases(recorder: &mut Recorder) {
+    set_up_auth(recorder).await;
+    let (reader, leaver) = (login(recorder, "reader").await, login(recorder, "leaver").await);
+    let delete = pb::AuthUserDeleteRequest { name: "leaver".to_owned() };
+    recorder.call("etcdserverpb.Auth/UserDelete", "one with a token", delete).await;
     let (reader, leaver) = (reader.as_bytes(), leaver.as_bytes());
-    let (prefixed, shouted) = ([b"Bearer ", reader].concat(), [b"BEARER ", reader].concat());
+    let (prefixed, uppercase) = ([b"Bearer ", reader].concat(), [b"BEARER ", reader].concat());
     let tokens: Vec<(&str, Vec<Header<'_>>)> = vec![
         ("a token", vec![("token", reader)]),
         ("a token with a word before it", vec![("token", &prefixed)]),
-        ("a token with another word before it", vec![("token", &shouted)]),
+        ("a token with another word before it", vec![("token", &uppercase)]),
         ("a token for HTTP", vec![("authorization", &prefixed)]),
         ("no token", vec![("x-token", reader)]),
         ("an empty token", vec![("token", b"")]),
@@ -100,24 +100,24 @@ async fn tokens(report: &mut Report) {
     ];
     for (name, headers) in &tokens {
         for (method, body) in &calls {
-            report.send(method, name, headers, body.clone()).await;
+            recorder.send(method, name, headers, body.clone()).await;
         }
     }
 }
 
-async fn table(report: &mut Report) {
+async fn send_cases(recorder: &mut Recorder) {
     let range = framed(&pb::RangeRequest { key: "k".into(), ..Default::default() });
     for (name, headers) in headers() {
-        report.send(RANGE, name, &headers, range.clone()).await;
+        recorder.send(RANGE, name, &headers, range.clone()).await;
     }
 }
 
 #[tokio::test]
 async fn invalid_tokens_are_handled_like_etcd() {
-    agree(100, tokens).await;
+    assert_matches_etcd(100, send_token_cases).await;
 }
 
 #[tokio::test]
 async fn invalid_headers_are_handled_like_etcd() {
-    agree(5, table).await;
+    assert_matches_etcd(5, send_cases).await;
 }

@@ -1,34 +1,34 @@
 //! Differential tests with invalid gRPC requests. Quorate must return etcd's status code and message, and a rejected
 //! request must not change any data. The server must not panic or leak memory.
 
-mod accounts;
+mod auth;
 mod certificates;
-mod keys;
+mod kv;
 mod members;
 mod messages;
 mod metadata;
-mod queues;
-mod signed;
+mod locks;
+mod jwt;
 mod streams;
-mod wire;
+mod raw_client;
 
 use std::fmt::Write as _;
 
 use prost::Message;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::cost::Cost;
+use quorate_e2e::resource_usage::ResourceUsage;
 use quorate_proto::etcdserverpb as pb;
 use tonic::Status;
 
-use self::wire::{Header, Wire, framed};
+use self::raw_client::{Header, RawClient, framed};
 
 /// Above `--max-request-bytes`, but below gRPC's message size limit.
 const TOO_LARGE_BYTES: usize = 1_600_000;
 /// A value that no protobuf enum defines.
-const UNKNOWN: i32 = 99;
+const UNKNOWN_ENUM_VALUE: i32 = 99;
 /// Prefixes of errors that come from grpc-go, not from etcd itself. For these, only the status code must match.
-const LIBRARYS_WORDS: [&str; 10] = [
+const GRPC_GO_ERRORS: [&str; 10] = [
     "Unimplemented: unknown method",
     "Unknown: EOF",
     "Internal: grpc: error unmarshalling request",
@@ -41,20 +41,20 @@ const LIBRARYS_WORDS: [&str; 10] = [
     "Unimplemented: grpc: Decompressor is not installed",
 ];
 /// Limit on Quorate's RSS after all cases of a test: twice the RSS of a server that only got valid requests.
-const MOST_RESIDENT_BYTES: u64 = 256 << 20;
+const MAX_RSS_BYTES: u64 = 256 << 20;
 
 /// Sends RPCs to a server and records its responses.
-struct Report {
+struct Recorder {
     flavour: Flavour,
     endpoint: String,
-    wire: Wire,
+    wire: RawClient,
     /// Root's token while authentication is enabled, otherwise empty.
     token: String,
     lines: Vec<(String, String)>,
 }
 
-impl Report {
-    async fn ask(&mut self, method: &str, name: &str, request: impl Message) {
+impl Recorder {
+    async fn call(&mut self, method: &str, name: &str, request: impl Message) {
         self.send(method, name, &[], framed(&request)).await;
     }
 
@@ -63,8 +63,8 @@ impl Report {
         let before = self.state().await;
         let own = self.credentials();
         let headers = if headers.is_empty() { &own[..] } else { headers };
-        let answer = line(self.wire.call(method, headers, body).await);
-        self.add(method, name, answer, before).await;
+        let response = format_result(self.wire.call(method, headers, body).await);
+        self.record(method, name, response, before).await;
     }
 
     fn credentials(&self) -> Vec<Header<'_>> {
@@ -72,29 +72,29 @@ impl Report {
     }
 
     /// Records a result. If it is an error, asserts that the server's state hasn't changed.
-    async fn add(&mut self, method: &str, name: &str, answer: String, before: State) {
+    async fn record(&mut self, method: &str, name: &str, response: String, before: ServerState) {
         let name = format!("{method}: {name}");
-        if answer != "ok" {
-            assert_eq!(self.state().await, before, "{name}: {answer}");
+        if response != "ok" {
+            assert_eq!(self.state().await, before, "{name}: {response}");
         }
-        self.lines.push((name, answer));
+        self.lines.push((name, response));
     }
 
     /// Sends an RPC to Quorate only, because etcd wrongly accepts it or crashes. See docs/compatibility.md.
-    async fn only_here(&mut self, method: &str, name: &str, request: impl Message, expected: &str) {
+    async fn call_quorate_only(&mut self, method: &str, name: &str, request: impl Message, expected: &str) {
         if self.flavour == Flavour::Quorate {
-            self.ask(method, name, request).await;
+            self.call(method, name, request).await;
             assert_eq!(self.lines.pop().unwrap().1, expected, "{method}: {name}");
         }
     }
 
-    async fn state(&self) -> State {
+    async fn state(&self) -> ServerState {
         let root = self.credentials();
-        let ask = pb::HashKvRequest { revision: 0 };
-        let keys: pb::HashKvResponse = self.wire.ask("etcdserverpb.Maintenance/HashKV", &root, &ask).await;
-        let ask = pb::AuthStatusRequest {};
-        let auth: pb::AuthStatusResponse = self.wire.ask("etcdserverpb.Auth/AuthStatus", &root, &ask).await;
-        State {
+        let request = pb::HashKvRequest { revision: 0 };
+        let keys: pb::HashKvResponse = self.wire.unary("etcdserverpb.Maintenance/HashKV", &root, &request).await;
+        let request = pb::AuthStatusRequest {};
+        let auth: pb::AuthStatusResponse = self.wire.unary("etcdserverpb.Auth/AuthStatus", &root, &request).await;
+        ServerState {
             revision: keys.header.unwrap().revision,
             hash: keys.hash,
             auth_revision: auth.auth_revision,
@@ -103,56 +103,56 @@ impl Report {
     }
 
     async fn members(&self) -> Vec<pb::Member> {
-        let ask = pb::MemberListRequest { linearizable: true };
+        let request = pb::MemberListRequest { linearizable: true };
         let list: pb::MemberListResponse =
-            self.wire.ask("etcdserverpb.Cluster/MemberList", &self.credentials(), &ask).await;
+            self.wire.unary("etcdserverpb.Cluster/MemberList", &self.credentials(), &request).await;
         list.members
     }
 }
 
 /// Server state that a rejected request must not change.
 #[derive(Debug, PartialEq)]
-struct State {
+struct ServerState {
     revision: i64,
     hash: u32,
     auth_revision: u64,
     members: Vec<pb::Member>,
 }
 
-fn line<T>(answer: Result<T, Status>) -> String {
-    match answer {
+fn format_result<T>(response: Result<T, Status>) -> String {
+    match response {
         Ok(_) => "ok".to_owned(),
         Err(status) => format!("{:?}: {}", status.code(), status.message()),
     }
 }
 
 /// Starts a server, runs the test cases against it, and returns the results.
-async fn answers(flavour: Flavour, table: &impl AsyncFn(&mut Report)) -> Vec<(String, String)> {
+async fn run_cases(flavour: Flavour, send_cases: &impl AsyncFn(&mut Recorder)) -> Vec<(String, String)> {
     let mut server = Cluster::builder(flavour, 1).flag("--bcrypt-cost=4").start().await.unwrap();
     let endpoint = server.endpoints().remove(0);
-    let wire = Wire::new(&endpoint);
-    let mut report = Report { flavour, endpoint, wire, token: String::new(), lines: Vec::new() };
-    table(&mut report).await;
+    let wire = RawClient::new(&endpoint);
+    let mut recorder = Recorder { flavour, endpoint, wire, token: String::new(), lines: Vec::new() };
+    send_cases(&mut recorder).await;
     let process = server.member(0).running().unwrap();
-    process.must_run().unwrap();
+    process.check_running().unwrap();
     assert!(!process.log().contains("panic"), "{}", process.log());
-    let resident = Cost::of(process.pid()).unwrap().rss_bytes;
-    assert!(resident < MOST_RESIDENT_BYTES || flavour == Flavour::Upstream, "{} MiB", resident >> 20);
-    report.lines
+    let resident = ResourceUsage::from_pid(process.pid()).unwrap().rss_bytes;
+    assert!(resident < MAX_RSS_BYTES || flavour == Flavour::Upstream, "{} MiB", resident >> 20);
+    recorder.lines
 }
 
 fn is_same(expected: &str, got: &str) -> bool {
-    let code = |answer: &str| answer.split(':').next().map(str::to_owned);
-    let is_worded = LIBRARYS_WORDS.iter().any(|words| expected.starts_with(words));
-    expected == got || is_worded && code(expected) == code(got)
+    let code = |response: &str| response.split(':').next().map(str::to_owned);
+    let is_from_grpc_go = GRPC_GO_ERRORS.iter().any(|prefix| expected.starts_with(prefix));
+    expected == got || is_from_grpc_go && code(expected) == code(got)
 }
 
-/// Asserts that Quorate and etcd return the same result for each test case, and that at least `refused` results are
+/// Asserts that Quorate and etcd return the same result for each test case, and that at least `min_errors` results are
 /// errors.
-async fn agree(refused: usize, table: impl AsyncFn(&mut Report)) {
-    let expected = answers(Flavour::Upstream, &table).await;
-    let got = answers(Flavour::under_test(), &table).await;
-    assert!(expected.iter().filter(|(_, answer)| answer != "ok").count() >= refused, "{expected:#?}");
+async fn assert_matches_etcd(min_errors: usize, send_cases: impl AsyncFn(&mut Recorder)) {
+    let expected = run_cases(Flavour::Upstream, &send_cases).await;
+    let got = run_cases(Flavour::under_test(), &send_cases).await;
+    assert!(expected.iter().filter(|(_, response)| response != "ok").count() >= min_errors, "{expected:#?}");
     assert_eq!(expected.len(), got.len());
     let mut differences = String::new();
     for ((name, expected), (_, got)) in expected.iter().zip(&got) {

@@ -3,7 +3,7 @@
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::transcript::{Step, asked, difference, record, step, typed};
+use quorate_e2e::transcript::{Step, with_prompts, difference, record, step, with_stdin};
 
 /// Servers on which our etcdctl runs. The expected output comes from upstream's etcdctl on upstream's server.
 const SERVERS: [Flavour; 2] = [Flavour::Upstream, Flavour::Quorate];
@@ -23,13 +23,13 @@ const USERS: &[Step] = &[
     step("user add erin:secret -w table"),
     step("user add frank:secret -w nonsense"),
     step("user add grace --interactive=maybe"),
-    typed("user add grace --interactive=false", "secret more\n"),
-    typed("user add heidi --interactive=false", "\n"),
-    typed("user add ivan --interactive=false", ""),
-    asked("user add judy", &[("Password of judy: ", "secret"), ("again for confirmation: ", "secret")]),
-    asked("user add mallory", &[("Password of mallory: ", "secret"), ("again for confirmation: ", "terces")]),
-    asked("user add mallory", &[("Password of mallory: ", "")]),
-    asked("user add blank", &[("Password of blank: ", "  secret "), ("again for confirmation: ", "secret")]),
+    with_stdin("user add grace --interactive=false", "secret more\n"),
+    with_stdin("user add heidi --interactive=false", "\n"),
+    with_stdin("user add ivan --interactive=false", ""),
+    with_prompts("user add judy", &[("Password of judy: ", "secret"), ("again for confirmation: ", "secret")]),
+    with_prompts("user add mallory", &[("Password of mallory: ", "secret"), ("again for confirmation: ", "terces")]),
+    with_prompts("user add mallory", &[("Password of mallory: ", "")]),
+    with_prompts("user add blank", &[("Password of blank: ", "  secret "), ("again for confirmation: ", "secret")]),
     step("user list"),
     step("user list -w json"),
     step("user list -w fields"),
@@ -37,12 +37,12 @@ const USERS: &[Step] = &[
     step("user list me"),
     step("user passwd"),
     step("user passwd alice bob"),
-    typed("user passwd nobody --interactive=false", "secret"),
-    typed("user passwd alice --interactive=false", "changed"),
-    typed("user passwd alice --interactive=false -w json", "changed"),
-    typed("user passwd alice --interactive=false -w fields", "changed"),
-    asked("user passwd alice", &[("Password of alice: ", "new"), ("again for confirmation: ", "new")]),
-    asked("user passwd alice", &[("Password of alice: ", "new"), ("again for confirmation: ", "old")]),
+    with_stdin("user passwd nobody --interactive=false", "secret"),
+    with_stdin("user passwd alice --interactive=false", "changed"),
+    with_stdin("user passwd alice --interactive=false -w json", "changed"),
+    with_stdin("user passwd alice --interactive=false -w fields", "changed"),
+    with_prompts("user passwd alice", &[("Password of alice: ", "new"), ("again for confirmation: ", "new")]),
+    with_prompts("user passwd alice", &[("Password of alice: ", "new"), ("again for confirmation: ", "old")]),
     step("user get"),
     step("user get alice bob"),
     step("user get nobody"),
@@ -164,9 +164,9 @@ const AUTH: &[Step] = &[
     step("--user=:secret get k"),
     step("--user=root --password=secret get k"),
     step("--user=root:secret --password=secret get k"),
-    asked("--user=root get k", &[("Password: ", "secret")]),
-    asked("--user=root get k", &[("Password: ", "wrong")]),
-    asked("--user=root get k", &[("Password: ", "")]),
+    with_prompts("--user=root get k", &[("Password: ", "secret")]),
+    with_prompts("--user=root get k", &[("Password: ", "wrong")]),
+    with_prompts("--user=root get k", &[("Password: ", "")]),
     step("--auth-jwt-token=nonsense get k"),
     step("--auth-jwt-token=nonsense --user=root:secret get k"),
     step("--user=alice:secret put k v"),
@@ -176,7 +176,7 @@ const AUTH: &[Step] = &[
     step("--user=alice:secret get k --prefix"),
     step("--user=alice:secret del k --prefix"),
     step("--user=alice:secret watch other"),
-    typed("--user=alice:secret txn", "\nput other v\n\n\n"),
+    with_stdin("--user=alice:secret txn", "\nput other v\n\n\n"),
     step("--user=alice:secret user list"),
     step("--user=alice:secret user get alice"),
     step("--user=alice:secret user get root"),
@@ -184,7 +184,7 @@ const AUTH: &[Step] = &[
     step("--user=alice:secret role get root"),
     step("--user=alice:secret role add more"),
     step("--user=alice:secret user add mallory:secret"),
-    typed("--user=alice:secret user passwd alice --interactive=false", "changed"),
+    with_stdin("--user=alice:secret user passwd alice --interactive=false", "changed"),
     step("--user=alice:secret compaction 2"),
     step("--user=alice:secret defrag"),
     step("--user=alice:secret alarm list"),
@@ -200,18 +200,18 @@ const AUTH: &[Step] = &[
     step("--user=root:wrong get k"),
 ];
 
-async fn session(server: Flavour, client: Flavour, steps: &[Step]) -> String {
+async fn record_transcript(server: Flavour, client: Flavour, steps: &[Step]) -> String {
     let cluster = Cluster::single(server).await.unwrap();
     let ctl = Ctl::etcdctl(client, &cluster.endpoints()).unwrap();
     record(&ctl, steps).await.unwrap()
 }
 
 async fn check(part: &str, steps: &[Step]) {
-    let expected = session(Flavour::Upstream, Flavour::Upstream, steps).await;
+    let expected = record_transcript(Flavour::Upstream, Flavour::Upstream, steps).await;
     // Test output is shown only if the test fails.
     println!("=== {part}\n{expected}");
     for server in SERVERS {
-        let got = session(server, Flavour::under_test(), steps).await;
+        let got = record_transcript(server, Flavour::under_test(), steps).await;
         let differences = difference(part, &expected, &got);
         assert!(differences.is_empty(), "on a server of {server}:\n{differences}");
     }

@@ -9,10 +9,10 @@ use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::process::Process;
 use quorate_e2e::transcript::{Step, difference, record, step};
-use quorate_e2e::wait::{Look, until};
+use quorate_e2e::wait::{Check, until};
 use rustix::process::{Signal, kill_process};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const PERF_PREFIX: &str = "/etcdctl-check-perf/";
 
 /// Servers on which our `downgrade` commands run.
@@ -59,12 +59,12 @@ const CHECK: &[Step] = &[
     step("completion bash zsh"),
 ];
 
-async fn session(server: Flavour, client: Flavour, steps: &[Step]) -> String {
+async fn record_transcript(server: Flavour, client: Flavour, steps: &[Step]) -> String {
     let cluster = Cluster::single(server).await.unwrap();
     let ctl = Ctl::etcdctl(client, &cluster.endpoints()).unwrap();
-    until("the cluster's version", LIMIT, async || {
+    until("the cluster's version", WAIT_TIMEOUT, async || {
         let output = ctl.run(&["downgrade", "validate", "3.6"]).await?;
-        Ok(if output.code == 0 { Look::Yes(()) } else { Look::NotYet(output.stderr) })
+        Ok(if output.code == 0 { Check::Ready(()) } else { Check::Pending(output.stderr) })
     })
     .await
     .unwrap();
@@ -72,10 +72,10 @@ async fn session(server: Flavour, client: Flavour, steps: &[Step]) -> String {
 }
 
 async fn compare(part: &str, servers: &[Flavour], steps: &[Step]) {
-    let expected = session(Flavour::Upstream, Flavour::Upstream, steps).await;
+    let expected = record_transcript(Flavour::Upstream, Flavour::Upstream, steps).await;
     println!("=== {part}\n{expected}");
     for server in servers {
-        let got = session(*server, Flavour::under_test(), steps).await;
+        let got = record_transcript(*server, Flavour::under_test(), steps).await;
         let differences = difference(part, &expected, &got);
         assert!(differences.is_empty(), "on a server of {server}:\n{differences}");
     }
@@ -91,7 +91,7 @@ async fn check_command_errors_match_upstream() {
     compare("check", &[Flavour::Upstream, Flavour::under_test()], CHECK).await;
 }
 
-async fn keys(client: &mut Client, prefix: &str) -> i64 {
+async fn count_keys(client: &mut Client, prefix: &str) -> i64 {
     let options = GetOptions::new().with_prefix().with_count_only();
     client.get(prefix, Some(options)).await.unwrap().count()
 }
@@ -122,7 +122,7 @@ async fn check_datascale_reports_memory_use_like_upstream() {
         // The used memory may have decreased meanwhile, so the number may be negative.
         let shape = |text: &str| without_numbers(text).replace(": -N", ": N");
         assert_eq!(shape(&ours), shape(&theirs), "on a server of {server}");
-        assert_eq!(keys(&mut cluster.client().await.unwrap(), "/etcdctl-check-datascale/").await, 0);
+        assert_eq!(count_keys(&mut cluster.client().await.unwrap(), "/etcdctl-check-datascale/").await, 0);
     }
 }
 
@@ -133,19 +133,19 @@ async fn interrupted_check_perf_prints_partial_result_and_cleans_up() {
         let mut client = cluster.client().await.unwrap();
         let mut command = Command::new(Flavour::under_test().etcdctl().unwrap());
         command.arg(format!("--endpoints={}", cluster.endpoints().join(","))).args(["check", "perf", "--auto-compact"]);
-        let mut check = Process::start("check perf", command, &cluster.folder().join("check.log")).unwrap();
-        until("300 keys of the check", LIMIT, async || {
-            check.must_run()?;
-            let count = keys(&mut client, PERF_PREFIX).await;
-            Ok(if count >= 300 { Look::Yes(()) } else { Look::NotYet(format!("{count} keys")) })
+        let mut check = Process::start("check perf", command, &cluster.dir().join("check.log")).unwrap();
+        until("300 keys of the check", WAIT_TIMEOUT, async || {
+            check.check_running()?;
+            let count = count_keys(&mut client, PERF_PREFIX).await;
+            Ok(if count >= 300 { Check::Ready(()) } else { Check::Pending(format!("{count} keys")) })
         })
         .await
         .unwrap();
         kill_process(check.pid(), Signal::INT).unwrap();
-        let status = check.end().await.unwrap();
+        let status = check.wait_for_exit().await.unwrap();
         let log = check.log();
-        let judged: Vec<&str> = log.lines().collect();
-        let [compacting, compacted, throughput, slowest, deviation, verdict] = judged.as_slice() else {
+        let lines: Vec<&str> = log.lines().collect();
+        let [compacting, compacted, throughput, slowest, deviation, verdict] = lines.as_slice() else {
             panic!("{log}");
         };
         assert!(compacting.starts_with("Compacting with revision "), "{log}");
@@ -154,18 +154,18 @@ async fn interrupted_check_perf_prints_partial_result_and_cleans_up() {
         assert!(slowest.contains("Slowest request took "), "{log}");
         assert!(deviation.contains("Stddev "), "{log}");
         assert_eq!(*verdict == "PASS", status.success(), "{log}");
-        assert_eq!(keys(&mut client, PERF_PREFIX).await, 0);
+        assert_eq!(count_keys(&mut client, PERF_PREFIX).await, 0);
     }
 }
 
 #[tokio::test]
 async fn completion_scripts_are_generated_for_all_shells() {
-    for program in [Flavour::under_test().etcdctl().unwrap(), Flavour::under_test().etcdutl().unwrap()] {
+    for binary in [Flavour::under_test().etcdctl().unwrap(), Flavour::under_test().etcdutl().unwrap()] {
         for shell in ["bash", "zsh", "fish", "powershell"] {
-            let script = Ctl::of(program.clone()).run(&["completion", shell]).await.unwrap().success().unwrap();
+            let script = Ctl::new(binary.clone()).run(&["completion", shell]).await.unwrap().success().unwrap();
             assert!(script.contains("completion") && script.contains("snapshot"), "{shell}");
             if shell == "bash" {
-                let read = Ctl::of("/bin/bash".into()).run_with_input(&["-n"], &script).await.unwrap();
+                let read = Ctl::new("/bin/bash".into()).run_with_input(&["-n"], &script).await.unwrap();
                 assert_eq!(read.success().unwrap(), "");
             }
         }

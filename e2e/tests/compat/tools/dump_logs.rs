@@ -6,7 +6,7 @@ use quorate_e2e::cluster::Cluster;
 
 async fn dump(cluster: &mut Cluster) -> String {
     let data_dir = cluster.member(0).data_dir();
-    let ctl = Ctl::of(tool("etcd-dump-logs").unwrap());
+    let ctl = Ctl::new(tool("etcd-dump-logs").unwrap());
     ctl.run(&[data_dir.to_str().unwrap()]).await.unwrap().success().unwrap()
 }
 

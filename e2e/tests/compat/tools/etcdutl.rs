@@ -46,7 +46,7 @@ async fn run(utl: Flavour, arguments: &[&str]) -> Output {
 }
 
 /// Returns a stopped etcd member whose database has many free pages.
-async fn holey() -> Cluster {
+async fn fragmented_etcd() -> Cluster {
     let mut cluster = Cluster::single(Flavour::Upstream).await.unwrap();
     let mut client = cluster.client().await.unwrap();
     for n in 0..400 {
@@ -61,7 +61,7 @@ async fn holey() -> Cluster {
 
 #[tokio::test]
 async fn defrag_shrinks_etcd_database_and_keeps_data() {
-    let mut cluster = holey().await;
+    let mut cluster = fragmented_etcd().await;
     let data_dir = cluster.member(0).data_dir();
     let database = data_dir.join("member/snap/db");
     let hash = ["hashkv", database.to_str().unwrap(), "-w", "json"];
@@ -102,12 +102,12 @@ async fn defrag_times_out_on_data_dir_in_use() {
 
 #[tokio::test]
 async fn migrate_interoperates_with_upstream_etcdutl() {
-    let mut cluster = holey().await;
+    let mut cluster = fragmented_etcd().await;
     let data_dir = cluster.member(0).data_dir();
-    let migrate = async |utl: Flavour, version: &str, said: &str| {
+    let migrate = async |utl: Flavour, version: &str, message: &str| {
         let arguments = ["migrate", "--data-dir", data_dir.to_str().unwrap(), "--target-version", version];
         let output = run(utl, &arguments).await;
-        assert!(output.stderr.contains(said), "{utl} to {version}: {output:?}");
+        assert!(output.stderr.contains(message), "{utl} to {version}: {output:?}");
         assert_eq!(output.code, 0);
     };
     migrate(Flavour::under_test(), "3.5", "updated storage version").await;
@@ -130,10 +130,10 @@ async fn usage_errors_match_upstream() {
 
 #[tokio::test]
 async fn commands_reject_newer_data_format_without_modifying_it() {
-    let mut cluster = holey().await;
-    let (data_dir, new) = (cluster.member(0).data_dir(), cluster.folder().join("new"));
-    let (mark, database) = (data_dir.join("member/format"), data_dir.join("member/snap/db"));
-    fs::write(&mark, "4000\n").unwrap();
+    let mut cluster = fragmented_etcd().await;
+    let (data_dir, new) = (cluster.member(0).data_dir(), cluster.dir().join("new"));
+    let (format_file, database) = (data_dir.join("member/format"), data_dir.join("member/snap/db"));
+    fs::write(&format_file, "4000\n").unwrap();
     let before = fs::read(&database).unwrap();
     let flag = format!("--data-dir={}", data_dir.display());
     for command in [
@@ -146,6 +146,6 @@ async fn commands_reject_newer_data_format_without_modifying_it() {
         assert!(output.code == 1 && output.stderr.contains("it has format version 4000"), "{command:?}: {output:?}");
     }
     assert!(fs::read(&database).unwrap() == before && !new.exists());
-    fs::write(&mark, "1\n").unwrap();
+    fs::write(&format_file, "1\n").unwrap();
     run(Flavour::Quorate, &["defrag", &flag]).await.success().unwrap();
 }

@@ -11,13 +11,13 @@ use quorate_e2e::client::health;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::process::Process;
 use quorate_e2e::transcript::normalise;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 use rustix::process::{Signal, kill_process};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Commands that exit on their own. `_` represents a space within an argument.
-const CALLS: &[&str] = &[
+const COMMANDS: &[&str] = &[
     "lock",
     "lock l true",
     "lock l echo held",
@@ -49,7 +49,7 @@ struct Session {
 }
 
 /// A running etcdctl.
-struct Running {
+struct RunningCommand {
     line: String,
     process: Process,
 }
@@ -61,42 +61,42 @@ impl Session {
         Session { cluster, client, ctl, started: 0, transcript: String::new() }
     }
 
-    fn run(&mut self, line: &str) -> Running {
+    fn run(&mut self, line: &str) -> RunningCommand {
         self.started += 1;
         let mut command = Command::new(self.client.etcdctl().unwrap());
         command.env_clear().env("PATH", std::env::var("PATH").unwrap());
         command.arg(format!("--endpoints={}", self.cluster.endpoints().join(",")));
         command.args(line.split(' ').map(|argument| argument.replace('_', " ")));
-        let log = self.cluster.folder().join(format!("etcdctl-{}.log", self.started));
-        Running { line: line.to_owned(), process: Process::start(line, command, &log).unwrap() }
+        let log = self.cluster.dir().join(format!("etcdctl-{}.log", self.started));
+        RunningCommand { line: line.to_owned(), process: Process::start(line, command, &log).unwrap() }
     }
 
     /// Starts a command and waits until it prints `text`.
-    async fn run_until(&mut self, line: &str, text: &str) -> Running {
+    async fn run_until(&mut self, line: &str, text: &str) -> RunningCommand {
         let mut running = self.run(line);
-        running.process.logs(text).await.unwrap();
+        running.process.wait_for_log(text).await.unwrap();
         running
     }
 
     /// Waits for a command to exit, and records its output and exit code.
-    async fn end(&mut self, mut running: Running) {
-        let status = running.process.end().await.unwrap();
+    async fn record_exit(&mut self, mut running: RunningCommand) {
+        let status = running.process.wait_for_exit().await.unwrap();
         let code = status.code().map_or_else(|| format!("signal {:?}", status.signal()), |code| code.to_string());
         let printed = without_json_keys(&normalise(&running.process.log()));
         self.transcript += &format!("$ {}\n{printed}[exit code {code}]\n", running.line);
     }
 
-    async fn signal(&mut self, running: Running, signal: Signal) {
+    async fn signal(&mut self, running: RunningCommand, signal: Signal) {
         kill_process(running.process.pid(), signal).unwrap();
-        self.end(running).await;
+        self.record_exit(running).await;
     }
 
     /// Waits until the lock or election `name` has `expected` keys, and returns them.
-    async fn keys(&self, name: &str, expected: usize) -> Vec<String> {
-        wait::until(&format!("{expected} keys of {name}"), LIMIT, async || {
+    async fn wait_for_keys(&self, name: &str, expected: usize) -> Vec<String> {
+        wait::until(&format!("{expected} keys of {name}"), WAIT_TIMEOUT, async || {
             let listed = self.ctl.run(&["get", "--prefix", &format!("{name}/"), "--keys-only"]).await?.success()?;
             let keys: Vec<String> = listed.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect();
-            Ok(if keys.len() == expected { Look::Yes(keys) } else { Look::NotYet(listed) })
+            Ok(if keys.len() == expected { Check::Ready(keys) } else { Check::Pending(listed) })
         })
         .await
         .unwrap()
@@ -104,13 +104,13 @@ impl Session {
 
     /// Waits until all `callers` are queued and the server has `watchers` watchers in total. An earlier signal would
     /// interrupt an RPC, which makes the output nondeterministic.
-    async fn waits(&self, name: &str, callers: usize, watchers: usize) {
-        self.keys(name, callers).await;
+    async fn wait_until_queued(&self, name: &str, callers: usize, watchers: usize) {
+        self.wait_for_keys(name, callers).await;
         let address = self.cluster.members()[0].endpoint().parse().unwrap();
         let expected = format!("\netcd_debugging_mvcc_watcher_total {watchers}\n");
-        wait::until(&format!("{watchers} watchers"), LIMIT, async || {
+        wait::until(&format!("{watchers} watchers"), WAIT_TIMEOUT, async || {
             let (_, metrics) = health::get(address, "/metrics").await?;
-            Ok(if metrics.contains(&expected) { Look::Yes(()) } else { Look::NotYet(format!("not {expected:?}")) })
+            Ok(if metrics.contains(&expected) { Check::Ready(()) } else { Check::Pending(format!("not {expected:?}")) })
         })
         .await
         .unwrap();
@@ -118,73 +118,73 @@ impl Session {
 
     /// Revokes the lease of the only key of the lock or election `name`.
     async fn revoke(&self, name: &str) {
-        let key = self.keys(name, 1).await.remove(0);
+        let key = self.wait_for_keys(name, 1).await.remove(0);
         let lease = key.split_once('/').unwrap().1;
         self.ctl.run(&["lease", "revoke", lease]).await.unwrap().success().unwrap();
     }
 
-    async fn locks(&mut self) {
+    async fn run_locks(&mut self) {
         let holder = self.run_until("lock a", "a/").await;
         let interrupted = self.run("lock a");
-        self.waits("a", 2, 1).await;
+        self.wait_until_queued("a", 2, 1).await;
         self.signal(interrupted, Signal::INT).await;
-        self.keys("a", 1).await;
+        self.wait_for_keys("a", 1).await;
         let mut next = self.run("lock a");
-        self.waits("a", 2, 1).await;
+        self.wait_until_queued("a", 2, 1).await;
         self.signal(holder, Signal::INT).await;
-        next.process.logs("a/").await.unwrap();
-        self.keys("a", 1).await;
+        next.process.wait_for_log("a/").await.unwrap();
+        self.wait_for_keys("a", 1).await;
         self.signal(next, Signal::TERM).await;
-        self.keys("a", 0).await;
+        self.wait_for_keys("a", 0).await;
 
         for (format, shown) in [("json", "kvs"), ("fields", "b/")] {
             let holder = self.run_until(&format!("lock b -w {format}"), shown).await;
             self.signal(holder, Signal::TERM).await;
         }
         let unknown = self.run("lock b -w table");
-        self.end(unknown).await;
+        self.record_exit(unknown).await;
 
-        let robbed = self.run_until("lock c", "c/").await;
+        let revoked = self.run_until("lock c", "c/").await;
         self.revoke("c").await;
-        self.end(robbed).await;
+        self.record_exit(revoked).await;
     }
 
     /// A signal to etcdctl must neither kill the command that runs under the lock nor change its output.
-    async fn locked_commands(&mut self) {
-        let flag = self.cluster.folder().join("go-on");
+    async fn run_locked_commands(&mut self) {
+        let flag = self.cluster.dir().join("go-on");
         let script = format!("lock d -- sh -c echo_begun;until_[_-e_{}_];do_sleep_0.05;done;exit_3", flag.display());
         let busy = self.run_until(&script, "begun").await;
         kill_process(busy.process.pid(), Signal::TERM).unwrap();
         let waiting = self.run("lock d echo after");
-        self.keys("d", 2).await;
+        self.wait_for_keys("d", 2).await;
         fs::write(&flag, "").unwrap();
         // Leave the command line out of the transcript, because it contains a temporary path.
-        self.end(Running { line: "lock d (until told)".to_owned(), ..busy }).await;
-        self.end(waiting).await;
-        self.keys("d", 0).await;
+        self.record_exit(RunningCommand { line: "lock d (until told)".to_owned(), ..busy }).await;
+        self.record_exit(waiting).await;
+        self.wait_for_keys("d", 0).await;
     }
 
-    async fn elections(&mut self) {
+    async fn run_elections(&mut self) {
         let mut listener = self.run("elect e -l");
         let leader = self.run_until("elect e one", "one").await;
-        listener.process.logs("one").await.unwrap();
+        listener.process.wait_for_log("one").await.unwrap();
         let interrupted = self.run("elect e two");
         // The listener is the second watcher.
-        self.waits("e", 2, 2).await;
+        self.wait_until_queued("e", 2, 2).await;
         self.signal(interrupted, Signal::TERM).await;
-        self.keys("e", 1).await;
+        self.wait_for_keys("e", 1).await;
         let mut next = self.run("elect e three");
-        self.waits("e", 2, 2).await;
+        self.wait_until_queued("e", 2, 2).await;
         self.signal(leader, Signal::INT).await;
-        next.process.logs("three").await.unwrap();
-        listener.process.logs("three").await.unwrap();
+        next.process.wait_for_log("three").await.unwrap();
+        listener.process.wait_for_log("three").await.unwrap();
         self.revoke("e").await;
-        self.end(next).await;
+        self.record_exit(next).await;
         let last = self.run_until("elect e four -w json", "kvs").await;
-        listener.process.logs("four").await.unwrap();
+        listener.process.wait_for_log("four").await.unwrap();
         self.signal(last, Signal::TERM).await;
         self.signal(listener, Signal::INT).await;
-        self.keys("e", 0).await;
+        self.wait_for_keys("e", 0).await;
     }
 }
 
@@ -197,13 +197,13 @@ fn without_json_keys(text: &str) -> String {
 
 async fn transcript(server: Flavour, client: Flavour) -> String {
     let mut session = Session::start(server, client).await;
-    for line in CALLS {
+    for line in COMMANDS {
         let call = session.run(line);
-        session.end(call).await;
+        session.record_exit(call).await;
     }
-    session.locks().await;
-    session.locked_commands().await;
-    session.elections().await;
+    session.run_locks().await;
+    session.run_locked_commands().await;
+    session.run_elections().await;
     session.transcript
 }
 
@@ -251,15 +251,15 @@ async fn lock_survives_server_restart() {
         let mut session = Session::start(Flavour::under_test(), client).await;
         let holder = session.run_until("lock a --ttl 20", "a/").await;
         let mut waiting = session.run("lock a --ttl 20");
-        session.keys("a", 2).await;
+        session.wait_for_keys("a", 2).await;
         session.cluster.member(0).kill().unwrap();
         session.cluster.launch(0).unwrap();
         session.cluster.member(0).ready().await.unwrap();
-        assert_eq!(session.keys("a", 2).await.len(), 2);
+        assert_eq!(session.wait_for_keys("a", 2).await.len(), 2);
         session.signal(holder, Signal::TERM).await;
-        waiting.process.logs("a/").await.unwrap();
+        waiting.process.wait_for_log("a/").await.unwrap();
         session.signal(waiting, Signal::TERM).await;
-        session.keys("a", 0).await;
+        session.wait_for_keys("a", 0).await;
         assert_eq!(session.transcript.matches("[exit code 0]").count(), 2, "{}", session.transcript);
     }
 }
@@ -270,7 +270,7 @@ async fn lock_session_expires_when_server_is_down_beyond_ttl() {
         let mut session = Session::start(Flavour::under_test(), client).await;
         let holder = session.run_until("lock a --ttl 2", "a/").await;
         session.cluster.member(0).kill().unwrap();
-        session.end(holder).await;
+        session.record_exit(holder).await;
         assert!(session.transcript.ends_with("Error: session expired\n[exit code 1]\n"), "{}", session.transcript);
     }
 }
@@ -281,8 +281,8 @@ async fn waiter_acquires_lock_after_holder_is_killed() {
     let mut session = Session::start(Flavour::under_test(), Flavour::under_test()).await;
     let holder = session.run_until("lock a --ttl 2", "a/").await;
     let waiting = session.run("lock a echo passed");
-    session.keys("a", 2).await;
+    session.wait_for_keys("a", 2).await;
     holder.process.kill().unwrap();
-    session.end(waiting).await;
+    session.record_exit(waiting).await;
     assert_eq!(session.transcript, "$ lock a echo passed\npassed\n[exit code 0]\n");
 }

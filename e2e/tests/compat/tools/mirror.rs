@@ -7,9 +7,9 @@ use etcd_client::{Client, GetOptions, Txn, TxnOp};
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::process::Process;
-use quorate_e2e::wait::{Look, until};
+use quorate_e2e::wait::{Check, until};
 
-const LIMIT: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Key, value, version and modification revision of each key.
 type Contents = Vec<(String, String, i64, i64)>;
@@ -21,15 +21,15 @@ async fn contents(client: &mut Client) -> Contents {
 }
 
 async fn wait_for(client: &mut Client, key: &str) {
-    until(key, LIMIT, async || {
+    until(key, WAIT_TIMEOUT, async || {
         let found = client.get(key, None).await.unwrap().kvs().len();
-        Ok(if found == 1 { Look::Yes(()) } else { Look::NotYet("no such key".to_owned()) })
+        Ok(if found == 1 { Check::Ready(()) } else { Check::Pending("no such key".to_owned()) })
     })
     .await
     .unwrap();
 }
 
-async fn mirrored(tool: Flavour) -> Contents {
+async fn run_mirror(tool: Flavour) -> Contents {
     let source = Cluster::single(Flavour::under_test()).await.unwrap();
     let target = Cluster::single(Flavour::Upstream).await.unwrap();
     let (mut from, mut to) = (source.client().await.unwrap(), target.client().await.unwrap());
@@ -39,7 +39,7 @@ async fn mirrored(tool: Flavour) -> Contents {
     let mut command = Command::new(tool.etcdctl().unwrap());
     command.arg(format!("--endpoints={}", source.endpoints().join(",")));
     command.args(["make-mirror", "--prefix=a/", "--dest-prefix=z/"]).arg(&target.endpoints()[0]);
-    let _mirror = Process::start("make-mirror", command, &source.folder().join("mirror.log")).unwrap();
+    let _mirror = Process::start("make-mirror", command, &source.dir().join("mirror.log")).unwrap();
     wait_for(&mut to, "z/a/2").await;
     let operations = [TxnOp::put("a/3", "x", None), TxnOp::put("b/3", "x", None), TxnOp::delete("a/1", None)];
     from.txn(Txn::new().and_then(operations)).await.unwrap();
@@ -50,8 +50,8 @@ async fn mirrored(tool: Flavour) -> Contents {
 
 #[tokio::test]
 async fn make_mirror_copies_same_keys_as_upstream() {
-    let ours = mirrored(Flavour::Quorate).await;
-    assert_eq!(ours, mirrored(Flavour::Upstream).await);
+    let ours = run_mirror(Flavour::Quorate).await;
+    assert_eq!(ours, run_mirror(Flavour::Upstream).await);
     let keys: Vec<&str> = ours.iter().map(|(key, ..)| key.as_str()).collect();
     assert_eq!(keys, ["z/3", "z/a/2", "z/last"]);
 }

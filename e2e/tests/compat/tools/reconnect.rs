@@ -8,16 +8,16 @@ use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::process::Process;
-use quorate_e2e::wait::{Look, until};
+use quorate_e2e::wait::{Check, until};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const CLIENTS: [Flavour; 2] = [Flavour::Upstream, Flavour::Quorate];
 
-fn started(client: Flavour, cluster: &Cluster, arguments: &[&str]) -> Process {
+fn spawn_etcdctl(client: Flavour, cluster: &Cluster, arguments: &[&str]) -> Process {
     let mut command = Command::new(client.etcdctl().unwrap());
     command.arg(format!("--endpoints={}", cluster.endpoints().join(","))).args(arguments);
     let name = format!("{client} {}", arguments.join(" "));
-    let log = cluster.folder().join(format!("{client}-{}.log", arguments[0]));
+    let log = cluster.dir().join(format!("{client}-{}.log", arguments[0]));
     Process::start(&name, command, &log).unwrap()
 }
 
@@ -28,21 +28,21 @@ async fn restart(cluster: &mut Cluster) {
 }
 
 /// Puts a value until the watch shows it, because etcdctl doesn't print when a watch has started.
-async fn seen_by(watch: &mut Process, client: &mut Client, value: &str) {
-    until(&format!("{value} in a watch"), LIMIT, async || {
-        watch.must_run()?;
+async fn put_until_watched(watch: &mut Process, client: &mut Client, value: &str) {
+    until(&format!("{value} in a watch"), WAIT_TIMEOUT, async || {
+        watch.check_running()?;
         client.put("k", value, None).await.unwrap();
-        Ok(if watch.log().contains(value) { Look::Yes(()) } else { Look::NotYet(watch.log()) })
+        Ok(if watch.log().contains(value) { Check::Ready(()) } else { Check::Pending(watch.log()) })
     })
     .await
     .unwrap();
 }
 
-async fn keepalives(process: &mut Process, more_than: usize) -> usize {
-    until("renewals of a lease", LIMIT, async || {
-        process.must_run()?;
+async fn wait_for_keepalives(process: &mut Process, more_than: usize) -> usize {
+    until("renewals of a lease", WAIT_TIMEOUT, async || {
+        process.check_running()?;
         let count = process.log().matches("keepalived with TTL").count();
-        Ok(if count > more_than { Look::Yes(count) } else { Look::NotYet(process.log()) })
+        Ok(if count > more_than { Check::Ready(count) } else { Check::Pending(process.log()) })
     })
     .await
     .unwrap()
@@ -51,13 +51,13 @@ async fn keepalives(process: &mut Process, more_than: usize) -> usize {
 async fn check_watch(server: Flavour) {
     let mut cluster = Cluster::single(server).await.unwrap();
     for flavour in CLIENTS {
-        let mut watch = started(flavour, &cluster, &["watch", "k"]);
+        let mut watch = spawn_etcdctl(flavour, &cluster, &["watch", "k"]);
         let mut client = cluster.client().await.unwrap();
-        seen_by(&mut watch, &mut client, &format!("{flavour}-before")).await;
+        put_until_watched(&mut watch, &mut client, &format!("{flavour}-before")).await;
         restart(&mut cluster).await;
         let mut client = cluster.client().await.unwrap();
         client.put("k", format!("{flavour}-missed-by-nobody"), None).await.unwrap();
-        watch.logs(&format!("{flavour}-missed-by-nobody")).await.unwrap();
+        watch.wait_for_log(&format!("{flavour}-missed-by-nobody")).await.unwrap();
     }
 }
 
@@ -66,13 +66,13 @@ async fn check_keep_alive(server: Flavour) {
     for flavour in CLIENTS {
         let mut client = cluster.client().await.unwrap();
         let id = format!("{:x}", client.lease_grant(12, None).await.unwrap().id());
-        let mut process = started(flavour, &cluster, &["lease", "keep-alive", &id]);
-        let before = keepalives(&mut process, 0).await;
+        let mut process = spawn_etcdctl(flavour, &cluster, &["lease", "keep-alive", &id]);
+        let before = wait_for_keepalives(&mut process, 0).await;
         restart(&mut cluster).await;
-        let after = keepalives(&mut process, before).await;
-        keepalives(&mut process, after).await;
+        let after = wait_for_keepalives(&mut process, before).await;
+        wait_for_keepalives(&mut process, after).await;
         cluster.client().await.unwrap().lease_revoke(i64::from_str_radix(&id, 16).unwrap()).await.unwrap();
-        let status = process.end().await.unwrap();
+        let status = process.wait_for_exit().await.unwrap();
         assert!(status.success(), "{flavour}");
         assert!(process.log().contains("expired or revoked"), "{flavour}: {}", process.log());
     }
@@ -109,16 +109,16 @@ async fn watch_reauthenticates_after_restart_invalidates_token() {
     for flavour in CLIENTS {
         let as_root = Ctl::etcdctl(Flavour::Upstream, &cluster.endpoints()).unwrap().argument("--user=root:secret");
         let put = async |value: &str| as_root.run(&["put", "k", value]).await.unwrap().success().unwrap();
-        let mut watch = started(flavour, &cluster, &["watch", "k", "--user=root:secret"]);
+        let mut watch = spawn_etcdctl(flavour, &cluster, &["watch", "k", "--user=root:secret"]);
         let first = format!("{flavour}-before");
-        until("an event", LIMIT, async || {
+        until("an event", WAIT_TIMEOUT, async || {
             put(&first).await;
-            Ok(if watch.log().contains(&first) { Look::Yes(()) } else { Look::NotYet(watch.log()) })
+            Ok(if watch.log().contains(&first) { Check::Ready(()) } else { Check::Pending(watch.log()) })
         })
         .await
         .unwrap();
         restart(&mut cluster).await;
         put(&format!("{flavour}-after")).await;
-        watch.logs(&format!("{flavour}-after")).await.unwrap();
+        watch.wait_for_log(&format!("{flavour}-after")).await.unwrap();
     }
 }

@@ -31,18 +31,18 @@ async fn repair(data_dir: &Path, output_dir: &Path, flags: &[&str]) -> Output {
 }
 
 #[track_caller]
-fn check_refused(output: &Output, reason: &str) {
+fn assert_fails(output: &Output, reason: &str) {
     assert!(output.code == 1 && output.stderr.contains(reason), "{output:?}");
 }
 
 /// Returns a running member whose WAL can't rebuild its store, because it was restored from a snapshot. It has one more key than the snapshot.
-async fn restored(wal_dir: Option<&Path>) -> Cluster {
+async fn restored_member(wal_dir: Option<&Path>) -> Cluster {
     let source = Cluster::single(Flavour::Quorate).await.unwrap();
     let mut client = source.client().await.unwrap();
     for number in 0..KEYS - 1 {
         client.put(key(number), value(number), None).await.unwrap();
     }
-    let snapshot = source.folder().join("snapshot.db").display().to_string();
+    let snapshot = source.dir().join("snapshot.db").display().to_string();
     let ctl = Ctl::etcdctl(Flavour::Quorate, &source.endpoints()).unwrap();
     ctl.run(&["snapshot", "save", &snapshot]).await.unwrap().success().unwrap();
 
@@ -66,13 +66,13 @@ async fn restored(wal_dir: Option<&Path>) -> Cluster {
     cluster
 }
 
-/// Kills a member from [`restored`], so that its last key is only in the WAL. Returns it with its data directory and a
+/// Kills a member from [`restored_member`], so that its last key is only in the WAL. Returns it with its data directory and a
 /// path for the repaired copy.
-async fn killed() -> (Cluster, PathBuf, PathBuf) {
-    let mut cluster = restored(None).await;
+async fn crashed_member() -> (Cluster, PathBuf, PathBuf) {
+    let mut cluster = restored_member(None).await;
     cluster.member(0).kill().unwrap();
-    let (data_dir, new) = (cluster.members()[0].data_dir(), cluster.folder().join("repaired"));
-    (cluster, data_dir, new)
+    let (data_dir, repaired_dir) = (cluster.members()[0].data_dir(), cluster.dir().join("repaired"));
+    (cluster, data_dir, repaired_dir)
 }
 
 fn flip(path: &Path, byte: u64, bits: u8) {
@@ -83,11 +83,11 @@ fn flip(path: &Path, byte: u64, bits: u8) {
 }
 
 /// Flips bits in a data block of the largest SST file. Returns the file and the offset.
-fn flip_keys(cluster: &Cluster, bits: u8) -> (PathBuf, u64) {
-    let table = cluster.members()[0].largest_table().unwrap();
-    let byte = table.metadata().unwrap().len() / 3;
-    flip(&table, byte, bits);
-    (table, byte)
+fn flip_sst_bits(cluster: &Cluster, bits: u8) -> (PathBuf, u64) {
+    let sst = cluster.members()[0].largest_sst().unwrap();
+    let byte = sst.metadata().unwrap().len() / 3;
+    flip(&sst, byte, bits);
+    (sst, byte)
 }
 
 /// Returns the content of all files below a directory.
@@ -104,11 +104,11 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 /// Starts the member on a data directory that it must reject. Returns its last log line.
-async fn refusal(cluster: &mut Cluster, data_dir: &Path) -> String {
+async fn startup_error(cluster: &mut Cluster, data_dir: &Path) -> String {
     cluster.member(0).flag(format!("--data-dir={}", data_dir.display()));
     cluster.launch(0).unwrap();
     let process = cluster.member(0).running().unwrap();
-    assert_eq!(process.end().await.unwrap().code(), Some(1));
+    assert_eq!(process.wait_for_exit().await.unwrap().code(), Some(1));
     process.log().lines().last().unwrap().to_owned()
 }
 
@@ -124,98 +124,98 @@ async fn check_serves_all(cluster: &mut Cluster, data_dir: &Path) {
 
 #[tokio::test]
 async fn bit_flip_spares_other_keys_but_blocks_restart_until_repair() {
-    let mut cluster = restored(None).await;
-    let (data_dir, new) = (cluster.members()[0].data_dir(), cluster.folder().join("repaired"));
-    let (table, byte) = flip_keys(&cluster, 1 << 6);
-    let damaged = fs::read(&table).unwrap();
+    let mut cluster = restored_member(None).await;
+    let (data_dir, repaired_dir) = (cluster.members()[0].data_dir(), cluster.dir().join("repaired"));
+    let (sst, byte) = flip_sst_bits(&cluster, 1 << 6);
+    let corrupt = fs::read(&sst).unwrap();
     let mut client = cluster.client().await.unwrap();
     client.get("key ", Some(GetOptions::new().with_prefix())).await.unwrap_err();
-    cluster.member(0).running().unwrap().logs("etcdutl repair").await.unwrap();
+    cluster.member(0).running().unwrap().wait_for_log("etcdutl repair").await.unwrap();
     for number in [0, KEYS - 2] {
         assert_eq!(client.get(key(number), None).await.unwrap().kvs()[0].value_str().unwrap(), value(number));
     }
     cluster.member(0).terminate().await.unwrap();
-    let said = refusal(&mut cluster, &data_dir).await;
-    assert!(said.contains("etcdutl repair"), "{said}");
-    assert!(fs::read(&table).unwrap() == damaged);
+    let message = startup_error(&mut cluster, &data_dir).await;
+    assert!(message.contains("etcdutl repair"), "{message}");
+    assert!(fs::read(&sst).unwrap() == corrupt);
 
-    let said = repair(&data_dir, &new, &[]).await.success().unwrap();
-    let file = table.strip_prefix(&data_dir).unwrap().display();
-    assert!(said.starts_with(&format!("Corrected bit 6 of byte {byte} in {file}\n")), "{said}");
-    check_serves_all(&mut cluster, &new).await;
+    let message = repair(&data_dir, &repaired_dir, &[]).await.success().unwrap();
+    let file = sst.strip_prefix(&data_dir).unwrap().display();
+    assert!(message.starts_with(&format!("Corrected bit 6 of byte {byte} in {file}\n")), "{message}");
+    check_serves_all(&mut cluster, &repaired_dir).await;
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
 async fn repair_fixes_sst_block_footer_and_manifest_from_read_only_disk() {
-    let (mut cluster, data_dir, new) = killed().await;
-    let (table, _) = flip_keys(&cluster, 1);
-    flip(&table, table.metadata().unwrap().len() - 20, 2);
-    let rows = table.parent().unwrap();
-    flip(&rows.join(fs::read_to_string(rows.join("CURRENT")).unwrap().trim_end()), 9, 4);
-    let readable = Volume::for_reading(&data_dir, cluster.folder()).await.unwrap();
-    let said = repair(&readable.path(), &new, &[]).await.success().unwrap();
-    assert_eq!(said.matches("Corrected bit").count(), 3, "{said}");
-    assert!(said.contains(&format!("start the member with --data-dir {}.", new.display())), "{said}");
-    check_serves_all(&mut cluster, &new).await;
+    let (mut cluster, data_dir, repaired_dir) = crashed_member().await;
+    let (sst, _) = flip_sst_bits(&cluster, 1);
+    flip(&sst, sst.metadata().unwrap().len() - 20, 2);
+    let db_dir = sst.parent().unwrap();
+    flip(&db_dir.join(fs::read_to_string(db_dir.join("CURRENT")).unwrap().trim_end()), 9, 4);
+    let readable = Volume::read_only(&data_dir, cluster.dir()).await.unwrap();
+    let message = repair(&readable.path(), &repaired_dir, &[]).await.success().unwrap();
+    assert_eq!(message.matches("Corrected bit").count(), 3, "{message}");
+    assert!(message.contains(&format!("start the member with --data-dir {}.", repaired_dir.display())), "{message}");
+    check_serves_all(&mut cluster, &repaired_dir).await;
 }
 
 #[tokio::test]
 async fn repair_leaves_source_data_dir_and_wal_dir_unchanged() {
     let wal_dir = tempfile::tempdir().unwrap();
-    let mut cluster = restored(Some(wal_dir.path())).await;
+    let mut cluster = restored_member(Some(wal_dir.path())).await;
     cluster.member(0).kill().unwrap();
-    let (data_dir, new) = (cluster.members()[0].data_dir(), cluster.folder().join("repaired"));
-    flip_keys(&cluster, 1);
+    let (data_dir, repaired_dir) = (cluster.members()[0].data_dir(), cluster.dir().join("repaired"));
+    flip_sst_bits(&cluster, 1);
     let before = [files(&data_dir), files(wal_dir.path())];
-    let said = repair(&data_dir, &cluster.folder().join("partial"), &[]).await.success().unwrap();
-    assert!(said.contains("the copy has no WAL"), "{said}");
-    let said = repair(&data_dir, &new, &["--wal-dir", wal_dir.path().to_str().unwrap()]).await.success().unwrap();
-    assert!(said.contains("without --wal-dir"), "{said}");
+    let message = repair(&data_dir, &cluster.dir().join("partial"), &[]).await.success().unwrap();
+    assert!(message.contains("the copy has no WAL"), "{message}");
+    let message = repair(&data_dir, &repaired_dir, &["--wal-dir", wal_dir.path().to_str().unwrap()]).await.success().unwrap();
+    assert!(message.contains("without --wal-dir"), "{message}");
     cluster.member(0).flag("--wal-dir=");
-    check_serves_all(&mut cluster, &new).await;
+    check_serves_all(&mut cluster, &repaired_dir).await;
     assert!([files(&data_dir), files(wal_dir.path())] == before);
 }
 
 #[tokio::test]
 async fn repair_of_multi_bit_corruption_fails_without_output_dir() {
-    let (cluster, data_dir, new) = killed().await;
-    let (table, _) = flip_keys(&cluster, 0b11);
+    let (cluster, data_dir, repaired_dir) = crashed_member().await;
+    let (sst, _) = flip_sst_bits(&cluster, 0b11);
     let before = files(&data_dir);
-    let output = repair(&data_dir, &new, &[]).await;
-    check_refused(&output, "the store can't be repaired");
-    check_refused(&output, table.to_str().unwrap());
-    assert!(!new.exists() && files(&data_dir) == before);
+    let output = repair(&data_dir, &repaired_dir, &[]).await;
+    assert_fails(&output, "the store can't be repaired");
+    assert_fails(&output, sst.to_str().unwrap());
+    assert!(!repaired_dir.exists() && files(&data_dir) == before);
 }
 
 #[tokio::test]
 async fn interrupted_repair_blocks_startup_and_can_be_rerun() {
-    let (mut cluster, data_dir, new) = killed().await;
-    repair(&data_dir, &new, &[]).await.success().unwrap();
+    let (mut cluster, data_dir, repaired_dir) = crashed_member().await;
+    repair(&data_dir, &repaired_dir, &[]).await.success().unwrap();
     // Simulate a crash before the repair's final rename.
-    fs::rename(new.join("member"), new.join("member.restoring")).unwrap();
-    let said = refusal(&mut cluster, &new).await;
-    assert!(said.contains("didn't finish"), "{said}");
-    let said = repair(&data_dir, &new, &[]).await.success().unwrap();
-    assert!(said.starts_with("The store is not corrupt"), "{said}");
-    check_serves_all(&mut cluster, &new).await;
+    fs::rename(repaired_dir.join("member"), repaired_dir.join("member.restoring")).unwrap();
+    let message = startup_error(&mut cluster, &repaired_dir).await;
+    assert!(message.contains("didn't finish"), "{message}");
+    let message = repair(&data_dir, &repaired_dir, &[]).await.success().unwrap();
+    assert!(message.starts_with("The store is not corrupt"), "{message}");
+    check_serves_all(&mut cluster, &repaired_dir).await;
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
 async fn repair_rejects_unusable_source_or_output_dir() {
     let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
-    let (data_dir, new) = (cluster.members()[0].data_dir(), cluster.folder().join("repaired"));
-    check_refused(&repair(&data_dir, &new, &[]).await, "is in use by another process");
+    let (data_dir, repaired_dir) = (cluster.members()[0].data_dir(), cluster.dir().join("repaired"));
+    assert_fails(&repair(&data_dir, &repaired_dir, &[]).await, "is in use by another process");
     cluster.member(0).terminate().await.unwrap();
     let before = files(&data_dir);
-    check_refused(&repair(&data_dir, &data_dir.join("new"), &[]).await, "must not be inside each other");
+    assert_fails(&repair(&data_dir, &data_dir.join("new"), &[]).await, "must not be inside each other");
     let other = tempfile::tempdir().unwrap();
     fs::write(other.path().join("mine"), "").unwrap();
-    check_refused(&repair(&data_dir, other.path(), &[]).await, "is not an empty directory");
-    check_refused(&repair(other.path(), &new, &[]).await, "only a data directory with Quorate's store");
-    let small = Volume::make(cluster.folder(), 8).await.unwrap();
-    check_refused(&repair(&data_dir, &small.path().join("new"), &[]).await, "the copy needs");
+    assert_fails(&repair(&data_dir, other.path(), &[]).await, "is not an empty directory");
+    assert_fails(&repair(other.path(), &repaired_dir, &[]).await, "only a data directory with Quorate's store");
+    let small = Volume::tmpfs(cluster.dir(), 8).await.unwrap();
+    assert_fails(&repair(&data_dir, &small.path().join("new"), &[]).await, "the copy needs");
     assert_eq!(fs::read_dir(small.path()).unwrap().count(), 0);
-    assert!(!new.exists() && !data_dir.join("new").exists() && files(&data_dir) == before);
+    assert!(!repaired_dir.exists() && !data_dir.join("new").exists() && files(&data_dir) == before);
 }

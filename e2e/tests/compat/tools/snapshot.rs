@@ -83,14 +83,14 @@ async fn restore(server: Flavour, utl: Flavour, file: &Path, flags: &[&str]) -> 
     cluster
 }
 
-async fn check(from: Flavour, saved_by: Flavour, restored_by: Flavour, onto: Flavour) {
-    check_with(from, saved_by, restored_by, onto, &[]).await;
+async fn check_restore(from: Flavour, saved_by: Flavour, restored_by: Flavour, onto: Flavour) {
+    check_restore_with(from, saved_by, restored_by, onto, &[]).await;
 }
 
-async fn check_with(from: Flavour, saved_by: Flavour, restored_by: Flavour, onto: Flavour, flags: &[&str]) {
+async fn check_restore_with(from: Flavour, saved_by: Flavour, restored_by: Flavour, onto: Flavour, flags: &[&str]) {
     let source = Cluster::single(from).await.unwrap();
     fill(&mut source.client().await.unwrap()).await;
-    let file = source.folder().join("snapshot.db");
+    let file = source.dir().join("snapshot.db");
     save(&source, saved_by, &file).await;
     let expected = contents(&source).await;
     let restored = restore(onto, restored_by, &file, flags).await;
@@ -102,37 +102,37 @@ async fn check_with(from: Flavour, saved_by: Flavour, restored_by: Flavour, onto
 
 #[tokio::test]
 async fn quorate_snapshot_restores_to_etcd_with_upstream_tools() {
-    check(Flavour::under_test(), Flavour::Upstream, Flavour::Upstream, Flavour::Upstream).await;
+    check_restore(Flavour::under_test(), Flavour::Upstream, Flavour::Upstream, Flavour::Upstream).await;
 }
 
 #[tokio::test]
 async fn etcd_snapshot_restores_to_quorate() {
-    check(Flavour::Upstream, Flavour::under_test(), Flavour::under_test(), Flavour::under_test()).await;
+    check_restore(Flavour::Upstream, Flavour::under_test(), Flavour::under_test(), Flavour::under_test()).await;
 }
 
 #[tokio::test]
 async fn quorate_snapshot_restores_to_quorate() {
-    check(Flavour::under_test(), Flavour::under_test(), Flavour::under_test(), Flavour::under_test()).await;
+    check_restore(Flavour::under_test(), Flavour::under_test(), Flavour::under_test(), Flavour::under_test()).await;
 }
 
 #[tokio::test]
 async fn etcd_starts_on_data_dir_restored_by_quorate_etcdutl() {
-    check(Flavour::Upstream, Flavour::Upstream, Flavour::under_test(), Flavour::Upstream).await;
+    check_restore(Flavour::Upstream, Flavour::Upstream, Flavour::under_test(), Flavour::Upstream).await;
 }
 
 #[tokio::test]
 async fn restore_accepts_redundant_etcd_format_flag() {
-    check_with(Flavour::Upstream, Flavour::Upstream, Flavour::Quorate, Flavour::Upstream, &["--etcd-format"]).await;
+    check_restore_with(Flavour::Upstream, Flavour::Upstream, Flavour::Quorate, Flavour::Upstream, &["--etcd-format"]).await;
 }
 
 #[tokio::test]
 async fn quorate_starts_on_data_dir_restored_with_native_format() {
-    check_with(Flavour::Upstream, Flavour::Upstream, Flavour::Quorate, Flavour::Quorate, &["--native-format"]).await;
+    check_restore_with(Flavour::Upstream, Flavour::Upstream, Flavour::Quorate, Flavour::Quorate, &["--native-format"]).await;
 }
 
 #[tokio::test]
 async fn quorate_starts_on_data_dir_restored_by_upstream_etcdutl() {
-    check(Flavour::Upstream, Flavour::Upstream, Flavour::Upstream, Flavour::under_test()).await;
+    check_restore(Flavour::Upstream, Flavour::Upstream, Flavour::Upstream, Flavour::under_test()).await;
 }
 
 #[tokio::test]
@@ -168,15 +168,15 @@ async fn snapshot_status_matches_upstream() {
     for from in [Flavour::under_test(), Flavour::Upstream] {
         let source = Cluster::single(from).await.unwrap();
         fill(&mut source.client().await.unwrap()).await;
-        let file = source.folder().join("snapshot.db");
+        let file = source.dir().join("snapshot.db");
         save(&source, Flavour::Upstream, &file).await;
         for format in ["simple", "json", "table", "fields"] {
             let arguments = ["snapshot", "status", file.to_str().unwrap(), "-w", format];
             let upstream = Ctl::etcdutl(Flavour::Upstream).unwrap().run(&arguments).await.unwrap();
             let ours = Ctl::etcdutl(Flavour::under_test()).unwrap().run(&arguments).await.unwrap();
-            let moved = Ctl::etcdctl(Flavour::under_test(), &[]).unwrap().run(&arguments).await.unwrap();
-            assert!(moved.stderr.starts_with("Deprecated: Use `etcdutl snapshot status` instead."), "{moved:?}");
-            for own in [ours, moved] {
+            let deprecated = Ctl::etcdctl(Flavour::under_test(), &[]).unwrap().run(&arguments).await.unwrap();
+            assert!(deprecated.stderr.starts_with("Deprecated: Use `etcdutl snapshot status` instead."), "{deprecated:?}");
+            for own in [ours, deprecated] {
                 let (stdout, code) = (&upstream.stdout, upstream.code);
                 assert_eq!((&own.stdout, own.code), (stdout, code), "a snapshot of {from} as {format}");
             }
@@ -188,14 +188,14 @@ async fn snapshot_status_matches_upstream() {
 async fn restore_rejects_snapshot_with_flipped_bit() {
     let source = Cluster::single(Flavour::under_test()).await.unwrap();
     fill(&mut source.client().await.unwrap()).await;
-    let file = source.folder().join("snapshot.db");
+    let file = source.dir().join("snapshot.db");
     save(&source, Flavour::under_test(), &file).await;
     let mut bytes = std::fs::read(&file).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(&file, bytes).unwrap();
     for (at, utl) in [Flavour::under_test(), Flavour::Upstream].into_iter().enumerate() {
-        let data_dir = source.folder().join(format!("restored-{at}"));
+        let data_dir = source.dir().join(format!("restored-{at}"));
         let arguments = ["snapshot", "restore", file.to_str().unwrap(), "--data-dir", data_dir.to_str().unwrap()];
         let output = Ctl::etcdutl(utl).unwrap().run(&arguments).await.unwrap();
         assert_ne!(output.code, 0, "{utl} restored a corrupt snapshot");

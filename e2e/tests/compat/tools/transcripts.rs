@@ -3,7 +3,7 @@
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::transcript::{Step, difference, record, step, steps, typed};
+use quorate_e2e::transcript::{Step, difference, record, step, steps, with_stdin};
 
 /// Commands for keys, values and revisions in every output format.
 const KV: &[Step] = &[
@@ -19,7 +19,7 @@ const KV: &[Step] = &[
     step("put a/1 one"),
     step("put a/2 two"),
     step("put a/3 three"),
-    typed("put a/4", "from standard input"),
+    with_stdin("put a/4", "from standard input"),
     step("get a/ --prefix"),
     step("get a/ --prefix --keys-only"),
     step("get a/ --prefix --count-only -w fields"),
@@ -44,11 +44,11 @@ const KV: &[Step] = &[
 /// Transactions on standard input.
 const TXN: &[Step] = &[
     step("put k 1"),
-    typed("txn", "value(\"k\") = \"1\"\n\nput k 2\nget k\n\nget k\n\n"),
-    typed("txn -w json", "mod(\"k\") > \"100\"\n\nput k 3\n\nget k\ndel k\n\n"),
-    typed("txn -w fields", "version(\"k\") = \"0\"\n\nput k 4\n\n\n"),
-    typed("txn", "create(\"k\") = \"x\"\n\n\n\n"),
-    typed("txn", "\nput k 1\nput k 2\n\n\n"),
+    with_stdin("txn", "value(\"k\") = \"1\"\n\nput k 2\nget k\n\nget k\n\n"),
+    with_stdin("txn -w json", "mod(\"k\") > \"100\"\n\nput k 3\n\nget k\ndel k\n\n"),
+    with_stdin("txn -w fields", "version(\"k\") = \"0\"\n\nput k 4\n\n\n"),
+    with_stdin("txn", "create(\"k\") = \"x\"\n\n\n\n"),
+    with_stdin("txn", "\nput k 1\nput k 2\n\n\n"),
 ];
 
 /// Commands for leases whose output doesn't depend on the clock.
@@ -178,7 +178,7 @@ const USAGE: &[Step] = &steps([
 ]);
 
 /// Commands whose endpoints are missing, invalid or unreachable.
-const NOWHERE: &[Step] = &steps([
+const UNREACHABLE: &[Step] = &steps([
     "get a --endpoints=",
     "member list --endpoints=",
     "endpoint health --endpoints=",
@@ -196,20 +196,20 @@ const NOWHERE: &[Step] = &steps([
 
 /// Invalid lines in a command's input.
 const INPUT: &[Step] = &[
-    typed("txn", "nonsense\n\n\n\n"),
-    typed("txn", "mod(\"a\") =\n\n\n\n"),
-    typed("txn", "mod(\"a\") = \"x\"\n\n\n\n"),
-    typed("txn", "size(\"a\") = \"1\"\n\n\n\n"),
-    typed("txn", "\nput a b --nonsense\n\n\n"),
-    typed("txn", "\nmove a b\n\n\n"),
-    typed("txn", "\nget a --limit x\n\n\n"),
-    typed("txn", "\nge a\n\n\n"),
-    typed("watch -i", "nonsense\nwatch\n\nwatch a b --prefix\n"),
-    typed("watch -i", "watch a --nonsense\n"),
-    typed("watch -i", "watch a --\n"),
+    with_stdin("txn", "nonsense\n\n\n\n"),
+    with_stdin("txn", "mod(\"a\") =\n\n\n\n"),
+    with_stdin("txn", "mod(\"a\") = \"x\"\n\n\n\n"),
+    with_stdin("txn", "size(\"a\") = \"1\"\n\n\n\n"),
+    with_stdin("txn", "\nput a b --nonsense\n\n\n"),
+    with_stdin("txn", "\nmove a b\n\n\n"),
+    with_stdin("txn", "\nget a --limit x\n\n\n"),
+    with_stdin("txn", "\nge a\n\n\n"),
+    with_stdin("watch -i", "nonsense\nwatch\n\nwatch a b --prefix\n"),
+    with_stdin("watch -i", "watch a --nonsense\n"),
+    with_stdin("watch -i", "watch a --\n"),
 ];
 
-async fn session(server: Flavour, client: Flavour, steps: &[Step]) -> String {
+async fn record_transcript(server: Flavour, client: Flavour, steps: &[Step]) -> String {
     let cluster = Cluster::single(server).await.unwrap();
     let ctl = Ctl::etcdctl(client, &cluster.endpoints()).unwrap();
     record(&ctl, steps).await.unwrap()
@@ -219,8 +219,8 @@ async fn check(server: Flavour, client: Flavour) {
     let parts = [("kv", KV), ("txn", TXN), ("lease", LEASE), ("cluster", CLUSTER), ("usage", USAGE), ("input", INPUT)];
     let mut differences = String::new();
     for (name, steps) in parts {
-        let expected = session(Flavour::Upstream, Flavour::Upstream, steps).await;
-        let got = session(server, client, steps).await;
+        let expected = record_transcript(Flavour::Upstream, Flavour::Upstream, steps).await;
+        let got = record_transcript(server, client, steps).await;
         // Test output is shown only if the test fails.
         println!("=== {name}\n{expected}");
         differences += &difference(name, &expected, &got);
@@ -249,7 +249,7 @@ async fn etcdctl_output_matches_upstream_on_quorate() {
 #[tokio::test]
 async fn unreachable_endpoint_errors_match_upstream() {
     let [expected, got] = [Flavour::Upstream, Flavour::under_test()]
-        .map(async |client| record(&Ctl::of(client.etcdctl().unwrap()), NOWHERE).await.unwrap());
+        .map(async |client| record(&Ctl::new(client.etcdctl().unwrap()), UNREACHABLE).await.unwrap());
     let differences = difference("nowhere", &expected.await, &got.await);
     assert!(differences.is_empty(), "{differences}");
 }
@@ -259,8 +259,8 @@ async fn debug_flag_prints_settings_like_upstream_but_hides_password() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let settings = async |client: Flavour, user: &str| {
         let ctl = Ctl::etcdctl(client, &cluster.endpoints()).unwrap().variable("ETCDCTL_HEX", "true");
-        let said = ctl.run(&["endpoint", "health", "--debug", user]).await.unwrap().stderr;
-        said.lines().filter(|line| line.starts_with("ETCDCTL_")).map(str::to_owned).collect::<Vec<_>>()
+        let stderr = ctl.run(&["endpoint", "health", "--debug", user]).await.unwrap().stderr;
+        stderr.lines().filter(|line| line.starts_with("ETCDCTL_")).map(str::to_owned).collect::<Vec<_>>()
     };
     let expected = settings(Flavour::Upstream, "--user=").await;
     assert!(expected.len() > 20, "{expected:?}");

@@ -6,19 +6,19 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::support::namespace::{Namespace, condition, items, once, text, to_bucket, with};
+use crate::support::namespace::{Namespace, condition, items, one_shot_schedule, text, backup_spec, merged};
 
 const POLICIES: &str = "/apis/admissionregistration.k8s.io/v1";
 const SCHEDULE: &str = "etcdbackupschedules/nightly";
 
 /// A backup's ID is derived from its EtcdBackup's creation time, so a delayed backup finishes last but has the oldest
 /// ID. The schedule must not prune its EtcdBackup.
-pub async fn a_delayed_backup_keeps_its_resource(kubernetes: &Kubernetes) {
+pub async fn backup_delayed_by_quota_is_not_pruned(kubernetes: &Kubernetes) {
     let namespace = Namespace::create(kubernetes, "delayed").await;
     namespace.cluster("sample", json!({})).await;
     // The ResourceQuota rejects pods without a CPU limit.
-    namespace.limit(json!({"limits.cpu": "8"})).await;
-    namespace.add("EtcdBackupSchedule", "nightly", once(json!({}))).await;
+    namespace.set_quota(json!({"limits.cpu": "8"})).await;
+    namespace.add("EtcdBackupSchedule", "nightly", one_shot_schedule(json!({}))).await;
     let is_held_up = |backup: &Value| condition(backup, "Complete")["reason"] == "HeldUp";
     let list =
         namespace.until("a backup without a pod", "etcdbackups", |list| items(list).iter().any(is_held_up)).await;
@@ -29,7 +29,7 @@ pub async fn a_delayed_backup_keeps_its_resource(kubernetes: &Kubernetes) {
     namespace.until("the next second", SCHEDULE, has_passed).await;
 
     let limited = json!({"worker": {"resources": {"requests": {"cpu": "10m"}, "limits": {"cpu": "2"}}}});
-    namespace.add("EtcdBackup", "manual", to_bucket(limited)).await;
+    namespace.add("EtcdBackup", "manual", backup_spec(limited)).await;
     namespace.completed("manual").await;
     namespace.delete("resourcequotas/quota").await;
     assert_eq!(namespace.last_success("nightly").await, delayed);
@@ -40,13 +40,13 @@ pub async fn a_delayed_backup_keeps_its_resource(kubernetes: &Kubernetes) {
     assert_eq!(namespace.get(&format!("etcdbackups/{delayed}")).await["status"]["phase"], "Completed");
 }
 
-pub async fn a_backup_waits_for_a_policy_but_not_for_an_injected_sidecar(kubernetes: &Kubernetes) {
+pub async fn backup_waits_for_admission_and_ignores_sidecar(kubernetes: &Kubernetes) {
     let namespace = Namespace::create(kubernetes, "policies").await;
     namespace.cluster("sample", json!({})).await;
     inject_sidecars(namespace).await;
     refuse_jobs(namespace).await;
 
-    namespace.add("EtcdBackup", "now", to_bucket(json!({}))).await;
+    namespace.add("EtcdBackup", "now", backup_spec(json!({}))).await;
     let names_the_policy = |backup: &Value| text(&backup["status"]["message"]).contains("no Jobs today");
     let held = namespace.until("a message about the policy", "etcdbackups/now", names_the_policy).await;
     assert_eq!(held["status"]["phase"], "Pending", "{held:#}");
@@ -70,7 +70,7 @@ async fn inject_sidecars(namespace: Namespace<'_>) {
     let expression = format!("[JSONPatch{{op: 'add', path: '/spec/containers/-', value: {sidecar}}}]");
     let mutation = json!({"patchType": "JSONPatch", "jsonPatch": {"expression": expression}});
     let policy =
-        json!({"matchConstraints": creations("", "pods"), "mutations": [mutation], "reinvocationPolicy": "Never"});
+        json!({"matchConstraints": match_create("", "pods"), "mutations": [mutation], "reinvocationPolicy": "Never"});
     enforce(namespace, "mutating", policy, json!({})).await;
     let has_sidecar = |_, pod: &Value| pod["spec"]["containers"][1]["name"] == "proxy";
     namespace.until_dry_run("pods", &trial_pod(), has_sidecar).await;
@@ -79,10 +79,10 @@ async fn inject_sidecars(namespace: Namespace<'_>) {
 /// Rejects all new Jobs with 422 Invalid, the default of a ValidatingAdmissionPolicy.
 async fn refuse_jobs(namespace: Namespace<'_>) {
     let validation = json!({"expression": "false", "message": "no Jobs today"});
-    let policy = json!({"matchConstraints": creations("batch", "jobs"), "validations": [validation]});
+    let policy = json!({"matchConstraints": match_create("batch", "jobs"), "validations": [validation]});
     enforce(namespace, "validating", policy, json!({"validationActions": ["Deny"]})).await;
     let job = json!({"metadata": {"name": "trial"}, "spec": {"template": trial_pod()}});
-    let is_refused = |code, answer: &Value| code == 422 && text(&answer["message"]).contains("no Jobs today");
+    let is_refused = |code, response: &Value| code == 422 && text(&response["message"]).contains("no Jobs today");
     namespace.until_dry_run("jobs", &job, is_refused).await;
 }
 
@@ -91,7 +91,7 @@ fn trial_pod() -> Value {
     json!({"metadata": {"name": "trial"}, "spec": {"restartPolicy": "Never", "containers": [container]}})
 }
 
-fn creations(group: &str, plural: &str) -> Value {
+fn match_create(group: &str, plural: &str) -> Value {
     let rule = json!({"apiGroups": [group], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": [plural]});
     json!({"resourceRules": [rule]})
 }
@@ -100,7 +100,7 @@ fn creations(group: &str, plural: &str) -> Value {
 async fn enforce(namespace: Namespace<'_>, type_: &str, policy: Value, binding: Value) {
     let selector = json!({"matchLabels": {"kubernetes.io/metadata.name": namespace.name}});
     let binding =
-        with(binding, json!({"policyName": namespace.name, "matchResources": {"namespaceSelector": selector}}));
+        merged(binding, json!({"policyName": namespace.name, "matchResources": {"namespaceSelector": selector}}));
     for (plural, spec) in [("admissionpolicies", policy), ("admissionpolicybindings", binding)] {
         let object = json!({"metadata": {"name": namespace.name}, "spec": spec});
         let path = format!("{POLICIES}/{type_}{plural}");

@@ -3,29 +3,29 @@
 use std::time::Duration;
 
 use hyper::Method;
-use quorate_e2e::kubernetes::operated::LIMIT;
-use quorate_e2e::kubernetes::{Operated, bucket};
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
+use quorate_e2e::kubernetes::{OperatorEnv, bucket};
+use quorate_e2e::wait::{self, Check};
 use serde_json::{Value, json};
 
-use crate::install::verdicts::{TERMINATING, Verdicts};
+use crate::install::kstatus::{TERMINATING, KstatusChecker};
 use crate::support::etcdctl::etcdctl;
-use crate::support::namespace::{resource, single};
+use crate::support::namespace::{resource, single_member_spec};
 use crate::support::store;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const API: &str = "/apis/quorate.io/v1alpha1/namespaces/default";
 
 fn cluster(name: &str, more: Value) -> Value {
-    resource("EtcdCluster", name, single(more))
+    resource("EtcdCluster", name, single_member_spec(more))
 }
 
-async fn apply(site: &Operated, object: &Value) {
-    site.kubernetes.apply(&object.to_string()).await.unwrap();
+async fn apply(env: &OperatorEnv, object: &Value) {
+    env.kubernetes.apply(&object.to_string()).await.unwrap();
 }
 
-async fn until(site: &Operated, what: &str, path: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
-    site.kubernetes.api().until(what, LIMIT, &format!("{API}/{path}"), is_wanted).await.unwrap()
+async fn until(env: &OperatorEnv, what: &str, path: &str, predicate: impl Fn(&Value) -> bool) -> Value {
+    env.kubernetes.api().until(what, CONVERGE_TIMEOUT, &format!("{API}/{path}"), predicate).await.unwrap()
 }
 
 fn phase(wanted: &'static str) -> impl Fn(&Value) -> bool {
@@ -33,170 +33,170 @@ fn phase(wanted: &'static str) -> impl Fn(&Value) -> bool {
 }
 
 /// Returns all completed backups.
-async fn completed(site: &Operated) -> Vec<Value> {
-    let list = site.kubernetes.api().expect(Method::GET, &format!("{API}/etcdbackups"), None).await.unwrap();
+async fn completed(env: &OperatorEnv) -> Vec<Value> {
+    let list = env.kubernetes.api().expect(Method::GET, &format!("{API}/etcdbackups"), None).await.unwrap();
     let all = list["items"].as_array().unwrap().iter();
     all.filter(|backup| backup["status"]["phase"] == "Completed").cloned().collect()
 }
 
-async fn put(site: &Operated, name: &str, key: &str, value: &str) {
-    assert_eq!(etcdctl(&site.kubernetes, name, "default", &["put", key, value]).await, "OK\n");
+async fn put(env: &OperatorEnv, name: &str, key: &str, value: &str) {
+    assert_eq!(etcdctl(&env.kubernetes, name, "default", &["put", key, value]).await, "OK\n");
 }
 
-async fn get(site: &Operated, name: &str, key: &str) -> String {
-    etcdctl(&site.kubernetes, name, "default", &["get", key, "--print-value-only"]).await
+async fn get(env: &OperatorEnv, name: &str, key: &str) -> String {
+    etcdctl(&env.kubernetes, name, "default", &["get", key, "--print-value-only"]).await
 }
 
 /// Waits until the recorder has uploaded the change log up to this revision.
-async fn recorded(site: &Operated, revision: i64) {
-    let inside = site.inside().unwrap();
+async fn wait_recorded(env: &OperatorEnv, revision: i64) {
+    let netns = env.netns_runtime().unwrap();
     let pods = "/api/v1/namespaces/default/pods?labelSelector=quorate.io%2Fschedule%3Doften";
-    wait::until("the recorder", LIMIT, async || {
-        let pods = site.kubernetes.api().expect(Method::GET, pods, None).await?;
+    wait::until("the recorder", CONVERGE_TIMEOUT, async || {
+        let pods = env.kubernetes.api().expect(Method::GET, pods, None).await?;
         let address = pods["items"][0]["status"]["podIP"].as_str().unwrap_or_default().to_owned();
-        let asked = inside.run(async move { text(&address).await }).await?;
-        let said: Value = serde_json::from_str(&asked).unwrap_or_default();
-        let reached = said["recordedTo"]["revision"].as_i64().unwrap_or_default();
-        Ok(if reached >= revision { Look::Yes(()) } else { Look::NotYet(asked) })
+        let body = netns.run(async move { recorder_status(&address).await }).await?;
+        let status: Value = serde_json::from_str(&body).unwrap_or_default();
+        let reached = status["recordedTo"]["revision"].as_i64().unwrap_or_default();
+        Ok(if reached >= revision { Check::Ready(()) } else { Check::Pending(body) })
     })
     .await
     .unwrap();
 }
 
-async fn text(address: &str) -> String {
+async fn recorder_status(address: &str) -> String {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let Ok(mut stream) = tokio::net::TcpStream::connect((address, 8081)).await else { return String::new() };
     let request = "GET /status HTTP/1.1\r\nhost: recorder\r\nconnection: close\r\n\r\n";
-    let mut answer = String::new();
-    let asked = async {
+    let mut response = String::new();
+    let exchange = async {
         stream.write_all(request.as_bytes()).await?;
-        stream.read_to_string(&mut answer).await
+        stream.read_to_string(&mut response).await
     };
-    let _ = tokio::time::timeout(Duration::from_secs(2), asked).await; // After a timeout, the part that was received is used.
-    answer.split("\r\n\r\n").nth(1).unwrap_or_default().to_owned()
+    let _ = tokio::time::timeout(Duration::from_secs(2), exchange).await; // After a timeout, the part that was received is used.
+    response.split("\r\n\r\n").nth(1).unwrap_or_default().to_owned()
 }
 
-async fn revision(site: &Operated, name: &str) -> i64 {
-    let said = etcdctl(&site.kubernetes, name, "default", &["get", "none", "--write-out=json"]).await;
-    serde_json::from_str::<Value>(&said).unwrap()["header"]["revision"].as_i64().unwrap()
+async fn revision(env: &OperatorEnv, name: &str) -> i64 {
+    let output = etcdctl(&env.kubernetes, name, "default", &["get", "none", "--write-out=json"]).await;
+    serde_json::from_str::<Value>(&output).unwrap()["header"]["revision"].as_i64().unwrap()
 }
 
 #[tokio::test]
 async fn scheduled_backups_support_retention_pitr_and_restore() {
-    let mut site = Operated::with_images(1, &bucket::IMAGES).await.unwrap();
-    let verdicts = Verdicts::start(&site.kubernetes);
-    site.kubernetes.apply(bucket::MANIFEST).await.unwrap();
-    apply(&site, &cluster("sample", json!({}))).await;
-    site.running("sample", 1).await.unwrap();
+    let mut env = OperatorEnv::with_images(1, &bucket::IMAGES).await.unwrap();
+    let kstatus = KstatusChecker::start(&env.kubernetes);
+    env.kubernetes.apply(bucket::MANIFEST).await.unwrap();
+    apply(&env, &cluster("sample", json!({}))).await;
+    env.wait_running("sample", 1).await.unwrap();
     for number in 0..20 {
-        put(&site, "sample", &format!("kept/{number}"), "before").await;
+        put(&env, "sample", &format!("kept/{number}"), "before").await;
     }
-    let lease = etcdctl(&site.kubernetes, "sample", "default", &["lease", "grant", "4000"]).await;
+    let lease = etcdctl(&env.kubernetes, "sample", "default", &["lease", "grant", "4000"]).await;
     let lease = lease.split(' ').nth(1).unwrap().to_owned();
-    etcdctl(&site.kubernetes, "sample", "default", &["put", "leased", "x", &format!("--lease={lease}")]).await;
+    etcdctl(&env.kubernetes, "sample", "default", &["put", "leased", "x", &format!("--lease={lease}")]).await;
 
-    a_wrong_schedule_is_explained_and_a_right_one_makes_a_backup(&site).await;
-    a_time_before_a_mistake_can_be_restored(&mut site).await;
+    check_invalid_then_valid_schedule(&env).await;
+    check_pitr(&mut env).await;
 
     // There is another backup every minute, but only two are kept.
-    put(&site, "sample", "last", "word").await;
-    let wanted = revision(&site, "sample").await;
+    put(&env, "sample", "last", "word").await;
+    let wanted = revision(&env, "sample").await;
     let newest = |schedule: &Value| {
         let success = &schedule["status"]["lastSuccess"];
         success["revision"].as_i64() >= Some(wanted) && schedule["status"]["successes"].as_i64() >= Some(3)
     };
     let what = "three backups";
-    let last = site
+    let last = env
         .kubernetes
         .api()
-        .until(what, 2 * LIMIT, &format!("{API}/etcdbackupschedules/often"), newest)
+        .until(what, 2 * CONVERGE_TIMEOUT, &format!("{API}/etcdbackupschedules/often"), newest)
         .await
         .unwrap();
     assert_eq!(last["status"]["backups"], 2, "{last:#}");
-    let is_rehearsed = |schedule: &Value| schedule["status"]["rehearsal"]["lastPassed"].is_string();
-    let rehearsed = until(&site, "a restore drill", "etcdbackupschedules/often", is_rehearsed).await;
-    let conditions = rehearsed["status"]["conditions"].as_array().unwrap();
-    assert!(conditions.iter().any(|one| one["type"] == "Rehearsed" && one["status"] == "True"), "{rehearsed:#}");
+    let drill_passed = |schedule: &Value| schedule["status"]["rehearsal"]["lastPassed"].is_string();
+    let drilled = until(&env, "a restore drill", "etcdbackupschedules/often", drill_passed).await;
+    let conditions = drilled["status"]["conditions"].as_array().unwrap();
+    assert!(conditions.iter().any(|one| one["type"] == "Rehearsed" && one["status"] == "True"), "{drilled:#}");
     let name = last["status"]["lastSuccess"]["name"].as_str().unwrap().to_owned();
-    let backup = site.kubernetes.api().expect(Method::GET, &format!("{API}/etcdbackups/{name}"), None).await.unwrap();
-    assert!(completed(&site).await.len() <= 3);
-    a_deleted_schedule_leaves_no_rehearsal(&site).await;
+    let backup = env.kubernetes.api().expect(Method::GET, &format!("{API}/etcdbackups/{name}"), None).await.unwrap();
+    assert!(completed(&env).await.len() <= 3);
+    check_restore_drill_cleanup(&env).await;
 
     // The cluster and its PVCs are deleted. A single manifest must restore it.
-    site.kubernetes.api().expect(Method::DELETE, &format!("{API}/etcdclusters/sample"), None).await.unwrap();
-    site.gone(&format!("{API}/etcdclusters/sample")).await.unwrap();
+    env.kubernetes.api().expect(Method::DELETE, &format!("{API}/etcdclusters/sample"), None).await.unwrap();
+    env.wait_deleted(&format!("{API}/etcdclusters/sample")).await.unwrap();
     let delete = ["delete", "persistentvolumeclaims", "--selector=quorate.io/cluster=sample", "--wait=true"];
-    site.kubernetes.kubectl(&delete).await.unwrap().success().unwrap();
+    env.kubernetes.kubectl(&delete).await.unwrap().success().unwrap();
     let again = json!({"replicas": 3, "bootstrap": {"restore": {"backupName": name, "bumpRevision": 0}}});
-    apply(&site, &cluster("sample", again)).await;
-    site.running("sample", 3).await.unwrap();
-    assert_eq!(get(&site, "sample", "last").await, "word\n");
-    assert_eq!(Some(revision(&site, "sample").await), backup["status"]["revision"].as_i64());
-    let leased = etcdctl(&site.kubernetes, "sample", "default", &["lease", "timetolive", &lease, "--keys"]).await;
+    apply(&env, &cluster("sample", again)).await;
+    env.wait_running("sample", 3).await.unwrap();
+    assert_eq!(get(&env, "sample", "last").await, "word\n");
+    assert_eq!(Some(revision(&env, "sample").await), backup["status"]["revision"].as_i64());
+    let leased = etcdctl(&env.kubernetes, "sample", "default", &["lease", "timetolive", &lease, "--keys"]).await;
     assert!(leased.contains("granted with TTL(4000s)") && leased.contains("attached keys([leased])"), "{leased}");
     let of_schedules = ["Invalid", "Running", "Waiting", "Suspended"].map(|phase| ("EtcdBackupSchedule", phase));
-    verdicts.check(&of_schedules).await;
+    kstatus.check(&of_schedules).await;
 }
 
-async fn a_wrong_schedule_is_explained_and_a_right_one_makes_a_backup(site: &Operated) {
+async fn check_invalid_then_valid_schedule(env: &OperatorEnv) {
     let mut schedule = json!({
         "apiVersion": "quorate.io/v1alpha1", "kind": "EtcdBackupSchedule", "metadata": {"name": "often"},
         "spec": {"clusterName": "sample", "schedule": "61 * * * *", "immediate": true, "store": bucket::store(),
             "retention": {"keepLast": 2}, "recorder": {"intervalMs": 500}, "rehearsal": {"schedule": "* * * * *"}},
     });
-    apply(site, &schedule).await;
-    let wrong = until(site, "an invalid schedule", "etcdbackupschedules/often", phase("Invalid")).await;
+    apply(env, &schedule).await;
+    let wrong = until(env, "an invalid schedule", "etcdbackupschedules/often", phase("Invalid")).await;
     assert!(wrong["status"]["message"].as_str().unwrap().contains("is not a cron expression of five fields"), "{wrong:#}");
     schedule["spec"]["schedule"] = json!("* * * * *");
-    apply(site, &schedule).await;
+    apply(env, &schedule).await;
     let is_first = |schedule: &Value| schedule["status"]["successes"].as_i64() >= Some(1);
-    let first = until(site, "the first backup", "etcdbackupschedules/often", is_first).await;
+    let first = until(env, "the first backup", "etcdbackupschedules/often", is_first).await;
     assert!(first["status"]["lastSuccess"]["revision"].as_i64() >= Some(22), "{first:#}");
 }
 
 /// Restores the state from one second before keys were deleted by mistake.
-async fn a_time_before_a_mistake_can_be_restored(site: &mut Operated) {
-    put(site, "sample", "kept/late", "after the backup").await;
-    let good = revision(site, "sample").await;
-    recorded(site, good).await;
+async fn check_pitr(env: &mut OperatorEnv) {
+    put(env, "sample", "kept/late", "after the backup").await;
+    let good = revision(env, "sample").await;
+    wait_recorded(env, good).await;
     tokio::time::sleep(Duration::from_millis(1100)).await; // The restore selects a time in whole seconds, so the writes must be further apart.
-    let before = jiff_now();
+    let before = now_rfc3339();
     tokio::time::sleep(Duration::from_millis(1100)).await;
-    let gone = etcdctl(&site.kubernetes, "sample", "default", &["del", "--prefix", "kept/"]).await;
+    let gone = etcdctl(&env.kubernetes, "sample", "default", &["del", "--prefix", "kept/"]).await;
     assert_eq!(gone, "21\n");
-    recorded(site, good + 1).await;
+    wait_recorded(env, good + 1).await;
     let past = json!({"bootstrap": {"restore": {"store": json!({"prefix": "default/sample", "s3": bucket::store()["s3"]}), "select": {"time": before}}}});
-    apply(site, &cluster("past", past)).await;
-    let past = site.running("past", 1).await.unwrap();
-    assert_eq!(get(site, "past", "kept/late").await, "after the backup\n");
+    apply(env, &cluster("past", past)).await;
+    let past = env.wait_running("past", 1).await.unwrap();
+    assert_eq!(get(env, "past", "kept/late").await, "after the backup\n");
     let restored = &past["status"]["restored"];
     assert_eq!(restored["revision"], good, "{restored:#}");
-    assert!(revision(site, "past").await >= 1_000_000_000, "the revision must be bumped so that watchers resync");
+    assert!(revision(env, "past").await >= 1_000_000_000, "the revision must be bumped so that watchers resync");
 }
 
 /// Deleting the schedule must also delete the cluster and PVC of a running restore drill.
-async fn a_deleted_schedule_leaves_no_rehearsal(site: &Operated) {
-    let (path, rest) = (format!("{API}/etcdbackupschedules/often"), json!({"spec": {"suspend": true}}));
-    site.kubernetes.api().expect(Method::PATCH, &path, Some(&rest)).await.unwrap();
-    until(site, "a suspended schedule", "etcdbackupschedules/often", phase("Suspended")).await;
-    site.kubernetes.api().expect(Method::DELETE, &format!("{API}/etcdbackupschedules/often"), None).await.unwrap();
-    let only_ours = |list: &Value| {
+async fn check_restore_drill_cleanup(env: &OperatorEnv) {
+    let (path, suspend) = (format!("{API}/etcdbackupschedules/often"), json!({"spec": {"suspend": true}}));
+    env.kubernetes.api().expect(Method::PATCH, &path, Some(&suspend)).await.unwrap();
+    until(env, "a suspended schedule", "etcdbackupschedules/often", phase("Suspended")).await;
+    env.kubernetes.api().expect(Method::DELETE, &format!("{API}/etcdbackupschedules/often"), None).await.unwrap();
+    let has_no_drills = |list: &Value| {
         let names = list["items"].as_array().unwrap().iter().map(|object| object["metadata"]["name"].as_str().unwrap());
         names.clone().count() > 0 && names.into_iter().all(|name| !name.contains("rehearsal-"))
     };
-    until(site, "the deletion of restore drill clusters", "etcdclusters", only_ours).await;
-    let claims = "/api/v1/namespaces/default/persistentvolumeclaims";
-    site.kubernetes.api().until("the deletion of restore drill PVCs", LIMIT, claims, only_ours).await.unwrap();
+    until(env, "the deletion of restore drill clusters", "etcdclusters", has_no_drills).await;
+    let pvcs = "/api/v1/namespaces/default/persistentvolumeclaims";
+    env.kubernetes.api().until("the deletion of restore drill PVCs", CONVERGE_TIMEOUT, pvcs, has_no_drills).await.unwrap();
 }
 
 #[tokio::test]
 async fn in_place_restore_runs_only_after_cluster_id_is_confirmed() {
-    let mut site = Operated::with_images(1, &bucket::IMAGES).await.unwrap();
-    let verdicts = Verdicts::start(&site.kubernetes);
-    site.kubernetes.apply(bucket::MANIFEST).await.unwrap();
-    apply(&site, &cluster("sample", json!({}))).await;
-    let running = site.running("sample", 1).await.unwrap();
-    put(&site, "sample", "a", "old").await;
+    let mut env = OperatorEnv::with_images(1, &bucket::IMAGES).await.unwrap();
+    let kstatus = KstatusChecker::start(&env.kubernetes);
+    env.kubernetes.apply(bucket::MANIFEST).await.unwrap();
+    apply(&env, &cluster("sample", json!({}))).await;
+    let running = env.wait_running("sample", 1).await.unwrap();
+    put(&env, "sample", "a", "old").await;
     let backup = |name: &str, more: Value| {
         let mut spec = json!({"clusterName": "sample", "store": bucket::store(), "retries": 0});
         spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -204,121 +204,121 @@ async fn in_place_restore_runs_only_after_cluster_id_is_confirmed() {
     };
     // A backup with a missing Secret waits and names the Secret.
     let nowhere = json!({"s3": {"bucket": "backups", "endpoint": "http://store.default.svc:7070", "credentialsSecret": "absent"}});
-    apply(&site, &backup("lost", json!({"store": nowhere}))).await;
-    let lost = until(&site, "a missing Secret", "etcdbackups/lost", phase("Pending")).await;
+    apply(&env, &backup("lost", json!({"store": nowhere}))).await;
+    let lost = until(&env, "a missing Secret", "etcdbackups/lost", phase("Pending")).await;
     assert!(lost["status"]["message"].as_str().unwrap().contains("there is no Secret absent"), "{lost:#}");
-    site.kubernetes.api().expect(Method::DELETE, &format!("{API}/etcdbackups/lost"), None).await.unwrap();
+    env.kubernetes.api().expect(Method::DELETE, &format!("{API}/etcdbackups/lost"), None).await.unwrap();
     let bucket = json!({"s3": {"bucket": "none-such", "endpoint": "http://store.default.svc:7070", "credentialsSecret": "store"}});
-    apply(&site, &backup("nowhere", json!({"store": bucket}))).await;
-    let failed = until(&site, "a missing bucket", "etcdbackups/nowhere", phase("Failed")).await;
+    apply(&env, &backup("nowhere", json!({"store": bucket}))).await;
+    let failed = until(&env, "a missing bucket", "etcdbackups/nowhere", phase("Failed")).await;
     assert_eq!(failed["status"]["conditions"][0]["reason"], "StoreMissing", "{failed:#}");
-    failures_reach_restores_and_schedules(&site, &running, bucket).await;
+    failures_reach_restores_and_schedules(&env, &running, bucket).await;
 
-    apply(&site, &backup("good", json!({"deletionPolicy": "Delete"}))).await;
-    let good = until(&site, "a backup", "etcdbackups/good", phase("Completed")).await;
+    apply(&env, &backup("good", json!({"deletionPolicy": "Delete"}))).await;
+    let good = until(&env, "a backup", "etcdbackups/good", phase("Completed")).await;
     assert_eq!(good["status"]["clusterId"], running["status"]["clusterId"], "{good:#}");
-    put(&site, "sample", "a", "new").await;
+    put(&env, "sample", "a", "new").await;
 
     let restore = |confirm: Value| {
         json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdRestore", "metadata": {"name": "back"},
             "spec": {"clusterName": "sample", "origin": {"backupName": "good"}, "confirm": confirm}})
     };
-    apply(&site, &restore(json!("beef"))).await;
+    apply(&env, &restore(json!("beef"))).await;
     let id = running["status"]["clusterId"].as_str().unwrap();
-    let asks = until(&site, "a request for confirmation", "etcdrestores/back", phase("Pending")).await;
-    assert!(asks["status"]["message"].as_str().unwrap().contains(&format!("set spec.confirm to {id:?}")), "{asks:#}");
-    assert_eq!(get(&site, "sample", "a").await, "new\n");
-    apply(&site, &restore(json!(id))).await;
-    site.kill().await.unwrap();
-    site.launch().unwrap();
-    until(&site, "the fetched data", "etcdrestores/back", phase("Restoring")).await;
+    let pending = until(&env, "a request for confirmation", "etcdrestores/back", phase("Pending")).await;
+    assert!(pending["status"]["message"].as_str().unwrap().contains(&format!("set spec.confirm to {id:?}")), "{pending:#}");
+    assert_eq!(get(&env, "sample", "a").await, "new\n");
+    apply(&env, &restore(json!(id))).await;
+    env.kill().await.unwrap();
+    env.launch().unwrap();
+    until(&env, "the fetched data", "etcdrestores/back", phase("Restoring")).await;
     // After this point the restore no longer needs the store.
     let secret = "/api/v1/namespaces/default/secrets/store";
-    site.kubernetes.api().expect(Method::DELETE, secret, None).await.unwrap();
-    until(&site, "the old data", "etcdrestores/back", phase("Completed")).await;
-    site.kubernetes.apply(bucket::MANIFEST).await.unwrap();
-    let replaced = site.running("sample", 1).await.unwrap();
+    env.kubernetes.api().expect(Method::DELETE, secret, None).await.unwrap();
+    until(&env, "the old data", "etcdrestores/back", phase("Completed")).await;
+    env.kubernetes.apply(bucket::MANIFEST).await.unwrap();
+    let replaced = env.wait_running("sample", 1).await.unwrap();
     assert_ne!(replaced["status"]["clusterId"], running["status"]["clusterId"]);
-    assert_eq!(get(&site, "sample", "a").await, "old\n");
+    assert_eq!(get(&env, "sample", "a").await, "old\n");
     // The old member's PVC is kept next to the new one.
-    let claims = site
+    let pvcs = env
         .kubernetes
         .kubectl(&["get", "pvc", "--selector=quorate.io/cluster=sample", "--output=name"])
         .await
         .unwrap();
-    assert_eq!(claims.success().unwrap().lines().count(), 2);
+    assert_eq!(pvcs.success().unwrap().lines().count(), 2);
 
     // With `deletionPolicy: Delete`, deleting the resource also deletes the backup from the store.
-    site.kubernetes.api().expect(Method::DELETE, &format!("{API}/etcdbackups/good"), None).await.unwrap();
-    site.gone(&format!("{API}/etcdbackups/good")).await.unwrap();
+    env.kubernetes.api().expect(Method::DELETE, &format!("{API}/etcdbackups/good"), None).await.unwrap();
+    env.wait_deleted(&format!("{API}/etcdbackups/good")).await.unwrap();
     let gone = json!({"bootstrap": {"restore": {"store": {"prefix": "default/sample", "s3": bucket::store()["s3"]}}}});
-    apply(&site, &cluster("none", gone)).await;
-    let waits = until(&site, "a missing backup", "etcdclusters/none", |cluster| {
+    apply(&env, &cluster("none", gone)).await;
+    let waits = until(&env, "a missing backup", "etcdclusters/none", |cluster| {
         cluster["status"]["message"].as_str().is_some_and(|message| message.contains("this store has no backup"))
     })
     .await;
     assert_eq!(waits["status"]["phase"], "Forming", "{waits:#}");
-    site.kubernetes.kubectl(&["delete", "etcdcluster/none", "--cascade=foreground"]).await.unwrap().success().unwrap();
+    env.kubernetes.kubectl(&["delete", "etcdcluster/none", "--cascade=foreground"]).await.unwrap().success().unwrap();
     let of_backups = ["Pending", "Running", "Completed", "Failed", TERMINATING].map(|phase| ("EtcdBackup", phase));
     let of_restores = ["Pending", "Checking", "Restoring", "Completed", "Failed"].map(|phase| ("EtcdRestore", phase));
     let others = [("EtcdBackupSchedule", "Failing"), ("EtcdCluster", TERMINATING)];
-    verdicts.check(&[&of_backups[..], &of_restores, &others].concat()).await;
+    kstatus.check(&[&of_backups[..], &of_restores, &others].concat()).await;
 }
 
 /// A restore of the failed backup `nowhere` fails, and so does a schedule for its store.
-async fn failures_reach_restores_and_schedules(site: &Operated, cluster: &Value, store: Value) {
+async fn failures_reach_restores_and_schedules(env: &OperatorEnv, cluster: &Value, store: Value) {
     let restore = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdRestore", "metadata": {"name": "vain"},
         "spec": {"clusterName": "sample", "origin": {"backupName": "nowhere"}, "confirm": cluster["status"]["clusterId"]}});
     let schedule = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdBackupSchedule", "metadata": {"name": "vain"},
         "spec": {"clusterName": "sample", "schedule": "0 0 1 1 *", "immediate": true, "retries": 0, "store": store}});
     for object in [restore, schedule] {
-        apply(site, &object).await;
+        apply(env, &object).await;
     }
-    let failed = until(site, "a failed restore", "etcdrestores/vain", phase("Failed")).await;
+    let failed = until(env, "a failed restore", "etcdrestores/vain", phase("Failed")).await;
     assert!(failed["status"]["message"].as_str().unwrap().contains("nowhere"), "{failed:#}");
-    let failing = until(site, "a failing schedule", "etcdbackupschedules/vain", phase("Failing")).await;
+    let failing = until(env, "a failing schedule", "etcdbackupschedules/vain", phase("Failing")).await;
     assert!(failing["status"]["message"].as_str().unwrap().contains("NoSuchBucket"), "{failing:#}");
-    site.kubernetes.api().expect(Method::DELETE, &format!("{API}/etcdbackupschedules/vain"), None).await.unwrap();
+    env.kubernetes.api().expect(Method::DELETE, &format!("{API}/etcdbackupschedules/vain"), None).await.unwrap();
 }
 
 #[tokio::test]
 async fn backups_complete_despite_killed_operator_and_workers() {
     const ROUNDS: usize = 20;
-    const AT_ONCE: usize = 4;
-    let mut site = Operated::with_images(1, &bucket::IMAGES).await.unwrap();
-    site.kubernetes.apply(bucket::MANIFEST).await.unwrap();
-    apply(&site, &cluster("sample", json!({}))).await;
-    site.running("sample", 1).await.unwrap();
+    const CONCURRENCY: usize = 4;
+    let mut env = OperatorEnv::with_images(1, &bucket::IMAGES).await.unwrap();
+    env.kubernetes.apply(bucket::MANIFEST).await.unwrap();
+    apply(&env, &cluster("sample", json!({}))).await;
+    env.wait_running("sample", 1).await.unwrap();
     for number in 0..40 {
-        put(&site, "sample", &format!("key/{number}"), &"v".repeat(10_000)).await;
+        put(&env, "sample", &format!("key/{number}"), &"v".repeat(10_000)).await;
     }
     let name = |number: usize| format!("backup-{number:02}");
-    for first in (0..ROUNDS).step_by(AT_ONCE) {
-        for number in first..first + AT_ONCE {
+    for first in (0..ROUNDS).step_by(CONCURRENCY) {
+        for number in first..first + CONCURRENCY {
             let spec = json!({"clusterName": "sample", "store": bucket::store(), "retries": 20});
             let name = name(number);
-            apply(&site, &json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdBackup", "metadata": {"name": name}, "spec": spec}))
+            apply(&env, &json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdBackup", "metadata": {"name": name}, "spec": spec}))
                 .await;
             tokio::time::sleep(Duration::from_millis(rand::random_range(0..1500))).await;
             if number % 2 == 0 {
-                site.kill().await.unwrap();
-                site.launch().unwrap();
+                env.kill().await.unwrap();
+                env.launch().unwrap();
             } else {
                 let kill =
                     ["delete", "pods", "--selector=quorate.io/backup", "--grace-period=0", "--force", "--wait=false"];
-                site.kubernetes.kubectl(&kill).await.unwrap().success().unwrap();
+                env.kubernetes.kubectl(&kill).await.unwrap().success().unwrap();
             }
         }
-        for number in first..first + AT_ONCE {
+        for number in first..first + CONCURRENCY {
             let path = format!("etcdbackups/{}", name(number));
-            until(&site, "an interrupted backup", &path, phase("Completed")).await;
+            until(&env, "an interrupted backup", &path, phase("Completed")).await;
         }
     }
     // Each backup must exist once and be complete. The unfinished files of killed pods must be gone.
-    let ids = store::ids(&site.kubernetes, "default/sample").await;
+    let ids = store::ids(&env.kubernetes, "default/sample").await;
     assert_eq!(ids.len(), ROUNDS, "{ids:#?}");
     for id in ids {
-        let verified = store::ask(&site.kubernetes, "default/sample", &["verify", "--id", &id]).await;
+        let verified = store::run_backup_tool(&env.kubernetes, "default/sample", &["verify", "--id", &id]).await;
         assert_eq!(verified.last().unwrap()["verified"]["id"], id, "{verified:#?}");
     }
     let pods = format!("{PODS}?labelSelector=quorate.io%2Fbackup");
@@ -326,22 +326,22 @@ async fn backups_complete_despite_killed_operator_and_workers() {
         let all = list["items"].as_array().unwrap();
         all.iter().all(|pod| matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed")))
     };
-    site.kubernetes.api().until("the exit of all backup pods", LIMIT, &pods, ended).await.unwrap();
+    env.kubernetes.api().until("the exit of all backup pods", CONVERGE_TIMEOUT, &pods, ended).await.unwrap();
 
     // A snapshot file that was copied to the store manually isn't listed as a backup, but a cluster can be created from it.
-    let file = site.kubernetes.folder().join("monday.db").display().to_string();
-    etcdctl(&site.kubernetes, "sample", "default", &["snapshot", "save", &file]).await;
+    let file = env.kubernetes.dir().join("monday.db").display().to_string();
+    etcdctl(&env.kubernetes, "sample", "default", &["snapshot", "save", &file]).await;
     let copy = ["cp", &file, "store:/data/backups/monday.db", "--container=shell"];
-    site.kubernetes.kubectl(&copy).await.unwrap().success().unwrap();
+    env.kubernetes.kubectl(&copy).await.unwrap().success().unwrap();
     let monday = json!({"bootstrap": {"restore": {"snapshot": "monday.db", "store": {"prefix": "", "s3": bucket::store()["s3"]}}}});
-    apply(&site, &cluster("monday", monday)).await;
-    let restored = site.running("monday", 1).await.unwrap();
+    apply(&env, &cluster("monday", monday)).await;
+    let restored = env.wait_running("monday", 1).await.unwrap();
     assert_eq!(restored["status"]["restored"]["id"], "monday.db", "{restored:#}");
-    assert_eq!(get(&site, "monday", "key/39").await, get(&site, "sample", "key/39").await);
+    assert_eq!(get(&env, "monday", "key/39").await, get(&env, "sample", "key/39").await);
 }
 
 /// Returns the current time in the format of the Kubernetes API.
-fn jiff_now() -> String {
+fn now_rfc3339() -> String {
     let now = time::OffsetDateTime::now_utc();
     let date = format!("{:04}-{:02}-{:02}", now.year(), u8::from(now.month()), now.day());
     format!("{date}T{:02}:{:02}:{:02}Z", now.hour(), now.minute(), now.second())

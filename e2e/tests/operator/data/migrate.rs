@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use etcd_client::{Client, Txn, TxnOp};
 use hyper::Method;
-use quorate_e2e::history::Dial;
-use quorate_e2e::kubernetes::operated::LIMIT;
-use quorate_e2e::kubernetes::{Image, Operated};
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::history::Dialer;
+use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
+use quorate_e2e::kubernetes::{Image, OperatorEnv};
+use quorate_e2e::wait::{self, Check};
 use serde_json::{Value, json};
 
 use crate::support::etcdctl::etcdctl;
@@ -17,7 +17,7 @@ use crate::support::etcdctl::etcdctl;
 const KEYS: usize = 100_000;
 const KEYS_PER_TRANSACTION: usize = 100;
 /// Pause between two writes. Without it, six members would starve Kubernetes of CPU.
-const PAUSE: Duration = Duration::from_millis(10);
+const WRITE_INTERVAL: Duration = Duration::from_millis(10);
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 
 fn cluster(name: &str, more: &Value) -> String {
@@ -29,14 +29,14 @@ fn cluster(name: &str, more: &Value) -> String {
 
 /// Repeats a write until it is acknowledged, because an election may lose it.
 async fn commit(client: &mut Client, operations: Vec<TxnOp>) {
-    let begun = Instant::now();
+    let started = Instant::now();
     while let Err(error) = client.txn(Txn::new().and_then(operations.clone())).await {
-        assert!(begun.elapsed() < LIMIT, "{error}");
-        tokio::time::sleep(PAUSE).await;
+        assert!(started.elapsed() < CONVERGE_TIMEOUT, "{error}");
+        tokio::time::sleep(WRITE_INTERVAL).await;
     }
 }
 
-async fn fill(dial: Dial) {
+async fn fill(dial: Dialer) {
     let mut client = dial.connect(0).await.unwrap();
     for first in (0..KEYS).step_by(KEYS_PER_TRANSACTION) {
         let puts = (first..first + KEYS_PER_TRANSACTION)
@@ -46,7 +46,7 @@ async fn fill(dial: Dial) {
 }
 
 /// Writes and deletes keys until `stop` is set, and records the number of the last acknowledged write.
-async fn write(dial: Dial, stop: Arc<AtomicBool>, acknowledged: Arc<AtomicU64>) {
+async fn write(dial: Dialer, stop: Arc<AtomicBool>, acknowledged: Arc<AtomicU64>) {
     let mut client = dial.connect(0).await.unwrap();
     let mut number = 0;
     while !stop.load(Ordering::Relaxed) {
@@ -57,43 +57,43 @@ async fn write(dial: Dial, stop: Arc<AtomicBool>, acknowledged: Arc<AtomicU64>) 
             commit(&mut client, vec![TxnOp::delete(format!("live/{}", (number * 7 + 1) % 1000), None)]).await;
         }
         acknowledged.store(number, Ordering::Relaxed);
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(WRITE_INTERVAL).await;
     }
 }
 
-async fn hash(site: &Operated, name: &str, revision: i64) -> Vec<i64> {
+async fn hash(env: &OperatorEnv, name: &str, revision: i64) -> Vec<i64> {
     let arguments = ["endpoint", "hashkv", &format!("--rev={revision}"), "--cluster", "--write-out=json"];
-    let said: Value = serde_json::from_str(&etcdctl(&site.kubernetes, name, "default", &arguments).await).unwrap();
-    said.as_array().unwrap().iter().map(|one| one["HashKV"]["hash"].as_i64().unwrap()).collect()
+    let reported: Value = serde_json::from_str(&etcdctl(&env.kubernetes, name, "default", &arguments).await).unwrap();
+    reported.as_array().unwrap().iter().map(|one| one["HashKV"]["hash"].as_i64().unwrap()).collect()
 }
 
 #[tokio::test]
 async fn migration_from_etcd_under_load_loses_no_data() {
-    let mut site = Operated::with_images(1, &[Image::UpstreamEtcd]).await.unwrap();
+    let mut env = OperatorEnv::with_images(1, &[Image::UpstreamEtcd]).await.unwrap();
     let image = Image::UpstreamEtcd.name();
     let (repository, tag) = image.rsplit_once(':').unwrap();
     let upstream = json!({"image": {"repository": repository, "tag": tag, "pullPolicy": "Never"}});
-    site.kubernetes.apply(&cluster("old", &upstream)).await.unwrap();
-    site.running("old", 3).await.unwrap();
-    let old = site.dial("old").await.unwrap();
-    let inside = site.inside().unwrap();
-    inside.run(fill(old.clone())).await.unwrap();
-    let lease = etcdctl(&site.kubernetes, "old", "default", &["lease", "grant", "4000"]).await;
+    env.kubernetes.apply(&cluster("old", &upstream)).await.unwrap();
+    env.wait_running("old", 3).await.unwrap();
+    let old = env.dial("old").await.unwrap();
+    let netns = env.netns_runtime().unwrap();
+    netns.run(fill(old.clone())).await.unwrap();
+    let lease = etcdctl(&env.kubernetes, "old", "default", &["lease", "grant", "4000"]).await;
     let lease = lease.split(' ').nth(1).unwrap().to_owned();
-    etcdctl(&site.kubernetes, "old", "default", &["put", "leased", "x", &format!("--lease={lease}")]).await;
+    etcdctl(&env.kubernetes, "old", "default", &["put", "leased", "x", &format!("--lease={lease}")]).await;
 
     let (stop, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-    let (inside, writes) = (site.inside().unwrap(), write(old, stop.clone(), acknowledged.clone()));
-    let writer = tokio::spawn(async move { inside.run(writes).await });
+    let (netns, writes) = (env.netns_runtime().unwrap(), write(old, stop.clone(), acknowledged.clone()));
+    let writer = tokio::spawn(async move { netns.run(writes).await });
     let migrate = json!({
         "image": {"pullPolicy": "Never"},
         "bootstrap": {"migrate": {"endpoints": ["https://old-client.default.svc:2379"], "tlsSecret": "old-client-tls"}},
     });
-    site.kubernetes.apply(&cluster("new", &migrate)).await.unwrap();
+    env.kubernetes.apply(&cluster("new", &migrate)).await.unwrap();
     let follows = |status: &Value| {
         status["ready"] == "3/3" && status["migration"]["phase"] == "Following" && status["migration"]["lag"] == 0
     };
-    let following = site.until("new", "the mirror", follows).await.unwrap();
+    let following = env.until("new", "the mirror", follows).await.unwrap();
     let is_available = |status: &Value| {
         status["conditions"].as_array().unwrap().iter().any(|one| one["type"] == "Available" && one["status"] == "True")
     };
@@ -104,17 +104,17 @@ async fn migration_from_etcd_under_load_loses_no_data() {
     writer.await.unwrap().unwrap();
     let last = acknowledged.load(Ordering::Relaxed);
     let stopped = Instant::now();
-    site.change("new", json!({"cutOver": true})).await.unwrap();
-    let done = site.until("new", "the cut", |status| status["migration"]["phase"] == "Done").await.unwrap();
+    env.patch_spec("new", json!({"cutOver": true})).await.unwrap();
+    let done = env.until("new", "the cut", |status| status["migration"]["phase"] == "Done").await.unwrap();
     println!("cut over {:?} after the last write", stopped.elapsed());
     let migration = &done["status"]["migration"];
-    let (revision, said) = (migration["revision"].as_i64().unwrap(), migration["hashKv"].as_i64().unwrap());
+    let (revision, reported) = (migration["revision"].as_i64().unwrap(), migration["hashKv"].as_i64().unwrap());
     for name in ["old", "new"] {
-        assert_eq!(hash(&site, name, revision).await, [said; 3], "{name} at {revision}");
+        assert_eq!(hash(&env, name, revision).await, [reported; 3], "{name} at {revision}");
     }
-    site.running("new", 3).await.unwrap();
+    env.wait_running("new", 3).await.unwrap();
     let count = etcdctl(
-        &site.kubernetes,
+        &env.kubernetes,
         "new",
         "default",
         &["get", "--prefix", "kept/", "--count-only", "--write-out=fields"],
@@ -122,16 +122,16 @@ async fn migration_from_etcd_under_load_loses_no_data() {
     .await;
     assert!(count.contains(&format!("\"Count\" : {KEYS}")), "{count}");
     let newest =
-        etcdctl(&site.kubernetes, "new", "default", &["get", &format!("live/{}", last % 1000), "--print-value-only"])
+        etcdctl(&env.kubernetes, "new", "default", &["get", &format!("live/{}", last % 1000), "--print-value-only"])
             .await;
     assert_eq!(newest.trim(), last.to_string());
-    let leased = etcdctl(&site.kubernetes, "new", "default", &["lease", "timetolive", &lease, "--keys"]).await;
+    let leased = etcdctl(&env.kubernetes, "new", "default", &["lease", "timetolive", &lease, "--keys"]).await;
     assert!(leased.contains("leased"), "{leased}");
-    assert_eq!(etcdctl(&site.kubernetes, "new", "default", &["put", "after", "the cut"]).await, "OK\n");
-    wait::until("the deletion of the mirror", LIMIT, async || {
-        let left = site.kubernetes.api().expect(Method::GET, DEPLOYMENTS, None).await?;
+    assert_eq!(etcdctl(&env.kubernetes, "new", "default", &["put", "after", "the cut"]).await, "OK\n");
+    wait::until("the deletion of the mirror", CONVERGE_TIMEOUT, async || {
+        let left = env.kubernetes.api().expect(Method::GET, DEPLOYMENTS, None).await?;
         let left = left["items"].as_array().map_or(0, Vec::len);
-        Ok(if left == 0 { Look::Yes(()) } else { Look::NotYet(format!("{left} deployments")) })
+        Ok(if left == 0 { Check::Ready(()) } else { Check::Pending(format!("{left} deployments")) })
     })
     .await
     .unwrap();

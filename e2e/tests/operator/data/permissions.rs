@@ -15,42 +15,42 @@ fn members(cluster: &Value) -> &[Value] {
     cluster["status"]["members"].as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Panics if the operator has started to replace a member. `records` are the EtcdMembers from before.
-async fn assert_same_members(namespace: Namespace<'_>, records: &Value) {
+/// Panics if the operator has started to replace a member. `etcd_members` are the EtcdMembers from before.
+async fn assert_same_members(namespace: Namespace<'_>, etcd_members: &Value) {
     let specs = |list: &Value| items(list).iter().map(|member| member["spec"].clone()).collect::<Vec<_>>();
-    assert_eq!(specs(&namespace.get("etcdmembers").await), specs(records));
+    assert_eq!(specs(&namespace.get("etcdmembers").await), specs(etcd_members));
 }
 
-pub async fn a_member_is_replaced_for_lost_data_but_not_for_wrong_permissions(kubernetes: &Kubernetes) {
+pub async fn member_is_replaced_on_data_loss_but_not_on_eacces(kubernetes: &Kubernetes) {
     let namespace = Namespace::create(kubernetes, "permissions").await;
     // By default, a server that has lost data rejoins as a new member on its own. With this flag it exits, and the
     // operator decides.
     let etcd = json!({"extraArgs": ["--on-data-loss=stop"]});
     let cluster = namespace.cluster("sample", json!({"replicas": 3, "etcd": etcd})).await;
     namespace.put("sample", "greeting", "hello").await;
-    let records = namespace.get("etcdmembers").await;
+    let etcd_members = namespace.get("etcdmembers").await;
     let name = text(&members(&cluster).iter().find(|member| member["role"] == "Follower").unwrap()["name"]);
-    let (pod, claim) = (format!("pods/{name}"), namespace.get(&format!("persistentvolumeclaims/data-{name}")).await);
-    let log = kubernetes.node(1).volumes().join(text(&claim["spec"]["volumeName"])).join("data/member/wal");
+    let (pod, pvc) = (format!("pods/{name}"), namespace.get(&format!("persistentvolumeclaims/data-{name}")).await);
+    let wal_dir = kubernetes.node(1).volumes().join(text(&pvc["spec"]["volumeName"])).join("data/member/wal");
     let is_listed = |cluster: &Value| members(cluster).iter().any(|member| member["name"] == name);
     let serves_again = async || {
         namespace.until("a ready pod", &pod, |pod| is_true(pod, "Ready")).await;
         namespace.ready(CLUSTER).await;
-        assert_same_members(namespace, &records).await;
+        assert_same_members(namespace, &etcd_members).await;
     };
 
-    let usual = std::fs::metadata(&log).unwrap().permissions();
-    std::fs::set_permissions(&log, Permissions::from_mode(0o000)).unwrap();
+    let usual = std::fs::metadata(&wal_dir).unwrap().permissions();
+    std::fs::set_permissions(&wal_dir, Permissions::from_mode(0o000)).unwrap();
     namespace.delete(&pod).await;
     let names_the_error = |cluster: &Value| {
         assert!(is_listed(cluster), "{name} was replaced: {cluster:#}");
         cluster["status"].to_string().contains("Permission denied")
     };
     namespace.until("a message about the permissions", CLUSTER, names_the_error).await;
-    assert_same_members(namespace, &records).await;
+    assert_same_members(namespace, &etcd_members).await;
     let has_restarted = |pod: &Value| pod["status"]["containerStatuses"][0]["restartCount"].as_i64() >= Some(1);
     namespace.until("another attempt", &pod, has_restarted).await;
-    std::fs::set_permissions(&log, usual).unwrap();
+    std::fs::set_permissions(&wal_dir, usual).unwrap();
     serves_again().await;
 
     // The error stays in the container's `lastState`, even while the pod terminates. It must not trigger a replacement.
@@ -60,7 +60,7 @@ pub async fn a_member_is_replaced_for_lost_data_but_not_for_wrong_permissions(ku
     namespace.delete(&pod).await;
     serves_again().await;
 
-    std::fs::rename(&log, log.with_file_name("moved-away")).unwrap();
+    std::fs::rename(&wal_dir, wal_dir.with_file_name("moved-away")).unwrap();
     namespace.delete(&pod).await;
     namespace.until("another member", CLUSTER, |cluster| !is_listed(cluster) && is_true(cluster, "Ready")).await;
     assert_eq!(namespace.contents("sample").await, "greeting hello");

@@ -5,8 +5,8 @@ use std::process::Command;
 
 use hyper::Method;
 use quorate_e2e::binaries::{self, Flavour, tool};
-use quorate_e2e::kubernetes::operated::LIMIT;
-use quorate_e2e::kubernetes::{Image, Kubernetes, Stack};
+use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
+use quorate_e2e::kubernetes::{Image, Kubernetes, IpStack};
 use serde_json::{Value, json};
 
 use crate::install::quickstart;
@@ -40,9 +40,9 @@ fn charts_pass_helm_lint() {
 
 /// Asserts that the rendered chart contains `effect` with this value, and not without it.
 #[track_caller]
-fn has_effect(chart: &str, value: &str, effect: &str) {
-    let made = template(chart, &[value]).unwrap();
-    assert!(made.contains(effect), "{value}: no {effect:?} in {made}");
+fn assert_renders(chart: &str, value: &str, effect: &str) {
+    let rendered = template(chart, &[value]).unwrap();
+    assert!(rendered.contains(effect), "{value}: no {effect:?} in {rendered}");
     assert!(!template(chart, &[]).unwrap().contains(effect), "{effect:?} is there without {value}");
 }
 
@@ -95,7 +95,7 @@ fn operator_chart_renders_each_value() {
         ("metrics.dashboards.enabled=true,metrics.dashboards.annotations.grafana_folder=x", "grafana_folder: x"),
         ("networkPolicy.enabled=true", "kind: NetworkPolicy"),
     ] {
-        has_effect("quorate-operator", value, effect);
+        assert_renders("quorate-operator", value, effect);
     }
 }
 
@@ -134,7 +134,7 @@ fn cluster_chart_renders_each_value() {
         ("spec.podTemplate.nodeSelector=null", "nodeSelector: null"),
         ("spec=null", "spec:\n  {}"),
     ] {
-        has_effect("etcd-cluster", value, effect);
+        assert_renders("etcd-cluster", value, effect);
     }
     // A selector without labels would allow every pod.
     let closed = template("etcd-cluster", &["networkPolicy.enabled=true", "networkPolicy.clientLabels=null"]).unwrap();
@@ -144,7 +144,7 @@ fn cluster_chart_renders_each_value() {
 
 #[test]
 fn schema_errors_name_invalid_value() {
-    for (name, value, place) in [
+    for (name, value, field) in [
         ("quorate-operator", "replicas=0", "/replicas"),
         ("quorate-operator", "replicaCount=2", "replicaCount"),
         ("quorate-operator", "image.digest=latest", "/image/digest"),
@@ -167,19 +167,19 @@ fn schema_errors_name_invalid_value() {
         ("etcd-cluster", "replicas=3", "replicas"),
     ] {
         let refusal = template(name, &[value]).expect_err(value);
-        assert!(refusal.contains(place), "{value}: {refusal}");
+        assert!(refusal.contains(field), "{value}: {refusal}");
     }
 }
 
 /// Two namespaces have a cluster of the same name, and one of them lacks a member.
 #[test]
 fn alerts_distinguish_same_named_clusters_by_namespace() {
-    let folder = tempfile::tempdir().unwrap();
-    let made = template("quorate-operator", &["metrics.rules.enabled=true"]).unwrap();
-    let rule = made.split("---\n").find(|object| object.contains("kind: PrometheusRule")).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let rendered = template("quorate-operator", &["metrics.rules.enabled=true"]).unwrap();
+    let rule = rendered.split("---\n").find(|object| object.contains("kind: PrometheusRule")).unwrap();
     // The `spec` of a PrometheusRule is a plain Prometheus rule file.
     let groups = rule.split_once("\nspec:\n").unwrap().1.lines().map(|line| line.get(2..).unwrap_or_default());
-    std::fs::write(folder.path().join("rules.yaml"), groups.collect::<Vec<_>>().join("\n")).unwrap();
+    std::fs::write(dir.path().join("rules.yaml"), groups.collect::<Vec<_>>().join("\n")).unwrap();
     let series = |metric: &str, namespace: &str, value: u8| {
         let series =
             format!(r#"quorate_operator_cluster_{metric}_members{{namespace="{namespace}",cluster="sample"}}"#);
@@ -195,7 +195,7 @@ fn alerts_distinguish_same_named_clusters_by_namespace() {
                 "exp_samples": [{"labels": alert, "value": 1}]}],
         }],
     });
-    let file = folder.path().join("test.json");
+    let file = dir.path().join("test.json");
     std::fs::write(&file, check.to_string()).unwrap();
     let output = Command::new(tool("promtool").unwrap()).args(["test", "rules"]).arg(&file).output().unwrap();
     assert!(output.status.success(), "{output:?}");
@@ -220,16 +220,16 @@ fn every_alert_links_to_its_runbook() {
     }
 }
 
-pub struct Site {
+pub struct HelmEnv {
     pub kubernetes: Kubernetes,
 }
 
-impl Site {
-    pub async fn start() -> Site {
-        Site::on(Stack::V4).await
+impl HelmEnv {
+    pub async fn start() -> HelmEnv {
+        HelmEnv::with_stack(IpStack::V4).await
     }
 
-    pub async fn on(stack: Stack) -> Site {
+    pub async fn with_stack(stack: IpStack) -> HelmEnv {
         let kubernetes = Kubernetes::builder()
             .stack(stack)
             .image(Image::server(Flavour::under_test()))
@@ -237,7 +237,7 @@ impl Site {
             .start()
             .await
             .unwrap();
-        Site { kubernetes }
+        HelmEnv { kubernetes }
     }
 
     pub async fn kubectl(&self, arguments: &[&str]) -> String {
@@ -256,12 +256,12 @@ impl Site {
 
     pub async fn install_operator(&self, command: &str, release: &str, namespace: &str, values: &[&str]) {
         let images = [Image::Operator, Image::server(Flavour::under_test())];
-        self.install_operator_of(&chart("quorate-operator"), images, &[command, release], namespace, values).await;
+        self.install_operator_chart(&chart("quorate-operator"), images, &[command, release], namespace, values).await;
     }
 
-    /// Like [`Site::install_operator`], but with another chart, and other images of the operator and the members. `what`
+    /// Like [`HelmEnv::install_operator`], but with another chart, and other images of the operator and the members. `what`
     /// is the command and the name of the release.
-    pub async fn install_operator_of(
+    pub async fn install_operator_chart(
         &self,
         chart: &str,
         [operator, member]: [Image; 2],
@@ -280,11 +280,11 @@ impl Site {
     }
 
     pub async fn install_cluster(&self, command: &str, release: &str, namespace: &str, replicas: u8, more: &[&str]) {
-        self.install_cluster_of(&chart("etcd-cluster"), &[command, release], namespace, replicas, more).await;
+        self.install_cluster_chart(&chart("etcd-cluster"), &[command, release], namespace, replicas, more).await;
     }
 
-    /// Like [`Site::install_cluster`], but with another chart. `what` is the command and the name of the release.
-    pub async fn install_cluster_of(
+    /// Like [`HelmEnv::install_cluster`], but with another chart. `what` is the command and the name of the release.
+    pub async fn install_cluster_chart(
         &self,
         chart: &str,
         what: &[&str; 2],
@@ -308,14 +308,14 @@ impl Site {
     }
 
     /// Returns whether RBAC allows a service account this action.
-    async fn may(&self, account: &str, arguments: &[&str]) -> bool {
+    async fn can_i(&self, account: &str, arguments: &[&str]) -> bool {
         let account = format!("--as=system:serviceaccount:{account}");
         let arguments = [&["auth", "can-i"], arguments, &[account.as_str()]].concat();
         self.kubernetes.kubectl(&arguments).await.unwrap().stdout.trim() == "yes"
     }
 
     /// Returns the log of the operator's pods. Fails if Kubernetes has refused any of their requests.
-    async fn nothing_was_forbidden(&self) -> String {
+    async fn assert_no_rbac_errors(&self) -> String {
         let selector = "--selector=app.kubernetes.io/name=quorate-operator";
         let log = self.kubectl(&["logs", "--namespace=quorate-system", selector, "--prefix", "--tail=-1"]).await;
         assert!(!log.contains("forbidden"), "{log}");
@@ -323,70 +323,70 @@ impl Site {
     }
 
     /// Returns the names of the remaining objects of these kinds.
-    async fn left(&self, namespace: &str, kinds: &str) -> String {
+    async fn remaining(&self, namespace: &str, kinds: &str) -> String {
         self.kubectl(&["get", kinds, "--namespace", namespace, "--output=name"]).await
     }
 
     async fn until_none(&self, namespace: &str, plural: &str, group: &str) {
         let path = format!("{group}/namespaces/{namespace}/{plural}");
         let none = |list: &Value| list["items"].as_array().is_some_and(Vec::is_empty);
-        self.kubernetes.api().until(&format!("no {plural} any more"), LIMIT, &path, none).await.unwrap();
+        self.kubernetes.api().until(&format!("no {plural} any more"), CONVERGE_TIMEOUT, &path, none).await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn helm_installs_upgrades_and_uninstalls_operator_and_cluster() {
-    let site = Site::start().await;
-    site.namespace("quorate-system").await;
-    site.namespace("prod").await;
-    site.install_operator("install", "quorate-operator", "quorate-system", &[]).await;
-    site.install_cluster("install", "sample", "prod", 3, &[]).await;
-    assert_eq!(site.etcdctl("sample", "prod", &["put", "greeting", "hello"]).await.trim(), "OK");
-    assert_eq!(site.etcdctl("sample", "prod", &["get", "greeting"]).await.trim(), "greeting\nhello");
+    let env = HelmEnv::start().await;
+    env.namespace("quorate-system").await;
+    env.namespace("prod").await;
+    env.install_operator("install", "quorate-operator", "quorate-system", &[]).await;
+    env.install_cluster("install", "sample", "prod", 3, &[]).await;
+    assert_eq!(env.etcdctl("sample", "prod", &["put", "greeting", "hello"]).await.trim(), "OK");
+    assert_eq!(env.etcdctl("sample", "prod", &["get", "greeting"]).await.trim(), "greeting\nhello");
 
-    site.kubectl(&["scale", "ec/sample", "--namespace=prod", "--replicas=1"]).await;
+    env.kubectl(&["scale", "ec/sample", "--namespace=prod", "--replicas=1"]).await;
     let one = "--for=jsonpath={.status.ready}=1/1";
-    site.kubectl(&["wait", "--namespace=prod", one, "ec/sample", "--timeout=150s"]).await;
+    env.kubectl(&["wait", "--namespace=prod", one, "ec/sample", "--timeout=150s"]).await;
     let settled = "--for=jsonpath={.status.phase}=Running";
-    site.kubectl(&["wait", "--namespace=prod", settled, "ec/sample", "--timeout=150s"]).await;
-    assert_eq!(site.etcdctl("sample", "prod", &["get", "greeting"]).await.trim(), "greeting\nhello");
+    env.kubectl(&["wait", "--namespace=prod", settled, "ec/sample", "--timeout=150s"]).await;
+    assert_eq!(env.etcdctl("sample", "prod", &["get", "greeting"]).await.trim(), "greeting\nhello");
 
-    assert!(site.nothing_was_forbidden().await.contains("Promote"));
-    notes_warn_about_unpublished_names(&site).await;
-    let notes = site.helm(&["get", "notes", "quorate-operator", "--namespace=quorate-system"]).await;
+    assert!(env.assert_no_rbac_errors().await.contains("Promote"));
+    notes_warn_about_unpublished_names(&env).await;
+    let notes = env.helm(&["get", "notes", "quorate-operator", "--namespace=quorate-system"]).await;
     let example = notes.split_once("<<EOF\n").and_then(|(_, rest)| rest.split_once("  EOF")).unwrap().0;
     let checks = ["create", "--dry-run=server", "--filename=-"];
-    site.kubernetes.kubectl_with_input(&checks, example).await.unwrap().success().unwrap();
+    env.kubernetes.kubectl_with_input(&checks, example).await.unwrap().success().unwrap();
 
-    an_upgrade_replaces_an_older_definition(&site).await;
-    assert_eq!(site.etcdctl("sample", "prod", &["get", "greeting"]).await.trim(), "greeting\nhello");
-    the_operator_has_no_rights_that_it_does_not_need(&site).await;
-    site.nothing_was_forbidden().await;
-    only_data_and_definitions_outlive_the_releases(&site).await;
+    check_upgrade_updates_crd(&env).await;
+    assert_eq!(env.etcdctl("sample", "prod", &["get", "greeting"]).await.trim(), "greeting\nhello");
+    check_least_privilege(&env).await;
+    env.assert_no_rbac_errors().await;
+    check_uninstall_keeps_only_pvcs_and_crds(&env).await;
 
     // The CRDs are still installed. Two operators that watch one namespace each must both be active.
     for team in ["red", "blue"] {
-        site.namespace(team).await;
+        env.namespace(team).await;
         let release = format!("{team}-operator");
         let values = [&format!("watchNamespace={team}"), "crds.install=false", "replicas=1"];
-        site.install_operator("install", &release, "quorate-system", &values).await;
-        site.install_cluster("install", "small", team, 1, &[]).await;
+        env.install_operator("install", &release, "quorate-system", &values).await;
+        env.install_cluster("install", "small", team, 1, &[]).await;
         let account = format!("quorate-system:{release}-quorate-operator");
-        assert!(site.may(&account, &["list", "pods", &format!("--namespace={team}")]).await);
-        assert!(!site.may(&account, &["list", "pods", "--namespace=prod"]).await);
+        assert!(env.can_i(&account, &["list", "pods", &format!("--namespace={team}")]).await);
+        assert!(!env.can_i(&account, &["list", "pods", "--namespace=prod"]).await);
     }
-    a_disk_kept_by_another_operator_is_no_trouble(&site, "blue").await;
-    a_claim_that_goes_while_no_pod_holds_it_can_be_saved(&site, "blue").await;
+    check_retained_pv_needs_no_rbac(&env, "blue").await;
+    check_deleted_pvc_runbook(&env, "blue").await;
     let cluster = chart("etcd-cluster");
     let renamed = ["upgrade", "small", &cluster, "--namespace=red", "--set", "name=other"];
-    let refusal = site.kubernetes.helm(&renamed).await.unwrap();
+    let refusal = env.kubernetes.helm(&renamed).await.unwrap();
     assert!(refusal.code != 0 && refusal.stderr.contains("can't be renamed"), "{refusal:?}");
     // A namespace can be deleted with everything in it.
-    site.kubectl(&["delete", "namespace", "red", "--timeout=120s"]).await;
+    env.kubectl(&["delete", "namespace", "red", "--timeout=120s"]).await;
 }
 
 /// `helm template` doesn't print NOTES.txt, and Helm 3 needs an API server for a dry run.
-async fn notes_warn_about_unpublished_names(site: &Site) {
+async fn notes_warn_about_unpublished_names(site: &HelmEnv) {
     let chart = chart("quorate-operator");
     let subjects = ["operator and worker image", "member image", "runbook URL"];
     for (values, expected) in [
@@ -402,25 +402,25 @@ async fn notes_warn_about_unpublished_names(site: &Site) {
     }
 }
 
-async fn an_upgrade_replaces_an_older_definition(site: &Site) {
-    let definition = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/etcdclusters.quorate.io";
-    let api = site.kubernetes.api();
+async fn check_upgrade_updates_crd(env: &HelmEnv) {
+    let crd = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/etcdclusters.quorate.io";
+    let api = env.kubernetes.api();
     let columns = |object: &Value| object["spec"]["versions"][0]["additionalPrinterColumns"].clone();
-    let before = api.expect(Method::GET, definition, None).await.unwrap();
+    let before = api.expect(Method::GET, crd, None).await.unwrap();
     let mut older = before.clone();
     older["spec"]["versions"][0]["additionalPrinterColumns"].as_array_mut().unwrap().truncate(1);
-    api.expect(Method::PUT, definition, Some(&older)).await.unwrap();
-    site.install_operator("upgrade", "quorate-operator", "quorate-system", &["replicas=1"]).await;
-    let after = api.expect(Method::GET, definition, None).await.unwrap();
+    api.expect(Method::PUT, crd, Some(&older)).await.unwrap();
+    env.install_operator("upgrade", "quorate-operator", "quorate-system", &["replicas=1"]).await;
+    let after = api.expect(Method::GET, crd, None).await.unwrap();
     assert_eq!(columns(&after), columns(&before));
     // Helm doesn't wait for the second replica to terminate, and its log could vanish while it is read.
     let one = |list: &Value| list["items"].as_array().is_some_and(|pods| pods.len() == 1);
-    api.until("one pod of the operator", LIMIT, "/api/v1/namespaces/quorate-system/pods", one).await.unwrap();
+    api.until("one pod of the operator", CONVERGE_TIMEOUT, "/api/v1/namespaces/quorate-system/pods", one).await.unwrap();
 }
 
-async fn the_operator_has_no_rights_that_it_does_not_need(site: &Site) {
+async fn check_least_privilege(env: &HelmEnv) {
     let account = "quorate-system:quorate-operator";
-    for (may, arguments) in [
+    for (can_i, arguments) in [
         (true, ["get", "secrets", "--all-namespaces"]),
         (false, ["list", "secrets", "--all-namespaces"]),
         (false, ["watch", "secrets", "--all-namespaces"]),
@@ -431,94 +431,94 @@ async fn the_operator_has_no_rights_that_it_does_not_need(site: &Site) {
         (false, ["create", "clusterroles", "--all-namespaces"]),
         (false, ["get", "leases", "--namespace=prod"]),
     ] {
-        assert_eq!(site.may(account, &arguments).await, may, "{arguments:?}");
+        assert_eq!(env.can_i(account, &arguments).await, can_i, "{arguments:?}");
     }
 }
 
-async fn only_data_and_definitions_outlive_the_releases(site: &Site) {
-    site.helm(&["uninstall", "sample", "--namespace=prod", "--wait"]).await;
-    site.until_none("prod", "pods", "/api/v1").await;
-    site.until_none("prod", "etcdmembers", "/apis/quorate.io/v1alpha1").await;
-    site.until_none("prod", "services", "/api/v1").await;
-    site.until_none("prod", "secrets", "/api/v1").await;
-    assert_eq!(site.left("prod", "poddisruptionbudgets").await, "");
+async fn check_uninstall_keeps_only_pvcs_and_crds(env: &HelmEnv) {
+    env.helm(&["uninstall", "sample", "--namespace=prod", "--wait"]).await;
+    env.until_none("prod", "pods", "/api/v1").await;
+    env.until_none("prod", "etcdmembers", "/apis/quorate.io/v1alpha1").await;
+    env.until_none("prod", "services", "/api/v1").await;
+    env.until_none("prod", "secrets", "/api/v1").await;
+    assert_eq!(env.remaining("prod", "poddisruptionbudgets").await, "");
     // PVCs are retained by default; see `storage.reclaim.onDelete`.
-    assert_eq!(site.left("prod", "persistentvolumeclaims").await.lines().count(), 1);
-    site.helm(&["uninstall", "quorate-operator", "--namespace=quorate-system", "--wait"]).await;
-    site.until_none("quorate-system", "pods", "/api/v1").await;
+    assert_eq!(env.remaining("prod", "persistentvolumeclaims").await.lines().count(), 1);
+    env.helm(&["uninstall", "quorate-operator", "--namespace=quorate-system", "--wait"]).await;
+    env.until_none("quorate-system", "pods", "/api/v1").await;
     assert_eq!(
-        site.left("quorate-system", "deployments,pods,services,serviceaccounts").await.trim(),
+        env.remaining("quorate-system", "deployments,pods,services,serviceaccounts").await.trim(),
         "serviceaccount/default"
     );
-    let left = site.kubectl(&["get", "clusterroles,clusterrolebindings", "--output=name"]).await;
+    let left = env.kubectl(&["get", "clusterroles,clusterrolebindings", "--output=name"]).await;
     assert!(!left.contains("quorate"), "{left}");
-    let kept = site.kubectl(&["get", "crds", "--output=name"]).await;
+    let kept = env.kubectl(&["get", "crds", "--output=name"]).await;
     assert!(kept.contains("etcdclusters.quorate.io") && kept.contains("etcdmembers.quorate.io"), "{kept}");
 }
 
 /// A cluster-wide operator has retained the member's PV. A namespaced operator that replaces it has no RBAC permissions
 /// for PVs, but must still work.
-async fn a_disk_kept_by_another_operator_is_no_trouble(site: &Site, team: &str) {
+async fn check_retained_pv_needs_no_rbac(env: &HelmEnv, team: &str) {
     let namespace = format!("--namespace={team}");
-    let member = site.kubectl(&["get", "etcdmembers", "--output=name", &namespace]).await;
-    site.kubectl(&["annotate", member.trim(), "quorate.io/kept-volume=disk", &namespace]).await;
+    let member = env.kubectl(&["get", "etcdmembers", "--output=name", &namespace]).await;
+    env.kubectl(&["annotate", member.trim(), "quorate.io/kept-volume=disk", &namespace]).await;
     let patch = r#"--patch={"spec": {"storage": {"reclaim": {"onReplace": "Delete"}}}}"#;
-    site.kubectl(&["patch", "etcdcluster/small", "--type=merge", patch, &namespace]).await;
+    env.kubectl(&["patch", "etcdcluster/small", "--type=merge", patch, &namespace]).await;
     let of_cluster = async |path: &str| {
-        site.kubectl(&["get", "etcdcluster/small", &format!("--output=jsonpath={path}"), &namespace]).await
+        env.kubectl(&["get", "etcdcluster/small", &format!("--output=jsonpath={path}"), &namespace]).await
     };
     let seen = format!("--for=jsonpath={{.status.observedGeneration}}={}", of_cluster("{.metadata.generation}").await);
-    site.kubectl(&["wait", &seen, "etcdcluster/small", "--timeout=60s", &namespace]).await;
+    env.kubectl(&["wait", &seen, "etcdcluster/small", "--timeout=60s", &namespace]).await;
     assert_eq!(of_cluster("{.status.phase}").await, "Running");
 }
 
 /// Runs the documented manual recovery of a deleted PVC. The operator may not modify PVs, and the cluster has no other
 /// member.
-async fn a_claim_that_goes_while_no_pod_holds_it_can_be_saved(site: &Site, team: &str) {
-    assert_eq!(site.etcdctl("small", team, &["put", "greeting", "hello"]).await, "OK\n");
+async fn check_deleted_pvc_runbook(env: &HelmEnv, team: &str) {
+    assert_eq!(env.etcdctl("small", team, &["put", "greeting", "hello"]).await, "OK\n");
     let namespace = format!("--namespace={team}");
-    let member = site.kubectl(&["get", "etcdmembers", "--output=jsonpath={.items[0].metadata.name}", &namespace]).await;
+    let member = env.kubectl(&["get", "etcdmembers", "--output=jsonpath={.items[0].metadata.name}", &namespace]).await;
     let nodes = |selector: &str| format!(r#"--patch={{"spec": {{"podTemplate": {{"nodeSelector": {selector}}}}}}}"#);
     let patch = async |patch: &str| {
-        site.kubectl(&["patch", "etcdcluster/small", "--type=merge", patch, &namespace]).await;
+        env.kubectl(&["patch", "etcdcluster/small", "--type=merge", patch, &namespace]).await;
     };
     patch(&nodes(r#"{"kubernetes.io/hostname": "nowhere"}"#)).await;
     let path = format!("/api/v1/namespaces/{team}/pods/{member}");
     let waits = |pod: &Value| pod["status"]["phase"] == "Pending" && pod["spec"]["nodeName"].is_null();
-    site.kubernetes.api().until("a pod without a node", LIMIT, &path, waits).await.unwrap();
+    env.kubernetes.api().until("a pod without a node", CONVERGE_TIMEOUT, &path, waits).await.unwrap();
 
-    site.kubectl(&["delete", "persistentvolumeclaim", &format!("data-{member}"), "--wait=false", &namespace]).await;
+    env.kubectl(&["delete", "persistentvolumeclaim", &format!("data-{member}"), "--wait=false", &namespace]).await;
     patch(&nodes("null")).await;
-    let told = |cluster: &Value| {
+    let links_runbook = |cluster: &Value| {
         cluster["status"]["message"]
             .as_str()
             .is_some_and(|message| message.contains("failure-modes.md#a-claim-was-deleted"))
     };
     let cluster = format!("/apis/quorate.io/v1alpha1/namespaces/{team}/etcdclusters/small");
-    site.kubernetes.api().until("a message about the PVC", LIMIT, &cluster, told).await.unwrap();
+    env.kubernetes.api().until("a message about the PVC", CONVERGE_TIMEOUT, &cluster, links_runbook).await.unwrap();
 
     let page = std::fs::read_to_string(binaries::repository().join("docs/operator/failure-modes.md")).unwrap();
     let (_, section) = page.split_once("### A claim was deleted").unwrap();
     let script = quickstart::blocks(section)[0]
         .replace("cluster=sample member=sample-x2k9f", &format!("cluster=small member={member}"));
     let script = format!("kubectl() {{ command kubectl {namespace} \"$@\"; }}\n{script}");
-    let mut shell = quickstart::shell(&site.kubernetes);
+    let mut shell = quickstart::shell(&env.kubernetes);
     shell.args(["-euc", &script]);
     let output = tokio::task::spawn_blocking(move || shell.output().unwrap()).await.unwrap();
     assert!(output.status.success(), "{output:?}");
     let runs = |cluster: &Value| cluster["status"]["phase"] == "Running";
-    site.kubernetes.api().until("the member again", LIMIT, &cluster, runs).await.unwrap();
-    assert_eq!(site.etcdctl("small", team, &["get", "greeting"]).await, "greeting\nhello\n");
+    env.kubernetes.api().until("the member again", CONVERGE_TIMEOUT, &cluster, runs).await.unwrap();
+    assert_eq!(env.etcdctl("small", team, &["get", "greeting"]).await, "greeting\nhello\n");
 }
 
 #[test]
 fn chart_crds_match_generated_crds() {
-    let folder = binaries::repository();
+    let dir = binaries::repository();
     for file in
         ["etcdclusters.yaml", "etcdmembers.yaml", "etcdbackups.yaml", "etcdbackupschedules.yaml", "etcdrestores.yaml"]
     {
-        let read = |folder: &Path| std::fs::read_to_string(folder.join(file)).unwrap();
-        let same = read(&folder.join("crds")) == read(&folder.join("charts/quorate-operator/files/crds"));
+        let read = |dir: &Path| std::fs::read_to_string(dir.join(file)).unwrap();
+        let same = read(&dir.join("crds")) == read(&dir.join("charts/quorate-operator/files/crds"));
         assert!(same, "{file} in the chart is not the one in crds/; `make fix` writes both");
     }
 }

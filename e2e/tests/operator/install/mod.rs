@@ -7,4 +7,4 @@ pub(crate) mod policies;
 pub(crate) mod quickstart;
 pub(crate) mod updates;
 pub(crate) mod upgrade;
-pub(crate) mod verdicts;
+pub(crate) mod kstatus;

@@ -5,20 +5,20 @@ use std::net::IpAddr;
 use hyper::Method;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::health;
-use quorate_e2e::kubernetes::operated::LIMIT;
-use quorate_e2e::kubernetes::{Image, Stack};
+use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
+use quorate_e2e::kubernetes::{Image, IpStack};
 use serde_json::{Value, json};
 
-use crate::install::chart::Site;
+use crate::install::chart::HelmEnv;
 
 const NAMESPACE: &str = "prod";
 
 /// Reads a key from a pod with these labels and a valid client certificate. Returns the final phase of the pod. The network admits a new
 /// pod only after some seconds.
-async fn read(site: &Site, name: &str, labels: Value, limit_s: u32) -> Value {
+async fn read(env: &HelmEnv, name: &str, labels: Value, timeout_s: u32) -> Value {
     let certificate = ["--cacert=/tls/ca.crt", "--cert=/tls/tls.crt", "--key=/tls/tls.key"];
-    let [dial, answer] = ["dial", "command"].map(|what| format!("--{what}-timeout={limit_s}s"));
-    let get = ["--endpoints=https://sample-client:2379", &dial, &answer, "get", "greeting"];
+    let [dial, request] = ["dial", "command"].map(|what| format!("--{what}-timeout={timeout_s}s"));
+    let get = ["--endpoints=https://sample-client:2379", &dial, &request, "get", "greeting"];
     let command = [&["/usr/local/bin/etcdctl"], &certificate[..], &get[..]].concat();
     let confined = json!({"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}});
     let container = json!({"name": "etcdctl", "image": Image::server(Flavour::under_test()).name(), "imagePullPolicy": "Never",
@@ -29,47 +29,47 @@ async fn read(site: &Site, name: &str, labels: Value, limit_s: u32) -> Value {
         "restartPolicy": "Never", "containers": [container],
         "securityContext": {"runAsNonRoot": true, "runAsUser": 65532, "fsGroup": 65532, "seccompProfile": {"type": "RuntimeDefault"}},
         "volumes": [{"name": "tls", "secret": {"secretName": "sample-client-tls"}}]}});
-    site.kubernetes.apply(&pod.to_string()).await.unwrap();
+    env.kubernetes.apply(&pod.to_string()).await.unwrap();
     let path = format!("/api/v1/namespaces/{NAMESPACE}/pods/{name}");
-    let has_ended = |pod: &Value| matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
-    site.kubernetes.api().until("the exit of a client", LIMIT, &path, has_ended).await.unwrap()["status"]["phase"].take()
+    let has_finished = |pod: &Value| matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
+    env.kubernetes.api().until("the exit of a client", CONVERGE_TIMEOUT, &path, has_finished).await.unwrap()["status"]["phase"].take()
 }
 
 /// Checks `/health` at each IP of a member's pod. The pod and the client Service must have one IP per family.
-async fn every_address_answers(site: &Site, versions: usize) {
+async fn check_all_ip_families(env: &HelmEnv, versions: usize) {
     let pods = format!("/api/v1/namespaces/{NAMESPACE}/pods?labelSelector=quorate.io%2Fcluster%3Dsample");
-    let pods = site.kubernetes.api().expect(Method::GET, &pods, None).await.unwrap();
+    let pods = env.kubernetes.api().expect(Method::GET, &pods, None).await.unwrap();
     let addresses = pods["items"][0]["status"]["podIPs"].as_array().unwrap();
     assert_eq!(addresses.len(), versions, "{addresses:?}");
-    let inside = site.kubernetes.inside().unwrap();
+    let netns = env.kubernetes.netns_runtime().unwrap();
     for address in addresses {
         let address: IpAddr = address["ip"].as_str().unwrap().parse().unwrap();
-        let (code, health) = inside.run(health::get((address, 2381).into(), "/health")).await.unwrap().unwrap();
+        let (code, health) = netns.run(health::get((address, 2381).into(), "/health")).await.unwrap().unwrap();
         assert_eq!(code, 200, "{address}: {health}");
     }
     let service = format!("/api/v1/namespaces/{NAMESPACE}/services/sample-client");
-    let service = site.kubernetes.api().expect(Method::GET, &service, None).await.unwrap();
+    let service = env.kubernetes.api().expect(Method::GET, &service, None).await.unwrap();
     assert_eq!(service["spec"]["clusterIPs"].as_array().unwrap().len(), versions, "{service:#}");
 }
 
 #[tokio::test]
 #[ignore = "needs ipv6"]
 async fn network_policy_admits_only_labelled_clients_and_operator_pods() {
-    let mut site = Site::on(Stack::Dual).await;
-    site.kubernetes.enforce_policies().unwrap();
-    site.namespace("quorate-system").await;
-    site.namespace(NAMESPACE).await;
+    let mut env = HelmEnv::with_stack(IpStack::Dual).await;
+    env.kubernetes.enforce_policies().unwrap();
+    env.namespace("quorate-system").await;
+    env.namespace(NAMESPACE).await;
     let enabled = "networkPolicy.enabled=true";
-    site.install_operator("install", "quorate-operator", "quorate-system", &["replicas=1", enabled]).await;
+    env.install_operator("install", "quorate-operator", "quorate-system", &["replicas=1", enabled]).await;
     let both = "spec.services.client.ipFamilyPolicy=PreferDualStack";
-    site.install_cluster("install", "sample", NAMESPACE, 1, &[enabled, both]).await;
-    every_address_answers(&site, 2).await;
+    env.install_cluster("install", "sample", NAMESPACE, 1, &[enabled, both]).await;
+    check_all_ip_families(&env, 2).await;
 
     let client = || json!({"quorate.io/client": "true"});
-    assert_eq!(read(&site, "stranger", json!({"app": "other"}), 10).await, "Failed");
-    assert_eq!(read(&site, "client", client(), 60).await, "Succeeded");
+    assert_eq!(read(&env, "stranger", json!({"app": "other"}), 10).await, "Failed");
+    assert_eq!(read(&env, "client", client(), 60).await, "Succeeded");
 
-    let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
+    let pvc = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
         "metadata": {"name": "backups", "namespace": NAMESPACE},
         "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}});
     let backup = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdBackup",
@@ -79,21 +79,21 @@ async fn network_policy_admits_only_labelled_clients_and_operator_pods() {
         "metadata": {"name": "yearly", "namespace": NAMESPACE},
         "spec": {"clusterName": "sample", "schedule": "0 0 1 1 *", "immediate": true, "recorder": {},
             "store": {"volume": {"claimName": "backups"}}}});
-    for object in [claim, backup, schedule] {
-        site.kubernetes.apply(&object.to_string()).await.unwrap();
+    for object in [pvc, backup, schedule] {
+        env.kubernetes.apply(&object.to_string()).await.unwrap();
     }
     let path = format!("/apis/quorate.io/v1alpha1/namespaces/{NAMESPACE}/etcdbackups/now");
     let is_complete = |backup: &Value| backup["status"]["phase"] == "Completed";
-    site.kubernetes.api().until("a backup", LIMIT, &path, is_complete).await.unwrap();
+    env.kubernetes.api().until("a backup", CONVERGE_TIMEOUT, &path, is_complete).await.unwrap();
     let path = format!("/apis/quorate.io/v1alpha1/namespaces/{NAMESPACE}/etcdbackupschedules/yearly");
     let records = |schedule: &Value| schedule["status"]["recorder"]["phase"] == "Recording";
-    site.kubernetes.api().until("the recorder", LIMIT, &path, records).await.unwrap();
+    env.kubernetes.api().until("the recorder", CONVERGE_TIMEOUT, &path, records).await.unwrap();
 
     // `null` as labels must select no pod.
     let open_to_none = [enabled, "networkPolicy.clientLabels=null"];
-    site.install_cluster("upgrade", "sample", NAMESPACE, 1, &open_to_none).await;
+    env.install_cluster("upgrade", "sample", NAMESPACE, 1, &open_to_none).await;
     let policy = format!("/apis/networking.k8s.io/v1/namespaces/{NAMESPACE}/networkpolicies/sample");
-    let policy = site.kubernetes.api().expect(Method::GET, &policy, None).await.unwrap();
+    let policy = env.kubernetes.api().expect(Method::GET, &policy, None).await.unwrap();
     assert!(!policy["spec"].to_string().contains("quorate.io/client"), "{policy:#}");
-    assert_eq!(read(&site, "late", client(), 10).await, "Failed");
+    assert_eq!(read(&env, "late", client(), 10).await, "Failed");
 }

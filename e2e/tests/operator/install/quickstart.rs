@@ -13,8 +13,8 @@ pub fn blocks(page: &str) -> Vec<&str> {
 
 /// Returns a shell with the tools and the kubeconfig that a user has.
 pub fn shell(kubernetes: &Kubernetes) -> Command {
-    let folder = |path: &Path| path.parent().unwrap().display().to_string();
-    let (tools, own) = (folder(&tool("kubectl").unwrap()), folder(&binaries::plugin().unwrap()));
+    let dir = |path: &Path| path.parent().unwrap().display().to_string();
+    let (tools, own) = (dir(&tool("kubectl").unwrap()), dir(&binaries::plugin().unwrap()));
     let mut command = kubernetes.command("/bin/sh".as_ref());
     let path = std::env::var("PATH").unwrap_or_default();
     command.env("PATH", format!("{tools}:{own}:{path}"));
@@ -44,7 +44,7 @@ async fn quickstart_commands_succeed() {
     let page = std::fs::read_to_string(repository.join("docs/operator/quickstart.md")).unwrap();
     let kubernetes = Kubernetes::builder().nodes(2).image(Image::Server).image(Image::Operator).start().await.unwrap();
     // The commands run in a separate directory, so that the files that they create aren't in this checkout.
-    let checkout = kubernetes.folder().join("checkout");
+    let checkout = kubernetes.dir().join("checkout");
     std::fs::create_dir(&checkout).unwrap();
     for part in ["charts", "docs"] {
         std::os::unix::fs::symlink(repository.join(part), checkout.join(part)).unwrap();

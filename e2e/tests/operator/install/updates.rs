@@ -1,7 +1,7 @@
 //! Changes the operator's default image, which is rolled out to one cluster at a time.
 
-use quorate_e2e::kubernetes::Operated;
-use quorate_e2e::kubernetes::operated::LIMIT;
+use quorate_e2e::kubernetes::OperatorEnv;
+use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
 use serde_json::Value;
 
 const CLUSTERS: &str = "/apis/quorate.io/v1alpha1/namespaces/default/etcdclusters";
@@ -15,26 +15,26 @@ fn in_phase<'a>(list: &'a Value, phase: &str) -> Vec<&'a Value> {
 #[tokio::test]
 async fn bad_default_image_halts_rollout_after_first_cluster() {
     let names = ["one", "two", "three"];
-    let mut site = Operated::start(1).await.unwrap();
+    let mut env = OperatorEnv::start(1).await.unwrap();
     for name in names {
-        site.kubernetes.apply(&crate::SINGLE.replace("sample", name)).await.unwrap();
-        site.running(name, 1).await.unwrap();
+        env.kubernetes.apply(&crate::SINGLE.replace("sample", name)).await.unwrap();
+        env.wait_running(name, 1).await.unwrap();
     }
-    site.kill().await.unwrap();
-    site.launch_with("quorate.test/missing:e2e").unwrap();
-    let is_told = |list: &Value| {
+    env.kill().await.unwrap();
+    env.launch_with("quorate.test/missing:e2e").unwrap();
+    let is_halted = |list: &Value| {
         let waiting = in_phase(list, "Waiting");
         let message = |cluster: &&Value| cluster["status"]["message"].as_str().unwrap_or_default().to_owned();
         in_phase(list, "Failed").len() == 1
             && waiting.len() == 2
             && waiting.iter().all(|cluster| message(cluster).contains("it has failed for default/"))
     };
-    site.kubernetes.api().until("a failed update", 2 * LIMIT, CLUSTERS, is_told).await.unwrap();
+    env.kubernetes.api().until("a failed update", 2 * CONVERGE_TIMEOUT, CLUSTERS, is_halted).await.unwrap();
 
     // Reverting the operator's default image must repair the failed cluster.
-    site.kill().await.unwrap();
-    site.launch().unwrap();
+    env.kill().await.unwrap();
+    env.launch().unwrap();
     for name in names {
-        site.running(name, 1).await.unwrap();
+        env.wait_running(name, 1).await.unwrap();
     }
 }

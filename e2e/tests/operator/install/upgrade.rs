@@ -8,7 +8,7 @@ use quorate_e2e::kubernetes::Image;
 use quorate_e2e::kubernetes::api::is_true;
 use serde_json::{Value, json};
 
-use crate::install::chart::Site;
+use crate::install::chart::HelmEnv;
 use crate::install::platforms::{NAMESPACE, back_up};
 use crate::isolation;
 use crate::support::namespace::{Namespace, is_current, items, text};
@@ -24,23 +24,23 @@ async fn pods(namespace: Namespace<'_>) -> BTreeSet<String> {
 }
 
 /// Installs a release's operator, and a cluster with one key, a schedule and a recorder. Returns the name of the schedule's backup.
-async fn install(site: &Site, charts: &Path, images: [Image; 2]) -> String {
+async fn install(env: &HelmEnv, charts: &Path, images: [Image; 2]) -> String {
     let chart = |name: &str| charts.join(name).display().to_string();
-    site.kubernetes.load(images[0]).await.unwrap();
-    site.namespace(SYSTEM).await;
-    site.namespace(NAMESPACE).await;
+    env.kubernetes.load(images[0]).await.unwrap();
+    env.namespace(SYSTEM).await;
+    env.namespace(NAMESPACE).await;
     let what = ["install", "quorate-operator"];
-    site.install_operator_of(&chart("quorate-operator"), images, &what, SYSTEM, &["replicas=1"]).await;
-    site.install_cluster_of(&chart("etcd-cluster"), &["install", "sample"], NAMESPACE, 3, &[]).await;
-    Namespace { kubernetes: &site.kubernetes, name: NAMESPACE }.put("sample", "greeting", "hello").await;
-    back_up(site).await
+    env.install_operator_chart(&chart("quorate-operator"), images, &what, SYSTEM, &["replicas=1"]).await;
+    env.install_cluster_chart(&chart("etcd-cluster"), &["install", "sample"], NAMESPACE, 3, &[]).await;
+    Namespace { kubernetes: &env.kubernetes, name: NAMESPACE }.put("sample", "greeting", "hello").await;
+    back_up(env).await
 }
 
 /// Checks that the schedule takes another backup and records changes, and that a backup from before the upgrade can be restored.
 async fn backups_work(namespace: Namespace<'_>, old: &str) {
     namespace.put("sample", "later", "too").await;
     // The schedule immediately catches up on the run that it missed at the last full minute.
-    namespace.change(SCHEDULE, json!({"schedule": "* * * * *"})).await;
+    namespace.patch_spec(SCHEDULE, json!({"schedule": "* * * * *"})).await;
     let has_another = |schedule: &Value| {
         let has_later_key = schedule["status"]["lastSuccess"]["revision"] == 3;
         has_later_key && is_true(schedule, "Ready") && is_true(schedule, "Recording")
@@ -54,13 +54,13 @@ async fn backups_work(namespace: Namespace<'_>, old: &str) {
 #[ignore = "needs history"]
 async fn upgrade_from_first_release_keeps_pods_and_backups() {
     let charts = binaries::from_history("earlier-operator/charts").unwrap();
-    let site = Site::start().await;
-    let backup = install(&site, &charts, [Image::EarlierOperator, Image::server(Flavour::under_test())]).await;
-    let namespace = Namespace { kubernetes: &site.kubernetes, name: NAMESPACE };
+    let env = HelmEnv::start().await;
+    let backup = install(&env, &charts, [Image::EarlierOperator, Image::server(Flavour::under_test())]).await;
+    let namespace = Namespace { kubernetes: &env.kubernetes, name: NAMESPACE };
     let before = pods(namespace).await;
 
-    site.install_operator("upgrade", "quorate-operator", SYSTEM, &["replicas=1"]).await;
-    site.install_cluster("upgrade", "sample", NAMESPACE, 3, &[]).await;
+    env.install_operator("upgrade", "quorate-operator", SYSTEM, &["replicas=1"]).await;
+    env.install_cluster("upgrade", "sample", NAMESPACE, 3, &[]).await;
     // Release 82d7c89 has neither the condition `Ready` nor the field `update`.
     let cluster = namespace.ready(CLUSTER).await;
     let update = &cluster["status"]["update"];
@@ -73,16 +73,16 @@ async fn upgrade_from_first_release_keeps_pods_and_backups() {
 #[ignore = "needs history"]
 async fn upgrade_from_previous_release_rolls_members_and_keeps_backups() {
     let charts = binaries::from_history("previous/charts").unwrap();
-    let site = Site::start().await;
-    site.kubernetes.load(Image::PreviousServer).await.unwrap();
-    let backup = install(&site, &charts, [Image::PreviousOperator, Image::PreviousServer]).await;
-    let namespace = Namespace { kubernetes: &site.kubernetes, name: NAMESPACE };
+    let env = HelmEnv::start().await;
+    env.kubernetes.load(Image::PreviousServer).await.unwrap();
+    let backup = install(&env, &charts, [Image::PreviousOperator, Image::PreviousServer]).await;
+    let namespace = Namespace { kubernetes: &env.kubernetes, name: NAMESPACE };
     let before = namespace.ready(CLUSTER).await;
-    let unreadable = Namespace::empty(&site.kubernetes, "unreadable").await;
+    let unreadable = Namespace::empty(&env.kubernetes, "unreadable").await;
     isolation::store_unreadable_resources(unreadable).await;
 
-    site.install_operator("upgrade", "quorate-operator", SYSTEM, &["replicas=1"]).await;
-    site.install_cluster("upgrade", "sample", NAMESPACE, 3, &[]).await;
+    env.install_operator("upgrade", "quorate-operator", SYSTEM, &["replicas=1"]).await;
+    env.install_cluster("upgrade", "sample", NAMESPACE, 3, &[]).await;
     let image = Image::server(Flavour::under_test()).name();
     let is_updated = |cluster: &Value| {
         let update = &cluster["status"]["update"];

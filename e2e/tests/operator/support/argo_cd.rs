@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::install::chart::Site;
+use crate::install::chart::HelmEnv;
 
 /// Returns the objects of a list, or the object itself.
 fn objects(text: &str) -> Vec<Value> {
@@ -22,32 +22,32 @@ fn uid(object: &Value) -> String {
 }
 
 /// Returns whether Argo CD may prune the object. It treats Endpoints as owned by their Service.
-fn may_go(object: &Value) -> bool {
+fn is_prunable(object: &Value) -> bool {
     let metadata = &object["metadata"];
-    let says = |annotation: &str, word: &str| {
+    let has_option = |annotation: &str, word: &str| {
         metadata["annotations"][annotation].as_str().is_some_and(|value| value.split(',').any(|one| one.trim() == word))
     };
     metadata["ownerReferences"].is_null()
         && object["kind"] != "Endpoints"
-        && !says("argocd.argoproj.io/sync-options", "Prune=false")
-        && !says("helm.sh/resource-policy", "keep")
+        && !has_option("argocd.argoproj.io/sync-options", "Prune=false")
+        && !has_option("helm.sh/resource-policy", "keep")
 }
 
 /// Panics if Argo CD would delete an object of this Helm release.
-pub async fn leaves_all(site: &Site, release: &str, namespace: &str) {
-    let kinds = site.kubectl(&["api-resources", "--verbs=list", "--output=name"]).await;
+pub async fn assert_nothing_pruned(env: &HelmEnv, release: &str, namespace: &str) {
+    let kinds = env.kubectl(&["api-resources", "--verbs=list", "--output=name"]).await;
     let kinds = kinds.split_whitespace().collect::<Vec<_>>().join(",");
     let selector = format!("--selector=app.kubernetes.io/instance={release}");
-    let labelled = site.kubectl(&["get", &kinds, "--all-namespaces", &selector, "--output=json"]).await;
+    let labelled = env.kubectl(&["get", &kinds, "--all-namespaces", &selector, "--output=json"]).await;
 
-    let manifest = site.helm(&["get", "manifest", release, "--namespace", namespace]).await;
+    let manifest = env.helm(&["get", "manifest", release, "--namespace", namespace]).await;
     let get = ["get", "--filename=-", "--namespace", namespace, "--output=json"];
-    let wanted = site.kubernetes.kubectl_with_input(&get, &manifest).await.unwrap().success().unwrap();
+    let wanted = env.kubernetes.kubectl_with_input(&get, &manifest).await.unwrap().success().unwrap();
     let wanted: BTreeSet<String> = objects(&wanted).iter().map(uid).collect();
 
     let labelled = objects(&labelled);
     assert!(labelled.iter().any(|object| wanted.contains(&uid(object))), "no object of {release} has the label");
-    let pruned = labelled.iter().filter(|object| may_go(object) && !wanted.contains(&uid(object)));
+    let pruned = labelled.iter().filter(|object| is_prunable(object) && !wanted.contains(&uid(object)));
     let pruned: Vec<String> =
         pruned.map(|object| format!("{} {}", object["kind"], object["metadata"]["name"])).collect();
     assert_eq!(pruned, [""; 0]);

@@ -19,7 +19,7 @@ pub async fn run(kubernetes: &Kubernetes, cluster: &str, namespace: &str, argume
     let secret = kubernetes.api().expect(Method::GET, &path, None).await.unwrap();
     let file = |key: &str| -> PathBuf {
         // Clients of several clusters may run at the same time.
-        let path = kubernetes.folder().join(format!("{namespace}.{cluster}.{key}"));
+        let path = kubernetes.dir().join(format!("{namespace}.{cluster}.{key}"));
         std::fs::write(&path, STANDARD.decode(secret["data"][key].as_str().unwrap()).unwrap()).unwrap();
         path
     };

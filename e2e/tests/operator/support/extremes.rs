@@ -29,7 +29,7 @@ const TIMES: [&str; 9] = [
     "2026-01-01T00:00:00.12345678901234567890Z",
 ];
 /// Quantities, durations, versions, cron expressions and URLs. Host names use the reserved `.invalid` TLD.
-const TEXTS: [&str; 24] = [
+const STRINGS: [&str; 24] = [
     "",
     " ",
     "0",
@@ -56,27 +56,27 @@ const TEXTS: [&str; 24] = [
     "https://$(MEMBER).invalid:0",
 ];
 /// Length of a long string if the schema has no limit.
-const LONG: u64 = 3000;
+const LONG_STRING_LEN: u64 = 3000;
 
 /// One segment of a path into a schema.
 #[derive(Clone)]
-enum Step<'a> {
+enum PathSegment<'a> {
     Field(&'a str),
     Item,
 }
 
 /// The path to a scalar field, with the subschema at each segment.
-type Leaf<'a> = Vec<(Step<'a>, &'a Value)>;
+type Leaf<'a> = Vec<(PathSegment<'a>, &'a Value)>;
 
 /// Mutates the specs of one kind.
-pub struct Extremes<'a> {
+pub struct SpecMutator<'a> {
     /// Fields, grouped by their type. Each group is chosen equally often, because most fields are plain strings.
     groups: Vec<Vec<Leaf<'a>>>,
     random: StdRng,
 }
 
-impl<'a> Extremes<'a> {
-    pub fn new(schema: &'a Value, seed: u64) -> Extremes<'a> {
+impl<'a> SpecMutator<'a> {
+    pub fn new(schema: &'a Value, seed: u64) -> SpecMutator<'a> {
         let mut all = Vec::new();
         collect(schema, &Vec::new(), &mut all);
         let type_of = |leaf: &Leaf<'a>| {
@@ -85,35 +85,35 @@ impl<'a> Extremes<'a> {
         };
         all.sort_by_key(type_of);
         let groups = all.chunk_by(|one, other| type_of(one) == type_of(other)).map(<[_]>::to_vec).collect();
-        Extremes { groups, random: StdRng::seed_from_u64(seed) }
+        SpecMutator { groups, random: StdRng::seed_from_u64(seed) }
     }
 
     /// Returns `spec` with an extreme value in one field, and with the required fields of the objects around that field.
-    pub fn change(&mut self, spec: &Value) -> Value {
+    pub fn mutate(&mut self, spec: &Value) -> Value {
         let leaf = self.groups.choose(&mut self.random).unwrap().choose(&mut self.random).unwrap().clone();
         let mut changed = spec.clone();
-        let mut place = &mut changed;
+        let mut slot = &mut changed;
         for (step, schema) in &leaf {
-            place = match step {
-                Step::Field(name) => &mut place[*name],
-                Step::Item => {
-                    let list = place.as_array_mut().unwrap();
+            slot = match step {
+                PathSegment::Field(name) => &mut slot[*name],
+                PathSegment::Item => {
+                    let list = slot.as_array_mut().unwrap();
                     list.resize(list.len().max(1), Value::Null);
                     &mut list[0]
                 }
             };
-            if place.is_null() {
-                *place = plain(schema);
+            if slot.is_null() {
+                *slot = minimal_value(schema);
             }
         }
-        *place = self.extreme(leaf[leaf.len() - 1].1);
+        *slot = self.extreme(leaf[leaf.len() - 1].1);
         changed
     }
 
     fn extreme(&mut self, schema: &Value) -> Value {
         let integers = INTEGERS.map(Value::from).into_iter().chain([json!(u64::MAX), json!(1e30)]);
-        let long = "a".repeat(schema["maxLength"].as_u64().unwrap_or(LONG) as usize);
-        let texts = TEXTS.map(Value::from).into_iter().chain([json!(long)]);
+        let long = "a".repeat(schema["maxLength"].as_u64().unwrap_or(LONG_STRING_LEN) as usize);
+        let strings = STRINGS.map(Value::from).into_iter().chain([json!(long)]);
         let bounds: Vec<i64> =
             ["minimum", "maximum"].iter().filter_map(|key| Some(schema[key].as_f64()? as i64)).collect();
         let choices: Vec<Value> = match schema["type"].as_str() {
@@ -122,9 +122,9 @@ impl<'a> Extremes<'a> {
             Some("boolean") => vec![json!(true), json!(false)],
             Some("integer" | "number") => integers.collect(),
             Some("string") if schema["format"] == "date-time" => TIMES.map(Value::from).into(),
-            Some("string") => texts.collect(),
+            Some("string") => strings.collect(),
             // A quantity, a port, or a field that may have any type.
-            _ => integers.chain(texts).chain([json!(0.5), json!(true), json!([]), json!({})]).collect(),
+            _ => integers.chain(strings).chain([json!(0.5), json!(true), json!([]), json!({})]).collect(),
         };
         choices.choose(&mut self.random).unwrap().clone()
     }
@@ -132,9 +132,9 @@ impl<'a> Extremes<'a> {
 
 fn collect<'a>(schema: &'a Value, path: &Leaf<'a>, all: &mut Vec<Leaf<'a>>) {
     let fields = schema["properties"].as_object().into_iter().flatten();
-    let mut parts: Leaf<'a> = fields.map(|(name, part)| (Step::Field(name), part)).collect();
+    let mut parts: Leaf<'a> = fields.map(|(name, part)| (PathSegment::Field(name), part)).collect();
     // Maps of resources need a key that Kubernetes knows, and all other maps accept it.
-    let others = [(Step::Field("memory"), &schema["additionalProperties"]), (Step::Item, &schema["items"])];
+    let others = [(PathSegment::Field("memory"), &schema["additionalProperties"]), (PathSegment::Item, &schema["items"])];
     parts.extend(others.into_iter().filter(|(_, part)| part.is_object()));
     if parts.is_empty() {
         all.push(path.clone());
@@ -145,12 +145,12 @@ fn collect<'a>(schema: &'a Value, path: &Leaf<'a>, all: &mut Vec<Leaf<'a>>) {
 }
 
 /// Returns an ordinary value that has only the required fields.
-fn plain(schema: &Value) -> Value {
+fn minimal_value(schema: &Value) -> Value {
     match schema["type"].as_str() {
         _ if schema["enum"].is_array() => schema["enum"][0].clone(),
         Some("object") => {
             let required = schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str);
-            let fields = required.map(|name| (name.to_owned(), plain(&schema["properties"][name])));
+            let fields = required.map(|name| (name.to_owned(), minimal_value(&schema["properties"][name])));
             Value::Object(fields.collect::<Map<_, _>>())
         }
         Some("array") => json!([]),

@@ -7,9 +7,9 @@ use futures::FutureExt;
 use futures::future::{LocalBoxFuture, join_all};
 use hyper::Method;
 use quorate_e2e::kubernetes::api::is_true;
-use quorate_e2e::kubernetes::operated::LIMIT;
+use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
 use quorate_e2e::kubernetes::{Kubernetes, bucket};
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 use serde_json::{Value, json};
 
 use crate::support::etcdctl::etcdctl;
@@ -25,12 +25,12 @@ pub(crate) use side_by_side;
 /// Runs the scenarios of `side_by_side`, and panics with the names of those that failed.
 pub async fn run(scenarios: Vec<(&str, LocalBoxFuture<'_, ()>)>) {
     let start = Instant::now();
-    let ends = scenarios.into_iter().map(async |(name, scenario)| {
+    let outcomes = scenarios.into_iter().map(async |(name, scenario)| {
         let has_passed = AssertUnwindSafe(scenario).catch_unwind().await.is_ok();
         println!("{name} {} after {} s", if has_passed { "passed" } else { "failed" }, start.elapsed().as_secs());
         (!has_passed).then_some(name)
     });
-    let failed: Vec<&str> = join_all(ends).await.into_iter().flatten().collect();
+    let failed: Vec<&str> = join_all(outcomes).await.into_iter().flatten().collect();
     assert!(failed.is_empty(), "these scenarios failed: {failed:?}");
 }
 
@@ -46,7 +46,7 @@ pub fn condition<'a>(object: &'a Value, type_: &str) -> &'a Value {
 }
 
 /// Returns the status, reason and message of a condition in the `status` of a resource.
-pub fn state<'a>(status: &'a Value, type_: &str) -> (&'a str, &'a str, &'a str) {
+pub fn condition_fields<'a>(status: &'a Value, type_: &str) -> (&'a str, &'a str, &'a str) {
     let mut all = status["conditions"].as_array().into_iter().flatten();
     let found = all.find(|condition| condition["type"] == type_).unwrap_or(&Value::Null);
     (text(&found["status"]), text(&found["reason"]), text(&found["message"]))
@@ -58,24 +58,24 @@ pub fn text(value: &Value) -> &str {
 }
 
 /// Returns `object` with its top-level fields overridden by `more`.
-pub fn with(mut object: Value, more: Value) -> Value {
+pub fn merged(mut object: Value, more: Value) -> Value {
     object.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     object
 }
 
 /// Returns the spec of a cluster with one member, and with the fields of `more`.
-pub fn single(more: Value) -> Value {
-    with(json!({"replicas": 1, "image": {"pullPolicy": "Never"}, "storage": {"size": "1Gi"}}), more)
+pub fn single_member_spec(more: Value) -> Value {
+    merged(json!({"replicas": 1, "image": {"pullPolicy": "Never"}, "storage": {"size": "1Gi"}}), more)
 }
 
 /// Returns a spec for backups of the cluster `sample` to the bucket, with the fields of `more`.
-pub fn to_bucket(more: Value) -> Value {
-    with(json!({"clusterName": "sample", "store": bucket::store()}), more)
+pub fn backup_spec(more: Value) -> Value {
+    merged(json!({"clusterName": "sample", "store": bucket::store()}), more)
 }
 
 /// Returns the spec of a schedule for `sample` that takes one immediate backup, and then runs only on 29 February.
-pub fn once(more: Value) -> Value {
-    with(to_bucket(json!({"schedule": "0 0 29 2 *", "immediate": true})), more)
+pub fn one_shot_schedule(more: Value) -> Value {
+    merged(backup_spec(json!({"schedule": "0 0 29 2 *", "immediate": true})), more)
 }
 
 /// A namespace. Its methods name objects by the plural of their kind and their name, such as `etcdclusters/sample`.
@@ -129,7 +129,7 @@ impl<'a> Namespace<'a> {
     }
 
     /// Changes an object's spec with a merge patch.
-    pub async fn change(&self, object: &str, spec: Value) {
+    pub async fn patch_spec(&self, object: &str, spec: Value) {
         self.kubernetes.api().expect(Method::PATCH, &self.path(object), Some(&json!({"spec": spec}))).await.unwrap();
     }
 
@@ -147,13 +147,13 @@ impl<'a> Namespace<'a> {
         let (api, all) = (self.kubernetes.api(), "/api/v1/namespaces");
         api.expect(Method::DELETE, &format!("{all}/{}", self.name), None).await.unwrap();
         let is_gone = |list: &Value| items(list).iter().all(|item| item["metadata"]["name"] != self.name);
-        api.until(&format!("the deletion of the namespace {}", self.name), LIMIT, all, is_gone).await.unwrap();
+        api.until(&format!("the deletion of the namespace {}", self.name), CONVERGE_TIMEOUT, all, is_gone).await.unwrap();
     }
 
-    /// Waits until `is_wanted` accepts an object or a list.
-    pub async fn until(&self, what: &str, object: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    /// Waits until `predicate` accepts an object or a list.
+    pub async fn until(&self, what: &str, object: &str, predicate: impl Fn(&Value) -> bool) -> Value {
         let what = format!("{what} in {}", self.name);
-        self.kubernetes.api().until(&what, LIMIT, &self.path(object), is_wanted).await.unwrap()
+        self.kubernetes.api().until(&what, CONVERGE_TIMEOUT, &self.path(object), predicate).await.unwrap()
     }
 
     /// Waits until one of the operator's resources is ready with its current spec.
@@ -164,27 +164,27 @@ impl<'a> Namespace<'a> {
 
     /// Creates a single-member cluster with the overrides in `more`, and waits until it is ready.
     pub async fn cluster(&self, name: &str, more: Value) -> Value {
-        self.add("EtcdCluster", name, single(more)).await;
+        self.add("EtcdCluster", name, single_member_spec(more)).await;
         self.ready(&format!("etcdclusters/{name}")).await
     }
 
     /// Waits for a backup to finish, and asserts that it succeeded.
     pub async fn completed(&self, name: &str) -> Value {
-        let has_ended = |backup: &Value| matches!(text(&backup["status"]["phase"]), "Completed" | "Failed");
-        let backup = self.until(&format!("the completion of {name}"), &format!("etcdbackups/{name}"), has_ended).await;
+        let has_finished = |backup: &Value| matches!(text(&backup["status"]["phase"]), "Completed" | "Failed");
+        let backup = self.until(&format!("the completion of {name}"), &format!("etcdbackups/{name}"), has_finished).await;
         assert_eq!(backup["status"]["phase"], "Completed", "{backup:#}");
         backup
     }
 
     /// Takes a backup of the cluster `sample`.
     pub async fn back_up(&self, name: &str) -> Value {
-        self.add("EtcdBackup", name, to_bucket(json!({}))).await;
+        self.add("EtcdBackup", name, backup_spec(json!({}))).await;
         self.completed(name).await
     }
 
     /// Takes a backup labelled as belonging to `schedule`, which by itself runs at most once a minute.
     pub async fn back_up_for(&self, schedule: &str, name: &str) -> Value {
-        let mut backup = resource("EtcdBackup", name, to_bucket(json!({})));
+        let mut backup = resource("EtcdBackup", name, backup_spec(json!({})));
         backup["metadata"]["labels"] =
             json!({"quorate.io/schedule": schedule, "app.kubernetes.io/managed-by": "quorate-operator"});
         self.post("etcdbackups", backup).await;
@@ -198,24 +198,24 @@ impl<'a> Namespace<'a> {
         text(&schedule["status"]["lastSuccess"]["name"]).to_owned()
     }
 
-    /// Waits for a warning about the object of this name that `is_wanted` accepts.
-    pub async fn warning(&self, name: &str, is_wanted: impl Fn(&Value) -> bool) {
+    /// Waits for a warning about the object of this name that `predicate` accepts.
+    pub async fn warning(&self, name: &str, predicate: impl Fn(&Value) -> bool) {
         let events = format!("events?fieldSelector=type%3DWarning,involvedObject.name%3D{name}");
-        self.until(&format!("a warning about {name}"), &events, |list| items(list).iter().any(&is_wanted)).await;
+        self.until(&format!("a warning about {name}"), &events, |list| items(list).iter().any(&predicate)).await;
     }
 
     /// Creates a ResourceQuota named `quota`, and waits until it is enforced.
-    pub async fn limit(&self, hard: Value) {
+    pub async fn set_quota(&self, hard: Value) {
         self.post("resourcequotas", json!({"metadata": {"name": "quota"}, "spec": {"hard": hard}})).await;
         self.until("the quota", "resourcequotas/quota", |quota| quota["status"]["used"].is_object()).await;
     }
 
-    /// Repeats a dry run of the creation of an object until `is_wanted` accepts the status code and the response.
-    pub async fn until_dry_run(&self, plural: &str, object: &Value, is_wanted: impl Fn(u16, &Value) -> bool) {
+    /// Repeats a dry run of the creation of an object until `predicate` accepts the status code and the response.
+    pub async fn until_dry_run(&self, plural: &str, object: &Value, predicate: impl Fn(u16, &Value) -> bool) {
         let path = self.path(&format!("{plural}?dryRun=All"));
-        wait::until(&format!("an effect on new {plural}"), LIMIT, async || {
-            let (code, answer) = self.kubernetes.api().call(Method::POST, &path, Some(object)).await?;
-            Ok(if is_wanted(code, &answer) { Look::Yes(()) } else { Look::NotYet(format!("{code} {answer}")) })
+        wait::until(&format!("an effect on new {plural}"), CONVERGE_TIMEOUT, async || {
+            let (code, response) = self.kubernetes.api().call(Method::POST, &path, Some(object)).await?;
+            Ok(if predicate(code, &response) { Check::Ready(()) } else { Check::Pending(format!("{code} {response}")) })
         })
         .await
         .unwrap();

@@ -8,7 +8,7 @@ use quorate_e2e::kubernetes::{Kubernetes, bucket};
 use serde_json::Value;
 
 /// Runs `quorate-backup` for a prefix of the bucket and returns its output, which has a JSON object on each line.
-pub async fn ask(kubernetes: &Kubernetes, prefix: &str, arguments: &[&str]) -> Vec<Value> {
+pub async fn run_backup_tool(kubernetes: &Kubernetes, prefix: &str, arguments: &[&str]) -> Vec<Value> {
     let service = "/api/v1/namespaces/default/services/store";
     let service = kubernetes.api().expect(Method::GET, service, None).await.unwrap();
     let address = service["spec"]["clusterIP"].as_str().unwrap().to_owned();
@@ -25,7 +25,7 @@ pub async fn ask(kubernetes: &Kubernetes, prefix: &str, arguments: &[&str]) -> V
 
 /// Returns the ids of the backups below a prefix. Panics if one is listed twice.
 pub async fn ids(kubernetes: &Kubernetes, prefix: &str) -> BTreeSet<String> {
-    let listed = ask(kubernetes, prefix, &["list"]).await;
+    let listed = run_backup_tool(kubernetes, prefix, &["list"]).await;
     let mut ids = BTreeSet::new();
     for id in listed.iter().filter_map(|line| line["id"].as_str()) {
         assert!(ids.insert(id.to_owned()), "{listed:#?}");

@@ -8,14 +8,14 @@ use etcd_client::{
 };
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{AuthenticateRequest, RangeRequest};
 
-const LIMIT: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-async fn member() -> (Cluster, Client) {
+async fn start_member() -> (Cluster, Client) {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let client = cluster.client().await.unwrap();
     (cluster, client)
@@ -27,7 +27,7 @@ async fn revision(client: &mut Client) -> i64 {
 
 #[tokio::test]
 async fn revision_starts_at_1_and_increments_per_write() {
-    let (_cluster, mut client) = member().await;
+    let (_cluster, mut client) = start_member().await;
     assert_eq!(revision(&mut client).await, 1);
     for expected in 2..5 {
         let put = client.put("k", "v", None).await.unwrap();
@@ -39,7 +39,7 @@ async fn revision_starts_at_1_and_increments_per_write() {
 
 #[tokio::test]
 async fn recreated_key_restarts_at_version_1() {
-    let (_cluster, mut client) = member().await;
+    let (_cluster, mut client) = start_member().await;
     client.put("k", "1", None).await.unwrap();
     client.put("k", "2", None).await.unwrap();
     let before = client.get("k", None).await.unwrap().kvs()[0].clone();
@@ -52,7 +52,7 @@ async fn recreated_key_restarts_at_version_1() {
 
 #[tokio::test]
 async fn txn_can_delete_all_keys_and_recreate_them() {
-    let (_cluster, mut client) = member().await;
+    let (_cluster, mut client) = start_member().await;
     client.put("gone", "1", None).await.unwrap();
     client.put("kept", "1", None).await.unwrap();
     let clear = TxnOp::delete("", Some(DeleteOptions::new().with_all_keys()));
@@ -65,7 +65,7 @@ async fn txn_can_delete_all_keys_and_recreate_them() {
 
 #[tokio::test]
 async fn range_with_limit_counts_all_matching_keys() {
-    let (_cluster, mut client) = member().await;
+    let (_cluster, mut client) = start_member().await;
     for n in 0..25 {
         client.put(format!("p/{n:02}"), "v", None).await.unwrap();
     }
@@ -83,7 +83,7 @@ async fn range_with_limit_counts_all_matching_keys() {
 
 #[tokio::test]
 async fn old_revision_is_readable_until_compacted() {
-    let (_cluster, mut client) = member().await;
+    let (_cluster, mut client) = start_member().await;
     client.put("k", "old", None).await.unwrap();
     client.put("k", "new", None).await.unwrap();
     let at_2 = GetOptions::new().with_revision(2);
@@ -97,7 +97,7 @@ async fn old_revision_is_readable_until_compacted() {
 
 #[tokio::test]
 async fn txn_runs_one_branch_in_one_revision() {
-    let (_cluster, mut client) = member().await;
+    let (_cluster, mut client) = start_member().await;
     client.put("k", "1", None).await.unwrap();
     let txn = |expected: &str| {
         Txn::new()
@@ -116,19 +116,19 @@ async fn txn_runs_one_branch_in_one_revision() {
 
 #[tokio::test]
 async fn watch_from_old_revision_replays_history_before_new_events() {
-    let (_cluster, mut client) = member().await;
+    let (_cluster, mut client) = start_member().await;
     client.put("w/1", "a", None).await.unwrap();
     client.put("other", "x", None).await.unwrap();
     client.delete("w/", Some(DeleteOptions::new().with_prefix())).await.unwrap();
     let options = WatchOptions::new().with_prefix().with_start_revision(2).with_prev_key();
     let mut stream = client.watch("w/", Some(options)).await.unwrap();
     client.put("w/2", "b", None).await.unwrap();
-    let mut told = Vec::new();
-    while told.len() < 3 {
-        let response = tokio::time::timeout(LIMIT, stream.message()).await.unwrap().unwrap().unwrap();
+    let mut events = Vec::new();
+    while events.len() < 3 {
+        let response = tokio::time::timeout(WAIT_TIMEOUT, stream.message()).await.unwrap().unwrap().unwrap();
         for event in response.events() {
             let kv = event.kv().unwrap();
-            told.push((event.event_type(), kv.key_str().unwrap().to_owned(), kv.mod_revision()));
+            events.push((event.event_type(), kv.key_str().unwrap().to_owned(), kv.mod_revision()));
         }
     }
     let expected = [
@@ -136,19 +136,19 @@ async fn watch_from_old_revision_replays_history_before_new_events() {
         (EventType::Delete, "w/1".to_owned(), 4),
         (EventType::Put, "w/2".to_owned(), 5),
     ];
-    assert_eq!(told, expected);
+    assert_eq!(events, expected);
 }
 
 #[tokio::test]
 async fn watch_from_compacted_revision_is_cancelled() {
-    let (_cluster, mut client) = member().await;
+    let (_cluster, mut client) = start_member().await;
     for _ in 0..5 {
         client.put("k", "v", None).await.unwrap();
     }
     client.compact(5, None).await.unwrap();
     let mut stream = client.watch("k", Some(WatchOptions::new().with_start_revision(2))).await.unwrap();
     let response = loop {
-        let response = tokio::time::timeout(LIMIT, stream.message()).await.unwrap().unwrap().unwrap();
+        let response = tokio::time::timeout(WAIT_TIMEOUT, stream.message()).await.unwrap().unwrap().unwrap();
         if response.canceled() {
             break response;
         }
@@ -159,16 +159,16 @@ async fn watch_from_compacted_revision_is_cancelled() {
 
 #[tokio::test]
 async fn lease_expiry_deletes_keys_in_one_revision() {
-    let (_cluster, mut client) = member().await;
+    let (_cluster, mut client) = start_member().await;
     let lease = client.lease_grant(2, None).await.unwrap().id();
     let with_lease = || Some(PutOptions::new().with_lease(lease));
     client.put("l/1", "v", with_lease()).await.unwrap();
     client.put("l/2", "v", with_lease()).await.unwrap();
     let before = revision(&mut client).await;
     let options = || Some(GetOptions::new().with_prefix());
-    wait::until("the expiry of a lease of 2 s", LIMIT, async || {
+    wait::until("the expiry of a lease of 2 s", WAIT_TIMEOUT, async || {
         let left = client.get("l/", options()).await.unwrap();
-        Ok(if left.count() == 0 { Look::Yes(()) } else { Look::NotYet(format!("{} keys", left.count())) })
+        Ok(if left.count() == 0 { Check::Ready(()) } else { Check::Pending(format!("{} keys", left.count())) })
     })
     .await
     .unwrap();
@@ -177,7 +177,7 @@ async fn lease_expiry_deletes_keys_in_one_revision() {
 
 #[tokio::test]
 async fn put_rejects_unknown_lease_and_empty_key() {
-    let (_cluster, mut client) = member().await;
+    let (_cluster, mut client) = start_member().await;
     let error = client.put("k", "v", Some(PutOptions::new().with_lease(42))).await.unwrap_err().to_string();
     assert!(error.contains("etcdserver: requested lease not found"), "{error}");
     let error = client.put("", "v", None).await.unwrap_err().to_string();
@@ -186,7 +186,7 @@ async fn put_rejects_unknown_lease_and_empty_key() {
 
 #[tokio::test]
 async fn acknowledged_writes_survive_sigkill() {
-    let (mut cluster, mut client) = member().await;
+    let (mut cluster, mut client) = start_member().await;
     let lease = client.lease_grant(600, None).await.unwrap().id();
     for n in 0..200 {
         client.put(format!("k/{n}"), format!("{n}"), Some(PutOptions::new().with_lease(lease))).await.unwrap();
@@ -207,7 +207,7 @@ async fn acknowledged_writes_survive_sigkill() {
 
 #[tokio::test]
 async fn range_stream_fails_when_permission_is_revoked() {
-    let (cluster, mut admin) = member().await;
+    let (cluster, mut admin) = start_member().await;
     // Write more than all transport buffers can hold, so that backpressure stalls the stream.
     for number in 10..40 {
         admin.put(format!("key/{number}"), vec![b'x'; 1 << 20], None).await.unwrap();
@@ -253,9 +253,9 @@ async fn slow_requests_are_logged_without_values() {
     client.get("a-key", None).await.unwrap();
     let member = cluster.member(0);
     let log = member.running().unwrap().log();
-    let of = |parts: &[&str]| log.lines().any(|line| parts.iter().all(|part| line.contains(part)));
-    assert!(of(&["request stats", "/etcdserverpb.KV/Put", "time spent"]), "{log}");
-    assert!(of(&["apply request took too long", "expected-duration", "\"prefix\":\"\""]), "{log}");
-    assert!(of(&["apply request took too long", "read-only range ", "a-key"]), "{log}");
+    let has_line = |parts: &[&str]| log.lines().any(|line| parts.iter().all(|part| line.contains(part)));
+    assert!(has_line(&["request stats", "/etcdserverpb.KV/Put", "time spent"]), "{log}");
+    assert!(has_line(&["apply request took too long", "expected-duration", "\"prefix\":\"\""]), "{log}");
+    assert!(has_line(&["apply request took too long", "read-only range ", "a-key"]), "{log}");
     assert!(!log.contains("a-secret-value"));
 }

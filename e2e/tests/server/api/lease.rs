@@ -6,50 +6,50 @@ use std::time::{Duration, Instant};
 use etcd_client::{Client, LeaseKeepAliveStream, LeaseKeeper, PutOptions};
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The minimum TTL that the server grants.
 const TTL_S: i64 = 2;
 const TTL: Duration = Duration::from_secs(TTL_S as u64);
 
 /// A key with a lease, and the stream that renews the lease.
-struct Held {
+struct LeasedKey {
     client: Client,
     lease: i64,
     revision: i64,
     keeper: LeaseKeeper,
-    answers: LeaseKeepAliveStream,
+    responses: LeaseKeepAliveStream,
 }
 
-impl Held {
-    async fn hold(mut client: Client, ttl: i64) -> Held {
+impl LeasedKey {
+    async fn create(mut client: Client, ttl: i64) -> LeasedKey {
         let lease = client.lease_grant(ttl, None).await.unwrap().id();
         let put = client.put("lock", "mine", Some(PutOptions::new().with_lease(lease))).await.unwrap();
-        let (keeper, answers) = client.lease_keep_alive(lease).await.unwrap();
-        Held { client, lease, revision: put.header().unwrap().revision(), keeper, answers }
+        let (keeper, responses) = client.lease_keep_alive(lease).await.unwrap();
+        LeasedKey { client, lease, revision: put.header().unwrap().revision(), keeper, responses }
     }
 
     /// Returns the TTL, in seconds, from the next keepalive response.
-    async fn answer(&mut self) -> i64 {
-        tokio::time::timeout(LIMIT, self.answers.message()).await.unwrap().unwrap().unwrap().ttl()
+    async fn next_ttl(&mut self) -> i64 {
+        tokio::time::timeout(WAIT_TIMEOUT, self.responses.message()).await.unwrap().unwrap().unwrap().ttl()
     }
 
     /// Renews the lease for `time`. Every renewal must succeed, and the key must not be deleted.
     async fn renew_for(&mut self, time: Duration) {
-        let begun = Instant::now();
-        wait::until("renewals", LIMIT, async || {
+        let started = Instant::now();
+        wait::until("renewals", WAIT_TIMEOUT, async || {
             self.keeper.keep_alive().await.unwrap();
-            assert_eq!(self.answer().await, TTL_S, "the lease is gone though it was renewed");
-            self.must_have_its_key().await;
-            let renewed = begun.elapsed();
-            Ok(if renewed >= time { Look::Yes(()) } else { Look::NotYet(format!("{renewed:?}")) })
+            assert_eq!(self.next_ttl().await, TTL_S, "the lease is gone though it was renewed");
+            self.assert_exists().await;
+            let renewed = started.elapsed();
+            Ok(if renewed >= time { Check::Ready(()) } else { Check::Pending(format!("{renewed:?}")) })
         })
         .await
         .unwrap();
     }
 
-    async fn must_have_its_key(&mut self) {
+    async fn assert_exists(&mut self) {
         let found = self.client.get("lock", None).await.unwrap();
         let revision = found.kvs().first().map(|pair| pair.create_revision());
         assert_eq!(revision, Some(self.revision), "the key of a lease that is renewed is gone");
@@ -67,61 +67,61 @@ async fn deposed_leader_does_not_expire_renewed_lease_after_pause() {
     for _ in 0..3 {
         let paused = cluster.leader().await.unwrap();
         let follower = &cluster.members()[(paused + 1) % 3];
-        let mut held = Held::hold(follower.client().await.unwrap(), TTL_S).await;
+        let mut leased = LeasedKey::create(follower.client().await.unwrap(), TTL_S).await;
         cluster.member(paused).running().unwrap().pause().unwrap();
         // Renews for longer than the TTL. The paused leader doesn't receive these renewals.
-        held.renew_for(TTL * 2).await;
+        leased.renew_for(TTL * 2).await;
         cluster.member(paused).running().unwrap().resume().unwrap();
-        held.renew_for(TTL).await;
+        leased.renew_for(TTL).await;
         cluster.member(paused).ready().await.unwrap();
-        held.client.lease_revoke(held.lease).await.unwrap();
+        leased.client.lease_revoke(leased.lease).await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn keepalive_sent_during_server_pause_renews_lease() {
     let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
-    let mut held = Held::hold(cluster.client().await.unwrap(), TTL_S).await;
+    let mut leased = LeasedKey::create(cluster.client().await.unwrap(), TTL_S).await;
     let renewed = Instant::now();
     cluster.member(0).running().unwrap().pause().unwrap();
-    held.keeper.keep_alive().await.unwrap();
-    wait::until("the TTL to pass in wall-clock time", LIMIT, async || {
+    leased.keeper.keep_alive().await.unwrap();
+    wait::until("the TTL to pass in wall-clock time", WAIT_TIMEOUT, async || {
         let passed = renewed.elapsed();
-        Ok(if passed > TTL * 2 { Look::Yes(()) } else { Look::NotYet(format!("{passed:?}")) })
+        Ok(if passed > TTL * 2 { Check::Ready(()) } else { Check::Pending(format!("{passed:?}")) })
     })
     .await
     .unwrap();
     cluster.member(0).running().unwrap().resume().unwrap();
-    assert_eq!(held.answer().await, TTL_S);
-    held.must_have_its_key().await;
+    assert_eq!(leased.next_ttl().await, TTL_S);
+    leased.assert_exists().await;
 }
 
 /// etcd would reset the lease to its full TTL on every restart.
 #[tokio::test]
 async fn lease_expires_despite_restarts_more_frequent_than_ttl() {
-    const LONG_S: i64 = 5;
+    const LONG_TTL_S: i64 = 5;
     let builder = Cluster::builder(Flavour::Quorate, 1);
     // A new leader extends every lease by an election timeout.
     let builder = builder.flag("--heartbeat-interval=20").flag("--election-timeout=100");
     let mut cluster = builder.start().await.unwrap();
-    let mut held = Held::hold(cluster.client().await.unwrap(), LONG_S).await;
-    for _ in 0..LONG_S {
-        let left = held.remaining().await;
+    let mut leased = LeasedKey::create(cluster.client().await.unwrap(), LONG_TTL_S).await;
+    for _ in 0..LONG_TTL_S {
+        let left = leased.remaining().await;
         // Wait for 2 s of the TTL to pass, because lease checkpoints are rounded up to whole seconds.
-        wait::until("two seconds less", LIMIT, async || {
-            let now = held.remaining().await;
-            Ok(if now <= (left - 2).max(-1) { Look::Yes(()) } else { Look::NotYet(format!("{now} s of {left} s")) })
+        wait::until("two seconds less", WAIT_TIMEOUT, async || {
+            let now = leased.remaining().await;
+            Ok(if now <= (left - 2).max(-1) { Check::Ready(()) } else { Check::Pending(format!("{now} s of {left} s")) })
         })
         .await
         .unwrap();
-        if held.remaining().await == -1 {
+        if leased.remaining().await == -1 {
             break;
         }
         cluster.member(0).terminate().await.unwrap();
         cluster.launch(0).unwrap();
         cluster.member(0).ready().await.unwrap();
-        held.client = cluster.client().await.unwrap();
+        leased.client = cluster.client().await.unwrap();
     }
-    assert_eq!(held.remaining().await, -1);
-    assert!(held.client.get("lock", None).await.unwrap().kvs().is_empty());
+    assert_eq!(leased.remaining().await, -1);
+    assert!(leased.client.get("lock", None).await.unwrap().kvs().is_empty());
 }

@@ -15,28 +15,28 @@ use quorate_e2e::cluster::Cluster;
 use quorate_e2e::member::Member;
 use quorate_e2e::port::Port;
 use quorate_e2e::process::Process;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const CONTENDERS: usize = 12;
 const ROUNDS: usize = 5;
 /// A TTL that outlasts any test.
-const LONG_S: i64 = 600;
+const LONG_TTL_S: i64 = 600;
 
-async fn three() -> Cluster {
+async fn start_cluster() -> Cluster {
     Cluster::builder(Flavour::under_test(), 3).start().await.unwrap()
 }
 
 /// Returns a client without a request timeout.
-async fn patient(member: &Member) -> Client {
+async fn untimed_client(member: &Member) -> Client {
     Client::connect([member.endpoint()], None).await.unwrap()
 }
 
-async fn lease(client: &mut Client, ttl: i64) -> i64 {
+async fn grant_lease(client: &mut Client, ttl: i64) -> i64 {
     client.lease_grant(ttl, None).await.unwrap().id()
 }
 
-fn with(lease: i64) -> Option<LockOptions> {
+fn with_lease(lease: i64) -> Option<LockOptions> {
     Some(LockOptions::new().with_lease(lease))
 }
 
@@ -44,14 +44,14 @@ fn with(lease: i64) -> Option<LockOptions> {
 async fn contenders(client: &mut Client, name: &str) -> i64 {
     let options = GetOptions::new().with_prefix().with_count_only();
     // Retry, because a member may be down.
-    retried(async || client.get(format!("{name}/"), Some(options.clone())).await).await.count()
+    retry(async || client.get(format!("{name}/"), Some(options.clone())).await).await.count()
 }
 
-async fn until_contenders(client: &mut Client, name: &str, expected: i64) {
+async fn wait_for_contenders(client: &mut Client, name: &str, expected: i64) {
     let what = format!("{expected} contenders for {name}");
-    wait::until(&what, LIMIT, async || {
+    wait::until(&what, WAIT_TIMEOUT, async || {
         let found = contenders(client, name).await;
-        Ok(if found == expected { Look::Yes(()) } else { Look::NotYet(format!("{found}")) })
+        Ok(if found == expected { Check::Ready(()) } else { Check::Pending(format!("{found}")) })
     })
     .await
     .unwrap();
@@ -59,18 +59,18 @@ async fn until_contenders(client: &mut Client, name: &str, expected: i64) {
 
 /// A critical section that detects violations of mutual exclusion.
 #[derive(Default)]
-struct Guarded {
+struct CriticalSection {
     holders: AtomicUsize,
     /// Create revision of the latest holder's key. Each new holder must have a higher one.
     newest: AtomicI64,
     rounds: AtomicUsize,
 }
 
-impl Guarded {
-    async fn visit(&self, client: &mut Client, key: &[u8]) {
+impl CriticalSection {
+    async fn enter(&self, client: &mut Client, key: &[u8]) {
         assert_eq!(self.holders.fetch_add(1, Ordering::SeqCst), 0, "two clients hold the lock");
         // The call may fail while the members elect a leader. The client keeps the lock meanwhile.
-        let created = retried(async || Ok(client.get(key, None).await?.kvs()[0].create_revision())).await;
+        let created = retry(async || Ok(client.get(key, None).await?.kvs()[0].create_revision())).await;
         assert!(self.newest.swap(created, Ordering::SeqCst) < created, "holders have the order of their keys");
         self.rounds.fetch_add(1, Ordering::SeqCst);
         assert_eq!(self.holders.fetch_sub(1, Ordering::SeqCst), 1, "two clients hold the lock");
@@ -78,54 +78,54 @@ impl Guarded {
 }
 
 /// Retries an idempotent request until it succeeds.
-async fn retried<T>(mut call: impl AsyncFnMut() -> Result<T, etcd_client::Error>) -> T {
-    wait::until("a call that succeeds", LIMIT, async || {
-        Ok(call().await.map_or_else(|error| Look::NotYet(error.to_string()), Look::Yes))
+async fn retry<T>(mut call: impl AsyncFnMut() -> Result<T, etcd_client::Error>) -> T {
+    wait::until("a call that succeeds", WAIT_TIMEOUT, async || {
+        Ok(call().await.map_or_else(|error| Check::Pending(error.to_string()), Check::Ready))
     })
     .await
     .unwrap()
 }
 
 /// Acquires and releases the lock several times. Retries failed requests with the same lease.
-async fn contend(endpoints: Vec<String>, guarded: &Guarded) {
+async fn contend(endpoints: Vec<String>, section: &CriticalSection) {
     let mut client = Client::connect(&endpoints, None).await.unwrap();
-    let lease = retried(async || client.lease_grant(LONG_S, None).await).await.id();
+    let lease = retry(async || client.lease_grant(LONG_TTL_S, None).await).await.id();
     for _ in 0..ROUNDS {
-        let locked = retried(async || client.lock("counter", with(lease)).await).await;
-        guarded.visit(&mut client, locked.key()).await;
-        retried(async || client.unlock(locked.key()).await).await;
+        let locked = retry(async || client.lock("counter", with_lease(lease)).await).await;
+        section.enter(&mut client, locked.key()).await;
+        retry(async || client.unlock(locked.key()).await).await;
     }
 }
 
 /// Runs all contenders concurrently, spread over the members.
-async fn contend_all(endpoints: &[String], guarded: &Guarded) {
+async fn contend_all(endpoints: &[String], section: &CriticalSection) {
     let all = (0..CONTENDERS).map(|at| {
         let mut endpoints = endpoints.to_vec();
         endpoints.rotate_left(at % 3);
-        contend(endpoints, guarded)
+        contend(endpoints, section)
     });
     futures::future::join_all(all).await;
-    assert_eq!(guarded.rounds.load(Ordering::SeqCst), CONTENDERS * ROUNDS);
+    assert_eq!(section.rounds.load(Ordering::SeqCst), CONTENDERS * ROUNDS);
     let mut client = Client::connect(endpoints, None).await.unwrap();
     assert_eq!(contenders(&mut client, "counter").await, 0);
 }
 
 #[tokio::test]
 async fn lock_is_exclusive_across_members() {
-    let cluster = three().await;
-    contend_all(&cluster.endpoints(), &Guarded::default()).await;
+    let cluster = start_cluster().await;
+    contend_all(&cluster.endpoints(), &CriticalSection::default()).await;
 }
 
 #[tokio::test]
 async fn lock_stays_exclusive_across_leader_failover() {
-    let mut cluster = three().await;
-    let guarded = Guarded::default();
+    let mut cluster = start_cluster().await;
+    let section = CriticalSection::default();
     let endpoints = cluster.endpoints();
     let kills = async {
         for round in 1..=2 {
-            wait::until("rounds of the contenders", LIMIT, async || {
-                let rounds = guarded.rounds.load(Ordering::SeqCst);
-                Ok(if rounds >= round * CONTENDERS { Look::Yes(()) } else { Look::NotYet(format!("{rounds}")) })
+            wait::until("rounds of the contenders", WAIT_TIMEOUT, async || {
+                let rounds = section.rounds.load(Ordering::SeqCst);
+                Ok(if rounds >= round * CONTENDERS { Check::Ready(()) } else { Check::Pending(format!("{rounds}")) })
             })
             .await
             .unwrap();
@@ -135,21 +135,21 @@ async fn lock_stays_exclusive_across_leader_failover() {
             cluster.member(leader).ready().await.unwrap();
         }
     };
-    tokio::join!(contend_all(&endpoints, &guarded), kills);
+    tokio::join!(contend_all(&endpoints, &section), kills);
 }
 
 #[tokio::test]
 async fn waiter_acquires_lock_when_holder_lease_expires() {
     const TTL_S: i64 = 2;
-    let cluster = three().await;
-    let mut holder = patient(&cluster.members()[0]).await;
-    let mut next = patient(&cluster.members()[1]).await;
-    let short = lease(&mut holder, TTL_S).await;
-    let held = holder.lock("job", with(short)).await.unwrap();
+    let cluster = start_cluster().await;
+    let mut holder = untimed_client(&cluster.members()[0]).await;
+    let mut next = untimed_client(&cluster.members()[1]).await;
+    let short = grant_lease(&mut holder, TTL_S).await;
+    let held = holder.lock("job", with_lease(short)).await.unwrap();
     let granted = Instant::now();
     drop(holder);
-    let long = lease(&mut next, LONG_S).await;
-    let passed = next.lock("job", with(long)).await.unwrap();
+    let long = grant_lease(&mut next, LONG_TTL_S).await;
+    let passed = next.lock("job", with_lease(long)).await.unwrap();
     assert_ne!(passed.key(), held.key());
     let term = |header: Option<&ResponseHeader>| header.unwrap().raft_term();
     let elections = term(passed.header()) - term(held.header());
@@ -162,9 +162,9 @@ async fn waiter_acquires_lock_when_holder_lease_expires() {
 #[tokio::test]
 async fn fencing_token_blocks_write_by_former_lock_holder() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
-    let mut client = patient(&cluster.members()[0]).await;
-    let (first, second) = (lease(&mut client, LONG_S).await, lease(&mut client, LONG_S).await);
-    let held = client.lock("job", with(first)).await.unwrap();
+    let mut client = untimed_client(&cluster.members()[0]).await;
+    let (first, second) = (grant_lease(&mut client, LONG_TTL_S).await, grant_lease(&mut client, LONG_TTL_S).await);
+    let held = client.lock("job", with_lease(first)).await.unwrap();
     let held_since = held.header().unwrap().revision();
     let fenced = |key: &[u8], since: i64, value: &str| {
         Txn::new()
@@ -173,7 +173,7 @@ async fn fencing_token_blocks_write_by_former_lock_holder() {
     };
     assert!(client.txn(fenced(held.key(), held_since, "first")).await.unwrap().succeeded());
     client.lease_revoke(first).await.unwrap();
-    let passed = client.lock("job", with(second)).await.unwrap();
+    let passed = client.lock("job", with_lease(second)).await.unwrap();
     assert!(passed.header().unwrap().revision() > held_since);
     assert!(!client.txn(fenced(held.key(), held_since, "stale")).await.unwrap().succeeded());
     assert_eq!(client.get("result", None).await.unwrap().kvs()[0].value(), b"first");
@@ -182,10 +182,10 @@ async fn fencing_token_blocks_write_by_former_lock_holder() {
 #[tokio::test]
 async fn lock_is_reentrant_for_same_lease() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
-    let mut client = patient(&cluster.members()[0]).await;
-    let own = lease(&mut client, LONG_S).await;
-    let first = client.lock("job", with(own)).await.unwrap();
-    let again = client.lock("job", with(own)).await.unwrap();
+    let mut client = untimed_client(&cluster.members()[0]).await;
+    let own = grant_lease(&mut client, LONG_TTL_S).await;
+    let first = client.lock("job", with_lease(own)).await.unwrap();
+    let again = client.lock("job", with_lease(own)).await.unwrap();
     assert_eq!(first.key(), again.key());
     assert_eq!(first.key(), format!("job/{own:x}").as_bytes());
     assert_eq!(contenders(&mut client, "job").await, 1);
@@ -193,18 +193,18 @@ async fn lock_is_reentrant_for_same_lease() {
 
 #[tokio::test]
 async fn cancelled_lock_request_removes_waiter_key() {
-    let cluster = three().await;
-    let mut holder = patient(&cluster.members()[0]).await;
-    let own = lease(&mut holder, LONG_S).await;
-    holder.lock("job", with(own)).await.unwrap();
+    let cluster = start_cluster().await;
+    let mut holder = untimed_client(&cluster.members()[0]).await;
+    let own = grant_lease(&mut holder, LONG_TTL_S).await;
+    holder.lock("job", with_lease(own)).await.unwrap();
     for waits_with_lease in [true, false] {
-        let mut waiting = patient(&cluster.members()[1]).await;
+        let mut waiting = untimed_client(&cluster.members()[1]).await;
         let leases = holder.leases().await.unwrap().leases().len();
-        let options = if waits_with_lease { with(lease(&mut waiting, LONG_S).await) } else { None };
+        let options = if waits_with_lease { with_lease(grant_lease(&mut waiting, LONG_TTL_S).await) } else { None };
         let call = tokio::spawn(async move { waiting.lock("job", options).await });
-        until_contenders(&mut holder, "job", 2).await;
+        wait_for_contenders(&mut holder, "job", 2).await;
         call.abort();
-        until_contenders(&mut holder, "job", 1).await;
+        wait_for_contenders(&mut holder, "job", 1).await;
         // Upstream's server doesn't revoke the lease that it has created for the call. The lease remains until it
         // expires.
         if !waits_with_lease && Flavour::under_test() == Flavour::Quorate {
@@ -216,25 +216,25 @@ async fn cancelled_lock_request_removes_waiter_key() {
 #[tokio::test]
 async fn waiter_key_is_removed_if_cancelled_during_quorum_loss() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
-    let mut holder = patient(&cluster.members()[0]).await;
-    let (own, other) = (lease(&mut holder, LONG_S).await, lease(&mut holder, LONG_S).await);
-    holder.lock("job", with(own)).await.unwrap();
+    let mut holder = untimed_client(&cluster.members()[0]).await;
+    let (own, other) = (grant_lease(&mut holder, LONG_TTL_S).await, grant_lease(&mut holder, LONG_TTL_S).await);
+    holder.lock("job", with_lease(own)).await.unwrap();
     let mut waiting = holder.clone();
-    let call = tokio::spawn(async move { waiting.lock("job", with(other)).await });
-    until_contenders(&mut holder, "job", 2).await;
+    let call = tokio::spawn(async move { waiting.lock("job", with_lease(other)).await });
+    wait_for_contenders(&mut holder, "job", 2).await;
     for at in [1, 2] {
         cluster.member(at).kill().unwrap();
     }
     call.abort();
     let member = cluster.member(0).running().unwrap();
-    member.logs("failed to delete the key of an aborted lock or election request").await.unwrap();
+    member.wait_for_log("failed to delete the key of an aborted lock or election request").await.unwrap();
     for at in [1, 2] {
         cluster.launch(at).unwrap();
     }
     for at in [1, 2] {
         cluster.member(at).ready().await.unwrap();
     }
-    until_contenders(&mut holder, "job", 1).await;
+    wait_for_contenders(&mut holder, "job", 1).await;
 }
 
 /// The client may keep its lease alive with a new token. A leaked key would then acquire the lock and never release it.
@@ -242,7 +242,7 @@ async fn waiter_key_is_removed_if_cancelled_during_quorum_loss() {
 async fn waiter_key_is_removed_on_cancel_despite_invalidated_token() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let member = &cluster.members()[0];
-    let mut admin = patient(member).await;
+    let mut admin = untimed_client(member).await;
     admin.role_add("contender").await.unwrap();
     admin.role_grant_permission("contender", Permission::read_write("job/").with_prefix()).await.unwrap();
     for (name, role) in [("root", "root"), ("alice", "contender")] {
@@ -255,13 +255,13 @@ async fn waiter_key_is_removed_on_cancel_despite_invalidated_token() {
         Client::connect([member.endpoint()], Some(options))
     };
     let (mut holder, mut waiting) = (log_in("root").await.unwrap(), log_in("alice").await.unwrap());
-    let (own, other) = (lease(&mut holder, LONG_S).await, lease(&mut waiting, LONG_S).await);
-    holder.lock("job", with(own)).await.unwrap();
-    let call = tokio::spawn(async move { waiting.lock("job", with(other)).await });
-    until_contenders(&mut holder, "job", 2).await;
+    let (own, other) = (grant_lease(&mut holder, LONG_TTL_S).await, grant_lease(&mut waiting, LONG_TTL_S).await);
+    holder.lock("job", with_lease(own)).await.unwrap();
+    let call = tokio::spawn(async move { waiting.lock("job", with_lease(other)).await });
+    wait_for_contenders(&mut holder, "job", 2).await;
     holder.user_change_password("alice", "another").await.unwrap();
     call.abort();
-    until_contenders(&mut holder, "job", 1).await;
+    wait_for_contenders(&mut holder, "job", 1).await;
 }
 
 /// A client retries after a timeout, and the server sees the cancellation of the first attempt only later. etcd would
@@ -269,18 +269,18 @@ async fn waiter_key_is_removed_on_cancel_despite_invalidated_token() {
 #[tokio::test]
 async fn retried_lock_request_survives_cancellation_of_first_attempt() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
-    let mut holder = patient(&cluster.members()[0]).await;
+    let mut holder = untimed_client(&cluster.members()[0]).await;
     let held = holder.lock("job", None).await.unwrap();
-    let own = lease(&mut holder, LONG_S).await;
+    let own = grant_lease(&mut holder, LONG_TTL_S).await;
     let calls = [holder.clone(), holder.clone()];
     let mut running = Vec::new();
     for mut client in calls {
-        running.push(tokio::spawn(async move { client.lock("job", with(own)).await }));
+        running.push(tokio::spawn(async move { client.lock("job", with_lease(own)).await }));
         let what = format!("{} calls with one key", running.len());
-        wait::until(&what, LIMIT, async || {
+        wait::until(&what, WAIT_TIMEOUT, async || {
             let found = holder.get(format!("job/{own:x}"), None).await.unwrap();
             let version = found.kvs().first().map_or(0, |pair| pair.version());
-            Ok(if version == running.len() as i64 { Look::Yes(()) } else { Look::NotYet(format!("{version}")) })
+            Ok(if version == running.len() as i64 { Check::Ready(()) } else { Check::Pending(format!("{version}")) })
         })
         .await
         .unwrap();
@@ -288,9 +288,9 @@ async fn retried_lock_request_survives_cancellation_of_first_attempt() {
     running.remove(0).abort();
     let mut next = holder.clone();
     let last = tokio::spawn(async move { next.lock("job", None).await });
-    until_contenders(&mut holder, "job", 3).await;
+    wait_for_contenders(&mut holder, "job", 3).await;
     holder.unlock(held.key()).await.unwrap();
-    let locked = tokio::time::timeout(LIMIT, running.remove(0)).await.unwrap().unwrap().unwrap();
+    let locked = tokio::time::timeout(WAIT_TIMEOUT, running.remove(0)).await.unwrap().unwrap().unwrap();
     assert_eq!(locked.key(), format!("job/{own:x}").as_bytes());
     assert!(!last.is_finished());
     last.abort();
@@ -298,51 +298,51 @@ async fn retried_lock_request_survives_cancellation_of_first_attempt() {
 
 #[tokio::test]
 async fn waiter_key_is_removed_when_connection_breaks() {
-    let cluster = three().await;
-    let mut holder = patient(&cluster.members()[0]).await;
-    let own = lease(&mut holder, LONG_S).await;
-    holder.lock("job", with(own)).await.unwrap();
+    let cluster = start_cluster().await;
+    let mut holder = untimed_client(&cluster.members()[0]).await;
+    let own = grant_lease(&mut holder, LONG_TTL_S).await;
+    holder.lock("job", with_lease(own)).await.unwrap();
     let port = Port::reserve().unwrap();
     let address = port.address().to_string();
     let mut command = Command::new(Flavour::Quorate.etcd().unwrap());
     let member = format!("--endpoints={}", cluster.members()[1].endpoint());
     command.args(["gateway", "start", "--listen-addr", &address, &member]);
-    let gateway = Process::start("gateway", command, &cluster.folder().join("gateway.log")).unwrap();
+    let gateway = Process::start("gateway", command, &cluster.dir().join("gateway.log")).unwrap();
     let mut waiting = Client::connect([&address], None).await.unwrap();
-    retried(async || waiting.status().await).await;
+    retry(async || waiting.status().await).await;
     let call = tokio::spawn(async move { waiting.lock("job", None).await });
-    until_contenders(&mut holder, "job", 2).await;
+    wait_for_contenders(&mut holder, "job", 2).await;
     gateway.kill().unwrap();
-    until_contenders(&mut holder, "job", 1).await;
+    wait_for_contenders(&mut holder, "job", 1).await;
     assert!(call.await.unwrap().is_err());
 }
 
 #[tokio::test]
 async fn lock_waiter_with_require_leader_fails_on_leader_loss() {
-    let mut cluster = three().await;
+    let mut cluster = start_cluster().await;
     let leader = cluster.leader().await.unwrap();
-    let rest = (leader + 1) % 3;
-    let mut holder = patient(&cluster.members()[rest]).await;
+    let survivor = (leader + 1) % 3;
+    let mut holder = untimed_client(&cluster.members()[survivor]).await;
     holder.lock("job", None).await.unwrap();
     let needs_leader = ConnectOptions::new().with_require_leader(true);
-    let mut waiting = Client::connect([cluster.members()[rest].endpoint()], Some(needs_leader)).await.unwrap();
+    let mut waiting = Client::connect([cluster.members()[survivor].endpoint()], Some(needs_leader)).await.unwrap();
     let mut refused = waiting.clone();
     // Upstream's server checks only at the start of the call whether there is a leader.
     let call = (Flavour::under_test() == Flavour::Quorate)
         .then(|| tokio::spawn(async move { waiting.lock("job", None).await }));
     if call.is_some() {
-        until_contenders(&mut holder, "job", 2).await;
+        wait_for_contenders(&mut holder, "job", 2).await;
     }
     for at in [leader, (leader + 2) % 3] {
         cluster.member(at).kill().unwrap();
     }
     if let Some(call) = call {
-        let error = tokio::time::timeout(LIMIT, call).await.unwrap().unwrap().unwrap_err().to_string();
+        let error = tokio::time::timeout(WAIT_TIMEOUT, call).await.unwrap().unwrap().unwrap_err().to_string();
         assert!(error.contains("etcdserver: no leader"), "{error}");
     }
-    wait::until("a no-leader error", LIMIT, async || {
+    wait::until("a no-leader error", WAIT_TIMEOUT, async || {
         let error = refused.lock("other", None).await.unwrap_err().to_string();
-        Ok(if error.contains("etcdserver: no leader") { Look::Yes(()) } else { Look::NotYet(error) })
+        Ok(if error.contains("etcdserver: no leader") { Check::Ready(()) } else { Check::Pending(error) })
     })
     .await
     .unwrap();
@@ -351,33 +351,33 @@ async fn lock_waiter_with_require_leader_fails_on_leader_loss() {
 #[tokio::test]
 async fn lock_waiter_fails_when_its_lease_is_revoked() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
-    let mut client = patient(&cluster.members()[0]).await;
-    let (own, other) = (lease(&mut client, LONG_S).await, lease(&mut client, LONG_S).await);
-    let held = client.lock("job", with(own)).await.unwrap();
+    let mut client = untimed_client(&cluster.members()[0]).await;
+    let (own, other) = (grant_lease(&mut client, LONG_TTL_S).await, grant_lease(&mut client, LONG_TTL_S).await);
+    let held = client.lock("job", with_lease(own)).await.unwrap();
     let mut waiting = client.clone();
-    let call = tokio::spawn(async move { waiting.lock("job", with(other)).await });
-    until_contenders(&mut client, "job", 2).await;
+    let call = tokio::spawn(async move { waiting.lock("job", with_lease(other)).await });
+    wait_for_contenders(&mut client, "job", 2).await;
     client.lease_revoke(other).await.unwrap();
     // etcd only notices the revoked lease when the waiter reaches the head of the queue.
     if Flavour::under_test() == Flavour::Upstream {
         client.unlock(held.key()).await.unwrap();
     }
-    let error = tokio::time::timeout(LIMIT, call).await.unwrap().unwrap().unwrap_err().to_string();
+    let error = tokio::time::timeout(WAIT_TIMEOUT, call).await.unwrap().unwrap().unwrap_err().to_string();
     assert!(error.contains("mutex: session is expired"), "{error}");
 }
 
 #[tokio::test]
 async fn lock_and_election_errors_match_etcd() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
-    let mut client = patient(&cluster.members()[0]).await;
+    let mut client = untimed_client(&cluster.members()[0]).await;
     let mut refused = Vec::new();
-    refused.push(client.lock("job", with(4711)).await.unwrap_err());
+    refused.push(client.lock("job", with_lease(4711)).await.unwrap_err());
     refused.push(client.unlock("").await.unwrap_err());
     refused.push(client.campaign("e", "v", 4711).await.unwrap_err());
     refused.push(client.leader("e").await.unwrap_err());
     refused.push(client.proclaim("v", None).await.unwrap_err());
     refused.push(client.resign(None).await.unwrap_err());
-    let stale = LeaderKey::new().with_name("e").with_key("e/1").with_rev(7).with_lease(LONG_S);
+    let stale = LeaderKey::new().with_name("e").with_key("e/1").with_rev(7).with_lease(LONG_TTL_S);
     refused.push(client.proclaim("v", Some(ProclaimOptions::new().with_leader(stale.clone()))).await.unwrap_err());
     let refused: Vec<(i32, String)> = refused
         .into_iter()
@@ -402,30 +402,30 @@ async fn lock_and_election_errors_match_etcd() {
     assert_eq!(contenders(&mut client, "e").await, 0);
 }
 
-fn won(campaign: CampaignResponse) -> LeaderKey {
+fn leader_key(campaign: CampaignResponse) -> LeaderKey {
     campaign.leader().unwrap().clone()
 }
 
 async fn next_value(leaders: &mut ObserveStream) -> String {
-    let leader = tokio::time::timeout(LIMIT, leaders.message()).await.unwrap().unwrap().unwrap();
+    let leader = tokio::time::timeout(WAIT_TIMEOUT, leaders.message()).await.unwrap().unwrap().unwrap();
     leader.kv().unwrap().value_str().unwrap().to_owned()
 }
 
 #[tokio::test]
 async fn observer_sees_every_election_leader() {
-    let cluster = three().await;
-    let mut a = patient(&cluster.members()[0]).await;
-    let mut b = patient(&cluster.members()[1]).await;
-    let mut observer = patient(&cluster.members()[2]).await;
+    let cluster = start_cluster().await;
+    let mut a = untimed_client(&cluster.members()[0]).await;
+    let mut b = untimed_client(&cluster.members()[1]).await;
+    let mut observer = untimed_client(&cluster.members()[2]).await;
     let mut leaders = observer.observe("president").await.unwrap();
-    let (lease_a, lease_b) = (lease(&mut a, LONG_S).await, lease(&mut b, LONG_S).await);
-    let leader_a = won(a.campaign("president", "a", lease_a).await.unwrap());
+    let (lease_a, lease_b) = (grant_lease(&mut a, LONG_TTL_S).await, grant_lease(&mut b, LONG_TTL_S).await);
+    let leader_a = leader_key(a.campaign("president", "a", lease_a).await.unwrap());
     assert_eq!(leader_a.key_str().unwrap(), format!("president/{lease_a:x}"));
     assert_eq!((leader_a.lease(), leader_a.name_str().unwrap()), (lease_a, "president"));
     assert_eq!(next_value(&mut leaders).await, "a");
     let mut campaigning = b.clone();
     let elected = tokio::spawn(async move { campaigning.campaign("president", "b", lease_b).await });
-    until_contenders(&mut b, "president", 2).await;
+    wait_for_contenders(&mut b, "president", 2).await;
 
     // The proclamation has a higher revision than the successor's key. Observers must still be notified of it.
     let options = || Some(ProclaimOptions::new().with_leader(leader_a.clone()));
@@ -435,7 +435,7 @@ async fn observer_sees_every_election_leader() {
     assert!(!elected.is_finished());
 
     a.resign(Some(ResignOptions::new().with_leader(leader_a.clone()))).await.unwrap();
-    let leader_b = won(tokio::time::timeout(LIMIT, elected).await.unwrap().unwrap().unwrap());
+    let leader_b = leader_key(tokio::time::timeout(WAIT_TIMEOUT, elected).await.unwrap().unwrap().unwrap());
     assert!(leader_b.rev() > leader_a.rev());
     assert_eq!(next_value(&mut leaders).await, "b");
     let error = a.proclaim("a as if nothing had happened", options()).await.unwrap_err().to_string();
@@ -443,7 +443,7 @@ async fn observer_sees_every_election_leader() {
     assert_eq!(a.leader("president").await.unwrap().kv().unwrap().value(), b"b");
 
     // If the leader campaigns again, only its value changes.
-    let again = won(b.campaign("president", "b again", lease_b).await.unwrap());
+    let again = leader_key(b.campaign("president", "b again", lease_b).await.unwrap());
     assert_eq!((again.rev(), again.key()), (leader_b.rev(), leader_b.key()));
     assert_eq!(next_value(&mut leaders).await, "b again");
 }
@@ -451,12 +451,12 @@ async fn observer_sees_every_election_leader() {
 #[tokio::test]
 async fn observer_survives_compaction_and_leaderless_periods() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
-    let mut client = patient(&cluster.members()[0]).await;
+    let mut client = untimed_client(&cluster.members()[0]).await;
     let mut leaders = client.observe("president").await.unwrap();
     for round in 0..3 {
         let value = format!("leader {round}");
-        let own = lease(&mut client, LONG_S).await;
-        let leader = won(client.campaign("president", value.as_str(), own).await.unwrap());
+        let own = grant_lease(&mut client, LONG_TTL_S).await;
+        let leader = leader_key(client.campaign("president", value.as_str(), own).await.unwrap());
         assert_eq!(next_value(&mut leaders).await, value);
         for _ in 0..5 {
             client.put("elsewhere", "x", None).await.unwrap();
@@ -465,7 +465,7 @@ async fn observer_survives_compaction_and_leaderless_periods() {
         let revision = client.put("elsewhere", "y", None).await.unwrap().header().unwrap().revision();
         client.compact(revision, None).await.unwrap();
     }
-    let own = lease(&mut client, LONG_S).await;
+    let own = grant_lease(&mut client, LONG_TTL_S).await;
     client.campaign("president", "last", own).await.unwrap();
     assert_eq!(next_value(&mut leaders).await, "last");
 }
@@ -473,9 +473,9 @@ async fn observer_survives_compaction_and_leaderless_periods() {
 #[tokio::test]
 async fn campaign_accepts_1_mib_value() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
-    let mut client = patient(&cluster.members()[0]).await;
+    let mut client = untimed_client(&cluster.members()[0]).await;
     let value = "v".repeat(1 << 20);
-    let own = lease(&mut client, LONG_S).await;
+    let own = grant_lease(&mut client, LONG_TTL_S).await;
     client.campaign("president", "short", own).await.unwrap();
     client.campaign("president", value.as_str(), own).await.unwrap();
     assert_eq!(client.leader("president").await.unwrap().kv().unwrap().value(), value.as_bytes());
@@ -484,38 +484,38 @@ async fn campaign_accepts_1_mib_value() {
 
 #[tokio::test]
 async fn election_leadership_survives_member_failure() {
-    let mut cluster = three().await;
+    let mut cluster = start_cluster().await;
     let leader = cluster.leader().await.unwrap();
-    let mut a = patient(&cluster.members()[leader]).await;
-    let own = lease(&mut a, LONG_S).await;
-    let leader_a = won(a.campaign("president", "a", own).await.unwrap());
+    let mut a = untimed_client(&cluster.members()[leader]).await;
+    let own = grant_lease(&mut a, LONG_TTL_S).await;
+    let leader_a = leader_key(a.campaign("president", "a", own).await.unwrap());
     cluster.member(leader).kill().unwrap();
-    let mut b = patient(&cluster.members()[(leader + 1) % 3]).await;
-    let found = retried(async || b.leader("president").await).await;
+    let mut b = untimed_client(&cluster.members()[(leader + 1) % 3]).await;
+    let found = retry(async || b.leader("president").await).await;
     assert_eq!(found.kv().unwrap().value(), b"a");
     let options = ProclaimOptions::new().with_leader(leader_a);
-    retried(async || b.proclaim("a, by way of b", Some(options.clone())).await).await;
+    retry(async || b.proclaim("a, by way of b", Some(options.clone())).await).await;
     assert_eq!(b.leader("president").await.unwrap().kv().unwrap().value(), b"a, by way of b");
 }
 
 #[tokio::test]
 async fn lock_waits_for_manually_created_key_under_its_prefix() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
-    let mut client = patient(&cluster.members()[0]).await;
-    let own = lease(&mut client, LONG_S).await;
+    let mut client = untimed_client(&cluster.members()[0]).await;
+    let own = grant_lease(&mut client, LONG_TTL_S).await;
     client.put(format!("job/{own:x}"), "", Some(PutOptions::new().with_lease(own))).await.unwrap();
     let mut waiting = client.clone();
     let call = tokio::spawn(async move { waiting.lock("job", None).await });
-    until_contenders(&mut client, "job", 2).await;
+    wait_for_contenders(&mut client, "job", 2).await;
     assert!(!call.is_finished());
     client.lease_revoke(own).await.unwrap();
-    tokio::time::timeout(LIMIT, call).await.unwrap().unwrap().unwrap();
+    tokio::time::timeout(WAIT_TIMEOUT, call).await.unwrap().unwrap().unwrap();
 }
 
 #[tokio::test]
 async fn lock_and_election_rpcs_appear_in_grpc_metrics() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
-    let mut client = patient(&cluster.members()[0]).await;
+    let mut client = untimed_client(&cluster.members()[0]).await;
     client.lock("job", None).await.unwrap();
     client.leader("president").await.unwrap_err();
     let address = cluster.members()[0].endpoint().parse().unwrap();

@@ -12,7 +12,7 @@ const LOGINS: usize = 200;
 
 async fn log_in(mut client: AuthClient<Channel>, name: &str, password: String) -> Result<String, Status> {
     let request = AuthenticateRequest { name: name.to_owned(), password };
-    client.authenticate(request).await.map(|answer| answer.into_inner().token)
+    client.authenticate(request).await.map(|response| response.into_inner().token)
 }
 
 #[tokio::test]
@@ -42,5 +42,5 @@ async fn wrong_password_flood_does_not_block_other_users() {
     };
     let refused: Vec<_> = tokens.iter().filter_map(|token| token.as_ref().err()).collect();
     assert!(refused.is_empty(), "{} of {LOGINS}: {:?}", refused.len(), refused[0]);
-    cluster.member(0).running().unwrap().must_run().unwrap();
+    cluster.member(0).running().unwrap().check_running().unwrap();
 }

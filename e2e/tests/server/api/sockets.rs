@@ -9,7 +9,7 @@ use quorate_e2e::cluster::Cluster;
 #[tokio::test]
 async fn unix_socket_serves_clients_and_is_removed_on_exit() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
-    let socket = cluster.folder().join("client.sock");
+    let socket = cluster.dir().join("client.sock");
     // The member must replace a stale socket file.
     std::fs::write(&socket, "").unwrap();
     let member = cluster.members()[0].client_url();
@@ -44,7 +44,7 @@ async fn port_listed_as_http_and_https_serves_both() {
 #[tokio::test]
 async fn leader_failover_works_with_unix_socket_peers() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).prepare().unwrap();
-    let urls = [0, 1, 2].map(|at| format!("unix://{}/peer-{at}.sock", cluster.folder().display()));
+    let urls = [0, 1, 2].map(|at| format!("unix://{}/peer-{at}.sock", cluster.dir().display()));
     let list = format!("m0={}, m1={}, m2={}", urls[0], urls[1], urls[2]);
     for (at, url) in urls.iter().enumerate() {
         let member = cluster.member(at);

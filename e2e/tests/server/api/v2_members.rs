@@ -9,7 +9,7 @@ use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 use serde_json::Value;
 
-async fn ask(method: Method, url: &str, body: &str) -> (u16, Value) {
+async fn send(method: Method, url: &str, body: &str) -> (u16, Value) {
     let client = Client::builder(TokioExecutor::new()).build_http();
     let request = Request::builder().method(method).uri(url).header("content-type", "application/json");
     let response =
@@ -25,27 +25,27 @@ async fn v2_api_lists_adds_updates_and_removes_members() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let members = format!("http://{}/v2/members", cluster.endpoints()[0]);
 
-    let (status, list) = ask(Method::GET, &members, "").await;
+    let (status, list) = send(Method::GET, &members, "").await;
     assert_eq!(status, 200);
     assert_eq!(list["members"][0]["clientURLs"][0], Value::from(format!("http://{}", cluster.endpoints()[0])));
-    let (status, leader) = ask(Method::GET, &format!("{members}/leader"), "").await;
+    let (status, leader) = send(Method::GET, &format!("{members}/leader"), "").await;
     assert_eq!((status, &leader["id"]), (200, &list["members"][0]["id"]));
 
-    let taken = format!(r#"{{"peerURLs":{}}}"#, list["members"][0]["peerURLs"]);
-    let (status, refused) = ask(Method::POST, &members, &taken).await;
+    let duplicate = format!(r#"{{"peerURLs":{}}}"#, list["members"][0]["peerURLs"]);
+    let (status, refused) = send(Method::POST, &members, &duplicate).await;
     assert_eq!((status, &refused["message"]), (409, &Value::from("membership: peerURL exists")));
-    let (status, added) = ask(Method::POST, &members, r#"{"peerURLs":["http://127.0.0.1:1"]}"#).await;
+    let (status, added) = send(Method::POST, &members, r#"{"peerURLs":["http://127.0.0.1:1"]}"#).await;
     assert_eq!(status, 201, "{added}");
     assert_eq!((&added["name"], &added["peerURLs"][0]), (&Value::from(""), &Value::from("http://127.0.0.1:1")));
-    assert_eq!(ask(Method::POST, &members, "{").await.0, 400);
+    assert_eq!(send(Method::POST, &members, "{").await.0, 400);
 
-    let one = format!("{members}/{}", added["id"].as_str().unwrap());
-    assert_eq!(ask(Method::PUT, &one, r#"{"peerURLs":["http://127.0.0.1:2"]}"#).await.0, 204);
-    let (_, list) = ask(Method::GET, &members, "").await;
+    let member_url = format!("{members}/{}", added["id"].as_str().unwrap());
+    assert_eq!(send(Method::PUT, &member_url, r#"{"peerURLs":["http://127.0.0.1:2"]}"#).await.0, 204);
+    let (_, list) = send(Method::GET, &members, "").await;
     assert!(list.to_string().contains("http://127.0.0.1:2"), "{list}");
-    assert_eq!(ask(Method::DELETE, &one, "").await.0, 204);
-    let (status, refused) = ask(Method::DELETE, &one, "").await;
+    assert_eq!(send(Method::DELETE, &member_url, "").await.0, 204);
+    let (status, refused) = send(Method::DELETE, &member_url, "").await;
     assert_eq!((status, refused["message"].as_str().unwrap().starts_with("Member permanently removed: ")), (410, true));
-    assert_eq!(ask(Method::DELETE, &format!("{members}/1"), "").await.0, 404);
-    assert_eq!(ask(Method::GET, &members, "").await.1["members"].as_array().unwrap().len(), 1);
+    assert_eq!(send(Method::DELETE, &format!("{members}/1"), "").await.0, 404);
+    assert_eq!(send(Method::GET, &members, "").await.1["members"].as_array().unwrap().len(), 1);
 }

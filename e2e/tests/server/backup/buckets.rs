@@ -16,18 +16,18 @@ use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::port::Port;
 use quorate_e2e::process::Process;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const USER: &str = "quorate";
 const SECRET: &str = "not-a-secret";
 /// Object Lock configuration that retains each new object for a day, even against its owner.
-const LOCK: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
+const OBJECT_LOCK: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
     <Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
-/// The SHA-256 of [`LOCK`] in base64.
-const LOCK_SUM: &str = "b156tXDDyAwzmV+oC2aoDSpBkIjF+Y/NsfMEiz6jz4Q=";
+/// The SHA-256 of [`OBJECT_LOCK`] in base64.
+const OBJECT_LOCK_SHA256: &str = "b156tXDDyAwzmV+oC2aoDSpBkIjF+Y/NsfMEiz6jz4Q=";
 /// Azurite's well-known account name and key.
 const ACCOUNT: &str = "devstoreaccount1";
 const ACCOUNT_KEY: &str = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
@@ -37,9 +37,9 @@ async fn send(request: HttpRequest) -> String {
     let (parts, body) = request.into_parts();
     let body = Full::new(body.as_bytes().cloned().unwrap_or_default());
     let client = Client::builder(TokioExecutor::new()).build_http();
-    let answer = client.request(Request::from_parts(parts, body)).await.unwrap();
-    let status = answer.status();
-    let bytes = answer.into_body().collect().await.unwrap().to_bytes();
+    let response = client.request(Request::from_parts(parts, body)).await.unwrap();
+    let status = response.status();
+    let bytes = response.into_body().collect().await.unwrap().to_bytes();
     let text = String::from_utf8_lossy(&bytes).into_owned();
     assert!(status.is_success(), "{status}: {text}");
     text
@@ -52,32 +52,32 @@ fn request(method: Method, url: String, headers: &[(&str, &str)], body: &str) ->
 }
 
 /// A running object store emulator.
-struct Server {
+struct Emulator {
     // Declared first, so that the process is killed before its directory is removed.
     process: Process,
     port: Port,
-    folder: TempDir,
+    dir: TempDir,
 }
 
-impl Server {
-    /// Runs the command that `make` builds for a free port and a temporary directory, and waits until it accepts
+impl Emulator {
+    /// Runs the command that `build_command` builds for a free port and a temporary directory, and waits until it accepts
     /// connections.
-    async fn start(name: &str, make: impl FnOnce(&Port, &TempDir) -> Command) -> Server {
-        let (port, folder) = (Port::reserve().unwrap(), tempfile::tempdir().unwrap());
-        let log = folder.path().join("server.log");
-        let mut process = Process::start(name, make(&port, &folder), &log).unwrap();
-        wait::until(name, LIMIT, async || {
-            process.must_run()?;
-            Ok(Look::ok(tokio::net::TcpStream::connect(port.address()).await.map(drop)))
+    async fn start(name: &str, build_command: impl FnOnce(&Port, &TempDir) -> Command) -> Emulator {
+        let (port, dir) = (Port::reserve().unwrap(), tempfile::tempdir().unwrap());
+        let log = dir.path().join("server.log");
+        let mut process = Process::start(name, build_command(&port, &dir), &log).unwrap();
+        wait::until(name, WAIT_TIMEOUT, async || {
+            process.check_running()?;
+            Ok(Check::from_result(tokio::net::TcpStream::connect(port.address()).await.map(drop)))
         })
         .await
         .unwrap();
-        Server { process, port, folder }
+        Emulator { process, port, dir }
     }
 
-    async fn s3(keeps_versions: bool) -> Server {
-        Server::start("versitygw", |port, folder| {
-            let (buckets, versions) = (folder.path().join("buckets"), folder.path().join("versions"));
+    async fn s3(keeps_versions: bool) -> Emulator {
+        Emulator::start("versitygw", |port, dir| {
+            let (buckets, versions) = (dir.path().join("buckets"), dir.path().join("versions"));
             std::fs::create_dir(&buckets).unwrap();
             std::fs::create_dir(&versions).unwrap();
             let mut command = Command::new(tool("versitygw").unwrap());
@@ -92,7 +92,7 @@ impl Server {
     }
 
     /// Sends a request to the S3 store.
-    async fn ask_s3(&self, method: Method, path: &str, headers: &[(&str, &str)], body: &str) -> String {
+    async fn s3_request(&self, method: Method, path: &str, headers: &[(&str, &str)], body: &str) -> String {
         let mut request = request(method, format!("{}{path}", self.port.url()), headers, body);
         let owner = AwsCredential { key_id: USER.to_owned(), secret_key: SECRET.to_owned(), token: None };
         AwsAuthorizer::new(&owner, "s3", "us-east-1").try_authorize(&mut request, None).unwrap();
@@ -101,23 +101,23 @@ impl Server {
 }
 
 /// `quorate-backup` with the options for a store.
-struct Backups {
-    program: Ctl,
+struct BackupCli {
+    cli: Ctl,
     store: Vec<String>,
 }
 
-impl Backups {
-    fn new(url: &str, options: &[String], variables: &[(&str, &str)]) -> Backups {
-        let program = Ctl::of(binaries::backup().unwrap());
-        let program = variables.iter().fold(program, |program, (name, value)| program.variable(*name, *value));
+impl BackupCli {
+    fn new(url: &str, options: &[String], variables: &[(&str, &str)]) -> BackupCli {
+        let cli = Ctl::new(binaries::backup().unwrap());
+        let cli = variables.iter().fold(cli, |cli, (name, value)| cli.variable(*name, *value));
         let options = options.iter().map(|option| format!("--store-option={option}"));
-        Backups { program, store: std::iter::once(format!("--store={url}")).chain(options).collect() }
+        BackupCli { cli, store: std::iter::once(format!("--store={url}")).chain(options).collect() }
     }
 
     /// Runs a command, and returns the lines of its output.
     async fn run(&self, command: &str, arguments: Vec<String>) -> Vec<Value> {
         let all = [vec![command.to_owned()], self.store.clone(), arguments].concat();
-        let output = self.program.run(&all).await.unwrap().success().unwrap();
+        let output = self.cli.run(&all).await.unwrap().success().unwrap();
         output.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
@@ -128,7 +128,7 @@ impl Backups {
             format!("--id={id}"),
             format!("--cluster-id={:x}", status.header().unwrap().cluster_id()),
             format!("--endpoints={}", cluster.members()[0].client_url()),
-            format!("--spool={}", cluster.folder().display()),
+            format!("--spool={}", cluster.dir().display()),
             "--keep-last=1".to_owned(),
         ];
         self.run("take", arguments).await.pop().unwrap()
@@ -156,28 +156,28 @@ async fn cluster() -> Cluster {
 async fn object_lock_bucket_accepts_backups_and_retains_pruned_ones() {
     let cluster = cluster().await;
     for keeps_versions in [true, false] {
-        let server = Server::s3(keeps_versions).await;
-        server.ask_s3(Method::PUT, "/backups", &[("x-amz-bucket-object-lock-enabled", "true")], "").await;
-        server.ask_s3(Method::PUT, "/backups?object-lock=", &[("x-amz-checksum-sha256", LOCK_SUM)], LOCK).await;
+        let server = Emulator::s3(keeps_versions).await;
+        server.s3_request(Method::PUT, "/backups", &[("x-amz-bucket-object-lock-enabled", "true")], "").await;
+        server.s3_request(Method::PUT, "/backups?object-lock=", &[("x-amz-checksum-sha256", OBJECT_LOCK_SHA256)], OBJECT_LOCK).await;
         let options = [format!("aws_endpoint={}", server.port.url()), "aws_allow_http=true".to_owned()];
         let owner = [("AWS_ACCESS_KEY_ID", USER), ("AWS_SECRET_ACCESS_KEY", SECRET)];
         let variables = [&owner[..], &[("AWS_CHECKSUM_ALGORITHM", "sha256")]].concat();
-        let backups = Backups::new("s3://backups/x", &options, &variables);
+        let backups = BackupCli::new("s3://backups/x", &options, &variables);
 
         backups.take(&cluster, "first").await;
         let second = backups.take(&cluster, "second").await;
-        let trouble = second["pruneTrouble"].as_str().unwrap_or_default();
+        let prune_error = second["pruneTrouble"].as_str().unwrap_or_default();
         if keeps_versions {
             // Pruning only adds delete markers. A lifecycle rule has to delete the old versions.
-            assert_eq!((&second["pruned"], trouble), (&json!(1), ""), "{second:#}");
+            assert_eq!((&second["pruned"], prune_error), (&json!(1), ""), "{second:#}");
             assert_eq!(backups.ids().await, ["second"]);
-            let versions = server.ask_s3(Method::GET, "/backups?versions=", &[], "").await;
+            let versions = server.s3_request(Method::GET, "/backups?versions=", &[], "").await;
             assert!(versions.contains("x/backups/first/"), "{versions}");
         } else {
-            assert!(trouble.contains("an object lock or a retention rule of the store protects it"), "{second:#}");
+            assert!(prune_error.contains("an object lock or a retention rule of the store protects it"), "{second:#}");
             assert_eq!(backups.ids().await, ["second", "first"]);
             let prune = [vec!["prune".to_owned(), "--keep-last=1".to_owned()], backups.store.clone()].concat();
-            let refused = backups.program.run(&prune).await.unwrap();
+            let refused = backups.cli.run(&prune).await.unwrap();
             assert!(refused.code == 1 && refused.stdout.contains("StoreDenied"), "{refused:?}");
         }
     }
@@ -186,13 +186,13 @@ async fn object_lock_bucket_accepts_backups_and_retains_pruned_ones() {
 #[tokio::test]
 #[ignore = "needs tools"]
 async fn snapshot_is_downloaded_with_range_requests() {
-    let (cluster, server) = (cluster().await, Server::s3(false).await);
+    let (cluster, server) = (cluster().await, Emulator::s3(false).await);
     let mut client = cluster.client().await.unwrap();
     for number in 0..9 {
         client.put(format!("large/{number}"), vec![7; 1 << 20], None).await.unwrap();
     }
-    server.ask_s3(Method::PUT, "/backups", &[], "").await;
-    let file = server.folder.path().join("buckets/backups/saved.db");
+    server.s3_request(Method::PUT, "/backups", &[], "").await;
+    let file = server.dir.path().join("buckets/backups/saved.db");
     let etcdctl = Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()).unwrap();
     etcdctl.run(&["snapshot", "save", file.to_str().unwrap()]).await.unwrap().success().unwrap();
 
@@ -200,14 +200,14 @@ async fn snapshot_is_downloaded_with_range_requests() {
     let owner = [("AWS_ACCESS_KEY_ID", USER), ("AWS_SECRET_ACCESS_KEY", SECRET)];
     let flags = "--snapshot=saved.db --name=a --initial-cluster=a=http://127.0.0.1:1 --initial-cluster-token=t \
         --initial-advertise-peer-urls=http://127.0.0.1:1";
-    let folder = format!("--data-dir={}", cluster.folder().join("restored").display());
-    let flags = flags.split(' ').map(str::to_owned).chain([folder]).collect();
-    let report = Backups::new("s3://backups", &options, &owner).run("restore", flags).await;
+    let dir = format!("--data-dir={}", cluster.dir().join("restored").display());
+    let flags = flags.split(' ').map(str::to_owned).chain([dir]).collect();
+    let report = BackupCli::new("s3://backups", &options, &owner).run("restore", flags).await;
     assert_eq!(report[0]["restored"]["keys"], 10);
     // Range requests let each part have its own timeout. 206 is Partial Content.
-    wait::until("two ranges in the store's log", LIMIT, async || {
+    wait::until("two ranges in the store's log", WAIT_TIMEOUT, async || {
         let log = server.process.log();
-        Ok(if log.matches("| 206 |").count() == 2 { Look::Yes(()) } else { Look::NotYet(log) })
+        Ok(if log.matches("| 206 |").count() == 2 { Check::Ready(()) } else { Check::Pending(log) })
     })
     .await
     .unwrap();
@@ -216,10 +216,10 @@ async fn snapshot_is_downloaded_with_range_requests() {
 #[tokio::test]
 #[ignore = "needs node, tools"]
 async fn azure_blob_storage_supports_take_and_prune() {
-    let server = Server::start("azurite", |port, folder| {
+    let server = Emulator::start("azurite", |port, dir| {
         let mut command = Command::new(tool("azurite-blob").unwrap());
         command.args(["--blobHost", "127.0.0.1", "--blobPort", &port.number().to_string()]);
-        command.args(["--skipApiVersionCheck", "--silent", "--location"]).arg(folder.path());
+        command.args(["--skipApiVersionCheck", "--silent", "--location"]).arg(dir.path());
         command
     })
     .await;
@@ -231,7 +231,7 @@ async fn azure_blob_storage_supports_take_and_prune() {
 
     let url = server.port.url();
     let emulator = [("AZURITE_BLOB_STORAGE_URL", url.as_str())];
-    let backups = Backups::new("az://backups/x", &["azure_storage_use_emulator=true".to_owned()], &emulator);
+    let backups = BackupCli::new("az://backups/x", &["azure_storage_use_emulator=true".to_owned()], &emulator);
     let cluster = cluster().await;
     backups.take(&cluster, "first").await;
     let second = backups.take(&cluster, "second").await;

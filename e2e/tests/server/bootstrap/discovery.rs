@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts a discovery service with a token for a cluster of this size.
-async fn service(flavour: Flavour, token: &str, size: &str) -> Cluster {
+async fn start_service(flavour: Flavour, token: &str, size: &str) -> Cluster {
     let service = Cluster::single(flavour).await.unwrap();
     let key = format!("/_etcd/registry/{token}/_config/size");
     service.client().await.unwrap().put(key, size, None).await.unwrap();
@@ -17,7 +17,7 @@ async fn service(flavour: Flavour, token: &str, size: &str) -> Cluster {
 }
 
 /// Prepares members that know only the discovery service.
-fn members(flavour: Flavour, size: usize, service: &Cluster, token: &str) -> Cluster {
+fn prepare_members(flavour: Flavour, size: usize, service: &Cluster, token: &str) -> Cluster {
     Cluster::builder(flavour, size)
         .flag(format!("--discovery-token={token}"))
         .flag(format!("--discovery-endpoints=http://{}", service.endpoints()[0]))
@@ -25,7 +25,7 @@ fn members(flavour: Flavour, size: usize, service: &Cluster, token: &str) -> Clu
         .unwrap()
 }
 
-async fn forms(members: &mut Cluster, size: usize) {
+async fn assert_bootstraps(members: &mut Cluster, size: usize) {
     for at in 0..size {
         members.member(at).start("").unwrap();
     }
@@ -39,10 +39,10 @@ async fn forms(members: &mut Cluster, size: usize) {
 
 #[tokio::test]
 async fn v3_discovery_bootstraps_cluster_and_rejects_extra_member() {
-    for by in [Flavour::Upstream, Flavour::Quorate] {
-        let service = service(by, "tkn", "3").await;
-        let mut cluster = members(Flavour::Quorate, 4, &service, "tkn");
-        forms(&mut cluster, 3).await;
+    for flavour in [Flavour::Upstream, Flavour::Quorate] {
+        let service = start_service(flavour, "tkn", "3").await;
+        let mut cluster = prepare_members(Flavour::Quorate, 4, &service, "tkn");
+        assert_bootstraps(&mut cluster, 3).await;
 
         cluster.member(3).start("").unwrap();
         let refused = cluster.member(3).ready().await.unwrap_err().to_string();
@@ -62,31 +62,31 @@ async fn v3_discovery_bootstraps_cluster_and_rejects_extra_member() {
 
 #[tokio::test]
 async fn etcd_members_bootstrap_with_quorate_as_discovery_service() {
-    let service = service(Flavour::Quorate, "tkn", "3").await;
-    let mut cluster = members(Flavour::Upstream, 3, &service, "tkn");
-    forms(&mut cluster, 3).await;
+    let service = start_service(Flavour::Quorate, "tkn", "3").await;
+    let mut cluster = prepare_members(Flavour::Upstream, 3, &service, "tkn");
+    assert_bootstraps(&mut cluster, 3).await;
 }
 
 #[tokio::test]
 async fn discovery_rejects_bad_size_and_retries_unreachable_service() {
-    let mut service = service(Flavour::Upstream, "bad", "three").await;
-    let mut cluster = members(Flavour::Quorate, 1, &service, "bad");
+    let mut service = start_service(Flavour::Upstream, "bad", "three").await;
+    let mut cluster = prepare_members(Flavour::Quorate, 1, &service, "bad");
     cluster.member(0).start("").unwrap();
     let refused = cluster.member(0).ready().await.unwrap_err().to_string();
     assert!(refused.contains("discovery: size key is bad") && refused.contains("_config/size"), "{refused}");
 
-    let mut cluster = members(Flavour::Quorate, 1, &service, "none");
+    let mut cluster = prepare_members(Flavour::Quorate, 1, &service, "none");
     cluster.member(0).start("").unwrap();
     let refused = cluster.member(0).ready().await.unwrap_err().to_string();
     assert!(refused.contains("discovery: size key /_etcd/registry/none/_config/size not found"), "{refused}");
 
     service.client().await.unwrap().put("/_etcd/registry/late/_config/size", "1", None).await.unwrap();
     service.member(0).terminate().await.unwrap();
-    let mut cluster = members(Flavour::Quorate, 1, &service, "late");
+    let mut cluster = prepare_members(Flavour::Quorate, 1, &service, "late");
     cluster.member(0).start("").unwrap();
-    wait::until("a failed attempt", LIMIT, async || {
+    wait::until("a failed attempt", WAIT_TIMEOUT, async || {
         let log = cluster.member(0).running()?.log();
-        Ok(if log.contains("the discovery service failed") { Look::Yes(()) } else { Look::NotYet(log) })
+        Ok(if log.contains("the discovery service failed") { Check::Ready(()) } else { Check::Pending(log) })
     })
     .await
     .unwrap();

@@ -9,16 +9,16 @@ use etcd_client::Client;
 use futures::future::join_all;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn kills() -> u32 {
     std::env::var("QUORATE_E2E_KILLS").map_or(3, |kills| kills.parse().unwrap())
 }
 
 /// Sleeps for a random time up to `within`, to randomize the crash point.
-async fn any_moment(within: Duration) {
+async fn random_sleep(within: Duration) {
     tokio::time::sleep(within.mul_f64(rand::random())).await;
 }
 
@@ -30,7 +30,7 @@ async fn bootstrap_recovers_from_sigkill() {
             cluster.launch(at).unwrap();
         }
         for at in 0..3 {
-            any_moment(Duration::from_millis(250)).await;
+            random_sleep(Duration::from_millis(250)).await;
             cluster.member(at).kill().unwrap();
         }
         cluster.launch_all().await.unwrap();
@@ -42,43 +42,43 @@ async fn bootstrap_recovers_from_sigkill() {
 #[ignore = "needs time"]
 async fn member_killed_during_snapshot_install_catches_up() {
     for _ in 0..kills() {
-        let mut cluster = often_purging(3).await;
-        let behind = (cluster.leader().await.unwrap() + 1) % 3;
-        receive_snapshot(&mut cluster, behind).await;
-        any_moment(Duration::from_millis(300)).await;
-        cluster.member(behind).kill().unwrap();
-        cluster.launch(behind).unwrap();
-        cluster.member(behind).ready().await.unwrap();
-        cluster.must_agree().await.unwrap();
+        let mut cluster = start_with_frequent_purges(3).await;
+        let lagging = (cluster.leader().await.unwrap() + 1) % 3;
+        receive_snapshot(&mut cluster, lagging).await;
+        random_sleep(Duration::from_millis(300)).await;
+        cluster.member(lagging).kill().unwrap();
+        cluster.launch(lagging).unwrap();
+        cluster.member(lagging).ready().await.unwrap();
+        cluster.check_hashes_match().await.unwrap();
     }
 }
 
 /// Keeps a member down until the others have compacted the Raft entries that it missed, then restarts it. Returns once
 /// it starts receiving a snapshot.
-async fn receive_snapshot(cluster: &mut Cluster, behind: usize) {
+async fn receive_snapshot(cluster: &mut Cluster, lagging: usize) {
     const MISSED: usize = 1500;
     /// Log messages by which a Quorate or etcd leader shows that it has compacted the missed entries.
-    const SIGNS: [&str; 2] = ["sending merged snapshot", "saved snapshot"];
-    let others = [(behind + 1) % 3, (behind + 2) % 3];
+    const SNAPSHOT_MESSAGES: [&str; 2] = ["sending merged snapshot", "saved snapshot"];
+    let others = [(lagging + 1) % 3, (lagging + 2) % 3];
     let client = cluster.members()[others[0]].client().await.unwrap();
-    cluster.member(behind).kill().unwrap();
+    cluster.member(lagging).kill().unwrap();
     put_all(&client, 0, MISSED, 2000).await;
-    wait::until("a leader without the missed entries", LIMIT, async || {
+    wait::until("a leader without the missed entries", WAIT_TIMEOUT, async || {
         let logs = cluster.member(others[0]).running()?.log() + &cluster.member(others[1]).running()?.log();
-        Ok(if SIGNS.iter().any(|sign| logs.contains(sign)) {
-            Look::Yes(())
+        Ok(if SNAPSHOT_MESSAGES.iter().any(|message| logs.contains(message)) {
+            Check::Ready(())
         } else {
-            Look::NotYet("it has them".to_owned())
+            Check::Pending("it has them".to_owned())
         })
     })
     .await
     .unwrap();
-    cluster.launch(behind).unwrap();
-    cluster.member(behind).running().unwrap().logs("receiving database snapshot").await.unwrap();
+    cluster.launch(lagging).unwrap();
+    cluster.member(lagging).running().unwrap().wait_for_log("receiving database snapshot").await.unwrap();
 }
 
 /// Starts a cluster that takes a snapshot and purges old WAL segments at every check, which is once a second.
-async fn often_purging(size: usize) -> Cluster {
+async fn start_with_frequent_purges(size: usize) -> Cluster {
     let builder = Cluster::builder(Flavour::under_test(), size);
     builder.flag("--snapshot-count=100").flag("--snapshot-catchup-entries=10").start().await.unwrap()
 }
@@ -88,21 +88,21 @@ async fn often_purging(size: usize) -> Cluster {
 async fn member_killed_during_wal_purge_keeps_acknowledged_writes() {
     const WRITES: usize = 200;
     for _ in 0..kills() {
-        let mut cluster = often_purging(1).await;
+        let mut cluster = start_with_frequent_purges(1).await;
         let client = cluster.client().await.unwrap();
-        let log = cluster.members()[0].data_dir().join("member/wal");
+        let wal_dir = cluster.members()[0].data_dir().join("member/wal");
         let mut batches = 0;
-        wait::until("a second WAL segment", LIMIT, async || {
+        wait::until("a second WAL segment", WAIT_TIMEOUT, async || {
             put_all(&client, batches, WRITES, 64 << 10).await;
             batches += 1;
-            let files = std::fs::read_dir(&log).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
+            let files = std::fs::read_dir(&wal_dir).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
             let files: Vec<_> = files.filter(|name| name.ends_with(".wal")).collect();
-            Ok(if files.len() > 1 { Look::Yes(()) } else { Look::NotYet(format!("{files:?}")) })
+            Ok(if files.len() > 1 { Check::Ready(()) } else { Check::Pending(format!("{files:?}")) })
         })
         .await
         .unwrap();
         // The server checks once a second whether it can remove old segments.
-        any_moment(Duration::from_millis(1500)).await;
+        random_sleep(Duration::from_millis(1500)).await;
         cluster.member(0).kill().unwrap();
         cluster.launch(0).unwrap();
         cluster.member(0).ready().await.unwrap();

@@ -10,7 +10,7 @@ use quorate_e2e::client::health;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::history::{Committed, Progress, Traffic, check};
 use quorate_e2e::port::Port;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -19,22 +19,22 @@ const CLIENTS: usize = 10;
 const KEYS: u32 = 12;
 /// Timeout for a membership change. Like etcd, the server rejects changes until every member has been connected for 5
 /// s.
-const CHANGE_LIMIT: Duration = Duration::from_secs(30);
+const RECONFIG_TIMEOUT: Duration = Duration::from_secs(30);
 const CALLS_BETWEEN_STEPS: u64 = 50;
 
 /// A cluster under reconfiguration. Commands alternate between our etcdctl and upstream's.
-struct Growing {
+struct ScalingCluster {
     cluster: Cluster,
     /// Indexes of the running members.
     running: Vec<usize>,
     /// Value of `--initial-cluster` for each member. A member that is killed early needs it for its next start.
-    lists: [String; 5],
+    initial_clusters: [String; 5],
     random: StdRng,
     progress: Progress,
     calls: usize,
 }
 
-impl Growing {
+impl ScalingCluster {
     async fn ctl(&mut self, arguments: &[&str]) -> Result<String, Error> {
         let flavour = [Flavour::Quorate, Flavour::Upstream][self.calls % 2];
         self.calls += 1;
@@ -43,44 +43,44 @@ impl Growing {
     }
 
     /// Returns the line of `member list` for a member, or `None` if the member isn't listed.
-    async fn listed(&mut self, at: usize) -> Result<Option<String>, Error> {
+    async fn list_entry(&mut self, at: usize) -> Result<Option<String>, Error> {
         let peer_url = self.cluster.members()[at].peer_url();
         let list = self.ctl(&["member", "list"]).await?;
         Ok(list.lines().find(|line| line.contains(&peer_url)).map(str::to_owned))
     }
 
     async fn id(&mut self, at: usize) -> Result<Option<String>, Error> {
-        Ok(self.listed(at).await?.and_then(|line| line.split(", ").next().map(str::to_owned)))
+        Ok(self.list_entry(at).await?.and_then(|line| line.split(", ").next().map(str::to_owned)))
     }
 
     /// Retries a membership change until `member list` shows it. A failed attempt is inconclusive, because the leader
     /// may have been killed during it.
-    async fn until_listed(&mut self, what: &str, at: usize, arguments: &[&str], done: impl Fn(Option<&str>) -> bool) {
+    async fn retry_until_listed(&mut self, what: &str, at: usize, arguments: &[&str], done: impl Fn(Option<&str>) -> bool) {
         let this = &mut *self;
-        wait::until(what, CHANGE_LIMIT, async || {
-            match this.listed(at).await {
-                Ok(line) if done(line.as_deref()) => return Ok(Look::Yes(())),
+        wait::until(what, RECONFIG_TIMEOUT, async || {
+            match this.list_entry(at).await {
+                Ok(line) if done(line.as_deref()) => return Ok(Check::Ready(())),
                 Ok(_) => {}
-                Err(error) => return Ok(Look::NotYet(error.to_string())),
+                Err(error) => return Ok(Check::Pending(error.to_string())),
             }
             let changed = this.ctl(arguments).await;
-            Ok(Look::NotYet(changed.err().map(|error| error.to_string()).unwrap_or_default()))
+            Ok(Check::Pending(changed.err().map(|error| error.to_string()).unwrap_or_default()))
         })
         .await
         .unwrap();
     }
 
-    async fn kill_one(&mut self) {
+    async fn crash_random_member(&mut self) {
         let victim = self.running[self.random.random_range(0..self.running.len())];
         self.cluster.member(victim).kill().unwrap();
-        self.cluster.member(victim).start(&self.lists[victim]).unwrap();
+        self.cluster.member(victim).start(&self.initial_clusters[victim]).unwrap();
     }
 
-    async fn more_calls(&self, after: &str) {
+    async fn wait_for_progress(&self, after: &str) {
         let goal = self.progress.acknowledged() + CALLS_BETWEEN_STEPS;
-        wait::until(&format!("{CALLS_BETWEEN_STEPS} calls after {after}"), CHANGE_LIMIT, async || {
+        wait::until(&format!("{CALLS_BETWEEN_STEPS} calls after {after}"), RECONFIG_TIMEOUT, async || {
             let now = self.progress.acknowledged();
-            Ok(if now >= goal { Look::Yes(()) } else { Look::NotYet(format!("{} to go", goal - now)) })
+            Ok(if now >= goal { Check::Ready(()) } else { Check::Pending(format!("{} to go", goal - now)) })
         })
         .await
         .unwrap();
@@ -93,40 +93,40 @@ impl Growing {
         if as_learner {
             arguments.push("--learner");
         }
-        self.until_listed("a member added", at, &arguments, |line| line.is_some()).await;
-        self.kill_one().await;
-        self.more_calls("a kill between adding and starting").await;
+        self.retry_until_listed("a member added", at, &arguments, |line| line.is_some()).await;
+        self.crash_random_member().await;
+        self.wait_for_progress("a kill between adding and starting").await;
 
         let list: Vec<String> =
             self.running.iter().chain([&at]).map(|at| self.cluster.members()[*at].initial_entry()).collect();
         self.cluster.member(at).flag("--initial-cluster-state=existing");
-        self.lists[at] = list.join(",");
-        self.cluster.member(at).start(&self.lists[at]).unwrap();
+        self.initial_clusters[at] = list.join(",");
+        self.cluster.member(at).start(&self.initial_clusters[at]).unwrap();
         self.running.push(at);
-        self.kill_one().await;
+        self.crash_random_member().await;
         self.cluster.member(at).ready().await.unwrap();
         if as_learner {
             let id = self.id(at).await.unwrap().unwrap();
             let promote = ["member", "promote", id.as_str()];
-            self.until_listed("a learner promoted", at, &promote, |line| {
+            self.retry_until_listed("a learner promoted", at, &promote, |line| {
                 line.is_some_and(|line| line.ends_with("false"))
             })
             .await;
         }
-        self.more_calls("a member joined").await;
+        self.wait_for_progress("a member joined").await;
     }
 
     async fn remove(&mut self, at: usize) {
         let id = self.id(at).await.unwrap().unwrap();
         let others: Vec<usize> = self.running.iter().copied().filter(|other| *other != at).collect();
         if others.len() > 2 {
-            self.kill_one().await;
+            self.crash_random_member().await;
         }
-        self.until_listed("a member removed", at, &["member", "remove", &id], |line| line.is_none()).await;
+        self.retry_until_listed("a member removed", at, &["member", "remove", &id], |line| line.is_none()).await;
         self.running = others;
-        let status = self.cluster.member(at).running().unwrap().end().await.unwrap();
+        let status = self.cluster.member(at).running().unwrap().wait_for_exit().await.unwrap();
         assert!(status.success(), "a removed member must exit with code 0: {status}");
-        self.more_calls("a member left").await;
+        self.wait_for_progress("a member left").await;
     }
 }
 
@@ -141,48 +141,48 @@ async fn cluster_scales_to_five_and_back_to_one_under_load() {
     cluster.member(0).start(&first).unwrap();
     cluster.member(0).ready().await.unwrap();
     let progress = traffic.progress();
-    let mut growing = Growing {
+    let mut scaling = ScalingCluster {
         cluster,
         running: vec![0],
-        lists: [first, String::new(), String::new(), String::new(), String::new()],
+        initial_clusters: [first, String::new(), String::new(), String::new(), String::new()],
         random: StdRng::seed_from_u64(seed),
         progress,
         calls: 0,
     };
-    growing.more_calls("the start").await;
+    scaling.wait_for_progress("the start").await;
     for at in 1..5 {
-        growing.add(at, at % 2 == 0).await;
+        scaling.add(at, at % 2 == 0).await;
     }
     for left in (1..5).rev() {
         let at = match left % 2 {
-            0 => growing.leader().await,
-            _ => growing.running[growing.random.random_range(0..=left)],
+            0 => scaling.leader().await,
+            _ => scaling.running[scaling.random.random_range(0..=left)],
         };
-        growing.remove(at).await;
+        scaling.remove(at).await;
     }
     let operations = traffic.stop().await.unwrap();
-    let last = growing.running[0];
-    let list = growing.ctl(&["member", "list"]).await.unwrap();
+    let last = scaling.running[0];
+    let list = scaling.ctl(&["member", "list"]).await.unwrap();
     assert_eq!(list.lines().count(), 1, "{list}");
-    let mut client = growing.cluster.member(last).client().await.unwrap();
+    let mut client = scaling.cluster.member(last).client().await.unwrap();
     let history = Committed::read(&mut client, PREFIX).await.unwrap();
     let verdict = check(&operations, &history).unwrap_or_else(|violation| panic!("{violation}"));
     println!("{verdict:?}");
     assert!(verdict.writes > 500, "too little traffic to mean anything: {verdict:?}");
 }
 
-impl Growing {
+impl ScalingCluster {
     async fn leader(&self) -> usize {
         let this = self;
-        wait::until("a leader", CHANGE_LIMIT, async || {
+        wait::until("a leader", RECONFIG_TIMEOUT, async || {
             for at in &this.running {
                 let Ok(mut client) = this.cluster.members()[*at].client().await else { continue };
                 let Ok(status) = client.status().await else { continue };
                 if status.header().map(|header| header.member_id()) == Some(status.leader()) {
-                    return Ok(Look::Yes(*at));
+                    return Ok(Check::Ready(*at));
                 }
             }
-            Ok(Look::NotYet("no member leads".to_owned()))
+            Ok(Check::Pending("no member leads".to_owned()))
         })
         .await
         .unwrap()
@@ -250,7 +250,7 @@ async fn leftover_force_new_cluster_flag_is_ignored_after_member_add() {
     cluster.member(0).ready().await.unwrap();
     let mut client = cluster.members()[0].client().await.unwrap();
     assert_eq!(client.member_list().await.unwrap().members().len(), 2);
-    cluster.member(1).running().unwrap().must_run().unwrap();
+    cluster.member(1).running().unwrap().check_running().unwrap();
 }
 
 /// A removed member must always exit, whatever it was doing when it was removed.
@@ -268,22 +268,22 @@ async fn member_removed_during_restart_exits_and_can_be_replaced() {
         let id = members.members().iter().find(|member| member.peer_urls() == [peer_url.clone()]).unwrap().id();
         cluster.member(2).kill().unwrap();
         cluster.member(2).start(&list).unwrap();
-        wait::until("a member removed", CHANGE_LIMIT, async || Ok(Look::ok(client.member_remove(id).await.map(drop))))
+        wait::until("a member removed", RECONFIG_TIMEOUT, async || Ok(Check::from_result(client.member_remove(id).await.map(drop))))
             .await
             .unwrap();
-        let status = cluster.member(2).running().unwrap().end().await.unwrap();
+        let status = cluster.member(2).running().unwrap().wait_for_exit().await.unwrap();
         assert!(status.success(), "a removed member must exit with code 0: {status}");
 
         std::fs::remove_dir_all(cluster.members()[2].data_dir()).unwrap();
-        wait::until("a member added", CHANGE_LIMIT, async || {
-            Ok(Look::ok(client.member_add([peer_url.clone()], None).await.map(drop)))
+        wait::until("a member added", RECONFIG_TIMEOUT, async || {
+            Ok(Check::from_result(client.member_add([peer_url.clone()], None).await.map(drop)))
         })
         .await
         .unwrap();
         cluster.member(2).start(&list).unwrap();
         cluster.member(2).ready().await.unwrap();
     }
-    cluster.must_agree().await.unwrap();
+    cluster.check_hashes_match().await.unwrap();
 }
 
 /// The new member doesn't listen on its advertised peer URL, so it never receives the membership through Raft.
@@ -294,14 +294,14 @@ async fn member_removed_before_first_raft_entry_exits() {
     let elsewhere = Port::reserve().unwrap();
     cluster.member(1).flag(format!("--listen-peer-urls={}", elsewhere.url()));
     cluster.launch(1).unwrap();
-    let log = cluster.members()[1].data_dir().join("member/wal");
-    wait::until("a member that has joined", CHANGE_LIMIT, async || {
-        Ok(if log.exists() { Look::Yes(()) } else { Look::NotYet("it has no WAL".to_owned()) })
+    let wal_dir = cluster.members()[1].data_dir().join("member/wal");
+    wait::until("a member that has joined", RECONFIG_TIMEOUT, async || {
+        Ok(if wal_dir.exists() { Check::Ready(()) } else { Check::Pending("it has no WAL".to_owned()) })
     })
     .await
     .unwrap();
     client.member_remove(id).await.unwrap();
-    let status = cluster.member(1).running().unwrap().end().await.unwrap();
+    let status = cluster.member(1).running().unwrap().wait_for_exit().await.unwrap();
     assert!(status.success(), "a removed member must exit with code 0: {status}");
 }
 
@@ -314,9 +314,9 @@ async fn caught_up_learner_is_not_promoted_while_down() {
     cluster.member(1).ready().await.unwrap();
     client.put("key", "before", None).await.unwrap();
     let mut learner = cluster.members()[1].client().await.unwrap();
-    wait::until("a learner that has caught up", CHANGE_LIMIT, async || {
+    wait::until("a learner that has caught up", RECONFIG_TIMEOUT, async || {
         let read = learner.get("key", Some(GetOptions::new().with_serializable())).await.unwrap();
-        Ok(if read.count() == 1 { Look::Yes(()) } else { Look::NotYet("it lacks the key".to_owned()) })
+        Ok(if read.count() == 1 { Check::Ready(()) } else { Check::Pending("it lacks the key".to_owned()) })
     })
     .await
     .unwrap();
@@ -327,7 +327,7 @@ async fn caught_up_learner_is_not_promoted_while_down() {
     client.put("key", "after", None).await.unwrap();
 
     cluster.launch(1).unwrap();
-    wait::until("a learner promoted", CHANGE_LIMIT, async || Ok(Look::ok(client.member_promote(id).await.map(drop))))
+    wait::until("a learner promoted", RECONFIG_TIMEOUT, async || Ok(Check::from_result(client.member_promote(id).await.map(drop))))
         .await
         .unwrap();
 }
@@ -347,11 +347,11 @@ async fn first_member_and_learner(cluster: &mut Cluster) -> (Client, u64) {
 /// Adds a learner that never starts. Success proves that all members have been connected long enough for the strict
 /// reconfiguration check.
 async fn add_learner(client: &mut Client) -> u64 {
-    wait::until("a learner to be added", CHANGE_LIMIT, async || {
+    wait::until("a learner to be added", RECONFIG_TIMEOUT, async || {
         let options = MemberAddOptions::new().with_is_learner();
         Ok(match client.member_add(["http://127.0.0.1:1"], Some(options)).await {
-            Ok(added) => Look::Yes(added.member().unwrap().id()),
-            Err(error) => Look::NotYet(error.to_string()),
+            Ok(added) => Check::Ready(added.member().unwrap().id()),
+            Err(error) => Check::Pending(error.to_string()),
         })
     })
     .await
@@ -367,23 +367,23 @@ async fn member_add_succeeds_right_after_missed_heartbeat() {
     client.member_remove(learner).await.unwrap();
 
     let address = cluster.members()[leader].endpoint().parse().unwrap();
-    let unanswered = async || {
+    let heartbeat_failures = async || {
         let (_, metrics) = health::get(address, "/metrics").await?;
         Ok(metrics
             .lines()
             .find(|line| line.starts_with("etcd_server_heartbeat_send_failures_total "))
             .map(str::to_owned))
     };
-    let before = unanswered().await.unwrap();
-    let silent = cluster.member((leader + 1) % 3).running().unwrap();
-    silent.pause().unwrap();
-    wait::until("a failed heartbeat", CHANGE_LIMIT, async || {
-        let now = unanswered().await?;
-        Ok(if now == before { Look::NotYet(format!("{now:?}")) } else { Look::Yes(()) })
+    let before = heartbeat_failures().await.unwrap();
+    let paused = cluster.member((leader + 1) % 3).running().unwrap();
+    paused.pause().unwrap();
+    wait::until("a failed heartbeat", RECONFIG_TIMEOUT, async || {
+        let now = heartbeat_failures().await?;
+        Ok(if now == before { Check::Pending(format!("{now:?}")) } else { Check::Ready(()) })
     })
     .await
     .unwrap();
-    silent.resume().unwrap();
+    paused.resume().unwrap();
     let options = MemberAddOptions::new().with_is_learner();
     client.member_add(["http://127.0.0.1:1"], Some(options)).await.unwrap();
 }
@@ -396,12 +396,12 @@ async fn cluster_keeps_serving_while_member_changes_peer_url() {
     let mut client = cluster.members()[leader].client().await.unwrap();
     let id = client.status().await.unwrap().header().unwrap().member_id();
     client.member_update(id, [port.url()]).await.unwrap();
-    let everybody_writes = async |cluster: &Cluster| {
+    let write_via_all = async |cluster: &Cluster| {
         for member in cluster.members() {
             member.client().await.unwrap().put("key", member.name(), None).await.unwrap();
         }
     };
-    everybody_writes(&cluster).await;
+    write_via_all(&cluster).await;
 
     // The second time, the member returns to its old address without a `member update` before.
     for url in [port.url(), cluster.members()[leader].peer_url()] {
@@ -410,7 +410,7 @@ async fn cluster_keeps_serving_while_member_changes_peer_url() {
         moved.flag(format!("--listen-peer-urls={url}"));
         moved.start("").unwrap();
         moved.ready().await.unwrap();
-        everybody_writes(&cluster).await;
+        write_via_all(&cluster).await;
     }
 }
 
@@ -425,7 +425,7 @@ async fn removing_leader_succeeds_without_retry() {
     let members = client.member_list().await.unwrap();
     let id = members.members().iter().find(|member| member.peer_urls() == [peer_url.clone()]).unwrap().id();
     client.member_remove(id).await.unwrap();
-    assert!(cluster.member(leader).running().unwrap().end().await.unwrap().success());
+    assert!(cluster.member(leader).running().unwrap().wait_for_exit().await.unwrap().success());
 }
 
 #[tokio::test]

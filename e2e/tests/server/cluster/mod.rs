@@ -1,8 +1,8 @@
 //! Kills, pauses and restarts members of a three-member cluster under continuous client load.
 
 pub(crate) mod crashes;
-pub(crate) mod distance;
-pub(crate) mod hardship;
+pub(crate) mod latency;
+pub(crate) mod faults;
 pub(crate) mod members;
 pub(crate) mod removal;
 
@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::health;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::history::{Committed, Progress, Traffic, Verdict, check};
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::history::{Committed, Progress, Traffic, HistoryStats, check};
+use quorate_e2e::wait::{self, Check};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustix::process::{Signal, kill_process};
@@ -22,24 +22,24 @@ pub const PREFIX: &str = "h/";
 const CLIENTS: usize = 8;
 const KEYS: u32 = 12;
 /// Duration of the fault injection.
-const FAULTS: Duration = Duration::from_secs(25);
+const FAULT_DURATION: Duration = Duration::from_secs(25);
 /// How long the remaining two members may take to serve requests again.
-const RECOVERY_LIMIT: Duration = Duration::from_secs(20);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Number of requests that must succeed between two faults, so that each fault happens under load.
 const CALLS_BETWEEN_FAULTS: u64 = 200;
 
-pub async fn more_calls(progress: &Progress, after: &str) {
+pub async fn wait_for_progress(progress: &Progress, after: &str) {
     let goal = progress.acknowledged() + CALLS_BETWEEN_FAULTS;
-    wait::until(&format!("{CALLS_BETWEEN_FAULTS} calls after {after}"), RECOVERY_LIMIT, async || {
+    wait::until(&format!("{CALLS_BETWEEN_FAULTS} calls after {after}"), RECOVERY_TIMEOUT, async || {
         let now = progress.acknowledged();
-        Ok(if now >= goal { Look::Yes(()) } else { Look::NotYet(format!("{} to go", goal - now)) })
+        Ok(if now >= goal { Check::Ready(()) } else { Check::Pending(format!("{} to go", goal - now)) })
     })
     .await
     .unwrap();
 }
 
 /// Stops the clients, reads the committed events from every member, and checks linearizability.
-pub async fn judge(cluster: &Cluster, traffic: Traffic) -> Verdict {
+pub async fn check_history(cluster: &Cluster, traffic: Traffic) -> HistoryStats {
     let operations = traffic.stop().await.unwrap();
     let hashes = cluster.hashes().await.unwrap();
     let mut histories = Vec::new();
@@ -65,20 +65,20 @@ async fn history_stays_linearizable_while_members_are_killed() {
     let mut random = StdRng::seed_from_u64(seed);
     let traffic = Traffic::start(&cluster.endpoints(), PREFIX, CLIENTS, KEYS, seed);
     let progress = traffic.progress();
-    more_calls(&progress, "the start").await;
+    wait_for_progress(&progress, "the start").await;
     let start = Instant::now();
     let mut kills = 0;
-    while start.elapsed() < FAULTS {
+    while start.elapsed() < FAULT_DURATION {
         // Every other kill hits the leader.
         let victim = if kills % 2 == 0 { cluster.leader().await.unwrap() } else { random.random_range(0..3) };
         cluster.member(victim).kill().unwrap();
-        more_calls(&progress, "kill -9 of one member").await;
+        wait_for_progress(&progress, "kill -9 of one member").await;
         cluster.launch(victim).unwrap();
         cluster.member(victim).ready().await.unwrap();
-        more_calls(&progress, "its return").await;
+        wait_for_progress(&progress, "its return").await;
         kills += 1;
     }
-    let verdict = judge(&cluster, traffic).await;
+    let verdict = check_history(&cluster, traffic).await;
     println!("{kills} kills");
     assert!(verdict.writes > 1000 && verdict.reads > 500, "too little traffic to mean anything: {verdict:?}");
 }
@@ -88,16 +88,16 @@ async fn paused_leader_serves_no_stale_reads_after_resume() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     let traffic = Traffic::start(&cluster.endpoints(), PREFIX, CLIENTS, KEYS, rand::random());
     let progress = traffic.progress();
-    more_calls(&progress, "the start").await;
+    wait_for_progress(&progress, "the start").await;
     for _ in 0..3 {
         let leader = cluster.leader().await.unwrap();
         cluster.member(leader).running().unwrap().pause().unwrap();
-        more_calls(&progress, "SIGSTOP of the leader").await;
+        wait_for_progress(&progress, "SIGSTOP of the leader").await;
         cluster.member(leader).running().unwrap().resume().unwrap();
         cluster.member(leader).ready().await.unwrap();
-        more_calls(&progress, "SIGCONT").await;
+        wait_for_progress(&progress, "SIGCONT").await;
     }
-    judge(&cluster, traffic).await;
+    check_history(&cluster, traffic).await;
 }
 
 /// A leader accepts no requests during a leadership transfer. etcd aborts the transfer after an election timeout; in
@@ -106,14 +106,14 @@ async fn paused_leader_serves_no_stale_reads_after_resume() {
 async fn cluster_recovers_from_leadership_transfer_to_paused_member() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
-    let (chosen, third) = ((leader + 1) % 3, (leader + 2) % 3);
-    let status = cluster.members()[chosen].client().await.unwrap().status().await.unwrap();
+    let (transferee, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let status = cluster.members()[transferee].client().await.unwrap().status().await.unwrap();
     let (mut client, mut writer) =
         (cluster.members()[leader].client().await.unwrap(), cluster.members()[third].client().await.unwrap());
-    cluster.member(chosen).running().unwrap().pause().unwrap();
+    cluster.member(transferee).running().unwrap().pause().unwrap();
     client.move_leader(status.header().unwrap().member_id()).await.unwrap_err();
     writer.put("key", "value", None).await.unwrap();
-    cluster.member(chosen).kill().unwrap();
+    cluster.member(transferee).kill().unwrap();
 }
 
 /// The transferee has missed a write, so the old leader won't vote for it. The third member is down, so only the old
@@ -122,15 +122,15 @@ async fn cluster_recovers_from_leadership_transfer_to_paused_member() {
 async fn leader_resumes_when_transfer_has_no_viable_successor() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
-    let (chosen, third) = ((leader + 1) % 3, (leader + 2) % 3);
-    let status = cluster.members()[chosen].client().await.unwrap().status().await.unwrap();
+    let (transferee, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let status = cluster.members()[transferee].client().await.unwrap().status().await.unwrap();
     let mut client = cluster.members()[leader].client().await.unwrap();
-    cluster.member(chosen).kill().unwrap();
+    cluster.member(transferee).kill().unwrap();
     client.put("missed", "value", None).await.unwrap();
     cluster.member(third).kill().unwrap();
     client.move_leader(status.header().unwrap().member_id()).await.unwrap_err();
-    cluster.launch(chosen).unwrap();
-    cluster.member(chosen).ready().await.unwrap();
+    cluster.launch(transferee).unwrap();
+    cluster.member(transferee).ready().await.unwrap();
     client.put("after", "value", None).await.unwrap();
 }
 
@@ -140,21 +140,21 @@ async fn member_reports_no_leader_after_quorum_loss() {
     // The survivor is the leader in the first round, and a follower in the second.
     for leads in [true, false] {
         let leader = cluster.leader().await.unwrap();
-        let left = if leads { leader } else { (leader + 1) % 3 };
-        for at in (0..3).filter(|at| *at != left) {
+        let survivor = if leads { leader } else { (leader + 1) % 3 };
+        for at in (0..3).filter(|at| *at != survivor) {
             cluster.member(at).kill().unwrap();
         }
-        let mut client = cluster.members()[left].client().await.unwrap();
-        wait::until("a member that knows no leader", RECOVERY_LIMIT, async || {
+        let mut client = cluster.members()[survivor].client().await.unwrap();
+        wait::until("a member that knows no leader", RECOVERY_TIMEOUT, async || {
             let status = client.status().await.unwrap();
             Ok(match status.leader() {
-                0 => Look::Yes(()),
-                leader => Look::NotYet(format!("leader {leader:x}")),
+                0 => Check::Ready(()),
+                leader => Check::Pending(format!("leader {leader:x}")),
             })
         })
         .await
         .unwrap();
-        for at in (0..3).filter(|at| *at != left) {
+        for at in (0..3).filter(|at| *at != survivor) {
             cluster.launch(at).unwrap();
             cluster.member(at).ready().await.unwrap();
         }
@@ -172,10 +172,10 @@ async fn in_flight_write_fails_fast_after_leader_failover() {
     let mut client = follower.client().await.unwrap();
     cluster.member(leader).running().unwrap().pause().unwrap();
     let write = tokio::spawn(async move { client.put("a", "1", None).await });
-    wait::until("a pending proposal", RECOVERY_LIMIT, async || {
+    wait::until("a pending proposal", RECOVERY_TIMEOUT, async || {
         let (_, metrics) = health::get(address, "/metrics").await?;
         let is_pending = metrics.lines().any(|line| line == "etcd_server_proposals_pending 1");
-        Ok(if is_pending || write.is_finished() { Look::Yes(()) } else { Look::NotYet("none".into()) })
+        Ok(if is_pending || write.is_finished() { Check::Ready(()) } else { Check::Pending("none".into()) })
     })
     .await
     .unwrap();
@@ -193,12 +193,12 @@ async fn killing_all_members_at_once_loses_no_write() {
     let traffic = Traffic::start(&cluster.endpoints(), PREFIX, CLIENTS, KEYS, rand::random());
     let progress = traffic.progress();
     for _ in 0..3 {
-        more_calls(&progress, "the start of all members").await;
+        wait_for_progress(&progress, "the start of all members").await;
         cluster.kill_all().unwrap();
         cluster.launch_all().await.unwrap();
     }
-    more_calls(&progress, "the last start").await;
-    judge(&cluster, traffic).await;
+    wait_for_progress(&progress, "the last start").await;
+    check_history(&cluster, traffic).await;
 }
 
 #[tokio::test]
@@ -210,7 +210,7 @@ async fn member_ignores_same_signals_as_go_runtime() {
         kill_process(pid, signal).unwrap();
     }
     cluster.client().await.unwrap().put("key", "value", None).await.unwrap();
-    cluster.member(0).running().unwrap().must_run().unwrap();
+    cluster.member(0).running().unwrap().check_running().unwrap();
 }
 
 #[tokio::test]

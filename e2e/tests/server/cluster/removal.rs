@@ -7,33 +7,33 @@ use etcd_client::GetOptions;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::member::Member;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 
-use crate::cluster::distance::{SLOW_BYTES_PER_SECOND, with_a_slow_newcomer};
-use crate::recovery::damage::{put_many, until_vote};
+use crate::cluster::latency::{SLOW_BYTES_PER_SECOND, start_with_slow_joiner};
+use crate::recovery::data_loss::{put_many, wait_for_promotion};
 use crate::recovery::full_disk::put_until_accepted;
 
-const LIMIT: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Plain Raft would allow a split brain here, with a leader on each side.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_removed_by_force_new_cluster_exit_when_partition_heals() {
-    force_the_minority(0).await;
+    force_new_cluster_in_partition(0).await;
 }
 
 /// With plain Raft, the `--force-new-cluster` member would follow the removed leader because of its higher term.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_leader_exits_despite_higher_term() {
-    force_the_minority(2).await;
+    force_new_cluster_in_partition(2).await;
 }
 
 /// Partitions member 0 and restarts it with `--force-new-cluster`. The other two run until their term is at least
 /// `terms_ahead` higher, and must exit when the partition heals.
-async fn force_the_minority(terms_ahead: u64) {
+async fn force_new_cluster_in_partition(terms_ahead: u64) {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).prepare().unwrap();
     let link = cluster.link(0).await.unwrap();
     cluster.launch_all().await.unwrap();
-    cluster.lead(1).await.unwrap();
+    cluster.transfer_leadership(1).await.unwrap();
     put(&cluster.members()[0], "before").await;
     cluster.member(0).terminate().await.unwrap();
     link.cut();
@@ -54,10 +54,10 @@ async fn force_the_minority(terms_ahead: u64) {
     move_leader_until(&cluster.members()[1..], term + terms_ahead).await;
     put(&cluster.members()[1], "majority 2").await;
 
-    link.mend();
+    link.heal();
     for at in [1, 2] {
         let removed = cluster.member(at).running().unwrap();
-        let status = removed.end().await.unwrap();
+        let status = removed.wait_for_exit().await.unwrap();
         assert!(status.success() && removed.log().contains("permanently removed"), "{status}\n{}", removed.log());
     }
     let mut client = cluster.members()[0].client().await.unwrap();
@@ -69,19 +69,19 @@ async fn force_the_minority(terms_ahead: u64) {
 
 /// Transfers leadership between two members until the leader's term is at least `term`.
 async fn move_leader_until(pair: &[Member], term: u64) {
-    wait::until(&format!("a leader of term {term}"), LIMIT, async || {
+    wait::until(&format!("a leader of term {term}"), WAIT_TIMEOUT, async || {
         for (member, other) in [(&pair[0], &pair[1]), (&pair[1], &pair[0])] {
             let status = member.status().await?;
             if status.leader() != member.id().await? {
                 continue;
             }
             if status.raft_term() >= term {
-                return Ok(Look::Yes(()));
+                return Ok(Check::Ready(()));
             }
             let moved = member.client().await?.move_leader(other.id().await?).await;
-            return Ok(Look::NotYet(format!("{moved:?}")));
+            return Ok(Check::Pending(format!("{moved:?}")));
         }
-        Ok(Look::NotYet("no leader".to_owned()))
+        Ok(Check::Pending("no leader".to_owned()))
     })
     .await
     .unwrap();
@@ -96,15 +96,15 @@ async fn put(member: &Member, key: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs time"]
 async fn removal_quorum_check_excludes_member_awaiting_promotion() {
-    let (mut cluster, leader, link) = with_a_slow_newcomer().await;
+    let (mut cluster, leader, link) = start_with_slow_joiner().await;
     let (dead, alive) = ((leader + 1) % 3, (leader + 2) % 3);
     let (dead_id, alive_id) =
         (cluster.members()[dead].id().await.unwrap(), cluster.members()[alive].id().await.unwrap());
     cluster.member(dead).kill().unwrap();
     // A member counts as healthy once it has responded for 5 s. By then, the leader has also detected the dead member.
-    wait::until("seven seconds of catching up", LIMIT, async || {
-        let bytes = link.carried_bytes();
-        Ok(if bytes > 7 * SLOW_BYTES_PER_SECOND { Look::Yes(()) } else { Look::NotYet(format!("{bytes} bytes")) })
+    wait::until("seven seconds of catching up", WAIT_TIMEOUT, async || {
+        let bytes = link.forwarded_bytes();
+        Ok(if bytes > 7 * SLOW_BYTES_PER_SECOND { Check::Ready(()) } else { Check::Pending(format!("{bytes} bytes")) })
     })
     .await
     .unwrap();
@@ -116,7 +116,7 @@ async fn removal_quorum_check_excludes_member_awaiting_promotion() {
 
     link.throttle(None);
     cluster.member(3).ready().await.unwrap();
-    until_vote(&mut cluster, 3, &BTreeSet::new()).await;
+    wait_for_promotion(&mut cluster, 3, &BTreeSet::new()).await;
     client.member_remove(dead_id).await.unwrap();
     put_many(&cluster, 3, 3, 3).await;
 }

@@ -8,25 +8,25 @@ use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::gateway::Gateway;
 use quorate_e2e::client::health;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 use tokio::process::Command;
 
-const LIMIT: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-async fn member(flag: &str) -> (Cluster, SocketAddr) {
+async fn start_member(flag: &str) -> (Cluster, SocketAddr) {
     let cluster = Cluster::builder(Flavour::under_test(), 1).flag(flag).start().await.unwrap();
     let address = cluster.members()[0].endpoint().parse().unwrap();
     (cluster, address)
 }
 
 /// Sends a request and returns the status code and body.
-async fn ask(address: SocketAddr, method: &str, path: &str, body: &str) -> (u16, String) {
-    let answer = Gateway::new(&address.to_string()).ask(method, path, body.to_owned()).await.unwrap();
-    (answer.code, answer.body)
+async fn send(address: SocketAddr, method: &str, path: &str, body: &str) -> (u16, String) {
+    let response = Gateway::new(&address.to_string()).send(method, path, body.to_owned()).await.unwrap();
+    (response.code, response.body)
 }
 
 /// Writes until the task is aborted, so that there is something to profile.
-fn writer(cluster: &Cluster) -> tokio::task::JoinHandle<()> {
+fn spawn_writer(cluster: &Cluster) -> tokio::task::JoinHandle<()> {
     let endpoint = cluster.endpoints();
     tokio::spawn(async move {
         let mut client = quorate_e2e::member::connect(&endpoint).await.unwrap();
@@ -42,9 +42,9 @@ async fn go_tool_pprof_reads_symbolized_cpu_and_heap_profiles() {
     // Go builds the tool when it is first used, which takes longer than any profile.
     let tool = Command::new("go").args(["tool", "-n", "pprof"]).kill_on_drop(true).output().await.unwrap();
     let tool = String::from_utf8(tool.stdout).unwrap();
-    let (cluster, address) = member("--enable-pprof").await;
+    let (cluster, address) = start_member("--enable-pprof").await;
     // With many writers, the profile has enough samples even on a busy machine.
-    let writers: Vec<_> = (0..16).map(|_| writer(&cluster)).collect();
+    let writers: Vec<_> = (0..16).map(|_| spawn_writer(&cluster)).collect();
     // Every Quorate thread has this function on its stack, regardless of inlining. It only appears if symbolization
     // works.
     let function =
@@ -53,7 +53,7 @@ async fn go_tool_pprof_reads_symbolized_cpu_and_heap_profiles() {
         let url = format!("http://{address}/debug/pprof/{profile}");
         let read = Command::new(tool.trim())
             .args(["-top", "-cum", "-nodecount=500", "-timeout=60", &url])
-            .env("PPROF_TMPDIR", cluster.folder())
+            .env("PPROF_TMPDIR", cluster.dir())
             .stdin(Stdio::null())
             .kill_on_drop(true)
             .output();
@@ -68,17 +68,17 @@ async fn go_tool_pprof_reads_symbolized_cpu_and_heap_profiles() {
 
 #[tokio::test]
 async fn cpu_profile_is_exclusive_and_stops_on_client_disconnect() {
-    let (_cluster, address) = member("--enable-pprof").await;
+    let (_cluster, address) = start_member("--enable-pprof").await;
     // Either request may start the profile. The other fails at once, and `select!` then drops both connections.
-    let long = || ask(address, "GET", "/debug/pprof/profile?seconds=60", "");
+    let long = || send(address, "GET", "/debug/pprof/profile?seconds=60", "");
     let (code, body) = tokio::select! {
-        answer = long() => answer,
-        answer = long() => answer,
+        response = long() => response,
+        response = long() => response,
     };
     assert!(code == 500 && body.contains("cpu profiling already in use"), "{code} {body}");
-    wait::until("a profile", LIMIT, async || {
-        let (code, body) = ask(address, "GET", "/debug/pprof/profile?seconds=1", "").await;
-        Ok(if code == 200 { Look::Yes(()) } else { Look::NotYet(body) })
+    wait::until("a profile", WAIT_TIMEOUT, async || {
+        let (code, body) = send(address, "GET", "/debug/pprof/profile?seconds=1", "").await;
+        Ok(if code == 200 { Check::Ready(()) } else { Check::Pending(body) })
     })
     .await
     .unwrap();
@@ -87,7 +87,7 @@ async fn cpu_profile_is_exclusive_and_stops_on_client_disconnect() {
 #[tokio::test]
 async fn pprof_requires_enable_pprof_or_debug_log_level() {
     for (flag, code) in [("--log-level=info", 404), ("--enable-pprof", 200), ("--log-level=debug", 200)] {
-        let (_cluster, address) = member(flag).await;
+        let (_cluster, address) = start_member(flag).await;
         assert_eq!(health::get(address, "/debug/pprof/").await.unwrap().0, code, "{flag}");
         assert_eq!(health::get(address, "/debug/pprof/cmdline").await.unwrap().0, code, "{flag}");
     }
@@ -98,12 +98,12 @@ async fn log_level_can_be_changed_at_runtime() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 1).flag("--enable-pprof").start().await.unwrap();
     let address = cluster.members()[0].endpoint().parse().unwrap();
     let path = "/config/local/log";
-    assert_eq!(ask(address, "GET", path, "").await, (200, r#"{"Level":"INFO"}"#.to_owned()));
-    assert_eq!(ask(address, "PUT", path, r#"{"Level":"DEBUG"}"#).await, (204, String::new()));
-    assert_eq!(ask(address, "GET", path, "").await, (200, r#"{"Level":"DEBUG"}"#.to_owned()));
-    cluster.member(0).running().unwrap().logs("changing log level").await.unwrap();
-    assert_eq!(ask(address, "PUT", path, r#"{"Level":"LOUD"}"#).await.0, 400);
+    assert_eq!(send(address, "GET", path, "").await, (200, r#"{"Level":"INFO"}"#.to_owned()));
+    assert_eq!(send(address, "PUT", path, r#"{"Level":"DEBUG"}"#).await, (204, String::new()));
+    assert_eq!(send(address, "GET", path, "").await, (200, r#"{"Level":"DEBUG"}"#.to_owned()));
+    cluster.member(0).running().unwrap().wait_for_log("changing log level").await.unwrap();
+    assert_eq!(send(address, "PUT", path, r#"{"Level":"LOUD"}"#).await.0, 400);
 
-    let (_other, address) = member("--log-level=info").await;
-    assert_eq!(ask(address, "PUT", path, r#"{"Level":"DEBUG"}"#).await.0, 404);
+    let (_other, address) = start_member("--log-level=info").await;
+    assert_eq!(send(address, "PUT", path, r#"{"Level":"DEBUG"}"#).await.0, 404);
 }

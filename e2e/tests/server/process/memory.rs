@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::cost::Cost;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::resource_usage::ResourceUsage;
+use quorate_e2e::wait::{self, Check};
 
 /// Generous, because the newest Raft log entries stay cached for up to 20 s.
-const LIMIT: Duration = Duration::from_secs(60);
-const AT_REST_BYTES: u64 = 60_000_000;
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_IDLE_RSS_BYTES: u64 = 60_000_000;
 
 #[tokio::test]
 #[ignore = "needs time"]
@@ -21,10 +21,10 @@ async fn idle_member_flushes_memtables_and_uses_under_60_mb() {
         client.put(format!("key/{key}"), vec![b'x'; 64 << 10], None).await.unwrap();
     }
     let pid = cluster.member(0).running().unwrap().pid();
-    wait::until("a flushed store and little memory", LIMIT, async || {
-        Ok(match (cluster.members()[0].largest_table().is_some(), Cost::of(pid)?.rss_bytes) {
-            (true, ..AT_REST_BYTES) => Look::Yes(()),
-            (is_flushed, bytes) => Look::NotYet(format!("flushed: {is_flushed}, resident: {bytes} bytes")),
+    wait::until("a flushed store and little memory", WAIT_TIMEOUT, async || {
+        Ok(match (cluster.members()[0].largest_sst().is_some(), ResourceUsage::from_pid(pid)?.rss_bytes) {
+            (true, ..MAX_IDLE_RSS_BYTES) => Check::Ready(()),
+            (is_flushed, bytes) => Check::Pending(format!("flushed: {is_flushed}, resident: {bytes} bytes")),
         })
     })
     .await

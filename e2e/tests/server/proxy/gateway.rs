@@ -17,14 +17,14 @@ async fn gateway_skips_dead_members_and_rejects_itself_as_endpoint() {
         let mut command = Command::new(Flavour::Quorate.etcd().unwrap());
         command.args(["gateway", "start", "--retry-delay=1s", "--listen-addr", &own]);
         command.arg(format!("--endpoints={}", endpoints.join(",")));
-        Process::start("gateway", command, &cluster.folder().join("gateway.log")).unwrap()
+        Process::start("gateway", command, &cluster.dir().join("gateway.log")).unwrap()
     };
     let mut looping = gateway(&[cluster.endpoints()[0].clone(), own.clone()]);
-    assert!(!looping.end().await.unwrap().success());
+    assert!(!looping.wait_for_exit().await.unwrap().success());
     assert!(looping.log().contains("forward connections to itself"), "{}", looping.log());
 
     let mut gateway = gateway(&cluster.endpoints());
-    gateway.logs("ready to proxy client requests").await.unwrap();
+    gateway.wait_for_log("ready to proxy client requests").await.unwrap();
     let through = |flavour| Ctl::etcdctl(flavour, std::slice::from_ref(&own)).unwrap();
     for flavour in [Flavour::Quorate, Flavour::Upstream] {
         through(flavour).run(&["put", "key", "value"]).await.unwrap().success().unwrap();

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use etcd_client::{Client, GetOptions, PutOptions, WatchOptions, WatchStream};
 use quorate_e2e::binaries::Flavour;
-use quorate_e2e::certs::{Authority, Wanted};
+use quorate_e2e::certs::{TestCa, CertSpec};
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::client::health;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::member::connect;
 use quorate_e2e::port::Port;
 use quorate_e2e::process::Process;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running proxy.
 pub struct Proxy {
@@ -28,8 +28,8 @@ impl Proxy {
         let address = port.address().to_string();
         let mut command = Command::new(Flavour::Quorate.etcd().unwrap());
         command.args(["grpc-proxy", "start", "--listen-addr", &address, "--advertise-client-url", &address]);
-        command.args(arguments).current_dir(cluster.folder());
-        let log = cluster.folder().join(format!("proxy-{}.log", address.replace(':', "-")));
+        command.args(arguments).current_dir(cluster.dir());
+        let log = cluster.dir().join(format!("proxy-{}.log", address.replace(':', "-")));
         Proxy { process: Process::start("grpc-proxy", command, &log).unwrap(), port }
     }
 
@@ -37,7 +37,7 @@ impl Proxy {
         let endpoints = format!("--endpoints={}", endpoints.join(","));
         let arguments = [&[endpoints.as_str()], arguments].concat();
         let mut proxy = Proxy::launch(cluster, &arguments);
-        proxy.process.logs("started gRPC proxy").await.unwrap();
+        proxy.process.wait_for_log("started gRPC proxy").await.unwrap();
         proxy
     }
 
@@ -59,15 +59,15 @@ async fn run(ctl: &Ctl, arguments: &[&str]) -> String {
 }
 
 /// Starts a watch and waits until it is created. `Client::watch` returns before that, so a put could overtake it.
-pub async fn created(client: &mut Client, key: &str, options: Option<WatchOptions>) -> WatchStream {
+pub async fn open_watch(client: &mut Client, key: &str, options: Option<WatchOptions>) -> WatchStream {
     let mut watch = client.watch(key, options).await.unwrap();
-    let message = tokio::time::timeout(LIMIT, watch.message()).await.unwrap().unwrap().unwrap();
+    let message = tokio::time::timeout(WAIT_TIMEOUT, watch.message()).await.unwrap().unwrap().unwrap();
     assert!(message.created() && !message.canceled(), "{message:?}");
     watch
 }
 
 /// Waits until every member has applied all acknowledged writes. Watches and serializable reads don't wait for that.
-async fn until_applied(cluster: &Cluster) {
+async fn wait_until_applied(cluster: &Cluster) {
     for member in cluster.members() {
         member.client().await.unwrap().get("key", None).await.unwrap();
     }
@@ -76,7 +76,7 @@ async fn until_applied(cluster: &Cluster) {
 /// Returns the keys and values of the next message that contains puts.
 async fn next_puts(watch: &mut WatchStream) -> Vec<(String, String)> {
     loop {
-        let message = tokio::time::timeout(LIMIT, watch.message()).await.unwrap().unwrap().unwrap();
+        let message = tokio::time::timeout(WAIT_TIMEOUT, watch.message()).await.unwrap().unwrap().unwrap();
         assert!(!message.canceled(), "{}", message.cancel_reason());
         let pairs = message.events().iter().filter_map(|event| event.kv());
         let puts: Vec<_> =
@@ -88,7 +88,7 @@ async fn next_puts(watch: &mut WatchStream) -> Vec<(String, String)> {
 }
 
 /// Returns the values of the next `count` puts.
-async fn values(watch: &mut WatchStream, count: usize) -> Vec<String> {
+async fn next_values(watch: &mut WatchStream, count: usize) -> Vec<String> {
     let mut values = Vec::new();
     while values.len() < count {
         values.extend(next_puts(watch).await.into_iter().map(|(_, value)| value));
@@ -97,7 +97,7 @@ async fn values(watch: &mut WatchStream, count: usize) -> Vec<String> {
 }
 
 /// Returns the number of watchers on all running members, from their metrics.
-pub async fn watchers(cluster: &Cluster) -> i64 {
+pub async fn watcher_count(cluster: &Cluster) -> i64 {
     let mut sum = 0;
     for member in cluster.members().iter().filter(|member| member.is_started()) {
         let (_, metrics) = health::get(member.endpoint().parse().unwrap(), "/metrics").await.unwrap();
@@ -107,10 +107,10 @@ pub async fn watchers(cluster: &Cluster) -> i64 {
     sum
 }
 
-pub async fn until_watchers(cluster: &Cluster, wanted: i64) {
-    wait::until("watches on the members", LIMIT, async || {
-        let found = watchers(cluster).await;
-        Ok(if found == wanted { Look::Yes(()) } else { Look::NotYet(format!("{found}, not {wanted}")) })
+pub async fn wait_for_watchers(cluster: &Cluster, wanted: i64) {
+    wait::until("watches on the members", WAIT_TIMEOUT, async || {
+        let found = watcher_count(cluster).await;
+        Ok(if found == wanted { Check::Ready(()) } else { Check::Pending(format!("{found}, not {wanted}")) })
     })
     .await
     .unwrap();
@@ -127,7 +127,7 @@ async fn etcdctl_commands_work_through_proxy() {
             assert_eq!(run(&ctl, &["get", "key"]).await, "key\nvalue\n");
             let txn = ctl.run_with_input(&["txn"], "value(\"key\") = \"value\"\n\nput key other\n\n\n").await.unwrap();
             assert!(txn.success().unwrap().starts_with("SUCCESS"));
-            until_applied(&cluster).await;
+            wait_until_applied(&cluster).await;
             assert_eq!(run(&ctl, &["get", "key", "--consistency=s", "--print-value-only"]).await.trim(), "other");
             assert_eq!(run(&ctl, &["del", "key"]).await, "1\n");
 
@@ -144,7 +144,7 @@ async fn etcdctl_commands_work_through_proxy() {
             let status = run(&ctl, &["endpoint", "status"]).await;
             assert!(status.contains("3.7."), "{status}");
             run(&ctl, &["endpoint", "health"]).await;
-            let file = cluster.folder().join("snapshot.db");
+            let file = cluster.dir().join("snapshot.db");
             run(&ctl, &["snapshot", "save", &file.display().to_string()]).await;
             std::fs::remove_file(file).unwrap();
             let refused = ctl.run(&["put", "key", "value", "--lease=7"]).await.unwrap();
@@ -167,29 +167,29 @@ async fn watchers_of_same_key_are_coalesced_from_any_revision() {
     let mut writer = cluster.client().await.unwrap();
     let first = writer.put("key", "0", None).await.unwrap().header().unwrap().revision();
     writer.put("key", "1", None).await.unwrap();
-    until_applied(&cluster).await;
+    wait_until_applied(&cluster).await;
 
     let mut clients = Vec::new();
     let mut new = Vec::new();
     for _ in 0..5 {
         let mut client = proxy.client().await;
-        new.push(created(&mut client, "key", None).await);
+        new.push(open_watch(&mut client, "key", None).await);
         clients.push(client);
     }
-    until_watchers(&cluster, 1).await;
+    wait_for_watchers(&cluster, 1).await;
     // This watcher starts at an old revision. Once it has caught up, it must be coalesced with the others.
     let mut client = proxy.client().await;
-    let mut old = created(&mut client, "key", Some(WatchOptions::new().with_start_revision(first))).await;
-    assert_eq!(values(&mut old, 2).await, ["0", "1"]);
-    until_watchers(&cluster, 1).await;
+    let mut old = open_watch(&mut client, "key", Some(WatchOptions::new().with_start_revision(first))).await;
+    assert_eq!(next_values(&mut old, 2).await, ["0", "1"]);
+    wait_for_watchers(&cluster, 1).await;
     // This watcher starts at the next revision, as clients do after they have listed keys.
     let next = Some(WatchOptions::new().with_start_revision(first + 2));
-    let mut following = created(&mut client, "key", next).await;
-    until_watchers(&cluster, 1).await;
+    let mut following = open_watch(&mut client, "key", next).await;
+    wait_for_watchers(&cluster, 1).await;
 
     writer.put("key", "2", None).await.unwrap();
     for watch in new.iter_mut().chain([&mut old, &mut following]) {
-        assert_eq!(values(watch, 1).await, ["2"]);
+        assert_eq!(next_values(watch, 1).await, ["2"]);
     }
     let (_, metrics) = health::get(proxy.port.address(), "/proxy/metrics").await.unwrap();
     assert!(metrics.contains("etcd_grpc_proxy_watchers_coalescing_total 6\n"), "{metrics}");
@@ -197,12 +197,12 @@ async fn watchers_of_same_key_are_coalesced_from_any_revision() {
 
     // A watcher with different options needs its own server watch, which must be cancelled with it.
     let mut client = proxy.client().await;
-    let mut other = created(&mut client, "key", Some(WatchOptions::new().with_prev_key())).await;
-    until_watchers(&cluster, 2).await;
+    let mut other = open_watch(&mut client, "key", Some(WatchOptions::new().with_prev_key())).await;
+    wait_for_watchers(&cluster, 2).await;
     other.cancel(0).await.unwrap();
-    until_watchers(&cluster, 1).await;
+    wait_for_watchers(&cluster, 1).await;
     drop((new, old, following, other, clients, client));
-    until_watchers(&cluster, 0).await;
+    wait_for_watchers(&cluster, 0).await;
 }
 
 #[tokio::test]
@@ -210,7 +210,7 @@ async fn watch_delivers_events_exactly_once_across_member_kills() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     let proxy = Proxy::start(&cluster, &cluster.endpoints(), &[]).await;
     let mut client = proxy.client().await;
-    let mut watch = created(&mut client, "key", None).await;
+    let mut watch = open_watch(&mut client, "key", None).await;
     let mut written = 0;
     for killed in 0..3 {
         for turn in 0..20 {
@@ -219,9 +219,9 @@ async fn watch_delivers_events_exactly_once_across_member_kills() {
             }
             let value = written.to_string();
             // Failed writes are retried, so the watch may show a value twice. It must never miss one.
-            wait::until("a write", LIMIT, async || {
+            wait::until("a write", WAIT_TIMEOUT, async || {
                 let found = client.put("key", value.as_str(), None).await;
-                Ok(found.map_or_else(|error| Look::NotYet(error.to_string()), |_| Look::Yes(())))
+                Ok(found.map_or_else(|error| Check::Pending(error.to_string()), |_| Check::Ready(())))
             })
             .await
             .unwrap();
@@ -232,7 +232,7 @@ async fn watch_delivers_events_exactly_once_across_member_kills() {
     }
     let mut seen = Vec::new();
     while seen.last() != Some(&(written - 1)) {
-        seen.extend(values(&mut watch, 1).await.iter().map(|value| value.parse::<i32>().unwrap()));
+        seen.extend(next_values(&mut watch, 1).await.iter().map(|value| value.parse::<i32>().unwrap()));
     }
     let mut history = client.get("key", None).await.unwrap();
     let versions = history.take_kvs().pop().unwrap().version();
@@ -246,13 +246,13 @@ async fn watcher_at_future_revision_does_not_delay_others() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let proxy = Proxy::start(&cluster, &cluster.endpoints(), &[]).await;
     let mut client = proxy.client().await;
-    let mut future = created(&mut client, "key", Some(WatchOptions::new().with_start_revision(5))).await;
-    let mut present = created(&mut client, "key", None).await;
+    let mut future = open_watch(&mut client, "key", Some(WatchOptions::new().with_start_revision(5))).await;
+    let mut present = open_watch(&mut client, "key", None).await;
     for value in ["2", "3", "4", "5"] {
         client.put("key", value, None).await.unwrap();
     }
-    assert_eq!(values(&mut present, 4).await, ["2", "3", "4", "5"]);
-    assert_eq!(values(&mut future, 1).await, ["5"]);
+    assert_eq!(next_values(&mut present, 4).await, ["2", "3", "4", "5"]);
+    assert_eq!(next_values(&mut future, 1).await, ["5"]);
 }
 
 #[tokio::test]
@@ -260,21 +260,21 @@ async fn slow_watcher_does_not_delay_others() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let proxy = Proxy::start(&cluster, &cluster.endpoints(), &[]).await;
     let mut slow_client = proxy.client().await;
-    let mut slow = created(&mut slow_client, "key", None).await;
+    let mut slow = open_watch(&mut slow_client, "key", None).await;
     let mut quick_client = proxy.client().await;
-    let mut quick = created(&mut quick_client, "key", None).await;
+    let mut quick = open_watch(&mut quick_client, "key", None).await;
     let mut writer = cluster.client().await.unwrap();
     // Write more than all transport buffers can hold, so that the slow watcher causes backpressure.
     let large = "x".repeat(256 << 10);
     let count = 200;
     for number in 0..count {
         writer.put("key", format!("{number} {large}"), None).await.unwrap();
-        assert!(values(&mut quick, 1).await[0].starts_with(&format!("{number} ")));
+        assert!(next_values(&mut quick, 1).await[0].starts_with(&format!("{number} ")));
     }
-    for (number, value) in values(&mut slow, count).await.iter().enumerate() {
+    for (number, value) in next_values(&mut slow, count).await.iter().enumerate() {
         assert!(value.starts_with(&format!("{number} ")));
     }
-    until_watchers(&cluster, 1).await;
+    wait_for_watchers(&cluster, 1).await;
 }
 
 #[tokio::test]
@@ -282,10 +282,10 @@ async fn watch_reports_progress_and_rejects_compacted_revision() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let proxy = Proxy::start(&cluster, &cluster.endpoints(), &[]).await;
     let mut client = proxy.client().await;
-    let mut watch = created(&mut client, "key", None).await;
+    let mut watch = open_watch(&mut client, "key", None).await;
     let revision = client.put("other", "value", None).await.unwrap().header().unwrap().revision();
     watch.request_progress().await.unwrap();
-    let message = tokio::time::timeout(LIMIT, watch.message()).await.unwrap().unwrap().unwrap();
+    let message = tokio::time::timeout(WAIT_TIMEOUT, watch.message()).await.unwrap().unwrap().unwrap();
     assert!(message.events().is_empty() && message.header().unwrap().revision() >= revision, "{message:?}");
 
     client.put("key", "value", None).await.unwrap();
@@ -293,12 +293,12 @@ async fn watch_reports_progress_and_rejects_compacted_revision() {
     let mut old_client = proxy.client().await;
     let old = old_client.watch("key", Some(WatchOptions::new().with_start_revision(1))).await;
     let mut old = old.unwrap();
-    let mut message = tokio::time::timeout(LIMIT, old.message()).await.unwrap().unwrap().unwrap();
+    let mut message = tokio::time::timeout(WAIT_TIMEOUT, old.message()).await.unwrap().unwrap().unwrap();
     if !message.canceled() {
-        message = tokio::time::timeout(LIMIT, old.message()).await.unwrap().unwrap().unwrap();
+        message = tokio::time::timeout(WAIT_TIMEOUT, old.message()).await.unwrap().unwrap().unwrap();
     }
     assert!(message.canceled() && message.compact_revision() == revision, "{message:?}");
-    assert_eq!(values(&mut watch, 1).await, ["value"]);
+    assert_eq!(next_values(&mut watch, 1).await, ["value"]);
 }
 
 #[tokio::test]
@@ -315,16 +315,16 @@ async fn lease_expires_only_after_proxied_keepalives_stop() {
     }
     let started = std::time::Instant::now();
     while started.elapsed() < Duration::from_secs(4) {
-        for (keeper, answers) in &mut keepers {
+        for (keeper, responses) in &mut keepers {
             keeper.keep_alive().await.unwrap();
-            assert_eq!(answers.message().await.unwrap().unwrap().ttl(), 2);
+            assert_eq!(responses.message().await.unwrap().unwrap().ttl(), 2);
         }
         tokio::time::sleep(Duration::from_millis(300)).await;
     }
     assert_eq!(client.get("leased", None).await.unwrap().count(), 1);
-    wait::until("the lease to expire", LIMIT, async || {
+    wait::until("the lease to expire", WAIT_TIMEOUT, async || {
         let count = client.get("leased", None).await.map_or(1, |found| found.count());
-        Ok(if count == 0 { Look::Yes(()) } else { Look::NotYet("it is there".into()) })
+        Ok(if count == 0 { Check::Ready(()) } else { Check::Pending("it is there".into()) })
     })
     .await
     .unwrap();
@@ -341,7 +341,7 @@ async fn namespace_restricts_clients_to_its_prefix() {
     outside.put("key", "outside", None).await.unwrap();
     outside.put("tenanu", "behind", None).await.unwrap();
     let mut inside = proxy.client().await;
-    let mut watch = created(&mut inside, "", Some(WatchOptions::new().with_all_keys())).await;
+    let mut watch = open_watch(&mut inside, "", Some(WatchOptions::new().with_all_keys())).await;
     inside.put("key", "inside", None).await.unwrap();
     assert_eq!(next_puts(&mut watch).await, [("key".into(), "inside".into())]);
     assert_eq!(outside.get("tenant/key", None).await.unwrap().kvs()[0].value_str().unwrap(), "inside");
@@ -367,21 +367,21 @@ async fn proxy_auto_syncs_endpoints_and_lists_registered_proxies() {
     let one = cluster.endpoints()[..1].to_vec();
     let mut first = Proxy::start(&cluster, &one, &arguments).await;
     let second = Proxy::start(&cluster, &one, &arguments).await;
-    wait::until("both proxies as members", LIMIT, async || {
+    wait::until("both proxies as members", WAIT_TIMEOUT, async || {
         let list =
             first.client().await.member_list().await.map_err(|error| quorate_e2e::Error::client("list")(error))?;
         let listed = |proxy: &Proxy| list.members().iter().any(|member| member.client_urls() == [proxy.address()]);
         let both = list.members().len() == 2 && listed(&first) && listed(&second);
-        Ok(if both { Look::Yes(()) } else { Look::NotYet(format!("{list:?}")) })
+        Ok(if both { Check::Ready(()) } else { Check::Pending(format!("{list:?}")) })
     })
     .await
     .unwrap();
-    first.process.logs("refreshed the endpoints").await.unwrap();
+    first.process.wait_for_log("refreshed the endpoints").await.unwrap();
     // The proxy was started with only this member as its endpoint.
     cluster.member(0).kill().unwrap();
-    wait::until("a write through another member", LIMIT, async || {
+    wait::until("a write through another member", WAIT_TIMEOUT, async || {
         let written = first.client().await.put("key", "value", None).await;
-        Ok(written.map_or_else(|error| Look::NotYet(error.to_string()), |_| Look::Yes(())))
+        Ok(written.map_or_else(|error| Check::Pending(error.to_string()), |_| Check::Ready(())))
     })
     .await
     .unwrap();
@@ -389,12 +389,12 @@ async fn proxy_auto_syncs_endpoints_and_lists_registered_proxies() {
 
 #[tokio::test]
 async fn proxy_uses_mtls_with_clients_and_members() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut authority = Authority::new(folder.path(), "ca").unwrap();
-    let server = authority.sign("server", &Wanted::local("a server")).unwrap();
-    let nobody = authority.sign("nobody", &Wanted::local("")).unwrap();
-    let user = authority.sign("user", &Wanted::local("a user")).unwrap();
-    let ca = authority.certificate().display().to_string();
+    let dir = tempfile::tempdir().unwrap();
+    let mut issuer = TestCa::new(dir.path(), "ca").unwrap();
+    let server = issuer.sign("server", &CertSpec::local("a server")).unwrap();
+    let nobody = issuer.sign("nobody", &CertSpec::local("")).unwrap();
+    let user = issuer.sign("user", &CertSpec::local("a user")).unwrap();
+    let ca = issuer.certificate().display().to_string();
     let file = |flag: &str, path: &std::path::Path| format!("--{flag}={}", path.display());
 
     let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare_secured().unwrap();
@@ -407,7 +407,7 @@ async fn proxy_uses_mtls_with_clients_and_members() {
     cluster.launch(0).unwrap();
     cluster.member(0).ready().await.unwrap();
     let endpoints = [cluster.members()[0].client_url()];
-    let to_members = |pair: &quorate_e2e::certs::Signed| {
+    let to_members = |pair: &quorate_e2e::certs::IssuedCert| {
         vec![file("cert", &pair.cert), file("key", &pair.key), format!("--cacert={ca}")]
     };
     let to_clients =
@@ -424,12 +424,12 @@ async fn proxy_uses_mtls_with_clients_and_members() {
         let refused = bare.argument("--command-timeout=2s").run(&["get", "key"]).await.unwrap();
         assert_ne!(refused.code, 0, "without a certificate");
     }
-    proxy.process.must_run().unwrap();
+    proxy.process.check_running().unwrap();
 
     let named: Vec<String> = to_members(&user);
     let named: Vec<&str> = named.iter().map(String::as_str).collect();
     let mut refused = Proxy::launch(&cluster, &named);
-    assert!(!refused.process.end().await.unwrap().success());
+    assert!(!refused.process.wait_for_exit().await.unwrap().success());
     let log = refused.process.log();
     assert!(log.contains("cert has non empty Common Name (a user)"), "{log}");
 }
@@ -448,7 +448,7 @@ async fn proxy_rejects_invalid_flags_but_waits_for_members() {
         if argument.starts_with("--tls-min") {
             proxy = Proxy::launch(&cluster, &[argument, "--auto-tls"]);
         }
-        assert!(!proxy.process.end().await.unwrap().success(), "{argument}");
+        assert!(!proxy.process.wait_for_exit().await.unwrap().success(), "{argument}");
         assert!(proxy.process.log().contains(text), "{argument}: {}", proxy.process.log());
     }
     // The members don't run yet. The proxy waits for them, and reports to its clients that it isn't healthy.
@@ -459,9 +459,9 @@ async fn proxy_rejects_invalid_flags_but_waits_for_members() {
     let mut cluster = cluster;
     cluster.launch(0).unwrap();
     cluster.member(0).ready().await.unwrap();
-    wait::until("the proxy to reach the member", LIMIT, async || {
+    wait::until("the proxy to reach the member", WAIT_TIMEOUT, async || {
         let put = proxy.ctl(Flavour::Upstream).run(&["put", "key", "value"]).await?;
-        Ok(if put.code == 0 { Look::Yes(()) } else { Look::NotYet(put.stderr) })
+        Ok(if put.code == 0 { Check::Ready(()) } else { Check::Pending(put.stderr) })
     })
     .await
     .unwrap();
@@ -476,20 +476,20 @@ async fn locks_and_elections_work_through_proxy() {
     let held = client.lock("job", None).await.unwrap();
     let mut leaders = client.observe("president").await.unwrap();
     let elected = client.campaign("president", "a", direct.lease_grant(600, None).await.unwrap().id()).await.unwrap();
-    let told = tokio::time::timeout(LIMIT, leaders.message()).await.unwrap().unwrap().unwrap();
-    assert_eq!(told.kv().unwrap().key(), elected.leader().unwrap().key());
+    let observed = tokio::time::timeout(WAIT_TIMEOUT, leaders.message()).await.unwrap().unwrap().unwrap();
+    assert_eq!(observed.kv().unwrap().key(), elected.leader().unwrap().key());
 
     // If a client stops waiting for the lock, the proxy must also cancel its RPC to the member.
     let mut waiting = client.clone();
     let call = tokio::spawn(async move { waiting.lock("job", None).await });
-    for (expected, ends) in [(2, true), (1, false)] {
-        wait::until("the contenders", LIMIT, async || {
+    for (expected, should_cancel) in [(2, true), (1, false)] {
+        wait::until("the contenders", WAIT_TIMEOUT, async || {
             let count = direct.get("job/", Some(GetOptions::new().with_prefix())).await.unwrap().count();
-            Ok(if count == expected { Look::Yes(()) } else { Look::NotYet(format!("{count}")) })
+            Ok(if count == expected { Check::Ready(()) } else { Check::Pending(format!("{count}")) })
         })
         .await
         .unwrap();
-        if ends {
+        if should_cancel {
             call.abort();
         }
     }

@@ -2,4 +2,4 @@
 
 pub(crate) mod gateway;
 pub(crate) mod grpc_proxy;
-pub(crate) mod rights;
+pub(crate) mod rbac;

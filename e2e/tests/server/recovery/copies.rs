@@ -7,22 +7,22 @@ use std::time::Duration;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::member::Member;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 
-use crate::recovery::damage::{copy, count, put_many, refusal_of};
-use crate::recovery::repairs::{KEYS, all_are_back, fill, listed, spoil, three};
+use crate::recovery::data_loss::{copy_dir, count_keys, put_many, member_failure_log};
+use crate::recovery::replacement::{KEYS, assert_recovered, start_and_fill, ids_from_leader, corrupt_wal, prepare_cluster};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns a cluster with member 2 stopped, its member IDs, and a separate member with a corrupt copy of member 2's
 /// data directory.
 async fn original_and_copy() -> (Cluster, BTreeSet<u64>, Member) {
-    let mut cluster = three();
-    let before = fill(&mut cluster).await;
+    let mut cluster = prepare_cluster();
+    let before = start_and_fill(&mut cluster).await;
     cluster.member(2).terminate().await.unwrap();
-    let copied = Member::prepare(Flavour::Quorate, "copy", cluster.folder()).unwrap();
-    copy(&cluster.members()[2].data_dir(), &copied.data_dir());
-    spoil(&copied.data_dir().join("member/wal"));
+    let copied = Member::prepare(Flavour::Quorate, "copy", cluster.dir()).unwrap();
+    copy_dir(&cluster.members()[2].data_dir(), &copied.data_dir());
+    corrupt_wal(&copied.data_dir().join("member/wal"));
     (cluster, before, copied)
 }
 
@@ -31,12 +31,12 @@ async fn corrupt_data_dir_copy_is_rejected_with_original_up_or_down() {
     let (mut cluster, before, mut copied) = original_and_copy().await;
     for _ in 0..2 {
         copied.start(&copied.initial_entry()).unwrap();
-        let said = refusal_of(&mut copied).await;
-        assert!(said.lines().last().unwrap().contains("is a copy"), "{said}");
+        let output = member_failure_log(&mut copied).await;
+        assert!(output.lines().last().unwrap().contains("is a copy"), "{output}");
         if !cluster.members()[2].is_started() {
             cluster.launch(2).unwrap();
         }
-        all_are_back(&mut cluster, &before).await;
+        assert_recovered(&mut cluster, &before).await;
     }
 }
 
@@ -47,12 +47,12 @@ async fn corrupt_data_dir_copy_starts_alone_with_force_new_cluster() {
     copied.start(&copied.initial_entry()).unwrap();
     copied.ready().await.unwrap();
     let mut client = copied.client().await.unwrap();
-    assert_eq!(count(&mut client).await, i64::from(KEYS));
+    assert_eq!(count_keys(&mut client).await, i64::from(KEYS));
     assert_eq!(client.member_list().await.unwrap().members().len(), 1);
     client.put("key of the copy", "", None).await.unwrap();
 
     cluster.launch(2).unwrap();
-    all_are_back(&mut cluster, &before).await;
+    assert_recovered(&mut cluster, &before).await;
 }
 
 /// A cloned VM has the original's flags, but isn't reachable at the advertised peer URL.
@@ -63,12 +63,12 @@ async fn corrupt_clone_with_same_peer_url_does_not_replace_original() {
     copied.flag(format!("--name={}", original.name()));
     copied.flag(format!("--initial-advertise-peer-urls={}", original.peer_url()));
     copied.start(cluster.initial_cluster()).unwrap();
-    wait::until("the leader's response to the copy", LIMIT, async || {
+    wait::until("the leader's response to the copy", WAIT_TIMEOUT, async || {
         let process = copied.running()?;
         let log = process.log();
-        let has_asked =
-            ["waiting for the other members", "this member was replaced"].iter().any(|sign| log.contains(sign));
-        Ok(if has_asked || process.ended()?.is_some() { Look::Yes(()) } else { Look::NotYet(log) })
+        let has_requested =
+            ["waiting for the other members", "this member was replaced"].iter().any(|message| log.contains(message));
+        Ok(if has_requested || process.try_wait()?.is_some() { Check::Ready(()) } else { Check::Pending(log) })
     })
     .await
     .unwrap();
@@ -76,8 +76,8 @@ async fn corrupt_clone_with_same_peer_url_does_not_replace_original() {
     for _ in 0..5 {
         put_many(&cluster, 0, 0, KEYS).await;
     }
-    assert_eq!(listed(&cluster).await, before);
+    assert_eq!(ids_from_leader(&cluster).await, before);
 
     cluster.launch(2).unwrap();
-    all_are_back(&mut cluster, &before).await;
+    assert_recovered(&mut cluster, &before).await;
 }

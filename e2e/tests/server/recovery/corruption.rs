@@ -10,16 +10,16 @@ use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::client::health;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::history::Traffic;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 
-use crate::recovery::damage;
+use crate::recovery::data_loss;
 
 const KEYS: usize = 20;
 /// Covers several check intervals.
-const LIMIT: Duration = Duration::from_secs(30);
-const INITIAL: &str = "--feature-gates=InitialCorruptCheck=true";
-const PERIODIC: &str = "--corrupt-check-time=1s";
-const COMPACTIONS: [&str; 2] = ["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=1s"];
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+const INITIAL_CHECK: &str = "--feature-gates=InitialCorruptCheck=true";
+const PERIODIC_CHECK: &str = "--corrupt-check-time=1s";
+const COMPACT_HASH_CHECK: [&str; 2] = ["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=1s"];
 
 /// Saves a snapshot in which `key` has the given value. All other keys are fixed.
 async fn snapshot(value: &str, file: &Path) {
@@ -35,11 +35,11 @@ async fn snapshot(value: &str, file: &Path) {
 
 /// Returns an unstarted cluster whose members have the given values for one key. Raft replication can't repair this
 /// divergence.
-async fn differing(values: [&str; 3], flags: &[&str]) -> Cluster {
+async fn diverged_cluster(values: [&str; 3], flags: &[&str]) -> Cluster {
     let builder = flags.iter().fold(Cluster::builder(Flavour::under_test(), 3), |builder, flag| builder.flag(*flag));
     let cluster = builder.prepare().unwrap();
     for (member, value) in cluster.members().iter().zip(values) {
-        let file = cluster.folder().join(format!("{value}.db"));
+        let file = cluster.dir().join(format!("{value}.db"));
         if !file.is_file() {
             snapshot(value, &file).await;
         }
@@ -64,16 +64,16 @@ async fn differing(values: [&str; 3], flags: &[&str]) -> Cluster {
 }
 
 /// Starts all members. Doesn't wait until they are healthy, because an alarm may be raised before that.
-async fn launch_differing(cluster: &mut Cluster) {
+async fn launch_diverged(cluster: &mut Cluster) {
     for at in 0..cluster.members().len() {
         cluster.launch(at).unwrap();
     }
     for at in 0..cluster.members().len() {
-        until_logged(cluster, at, "ready to serve client requests", 1).await;
+        wait_for_log(cluster, at, "ready to serve client requests", 1).await;
     }
 }
 
-async fn corrupted(client: &mut Client) -> Vec<u64> {
+async fn alarmed_members(client: &mut Client) -> Vec<u64> {
     let alarms = client.alarm(AlarmAction::Get, AlarmType::Corrupt, None).await.unwrap();
     alarms.alarms().iter().map(|alarm| alarm.member_id()).collect()
 }
@@ -83,26 +83,26 @@ async fn member_id(cluster: &Cluster, at: usize) -> u64 {
     status.header().unwrap().member_id()
 }
 
-async fn until_alarmed(cluster: &Cluster, at: usize) -> Vec<u64> {
+async fn wait_for_alarm(cluster: &Cluster, at: usize) -> Vec<u64> {
     let mut client = cluster.members()[at].client().await.unwrap();
-    wait::until("a CORRUPT alarm", LIMIT, async || {
-        let found = corrupted(&mut client).await;
-        Ok(if found.is_empty() { Look::NotYet("none".to_owned()) } else { Look::Yes(found) })
+    wait::until("a CORRUPT alarm", WAIT_TIMEOUT, async || {
+        let found = alarmed_members(&mut client).await;
+        Ok(if found.is_empty() { Check::Pending("none".to_owned()) } else { Check::Ready(found) })
     })
     .await
     .unwrap()
 }
 
-async fn until_logged(cluster: &mut Cluster, at: usize, text: &str, times: usize) {
-    wait::until(&format!("{times} times {text:?}"), LIMIT, async || {
+async fn wait_for_log(cluster: &mut Cluster, at: usize, text: &str, times: usize) {
+    wait::until(&format!("{times} times {text:?}"), WAIT_TIMEOUT, async || {
         let count = cluster.member(at).running()?.log().matches(text).count();
-        Ok(if count >= times { Look::Yes(()) } else { Look::NotYet(format!("{count} times")) })
+        Ok(if count >= times { Check::Ready(()) } else { Check::Pending(format!("{count} times")) })
     })
     .await
     .unwrap();
 }
 
-fn is_refused(outcome: Result<impl Sized, ClientError>) -> bool {
+fn is_corrupt_error(outcome: Result<impl Sized, ClientError>) -> bool {
     match outcome {
         Err(ClientError::GRpcStatus(status)) => status.message() == "etcdserver: corrupt cluster",
         _ => false,
@@ -111,7 +111,7 @@ fn is_refused(outcome: Result<impl Sized, ClientError>) -> bool {
 
 #[tokio::test]
 async fn diverged_member_serves_only_after_being_replaced() {
-    let mut cluster = differing(["a", "a", "b"], &[INITIAL]).await;
+    let mut cluster = diverged_cluster(["a", "a", "b"], &[INITIAL_CHECK]).await;
     for at in [0, 1] {
         cluster.launch(at).unwrap();
     }
@@ -123,65 +123,65 @@ async fn diverged_member_serves_only_after_being_replaced() {
     let log = cluster.member(2).running().unwrap().log();
     let (before, after) = log.split_once("found data inconsistency with peers").unwrap();
     assert!(!before.contains("ready to serve client requests") && after.contains("it takes no part until"), "{log}");
-    cluster.must_agree().await.unwrap();
+    cluster.check_hashes_match().await.unwrap();
     let mut client = cluster.members()[0].client().await.unwrap();
     client.put("after", "", None).await.unwrap();
-    assert_eq!(corrupted(&mut client).await, Vec::<u64>::new());
+    assert_eq!(alarmed_members(&mut client).await, Vec::<u64>::new());
 }
 
 /// In etcd, every member that finds a hash mismatch exits.
 #[tokio::test]
 async fn initial_corrupt_check_keeps_majority_serving() {
-    let mut cluster = differing(["a", "a", "b"], &[]).await;
+    let mut cluster = diverged_cluster(["a", "a", "b"], &[]).await;
     for at in [0, 1] {
-        cluster.member(at).flag(INITIAL);
+        cluster.member(at).flag(INITIAL_CHECK);
     }
     cluster.launch_all().await.unwrap();
     for at in [0, 1] {
-        until_logged(&mut cluster, at, "found hash mismatch", 1).await;
-        cluster.member(at).running().unwrap().must_run().unwrap();
+        wait_for_log(&mut cluster, at, "found hash mismatch", 1).await;
+        cluster.member(at).running().unwrap().check_running().unwrap();
     }
 }
 
 #[tokio::test]
 async fn initial_corrupt_check_fails_on_tie_and_covers_late_peers() {
-    let mut cluster = differing(["b", "a", "a"], &[INITIAL]).await;
+    let mut cluster = diverged_cluster(["b", "a", "a"], &[INITIAL_CHECK]).await;
     // Two members have different data, and there is no third one to decide which is right.
     cluster.member(0).flag("--feature-gates=InitialCorruptCheck=false");
     for at in [0, 1] {
         cluster.launch(at).unwrap();
     }
-    let status = cluster.member(1).running().unwrap().end().await.unwrap();
+    let status = cluster.member(1).running().unwrap().wait_for_exit().await.unwrap();
     assert_eq!(status.code(), Some(1));
     let log = cluster.member(1).running().unwrap().log();
     assert!(log.contains("no more than half of the members agree"), "{log}");
 
     // Two members with the same data serve. They compare their data with the third member when it starts.
-    let mut cluster = differing(["a", "a", "b"], &[INITIAL]).await;
+    let mut cluster = diverged_cluster(["a", "a", "b"], &[INITIAL_CHECK]).await;
     for at in [0, 1] {
         cluster.launch(at).unwrap();
     }
     for at in [0, 1] {
         cluster.member(at).ready().await.unwrap();
-        until_logged(&mut cluster, at, "it could not compare with every member", 1).await;
+        wait_for_log(&mut cluster, at, "it could not compare with every member", 1).await;
     }
     cluster.member(2).flag("--feature-gates=InitialCorruptCheck=false");
     cluster.launch(2).unwrap();
     for at in [0, 1] {
-        until_logged(&mut cluster, at, "found hash mismatch", 1).await;
+        wait_for_log(&mut cluster, at, "found hash mismatch", 1).await;
     }
 }
 
 #[tokio::test]
 async fn corrupt_alarm_names_diverged_member_and_blocks_writes() {
-    let mut cluster = differing(["a", "b", "a"], &[PERIODIC]).await;
-    launch_differing(&mut cluster).await;
-    let differing = member_id(&cluster, 1).await;
-    assert_eq!(until_alarmed(&cluster, 0).await, [differing]);
+    let mut cluster = diverged_cluster(["a", "b", "a"], &[PERIODIC_CHECK]).await;
+    launch_diverged(&mut cluster).await;
+    let diverged_id = member_id(&cluster, 1).await;
+    assert_eq!(wait_for_alarm(&cluster, 0).await, [diverged_id]);
     for member in cluster.members() {
         let mut client = member.client().await.unwrap();
-        assert!(is_refused(client.put("key", "value", None).await));
-        assert!(is_refused(client.lease_grant(60, None).await));
+        assert!(is_corrupt_error(client.put("key", "value", None).await));
+        assert!(is_corrupt_error(client.lease_grant(60, None).await));
         let (code, body) = health::get(member.endpoint().parse().unwrap(), "/readyz").await.unwrap();
         assert_eq!(code, 503);
         assert!(body.contains("[-]data_corruption failed: alarm activated: CORRUPT"), "{body}");
@@ -191,76 +191,76 @@ async fn corrupt_alarm_names_diverged_member_and_blocks_writes() {
     let leader = cluster.leader().await.unwrap();
     let mut client = cluster.members()[leader].client().await.unwrap();
     let ctl = Ctl::etcdctl(Flavour::under_test(), &[cluster.members()[leader].endpoint()]).unwrap();
-    wait::until("keys that are served again", LIMIT, async || {
+    wait::until("keys that are served again", WAIT_TIMEOUT, async || {
         // The alarm is disarmed repeatedly, because a comparison that is already running may raise it again.
         ctl.run(&["alarm", "disarm"]).await?.success()?;
         let outcome = client.put("key", "value", None).await;
-        Ok(outcome.map_or_else(|error| Look::NotYet(error.to_string()), |_| Look::Yes(())))
+        Ok(outcome.map_or_else(|error| Check::Pending(error.to_string()), |_| Check::Ready(())))
     })
     .await
     .unwrap();
     let log = cluster.member(leader).running().unwrap().log();
     let before = log.matches("finished peer corruption check").count();
-    until_logged(&mut cluster, leader, "finished peer corruption check", before + 2).await;
-    assert_eq!(corrupted(&mut client).await, Vec::<u64>::new());
+    wait_for_log(&mut cluster, leader, "finished peer corruption check", before + 2).await;
+    assert_eq!(alarmed_members(&mut client).await, Vec::<u64>::new());
 }
 
 #[tokio::test]
 async fn corrupt_alarm_names_no_member_without_hash_majority() {
-    let mut cluster = differing(["a", "b", "c"], &[PERIODIC]).await;
-    launch_differing(&mut cluster).await;
-    assert_eq!(until_alarmed(&cluster, 0).await, [0]);
+    let mut cluster = diverged_cluster(["a", "b", "c"], &[PERIODIC_CHECK]).await;
+    launch_diverged(&mut cluster).await;
+    assert_eq!(wait_for_alarm(&cluster, 0).await, [0]);
 }
 
 #[tokio::test]
 async fn divergent_apply_is_detected_without_periodic_check() {
-    let mut cluster = differing(["a", "a", "b"], &[]).await;
+    let mut cluster = diverged_cluster(["a", "a", "b"], &[]).await;
     cluster.launch_all().await.unwrap();
-    let before = damage::ids(&cluster).await;
+    let before = data_loss::member_ids(&cluster).await;
     let mut client = cluster.members()[0].client().await.unwrap();
     let written = |value: &str| vec![TxnOp::put("written", value, None)];
     let depends = Txn::new().when([Compare::value("key", CompareOp::Equal, "a")]);
     // After a snapshot restore, members adopt the leader's running checksum from its first heartbeat. Only later
     // divergence is detected, so repeat the transaction.
-    wait::until("different checksums", LIMIT, async || {
+    wait::until("different checksums", WAIT_TIMEOUT, async || {
         // Ignore errors: the diverged member may be the leader, and stop before it responds.
         let _ = client.txn(depends.clone().and_then(written("a")).or_else(written("b"))).await;
         let log = cluster.member(2).running()?.log();
         let is_found = log.contains("found data inconsistency with peers");
-        Ok(if is_found { Look::Yes(()) } else { Look::NotYet("the same checksums".to_owned()) })
+        Ok(if is_found { Check::Ready(()) } else { Check::Pending("the same checksums".to_owned()) })
     })
     .await
     .unwrap();
-    damage::comes_back_as_new(&mut cluster, 2, &before).await;
+    data_loss::wait_for_rejoin(&mut cluster, 2, &before).await;
 }
 
 #[tokio::test]
 async fn compact_hash_check_identifies_diverged_member() {
-    let mut cluster = differing(["a", "a", "b"], &COMPACTIONS).await;
+    let mut cluster = diverged_cluster(["a", "a", "b"], &COMPACT_HASH_CHECK).await;
     cluster.launch_all().await.unwrap();
-    let differing = member_id(&cluster, 2).await;
+    let diverged_id = member_id(&cluster, 2).await;
     let mut client = cluster.client().await.unwrap();
     let revision = client.put("key", "the same", None).await.unwrap().header().unwrap().revision();
-    assert_eq!(corrupted(&mut client).await, Vec::<u64>::new());
+    assert_eq!(alarmed_members(&mut client).await, Vec::<u64>::new());
     // The compaction removes the rows that differ. Only the hashes that the members have stored for the compaction still show the
     // difference.
     client.compact(revision, None).await.unwrap();
-    assert_eq!(until_alarmed(&cluster, 0).await, [differing]);
+    assert_eq!(wait_for_alarm(&cluster, 0).await, [diverged_id]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs time"]
 async fn no_false_corrupt_alarm_during_kills_and_compactions() {
-    let mut builder = Cluster::builder(Flavour::under_test(), 3).flag(PERIODIC).flag(COMPACTIONS[1]);
+    let mut builder = Cluster::builder(Flavour::under_test(), 3).flag(PERIODIC_CHECK).flag(COMPACT_HASH_CHECK[1]);
     builder = builder.flag("--feature-gates=InitialCorruptCheck=true,CompactHashCheck=true");
     let mut cluster = builder.start().await.unwrap();
     let traffic = Traffic::start(&cluster.endpoints(), "load/", 4, 12, rand::random());
     let progress = traffic.progress();
     for round in 0..6 {
         let goal = progress.acknowledged() + 100;
-        wait::until("calls between two kills", LIMIT, async || {
+        wait::until("calls between two kills", WAIT_TIMEOUT, async || {
             let now = progress.acknowledged();
-            Ok(if now >= goal { Look::Yes(()) } else { Look::NotYet(format!("{} to go", goal - now)) })
+            Ok(if now >= goal { Check::Ready(()) } else { Check::Pending(format!("{} to go", goal - now)) })
         })
         .await
         .unwrap();
@@ -269,23 +269,23 @@ async fn no_false_corrupt_alarm_during_kills_and_compactions() {
         let revision = client.status().await.unwrap().header().unwrap().revision();
         client.compact(revision - 10, None).await.unwrap();
         // The check runs while all members are up, and again while one is down.
-        until_logged(&mut cluster, leader, "finished peer corruption check", 1).await;
+        wait_for_log(&mut cluster, leader, "finished peer corruption check", 1).await;
         let victim = if round % 2 == 0 { leader } else { (leader + 1) % 3 };
         cluster.member(victim).kill().unwrap();
         let leader = cluster.leader().await.unwrap();
-        until_logged(&mut cluster, leader, "finished peer corruption check", 1).await;
+        wait_for_log(&mut cluster, leader, "finished peer corruption check", 1).await;
         cluster.launch(victim).unwrap();
         cluster.member(victim).ready().await.unwrap();
-        assert_eq!(corrupted(&mut cluster.client().await.unwrap()).await, Vec::<u64>::new());
+        assert_eq!(alarmed_members(&mut cluster.client().await.unwrap()).await, Vec::<u64>::new());
     }
     drop(traffic.stop().await.unwrap());
     let mut client = cluster.client().await.unwrap();
     let revision = client.status().await.unwrap().header().unwrap().revision();
     client.compact(revision, None).await.unwrap();
     let leader = cluster.leader().await.unwrap();
-    until_logged(&mut cluster, leader, "finished compaction hash check", 1).await;
-    assert_eq!(corrupted(&mut client).await, Vec::<u64>::new());
-    cluster.must_agree().await.unwrap();
+    wait_for_log(&mut cluster, leader, "finished compaction hash check", 1).await;
+    assert_eq!(alarmed_members(&mut client).await, Vec::<u64>::new());
+    cluster.check_hashes_match().await.unwrap();
 }
 
 #[tokio::test]
@@ -297,18 +297,18 @@ async fn peer_port_serves_hashkv_over_http() {
     }
     let expected = client.hash_kv(10).await.unwrap().hash();
     let address = cluster.members()[0].peer_url().trim_start_matches("http://").parse().unwrap();
-    let ask = async |body: &str| health::get_with(address, "/members/hashkv", body).await.unwrap();
-    let (code, body) = ask(r#"{"revision":10}"#).await;
+    let hash_kv = async |body: &str| health::get_with(address, "/members/hashkv", body).await.unwrap();
+    let (code, body) = hash_kv(r#"{"revision":10}"#).await;
     let expected =
         format!(r#"{{"header":{{"revision":21}},"hash":{expected},"compact_revision":-1,"hash_revision":10}}"#);
     assert_eq!((code, body.trim_end()), (200, expected.as_str()));
     client.compact(15, None).await.unwrap();
-    for (asked, expected) in [
+    for (request, expected) in [
         (r#"{"revision":10}"#, "mvcc: required revision has been compacted\n"),
         (r#"{"revision":22}"#, "mvcc: required revision is a future revision\n"),
         (r#"{"revision":"10"}"#, "error unmarshalling request\n"),
         ("", "error unmarshalling request\n"),
     ] {
-        assert_eq!(ask(asked).await, (400, expected.to_owned()), "{asked}");
+        assert_eq!(hash_kv(request).await, (400, expected.to_owned()), "{request}");
     }
 }

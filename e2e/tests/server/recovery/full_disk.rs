@@ -8,12 +8,12 @@ use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::environment::volume::Volume;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 
-use crate::recovery::damage::count;
+use crate::recovery::data_loss::count_keys;
 
-const LIMIT: Duration = Duration::from_secs(60);
-const REFUSAL: &str = "etcdserver: mvcc: database space exceeded";
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const NO_SPACE_ERROR: &str = "etcdserver: mvcc: database space exceeded";
 
 async fn put(client: &mut Client, key: &str, bytes: usize) -> Result<(), String> {
     put_value(client, key, vec![b'v'; bytes]).await
@@ -29,40 +29,40 @@ async fn put_value(client: &mut Client, key: &str, value: Vec<u8>) -> Result<(),
 
 /// Puts new keys until the disk is full. `written` is the number of existing keys. Returns the new total.
 pub async fn put_until_refused(client: &mut Client, mut written: i64, value: &[u8]) -> i64 {
-    let said = loop {
+    let error = loop {
         match put_value(client, &format!("key {written}"), value.to_vec()).await {
             Ok(()) => written += 1,
-            Err(said) => break said,
+            Err(error) => break error,
         }
     };
-    assert_eq!(said, REFUSAL);
+    assert_eq!(error, NO_SPACE_ERROR);
     written
 }
 
-async fn until_refused(client: &mut Client) {
-    wait::until("the refusal of a put", LIMIT, async || {
+async fn wait_for_no_space(client: &mut Client) {
+    wait::until("the refusal of a put", WAIT_TIMEOUT, async || {
         Ok(match put(client, "one more", 1).await {
-            Err(said) if said == REFUSAL => Look::Yes(()),
-            other => Look::NotYet(format!("{other:?}")),
+            Err(error) if error == NO_SPACE_ERROR => Check::Ready(()),
+            other => Check::Pending(format!("{other:?}")),
         })
     })
     .await
     .unwrap();
 }
 
-pub async fn until_accepted(client: &mut Client) {
+pub async fn wait_until_writable(client: &mut Client) {
     put_until_accepted(client, "afterwards", b"v").await;
 }
 
 pub async fn put_until_accepted(client: &mut Client, key: &str, value: &[u8]) {
-    let put = async || Ok(put_value(client, key, value.to_vec()).await.map_or_else(Look::NotYet, Look::Yes));
-    wait::until(&format!("a put of {key}"), LIMIT, put).await.unwrap();
+    let put = async || Ok(put_value(client, key, value.to_vec()).await.map_or_else(Check::Pending, Check::Ready));
+    wait::until(&format!("a put of {key}"), WAIT_TIMEOUT, put).await.unwrap();
 }
 
 /// Starts a cluster whose first member has its own volume of limited size.
-pub async fn on_volume(members: usize, megabytes: u32) -> (Cluster, Volume) {
+pub async fn start_on_volume(members: usize, megabytes: u32) -> (Cluster, Volume) {
     let mut cluster = Cluster::builder(Flavour::Quorate, members).prepare().unwrap();
-    let volume = Volume::make(cluster.folder(), megabytes).await.unwrap();
+    let volume = Volume::tmpfs(cluster.dir(), megabytes).await.unwrap();
     cluster.member(0).flag(format!("--data-dir={}", volume.path().join("data").display()));
     cluster.launch_all().await.unwrap();
     (cluster, volume)
@@ -70,14 +70,14 @@ pub async fn on_volume(members: usize, megabytes: u32) -> (Cluster, Volume) {
 
 /// Keeps filling member 0's volume, including any space that the member releases, until it logs that it can't flush its
 /// store.
-async fn fill_to_the_last_byte(cluster: &mut Cluster, volume: &Volume) {
-    const NOTICED: &str = "no space to flush the store";
+async fn fill_disk(cluster: &mut Cluster, volume: &Volume) {
+    const FLUSH_FAILED: &str = "no space to flush the store";
     let member = cluster.member(0).running().unwrap();
-    let before = member.log().matches(NOTICED).count();
-    wait::until("a member that can't flush", LIMIT, async || {
+    let before = member.log().matches(FLUSH_FAILED).count();
+    wait::until("a member that can't flush", WAIT_TIMEOUT, async || {
         volume.fill()?;
         let log = member.log();
-        Ok(if log.matches(NOTICED).count() > before { Look::Yes(()) } else { Look::NotYet(log) })
+        Ok(if log.matches(FLUSH_FAILED).count() > before { Check::Ready(()) } else { Check::Pending(log) })
     })
     .await
     .unwrap();
@@ -86,17 +86,17 @@ async fn fill_to_the_last_byte(cluster: &mut Cluster, volume: &Volume) {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn member_reads_deletes_and_restarts_on_full_disk() {
-    let (mut cluster, volume) = on_volume(1, 400).await;
+    let (mut cluster, volume) = start_on_volume(1, 400).await;
     let mut client = cluster.client().await.unwrap();
     for key in 0..100 {
         put(&mut client, &format!("key {key}"), 1000).await.unwrap();
     }
-    fill_to_the_last_byte(&mut cluster, &volume).await;
-    until_refused(&mut client).await;
+    fill_disk(&mut cluster, &volume).await;
+    wait_for_no_space(&mut client).await;
     let ctl = Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()).unwrap();
     let health = ctl.run(&["endpoint", "health"]).await.unwrap();
     assert!(health.code == 1 && health.stderr.contains("no space left on the disk"), "{health:?}");
-    assert_eq!(count(&mut client).await, 100);
+    assert_eq!(count_keys(&mut client).await, 100);
     client.delete("key 0", None).await.unwrap();
     // kube-apiserver deletes in transactions.
     client.txn(Txn::new().and_then([TxnOp::delete("key 99", None)])).await.unwrap();
@@ -105,39 +105,39 @@ async fn member_reads_deletes_and_restarts_on_full_disk() {
     volume.fill().unwrap();
     cluster.launch(0).unwrap();
     // To start, the member releases the space that it reserved for its WAL.
-    wait::until("a successful read", LIMIT, async || {
+    wait::until("a successful read", WAIT_TIMEOUT, async || {
         let got = cluster.client().await?.get("key 1", None).await;
-        Ok(got.map_or_else(|error| Look::NotYet(error.to_string()), |_| Look::Yes(())))
+        Ok(got.map_or_else(|error| Check::Pending(error.to_string()), |_| Check::Ready(())))
     })
     .await
     .unwrap();
     // Wait until the space is reclaimed. Filling the disk during that would stop the store.
-    cluster.member(0).running().unwrap().logs("reclaimed disk space after compaction").await.unwrap();
-    fill_to_the_last_byte(&mut cluster, &volume).await;
+    cluster.member(0).running().unwrap().wait_for_log("reclaimed disk space after compaction").await.unwrap();
+    fill_disk(&mut cluster, &volume).await;
     let mut client = cluster.client().await.unwrap();
-    until_refused(&mut client).await;
-    assert_eq!(count(&mut client).await, 98);
+    wait_for_no_space(&mut client).await;
+    assert_eq!(count_keys(&mut client).await, 98);
 
     volume.free().unwrap();
-    until_accepted(&mut client).await;
+    wait_until_writable(&mut client).await;
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
 async fn cluster_accepts_writes_when_leader_disk_is_full() {
-    let (mut cluster, volume) = on_volume(3, 400).await;
+    let (mut cluster, volume) = start_on_volume(3, 400).await;
     let leader = cluster.leader().await.unwrap();
     if leader != 0 {
         let first = cluster.members()[0].client().await.unwrap().status().await.unwrap();
         let mut client = cluster.members()[leader].client().await.unwrap();
         client.move_leader(first.header().unwrap().member_id()).await.unwrap();
     }
-    fill_to_the_last_byte(&mut cluster, &volume).await;
-    wait::until("another leader", LIMIT, async || {
+    fill_disk(&mut cluster, &volume).await;
+    wait::until("another leader", WAIT_TIMEOUT, async || {
         Ok(if cluster.leader().await? == 0 {
-            Look::NotYet("the one with the full disk".to_owned())
+            Check::Pending("the one with the full disk".to_owned())
         } else {
-            Look::Yes(())
+            Check::Ready(())
         })
     })
     .await
@@ -153,28 +153,28 @@ async fn cluster_accepts_writes_when_leader_disk_is_full() {
     assert!(status.errors().iter().any(|error| error.contains("no space left on the disk")), "{status:?}");
 
     volume.free().unwrap();
-    until_accepted(&mut client).await;
-    cluster.must_agree().await.unwrap();
-    cluster.member(0).running().unwrap().must_run().unwrap();
+    wait_until_writable(&mut client).await;
+    cluster.check_hashes_match().await.unwrap();
+    cluster.member(0).running().unwrap().check_running().unwrap();
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
 async fn member_too_full_to_delete_reports_no_space_and_restarts() {
-    let (mut cluster, volume) = on_volume(1, 400).await;
+    let (mut cluster, volume) = start_on_volume(1, 400).await;
     let mut client = cluster.client().await.unwrap();
     for key in 0..100 {
         put(&mut client, &format!("key {key}"), 1000).await.unwrap();
     }
     let ctl = Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()).unwrap();
-    fill_to_the_last_byte(&mut cluster, &volume).await;
+    fill_disk(&mut cluster, &volume).await;
     // Deletes fit in the memtable, but defragmentation forces the store to write SST files.
     let defragmented = ctl.run(&["defrag", "--command-timeout=1s"]).await.unwrap();
     assert_ne!(defragmented.code, 0, "{defragmented:?}");
-    wait::until("a refused delete", LIMIT, async || {
+    wait::until("a refused delete", WAIT_TIMEOUT, async || {
         let deleted = ctl.run(&["del", "key 1"]).await?;
         let is_refused = deleted.code != 0 && deleted.stderr.contains("no space left on the disk");
-        Ok(if is_refused { Look::Yes(()) } else { Look::NotYet(format!("{deleted:?}")) })
+        Ok(if is_refused { Check::Ready(()) } else { Check::Pending(format!("{deleted:?}")) })
     })
     .await
     .unwrap();
@@ -185,28 +185,28 @@ async fn member_too_full_to_delete_reports_no_space_and_restarts() {
     cluster.member(0).kill().unwrap();
     volume.fill().unwrap();
     cluster.launch(0).unwrap();
-    let mut client = wait::until("a successful read", LIMIT, async || {
+    let mut client = wait::until("a successful read", WAIT_TIMEOUT, async || {
         let mut client = cluster.client().await?;
         let got = client.get("key 2", None).await;
-        Ok(got.map_or_else(|error| Look::NotYet(error.to_string()), |_| Look::Yes(client)))
+        Ok(got.map_or_else(|error| Check::Pending(error.to_string()), |_| Check::Ready(client)))
     })
     .await
     .unwrap();
     volume.free().unwrap();
-    until_accepted(&mut client).await;
+    wait_until_writable(&mut client).await;
 }
 
 /// Checks that a single member on the volume accepts writes, also after it has flushed its store and restarted.
-async fn takes_writes(mut cluster: Cluster, volume: &Volume) {
+async fn assert_writable(mut cluster: Cluster, volume: &Volume) {
     cluster.member(0).flag(format!("--data-dir={}", volume.path().join("data").display()));
     for key in ["key 1", "key 2"] {
         cluster.launch(0).unwrap();
         // Wait for a read, not for health: a member that considers its disk full serves reads but never becomes
         // healthy.
-        let mut client = wait::until("a successful read", LIMIT, async || {
+        let mut client = wait::until("a successful read", WAIT_TIMEOUT, async || {
             let mut client = cluster.client().await?;
             let got = client.get(key, None).await;
-            Ok(got.map_or_else(|error| Look::NotYet(error.to_string()), |_| Look::Yes(client)))
+            Ok(got.map_or_else(|error| Check::Pending(error.to_string()), |_| Check::Ready(client)))
         })
         .await
         .unwrap();
@@ -220,14 +220,14 @@ async fn takes_writes(mut cluster: Cluster, volume: &Volume) {
 #[ignore = "needs root"]
 async fn file_system_reporting_zero_size_is_not_treated_as_full() {
     let cluster = Cluster::builder(Flavour::under_test(), 1).prepare().unwrap();
-    let volume = Volume::without_size(cluster.folder()).await.unwrap();
-    takes_writes(cluster, &volume).await;
+    let volume = Volume::without_size(cluster.dir()).await.unwrap();
+    assert_writable(cluster, &volume).await;
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
 async fn reserved_blocks_count_as_free_space_for_root() {
     let cluster = Cluster::builder(Flavour::under_test(), 1).prepare().unwrap();
-    let volume = Volume::reserved_for_root(cluster.folder()).await.unwrap();
-    takes_writes(cluster, &volume).await;
+    let volume = Volume::reserved_for_root(cluster.dir()).await.unwrap();
+    assert_writable(cluster, &volume).await;
 }

@@ -14,24 +14,24 @@ use std::time::{Duration, Instant};
 use etcd_client::GetOptions;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinHandle;
 
-use crate::recovery::damage::{copy, copy_between_runs, ids, put_back, until_vote};
+use crate::recovery::data_loss::{copy_dir, back_up_data_dir, member_ids, restore_dir, wait_for_promotion};
 
-const REPAIR_LIMIT: Duration = Duration::from_secs(60);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
 /// A new cluster is started after this many faults, so that both short and long WALs are tested.
-const PER_CLUSTER: u32 = 10;
+const FAULTS_PER_CLUSTER: u32 = 10;
 
-fn number(name: &str, otherwise: u64) -> u64 {
-    std::env::var(name).map_or(otherwise, |number| number.parse().unwrap())
+fn env_number(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |number| number.parse().unwrap())
 }
 
 /// Writes keys one after the other and counts the acknowledged ones. Each value can be computed from its key.
-struct Writing {
+struct Writer {
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
     task: JoinHandle<()>,
@@ -41,8 +41,8 @@ fn value(key: u64) -> String {
     format!("{key:08}").repeat(20)
 }
 
-impl Writing {
-    fn start(endpoints: Vec<String>) -> Writing {
+impl Writer {
+    fn start(endpoints: Vec<String>) -> Writer {
         let (stop, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let (stopped, written) = (stop.clone(), acknowledged.clone());
         let task = tokio::spawn(async move {
@@ -66,10 +66,10 @@ impl Writing {
                 at += 1;
             }
         });
-        Writing { stop, acknowledged, task }
+        Writer { stop, acknowledged, task }
     }
 
-    async fn end(self) -> u64 {
+    async fn finish(self) -> u64 {
         self.stop.store(true, Ordering::Relaxed);
         self.task.await.unwrap();
         self.acknowledged.load(Ordering::Relaxed)
@@ -77,17 +77,17 @@ impl Writing {
 }
 
 /// Returns the files of the WAL and the store, except RocksDB's purely informational files.
-fn files(folder: &Path) -> Vec<PathBuf> {
+fn files(dir: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    let mut folders = vec![folder.join("member/wal"), folder.join("member/store")];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).unwrap() {
+    let mut dirs = vec![dir.join("member/wal"), dir.join("member/store")];
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(dir).unwrap() {
             let entry = entry.unwrap();
             let (path, name) = (entry.path(), entry.file_name().into_string().unwrap());
             if path.is_dir() {
-                folders.push(path);
+                dirs.push(path);
             } else if path.metadata().unwrap().len() > 0
-                && !["LOG", "OPTIONS", "IDENTITY"].iter().any(|idle| name.starts_with(idle))
+                && !["LOG", "OPTIONS", "IDENTITY"].iter().any(|prefix| name.starts_with(prefix))
             {
                 files.push(path);
             }
@@ -98,20 +98,20 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// Returns the length of a preallocated file without its trailing zeros.
-fn used(path: &Path) -> u64 {
+fn used_bytes(path: &Path) -> u64 {
     fs::read(path).unwrap().iter().rposition(|byte| *byte != 0).map_or(1, |last| last as u64 + 1)
 }
 
 /// Injects a random fault into a stopped member's data directory, and returns its description.
-fn damage(folder: &Path, older: Option<&Path>, random: &mut StdRng) -> String {
+fn inject_fault(dir: &Path, older: Option<&Path>, random: &mut StdRng) -> String {
     let kind = random.random_range(0..if older.is_some() { 5 } else { 4 });
     if let (4, Some(older)) = (kind, older) {
-        put_back(older, folder);
+        restore_dir(older, dir);
         return "an older copy of the directory".to_owned();
     }
-    let path = files(folder).choose(random).unwrap().clone();
-    let name = path.strip_prefix(folder).unwrap().display().to_string();
-    let used = used(&path);
+    let path = files(dir).choose(random).unwrap().clone();
+    let name = path.strip_prefix(dir).unwrap().display().to_string();
+    let used = used_bytes(&path);
     let at = random.random_range(0..used);
     let file = OpenOptions::new().read(true).write(true).open(&path).unwrap();
     match kind {
@@ -138,63 +138,63 @@ fn damage(folder: &Path, older: Option<&Path>, random: &mut StdRng) -> String {
 }
 
 /// Checks that a member has all acknowledged writes and returns the right values.
-async fn check(cluster: &Cluster, at: usize, acknowledged: u64, said: &str) {
+async fn assert_intact(cluster: &Cluster, at: usize, acknowledged: u64, fault: &str) {
     let mut client = cluster.members()[at].client().await.unwrap();
     let found = client.get("", Some(GetOptions::new().with_all_keys())).await.unwrap();
     for pair in found.kvs() {
         let key: u64 = pair.key_str().unwrap().parse().unwrap();
-        assert_eq!(pair.value_str().unwrap(), value(key), "{said}: member {at} returned a wrong value");
+        assert_eq!(pair.value_str().unwrap(), value(key), "{fault}: member {at} returned a wrong value");
     }
     let count = found.kvs().len() as u64;
-    assert!(count >= acknowledged, "{said}: member {at} has {count} of {acknowledged} acknowledged writes");
+    assert!(count >= acknowledged, "{fault}: member {at} has {count} of {acknowledged} acknowledged writes");
 }
 
 #[tokio::test]
 #[ignore = "needs time"]
 async fn randomly_corrupted_member_recovers_from_peers() {
-    let count = number("QUORATE_E2E_LOSSES", 5) as u32;
-    let seed = number("QUORATE_E2E_SEED", rand::random());
+    let count = env_number("QUORATE_E2E_LOSSES", 5) as u32;
+    let seed = env_number("QUORATE_E2E_SEED", rand::random());
     println!("QUORATE_E2E_SEED={seed}");
     let mut random = StdRng::seed_from_u64(seed);
     let mut unrepaired = Vec::new();
-    for first in (0..count).step_by(PER_CLUSTER as usize) {
+    for first in (0..count).step_by(FAULTS_PER_CLUSTER as usize) {
         let flags = ["--snapshot-count=200", "--snapshot-catchup-entries=50"];
         let builder = flags.into_iter().fold(Cluster::builder(Flavour::Quorate, 3), |builder, flag| builder.flag(flag));
         let mut cluster = builder.start().await.unwrap();
-        let writing = Writing::start(cluster.endpoints());
-        for _ in first..count.min(first + PER_CLUSTER) {
-            let (victim, before) = (random.random_range(0..3), ids(&cluster).await);
-            let folder = cluster.members()[victim].data_dir();
-            let older = cluster.folder().join("older");
+        let writer = Writer::start(cluster.endpoints());
+        for _ in first..count.min(first + FAULTS_PER_CLUSTER) {
+            let (victim, before) = (random.random_range(0..3), member_ids(&cluster).await);
+            let dir = cluster.members()[victim].data_dir();
+            let older = cluster.dir().join("older");
             if random.random_bool(0.3) {
-                copy_between_runs(&mut cluster, victim).await;
+                back_up_data_dir(&mut cluster, victim).await;
             }
-            more(&writing, random.random_range(20..300)).await;
+            wait_for_writes(&writer, random.random_range(20..300)).await;
             match random.random_bool(0.5) {
                 true => cluster.member(victim).kill().unwrap(),
                 false => drop(cluster.member(victim).terminate().await.unwrap()),
             }
-            let said = damage(&folder, older.exists().then_some(&older), &mut random);
+            let fault = inject_fault(&dir, older.exists().then_some(&older), &mut random);
             let _ = fs::remove_dir_all(&older);
-            println!("member {victim}: {said}");
-            let begun = Instant::now();
+            println!("member {victim}: {fault}");
+            let started = Instant::now();
             cluster.launch(victim).unwrap();
-            if let Err(error) = repaired(&mut cluster, victim).await {
+            if let Err(error) = wait_for_repair(&mut cluster, victim).await {
                 println!(
                     "not repaired: {error}\n{}",
                     cluster.member(victim).running().map_or_else(|e| e.to_string(), |p| p.log())
                 );
-                unrepaired.push(said);
+                unrepaired.push(fault);
                 break;
             }
-            println!("repaired after {:.1?}", begun.elapsed());
-            until_vote(&mut cluster, victim, &before).await;
-            let acknowledged = writing.acknowledged.load(Ordering::Relaxed);
+            println!("repaired after {:.1?}", started.elapsed());
+            wait_for_promotion(&mut cluster, victim, &before).await;
+            let acknowledged = writer.acknowledged.load(Ordering::Relaxed);
             for at in 0..3 {
-                check(&cluster, at, acknowledged, &said).await;
+                assert_intact(&cluster, at, acknowledged, &fault).await;
             }
         }
-        writing.end().await;
+        writer.finish().await;
     }
     assert!(
         unrepaired.len() * 20 <= count as usize,
@@ -203,26 +203,26 @@ async fn randomly_corrupted_member_recovers_from_peers() {
     );
 }
 
-async fn more(writing: &Writing, writes: u64) {
-    let wanted = writing.acknowledged.load(Ordering::Relaxed) + writes;
-    wait::until("more writes", REPAIR_LIMIT, async || {
-        let acknowledged = writing.acknowledged.load(Ordering::Relaxed);
-        Ok(if acknowledged >= wanted { Look::Yes(()) } else { Look::NotYet(acknowledged.to_string()) })
+async fn wait_for_writes(writer: &Writer, writes: u64) {
+    let wanted = writer.acknowledged.load(Ordering::Relaxed) + writes;
+    wait::until("more writes", REPAIR_TIMEOUT, async || {
+        let acknowledged = writer.acknowledged.load(Ordering::Relaxed);
+        Ok(if acknowledged >= wanted { Check::Ready(()) } else { Check::Pending(acknowledged.to_string()) })
     })
     .await
     .unwrap();
 }
 
 /// Waits until a member serves a linearizable read.
-async fn repaired(cluster: &mut Cluster, at: usize) -> Result<(), quorate_e2e::Error> {
+async fn wait_for_repair(cluster: &mut Cluster, at: usize) -> Result<(), quorate_e2e::Error> {
     let member = cluster.member(at);
-    wait::until("a repaired member", REPAIR_LIMIT, async || {
-        member.running()?.must_run()?;
-        let asked = async { member.client().await?.get("0", None).await.map_err(quorate_e2e::Error::client("get")) };
-        Ok(match tokio::time::timeout(Duration::from_secs(2), asked).await {
-            Ok(Ok(_)) => Look::Yes(()),
-            Ok(Err(error)) => Look::NotYet(error.to_string()),
-            Err(_) => Look::NotYet("no response".to_owned()),
+    wait::until("a repaired member", REPAIR_TIMEOUT, async || {
+        member.running()?.check_running()?;
+        let read = async { member.client().await?.get("0", None).await.map_err(quorate_e2e::Error::client("get")) };
+        Ok(match tokio::time::timeout(Duration::from_secs(2), read).await {
+            Ok(Ok(_)) => Check::Ready(()),
+            Ok(Err(error)) => Check::Pending(error.to_string()),
+            Err(_) => Check::Pending("no response".to_owned()),
         })
     })
     .await
@@ -232,39 +232,39 @@ async fn repaired(cluster: &mut Cluster, at: usize) -> Result<(), quorate_e2e::E
 #[tokio::test]
 #[ignore = "needs time"]
 async fn randomly_corrupted_single_member_keeps_all_data_or_exits() {
-    let count = number("QUORATE_E2E_LOSSES", 5);
-    let seed = number("QUORATE_E2E_SEED", rand::random());
+    let count = env_number("QUORATE_E2E_LOSSES", 5);
+    let seed = env_number("QUORATE_E2E_SEED", rand::random());
     println!("QUORATE_E2E_SEED={seed}");
     let mut random = StdRng::seed_from_u64(seed);
     let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
-    let writing = Writing::start(cluster.endpoints());
-    more(&writing, 300).await;
+    let writer = Writer::start(cluster.endpoints());
+    wait_for_writes(&writer, 300).await;
     cluster.member(0).terminate().await.unwrap();
     cluster.launch(0).unwrap();
     cluster.member(0).ready().await.unwrap();
-    more(&writing, 300).await;
+    wait_for_writes(&writer, 300).await;
     cluster.member(0).kill().unwrap();
-    let acknowledged = writing.end().await;
-    let folder = cluster.members()[0].data_dir();
-    let whole = cluster.folder().join("whole");
-    copy(&folder, &whole);
+    let acknowledged = writer.finish().await;
+    let dir = cluster.members()[0].data_dir();
+    let intact = cluster.dir().join("whole");
+    copy_dir(&dir, &intact);
     for _ in 0..count {
-        copy(&whole, &folder);
-        let said = damage(&folder, None, &mut random);
-        println!("{said}");
+        copy_dir(&intact, &dir);
+        let fault = inject_fault(&dir, None, &mut random);
+        println!("{fault}");
         cluster.launch(0).unwrap();
         let member = cluster.member(0);
-        let serves = wait::until("the member to serve or exit", REPAIR_LIMIT, async || {
-            if member.running()?.ended()?.is_some() {
-                return Ok(Look::Yes(false));
+        let serves = wait::until("the member to serve or exit", REPAIR_TIMEOUT, async || {
+            if member.running()?.try_wait()?.is_some() {
+                return Ok(Check::Ready(false));
             }
-            let answer = member.client().await?.get("0", None).await;
-            Ok(answer.map_or_else(|error| Look::NotYet(error.to_string()), |_| Look::Yes(true)))
+            let response = member.client().await?.get("0", None).await;
+            Ok(response.map_or_else(|error| Check::Pending(error.to_string()), |_| Check::Ready(true)))
         })
         .await
         .unwrap();
         if serves {
-            check(&cluster, 0, acknowledged, &said).await;
+            assert_intact(&cluster, 0, acknowledged, &fault).await;
         }
         cluster.member(0).kill().unwrap();
     }

@@ -2,33 +2,33 @@
 
 pub(crate) mod copies;
 pub(crate) mod corruption;
-pub(crate) mod damage;
+pub(crate) mod data_loss;
 pub(crate) mod full_disk;
 pub(crate) mod losses;
-pub(crate) mod refusals;
-pub(crate) mod repairs;
+pub(crate) mod fatal_errors;
+pub(crate) mod replacement;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use quorate_e2e::binaries::{Flavour, own_dir, repository};
+use quorate_e2e::binaries::{Flavour, bin_dir, repository};
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::client::health;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::member::Member;
 use quorate_e2e::process::Process;
-use quorate_e2e::wait::{self, Look};
+use quorate_e2e::wait::{self, Check};
 use serde_json::Value;
 
-use crate::recovery::damage::{comes_back_as_new, copy, copy_between_runs, count, ids, put_back, put_many};
+use crate::recovery::data_loss::{wait_for_rejoin, copy_dir, back_up_data_dir, count_keys, member_ids, restore_dir, put_many};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const KEYS: i64 = 200;
 
 /// Returns the shell blocks under a heading of docs/recovery.md.
-fn commands(heading: &str) -> Vec<String> {
+fn runbook_commands(heading: &str) -> Vec<String> {
     let page = fs::read_to_string(repository().join("docs/recovery.md")).unwrap();
     let (_, section) = page.split_once(&format!("## {heading}\n")).unwrap_or_else(|| panic!("no heading {heading}"));
     let section = section.split("\n## ").next().unwrap();
@@ -37,24 +37,24 @@ fn commands(heading: &str) -> Vec<String> {
 
 /// Environment variables for the runbook's commands.
 #[derive(Clone, Default)]
-struct Values(Vec<(&'static str, String)>);
+struct RunbookEnv(Vec<(&'static str, String)>);
 
-impl Values {
+impl RunbookEnv {
     fn set(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.0.push((name, value.into()));
         self
     }
 
-    fn of_member(member: &Member, folder: &Path) -> Self {
+    fn for_member(member: &Member, dir: &Path) -> Self {
         Self::default()
             .set("NAME", member.name())
             .set("PEER_URL", member.peer_url())
             .set("CLIENT_URL", member.client_url())
-            .set("DIR", folder.display().to_string())
+            .set("DIR", dir.display().to_string())
     }
 
     fn shell(&self, script: &str) -> Command {
-        let path = format!("{}:{}", own_dir().display(), std::env::var("PATH").unwrap());
+        let path = format!("{}:{}", bin_dir().display(), std::env::var("PATH").unwrap());
         let mut command = Command::new("sh");
         command.args(["-euc", script]).env_clear().env("PATH", path).envs(self.0.iter().cloned());
         command
@@ -75,24 +75,24 @@ impl Values {
     }
 }
 
-async fn healthy(member: &Member, process: &mut Process) {
+async fn wait_until_healthy(member: &Member, process: &mut Process) {
     let address = member.endpoint().parse().unwrap();
-    wait::until("health after the runbook", LIMIT, async || {
-        process.must_run()?;
-        Ok(health::is_healthy(address).await.map_or_else(Look::NotYet, Look::Yes))
+    wait::until("health after the runbook", WAIT_TIMEOUT, async || {
+        process.check_running()?;
+        Ok(health::is_healthy(address).await.map_or_else(Check::Pending, Check::Ready))
     })
     .await
     .unwrap();
 }
 
 /// Checks that a member has all keys and accepts a new one.
-async fn whole(cluster: &Cluster, at: usize) {
+async fn assert_intact(cluster: &Cluster, at: usize) {
     let mut client = cluster.members()[at].client().await.unwrap();
-    assert_eq!(count(&mut client).await, KEYS);
+    assert_eq!(count_keys(&mut client).await, KEYS);
     client.put("afterwards", "", None).await.unwrap();
 }
 
-async fn filled() -> Cluster {
+async fn start_with_keys() -> Cluster {
     let cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     let mut client = cluster.client().await.unwrap();
     for key in 0..KEYS {
@@ -102,20 +102,20 @@ async fn filled() -> Cluster {
     cluster
 }
 
-fn new_folder(cluster: &Cluster, name: &str) -> PathBuf {
-    cluster.folder().join(name)
+fn new_dir(cluster: &Cluster, name: &str) -> PathBuf {
+    cluster.dir().join(name)
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
 async fn delete_and_compact_make_full_disk_writable_again() {
     const FITTING_KEYS: i64 = 20;
-    let (cluster, _volume) = full_disk::on_volume(1, 400).await;
+    let (cluster, _volume) = full_disk::start_on_volume(1, 400).await;
     let mut client = cluster.client().await.unwrap();
-    let blocks = commands("The disk is full");
+    let blocks = runbook_commands("The disk is full");
     let [block] = blocks.as_slice() else { panic!("{blocks:?}") };
     let (delete, compact) = block.split_once('\n').unwrap();
-    let values = Values::default().set("ENDPOINTS", cluster.endpoints().join(",")).set("PREFIX", "key");
+    let values = RunbookEnv::default().set("ENDPOINTS", cluster.endpoints().join(",")).set("PREFIX", "key");
     // Random values can't be compressed.
     let value: Vec<u8> = rand::random_iter().take(1 << 20).collect();
     for round in 0..2 {
@@ -124,30 +124,30 @@ async fn delete_and_compact_make_full_disk_writable_again() {
             full_disk::put_until_accepted(&mut client, &format!("key {key}"), &value).await;
         }
         let written = full_disk::put_until_refused(&mut client, FITTING_KEYS, &value).await;
-        assert_eq!(count(&mut client).await, written, "round {round}");
+        assert_eq!(count_keys(&mut client).await, written, "round {round}");
         let printed = values.run(delete).unwrap();
         let revision = printed.lines().find_map(|line| line.strip_prefix("\"Revision\" : ")).unwrap();
         values.clone().set("REVISION", revision).run(compact).unwrap();
-        full_disk::until_accepted(&mut client).await;
+        full_disk::wait_until_writable(&mut client).await;
     }
 }
 
 /// Adds member `at` with an empty data directory. If `lost` has a member ID, removes that member first.
-async fn add(cluster: &Cluster, at: usize, endpoints: String, lost: Option<String>) -> Process {
-    let blocks = commands("Replacing a failed member");
+async fn add_member(cluster: &Cluster, at: usize, endpoints: String, lost: Option<String>) -> Process {
+    let blocks = runbook_commands("Replacing a failed member");
     let [change, start] = blocks.as_slice() else { panic!("{blocks:?}") };
-    let values = Values::of_member(&cluster.members()[at], &new_folder(cluster, &format!("new{at}")));
+    let values = RunbookEnv::for_member(&cluster.members()[at], &new_dir(cluster, &format!("new{at}")));
     let change_values = values.clone().set("ENDPOINTS", endpoints).set("ID", lost.clone().unwrap_or_default());
     let mut printed = String::new();
     for line in change.lines().filter(|line| lost.is_some() || !line.contains("member remove")) {
-        printed += &wait::until(line, LIMIT, async || {
+        printed += &wait::until(line, WAIT_TIMEOUT, async || {
             Ok(match change_values.run(line) {
-                Ok(printed) => Look::Yes(printed),
+                Ok(printed) => Check::Ready(printed),
                 // As the runbook explains, the change is rejected until the other members have been connected for a
                 // while.
                 Err(text) => {
                     assert!(text.contains("unhealthy cluster"), "{text}");
-                    Look::NotYet(text)
+                    Check::Pending(text)
                 }
             })
         })
@@ -155,25 +155,25 @@ async fn add(cluster: &Cluster, at: usize, endpoints: String, lost: Option<Strin
         .unwrap();
     }
     let list = printed.split("ETCD_INITIAL_CLUSTER=\"").nth(1).unwrap().split('"').next().unwrap();
-    let mut member = values.set("LIST", list).serve(start, &cluster.folder().join(format!("new{at}.log")));
-    healthy(&cluster.members()[at], &mut member).await;
-    whole(cluster, at).await;
+    let mut member = values.set("LIST", list).serve(start, &cluster.dir().join(format!("new{at}.log")));
+    wait_until_healthy(&cluster.members()[at], &mut member).await;
+    assert_intact(cluster, at).await;
     member
 }
 
 /// Starts a member on the given data directory with the runbook's `--force-new-cluster` command.
-async fn force(cluster: &Cluster, member: &Member, folder: &Path) -> Process {
-    let blocks = commands("Quorum loss");
+async fn force_new_cluster(cluster: &Cluster, member: &Member, dir: &Path) -> Process {
+    let blocks = runbook_commands("Quorum loss");
     let [start] = blocks.as_slice() else { panic!("{blocks:?}") };
-    let log = cluster.folder().join(format!("{}-forced.log", member.name()));
-    let mut process = Values::of_member(member, folder).serve(start, &log);
-    healthy(member, &mut process).await;
+    let log = cluster.dir().join(format!("{}-forced.log", member.name()));
+    let mut process = RunbookEnv::for_member(member, dir).serve(start, &log);
+    wait_until_healthy(member, &mut process).await;
     process
 }
 
 #[tokio::test]
 async fn runbook_replaces_member_after_disk_loss() {
-    let mut cluster = filled().await;
+    let mut cluster = start_with_keys().await;
     let endpoints = [0, 1].map(|at| cluster.members()[at].endpoint()).join(",");
     let lost = cluster.members()[2].name().to_owned();
     let ctl = Ctl::etcdctl(Flavour::Quorate, std::slice::from_ref(&endpoints)).unwrap();
@@ -182,12 +182,12 @@ async fn runbook_replaces_member_after_disk_loss() {
     cluster.member(2).kill().unwrap();
     fs::remove_dir_all(cluster.members()[2].data_dir()).unwrap();
 
-    add(&cluster, 2, endpoints, Some(id)).await;
+    add_member(&cluster, 2, endpoints, Some(id)).await;
 }
 
 #[tokio::test]
 async fn runbook_rebuilds_cluster_from_last_data_dir() {
-    let mut cluster = filled().await;
+    let mut cluster = start_with_keys().await;
     for at in 0..3 {
         cluster.member(at).kill().unwrap();
     }
@@ -195,20 +195,20 @@ async fn runbook_rebuilds_cluster_from_last_data_dir() {
         fs::remove_dir_all(cluster.members()[at].data_dir()).unwrap();
     }
     let first = &cluster.members()[0];
-    let _forced = force(&cluster, first, &first.data_dir()).await;
-    whole(&cluster, 0).await;
+    let _forced = force_new_cluster(&cluster, first, &first.data_dir()).await;
+    assert_intact(&cluster, 0).await;
     let members = first.client().await.unwrap().member_list().await.unwrap();
     assert_eq!(members.members().len(), 1);
-    let _second = add(&cluster, 1, first.endpoint(), None).await;
-    let _third = add(&cluster, 2, first.endpoint(), None).await;
-    whole(&cluster, 0).await;
+    let _second = add_member(&cluster, 1, first.endpoint(), None).await;
+    let _third = add_member(&cluster, 2, first.endpoint(), None).await;
+    assert_intact(&cluster, 0).await;
 }
 
 /// Starts a member and returns the term and index of its last Raft entry, as logged at startup.
 async fn last_entry(cluster: &mut Cluster, at: usize) -> (u64, u64) {
     cluster.launch(at).unwrap();
     let process = cluster.member(at).running().unwrap();
-    process.logs("restarting local member").await.unwrap();
+    process.wait_for_log("restarting local member").await.unwrap();
     let log = process.log();
     let line = log.lines().rfind(|line| line.contains("restarting local member")).unwrap();
     let line: Value = serde_json::from_str(line).unwrap();
@@ -231,8 +231,8 @@ async fn data_dir_with_newest_raft_entry_has_all_acknowledged_writes() {
     cluster.kill_all().unwrap();
     let (_, newest) = left.into_iter().max().unwrap();
     let member = &cluster.members()[newest];
-    let _forced = force(&cluster, member, &member.data_dir()).await;
-    assert_eq!(count(&mut member.client().await.unwrap()).await, 51, "{left:?}");
+    let _forced = force_new_cluster(&cluster, member, &member.data_dir()).await;
+    assert_eq!(count_keys(&mut member.client().await.unwrap()).await, 51, "{left:?}");
 }
 
 /// The rolled-back leader and the lagging member would form a quorum that lacks the latest writes.
@@ -246,75 +246,75 @@ async fn rolled_back_leader_loses_no_write_if_all_members_restart() {
     put_many(&cluster, leader, 0, 50).await;
     cluster.hashes().await.unwrap();
     cluster.kill_all().unwrap();
-    let (folder, older) = (cluster.members()[leader].data_dir(), new_folder(&cluster, "older"));
-    copy(&folder, &older);
+    let (dir, older) = (cluster.members()[leader].data_dir(), new_dir(&cluster, "older"));
+    copy_dir(&dir, &older);
     for at in [leader, newest] {
         cluster.launch(at).unwrap();
     }
     cluster.member(leader).ready().await.unwrap();
     put_many(&cluster, leader, 50, 100).await;
     cluster.kill_all().unwrap();
-    put_back(&older, &folder);
+    restore_dir(&older, &dir);
     for at in [lagging, leader, newest] {
         cluster.launch(at).unwrap();
     }
     for at in [lagging, leader, newest] {
         cluster.member(at).ready().await.unwrap();
-        assert_eq!(count(&mut cluster.members()[at].client().await.unwrap()).await, 150);
+        assert_eq!(count_keys(&mut cluster.members()[at].client().await.unwrap()).await, 150);
     }
 }
 
 #[tokio::test]
 async fn quarantined_data_of_replaced_member_can_be_opened() {
-    let mut cluster = filled().await;
-    let before = ids(&cluster).await;
+    let mut cluster = start_with_keys().await;
+    let before = member_ids(&cluster).await;
     let leader = cluster.leader().await.unwrap();
     let victim = (leader + 1) % 3;
-    let older = copy_between_runs(&mut cluster, victim).await;
+    let older = back_up_data_dir(&mut cluster, victim).await;
     put_many(&cluster, leader, 1000, 100).await;
     cluster.hashes().await.unwrap();
     cluster.member(victim).kill().unwrap();
-    let folder = cluster.members()[victim].data_dir();
-    put_back(&older, &folder);
+    let dir = cluster.members()[victim].data_dir();
+    restore_dir(&older, &dir);
     cluster.launch(victim).unwrap();
-    cluster.member(victim).running().unwrap().logs("kept the old data of this member").await.unwrap();
-    comes_back_as_new(&mut cluster, victim, &before).await;
+    cluster.member(victim).running().unwrap().wait_for_log("kept the old data of this member").await.unwrap();
+    wait_for_rejoin(&mut cluster, victim, &before).await;
 
-    let mut entries = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
+    let mut entries = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path());
     let is_former = |path: &PathBuf| path.file_name().unwrap().to_string_lossy().starts_with("former-");
-    let looked_at = new_folder(&cluster, "looked-at");
-    copy(&entries.find(is_former).unwrap(), &looked_at);
-    let member = Member::prepare(Flavour::Quorate, "looking", cluster.folder()).unwrap();
-    let _forced = force(&cluster, &member, &looked_at).await;
-    let found = count(&mut member.client().await.unwrap()).await;
+    let inspect_dir = new_dir(&cluster, "looked-at");
+    copy_dir(&entries.find(is_former).unwrap(), &inspect_dir);
+    let member = Member::prepare(Flavour::Quorate, "looking", cluster.dir()).unwrap();
+    let _forced = force_new_cluster(&cluster, &member, &inspect_dir).await;
+    let found = count_keys(&mut member.client().await.unwrap()).await;
     assert!((KEYS..=KEYS + 100).contains(&found), "{found} keys");
 }
 
 #[tokio::test]
 async fn runbook_restores_three_member_cluster_from_snapshot() {
-    let mut cluster = filled().await;
-    let snapshot = cluster.folder().join("snapshot.db");
+    let mut cluster = start_with_keys().await;
+    let snapshot = cluster.dir().join("snapshot.db");
     let ctl = Ctl::etcdctl(Flavour::Upstream, &cluster.endpoints()[..1]).unwrap();
     ctl.run(&["snapshot", "save", &snapshot.display().to_string()]).await.unwrap().success().unwrap();
     for at in 0..3 {
         cluster.member(at).kill().unwrap();
         fs::remove_dir_all(cluster.members()[at].data_dir()).unwrap();
     }
-    let blocks = commands("Restoring from a snapshot");
+    let blocks = runbook_commands("Restoring from a snapshot");
     let [restore, start] = blocks.as_slice() else { panic!("{blocks:?}") };
     let mut members = Vec::new();
     for at in 0..3 {
-        let values = Values::of_member(&cluster.members()[at], &new_folder(&cluster, &format!("restored{at}")))
+        let values = RunbookEnv::for_member(&cluster.members()[at], &new_dir(&cluster, &format!("restored{at}")))
             .set("SNAPSHOT", snapshot.display().to_string())
             .set("LIST", cluster.initial_cluster())
             .set("TOKEN", "restored");
         values.run(restore).unwrap();
-        members.push(values.serve(start, &cluster.folder().join(format!("restored{at}.log"))));
+        members.push(values.serve(start, &cluster.dir().join(format!("restored{at}.log"))));
     }
     for (at, member) in members.iter_mut().enumerate() {
-        healthy(&cluster.members()[at], member).await;
+        wait_until_healthy(&cluster.members()[at], member).await;
     }
     for at in 0..3 {
-        whole(&cluster, at).await;
+        assert_intact(&cluster, at).await;
     }
 }

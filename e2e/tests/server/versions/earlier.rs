@@ -10,8 +10,8 @@ use quorate_e2e::cluster::Cluster;
 use serde_json::Value;
 
 fn samples() -> Vec<PathBuf> {
-    let folder = binaries::repository().join("e2e/samples");
-    let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let dir = binaries::repository().join("e2e/samples");
+    let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let samples: Vec<_> = entries.filter(|path| path.is_dir()).collect();
     assert!(!samples.is_empty());
     samples
@@ -22,8 +22,8 @@ fn run(command: &mut Command) {
     assert!(output.status.success(), "{command:?}: {output:?}");
 }
 
-fn unpack(archive: &Path, folder: &Path) {
-    run(Command::new("tar").arg("--extract").arg("--file").arg(archive).arg("--directory").arg(folder));
+fn unpack(archive: &Path, dir: &Path) {
+    run(Command::new("tar").arg("--extract").arg("--file").arg(archive).arg("--directory").arg(dir));
 }
 
 fn read(path: &Path) -> Value {
@@ -31,7 +31,7 @@ fn read(path: &Path) -> Value {
 }
 
 /// Starts the cluster's only member and compares its keys with the JSON file `keys`.
-async fn must_have_the_keys(cluster: &mut Cluster, keys: &Path) -> Ctl {
+async fn assert_has_keys(cluster: &mut Cluster, keys: &Path) -> Ctl {
     cluster.launch(0).unwrap();
     cluster.member(0).ready().await.unwrap();
     let ctl = Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()).unwrap();
@@ -48,24 +48,24 @@ async fn data_dirs_of_earlier_releases_open_with_all_data() {
     for sample in samples() {
         for state in ["killed", "stopped"] {
             let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
-            unpack(&sample.join(format!("{state}.tgz")), cluster.folder());
-            std::fs::rename(cluster.folder().join("sample.etcd"), cluster.members()[0].data_dir()).unwrap();
-            let ctl = must_have_the_keys(&mut cluster, &sample.join("keys.json")).await;
-            let say = async |arguments: &[&str]| ctl.run(arguments).await.unwrap().success().unwrap();
-            let hash: Value = serde_json::from_str(&say(&["endpoint", "hashkv", "-w", "json"]).await).unwrap();
+            unpack(&sample.join(format!("{state}.tgz")), cluster.dir());
+            std::fs::rename(cluster.dir().join("sample.etcd"), cluster.members()[0].data_dir()).unwrap();
+            let ctl = assert_has_keys(&mut cluster, &sample.join("keys.json")).await;
+            let etcdctl = async |arguments: &[&str]| ctl.run(arguments).await.unwrap().success().unwrap();
+            let hash: Value = serde_json::from_str(&etcdctl(&["endpoint", "hashkv", "-w", "json"]).await).unwrap();
             assert_eq!(hash[0]["HashKV"]["hash"], read(&sample.join("hash.json"))[0]["HashKV"]["hash"]);
-            assert!(say(&["role", "get", "reader"]).await.contains("[key/, key0) (prefix key/)"));
-            assert!(say(&["user", "get", "ada"]).await.contains("Roles: reader"));
-            let leases = say(&["lease", "list"]).await;
+            assert!(etcdctl(&["role", "get", "reader"]).await.contains("[key/, key0) (prefix key/)"));
+            assert!(etcdctl(&["user", "get", "ada"]).await.contains("Roles: reader"));
+            let leases = etcdctl(&["lease", "list"]).await;
             let lease = leases.lines().last().unwrap();
-            assert!(say(&["lease", "timetolive", "--keys", lease]).await.contains("leased"));
+            assert!(etcdctl(&["lease", "timetolive", "--keys", lease]).await.contains("leased"));
         }
     }
 }
 
 #[tokio::test]
 async fn earlier_data_dirs_open_with_purged_wal_separate_wal_or_peers() {
-    for (archive, folder, keys, flag) in [
+    for (archive, dir, keys, flag) in [
         ("purged.tgz", "sample.etcd", "purged.json", ""),
         ("wal-dir.tgz", "sample.etcd", "keys.json", "--wal-dir"),
         // The other two members are gone.
@@ -73,15 +73,15 @@ async fn earlier_data_dirs_open_with_purged_wal_separate_wal_or_peers() {
     ] {
         for sample in samples() {
             let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
-            unpack(&sample.join(archive), cluster.folder());
-            std::fs::rename(cluster.folder().join(folder), cluster.members()[0].data_dir()).unwrap();
-            let log = cluster.folder().join("sample.wal");
+            unpack(&sample.join(archive), cluster.dir());
+            std::fs::rename(cluster.dir().join(dir), cluster.members()[0].data_dir()).unwrap();
+            let wal_dir = cluster.dir().join("sample.wal");
             match flag {
                 "" => {}
-                "--wal-dir" => cluster.member(0).flag(format!("{flag}={}", log.display())),
+                "--wal-dir" => cluster.member(0).flag(format!("{flag}={}", wal_dir.display())),
                 _ => cluster.member(0).flag(flag),
             }
-            must_have_the_keys(&mut cluster, &sample.join(keys)).await;
+            assert_has_keys(&mut cluster, &sample.join(keys)).await;
         }
     }
 }
@@ -90,11 +90,11 @@ async fn earlier_data_dirs_open_with_purged_wal_separate_wal_or_peers() {
 async fn encrypted_backups_of_earlier_releases_restore() {
     for sample in samples() {
         let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
-        unpack(&sample.join("encrypted.tgz"), cluster.folder());
-        let store = format!("--store=file://{}", cluster.folder().join("encrypted").display());
+        unpack(&sample.join("encrypted.tgz"), cluster.dir());
+        let store = format!("--store=file://{}", cluster.dir().join("encrypted").display());
         let identity = format!("--identity-file={}", sample.join("identity.txt").display());
         restore_backup(&cluster, &sample, &[store, identity]);
-        must_have_the_keys(&mut cluster, &sample.join("keys.json")).await;
+        assert_has_keys(&mut cluster, &sample.join("keys.json")).await;
     }
 }
 
@@ -102,7 +102,7 @@ async fn encrypted_backups_of_earlier_releases_restore() {
 async fn snapshots_of_earlier_releases_restore() {
     for sample in samples() {
         let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
-        let snapshot = cluster.folder().join("snapshot.db");
+        let snapshot = cluster.dir().join("snapshot.db");
         let unzipped = File::create(&snapshot).unwrap();
         let mut gzip = Command::new("gzip");
         run(gzip.args(["--decompress", "--stdout"]).arg(sample.join("snapshot.db.gz")).stdout(unzipped));
@@ -111,7 +111,7 @@ async fn snapshots_of_earlier_releases_restore() {
         restore.args(["snapshot", "restore"]).arg(snapshot).arg("--data-dir").arg(member.data_dir());
         restore.args(["--name", member.name(), "--initial-advertise-peer-urls", &member.peer_url()]);
         run(restore.args(["--initial-cluster", cluster.initial_cluster()]));
-        must_have_the_keys(&mut cluster, &sample.join("keys.json")).await;
+        assert_has_keys(&mut cluster, &sample.join("keys.json")).await;
     }
 }
 
@@ -119,10 +119,10 @@ async fn snapshots_of_earlier_releases_restore() {
 async fn backups_of_earlier_releases_support_pitr() {
     for sample in samples() {
         let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
-        unpack(&sample.join("backups.tgz"), cluster.folder());
-        let store = format!("--store=file://{}", cluster.folder().join("backups").display());
+        unpack(&sample.join("backups.tgz"), cluster.dir());
+        let store = format!("--store=file://{}", cluster.dir().join("backups").display());
         restore_backup(&cluster, &sample, &[store]);
-        must_have_the_keys(&mut cluster, &sample.join("keys.json")).await;
+        assert_has_keys(&mut cluster, &sample.join("keys.json")).await;
     }
 }
 

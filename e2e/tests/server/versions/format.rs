@@ -4,40 +4,40 @@ use std::fs;
 
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::contents::Contents;
+use quorate_e2e::contents::DirSnapshot;
 
-use crate::recovery::damage::refusal;
-use crate::recovery::repairs::{all_are_back, fill, listed, spoil, three};
+use crate::recovery::data_loss::failure_log;
+use crate::recovery::replacement::{assert_recovered, start_and_fill, ids_from_leader, corrupt_wal, prepare_cluster};
 
 #[tokio::test]
 async fn data_dir_has_format_version_1_and_opens_without_format_file() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
-    let before = fill(&mut cluster).await;
+    let before = start_and_fill(&mut cluster).await;
     cluster.member(0).terminate().await.unwrap();
     let format = cluster.members()[0].data_dir().join("member/format");
     assert_eq!(fs::read_to_string(&format).unwrap().trim(), "1");
 
     fs::remove_file(&format).unwrap();
     cluster.launch(0).unwrap();
-    all_are_back(&mut cluster, &before).await;
+    assert_recovered(&mut cluster, &before).await;
 }
 
 #[tokio::test]
 async fn newer_format_is_rejected_without_changing_data_or_membership() {
-    let mut cluster = three();
-    let before = fill(&mut cluster).await;
+    let mut cluster = prepare_cluster();
+    let before = start_and_fill(&mut cluster).await;
     cluster.member(2).terminate().await.unwrap();
     let data = cluster.members()[2].data_dir();
     fs::write(data.join("member/format"), "2\n").unwrap();
     // A newer release's WAL records would look corrupt to this release.
-    spoil(&data.join("member/wal"));
-    let contents = Contents::of(&data).unwrap();
+    corrupt_wal(&data.join("member/wal"));
+    let contents = DirSnapshot::capture(&data).unwrap();
     for flag in ["--force-new-cluster=false", "--force-new-cluster"] {
         cluster.member(2).flag(flag);
         cluster.launch(2).unwrap();
-        let said = refusal(&mut cluster, 2).await;
-        assert!(said.lines().last().unwrap().contains("format version 2"), "{said}");
+        let log = failure_log(&mut cluster, 2).await;
+        assert!(log.lines().last().unwrap().contains("format version 2"), "{log}");
         assert_eq!(contents.changes().unwrap(), []);
-        assert_eq!(listed(&cluster).await, before);
+        assert_eq!(ids_from_leader(&cluster).await, before);
     }
 }

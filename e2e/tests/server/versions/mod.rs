@@ -3,5 +3,5 @@
 pub(crate) mod downgrade;
 pub(crate) mod earlier;
 pub(crate) mod format;
-pub(crate) mod takeover;
+pub(crate) mod migration;
 pub(crate) mod upgrade;

@@ -2,17 +2,17 @@
 
 use quorate_e2e::binaries::{self, Flavour};
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::history::{Dial, Traffic};
+use quorate_e2e::history::{Dialer, Traffic};
 
-use crate::cluster::{PREFIX, judge, more_calls};
-use crate::recovery::damage::{comes_back_as_new, count, ids};
-use crate::recovery::repairs::{KEYS, fill, three};
+use crate::cluster::{PREFIX, check_history, wait_for_progress};
+use crate::recovery::data_loss::{wait_for_rejoin, count_keys, member_ids};
+use crate::recovery::replacement::{KEYS, start_and_fill, prepare_cluster};
 
 /// Returns three members of the previous release that haven't started.
-fn of_previous_release() -> Cluster {
+fn previous_release_cluster() -> Cluster {
     let previous = binaries::from_history("previous/etcd").unwrap();
-    let mut cluster = three();
-    (0..3).for_each(|at| cluster.member(at).set_program(&previous));
+    let mut cluster = prepare_cluster();
+    (0..3).for_each(|at| cluster.member(at).set_binary(&previous));
     cluster
 }
 
@@ -24,7 +24,7 @@ async fn upgrade(cluster: &mut Cluster, at: usize) {
 }
 
 /// Writes and renews a lease through each member, and reads each write through all members.
-async fn every_member_serves(cluster: &Cluster) {
+async fn assert_all_serve(cluster: &Cluster) {
     for writer in cluster.members() {
         let mut client = writer.client().await.unwrap();
         let lease = client.lease_grant(60, None).await.unwrap().id();
@@ -41,47 +41,47 @@ async fn every_member_serves(cluster: &Cluster) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs history"]
 async fn rolling_upgrade_stays_linearizable_under_load() {
-    let mut cluster = of_previous_release();
+    let mut cluster = previous_release_cluster();
     cluster.launch_all().await.unwrap();
-    let before = ids(&cluster).await;
-    let traffic = Traffic::start_light(Dial::from(&cluster.endpoints()), PREFIX, 6, 12, rand::random());
+    let before = member_ids(&cluster).await;
+    let traffic = Traffic::start_light(Dialer::from(&cluster.endpoints()), PREFIX, 6, 12, rand::random());
     let progress = traffic.progress();
-    more_calls(&progress, "the start").await;
+    wait_for_progress(&progress, "the start").await;
     for at in 0..3 {
         upgrade(&mut cluster, at).await;
         // Member 2 is upgraded last, so this covers a leader of each release.
         for leader in [at, 2] {
-            cluster.lead(leader).await.unwrap();
-            every_member_serves(&cluster).await;
-            more_calls(&progress, "a change of the leader").await;
+            cluster.transfer_leadership(leader).await.unwrap();
+            assert_all_serve(&cluster).await;
+            wait_for_progress(&progress, "a change of the leader").await;
         }
     }
-    assert_eq!(ids(&cluster).await, before);
-    judge(&cluster, traffic).await;
+    assert_eq!(member_ids(&cluster).await, before);
+    check_history(&cluster, traffic).await;
 }
 
 #[tokio::test]
 #[ignore = "needs history"]
 async fn old_release_leader_replaces_upgraded_member_after_wal_loss() {
-    replace_in_a_mixed_cluster(2).await;
+    replace_in_mixed_cluster(2).await;
 }
 
 #[tokio::test]
 #[ignore = "needs history"]
 async fn upgraded_leader_replaces_old_release_member_after_wal_loss() {
-    replace_in_a_mixed_cluster(0).await;
+    replace_in_mixed_cluster(0).await;
 }
 
 /// Upgrades one member. Then member 2 loses its WAL while member 0 leads.
-async fn replace_in_a_mixed_cluster(upgraded: usize) {
-    let mut cluster = of_previous_release();
-    let before = fill(&mut cluster).await;
+async fn replace_in_mixed_cluster(upgraded: usize) {
+    let mut cluster = previous_release_cluster();
+    let before = start_and_fill(&mut cluster).await;
     upgrade(&mut cluster, upgraded).await;
-    cluster.lead(0).await.unwrap();
+    cluster.transfer_leadership(0).await.unwrap();
     cluster.member(2).terminate().await.unwrap();
     std::fs::remove_dir_all(cluster.members()[2].data_dir().join("member/wal")).unwrap();
     cluster.launch(2).unwrap();
-    comes_back_as_new(&mut cluster, 2, &before).await;
-    assert_eq!(count(&mut cluster.members()[2].client().await.unwrap()).await, i64::from(KEYS));
-    every_member_serves(&cluster).await;
+    wait_for_rejoin(&mut cluster, 2, &before).await;
+    assert_eq!(count_keys(&mut cluster.members()[2].client().await.unwrap()).await, i64::from(KEYS));
+    assert_all_serve(&cluster).await;
 }

@@ -1,0 +1,67 @@
+//! Deletes a cluster and recreates it from its retained PVCs or its backups.
+
+use hyper::Method;
+use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
+use quorate_e2e::kubernetes::{Kubernetes, bucket};
+use serde_json::{Value, json};
+
+use crate::support::namespace::{Namespace, items, single_member_spec, text, merged};
+
+const CLUSTER: &str = "etcdclusters/sample";
+const VOLUMES: &str = "/api/v1/persistentvolumes";
+
+pub async fn pvs_survive_cluster_deletion_but_not_namespace_deletion(
+    kubernetes: &Kubernetes,
+) {
+    let namespace = Namespace::create(kubernetes, "volumes").await;
+    let before = namespace.cluster("sample", json!({"replicas": 3})).await;
+    namespace.put("sample", "greeting", "hello").await;
+    namespace.delete(CLUSTER).await;
+
+    let status = namespace.status("sample").await;
+    assert!(status.contains("bootstrap.volumes"), "{status}");
+    let after = namespace.cluster("sample", json!({"replicas": 3, "bootstrap": {"volumes": {}}})).await;
+    assert_eq!(after["status"]["ready"], "3/3", "{after:#}");
+    assert_eq!(before["status"]["clusterId"], after["status"]["clusterId"]);
+    assert_eq!(namespace.contents("sample").await, "greeting hello");
+
+    // Deleting the namespace terminates the pods first, and the operator normally retains PVs that no pod uses. They
+    // must not leak here.
+    let ours = |list: &Value| {
+        items(list).iter().filter(|volume| volume["spec"]["claimRef"]["namespace"] == namespace.name).count()
+    };
+    assert_eq!(ours(&kubernetes.api().expect(Method::GET, VOLUMES, None).await.unwrap()), 3);
+    namespace.remove().await;
+    let are_gone = |list: &Value| ours(list) == 0;
+    kubernetes.api().until("the deletion of the namespace's PVs", CONVERGE_TIMEOUT, VOLUMES, are_gone).await.unwrap();
+}
+
+/// Reapplying a manifest creates an empty cluster, whose backups share the deleted cluster's prefix.
+pub async fn restore_from_shared_prefix_requires_selection(kubernetes: &Kubernetes) {
+    let namespace = Namespace::create(kubernetes, "twice").await;
+    namespace.cluster("sample", json!({})).await;
+    namespace.put("sample", "greeting", "hello").await;
+    let full = namespace.back_up("full").await;
+    namespace.delete(CLUSTER).await;
+    namespace.cluster("sample", json!({})).await;
+    let empty = namespace.back_up("empty").await;
+
+    let from = |more: Value| {
+        let store = merged(bucket::store(), json!({"prefix": "twice/sample"}));
+        json!({"bootstrap": {"restore": merged(json!({"store": store}), more)}})
+    };
+    namespace.add("EtcdCluster", "guessed", single_member_spec(from(json!({})))).await;
+    let choices = [&full, &empty].map(|backup| [&backup["status"]["clusterId"], &backup["status"]["id"]].map(text));
+    let lists_the_choices = |cluster: &Value| {
+        assert!(cluster["status"]["clusterId"].is_null(), "a backup was restored: {cluster:#}");
+        choices.as_flattened().iter().all(|id| text(&cluster["status"]["message"]).contains(id))
+    };
+    namespace.until("the choices", "etcdclusters/guessed", lists_the_choices).await;
+    namespace.delete("etcdclusters/guessed").await;
+    namespace.cluster("chosen", from(json!({"select": {"id": full["status"]["id"]}}))).await;
+    assert_eq!(namespace.contents("chosen").await, "greeting hello");
+
+    let names_the_remedy =
+        |event: &Value| event["reason"] == "KeptVolumes" && text(&event["message"]).contains("bootstrap.volumes");
+    namespace.warning("sample", names_the_remedy).await;
+}

@@ -1,0 +1,332 @@
+//! Runs `quorate-backup` the way users and the operator do, with a local directory as the backup store.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use etcd_client::PutOptions;
+use quorate_e2e::binaries::{self, Flavour};
+use quorate_e2e::client::ctl::{Ctl, Output};
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::port::Port;
+use quorate_e2e::process::Process;
+use quorate_e2e::wait::{self, Check};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// `quorate-backup` with an empty backup store in a temporary directory.
+struct Fixture {
+    dir: TempDir,
+    cli: Ctl,
+}
+
+impl Fixture {
+    fn new() -> Fixture {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("store")).unwrap();
+        let cli = Ctl::new(binaries::backup().unwrap()).variable("TMPDIR", dir.path().to_str().unwrap());
+        Fixture { dir, cli }
+    }
+
+    /// Runs all later commands through `wrapper`, such as strace.
+    fn wrap(&mut self, wrapper: &str, arguments: &[&str]) {
+        let cli = arguments.iter().fold(Ctl::new(wrapper.into()), |cli, argument| cli.argument(*argument));
+        self.cli = cli.argument(binaries::backup().unwrap().to_str().unwrap());
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// Splits a command line into arguments and adds `--store`. `@` expands to the temporary directory.
+    fn args(&self, line: &str) -> Vec<String> {
+        let store = if line.starts_with("copy") { "" } else { "--store=file://@/store" };
+        let line = format!("{line} {store}").replace('@', self.dir.path().to_str().unwrap());
+        line.split_whitespace().map(str::to_owned).collect()
+    }
+
+    async fn run(&self, line: &str, code: i32) -> Value {
+        let output = self.cli.run(&self.args(line)).await.unwrap();
+        let Output { stdout, stderr, .. } = &output;
+        assert_eq!(output.code, code, "{line}: {stdout}{stderr}");
+        assert!(!stdout.contains("hush") && !stderr.contains("hush"), "{stdout}{stderr}");
+        serde_json::from_str(stdout.lines().last().unwrap()).unwrap()
+    }
+
+    async fn succeeds(&self, line: &str) -> Value {
+        self.run(line, 0).await
+    }
+
+    /// Asserts that the command fails with `reason`, and returns the error message.
+    async fn fails(&self, line: &str, reason: &str) -> String {
+        let report = self.run(line, 1).await;
+        assert_eq!(report["error"], reason, "{line}: {report}");
+        report["message"].as_str().unwrap().to_owned()
+    }
+
+    /// Starts `quorate-backup record` and waits until its watch is open. Its last log line will be its result.
+    async fn record(&self, flags: &str) -> Process {
+        let mut command = Command::new(binaries::backup().unwrap());
+        command.env_clear().args(self.args(&format!("record {flags}")));
+        let mut recorder = Process::start("recorder", command, &self.path("recorder.log")).unwrap();
+        recorder.wait_for_log("watching").await.unwrap();
+        recorder
+    }
+
+    /// Waits until `verify` succeeds with these flags.
+    async fn wait_for_verify(&self, flags: &str) {
+        let line = self.args(&format!("verify {flags}"));
+        let verify = async || {
+            let Output { stdout, code, .. } = self.cli.run(&line).await?;
+            Ok(if code == 0 { Check::Ready(()) } else { Check::Pending(stdout) })
+        };
+        wait::until("the recorded changes", WAIT_TIMEOUT, verify).await.unwrap();
+    }
+}
+
+/// Returns the flags that identify a cluster, in the syntax that every release accepts.
+async fn source_flags(cluster: &Cluster) -> String {
+    let id = cluster.members()[0].status().await.unwrap().header().unwrap().cluster_id();
+    let urls: Vec<String> = cluster.members().iter().map(|member| member.client_url()).collect();
+    format!("--cluster-id={id:x} --endpoints={}", urls.join(","))
+}
+
+/// Returns the flags to restore into the data directory of the cluster's only member.
+fn target_flags(cluster: &Cluster) -> String {
+    let member = &cluster.members()[0];
+    let (dir, name, url, all) = (member.data_dir(), member.name(), member.peer_url(), cluster.initial_cluster());
+    format!(
+        "--data-dir={} --name={name} --initial-advertise-peer-urls={url} --initial-cluster={all} \
+         --initial-cluster-token=restored",
+        dir.display()
+    )
+}
+
+async fn start_member() -> Cluster {
+    let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
+    put(&cluster).await;
+    cluster
+}
+
+fn unstarted() -> Cluster {
+    Cluster::builder(Flavour::under_test(), 1).prepare().unwrap()
+}
+
+async fn put(cluster: &Cluster) -> i64 {
+    cluster.client().await.unwrap().put("key", "value", None).await.unwrap().header().unwrap().revision()
+}
+
+/// Returns a fixture whose store has one backup of the cluster, with the ID `first`.
+async fn with_backup(cluster: &Cluster) -> Fixture {
+    let fixture = Fixture::new();
+    fixture.succeeds(&format!("take --id=first --spool=@ {}", source_flags(cluster).await)).await;
+    fixture
+}
+
+#[tokio::test]
+async fn repeated_take_or_delete_fails_unless_idempotent() {
+    let cluster = start_member().await;
+    let fixture = with_backup(&cluster).await;
+    let again = format!("take --id=first --spool=@ {}", source_flags(&cluster).await);
+    fixture.fails(&again, "BackupExists").await;
+    assert_eq!(fixture.succeeds(&format!("{again} --idempotent")).await["existed"], true);
+    fixture.succeeds("delete --id=first").await;
+    fixture.fails("delete --id=first", "BackupMissing").await;
+    fixture.succeeds("delete --id=first --idempotent").await;
+}
+
+#[tokio::test]
+async fn missing_store_is_created_only_with_create_store() {
+    let (cluster, fixture) = (start_member().await, Fixture::new());
+    std::fs::remove_dir(fixture.path("store")).unwrap();
+    let take = format!("take --id=first --spool=@ {}", source_flags(&cluster).await);
+    for line in [&take, "list", "prune", &format!("record {}", source_flags(&cluster).await)] {
+        fixture.fails(line, "StoreMissing").await;
+    }
+    fixture.succeeds(&format!("{take} --create-store")).await;
+}
+
+#[tokio::test]
+async fn restore_and_copy_reject_existing_data_dir() {
+    let cluster = start_member().await;
+    let (fixture, target) = (with_backup(&cluster).await, target_flags(&cluster));
+    for command in ["restore".to_owned(), format!("copy --endpoints={}", cluster.members()[0].client_url())] {
+        fixture.fails(&format!("{command} {target}"), "MemberExists").await;
+        assert!(fixture.succeeds(&format!("{command} {target} --idempotent")).await["untouched"].is_string());
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn commands_of_released_operator_are_idempotent() {
+    let (cluster, mut fixture) = (start_member().await, Fixture::new());
+    // Mount a private /dev for /dev/termination-log.
+    fixture.wrap("unshare", &["--map-root-user", "--mount", "sh", "-c", r#"mount -t tmpfs none /dev && exec "$0" "$@""#]);
+    let report = "--report=/dev/termination-log";
+    let delete = format!("delete --id=20261128T050000Z-4f3a9c1e {report}");
+    let flags = format!("--series=nightly {} --spool=@ --compression=zstd --keep-last=1", source_flags(&cluster).await);
+    let take = format!("take --id=20261128T050000Z-4f3a9c1e {flags} --keep-for=30d {report}");
+    for first in [&delete, &take] {
+        std::fs::remove_dir(fixture.path("store")).unwrap();
+        fixture.succeeds(first).await;
+    }
+    put(&cluster).await;
+    let repeated = fixture.succeeds(&take).await;
+    assert_eq!((&repeated["backup"]["revision"], &repeated["catalogue"]["count"]), (&json!(2), &json!(1)));
+
+    let copy = format!("copy --endpoints={}", cluster.members()[0].client_url());
+    for command in ["restore --bump-revision=1000 --mark-compacted --refuse-authentication", &copy] {
+        let target = unstarted();
+        let line = format!("{command} {} {report}", target_flags(&target));
+        // Simulates the restore Job, its retry, and the init container before and after the member's first start.
+        for (state, result) in [("", "restored"), ("", "untouched"), ("new", "untouched"), ("existing", "untouched")] {
+            fixture.cli = fixture.cli.variable("QUORATE_MEMBER_STATE", state);
+            assert!(fixture.succeeds(&line).await.get(result).is_some(), "{line} in the state {state:?}");
+        }
+    }
+    for _ in 0..2 {
+        fixture.succeeds(&delete).await;
+    }
+}
+
+#[tokio::test]
+async fn backup_authenticates_with_etcdctl_env_vars_or_user_flag() {
+    let (cluster, mut fixture) = (start_member().await, Fixture::new());
+    fixture.cli = fixture.cli.variable("ETCDCTL_ENDPOINTS", &cluster.endpoints()[0]);
+    let anonymous = fixture.cli.clone();
+    fixture.cli = fixture.cli.variable("ETCDCTL_USER", "root").variable("ETCDCTL_PASSWORD", "hush\n");
+    std::fs::write(fixture.path("snapshot.db"), "not the tool's").unwrap();
+    let first = fixture.succeeds("take").await;
+
+    let mut admin = cluster.client().await.unwrap();
+    admin.user_add("root", "hush", None).await.unwrap();
+    admin.user_grant_role("root", "root").await.unwrap();
+    admin.auth_enable().await.unwrap();
+    assert_eq!(fixture.succeeds("take --keep-last=1").await["prunedIds"], json!([first["backup"]["id"]]));
+    assert!(fixture.path("snapshot.db").exists());
+    fixture.fails("take --password=hush-not", "ClusterDenied").await;
+    fixture.cli = anonymous;
+    assert!(fixture.fails("take", "ClusterDenied").await.contains("--user"));
+
+    let endpoints = cluster.endpoints();
+    let recorder = fixture.record(&format!("--endpoints={} --user=root:hush --interval-ms=100", endpoints[0])).await;
+    let root = Ctl::etcdctl(Flavour::under_test(), &endpoints).unwrap().argument("--user=root:hush");
+    // Setting the password invalidates the recorder's token, which it needs to query the lease's TTL.
+    root.run_with_input(&["user", "passwd", "root", "--interactive=false"], "hush\n").await.unwrap().success().unwrap();
+    let granted = root.run(&["lease", "grant", "1000"]).await.unwrap().success().unwrap();
+    let lease = granted.split(' ').nth(1).unwrap();
+    root.run(&["put", "leased", "value", "--lease", lease]).await.unwrap().success().unwrap();
+    fixture.wait_for_verify("--at-revision=3").await;
+    assert!(!recorder.log().contains("interrupted") && !recorder.log().contains("hush"), "{}", recorder.log());
+    assert!(recorder.terminate().await.unwrap().success());
+}
+
+#[tokio::test]
+async fn take_after_quorum_loss_requires_allow_no_quorum() {
+    let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
+    let (fixture, take) = (Fixture::new(), format!("take --id=last --spool=@ {}", source_flags(&cluster).await));
+    let revision = put(&cluster).await;
+    cluster.check_hashes_match().await.unwrap();
+    for at in [0, 1] {
+        cluster.member(at).kill().unwrap();
+    }
+    let survivor = &cluster.members()[2];
+    let has_no_leader = async || {
+        Ok(if survivor.status().await?.leader() == 0 { Check::Ready(()) } else { Check::Pending("a leader".into()) })
+    };
+    wait::until("the loss of the leader", WAIT_TIMEOUT, has_no_leader).await.unwrap();
+    let message = fixture.fails(&take, "ClusterUnavailable").await;
+    assert!(message.contains(&format!("--allow-no-quorum to back up {}", survivor.client_url())), "{message}");
+    let taken = fixture.succeeds(&format!("{take} --allow-no-quorum")).await;
+    assert!(taken["backup"]["revision"] == revision && taken["warning"].is_string(), "{taken}");
+}
+
+#[tokio::test]
+async fn recorder_flushes_buffered_changes_when_cluster_goes_down() {
+    let mut cluster = start_member().await;
+    let (fixture, port) = (with_backup(&cluster).await, Port::reserve().unwrap());
+    let flags = format!("{} --interval-ms=3600000 --listen={}", source_flags(&cluster).await, port.address());
+    let _recorder = fixture.record(&flags).await;
+    let mut client = cluster.client().await.unwrap();
+    let lease = client.lease_grant(1000, None).await.unwrap().id();
+    client.put("leased", "value", Some(PutOptions::new().with_lease(lease))).await.unwrap();
+    let revision = put(&cluster).await;
+    let has_received = async || {
+        let status = Ctl::new("curl".into()).run(&["--silent", &format!("{}/status", port.url())]).await?.stdout;
+        Ok(if status.starts_with(&format!("{{\"revision\":{revision},")) {
+            Check::Ready(())
+        } else {
+            Check::Pending(status)
+        })
+    };
+    wait::until("the recorder's revision", WAIT_TIMEOUT, has_received).await.unwrap();
+    cluster.kill_all().unwrap();
+    fixture.wait_for_verify(&format!("--at-revision={revision}")).await;
+}
+
+#[tokio::test]
+async fn pitr_to_now_works_on_idle_cluster_and_warns_about_auth_data() {
+    let cluster = start_member().await;
+    let (fixture, port) = (with_backup(&cluster).await, Port::reserve().unwrap());
+    let _recorder = fixture.record(&format!("{} --interval-ms=100 --listen={}", source_flags(&cluster).await, port.address())).await;
+    let revision = put(&cluster).await;
+    fixture.wait_for_verify(&format!("--at-revision={revision}")).await;
+    let now = Ctl::new("date".into()).run(&["-u", "+%FT%T.%NZ"]).await.unwrap().stdout;
+    assert_eq!(fixture.succeeds(&format!("verify --at={now}")).await["reached"], revision);
+
+    let mut target = unstarted();
+    let restored = &fixture.succeeds(&format!("restore --at=now {}", target_flags(&target))).await["restored"];
+    assert!(restored["revision"] == revision && restored["reachedTime"].is_string(), "{restored}");
+    assert!(restored["warning"].as_str().unwrap().contains("users, roles and passwords"), "{restored}");
+    target.launch_all().await.unwrap();
+    let flags = source_flags(&target).await;
+    assert!(flags.contains(&format!("={} ", restored["newClusterId"].as_str().unwrap())), "{flags}: {restored}");
+}
+
+#[tokio::test]
+async fn backup_must_be_selected_if_store_has_several_clusters_or_branches() {
+    let (cluster, empty) = (start_member().await, Cluster::single(Flavour::under_test()).await.unwrap());
+    let (fixture, target) = (with_backup(&cluster).await, unstarted());
+    fixture.succeeds(&format!("take --id=empty --spool=@ {}", source_flags(&empty).await)).await;
+    for line in [&format!("restore {}", target_flags(&target)), "verify", "export --output=@/exported.db"] {
+        let message = fixture.fails(line, "BackupAmbiguous").await;
+        assert!(["--id", "first (", "revision 2", "empty ("].iter().all(|part| message.contains(part)), "{message}");
+    }
+    let flags = source_flags(&cluster).await;
+    let verify = format!("verify {}", flags.split(' ').next().unwrap());
+    assert_eq!(fixture.succeeds(&verify).await["verified"]["id"], "first");
+
+    assert_eq!(fixture.succeeds(&format!("take --id=copy --branch=drill --keep-last=1 {flags}")).await["pruned"], 0);
+    assert!(fixture.fails(&verify, "BackupAmbiguous").await.contains("branch drill"));
+    let _recorder = fixture.record(&format!("{flags} --branch=drill --interval-ms=100")).await;
+    fixture.wait_for_verify(&format!("--id=copy --at-revision={}", put(&cluster).await)).await;
+    fixture.fails("verify --id=first --at-revision=3", "ChangesMissing").await;
+}
+
+#[tokio::test]
+async fn verifying_encrypted_changes_requires_key() {
+    let (cluster, fixture) = (start_member().await, Fixture::new());
+    let recipient = "--recipient=age1mq6lu0q7phlhvnkp0xjh9vd2gdq8xxlq4xj2ar2kue70cx3eudvsy23rah";
+    fixture.succeeds(&format!("take --id=first --spool=@ {recipient} {}", source_flags(&cluster).await)).await;
+    fixture.fails("verify --at-revision=99", "KeyMissing").await;
+    assert_eq!(fixture.succeeds("verify").await["checked"], "checksums");
+}
+
+#[tokio::test]
+#[ignore = "needs tools"]
+async fn take_works_without_hard_link_support() {
+    let (cluster, mut fixture) = (start_member().await, Fixture::new());
+    fixture.wrap("strace", &["--follow-forks", "--output=/dev/null", "--inject=?link,linkat:error=EOPNOTSUPP"]);
+    fixture.succeeds(&format!("take --id=first --spool=@ {}", source_flags(&cluster).await)).await;
+}
+
+#[tokio::test]
+#[ignore = "needs tools"]
+async fn export_works_without_renameat2_support() {
+    let mut fixture = with_backup(&start_member().await).await;
+    fixture.wrap("strace", &["--follow-forks", "--output=/dev/null", "--inject=renameat2:error=EINVAL:when=1"]);
+    fixture.succeeds("export --output=@/exported.db").await;
+    assert!(fixture.path("exported.db").exists());
+}
