@@ -1,5 +1,5 @@
-//! Generates types from the protocol's definitions in three passes, because the generator's options apply to a whole pass. Also
-//! stores some of the definitions themselves. `src/lib.rs` explains the purpose of each.
+//! Generates types from the protocol's definitions in three passes, because the generator's options apply to a whole
+//! pass. Also stores some of the definitions themselves. `src/lib.rs` explains the purpose of each.
 
 use std::{env, error::Error, fs, path::PathBuf};
 

@@ -16,8 +16,8 @@ pub enum Flavour {
 }
 
 impl Flavour {
-    /// Returns the implementation that tests use by default: ours, or upstream's if `QUORATE_E2E_FLAVOUR=upstream` is set. A run against
-    /// upstream shows whether the test itself is right.
+    /// Returns the implementation that tests use by default: ours, or upstream's if `QUORATE_E2E_FLAVOUR=upstream` is
+    /// set. A run against upstream shows whether the test itself is right.
     pub fn under_test() -> Flavour {
         match std::env::var("QUORATE_E2E_FLAVOUR").as_deref() {
             Ok("upstream") => Flavour::Upstream,

@@ -20,8 +20,8 @@ const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Cluster {
     members: Vec<Member>,
     initial_cluster: String,
-    // Declared after `members`, because fields are dropped in this order and the processes must exit before their directory
-    // is removed.
+    // Declared after `members`, because fields are dropped in this order and the processes must exit before their
+    // directory is removed.
     dir: TempDir,
 }
 
@@ -120,8 +120,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Adds member `at` as a voter as soon as the cluster allows it, and returns its id. [`Cluster::launch`] then makes it join, if it is
-    /// the last member.
+    /// Adds member `at` as a voter as soon as the cluster allows it, and returns its id. [`Cluster::launch`] then makes
+    /// it join, if it is the last member.
     pub async fn add(&mut self, at: usize) -> Result<u64, Error> {
         let peer_url = self.members[at].peer_url();
         let mut client = self.members[self.leader().await?].client().await?;
@@ -260,7 +260,10 @@ impl Cluster {
         if hashes.windows(2).all(|pair| pair[0] == pair[1]) {
             return Ok(());
         }
-        Err(Error::Unexpected { what: "the members have different data".to_owned(), detail: format!("HashKV {hashes:?}") })
+        Err(Error::Unexpected {
+            what: "the members have different data".to_owned(),
+            detail: format!("HashKV {hashes:?}"),
+        })
     }
 
     fn started(&self) -> impl Iterator<Item = &Member> {

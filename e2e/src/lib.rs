@@ -9,14 +9,14 @@
 //! - [`transcript`], [`surface`]: compare outputs, flags and metrics with upstream's.
 //! - [`contents`], [`resource_usage`]: changes of a directory; CPU time and memory of a process.
 //!
-//! A test that needs more than `make test` provides declares it in `#[ignore = "needs A, B"]`, directly above its `fn`. xtask reads these lines.
+//! A test that needs more than `make test` provides declares it in `#[ignore = "needs A, B"]`, directly above its `fn`.
+//! xtask reads these lines.
 
 pub mod binaries;
 pub mod certs;
 pub mod client;
 pub mod cluster;
 pub mod contents;
-pub mod resource_usage;
 pub mod environment;
 mod error;
 pub mod history;
@@ -24,8 +24,9 @@ pub mod kubernetes;
 pub mod member;
 pub mod port;
 pub mod process;
-pub mod tls_cluster;
+pub mod resource_usage;
 pub mod surface;
+pub mod tls_cluster;
 pub mod transcript;
 pub mod wait;
 

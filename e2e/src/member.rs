@@ -82,7 +82,8 @@ impl Member {
         url(self.metrics.is_some(), &self.client)
     }
 
-    /// Adds a flag to all later starts, after the flags that the harness sets. If a flag is repeated, the last value counts.
+    /// Adds a flag to all later starts, after the flags that the harness sets. If a flag is repeated, the last value
+    /// counts.
     pub fn flag(&mut self, flag: impl Into<String>) {
         self.flags.push(flag.into());
     }
@@ -123,7 +124,8 @@ impl Member {
         self.dir.join(format!("{}.etcd", self.name))
     }
 
-    /// Returns the largest SST file of a store that was never replaced by a snapshot. `None` until the store is flushed.
+    /// Returns the largest SST file of a store that was never replaced by a snapshot. `None` until the store is
+    /// flushed.
     pub fn largest_sst(&self) -> Option<PathBuf> {
         let files = std::fs::read_dir(self.data_dir().join("member/store/rows-1")).ok()?.flatten();
         let ssts = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "sst"));
@@ -149,8 +151,8 @@ impl Member {
         format!("{}={}", self.name, self.peer_url())
     }
 
-    /// Starts the process with this value of `--initial-cluster`, or without the flag if the value is empty. [`Member::ready`] waits until
-    /// it is healthy.
+    /// Starts the process with this value of `--initial-cluster`, or without the flag if the value is empty.
+    /// [`Member::ready`] waits until it is healthy.
     pub fn start(&mut self, initial_cluster: &str) -> Result<(), Error> {
         let binary = self.binary.clone().map_or_else(|| self.flavour.etcd(), Ok)?;
         let mut command = match self.wrapper.split_first() {
@@ -256,8 +258,8 @@ pub(crate) fn connect_options() -> ConnectOptions {
     ConnectOptions::new().with_connect_timeout(REQUEST_TIMEOUT).with_timeout(REQUEST_TIMEOUT)
 }
 
-/// Returns the number of threads for a member: `QUORATE_E2E_THREADS`, or else a number that depends on the names of the test and the
-/// member. Returns `None` outside of tests, so that benchmarks measure the default.
+/// Returns the number of threads for a member: `QUORATE_E2E_THREADS`, or else a number that depends on the names of the
+/// test and the member. Returns `None` outside of tests, so that benchmarks measure the default.
 fn threads(member: &str) -> Option<String> {
     if let Ok(threads) = std::env::var("QUORATE_E2E_THREADS") {
         return Some(threads);

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::Error;
 use crate::client::ctl::Ctl;
 
-/// Names of flags, commands or metrics, each with a description such as its default or type. If upstream's description is empty, only the
-/// name is compared.
+/// Names of flags, commands or metrics, each with a description such as its default or type. If upstream's description
+/// is empty, only the name is compared.
 pub type Surface = BTreeMap<String, String>;
 
 /// Returns the server's flags with their defaults, from its help text.
@@ -84,7 +84,8 @@ fn subcommands(help: &str) -> BTreeSet<String> {
     found
 }
 
-/// Returns the metrics of a scrape with their types and the names of their labels. Labels are known only for metrics with samples.
+/// Returns the metrics of a scrape with their types and the names of their labels. Labels are known only for metrics
+/// with samples.
 pub fn metrics(scraped: &str) -> Surface {
     let mut types = BTreeMap::new();
     let mut labels: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -127,7 +128,8 @@ fn quoted(text: &str) -> String {
 /// Placeholder in rows whose difference has no reason yet.
 pub const UNEXPLAINED: &str = "?";
 
-/// Replaces the rows of one table in the page, which are between `<!-- name -->` and `<!-- end -->`. Reasons in the existing rows are kept.
+/// Replaces the rows of one table in the page, which are between `<!-- name -->` and `<!-- end -->`. Reasons in the
+/// existing rows are kept.
 pub fn with_table(page: &str, name: &str, differences: &BTreeMap<String, String>) -> Option<String> {
     let start = format!("<!-- {name} -->\n");
     let (before, rest) = page.split_once(&start)?;

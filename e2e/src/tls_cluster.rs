@@ -6,7 +6,7 @@ use tempfile::TempDir;
 
 use crate::Error;
 use crate::binaries::Flavour;
-use crate::certs::{TestCa, IssuedCert, CertSpec};
+use crate::certs::{CertSpec, IssuedCert, TestCa};
 use crate::client::ctl::Ctl;
 use crate::cluster::Cluster;
 use crate::member::Member;
@@ -57,7 +57,12 @@ pub fn enable_mtls(member: &mut Member, own: &IssuedCert, ca: &Path) {
 }
 
 /// Returns etcdctl, which trusts this CA and uses this certificate.
-pub fn ctl(flavour: Flavour, cluster: &Cluster, ca: Option<&Path>, certificate: Option<&IssuedCert>) -> Result<Ctl, Error> {
+pub fn ctl(
+    flavour: Flavour,
+    cluster: &Cluster,
+    ca: Option<&Path>,
+    certificate: Option<&IssuedCert>,
+) -> Result<Ctl, Error> {
     let urls: Vec<String> = cluster.members().iter().map(|member| member.client_url()).collect();
     let mut ctl = Ctl::etcdctl(flavour, &urls)?.argument("--command-timeout=3s");
     if let Some(ca) = ca {

@@ -1,5 +1,5 @@
-//! Normalises the output of command lines, so that tests can compare our tools with upstream's. Values that differ between runs are replaced, and
-//! everything else must be equal.
+//! Normalises the output of command lines, so that tests can compare our tools with upstream's. Values that differ
+//! between runs are replaced, and everything else must be equal.
 
 use crate::Error;
 use crate::client::ctl::{Ctl, Output};
@@ -8,14 +8,16 @@ use crate::client::terminal::PromptReply;
 /// JSON fields and columns whose numbers differ between runs.
 const VARIABLE_FIELDS: [&str; 9] =
     ["cluster_id", "member_id", "leader", "ID", "ClusterID", "MemberID", "Leader", "dbSize", "dbSizeInUse"];
-/// Minimum length of a number that counts as an id. etcd's ids are random numbers of 63 or 64 bits, so almost all of them are at least this
-/// long, both in hex and in decimal. An id in hex can consist of decimal digits only, so the two forms can't be distinguished.
+/// Minimum length of a number that counts as an id. etcd's ids are random numbers of 63 or 64 bits, so almost all of
+/// them are at least this long, both in hex and in decimal. An id in hex can consist of decimal digits only, so the two
+/// forms can't be distinguished.
 const ID_DIGITS: usize = 13;
 
 /// A call in a transcript.
 #[derive(Clone, Copy, Debug)]
 pub struct Step {
-    /// Arguments, separated by spaces. A `_` stands for a space within an argument. Variables can come first, as in a shell.
+    /// Arguments, separated by spaces. A `_` stands for a space within an argument. Variables can come first, as in a
+    /// shell.
     pub line: &'static str,
     pub input: &'static str,
     /// Replies to password prompts. If there are any, the tool runs on a pseudoterminal.
@@ -94,8 +96,8 @@ pub fn difference(part: &str, expected: &str, got: &str) -> String {
     differences
 }
 
-/// Replaces ids, addresses, durations and sizes. Removes the client's log lines and the messages of stty: upstream's tools run stty before
-/// they prompt for a password, and it fails without a terminal.
+/// Replaces ids, addresses, durations and sizes. Removes the client's log lines and the messages of stty: upstream's
+/// tools run stty before they prompt for a password, and it fails without a terminal.
 pub fn normalise(text: &str) -> String {
     let is_noise = |line: &&str| line.starts_with(r#"{"level":"#) || line.starts_with("stty: ");
     text.lines().filter(|line| !is_noise(line)).map(|line| normalise_line(line) + "\n").collect()
@@ -116,7 +118,8 @@ fn normalise_line(line: &str) -> String {
     while let Some(first) = rest.chars().next() {
         let end = if is_part(first) { rest.find(|c| !is_part(c)).unwrap_or(rest.len()) } else { first.len_utf8() };
         let (word, after) = rest.split_at(end);
-        // Colons around a word and the full stop of a sentence don't belong to the word: `"ID":7`, `lease 6a:`, `took 2ms.`
+        // Colons around a word and the full stop of a sentence don't belong to the word: `"ID":7`, `lease 6a:`,
+        // `took 2ms.`
         let bare = word.trim_matches(':').trim_end_matches('.');
         match replacement(bare, field) {
             Some(mark) => out += &word.replace(bare, mark),
@@ -147,8 +150,8 @@ fn replacement(word: &str, field: &str) -> Option<&'static str> {
     }
 }
 
-/// Returns whether the word is a duration in Go's format, such as `1.234ms`, `0.5s` or `2m0.5s`. Whole seconds don't count: both tools
-/// must print the same.
+/// Returns whether the word is a duration in Go's format, such as `1.234ms`, `0.5s` or `2m0.5s`. Whole seconds don't
+/// count: both tools must print the same.
 fn is_duration(word: &str) -> bool {
     let number = |unit: &str| {
         word.strip_suffix(unit).is_some_and(|n| n.starts_with(|c: char| c.is_ascii_digit()) && n.parse::<f64>().is_ok())

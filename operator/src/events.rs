@@ -39,7 +39,8 @@ pub fn find_condition(cluster: &EtcdCluster, decision: &Decision, after: &EtcdCl
     };
     events.extend(type_.map(|type_| event(type_, summary.reason.text(), "Observe", &summary.message, None)));
     for condition_type in [condition::TLS_READY, condition::AUTH_READY] {
-        let find_condition = |status: &EtcdClusterStatus| status.conditions.iter().find(|one| one.type_ == condition_type).cloned();
+        let find_condition =
+            |status: &EtcdClusterStatus| status.conditions.iter().find(|one| one.type_ == condition_type).cloned();
         if let (Some(before), Some(after)) = (find_condition(&before), find_condition(after))
             && (before.reason != after.reason || (after.status == "False" && before.message != after.message))
         {
@@ -50,7 +51,8 @@ pub fn find_condition(cluster: &EtcdCluster, decision: &Decision, after: &EtcdCl
     let failed =
         |status: &EtcdClusterStatus| status.update.clone().filter(|one| one.phase == Some(UpdatePhase::Failed));
     if let (None, Some(UpdateStatus { message: Some(why), .. })) = (failed(&before), failed(after)) {
-        let note = format!("the update of the operator's defaults has failed, and no other cluster will start it: {why}");
+        let note =
+            format!("the update of the operator's defaults has failed, and no other cluster will start it: {why}");
         events.push(event(EventType::Warning, "UpdateFailed", "Observe", &note, None));
     }
     for member in &after.members {

@@ -54,7 +54,8 @@ pub fn lease_name(watched: Option<&str>) -> String {
     watched.map_or_else(|| LEASE_NAME.to_owned(), |watched| format!("{LEASE_NAME}-{watched}"))
 }
 
-/// Waits until this replica holds the Lease. Fails if Kubernetes refuses access to it. Calls `on_standby` whenever another replica holds it.
+/// Waits until this replica holds the Lease. Fails if Kubernetes refuses access to it. Calls `on_standby` whenever
+/// another replica holds it.
 pub async fn acquire(
     client: Client,
     namespace: &str,
@@ -259,8 +260,9 @@ mod tests {
             ("2101-01-01T00:00:00.000000Z", "2101-01-01T00:00:02.000000Z"),
         ] {
             let (mut observer, start) = (LeaseObserver::default(), Instant::now());
-            let mut may_acquire =
-                |found: &LeaseSpec, seconds| observer.may_acquire("second", found, start + Duration::from_secs(seconds));
+            let mut may_acquire = |found: &LeaseSpec, seconds| {
+                observer.may_acquire("second", found, start + Duration::from_secs(seconds))
+            };
             let (before, after) = (held("first", renewed), held("first", again));
             assert!(!may_acquire(&before, 0) && !may_acquire(&before, 14));
             assert!(!may_acquire(&after, 15) && !may_acquire(&after, 29));

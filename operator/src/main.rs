@@ -39,7 +39,8 @@ struct Run {
     /// Container image for members whose EtcdCluster doesn't name an image.
     #[arg(long, env = "QUORATE_IMAGE", value_name = "IMAGE", default_value = concat!("ghcr.io/quorate/quorate:v", env!("CARGO_PKG_VERSION")))]
     image: String,
-    /// Container image for pods that take, record or restore backups. It must contain `quorate-backup`, as this operator's own image does.
+    /// Container image for pods that take, record or restore backups. It must contain `quorate-backup`, as this
+    /// operator's own image does.
     #[arg(long, env = "QUORATE_WORKER_IMAGE", value_name = "IMAGE", default_value = concat!("ghcr.io/quorate/quorate-operator:v", env!("CARGO_PKG_VERSION")))]
     worker_image: String,
     /// Registry mirror, such as `registry.example/mirror`. It replaces `ghcr.io` in the default images.

@@ -80,12 +80,18 @@ async fn run_as_leader(
     let lease = leader_election::lease_name(settings.watch.namespace.as_deref());
     // A standby replica counts as ready.
     let on_standby = || health.set(Readiness::Ready);
-    let acquired = leader_election::acquire(clients.requests.clone(), &namespace, &lease, &settings.watch.identity, on_standby);
+    let acquired =
+        leader_election::acquire(clients.requests.clone(), &namespace, &lease, &settings.watch.identity, on_standby);
     let mut leadership = tokio::select! {
         acquired = acquired => acquired?,
         () = &mut stop => return Ok(()),
     };
-    tracing::info!(identity = settings.watch.identity, namespace, lease, "acquired the Lease; this replica is now the leader");
+    tracing::info!(
+        identity = settings.watch.identity,
+        namespace,
+        lease,
+        "acquired the Lease; this replica is now the leader"
+    );
     health.set(Readiness::Starting);
     metrics.set_leader(true);
     tokio::select! {

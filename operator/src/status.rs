@@ -10,10 +10,10 @@ use crate::crd::status::{EtcdClusterStatus, MemberStatus, Phase, RecoveryStatus,
 use crate::crd::tls::Mode;
 use crate::crd::{EtcdCluster, label};
 use crate::desired::name;
-use crate::observe::{EtcdState, Member, ClusterView, World, pod};
+use crate::observe::{ClusterView, EtcdState, Member, World, pod};
 use crate::plan::membership::{self, quorum_rules};
 use crate::plan::readiness::{self, Readiness};
-use crate::plan::recovery::{migrate, quorum_loss, restore, from_pvcs};
+use crate::plan::recovery::{from_pvcs, migrate, quorum_loss, restore};
 use crate::plan::rollout::{update, version};
 use crate::plan::storage::volume;
 use crate::plan::{self, Decision};
@@ -92,8 +92,8 @@ fn oldest_version(view: &ClusterView) -> Option<String> {
     view.statuses.values().map(|endpoint| endpoint.version.clone()).min_by_key(|version| numbers(version))
 }
 
-/// Rounds a size down to a multiple of a sixteenth of its power of two, and of 16 MiB at least. Otherwise every write to the database would
-/// change the status.
+/// Rounds a size down to a multiple of a sixteenth of its power of two, and of 16 MiB at least. Otherwise every write
+/// to the database would change the status.
 fn rounded(bytes: i64) -> String {
     const MIB: i64 = 1 << 20;
     let mib = (bytes / MIB).max(0);
@@ -191,13 +191,21 @@ fn step(decision: &Decision, before: &EtcdClusterStatus, now: Timestamp) -> Opti
     Some(Step { since: same.map_or(Time(now), |step| step.since.clone()), kind, member, reason })
 }
 
-fn conditions(world: &World, decision: &Decision, view: Option<&ClusterView>, before: &EtcdClusterStatus) -> Vec<Condition> {
+fn conditions(
+    world: &World,
+    decision: &Decision,
+    view: Option<&ClusterView>,
+    before: &EtcdClusterStatus,
+) -> Vec<Condition> {
     let summary = &decision.summary;
     let (ready, voters) = view.map_or((0, 0), |view| (view.ready_voters().len(), view.voters().count()));
-    // Clients are sent only to pods that Kubernetes considers ready, and to a restored cluster only when its first member has joined.
+    // Clients are sent only to pods that Kubernetes considers ready, and to a restored cluster only when its first
+    // member has joined.
     let serving = world.members.iter().filter(|member| !restore::is_provisional(member));
     let has_endpoint = serving.filter_map(|member| member.pod.as_ref()).any(pod::is_ready);
-    let has_quorum = |view: &ClusterView| quorum_rules::can_reconfigure(view) || !membership::unreachable_voters(world, view).is_empty();
+    let has_quorum = |view: &ClusterView| {
+        quorum_rules::can_reconfigure(view) || !membership::unreachable_voters(world, view).is_empty()
+    };
     let has_quorum = view.map_or_else(|| quorum_rules::is_operator_partitioned(world), has_quorum);
     let serves = has_quorum && has_endpoint && !migrate::is_in_progress(&world.cluster);
     let own = view.map_or(0, |view| world.local_voters(view).filter(|entry| view.is_ready(entry.id)).count());
@@ -223,7 +231,8 @@ fn conditions(world: &World, decision: &Decision, view: Option<&ClusterView>, be
     let message = summary.message.as_str();
     let (tls, tls_reason, tls_message) = tls_condition(world);
     let auth = auth_condition(world, before);
-    let auth = auth.as_ref().map(|(is_true, reason, message)| (condition::AUTH_READY, *is_true, *reason, message.as_str()));
+    let auth =
+        auth.as_ref().map(|(is_true, reason, message)| (condition::AUTH_READY, *is_true, *reason, message.as_str()));
     let mut conditions: Vec<Condition> = [
         (condition::AVAILABLE, serves, serving_reason, message),
         (condition::PROGRESSING, changing, summary.reason, message),
@@ -240,7 +249,8 @@ fn conditions(world: &World, decision: &Decision, view: Option<&ClusterView>, be
     .collect();
     // The condition stays as it was if this reconcile didn't check users and roles.
     let has_auth_condition = conditions.iter().any(|condition| condition.type_ == condition::AUTH_READY);
-    let kept = before.conditions.iter().filter(|condition| !has_auth_condition && condition.type_ == condition::AUTH_READY);
+    let kept =
+        before.conditions.iter().filter(|condition| !has_auth_condition && condition.type_ == condition::AUTH_READY);
     conditions.extend(kept.cloned());
     let readiness = readiness_conditions(world, decision, &conditions, &before.conditions);
     conditions.extend(readiness);
@@ -248,7 +258,12 @@ fn conditions(world: &World, decision: &Decision, view: Option<&ClusterView>, be
 }
 
 /// Returns the `Ready` and `Stalled` conditions. `others` are the cluster's other conditions.
-fn readiness_conditions(world: &World, decision: &Decision, others: &[Condition], before: &[Condition]) -> Vec<Condition> {
+fn readiness_conditions(
+    world: &World,
+    decision: &Decision,
+    others: &[Condition],
+    before: &[Condition],
+) -> Vec<Condition> {
     let is_needed = |condition: &&Condition| {
         matches!(condition.type_.as_str(), condition::AVAILABLE | condition::TLS_READY | condition::AUTH_READY)
     };
@@ -330,8 +345,8 @@ pub fn waiting(cluster: &EtcdCluster, reason: Reason, message: &str, now: Timest
     }
 }
 
-/// Returns the previous status with an error in it. If `unknown` is true, the error has lasted so long that the conditions count as
-/// unknown.
+/// Returns the previous status with an error in it. If `unknown` is true, the error has lasted so long that the
+/// conditions count as unknown.
 pub fn with_error(cluster: &EtcdCluster, message: &str, unknown: bool, now: Timestamp) -> EtcdClusterStatus {
     let mut status = cluster.status.clone().unwrap_or_default();
     // A cluster that was ready for an earlier generation isn't ready for this one.
@@ -400,7 +415,11 @@ mod tests {
         let outage = with_error(&sim.cluster, "no response", true, sim.now);
         let find_condition = |type_: &str| outage.conditions.iter().find(|condition| condition.type_ == type_).unwrap();
         for type_ in [condition::AVAILABLE, condition::DEGRADED, condition::QUORUM_HEALTHY, condition::TLS_READY] {
-            assert_eq!((find_condition(type_).status.as_str(), find_condition(type_).reason.as_str()), ("Unknown", "Failing"), "{type_}");
+            assert_eq!(
+                (find_condition(type_).status.as_str(), find_condition(type_).reason.as_str()),
+                ("Unknown", "Failing"),
+                "{type_}"
+            );
         }
         assert_eq!(find_condition(condition::PROGRESSING).status, "False");
         sim.cluster.status = Some(outage.clone());

@@ -25,7 +25,7 @@ use crate::kubernetes::unwatched::Unwatched;
 use crate::metrics::Metrics;
 use crate::observe::cache::{self, Caches, Watches};
 use crate::observe::secrets::SecretCache;
-use crate::reconcile::{self, Context, Error, AuthChecks, RETRY_INTERVAL, UpdateGate};
+use crate::reconcile::{self, AuthChecks, Context, Error, RETRY_INTERVAL, UpdateGate};
 use crate::serve::{Health, Readiness};
 
 /// Number of resources of a kind that are reconciled at the same time.
@@ -133,7 +133,12 @@ fn rollout_triggers(context: Arc<Context>) -> impl Stream<Item = ObjectRef<EtcdC
     stream::repeat(()).then(|()| tokio::time::sleep(ROLLOUT_POLL_INTERVAL)).flat_map(move |()| {
         let fleet = context.fleet();
         stream::iter(
-            context.update_gate.to_wake(&fleet, Timestamp::now()).into_iter().map(ObjectRef::from_obj).collect::<Vec<_>>(),
+            context
+                .update_gate
+                .to_wake(&fleet, Timestamp::now())
+                .into_iter()
+                .map(ObjectRef::from_obj)
+                .collect::<Vec<_>>(),
         )
     })
 }

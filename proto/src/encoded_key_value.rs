@@ -8,8 +8,8 @@ use prost::{
 
 use crate::mvccpb::KeyValue;
 
-/// `mvccpb.KeyValue` in its wire encoding, which is also the form in the store. As a field of a message, it is written and read
-/// without being decoded. A range reply therefore costs only one copy per pair.
+/// `mvccpb.KeyValue` in its wire encoding, which is also the form in the store. As a field of a message, it is written
+/// and read without being decoded. A range reply therefore costs only one copy per pair.
 ///
 /// Two values are equal if their bytes are equal. The same pair may also be encoded with another order of fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -50,8 +50,8 @@ impl Message for EncodedKeyValue {
         buf.put_slice(&self.0);
     }
 
-    /// Appends a field unchanged, which keeps unknown fields. Protobuf passes one field at a time. If a message arrives in two
-    /// parts, the result is the merged message that protobuf requires.
+    /// Appends a field unchanged, which keeps unknown fields. Protobuf passes one field at a time. If a message arrives
+    /// in two parts, the result is the merged message that protobuf requires.
     fn merge_field(
         &mut self,
         tag: u32,

@@ -38,7 +38,8 @@ package!(/** Records of the WAL. */ walpb, "plain", "walpb");
 package!(/** The standard health service. */ health, "both_sides", "grpc.health.v1");
 package!(/** The protocol between members. */ peer, "both_sides", "quorate.peer");
 
-/// `FileDescriptorSet` of etcd's services. It contains the methods with their HTTP paths, the messages, and the comments.
+/// `FileDescriptorSet` of etcd's services. It contains the methods with their HTTP paths, the messages, and the
+/// comments.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/described.bin"));
 
 /// Server-side view of etcd's API, in which `mvccpb.KeyValue` is replaced by [`EncodedKeyValue`].

@@ -3,9 +3,9 @@
 use clap::{Arg, ArgAction, Command};
 use quorate_config::flag::value::parse_bool;
 
-/// Returns the arguments with the subcommand first, such as `start`. Booleans may have a value. A flag with an empty value counts
-/// as not set, unless that value replaces a default. If a flag is repeated, the last value counts, but lists are joined. A list may
-/// end with a comma, and have spaces around its items.
+/// Returns the arguments with the subcommand first, such as `start`. Booleans may have a value. A flag with an empty
+/// value counts as not set, unless that value replaces a default. If a flag is repeated, the last value counts, but
+/// lists are joined. A list may end with a comma, and have spaces around its items.
 pub fn prepare(command: &Command, arguments: &[String]) -> Vec<String> {
     let (mut subcommand, mut flags) = (None, Vec::new());
     let mut words = arguments.iter();

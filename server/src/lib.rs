@@ -1,7 +1,8 @@
-//! Quorate's server: an etcd-compatible key-value store, replicated by Raft. This crate is internal to Quorate's binaries.
+//! Quorate's server: an etcd-compatible key-value store, replicated by Raft. This crate is internal to Quorate's
+//! binaries.
 //!
-//! [`subcommand`] selects the command, [`bootstrap`] prepares a first start, and [`recovery`] handles lost or corrupt data. [`node`] starts and
-//! connects the crates that do the work:
+//! [`subcommand`] selects the command, [`bootstrap`] prepares a first start, and [`recovery`] handles lost or corrupt
+//! data. [`node`] starts and connects the crates that do the work:
 //!
 //! - [`quorate_api`] receives requests.
 //! - [`quorate_consensus`] orders them, and confirms linearizable reads.
@@ -15,5 +16,5 @@ pub mod memory;
 pub mod node;
 pub mod open_files;
 mod own_address;
-pub mod subcommand;
 pub mod recovery;
+pub mod subcommand;

@@ -49,10 +49,11 @@ fn main() -> ExitCode {
     }
 }
 
-/// Disables transparent huge pages. Some systems give them to every process, and a store of small values would then occupy
-/// twice the memory that it uses.
+/// Disables transparent huge pages. Some systems give them to every process, and a store of small values would then
+/// occupy twice the memory that it uses.
 fn disable_huge_pages() {
-    // SAFETY: the call sets a flag of this process and passes no pointers. If it fails, the process only needs more memory.
+    // SAFETY: the call sets a flag of this process and passes no pointers. If it fails, the process only needs more
+    // memory.
     unsafe {
         libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0);
     }
@@ -140,10 +141,14 @@ fn serve(config: Config, notices: &[Notice], threads: usize) -> i32 {
     match outcome {
         Ok((node::ExitReason::Stopped, signal)) => exit_by_signal(signal),
         Ok((node::ExitReason::Removed, _)) => {
-            // The status is 0, as in etcd, because a supervisor that restarts failed processes must not restart this one.
+            // The status is 0, as in etcd, because a supervisor that restarts failed processes must not restart this
+            // one.
             tracing::warn!(target: LOG_TARGET, error = REMOVED_MESSAGE, "server error");
             tracing::warn!(target: LOG_TARGET, "data-dir used by this member must be removed");
-            report_exit_reason(Reason::DataLost, &format!("{REMOVED_MESSAGE}; the data-dir used by this member must be removed"));
+            report_exit_reason(
+                Reason::DataLost,
+                &format!("{REMOVED_MESSAGE}; the data-dir used by this member must be removed"),
+            );
             SUCCESS
         }
         Ok((node::ExitReason::Failed(reason), _)) => {
@@ -163,7 +168,10 @@ fn serve(config: Config, notices: &[Notice], threads: usize) -> i32 {
             tracing::error!(target: LOG_TARGET, error = error.as_ref(), fatal = true, "failed to start the member");
             let is_lost = error.downcast_ref().is_some_and(node::Error::is_loss);
             let reason = if is_lost { Reason::DataLost } else { Reason::Other };
-            report_exit_reason(reason, &format!("failed to start the member: {}", termination_log::chain(error.as_ref())));
+            report_exit_reason(
+                reason,
+                &format!("failed to start the member: {}", termination_log::chain(error.as_ref())),
+            );
             FAILURE
         }
     }

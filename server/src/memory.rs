@@ -1,12 +1,13 @@
-//! Returns freed memory from the allocators to the system. Rust code uses mimalloc, and RocksDB the allocator of the C library.
+//! Returns freed memory from the allocators to the system. Rust code uses mimalloc, and RocksDB the allocator of the C
+//! library.
 
 use std::time::Duration;
 use std::{io, thread};
 
 use quorate_machine::background;
 
-/// Shorter than the allocator's own delay of one second. After this delay, the next thread that frees memory would return all of it, which
-/// takes milliseconds after a large response and would delay other requests.
+/// Shorter than the allocator's own delay of one second. After this delay, the next thread that frees memory would
+/// return all of it, which takes milliseconds after a large response and would delay other requests.
 const PURGE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Sets glibc's mmap threshold, so that freed blocks of at least `bytes` go back to the OS. By default, the threshold
@@ -15,7 +16,8 @@ pub fn set_mmap_threshold(bytes: usize) {
     #[cfg(target_env = "gnu")]
     {
         let bytes = i32::try_from(bytes).unwrap_or(i32::MAX);
-        // SAFETY: the calls only set numbers, and no other thread is running yet. If they fail, the process needs more memory.
+        // SAFETY: the calls only set numbers, and no other thread is running yet. If they fail, the process needs more
+        // memory.
         unsafe {
             libc::mallopt(libc::M_MMAP_THRESHOLD, bytes);
             // Keep glibc's own ratio between the two thresholds. Otherwise it would trim the heap in much smaller

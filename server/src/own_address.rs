@@ -22,14 +22,13 @@ pub async fn listens_at(url: &Url, listening: &[Url]) -> bool {
     }
     let Ok(addresses) = tokio::net::lookup_host((url.host(), url.port())).await else { return true };
     let mut addresses = addresses.peekable();
-    let is_ours = |address: SocketAddr| {
-        listening.iter().any(|own| own.port() == address.port()) && is_local_ip(address.ip())
-    };
+    let is_ours =
+        |address: SocketAddr| listening.iter().any(|own| own.port() == address.port()) && is_local_ip(address.ip());
     addresses.peek().is_none() || addresses.any(is_ours)
 }
 
-/// Returns whether `ip` is an address of this machine. If so, the system also chooses it as the source of a connection to it.
-/// Connecting a UDP socket sends nothing.
+/// Returns whether `ip` is an address of this machine. If so, the system also chooses it as the source of a connection
+/// to it. Connecting a UDP socket sends nothing.
 fn is_local_ip(ip: IpAddr) -> bool {
     let any: IpAddr = if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let source = UdpSocket::bind((any, 0)).and_then(|socket| {

@@ -1,5 +1,5 @@
-//! Measures backups, restores and migrations on the Kubernetes test cluster: how much a backup slows clients, how long each operation takes, and
-//! the recovery point (RPO).
+//! Measures backups, restores and migrations on the Kubernetes test cluster: how much a backup slows clients, how long
+//! each operation takes, and the recovery point (RPO).
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -102,8 +102,10 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     let started = Instant::now();
     let restore = json!({"bootstrap": {"restore": {"backupName": "backup-0"}}});
     create_resource(&site, "EtcdCluster", "restored", &cluster(&restore)).await?;
-    site.until_within("restored", "the data", WAIT_TIMEOUT, |status| status["ready"] == "3/3" && status["phase"] == "Running")
-        .await?;
+    site.until_within("restored", "the data", WAIT_TIMEOUT, |status| {
+        status["ready"] == "3/3" && status["phase"] == "Running"
+    })
+    .await?;
     row("a restore into three members", format!("{:.1} s", started.elapsed().as_secs_f64()));
     site.kubernetes.kubectl(&["delete", "etcdcluster", "restored", "sample"]).await?.success()?;
 
@@ -204,7 +206,8 @@ async fn measure_migration(site: &mut OperatorEnv) -> Result<(f64, Value), Error
         }
     };
     let downtime = tokio::time::timeout(WAIT_TIMEOUT, inside.run(first)).await;
-    downtime.map_err(|_| Error::Unexpected { what: "the new cluster".into(), detail: "it accepts no writes".into() })?
+    downtime
+        .map_err(|_| Error::Unexpected { what: "the new cluster".into(), detail: "it accepts no writes".into() })?
         .map(|downtime| (downtime, lag))
 }
 

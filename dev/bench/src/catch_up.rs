@@ -1,4 +1,5 @@
-//! Measures how long a new member takes to catch up while the cluster serves writes, and how much this slows the writes.
+//! Measures how long a new member takes to catch up while the cluster serves writes, and how much this slows the
+//! writes.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -9,8 +10,8 @@ use etcd_client::{Client, MemberAddOptions};
 use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::resource_usage::ResourceUsage;
 use quorate_e2e::member::Member;
+use quorate_e2e::resource_usage::ResourceUsage;
 use quorate_e2e::wait::{self, Check};
 
 use crate::driver::open_loop::at_fixed_rate;
@@ -89,15 +90,22 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     publish(&table, arguments.output.as_deref())
 }
 
-async fn add_learner(flavour: Flavour, cluster: &mut Cluster, name: &str, rate: u32, samples: &mut Samples) -> Result<(), Error> {
+async fn add_learner(
+    flavour: Flavour,
+    cluster: &mut Cluster,
+    name: &str,
+    rate: u32,
+    samples: &mut Samples,
+) -> Result<(), Error> {
     let leader = cluster.leader().await?;
     let mut clients = Vec::new();
     for _ in 0..CONNECTIONS {
         clients.push(cluster.members()[leader].client().await?);
     }
     let mut client = clients[0].clone();
-    let rss =
-        async |cluster: &mut Cluster| Ok::<u64, Error>(ResourceUsage::from_pid(cluster.member(leader).running()?.pid())?.rss_bytes);
+    let rss = async |cluster: &mut Cluster| {
+        Ok::<u64, Error>(ResourceUsage::from_pid(cluster.member(leader).running()?.pid())?.rss_bytes)
+    };
 
     rustix::fs::sync();
     let write = |number: usize| put(clients[number % clients.len()].clone(), number % KEYS);

@@ -117,10 +117,15 @@ async fn first_write(clients: &[Client], started: Instant) -> Result<Duration, E
             break;
         }
     }
-    Err(Error::Timeout { what: "a write".into(), waited_ms: FAILOVER_TIMEOUT.as_millis(), last: "no write succeeded".into() })
+    Err(Error::Timeout {
+        what: "a write".into(),
+        waited_ms: FAILOVER_TIMEOUT.as_millis(),
+        last: "no write succeeded".into(),
+    })
 }
 
-/// Returns the longest time between two successful writes. Watches for at least `MIN_OBSERVATION`, and until writes succeed again.
+/// Returns the longest time between two successful writes. Watches for at least `MIN_OBSERVATION`, and until writes
+/// succeed again.
 async fn longest_gap(clients: &[Client], started: Instant) -> Result<Duration, Error> {
     const MIN_OBSERVATION: Duration = Duration::from_secs(2);
     let mut tries = FuturesUnordered::new();

@@ -96,7 +96,8 @@ async fn measure_size(keys: u64, rounds: usize) -> Result<Vec<Row>, Error> {
     let count = pair.rounds("a count", "ms", async |cluster| Ok(1000.0 * figures::count(cluster, keys).await?)).await?;
     let watch = pair.rounds("a watch", "ms", async |cluster| watch(cluster, keys).await).await?;
     let compaction = pair.rounds("a compaction", "ms", async |cluster| compaction(cluster, keys).await).await?;
-    let snapshot = pair.rounds("a snapshot", "ms", async |cluster| Ok(1000.0 * figures::save_snapshot(cluster).await?)).await?;
+    let snapshot =
+        pair.rounds("a snapshot", "ms", async |cluster| Ok(1000.0 * figures::save_snapshot(cluster).await?)).await?;
     let start = pair.rounds("a start", "ms", async |cluster| Ok(1000.0 * figures::restart(cluster).await?)).await?;
     pair.once("granting leases", "s", async |cluster| grant(cluster, keys / KEYS_PER_LEASE).await).await?;
     let checks = pair.once("lease checks", "ms/s", async |cluster| figures::idle_cpu(cluster).await).await?;

@@ -102,7 +102,8 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
             let [p99, longest] =
                 [99, 100].map(|percent| rounds.iter().map(|puts| percentile(puts, percent)).collect::<Vec<_>>());
             eprintln!("{}, {flavour}: {longest:.1?} ms", background.label());
-            let _ = writeln!(table, "| {} | {flavour} | {:.2} | {:.1} |", background.label(), median(p99), median(longest));
+            let _ =
+                writeln!(table, "| {} | {flavour} | {:.2} | {:.1} |", background.label(), median(p99), median(longest));
         }
     }
     publish(&table, arguments.output.as_deref())
@@ -155,8 +156,8 @@ fn field(number: u8, value: impl AsRef<[u8]>) -> Vec<u8> {
     [&[number << 3 | 2, value.len() as u8], value].concat()
 }
 
-/// Sends a request and discards the response until it ends. A watch doesn't end by itself, so it is closed after `bytes`
-/// bytes.
+/// Sends a request and discards the response until it ends. A watch doesn't end by itself, so it is closed after
+/// `bytes` bytes.
 async fn read(endpoint: &str, background: Background, bytes: usize) -> Result<(), Error> {
     let range = [field(1, KEY), field(2, KEY_END)].concat();
     let (path, message) = match background {

@@ -14,7 +14,7 @@ use quorate_e2e::binaries::tool;
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 
-use crate::driver::figures::{self, QUOTA, STEP_TIMEOUT, get, ensure_eq};
+use crate::driver::figures::{self, QUOTA, STEP_TIMEOUT, ensure_eq, get};
 use crate::driver::pair::ClusterPair;
 use crate::report::publish::publish;
 use crate::report::rows::table;

@@ -42,8 +42,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
         pair.once("granting the leases and putting their keys", "s", async |cluster| grant(cluster, leases).await)
             .await?,
         pair.once("memory of the largest member", "MiB", async |cluster| figures::resident_mib(cluster)).await?,
-        pair.once("CPU time of all members at rest", "ms/s", async |cluster| figures::idle_cpu(cluster).await)
-            .await?,
+        pair.once("CPU time of all members at rest", "ms/s", async |cluster| figures::idle_cpu(cluster).await).await?,
         pair.rounds("listing all leases", "ms", async |cluster| list(cluster, leases).await).await?,
         pair.rounds("renewals by 1,000 clients", "/s", async |cluster| Ok(renew(cluster).await?.0)).await?,
         pair.rounds("CPU time of 1,000 renewals", "ms", async |cluster| Ok(renew(cluster).await?.1)).await?,

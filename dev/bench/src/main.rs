@@ -109,7 +109,8 @@ impl Bench {
     /// Runs the benchmark, aborting on timeout or Ctrl-C. Processes are stopped and their directories removed either
     /// way.
     async fn run_with_timeout(self, minutes: u32) -> Result<(), Error> {
-        let unfinished = |why: String| Err(Error::Unexpected { what: "the measurement is unfinished".into(), detail: why });
+        let unfinished =
+            |why: String| Err(Error::Unexpected { what: "the measurement is unfinished".into(), detail: why });
         tokio::select! {
             measured = self.measure() => measured,
             () = tokio::time::sleep(Duration::from_secs(60 * u64::from(minutes))) => {

@@ -73,11 +73,13 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     publish(&table, arguments.output.as_deref())
 }
 
-/// Gives the operator a default image that doesn't exist, and waits until all clusters report the failure. Returns a row for the table.
+/// Gives the operator a default image that doesn't exist, and waits until all clusters report the failure. Returns a
+/// row for the table.
 async fn roll_out_missing_image(site: &mut OperatorEnv, clusters: usize) -> Result<String, Error> {
     site.kill().await?;
     site.launch_with(MISSING_IMAGE)?;
-    let reports_failure = |status: &Value| status["message"].as_str().is_some_and(|text| text.contains("it has failed for"));
+    let reports_failure =
+        |status: &Value| status["message"].as_str().is_some_and(|text| text.contains("it has failed for"));
     let list = until(site, "a failed update", WAIT_TIMEOUT, |list| {
         let failed = in_phase(list, "Failed");
         failed > 0 && failed + count(list, reports_failure) >= clusters
@@ -115,7 +117,8 @@ fn manifest(number: usize) -> String {
     )
 }
 
-/// Lists all clusters until `predicate` accepts the list. Pauses between two lists, because each takes the API server some time.
+/// Lists all clusters until `predicate` accepts the list. Pauses between two lists, because each takes the API server
+/// some time.
 async fn until(
     site: &OperatorEnv,
     what: &str,

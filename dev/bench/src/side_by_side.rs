@@ -112,7 +112,8 @@ async fn run(workload: &Workload, cluster: &mut Cluster, scale: f64) -> Result<S
     let summary = Summary::parse(&report).ok_or(Error::Unexpected { what, detail: report })?;
     Ok(Sample {
         summary,
-        cpu_seconds_per_1000: (after.cpu_seconds - before.cpu_seconds) * 1000.0 / (total * workload.responses_per_call) as f64,
+        cpu_seconds_per_1000: (after.cpu_seconds - before.cpu_seconds) * 1000.0
+            / (total * workload.responses_per_call) as f64,
         rss_mib: after.rss_bytes as f64 / f64::from(1 << 20),
     })
 }

@@ -1,4 +1,5 @@
-//! Measures how puts are slowed by token authentication, by the JSON gateway, and by a flood of logins with wrong passwords.
+//! Measures how puts are slowed by token authentication, by the JSON gateway, and by a flood of logins with wrong
+//! passwords.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -73,7 +74,9 @@ impl Pair {
             return self.without_auth.client().await;
         }
         let options = ConnectOptions::new().with_user(USER, PASSWORD);
-        Client::connect(self.with_auth.endpoints(), Some(options)).await.map_err(Error::client("connecting with a user"))
+        Client::connect(self.with_auth.endpoints(), Some(options))
+            .await
+            .map_err(Error::client("connecting with a user"))
     }
 }
 
@@ -96,7 +99,8 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
             samples.flooded_p99_ms.push(p99_of_paced(&mut paced, arguments).await?);
             flood.finish(pair).await?;
             eprintln!(
-                "round {round}, {}: {:.0} puts/s, {:.0} with a token, {:.0} by the gateway; p99 {:.1} ms, flooded {:.1} ms",
+                "round {round}, {}: {:.0} puts/s, {:.0} with a token, {:.0} by the gateway; p99 {:.1} ms, flooded \
+                 {:.1} ms",
                 flavours[at],
                 last(&samples.plain),
                 last(&samples.token),

@@ -12,7 +12,8 @@ use crate::{Verdict, rejected};
 /// Fuzzes a whole configuration. The input has one argument or variable (`ETCD_…=…`) per line. After an empty line, it
 /// has the content of the configuration file.
 ///
-/// An error must fit on one line. Flags that are valid on the command line must be valid as variables, with the same meaning.
+/// An error must fit on one line. Flags that are valid on the command line must be valid as variables, with the same
+/// meaning.
 pub fn sources(input: &[u8]) -> Verdict {
     let text = String::from_utf8_lossy(input);
     let (lines, file) = text.split_once("\n\n").unwrap_or((&text, ""));

@@ -9,7 +9,8 @@ use quorate_format::{contents, snapshot_file};
 
 use crate::Verdict;
 
-/// Offset of the metadata in a meta page, after the page's header. `META_BYTES` is its size, without the checksum that follows it.
+/// Offset of the metadata in a meta page, after the page's header. `META_BYTES` is its size, without the checksum that
+/// follows it.
 const META_OFFSET: usize = 16;
 const META_BYTES: usize = 56;
 /// The smallest page size, so that a small input can have several pages.

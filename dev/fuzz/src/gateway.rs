@@ -42,7 +42,8 @@ pub fn body(input: &[u8]) -> Verdict {
     verdicts.fold(Verdict::Rejected, Verdict::or)
 }
 
-/// Returns the objects of a body that arrives in chunks of this size. Also returns the error if parsing stopped before the end.
+/// Returns the objects of a body that arrives in chunks of this size. Also returns the error if parsing stopped before
+/// the end.
 fn split_objects(body: &[u8], chunk_bytes: usize) -> (Vec<Bytes>, Option<String>) {
     let chunks: Vec<_> = body.chunks(chunk_bytes.max(1)).map(|chunk| Ok(Bytes::copy_from_slice(chunk))).collect();
     let mut objects = ObjectReader::new(Box::pin(stream::iter(chunks)), MAX_BODY_BYTES);
@@ -61,7 +62,8 @@ fn check_message(kind: &MessageDescriptor, message: &DynamicMessage) -> Verdict 
     let text = serde_json::to_vec(&AsJson(message)).expect("what was read can be written");
     let reparsed = json::read(kind.clone(), &text).expect("what was written can be read");
     assert_eq!(reparsed.encode_to_vec(), encoded, "{}", text.escape_ascii());
-    // Protobuf's decoder rejects messages that are nested too deeply. In the server, the client gets this error from the service.
+    // Protobuf's decoder rejects messages that are nested too deeply. In the server, the client gets this error from
+    // the service.
     if let Ok(decoded) = DynamicMessage::decode(kind.clone(), &*encoded) {
         assert_eq!(decoded.encode_to_vec(), encoded);
     }

@@ -1,4 +1,5 @@
-//! Runs one target with libFuzzer, which provides `main` and its own command line. `cargo xtask fuzz` starts this binary.
+//! Runs one target with libFuzzer, which provides `main` and its own command line. `cargo xtask fuzz` starts this
+//! binary.
 
 #![no_main]
 #![allow(clippy::expect_used, reason = "nothing runs without a target")]

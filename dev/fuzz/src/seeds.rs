@@ -91,7 +91,8 @@ fn string_seeds(strings: &[&str]) -> Seeds {
     strings.iter().map(|text| text.as_bytes().to_vec()).collect()
 }
 
-/// Returns configurations: all flags with their defaults from the help text, and examples of flags that can't all be used together.
+/// Returns configurations: all flags with their defaults from the help text, and examples of flags that can't all be
+/// used together.
 fn sources() -> Seeds {
     let help = Command::read(&Sources {
         args: vec!["--help".to_owned()],
@@ -224,7 +225,14 @@ fn peers() -> Seeds {
         (10..).zip(payloads).map(|(index, payload)| peer::LogEntry { term: 2, index, payload: Some(payload) });
     let checksum = Some(peer::RowSum { index: 7, lineage: 1, sum: u64::MAX });
     let heartbeat = Some(peer::Beat { refuses_growth: true, sum: checksum, differs: false, lacks_committed: true });
-    let append = peer::AppendRequest { vote, prev: last, entries: entries.collect(), committed: last, beat: heartbeat, sum: None };
+    let append = peer::AppendRequest {
+        vote,
+        prev: last,
+        entries: entries.collect(),
+        committed: last,
+        beat: heartbeat,
+        sum: None,
+    };
     let conflict = peer::append_response::Result::HigherVote(voted);
     let added = peer::Member { id: 9, peer_urls: vec!["http://10.0.0.3:2380".to_owned()], wants_vote: true };
     let messages = [
@@ -319,7 +327,8 @@ fn pack_pages(pages: &[u8]) -> Vec<u8> {
     pages.chunks(PAGE_BYTES).flat_map(page).collect()
 }
 
-/// Returns the same database with a branch page above the revisions. Normally, this page exists only with hundreds of revisions.
+/// Returns the same database with a branch page above the revisions. Normally, this page exists only with hundreds of
+/// revisions.
 fn deep_database() -> Vec<u8> {
     const LEAF: u64 = 3;
     let mut bytes = database();

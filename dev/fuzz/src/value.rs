@@ -17,7 +17,8 @@ pub fn value(input: &[u8]) -> Verdict {
             plain.push_str(rest);
         }
         let escapes = [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&#39;", "'"), ("&amp;", "&")];
-        let unescaped = escapes.iter().fold(plain, |unescaped, (escape, character)| unescaped.replace(escape, character));
+        let unescaped =
+            escapes.iter().fold(plain, |unescaped, (escape, character)| unescaped.replace(escape, character));
         assert_eq!(&unescaped, text);
     }
     // Every value can be rendered as hex, so only a second format counts as accepted.

@@ -40,7 +40,8 @@ impl Arch {
         }
     }
 
-    /// Returns the command `cargo build` for static, reproducible binaries of this architecture, and installs what it needs.
+    /// Returns the command `cargo build` for static, reproducible binaries of this architecture, and installs what it
+    /// needs.
     pub fn release_build(self, paths: &Paths) -> Result<Command, Failure> {
         let name = self.name();
         let triple = format!("{name}-unknown-linux-gnu");
@@ -62,7 +63,8 @@ impl Arch {
 
         let mut flags = vec!["-Ctarget-feature=+crt-static".to_owned(), format!("-Lnative={}", libraries.display())];
         if self == Arch::Arm {
-            // Here Rust uses GNU ld, which reads each library once. The C++ library comes after the C library and needs more of it.
+            // Here Rust uses GNU ld, which reads each library once. The C++ library comes after the C library and needs
+            // more of it.
             flags.push("-Clink-arg=-Wl,-Bstatic,--start-group,-lc,-lgcc,-lgcc_eh,--end-group".to_owned());
         }
         flags.extend(remapped(paths).map(|(from, to)| format!("--remap-path-prefix={}={to}", from.display())));
@@ -92,10 +94,7 @@ pub fn emulated(paths: &Paths) -> Result<(), Failure> {
     };
     for binary in build::compile(paths, Build::Release(other), &["etcd", "etcdctl", "etcdutl"])? {
         let script = paths.emulated().join(binary.file_name().unwrap_or_default());
-        files::write(
-            &script,
-            format!("#!/bin/sh\nexec qemu-{}-static '{}' \"$@\"\n", other.name(), binary.display()),
-        )?;
+        files::write(&script, format!("#!/bin/sh\nexec qemu-{}-static '{}' \"$@\"\n", other.name(), binary.display()))?;
         std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755))
             .map_err(Failure::io(format!("setting the mode of {}", script.display())))?;
     }

@@ -5,9 +5,9 @@ use std::process::Command;
 
 use serde_json::Value;
 
+use crate::arch::Arch;
 use crate::files;
 use crate::paths::Paths;
-use crate::arch::Arch;
 use crate::run::{self, Failure};
 
 /// All of our binaries, each with its package.

@@ -23,7 +23,8 @@ pub fn write(path: &Path, text: impl AsRef<[u8]>) -> Result<(), Failure> {
     std::fs::write(path, text).map_err(Failure::io(format!("writing {}", path.display())))
 }
 
-/// Copies the file with its permissions, and creates the directory of `to` if that is missing. Returns the number of bytes.
+/// Copies the file with its permissions, and creates the directory of `to` if that is missing. Returns the number of
+/// bytes.
 pub fn copy(from: &Path, to: &Path) -> Result<u64, Failure> {
     to.parent().map_or(Ok(()), create_dir)?;
     std::fs::copy(from, to).map_err(Failure::io(format!("copying {} to {}", from.display(), to.display())))

@@ -1,8 +1,8 @@
-//! Fuzzes the parsers of untrusted input with libFuzzer. Inputs that reach new code are kept in the cache. Inputs that make a target fail
-//! are kept in `dev/fuzz/findings/`, and every test run tries them again.
+//! Fuzzes the parsers of untrusted input with libFuzzer. Inputs that reach new code are kept in the cache. Inputs that
+//! make a target fail are kept in `dev/fuzz/findings/`, and every test run tries them again.
 //!
-//! `dev/scripts/rustc-counting` instruments only the workspace's own crates. This works with a stable compiler and reuses the existing builds
-//! of RocksDB and all other dependencies. cargo-fuzz would compile all of them again.
+//! `dev/scripts/rustc-counting` instruments only the workspace's own crates. This works with a stable compiler and
+//! reuses the existing builds of RocksDB and all other dependencies. cargo-fuzz would compile all of them again.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -80,7 +80,8 @@ impl<'a> Target<'a> {
         let Self { cached, corpus, .. } = self;
         let minimized = ensure_dir(cached.with_extension("fewest"))?;
         let mut command = self.command(&[&minimized, corpus, cached]);
-        // With counters, libFuzzer would also keep inputs that only reach the same code more often. Those stay in the cache.
+        // With counters, libFuzzer would also keep inputs that only reach the same code more often. Those stay in the
+        // cache.
         command.args(["-set_cover_merge=1", "-use_counters=0"]);
         run::run(command)?;
         let replacing = || Failure::io(format!("replacing {}", corpus.display()));

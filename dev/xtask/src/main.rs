@@ -6,13 +6,13 @@
 //! - [`mod@fuzz`] fuzzes the parsers of untrusted input. [`mutants`] runs mutation tests of the simulator.
 //! - [`paths`], [`sources`], [`files`] and [`run`] have the paths, files and commands of all tasks.
 
+mod arch;
 mod build;
 mod files;
 mod fuzz;
 mod mutants;
 mod paths;
 mod prerequisite;
-mod arch;
 mod release;
 mod run;
 mod sources;
@@ -22,11 +22,11 @@ mod verify;
 
 use std::process::ExitCode;
 
+use arch::Arch;
 use build::Build;
 use clap::{Parser, Subcommand};
 use paths::Paths;
 use prerequisite::{azurite, clients, debian, earlier, images, schemathesis, tools};
-use arch::Arch;
 use run::Failure;
 
 #[derive(Parser)]
@@ -48,13 +48,16 @@ enum Task {
         /// Groups to build, such as etcd, helm or kubernetes. All if omitted.
         groups: Vec<String>,
     },
-    /// Builds the test clients for client libraries of other languages, schemathesis and Azurite. Links them in bin/clients/ and bin/tools/.
+    /// Builds the test clients for client libraries of other languages, schemathesis and Azurite. Links them in
+    /// bin/clients/ and bin/tools/.
     Clients,
     /// Bootstraps a Debian root file system for the tests, and links it in bin/tools/.
     Debian,
-    /// Builds archives of the container images from the binaries of `cargo build` and bin/tools/, and links them in bin/images/.
+    /// Builds archives of the container images from the binaries of `cargo build` and bin/tools/, and links them in
+    /// bin/images/.
     Images,
-    /// Builds the binaries of the first release, and the images of earlier releases. Links them in bin/earlier/ and bin/images/.
+    /// Builds the binaries of the first release, and the images of earlier releases. Links them in bin/earlier/ and
+    /// bin/images/.
     Earlier,
     /// Builds the binaries of the previous release, and links them in bin/previous/.
     Previous,
@@ -70,7 +73,8 @@ enum Task {
     },
     /// Checks formatting, clippy, layout rules, dependencies and documentation. Changes nothing.
     Verify,
-    /// Formats the code, applies clippy's suggestions, and writes the generated CRDs, the operator's reference page and the transcripts.
+    /// Formats the code, applies clippy's suggestions, and writes the generated CRDs, the operator's reference page and
+    /// the transcripts.
     Fix,
     /// Fuzzes the parsers of untrusted input, and keeps inputs that make one fail in dev/fuzz/findings/.
     Fuzz(fuzz::Arguments),
@@ -105,7 +109,11 @@ fn perform(task: Task) -> Result<(), Failure> {
         Task::Previous => earlier::previous(&paths),
         Task::Release { archs } => {
             let archs = if archs.is_empty() { Arch::ALL.to_vec() } else { archs };
-            release::build_artifacts(&paths, &archs.into_iter().map(Build::Release).collect::<Vec<_>>(), paths.release())
+            release::build_artifacts(
+                &paths,
+                &archs.into_iter().map(Build::Release).collect::<Vec<_>>(),
+                paths.release(),
+            )
         }
         Task::Test { groups } => test::run(&paths, &groups),
         Task::Verify => verify::verify(&paths),

@@ -22,8 +22,8 @@ pub fn verify(paths: &Paths) -> Result<(), Failure> {
     run::run(run::command(paths, deny, &["check", "--hide-inclusion-graph", "bans", "licenses", "sources"]))
 }
 
-/// Returns the command that runs rustdoc. rustdoc needs the metadata of each crate, which clippy has already produced. Cargo reuses it only
-/// if the environment is the one that cargo-clippy sets. Otherwise it checks every crate again.
+/// Returns the command that runs rustdoc. rustdoc needs the metadata of each crate, which clippy has already produced.
+/// Cargo reuses it only if the environment is the one that cargo-clippy sets. Otherwise it checks every crate again.
 fn documentation(paths: &Paths) -> Command {
     let mut command = cargo(paths, &["doc", "--workspace", "--no-deps"]);
     command.env("RUSTDOCFLAGS", "--deny warnings");
@@ -34,13 +34,13 @@ fn documentation(paths: &Paths) -> Command {
     command
 }
 
-/// Applies clippy's suggestions, writes the generated CRDs, the operator's reference page, the schema of a chart and the transcripts, and
-/// formats the code.
+/// Applies clippy's suggestions, writes the generated CRDs, the operator's reference page, the schema of a chart and
+/// the transcripts, and formats the code.
 pub fn fix(paths: &Paths) -> Result<(), Failure> {
     run::run(cargo(paths, &[&CLIPPY[..], &["--fix", "--allow-dirty", "--allow-staged"]].concat()))?;
     let operator = ["run", "--bin", "quorate-operator", "--"];
     for dir in ["crds", "charts/quorate-operator/files/crds"] {
-        run::run(cargo(paths, &[&operator[..], &["crds", "--folder", dir]].concat()))?;
+        run::run(cargo(paths, &[&operator[..], &["crds", "--dir", dir]].concat()))?;
     }
     for (command, file) in
         [("reference", "docs/operator/reference.md"), ("values-schema", "charts/etcd-cluster/values.schema.json")]

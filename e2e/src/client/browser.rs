@@ -91,7 +91,8 @@ impl Browser {
 
     /// Selects a file in a file input.
     pub async fn select_file(&self, selector: &str, file: &Path) -> Result<(), Error> {
-        self.retry_on_element(Locator::Css(selector), async |field| field.send_keys(&file.to_string_lossy()).await).await
+        self.retry_on_element(Locator::Css(selector), async |field| field.send_keys(&file.to_string_lossy()).await)
+            .await
     }
 
     /// Presses keys one after the other, wherever the focus is.
@@ -108,7 +109,9 @@ impl Browser {
 
     /// Sends a Chrome DevTools Protocol command, for example to emulate another screen size.
     pub async fn command(&self, name: &str, parameters: &Value) -> Result<(), Error> {
-        with_timeout(name, self.client.issue_cmd(DevTools(json!({ "cmd": name, "params": parameters })))).await.map(drop)
+        with_timeout(name, self.client.issue_cmd(DevTools(json!({ "cmd": name, "params": parameters }))))
+            .await
+            .map(drop)
     }
 
     /// Returns the page's visible text, or an empty string while it is loading: keyboard shortcuts and some buttons
@@ -135,7 +138,11 @@ impl Browser {
     }
 
     /// Repeats an action until the element exists and accepts it.
-    async fn retry_on_element(&self, locator: Locator<'_>, action: impl AsyncFn(Element) -> Result<(), CmdError>) -> Result<(), Error> {
+    async fn retry_on_element(
+        &self,
+        locator: Locator<'_>,
+        action: impl AsyncFn(Element) -> Result<(), CmdError>,
+    ) -> Result<(), Error> {
         wait::until(&format!("an action on {locator:?}"), COMMAND_TIMEOUT, async || {
             Ok(match with_timeout("the browser", async { action(self.client.find(locator).await?).await }).await {
                 Ok(()) => Check::Ready(()),

@@ -89,7 +89,11 @@ impl Ctl {
     }
 
     /// Runs the tool on a pseudoterminal and replies to its password prompts.
-    pub async fn run_on_terminal<A: AsRef<OsStr>>(&self, arguments: &[A], prompts: &[PromptReply]) -> Result<Output, Error> {
+    pub async fn run_on_terminal<A: AsRef<OsStr>>(
+        &self,
+        arguments: &[A],
+        prompts: &[PromptReply],
+    ) -> Result<Output, Error> {
         terminal::run(self.command(arguments), prompts).await
     }
 
@@ -121,8 +125,9 @@ impl Ctl {
     fn command<A: AsRef<OsStr>>(&self, arguments: &[A]) -> std::process::Command {
         let mut command = std::process::Command::new(&self.binary);
         command.args(&self.base_arguments).args(arguments);
-        // The developer's environment variables, such as `ETCDCTL_*` or proxy settings, must not affect the tool. Some tools need `HOME`.
-        // Some need `PATH` to start subprocesses: the command that runs under a lock, or stty, which hides a typed password.
+        // The developer's environment variables, such as `ETCDCTL_*` or proxy settings, must not affect the tool. Some
+        // tools need `HOME`. Some need `PATH` to start subprocesses: the command that runs under a lock, or stty, which
+        // hides a typed password.
         command.env_clear().env("HOME", std::env::temp_dir());
         command.env("PATH", std::env::var_os("PATH").unwrap_or_default());
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));

@@ -118,7 +118,9 @@ pub fn normalise_json(value: Value) -> Value {
         Value::String(text) if text.starts_with("http://127.0.0.1:") && text.len() >= ADDRESS_CHARS => {
             Value::from("ADDRESS")
         }
-        Value::String(text) if PARSER_ERROR_PREFIXES.iter().any(|words| text.starts_with(words)) => Value::from("NO REQUEST"),
+        Value::String(text) if PARSER_ERROR_PREFIXES.iter().any(|words| text.starts_with(words)) => {
+            Value::from("NO REQUEST")
+        }
         other => other,
     }
 }
@@ -234,7 +236,12 @@ impl Gateway {
             let body = Body::new(StreamBody::new(body));
             Ok(gateway.request("POST", &owned_path, &[], body).await?.into_body())
         });
-        Stream { path: path.to_owned(), requests: Some(requests), response: ResponseState::Pending(response), buffer: Vec::new() }
+        Stream {
+            path: path.to_owned(),
+            requests: Some(requests),
+            response: ResponseState::Pending(response),
+            buffer: Vec::new(),
+        }
     }
 
     async fn request(

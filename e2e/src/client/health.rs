@@ -33,8 +33,11 @@ pub async fn send(method: &str, address: SocketAddr, path: &str) -> Result<(u16,
 
 async fn send_with(method: &str, address: SocketAddr, path: &str, body: &str) -> Result<(u16, String), Error> {
     let what = format!("{method} http://{address}{path}");
-    let timeout_error = || Error::Timeout { what: what.clone(), waited_ms: REQUEST_TIMEOUT.as_millis(), last: "no response".into() };
-    tokio::time::timeout(REQUEST_TIMEOUT, exchange(method, address, path, body, &what)).await.map_err(|_| timeout_error())?
+    let timeout_error =
+        || Error::Timeout { what: what.clone(), waited_ms: REQUEST_TIMEOUT.as_millis(), last: "no response".into() };
+    tokio::time::timeout(REQUEST_TIMEOUT, exchange(method, address, path, body, &what))
+        .await
+        .map_err(|_| timeout_error())?
 }
 
 async fn exchange(
@@ -71,8 +74,8 @@ pub async fn is_healthy(address: SocketAddr) -> Result<(), String> {
     }
 }
 
-/// Returns whether the response has as many bytes as its `Content-Length` declares. Without that header, the response ends with the
-/// connection.
+/// Returns whether the response has as many bytes as its `Content-Length` declares. Without that header, the response
+/// ends with the connection.
 fn is_complete(response: &[u8]) -> bool {
     let text = String::from_utf8_lossy(response);
     let Some((head, _)) = text.split_once("\r\n\r\n") else { return false };

@@ -112,7 +112,8 @@ impl Scrapes {
         let queries = self.panels.iter().map(|query| {
             let query = query.replace(CLUSTER_SELECTOR, r#"job="etcd""#);
             let query = query.replace("$__rate_interval", &window).replace("$cluster", "etcd");
-            // The comparison removes NaN, which isn't equal to itself. An average without samples is NaN and leaves a panel empty.
+            // The comparison removes NaN, which isn't equal to itself. An average without samples is NaN and leaves a
+            // panel empty.
             format!("count(({query}) == ({query})) > bool 0")
         });
         let metrics = self.metric_names.iter().map(|name| format!(r#"count({name}{{job="etcd"}}) > bool 0"#));

@@ -78,5 +78,8 @@ fn child(process: &str) -> Result<String, Error> {
     let path = format!("/proc/{process}/task/{process}/children");
     let children = std::fs::read_to_string(&path).map_err(Error::io(format!("reading {path}")))?;
     let first = children.split_whitespace().next().map(str::to_owned);
-    first.ok_or_else(|| Error::Unexpected { what: format!("the children of process {process}"), detail: "none".to_owned() })
+    first.ok_or_else(|| Error::Unexpected {
+        what: format!("the children of process {process}"),
+        detail: "none".to_owned(),
+    })
 }

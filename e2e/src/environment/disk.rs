@@ -1,8 +1,8 @@
 //! Injects fsync latency and errors through seccomp.
 //!
-//! The kernel suspends the process at each fsync and fdatasync, but at no other system call, until this module lets it continue: see
-//! seccomp_unotify(2). Attaching `strace` to a running member would stop it at every system call, which uses as much CPU time as the
-//! member itself.
+//! The kernel suspends the process at each fsync and fdatasync, but at no other system call, until this module lets it
+//! continue: see seccomp_unotify(2). Attaching `strace` to a running member would stop it at every system call, which
+//! uses as much CPU time as the member itself.
 
 use std::collections::VecDeque;
 use std::io::{IoSlice, IoSliceMut};
@@ -77,7 +77,8 @@ fn install_seccomp_filter() -> std::io::Result<OwnedFd> {
         instruction(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ALLOW, 0, 0),
     ];
     let bpf = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
-    // `WAIT_KILLABLE_RECV` lets only fatal signals interrupt a suspended sync. Otherwise any signal would restart the sync and its delay.
+    // `WAIT_KILLABLE_RECV` lets only fatal signals interrupt a suspended sync. Otherwise any signal would restart the
+    // sync and its delay.
     let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV;
     // SAFETY: the filter's pointer and length match, and it outlives the calls. The new descriptor has no other owner.
     unsafe {

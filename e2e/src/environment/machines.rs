@@ -1,4 +1,5 @@
-//! A cluster whose members run on separate simulated machines. Packets between two machines can be lost, and a disk can be slow.
+//! A cluster whose members run on separate simulated machines. Packets between two machines can be lost, and a disk can
+//! be slow.
 //!
 //! ```text
 //! this thread ── bridge ─┬─ member 0
@@ -21,7 +22,7 @@ use crate::Error;
 use crate::binaries::Flavour;
 use crate::client::health;
 use crate::environment::disk::Disk;
-use crate::kubernetes::sandbox::{SandboxKind, Sandbox};
+use crate::kubernetes::sandbox::{Sandbox, SandboxKind};
 use crate::member::connect;
 use crate::process::Process;
 use crate::wait::{self, Check};
@@ -35,7 +36,8 @@ ip link add members type bridge
 ip address add 10.201.0.1/24 dev members
 ip link set members up";
 
-/// Simulated machines and their members. Dropping this value kills the members, then their machines, and removes the directory.
+/// Simulated machines and their members. Dropping this value kills the members, then their machines, and removes the
+/// directory.
 #[derive(Debug)]
 pub struct Machines {
     machines: Vec<Machine>,
@@ -60,8 +62,8 @@ pub struct Member {
 }
 
 impl Machines {
-    /// Creates the machines, but starts no member. Moves this thread into the machines' network. All connections, processes and threads
-    /// that this thread starts later are in that network too.
+    /// Creates the machines, but starts no member. Moves this thread into the machines' network. All connections,
+    /// processes and threads that this thread starts later are in that network too.
     pub async fn prepare(flavour: Flavour, size: usize, flags: &[&str]) -> Result<Machines, Error> {
         let dir = tempfile::Builder::new()
             .prefix("quorate-e2e-")
@@ -163,9 +165,10 @@ impl Machines {
         let Some(member) = self.machines[at].member.take() else { return Ok(()) };
         // A process in an intercepted fsync exits only once that returns. Don't block this thread's other tasks
         // meanwhile.
-        tokio::task::spawn_blocking(|| member.process.kill())
-            .await
-            .map_err(|error| Error::Unexpected { what: format!("the task that kills m{at}"), detail: error.to_string() })?
+        tokio::task::spawn_blocking(|| member.process.kill()).await.map_err(|error| Error::Unexpected {
+            what: format!("the task that kills m{at}"),
+            detail: error.to_string(),
+        })?
     }
 
     /// Drops all later packets from machine `from` to machine `to`.

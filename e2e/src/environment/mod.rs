@@ -1,10 +1,10 @@
 //! Networks, disks and root directories that a test controls.
 
+pub mod chroot;
 pub mod debian;
 pub mod disk;
 pub mod link;
 pub mod machines;
 pub(crate) mod namespace;
 pub mod network;
-pub mod chroot;
 pub mod volume;

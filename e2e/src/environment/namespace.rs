@@ -11,8 +11,8 @@ use crate::wait::{self, Check};
 
 const SETUP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Creates namespaces that exist as long as the returned process. `kinds` are options of `unshare`. `setup` is a shell command that runs
-/// first in the namespaces, with `argument` as `$1`.
+/// Creates namespaces that exist as long as the returned process. `kinds` are options of `unshare`. `setup` is a shell
+/// command that runs first in the namespaces, with `argument` as `$1`.
 pub async fn hold(
     what: &str,
     kinds: &[&str],

@@ -1,5 +1,5 @@
-//! File systems in a separate mount namespace. They have a fixed size that a test can fill, report their size in an unusual
-//! way, or are read-only.
+//! File systems in a separate mount namespace. They have a fixed size that a test can fill, report their size in an
+//! unusual way, or are read-only.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -34,7 +34,8 @@ impl Volume {
         Ok(Volume { holder })
     }
 
-    /// Creates an ext4 file system on which all free blocks, about 1 GiB, are reserved for root. Needs root and loop devices.
+    /// Creates an ext4 file system on which all free blocks, about 1 GiB, are reserved for root. Needs root and loop
+    /// devices.
     pub async fn reserved_for_root(dir: &Path) -> Result<Volume, Error> {
         let setup = r#"truncate --size=2G "$1" && mkfs.ext4 -q -m 50 -E lazy_itable_init,lazy_journal_init "$1" &&
             mount -o loop,noinit_itable "$1" /mnt &&

@@ -85,7 +85,8 @@ impl Call {
         }
     }
 
-    /// Returns whether the response must be consistent with real time. Only a serializable read may return an old value.
+    /// Returns whether the response must be consistent with real time. Only a serializable read may return an old
+    /// value.
     pub fn is_linearizable(&self) -> bool {
         !matches!(self, Call::Get { serializable: true, .. })
     }

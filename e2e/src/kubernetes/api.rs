@@ -48,9 +48,14 @@ impl Api {
     /// Sends a request and returns the status code and body. A body that isn't JSON is returned as a string.
     pub async fn call(&self, method: Method, path: &str, body: Option<&Value>) -> Result<(u16, Value), Error> {
         let what = format!("{method} {path}");
-        let timeout_error =
-            || Error::Timeout { what: what.clone(), waited_ms: REQUEST_TIMEOUT.as_millis(), last: "no response".into() };
-        tokio::time::timeout(REQUEST_TIMEOUT, self.exchange(method, path, body, &what)).await.map_err(|_| timeout_error())?
+        let timeout_error = || Error::Timeout {
+            what: what.clone(),
+            waited_ms: REQUEST_TIMEOUT.as_millis(),
+            last: "no response".into(),
+        };
+        tokio::time::timeout(REQUEST_TIMEOUT, self.exchange(method, path, body, &what))
+            .await
+            .map_err(|_| timeout_error())?
     }
 
     async fn exchange(

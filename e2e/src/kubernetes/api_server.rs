@@ -116,7 +116,11 @@ impl ApiServer {
             Ok((code, json.unwrap_or_else(|_| Value::String(String::from_utf8_lossy(&bytes).into_owned()))))
         };
         tokio::time::timeout(REQUEST_TIMEOUT, exchange).await.unwrap_or_else(|_| {
-            Err(Error::Timeout { what: what.clone(), waited_ms: REQUEST_TIMEOUT.as_millis(), last: "no response".into() })
+            Err(Error::Timeout {
+                what: what.clone(),
+                waited_ms: REQUEST_TIMEOUT.as_millis(),
+                last: "no response".into(),
+            })
         })
     }
 

@@ -11,7 +11,8 @@ pub const IMAGES: [Image; 2] = [Image::Versitygw, Image::Debug];
 pub const KEY_ID: &str = "quorate";
 pub const KEY: &str = "not-a-secret";
 
-/// Manifest of the store. The bucket is a directory in its pod, and the container `shell` can access the same directory.
+/// Manifest of the store. The bucket is a directory in its pod, and the container `shell` can access the same
+/// directory.
 pub const MANIFEST: &str = r#"
 apiVersion: v1
 kind: Secret

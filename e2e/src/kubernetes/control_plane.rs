@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use super::credentials::{Credentials, User};
 use super::api::Api;
+use super::credentials::{Credentials, User};
 use super::network::{self, IpFamily};
 use super::sandbox::Sandbox;
 use crate::binaries::tool;
@@ -63,7 +63,12 @@ impl ControlPlane {
     /// Kills the API server and the controller manager, and restarts them after `downtime`, as if their machine had
     /// rebooted. A controller manager left running would exit if it had just started. Otherwise it would back off
     /// exponentially, up to 1000 s, and meanwhile new pods would get no EndpointSlice or DNS name.
-    pub(super) async fn interrupt(&mut self, sandbox: &Sandbox, credentials: &Credentials, downtime: Duration) -> Result<(), Error> {
+    pub(super) async fn interrupt(
+        &mut self,
+        sandbox: &Sandbox,
+        credentials: &Credentials,
+        downtime: Duration,
+    ) -> Result<(), Error> {
         self.kill("kube-controller-manager")?;
         self.kill("kube-apiserver")?;
         tokio::time::sleep(downtime).await;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::network::{self, IpStack};
 use crate::Error;
-use crate::certs::{TestCa, IssuedCert, CertSpec};
+use crate::certs::{CertSpec, IssuedCert, TestCa};
 
 /// Credentials with which the Kubernetes components authenticate each other.
 #[derive(Debug)]

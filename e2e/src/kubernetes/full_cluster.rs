@@ -1,5 +1,5 @@
-//! A complete Kubernetes cluster: a control plane and nodes that run pods. It has its own Linux namespaces and a temporary
-//! directory.
+//! A complete Kubernetes cluster: a control plane and nodes that run pods. It has its own Linux namespaces and a
+//! temporary directory.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -10,9 +10,9 @@ use futures::future::try_join_all;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::credentials::{Credentials, User};
 use super::api::{Api, is_true};
 use super::control_plane::ControlPlane;
+use super::credentials::{Credentials, User};
 use super::datastore::{Datastore, Members};
 use super::dns;
 use super::netns::NetnsRuntime;
@@ -20,7 +20,7 @@ use super::network::{self, IpStack};
 use super::node::image::Image;
 use super::node::volumes::Provisioner;
 use super::node::{self, Node};
-use super::sandbox::{SandboxKind, Sandbox, run};
+use super::sandbox::{Sandbox, SandboxKind, run};
 use crate::binaries::{plugin, tool};
 use crate::client::ctl::{Ctl, Output};
 use crate::{Error, wait};
@@ -199,7 +199,11 @@ impl Kubernetes {
     pub fn plugin(&self, kubeconfig: &Path) -> Result<Ctl, Error> {
         let plugin = plugin()?;
         let path = format!("PATH={}", plugin.parent().unwrap_or(&plugin).display());
-        Ok(self.with_kubeconfig(kubeconfig).argument(path).argument(tool("kubectl")?.to_string_lossy()).argument("quorate"))
+        Ok(self
+            .with_kubeconfig(kubeconfig)
+            .argument(path)
+            .argument(tool("kubectl")?.to_string_lossy())
+            .argument("quorate"))
     }
 
     /// Returns a third-party tool that runs in the control plane's network as the administrator.

@@ -5,25 +5,25 @@
 //! - [`credentials`], [`api`]: its credentials, and HTTP calls to it.
 //! - [`operator_env`], [`bucket`], [`openshift`]: add the operator, an S3 store, or OpenShift's rules for pods.
 
-pub mod credentials;
 pub mod api;
 pub mod api_server;
 pub mod bucket;
 pub mod control_plane;
+pub mod credentials;
 pub mod datastore;
 mod dns;
+pub mod full_cluster;
 mod netns;
 mod network;
 pub mod node;
 pub mod openshift;
 pub mod operator_env;
 pub mod sandbox;
-pub mod full_cluster;
 
 pub use api_server::{ApiServer, Watch};
 pub use datastore::Datastore;
+pub use full_cluster::Kubernetes;
 pub use netns::NetnsRuntime;
 pub use network::IpStack;
 pub use node::image::Image;
 pub use operator_env::OperatorEnv;
-pub use full_cluster::Kubernetes;

@@ -53,10 +53,10 @@ impl NetnsRuntime {
 
     /// Runs a future in the network and returns its result.
     pub async fn run<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> Result<T, Error> {
-        self.handle
-            .spawn(future)
-            .await
-            .map_err(|error| Error::Unexpected { what: "a task in the network namespace failed".into(), detail: error.to_string() })
+        self.handle.spawn(future).await.map_err(|error| Error::Unexpected {
+            what: "a task in the network namespace failed".into(),
+            detail: error.to_string(),
+        })
     }
 }
 

@@ -12,7 +12,8 @@ use crate::wait::{self, Check};
 
 const POLICY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// First of the 10,000 user and group ids that the namespaces may use. OpenShift gives each namespace a range of its own.
+/// First of the 10,000 user and group ids that the namespaces may use. OpenShift gives each namespace a range of its
+/// own.
 pub const FIRST_ID: u64 = 1_000_650_000;
 
 /// The CRD makes tools such as Helm detect OpenShift.
@@ -98,7 +99,8 @@ pub async fn enforce(kubernetes: &Kubernetes) -> Result<(), Error> {
     kubernetes.api().until("OpenShift's API", POLICY_TIMEOUT, "/apis", is_known).await.map(drop)
 }
 
-/// Returns the user id that a pod with this security context would get, or `None` if it would get no id or Kubernetes refuses the pod.
+/// Returns the user id that a pod with this security context would get, or `None` if it would get no id or Kubernetes
+/// refuses the pod.
 async fn probe(kubernetes: &Kubernetes, context: Value) -> Result<Option<u64>, Error> {
     let spec = json!({"containers": [{"name": "any", "image": "any"}], "securityContext": context});
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "probe"}, "spec": spec});

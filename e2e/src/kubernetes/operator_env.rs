@@ -13,12 +13,12 @@ use tokio::task::JoinHandle;
 
 use super::api::{Api, is_true};
 use super::network::host;
-use super::{Datastore, Image, NetnsRuntime, Kubernetes};
+use super::{Datastore, Image, Kubernetes, NetnsRuntime};
 use crate::Error;
 use crate::binaries::{self, Flavour};
-use crate::resource_usage::ResourceUsage;
 use crate::history::Dialer;
 use crate::process::Process;
+use crate::resource_usage::ResourceUsage;
 use crate::wait::{self, Check};
 
 /// Timeout for adding or removing members on a busy machine.
@@ -65,7 +65,8 @@ enum OperatorMode {
 const OPERATOR: [&str; 2] = ["--namespace=quorate-system", "--selector=app.kubernetes.io/name=quorate-operator"];
 
 impl OperatorEnv {
-    /// Starts a Kubernetes cluster and installs the operator with helm, as users do. Members run the server of this flavour.
+    /// Starts a Kubernetes cluster and installs the operator with helm, as users do. Members run the server of this
+    /// flavour.
     pub async fn install(nodes: usize, flavour: Flavour, datastore: Datastore) -> Result<OperatorEnv, Error> {
         let image = Image::server(flavour);
         let builder = Kubernetes::builder().nodes(nodes).datastore(datastore);
@@ -117,8 +118,8 @@ impl OperatorEnv {
         Ok(())
     }
 
-    /// Starts an additional operator. It takes part in leader election, and serves health and metrics at this port in the
-    /// control plane's network.
+    /// Starts an additional operator. It takes part in leader election, and serves health and metrics at this port in
+    /// the control plane's network.
     pub fn replica(&self, name: &str, port: u16) -> Result<Process, Error> {
         let mut command = self.kubernetes.command(&binaries::operator()?);
         command.args(["run", "--image", &self.image.name(), "--lease-namespace", "default", "--identity", name]);

@@ -16,8 +16,9 @@ const SANDBOX_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
-/// Shell script for cgroup v1. It creates the cgroup `$0` for each controller and joins it, then runs `unshare` with its arguments. Each
-/// machine needs its own root cgroup: a kubelet treats every container as its own if it can see the container's cgroup.
+/// Shell script for cgroup v1. It creates the cgroup `$0` for each controller and joins it, then runs `unshare` with
+/// its arguments. Each machine needs its own root cgroup: a kubelet treats every container as its own if it can see the
+/// container's cgroup.
 const JOIN_V1: &str = r#"
 for controller in /sys/fs/cgroup/*/; do
   [ -e "$controller/cgroup.procs" ] || continue
@@ -29,8 +30,8 @@ for controller in /sys/fs/cgroup/*/; do
 done
 exec unshare --cgroup "$@"
 "#;
-/// The same for cgroup v2, where only a cgroup without processes can give controllers to its children. So the script stays in `$0` just
-/// long enough to make it the root of a namespace, and then moves to the leaf `init`.
+/// The same for cgroup v2, where only a cgroup without processes can give controllers to its children. So the script
+/// stays in `$0` just long enough to make it the root of a namespace, and then moves to the leaf `init`.
 const JOIN_V2: &str = r#"
 mkdir -p "/sys/fs/cgroup/$0/init"
 echo $$ >"/sys/fs/cgroup/$0/cgroup.procs"
@@ -39,8 +40,8 @@ exec unshare --cgroup sh -ec '
   for controller in $(cat "$0/cgroup.controllers"); do echo "+$controller" >"$0/cgroup.subtree_control"; done
   exec unshare "$@"' "/sys/fs/cgroup/$0" "$@"
 "#;
-/// Shell script for cgroup v2 that runs a command in the machine's leaf. With the mount option `nsdelegate`, which systemd sets, runc
-/// couldn't move a process into a container's cgroup from outside the namespace's root.
+/// Shell script for cgroup v2 that runs a command in the machine's leaf. With the mount option `nsdelegate`, which
+/// systemd sets, runc couldn't move a process into a container's cgroup from outside the namespace's root.
 const ENTER_V2: &str = r#"echo $$ >"/sys/fs/cgroup/$0/init/cgroup.procs"; exec "$@""#;
 /// Shell script that mounts the cgroups `$0` in place of the root cgroups, so that only they are visible.
 const MOUNT_CGROUPS: &str = r#"
@@ -150,10 +151,8 @@ impl Sandbox {
             let children = format!("/proc/{pid}/task/{pid}/children");
             let listed = std::fs::read_to_string(&children).map_err(Error::io(format!("reading {children}")))?;
             for child in listed.split_whitespace().filter_map(|child| child.parse().ok()).filter_map(Pid::from_raw) {
-                kill_process(child, Signal::KILL).map_err(|errno| Error::Io {
-                    what: "killing PID 1 of a machine".into(),
-                    source: errno.into(),
-                })?;
+                kill_process(child, Signal::KILL)
+                    .map_err(|errno| Error::Io { what: "killing PID 1 of a machine".into(), source: errno.into() })?;
             }
             self.holder.wait()?;
         }

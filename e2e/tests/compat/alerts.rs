@@ -120,7 +120,8 @@ async fn wait_for_no_leader(scrapes: &mut Scrapes, member: &str) {
 #[tokio::test]
 #[ignore = "needs tools"]
 async fn alerts_fire_on_quorum_loss_and_failed_proposals() {
-    let mut cluster = cluster_builder(3).flag("--heartbeat-interval=20").flag("--election-timeout=200").start().await.unwrap();
+    let mut cluster =
+        cluster_builder(3).flag("--heartbeat-interval=20").flag("--election-timeout=200").start().await.unwrap();
     let mut clients = Vec::new();
     for _ in 0..20 {
         // The clients have no timeout, so that the requests time out on the server.
@@ -203,7 +204,8 @@ async fn alerts_fire_on_high_grpc_error_rate() {
 #[ignore = "needs tools"]
 async fn alerts_fire_on_high_peer_and_request_latency() {
     // The Raft timeouts are tuned for the 240 ms round trip, so that no election fires other alerts.
-    let mut cluster = cluster_builder(3).flag("--heartbeat-interval=400").flag("--election-timeout=4000").prepare().unwrap();
+    let mut cluster =
+        cluster_builder(3).flag("--heartbeat-interval=400").flag("--election-timeout=4000").prepare().unwrap();
     let mut links = Vec::new();
     let mut initial = Vec::new();
     for at in 0..3 {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use quorate_e2e::binaries::{Flavour, client};
-use quorate_e2e::certs::{TestCa, CertSpec};
+use quorate_e2e::certs::{CertSpec, TestCa};
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 use tokio::process::Command;

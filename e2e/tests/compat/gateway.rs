@@ -312,7 +312,8 @@ async fn client_cert_with_cn_is_rejected_when_auth_is_enabled() {
             let response = curl.run(&[format!("{url}{path}").as_str(), "-d", body]).await.unwrap().success().unwrap();
             assert!(response.ends_with("200"), "{path}: {response}");
         }
-        responses.push(curl.run(&[format!("{url}/v3/auth/status").as_str(), "-d", ""]).await.unwrap().success().unwrap());
+        responses
+            .push(curl.run(&[format!("{url}/v3/auth/status").as_str(), "-d", ""]).await.unwrap().success().unwrap());
     }
     assert_eq!(responses[1], responses[0]);
     assert!(responses[0].ends_with("400"), "{}", responses[0]);

@@ -1,6 +1,6 @@
 //! Sends the same requests to our JSON gateway and upstream's. Status, content type and body must be the same.
 
-use quorate_e2e::client::gateway::{Step, start_both, with_method, post};
+use quorate_e2e::client::gateway::{Step, post, start_both, with_method};
 
 /// KV requests, with field names and numbers in every accepted JSON spelling.
 const KV: &[Step] = &[

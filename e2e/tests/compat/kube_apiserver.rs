@@ -147,8 +147,7 @@ async fn kube_apiserver_survives_leader_failover() {
 
     // Without its watch cache, this API server reads every page and count from the cluster.
     let flags = ["--watch-cache=false"];
-    let mut uncached =
-        ApiServer::start(&cluster.endpoints(), &dir, "kube-apiserver-uncached", &flags).await.unwrap();
+    let mut uncached = ApiServer::start(&cluster.endpoints(), &dir, "kube-apiserver-uncached", &flags).await.unwrap();
     let listed = list(&uncached, OBJECTS + others).await;
     uncached.check_running().unwrap();
     drop(uncached);

@@ -2,7 +2,7 @@
 //! against Quorate.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
 
-mod rbac;
+mod alerts;
 mod bad_input;
 mod clients;
 mod coredns;
@@ -12,6 +12,6 @@ mod kube_apiserver;
 mod log_lines;
 mod metrics;
 mod openapi;
-mod alerts;
+mod rbac;
 mod surface;
 mod tools;

@@ -50,7 +50,10 @@ macro_rules! rpc {
     };
     ($caller:expr, $client:ident.$method:ident, $message:expr, $shown:expr) => {
         format_result(
-            $client::new($caller.channel.clone()).$method($caller.request($message)).await.map(tonic::Response::into_inner),
+            $client::new($caller.channel.clone())
+                .$method($caller.request($message))
+                .await
+                .map(tonic::Response::into_inner),
             $shown,
         )
     };
@@ -237,7 +240,8 @@ async fn call_maintenance(caller: &Caller, transcript: &mut Transcript) {
     transcript.add("hash of keys", rpc!(caller, MaintenanceClient.hash_kv, pb::HashKvRequest { revision: 0 }));
     transcript.add("move leader", rpc!(caller, MaintenanceClient.move_leader, pb::MoveLeaderRequest { target_id: 1 }));
     let snapshot = async {
-        let chunks = MaintenanceClient::new(caller.channel.clone()).snapshot(caller.request(pb::SnapshotRequest {})).await?;
+        let chunks =
+            MaintenanceClient::new(caller.channel.clone()).snapshot(caller.request(pb::SnapshotRequest {})).await?;
         chunks.into_inner().message().await
     };
     transcript.add("snapshot", format_result(snapshot.await, |chunk| format!("{}", chunk.is_some())));

@@ -176,7 +176,8 @@ async fn compatibility_doc_lists_exactly_all_differences_from_etcd() {
     let page = std::fs::read_to_string(&file).unwrap();
     let mut updated = page.clone();
     for (name, differences) in &tables {
-        updated = surface::with_table(&updated, name, differences).unwrap_or_else(|| panic!("the page has no table {name}"));
+        updated =
+            surface::with_table(&updated, name, differences).unwrap_or_else(|| panic!("the page has no table {name}"));
     }
     if std::env::var_os("QUORATE_WRITE_PAGE").is_some() {
         std::fs::write(&file, &updated).unwrap();

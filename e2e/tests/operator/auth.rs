@@ -1,4 +1,5 @@
-//! Checks the users and roles that an `EtcdCluster` declares. Each client must have exactly its declared permissions across membership changes, password changes and restores.
+//! Checks the users and roles that an `EtcdCluster` declares. Each client must have exactly its declared permissions
+//! across membership changes, password changes and restores.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -13,7 +14,7 @@ use quorate_e2e::wait::{self, Check};
 use serde_json::{Value, json};
 
 use crate::support::etcdctl;
-use crate::support::namespace::{Namespace, is_current, items, resource, single_member_spec, condition_fields, text};
+use crate::support::namespace::{Namespace, condition_fields, is_current, items, resource, single_member_spec, text};
 
 const API: &str = "/apis/quorate.io/v1alpha1/namespaces/default";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
@@ -202,8 +203,8 @@ async fn restore_keeps_users_and_secrets_override_their_passwords() {
     let good = env.kubernetes.api().until("a backup", CONVERGE_TIMEOUT, &path, is_over).await.unwrap();
     assert_eq!(good["status"]["phase"], "Completed", "{good:#}");
 
-    // The restored data has authentication enabled, although the spec doesn't declare it. The operator must be able to manage the members
-    // anyway.
+    // The restored data has authentication enabled, although the spec doesn't declare it. The operator must be able to
+    // manage the members anyway.
     let restored = cluster("again", json!({"bootstrap": {"restore": {"backupName": "good"}}}));
     apply(&env, &restored).await;
     env.wait_running("again", 1).await.unwrap();

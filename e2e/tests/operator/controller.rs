@@ -35,8 +35,8 @@ async fn wait_for_reconcile(netns: &NetnsRuntime) {
     .unwrap();
 }
 
-/// Returns the number of requests that the API server has counted, by verb and resource. Includes only resources that the operator creates.
-/// Leases and watches are left out, because an idle operator uses them too.
+/// Returns the number of requests that the API server has counted, by verb and resource. Includes only resources that
+/// the operator creates. Leases and watches are left out, because an idle operator uses them too.
 async fn requests(env: &OperatorEnv) -> BTreeMap<String, u64> {
     let text = env.kubernetes.kubectl(&["get", "--raw", "/metrics"]).await.unwrap().success().unwrap();
     let kinds = [
@@ -114,7 +114,9 @@ async fn idle_operator_writes_nothing_and_reverts_drift() {
         let object = api.expect(Method::GET, path, None).await.unwrap();
         let (uid, value) = (object["metadata"]["uid"].clone(), object.pointer(field).unwrap().clone());
         api.expect(Method::PATCH, path, Some(&edit)).await.unwrap();
-        api.until("an edit undone", CONVERGE_TIMEOUT, path, |object| object.pointer(field) == Some(&value)).await.unwrap();
+        api.until("an edit undone", CONVERGE_TIMEOUT, path, |object| object.pointer(field) == Some(&value))
+            .await
+            .unwrap();
         api.expect(Method::DELETE, path, None).await.unwrap();
         let is_new =
             |object: &Value| object["metadata"]["uid"] != uid && object["metadata"]["deletionTimestamp"].is_null();

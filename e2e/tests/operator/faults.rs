@@ -139,8 +139,8 @@ async fn full_volume_is_reported_while_other_members_serve() {
     let fill = ["exec", follower, "-c", "shell", "--", "dd", "if=/dev/zero", "of=/data/filler", "bs=1M"];
     let filled = env.kubernetes.kubectl(&fill).await.unwrap();
     assert!(filled.code != 0 && filled.stderr.contains("No space left"), "{filled:?}");
-    // The member has preallocated its WAL, so it takes a while until it fails. Clients that were connected to it then use another
-    // member.
+    // The member has preallocated its WAL, so it takes a while until it fails. Clients that were connected to it then
+    // use another member.
     let dial = env.dial("sample").await.unwrap();
     let puts = async move {
         for number in 0..100 {
@@ -224,7 +224,8 @@ async fn deleted_objects_are_recreated_or_reported() {
     velero::until_all_have_owners(namespace).await;
     assert_eq!(etcdctl(&env.kubernetes, "sample", "default", &["get", "greeting"]).await, "greeting\nhello\n");
 
-    // Deletes the cluster during a change. A new cluster with the same name must start empty, but the old PVCs are kept.
+    // Deletes the cluster during a change. A new cluster with the same name must start empty, but the old PVCs are
+    // kept.
     env.patch_spec("sample", json!({"replicas": 5})).await.unwrap();
     env.until("sample", "a fourth member", |status| status["members"].as_array().is_some_and(|all| all.len() > 3))
         .await

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::scenarios;
 use crate::support::extremes::SpecMutator;
 use crate::support::namespace::{
-    Namespace, condition, is_current, items, one_shot_schedule, plural, resource, single_member_spec, text, backup_spec,
+    Namespace, backup_spec, condition, is_current, items, one_shot_schedule, plural, resource, single_member_spec, text,
 };
 
 /// Default seed of the generated objects. `QUORATE_E2E_SEED` overrides it.
@@ -108,7 +108,8 @@ async fn generate(namespace: Namespace<'_>, kind: &str, valid: &[Value], seed: u
     }
 }
 
-/// Fills a namespace with generated objects. They refer to a running cluster and its backup, so that the operator acts on them.
+/// Fills a namespace with generated objects. They refer to a running cluster and its backup, so that the operator acts
+/// on them.
 async fn fill(kubernetes: &Kubernetes, seed: u64) -> Namespace<'_> {
     let namespace = Namespace::create(kubernetes, "generated").await;
     let id = namespace.cluster("sample", json!({})).await["status"]["clusterId"].take();
@@ -118,9 +119,18 @@ async fn fill(kubernetes: &Kubernetes, seed: u64) -> Namespace<'_> {
     let member =
         json!({"cluster": "generated-0", "begins": "Joined", "peerUrl": "https://a.invalid:2380", "token": "a"});
     for (kind, valid) in [
-        ("EtcdCluster", vec![single_member_spec(json!({})), single_member_spec(json!({"bootstrap": {"restore": origin}}))]),
+        (
+            "EtcdCluster",
+            vec![single_member_spec(json!({})), single_member_spec(json!({"bootstrap": {"restore": origin}}))],
+        ),
         ("EtcdBackup", vec![backup_spec(json!({}))]),
-        ("EtcdBackupSchedule", vec![one_shot_schedule(json!({})), one_shot_schedule(json!({"recorder": {}, "retention": {"keepLast": 1}}))]),
+        (
+            "EtcdBackupSchedule",
+            vec![
+                one_shot_schedule(json!({})),
+                one_shot_schedule(json!({"recorder": {}, "retention": {"keepLast": 1}})),
+            ],
+        ),
         ("EtcdRestore", vec![json!({"clusterName": "sample", "origin": origin, "confirm": id})]),
         ("EtcdMember", vec![member]),
     ] {

@@ -1,5 +1,5 @@
-//! Runs a cluster through scaling, rolling updates, CA rotation and node failures while clients write to it and the operator is killed repeatedly. No
-//! acknowledged write may be lost, and the clients' history must be linearizable.
+//! Runs a cluster through scaling, rolling updates, CA rotation and node failures while clients write to it and the
+//! operator is killed repeatedly. No acknowledged write may be lost, and the clients' history must be linearizable.
 
 use std::time::{Duration, Instant};
 

@@ -3,13 +3,13 @@
 
 mod auth;
 mod control_plane;
+mod controller;
 mod data;
 mod faults;
 mod install;
 mod isolation;
 mod lifecycle;
 mod manifests;
-mod controller;
 mod node;
 mod rejections;
 mod scenarios;

@@ -1,5 +1,5 @@
-//! Checks that the test Kubernetes cluster has everything that an operator needs, with upstream's etcd and with ours as its
-//! storage.
+//! Checks that the test Kubernetes cluster has everything that an operator needs, with upstream's etcd and with ours as
+//! its storage.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -170,7 +170,11 @@ async fn pods_reach_each_other(kubernetes: &Kubernetes) {
         command.args(["--silent", "--show-error", "--fail", "--max-time", "10", url]);
         let output = tokio::process::Command::from(command).output().await.unwrap();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        Ok(if output.status.success() { Check::Ready(text(&output.stdout)) } else { Check::Pending(text(&output.stderr)) })
+        Ok(if output.status.success() {
+            Check::Ready(text(&output.stdout))
+        } else {
+            Check::Pending(text(&output.stderr))
+        })
     });
     assert_eq!(response.await.unwrap(), "this is two\n");
     let releases = kubernetes.helm(&["list", "--output=json"]).await.unwrap().success().unwrap();

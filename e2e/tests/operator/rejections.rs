@@ -1,5 +1,5 @@
-//! If Kubernetes rejects an object, the status must name the object and the field, and the operator must continue with all others. No
-//! member may be removed in favour of a pod that Kubernetes would reject.
+//! If Kubernetes rejects an object, the status must name the object and the field, and the operator must continue with
+//! all others. No member may be removed in favour of a pod that Kubernetes would reject.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -127,7 +127,8 @@ async fn rejected_objects_are_reported_without_stopping_members() {
     .await
     .unwrap();
 
-    // All three pods are unready because of the second container, although their members work. The operator must replace them one by one.
+    // All three pods are unready because of the second container, although their members work. The operator must
+    // replace them one by one.
     let least = min_running_during(&mut env, async |env| {
         env.patch_spec("sample", json!({"podTemplate": {"containers": null}})).await.unwrap();
         env.wait_running("sample", 3).await.unwrap();
@@ -166,7 +167,8 @@ async fn rejected_objects_are_reported_without_stopping_members() {
     let is_reported = |status: &Value| status["ready"] == "3/3" && reports_rejection(status, &["cpu limit"]);
     env.until("sample", "a message about the pod", is_reported).await.unwrap();
     env.patch_spec("sample", json!({"replicas": 5})).await.unwrap();
-    let is_reported = |status: &Value| reports_rejection(status, &["cpu limit"]) && status["members"].as_array().unwrap().len() == 4;
+    let is_reported =
+        |status: &Value| reports_rejection(status, &["cpu limit"]) && status["members"].as_array().unwrap().len() == 4;
     env.until("sample", "a member without a pod", is_reported).await.unwrap();
     assert_eq!(uids(&api).await, before);
     env.patch_spec("sample", json!({"replicas": 3, "resources": null})).await.unwrap();

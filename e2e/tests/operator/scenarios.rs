@@ -4,7 +4,7 @@
 use quorate_e2e::kubernetes::api::is_true;
 use quorate_e2e::kubernetes::{OperatorEnv, bucket};
 
-use crate::data::{admission, recreate, velero, permissions};
+use crate::data::{admission, permissions, recreate, velero};
 use crate::support::namespace::{Namespace, side_by_side};
 use crate::{auth, manifests};
 

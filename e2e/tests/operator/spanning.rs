@@ -6,7 +6,7 @@ use std::path::Path;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
-use quorate_e2e::certs::{TestCa, CertSpec};
+use quorate_e2e::certs::{CertSpec, TestCa};
 use quorate_e2e::kubernetes::OperatorEnv;
 use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
 use serde_json::{Value, json};
@@ -21,7 +21,8 @@ async fn create_namespace_with_certs(env: &OperatorEnv, ca: &mut TestCa, namespa
         let spec = CertSpec { common_name: "root".to_owned(), names: names.clone(), expired: false };
         let signed = ca.sign(&format!("{namespace}-{secret}"), &spec).unwrap();
         let file = |path: &Path| STANDARD.encode(std::fs::read(path).unwrap());
-        let data = json!({"tls.crt": file(&signed.cert), "tls.key": file(&signed.key), "ca.crt": file(&ca.certificate())});
+        let data =
+            json!({"tls.crt": file(&signed.cert), "tls.key": file(&signed.key), "ca.crt": file(&ca.certificate())});
         let object = json!({
             "apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
             "metadata": {"name": secret, "namespace": namespace}, "data": data,

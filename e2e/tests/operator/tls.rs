@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
 use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
-use quorate_e2e::certs::{TestCa, CertSpec};
+use quorate_e2e::certs::{CertSpec, TestCa};
 use quorate_e2e::history::{Committed, Dialer, Traffic, check};
 use quorate_e2e::kubernetes::{NetnsRuntime, OperatorEnv};
 use serde_json::{Value, json};
@@ -62,7 +62,9 @@ impl ConnectionProbe {
                     Err(_) if successes == 0 => {}
                     // A member has accepted the connection, but an election has lost the put.
                     Err(error) if TRANSIENT_ERRORS.iter().any(|text| error.contains(text)) => {}
-                    Err(error) => refusals.push(format!("after {successes} connections, in {:?}: {error}", begin.elapsed())),
+                    Err(error) => {
+                        refusals.push(format!("after {successes} connections, in {:?}: {error}", begin.elapsed()))
+                    }
                 }
                 tokio::time::sleep(CONNECT_INTERVAL).await;
             }
@@ -91,7 +93,9 @@ fn trusted_cas(status: &Value) -> Vec<Value> {
 /// Returns whether all three Secrets have one new CA each, and no change is pending.
 fn has_changed(status: &Value, before: &[Value]) -> bool {
     let now = trusted_cas(status);
-    now.len() == 3 && !now.iter().any(|one| before.contains(one)) && condition_fields(status, "TLSReady").1 == "CertificatesValid"
+    now.len() == 3
+        && !now.iter().any(|one| before.contains(one))
+        && condition_fields(status, "TLSReady").1 == "CertificatesValid"
 }
 
 #[tokio::test]
@@ -142,7 +146,8 @@ async fn issue(env: &OperatorEnv, ca: &mut TestCa) {
         let names =
             ["dnsNames", "ipAddresses"].into_iter().flat_map(|key| spec[key].as_array().cloned().unwrap_or_default());
         let names: Vec<String> = names.map(|name| name.as_str().unwrap().to_owned()).collect();
-        write_tls_secret(env, spec["secretName"].as_str().unwrap(), ca, spec["commonName"].as_str().unwrap(), names).await;
+        write_tls_secret(env, spec["secretName"].as_str().unwrap(), ca, spec["commonName"].as_str().unwrap(), names)
+            .await;
     }
 }
 
@@ -151,8 +156,7 @@ async fn write_tls_secret(env: &OperatorEnv, secret: &str, ca: &mut TestCa, comm
     let spec = CertSpec { common_name: common_name.to_owned(), names, expired: false };
     let signed = ca.sign(secret, &spec).unwrap();
     let file = |path: &Path| STANDARD.encode(std::fs::read(path).unwrap());
-    let data =
-        json!({"tls.crt": file(&signed.cert), "tls.key": file(&signed.key), "ca.crt": file(&ca.certificate())});
+    let data = json!({"tls.crt": file(&signed.cert), "tls.key": file(&signed.key), "ca.crt": file(&ca.certificate())});
     let object = json!({
         "apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
         "metadata": {"name": secret, "namespace": "default"}, "data": data,
@@ -181,8 +185,7 @@ async fn certificates_switch_between_cert_manager_secrets_and_auto() {
     let mut env = OperatorEnv::start(1).await.unwrap();
     let dir = env.kubernetes.dir().join("authorities");
     std::fs::create_dir(&dir).unwrap();
-    let (mut first, mut second) =
-        (TestCa::new(&dir, "first").unwrap(), TestCa::new(&dir, "second").unwrap());
+    let (mut first, mut second) = (TestCa::new(&dir, "first").unwrap(), TestCa::new(&dir, "second").unwrap());
     let issuer = json!({"mode": "CertManager", "issuerRef": {"name": "ours"}});
     let spec = format!("replicas: 1\n  tls: {{client: {issuer}, peer: {issuer}, ");
     env.kubernetes.apply(&MANIFEST.replace("tls: {", &spec)).await.unwrap();

@@ -41,8 +41,8 @@ pub struct SrvRecords {
     pub plain: SrvLookup,
 }
 
-/// Looks up `_KIND-ssl._tcp` and `_KIND._tcp`, where `kind` is `etcd-server` or `etcd-client`. If `name` isn't empty, it is
-/// appended to both services, for example `_KIND-NAME._tcp`.
+/// Looks up `_KIND-ssl._tcp` and `_KIND._tcp`, where `kind` is `etcd-server` or `etcd-client`. If `name` isn't empty,
+/// it is appended to both services, for example `_KIND-NAME._tcp`.
 pub async fn lookup_srv(kind: &str, name: &str, domain: &str) -> SrvRecords {
     let suffix = if name.is_empty() { String::new() } else { format!("-{name}") };
     let (tls, plain) = (format!("{kind}-ssl{suffix}"), format!("{kind}{suffix}"));

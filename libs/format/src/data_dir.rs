@@ -7,7 +7,8 @@ pub const MEMBER: &str = "member";
 /// while this exists.
 pub const RESTORING: &str = "member.restoring";
 
-/// File in [`MEMBER`] that has the format version of the data directory, as a decimal number. A directory without it has version 1.
+/// File in [`MEMBER`] that has the format version of the data directory, as a decimal number. A directory without it
+/// has version 1.
 pub const FORMAT: &str = "format";
 
 /// The newest format version that this release can open, and the one that it writes.
@@ -17,13 +18,13 @@ pub const FORMAT_VERSION: u32 = 1;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
     #[error(
-        "it has format version {0}, and this release knows only versions up to {FORMAT_VERSION}. Use the release that wrote it, or a later \
-         one. The directory is unchanged"
+        "it has format version {0}, and this release knows only versions up to {FORMAT_VERSION}. Use the release that \
+         wrote it, or a later one. The directory is unchanged"
     )]
     Newer(u64),
     #[error(
-        "its file {MEMBER}/{FORMAT} has no format version, but {0:?}. Put the file back, or copy it from another member that runs the same \
-         release. The directory is unchanged"
+        "its file {MEMBER}/{FORMAT} has no format version, but {0:?}. Put the file back, or copy it from another \
+         member that runs the same release. The directory is unchanged"
     )]
     Invalid(String),
 }

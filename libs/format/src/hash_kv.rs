@@ -20,8 +20,8 @@ pub struct Hasher {
 }
 
 impl Hasher {
-    /// Starts a hash. `compact_revision` is the last compaction that was requested, or -1 before the first one. `revision`
-    /// is the last one to hash.
+    /// Starts a hash. `compact_revision` is the last compaction that was requested, or -1 before the first one.
+    /// `revision` is the last one to hash.
     pub fn new(compact_revision: i64, revision: i64) -> Self {
         Self { crc: crc32c::crc32c(b"key"), compact_revision, revision }
     }

@@ -12,8 +12,8 @@ pub enum Error {
     Url { item: String, reason: String },
 }
 
-/// Returns the sorted URLs of each member. A name may occur several times. Ignores empty items, and spaces around names and
-/// URLs.
+/// Returns the sorted URLs of each member. A name may occur several times. Ignores empty items, and spaces around names
+/// and URLs.
 ///
 /// `parse_url` parses one URL, because the server rejects some URLs that the tools accept. Duplicates are kept, so that
 /// callers can report them.

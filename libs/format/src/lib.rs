@@ -1,13 +1,17 @@
 //! File formats shared with etcd's own tools: each side can read the files of the other.
 //!
-//! - The data directory ([`data_dir`]): [`wal`], [`bbolt`], and in these [`position`], [`revision`], [`contents`] and [`protobuf`].
-//! - Other files ([`mod@file`]): snapshots, text files and private files. [`exit`]: the reason in a server's termination log.
-//! - Text: [`go`] has the formats of Go's libraries, [`etcd_error`] the errors of etcd's API. [`secret`] redacts flags and URLs.
+//! - The data directory ([`data_dir`]): [`wal`], [`bbolt`], and in these [`position`], [`revision`], [`contents`] and
+//!   [`protobuf`].
+//! - Other files ([`mod@file`]): snapshots, text files and private files. [`exit`]: the reason in a server's
+//!   termination log.
+//! - Text: [`go`] has the formats of Go's libraries, [`etcd_error`] the errors of etcd's API. [`secret`] redacts flags
+//!   and URLs.
 //! - Clusters: [`id`], [`host`] and [`initial_cluster`]. [`hash_kv`]: the hash by which members are compared.
 
 pub mod bbolt;
 pub mod contents;
 pub mod data_dir;
+pub use data_dir as data_folder;
 pub mod etcd_error;
 pub mod exit;
 pub mod file;

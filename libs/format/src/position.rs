@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Term and index of a log entry, numbered as in etcd: the first index is 1, and `{0, 0}` is the position before the first entry.
+/// Term and index of a log entry, numbered as in etcd: the first index is 1, and `{0, 0}` is the position before the
+/// first entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Position {
     pub term: u64,

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use quorate_format::bbolt::{self, Bucket, Reader, RowWriter};
 use quorate_format::revision::{Revision, RevisionKey};
 
-use crate::leases::Leases;
 use crate::etcd_wal::{COMMIT_TERM, commit_index};
+use crate::leases::Leases;
 use crate::{Cluster, Error};
 
 /// etcd's buckets that a restore rewrites.
@@ -142,8 +142,13 @@ pub(crate) fn copy(
             }
         }
     }
-    let mut written =
-        RestoreStats { rows: keys.count, changes: keys.count - snapshot_rows, latest: keys.latest, compacted, bumped: None };
+    let mut written = RestoreStats {
+        rows: keys.count,
+        changes: keys.count - snapshot_rows,
+        latest: keys.latest,
+        compacted,
+        bumped: None,
+    };
     written.bumped = bumped(written.latest, bump_revision)?;
     if let Some(bumped) = written.bumped {
         // Like etcd, adds a row without a value: only its revision matters.

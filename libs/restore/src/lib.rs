@@ -1,7 +1,7 @@
 //! Writes data directories for the members of a new cluster, from a snapshot and the changes recorded after it.
 //!
-//! A directory can have etcd's format (`member/snap/db`, a WAL of one segment, a `.snap` file), so that both etcd and Quorate
-//! start on it. In Quorate's own format, the data is written only once.
+//! A directory can have etcd's format (`member/snap/db`, a WAL of one segment, a `.snap` file), so that both etcd and
+//! Quorate start on it. In Quorate's own format, the data is written only once.
 //!
 //! - [`Cluster`]: the new members and their ids, validated as etcd does at bootstrap.
 //! - [`database`]: copies the keys, appends the changes and writes the new membership.
@@ -15,18 +15,18 @@
 mod cluster;
 pub mod database;
 mod error;
-mod target_dirs;
+mod etcd_wal;
 mod initial;
 mod leases;
 mod leftovers;
-mod etcd_wal;
 pub mod peer_url;
 pub mod repair;
 mod staging;
 pub mod store;
+mod target_dirs;
 
 pub use cluster::{Cluster, Member};
 pub use error::Error;
-pub use target_dirs::TargetDirs;
 pub use leftovers::Leftovers;
 pub use staging::{Format, Staging};
+pub use target_dirs::TargetDirs;

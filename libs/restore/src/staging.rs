@@ -13,7 +13,7 @@ use quorate_format::data_dir::{MEMBER, RESTORING};
 
 use crate::database::{self, Contents, RestoreStats};
 use crate::leftovers::{self, WAL_MARKER, WAL_STAGING_DIR, exists, segment_in, sync};
-use crate::{Cluster, Error, TargetDirs, Leftovers, etcd_wal, store};
+use crate::{Cluster, Error, Leftovers, TargetDirs, etcd_wal, store};
 
 /// Format of a data directory.
 #[derive(Clone, Copy, Debug)]
@@ -56,7 +56,8 @@ enum PublishStep {
     RenameMember,
 }
 
-const STEPS: [PublishStep; 4] = [PublishStep::Sync, PublishStep::WriteMarker, PublishStep::RenameWal, PublishStep::RenameMember];
+const STEPS: [PublishStep; 4] =
+    [PublishStep::Sync, PublishStep::WriteMarker, PublishStep::RenameWal, PublishStep::RenameMember];
 
 impl<'a> Staging<'a> {
     /// Creates the directories under temporary names.
@@ -202,8 +203,7 @@ mod tests {
         let snapshot = Reader::new(rows.finish().unwrap().0).unwrap();
         let url = "http://127.0.0.1:2380";
         let cluster = Cluster::from_flags(&format!("a={url}"), "token", url, "a").unwrap();
-        let staging =
-            Staging::create(dirs, Format::Etcd, |path, error| panic!("{}: {error}", path.display())).unwrap();
+        let staging = Staging::create(dirs, Format::Etcd, |path, error| panic!("{}: {error}", path.display())).unwrap();
         staging.write_data(&snapshot, &cluster, Contents::default(), &mut |_| {}).unwrap();
         staging.write_wal(&cluster).unwrap();
         staging
@@ -235,7 +235,10 @@ mod tests {
                 assert!(data_dir.join(RESTORING).exists() && !data_dir.join(MEMBER).exists(), "{completed}");
                 let leftovers = Leftovers::find(&data_dir, wal_dir);
                 assert!(leftovers.is_otherwise_empty(&data_dir), "{completed}: {leftovers:?}");
-                assert!(wal_dir.is_none_or(|wal_dir| leftovers.is_otherwise_empty(wal_dir)), "{completed}: {leftovers:?}");
+                assert!(
+                    wal_dir.is_none_or(|wal_dir| leftovers.is_otherwise_empty(wal_dir)),
+                    "{completed}: {leftovers:?}"
+                );
 
                 let dirs = TargetDirs::lock(&data_dir, wal_dir).unwrap();
                 write(&dirs).publish().unwrap();

@@ -35,7 +35,7 @@ mod tests {
 
     use super::*;
     use crate::database::Contents;
-    use crate::{TargetDirs, Format, Staging};
+    use crate::{Format, Staging, TargetDirs};
 
     /// A fake store that creates one empty file per bucket.
     struct FakeStore(std::path::PathBuf);

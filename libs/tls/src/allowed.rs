@@ -3,8 +3,8 @@
 use rustls::pki_types::CertificateDer;
 
 use super::certificate::rejection::RejectReason;
-use super::peer;
 use super::crl::RevokedSerials;
+use super::peer;
 
 /// Allowlist of certificate names. A certificate must match an entry, unless both lists are empty. The configuration
 /// sets at most one list.

@@ -12,12 +12,12 @@ use tokio_rustls::TlsConnector;
 pub use tokio_rustls::client::TlsStream;
 
 use super::allowed::CertPolicy;
-use super::trust_store::TrustStore;
 use super::certificate::rejection::Role;
-use super::reload::Reloading;
+use super::crl::RevokedSerials;
 use super::pem::{self, Pem};
 use super::protocol::Protocol;
-use super::crl::RevokedSerials;
+use super::reload::Reloading;
+use super::trust_store::TrustStore;
 use super::verifier::ServerVerifier;
 use super::{AllowedNames, Error, handshake};
 

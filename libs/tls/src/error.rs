@@ -12,16 +12,15 @@ pub enum Error {
     Pem { path: PathBuf, problem: InvalidPem },
     #[error("tls: private key does not match public key ({} is not the key for the certificate {})", .key.display(), .cert.display())]
     KeyMismatch { cert: PathBuf, key: PathBuf },
-    #[error(
-        "cannot load the system CA certificates; install the package ca-certificates, or specify a CA file"
-    )]
+    #[error("cannot load the system CA certificates; install the package ca-certificates, or specify a CA file")]
     SystemRoots(#[source] RejectReason),
     #[error("{} is not a certificate revocation list: {reason}", .path.display())]
     Crl { path: PathBuf, reason: String },
     #[error("unexpected TLS cipher suite {0:?}")]
     CipherSuite(String),
     #[error(
-        "the given cipher suites ({0}) aren't supported; leave the list empty, or add one with ECDHE and GCM or CHACHA20"
+        "the given cipher suites ({0}) aren't supported; leave the list empty, or add one with ECDHE and GCM or \
+         CHACHA20"
     )]
     NoCipherSuite(String),
     #[error("the TLS settings contradict each other")]

@@ -5,7 +5,7 @@ use std::io;
 
 use rustls::{AlertDescription, Error as TlsError, InvalidMessage, PeerIncompatible};
 
-use super::certificate::rejection::{Role, Rejection};
+use super::certificate::rejection::{Rejection, Role};
 
 tokio::task_local! {
     /// Why this task's handshake rejected the peer's certificate. rustls's errors can't carry it.
@@ -48,7 +48,8 @@ fn go_message(own: Role, error: &TlsError) -> Option<String> {
             "tls: client didn't provide a certificate (clients must present one signed by a trusted CA)"
         }
         (TlsError::InvalidMessage(InvalidMessage::InvalidContentType), Role::Server) => {
-            "tls: first record does not look like a TLS handshake (the client speaks plain text; let it connect with https://)"
+            "tls: first record does not look like a TLS handshake (the client speaks plain text; let it connect with \
+             https://)"
         }
         (TlsError::InvalidMessage(InvalidMessage::InvalidContentType), Role::Client) => {
             "tls: first record does not look like a TLS handshake (the server speaks plain text; connect with http://)"
@@ -64,7 +65,8 @@ fn go_message(own: Role, error: &TlsError) -> Option<String> {
             ),
             _,
         ) => {
-            "tls: client offered only unsupported versions (this server accepts the versions from --tls-min-version on)"
+            "tls: client offered only unsupported versions (this server accepts the versions from --tls-min-version \
+             on)"
         }
         (
             TlsError::PeerIncompatible(
@@ -124,7 +126,8 @@ mod tests {
 
     /// Returns two self-signed certificates.
     fn pairs(dir: &tempfile::TempDir) -> [Pair; 2] {
-        ["a", "b"].map(|name| self_signed::ensure_key_pair(&dir.path().join(name), &["member.test".to_owned()], 1).unwrap())
+        ["a", "b"]
+            .map(|name| self_signed::ensure_key_pair(&dir.path().join(name), &["member.test".to_owned()], 1).unwrap())
     }
 
     fn connector(trusted: &Pair, pair: Option<Pair>) -> Connector {

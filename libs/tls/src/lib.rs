@@ -12,26 +12,26 @@
 //! This crate is internal to Quorate's binaries.
 
 mod allowed;
-mod trust_store;
 mod certificate;
 pub mod client;
+mod crl;
 mod error;
-mod reload;
 mod handshake;
 pub mod net;
 pub mod peer;
 mod pem;
 pub mod protocol;
-mod crl;
+mod reload;
 pub mod self_signed;
 pub mod server;
+mod trust_store;
 mod verifier;
 
 pub use allowed::AllowedNames;
-pub use trust_store::TrustStore;
-pub use certificate::rejection::{Role, RejectReason, Rejection};
+pub use certificate::rejection::{RejectReason, Rejection, Role};
 pub use error::Error;
 pub use handshake::{explain_error, explain_handshake};
 pub use net::nss::disable_nss_modules;
 pub use net::tcp::lookup;
-pub use pem::{Pem, InvalidPem, private_key};
+pub use pem::{InvalidPem, Pem, private_key};
+pub use trust_store::TrustStore;

@@ -31,11 +31,13 @@ pub enum InvalidPem {
     #[error("tls: failed to find any PEM data in certificate input (it must have a line -----BEGIN CERTIFICATE-----)")]
     Empty,
     #[error(
-        "tls: failed to find certificate PEM data in certificate input, but did find a private key; PEM inputs may have been switched"
+        "tls: failed to find certificate PEM data in certificate input, but did find a private key; PEM inputs may \
+         have been switched"
     )]
     KeyForCertificate,
     #[error(
-        "tls: failed to find \"CERTIFICATE\" PEM block in certificate input after skipping PEM blocks of the following types: {0:?}"
+        "tls: failed to find \"CERTIFICATE\" PEM block in certificate input after skipping PEM blocks of the following \
+         types: {0:?}"
     )]
     NoCertificate(Vec<String>),
     #[error("tls: failed to find any PEM data in key input (it must have a line -----BEGIN PRIVATE KEY-----)")]
@@ -43,13 +45,13 @@ pub enum InvalidPem {
     #[error("tls: found a certificate rather than a key in the PEM for the private key")]
     CertificateForKey,
     #[error(
-        "tls: failed to find PEM block with type ending in \"PRIVATE KEY\" in key input after skipping PEM blocks of the following types: \
-         {0:?}"
+        "tls: failed to find PEM block with type ending in \"PRIVATE KEY\" in key input after skipping PEM blocks of \
+         the following types: {0:?}"
     )]
     NoKey(Vec<String>),
     #[error(
-        "tls: failed to parse private key: it is encrypted with a passphrase, and there is no way to enter one. Decrypt it by `openssl pkey \
-         -in THIS_FILE -out NEW_FILE`, and restrict the new file's permissions"
+        "tls: failed to parse private key: it is encrypted with a passphrase, and there is no way to enter one. \
+         Decrypt it by `openssl pkey -in THIS_FILE -out NEW_FILE`, and restrict the new file's permissions"
     )]
     Encrypted,
     #[error("tls: failed to parse private key: it must be an RSA, ECDSA (P-256, P-384, P-521) or Ed25519 key")]

@@ -50,8 +50,8 @@ const WEAK_SUITES: &[&str] = &[
 ];
 
 impl Protocol {
-    /// Creates the settings. `suites` contains names from Go's standard library. As in Go, they apply only to TLS 1.2, and an
-    /// empty list enables all suites.
+    /// Creates the settings. `suites` contains names from Go's standard library. As in Go, they apply only to TLS 1.2,
+    /// and an empty list enables all suites.
     pub fn new(min: Version, max: Option<Version>, suites: &[String]) -> Result<Self, Error> {
         let within = |version| min <= version && max.is_none_or(|max| version <= max);
         let mut protocol = Self::default();

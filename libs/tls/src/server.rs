@@ -15,11 +15,11 @@ use tokio_rustls::LazyConfigAcceptor;
 pub use tokio_rustls::server::TlsStream;
 
 use super::allowed::CertPolicy;
-use super::trust_store::TrustStore;
 use super::certificate::rejection::Role;
-use super::reload::Reloading;
-use super::protocol::Protocol;
 use super::crl::RevokedSerials;
+use super::protocol::Protocol;
+use super::reload::Reloading;
+use super::trust_store::TrustStore;
 use super::verifier::ClientVerifier;
 use super::{AllowedNames, Error, handshake, pem};
 
@@ -50,8 +50,7 @@ pub struct Acceptor {
 
 impl Acceptor {
     pub fn new(settings: Settings) -> Result<Self, Error> {
-        let files =
-            [Some(&settings.cert), Some(&settings.key), settings.ca_file.as_ref(), settings.crl_file.as_ref()];
+        let files = [Some(&settings.cert), Some(&settings.key), settings.ca_file.as_ref(), settings.crl_file.as_ref()];
         let files = files.into_iter().flatten().cloned().collect();
         let config = Reloading::new(files, move || load_config(&settings))?;
         Ok(Self { config, signing: Semaphore::new(SIGNING_PERMITS) })
@@ -60,7 +59,8 @@ impl Acceptor {
     pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> Result<TlsStream<S>, HandshakeError> {
         let mut server_name = String::new();
         let handshake = handshake::explain_handshake(Role::Server, async {
-            let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await.map_err(normalize_eof)?;
+            let start =
+                LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await.map_err(normalize_eof)?;
             start.client_hello().server_name().unwrap_or_default().clone_into(&mut server_name);
             let accepting = {
                 // The semaphore is never closed.

@@ -8,7 +8,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::Error;
 use super::certificate::parsed::Certificate;
-use super::certificate::rejection::{Role, RejectReason, Rejection};
+use super::certificate::rejection::{RejectReason, Rejection, Role};
 use super::certificate::{chain, host};
 use super::pem::{self, Pem};
 
@@ -128,7 +128,7 @@ mod tests {
     use rustls::pki_types::{CertificateDer, UnixTime};
 
     use super::TrustStore;
-    use crate::certificate::rejection::{Role, RejectReason};
+    use crate::certificate::rejection::{RejectReason, Role};
     use crate::pem::Pem;
 
     const NOW: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(1_800_000_000));
@@ -178,7 +178,12 @@ mod tests {
     }
 
     /// Verifies the first certificate, with the others as intermediates.
-    fn verify(trusted: &[&TestCert], presented: &[&TestCert], role: Role, host: Option<&str>) -> Result<(), RejectReason> {
+    fn verify(
+        trusted: &[&TestCert],
+        presented: &[&TestCert],
+        role: Role,
+        host: Option<&str>,
+    ) -> Result<(), RejectReason> {
         let ders = |cert: &[&TestCert]| cert.iter().map(|cert| cert.der.clone()).collect::<Vec<_>>();
         let (trust_store, presented) = (TrustStore::new(ders(trusted), "ca.crt".to_owned()).unwrap(), ders(presented));
         trust_store.verify(&presented[0], &presented[1..], role, host, NOW).map_err(|rejection| rejection.reason)
@@ -263,7 +268,8 @@ mod tests {
     #[test]
     fn critical_policy_is_accepted_and_unknown_critical_extension_rejected() {
         assert_eq!(verify_via_intermediate(|_| {}, |params| params.custom_extensions = vec![policy(3)]), Ok(()));
-        let unknown = verify_via_intermediate(|_| {}, |params| params.custom_extensions = vec![critical(&[1, 2, 3, 4], &[5, 0])]);
+        let unknown =
+            verify_via_intermediate(|_| {}, |params| params.custom_extensions = vec![critical(&[1, 2, 3, 4], &[5, 0])]);
         assert_eq!(unknown, Err(RejectReason::UnknownExtension("1.2.3.4".to_owned())));
     }
 
@@ -274,7 +280,10 @@ mod tests {
             params.custom_extensions = vec![policy(3), critical(&[2, 5, 29, 36], &[0x30, 3, 0x80, 1, 0])];
         };
         assert_eq!(verify_via_intermediate(strict, |params| params.custom_extensions = vec![policy(3)]), Ok(()));
-        assert_eq!(verify_via_intermediate(strict, |params| params.custom_extensions = vec![policy(4)]), Err(RejectReason::Policies));
+        assert_eq!(
+            verify_via_intermediate(strict, |params| params.custom_extensions = vec![policy(4)]),
+            Err(RejectReason::Policies)
+        );
         assert_eq!(verify_via_intermediate(strict, |_| {}), Err(RejectReason::Policies));
     }
 
@@ -392,7 +401,8 @@ mod tests {
         };
         assert_eq!(
             error(|params| params.not_after = date_time_ymd(2020, 1, 1), HOST),
-            "x509: certificate has expired or is not yet valid: current time 2027-01-15T08:00:00Z is after 2020-01-01T00:00:00Z"
+            "x509: certificate has expired or is not yet valid: current time 2027-01-15T08:00:00Z is after \
+             2020-01-01T00:00:00Z"
         );
         assert!(
             error(|params| params.not_before = date_time_ymd(2100, 1, 1), HOST)

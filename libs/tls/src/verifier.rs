@@ -6,11 +6,11 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error as TlsError, SignatureScheme};
 
 use super::allowed::CertPolicy;
-use super::trust_store::TrustStore;
 use super::certificate::parsed::Certificate;
-use super::certificate::rejection::{Role, Rejection};
+use super::certificate::rejection::{Rejection, Role};
 use super::certificate::signature::{ALGORITHMS, verify_tls12, verify_tls13};
 use super::handshake;
+use super::trust_store::TrustStore;
 
 #[derive(Debug)]
 pub struct ClientVerifier {
@@ -32,7 +32,12 @@ fn check(
     role: Role,
 ) -> Result<(), Rejection> {
     let names = || Certificate::parse(certificate).ok().map(|certificate| certificate.subject_and_issuer());
-    checks.check(certificate, chain).map_err(|reason| Rejection { role, names: names(), reason, ca_source: String::new() })
+    checks.check(certificate, chain).map_err(|reason| Rejection {
+        role,
+        names: names(),
+        reason,
+        ca_source: String::new(),
+    })
 }
 
 impl ClientCertVerifier for ClientVerifier {

@@ -19,7 +19,9 @@ pub async fn change(client: &Client, change: &Change) -> Result<(), Error> {
             let (key, range_end) = (key.clone().into(), range_end.clone().into());
             client.grant_permission(role, Permission { perm_type: perm_type.into(), key, range_end }).await
         }
-        Change::RevokePermission { role, range: (key, range_end) } => client.revoke_permission(role, key, range_end).await,
+        Change::RevokePermission { role, range: (key, range_end) } => {
+            client.revoke_permission(role, key, range_end).await
+        }
         Change::DeleteRole { role } => client.delete_role(role).await,
         Change::AddUser { user, password, source: _ } => {
             client.add_user(user, password.as_ref().map(|password| password.0.as_str())).await

@@ -6,8 +6,8 @@ use kube::api::{Api, DeleteParams, Patch, PatchParams};
 use kube::{Client, Resource, ResourceExt};
 use serde_json::{Value, json};
 
-use super::pv;
 use super::objects::{Error, ensure, ensure_owned, sync_all};
+use super::pv;
 use super::refusal::Refusals;
 use crate::crd::EtcdMember;
 use crate::crd::label::{self, FIELD_MANAGER};
@@ -35,8 +35,8 @@ pub async fn ensure_all(
     for member in &world.members {
         let patched = sync_pvc_metadata(client, namespace, world, member).await;
         if member.pvc.as_ref().is_some_and(desired::volume::is_owned_by_restore) {
-            // While the EtcdRestore owns the PVC, deleting the EtcdRestore would delete the volume. So the member may start only after
-            // the owner was changed.
+            // While the EtcdRestore owns the PVC, deleting the EtcdRestore would delete the volume. So the member may
+            // start only after the owner was changed.
             patched?;
         } else {
             refusals.record(patched)?;
@@ -54,10 +54,14 @@ pub async fn ensure_all(
         }
         if let Some(pod) = member.pod.as_ref().filter(|pod| pods::has_stale_certificates(world, pod)) {
             let hash = &world.certificates.hash;
-            refusals.record(patch_pod_metadata(client, namespace, pod, json!({"annotations": {label::CERTIFICATES: hash}})).await)?;
+            refusals.record(
+                patch_pod_metadata(client, namespace, pod, json!({"annotations": {label::CERTIFICATES: hash}})).await,
+            )?;
         }
         if let Some(pod) = member.pod.as_ref().filter(|pod| pods::blocks_autoscaler(world, pod)) {
-            refusals.record(patch_pod_metadata(client, namespace, pod, json!({"annotations": {label::EVICTABLE: "true"}})).await)?;
+            refusals.record(
+                patch_pod_metadata(client, namespace, pod, json!({"annotations": {label::EVICTABLE: "true"}})).await,
+            )?;
         }
         if let Some(pod) = member.pod.as_ref().filter(|_| pods::could_rebootstrap(member)) {
             let existing = json!({"annotations": {label::STATE: desired::pod::EXISTING}});
@@ -102,12 +106,20 @@ fn desired_pdb(world: &World) -> Vec<PodDisruptionBudget> {
     };
     let remote_voters = match &world.etcd {
         EtcdState::Available(view) => voters - world.local_voters(view).count(),
-        EtcdState::NoMembers | EtcdState::Unavailable(_) if world.is_spanning() => voters.saturating_sub(world.desired_replicas()),
+        EtcdState::NoMembers | EtcdState::Unavailable(_) if world.is_spanning() => {
+            voters.saturating_sub(world.desired_replicas())
+        }
         EtcdState::NoMembers | EtcdState::Unavailable(_) => 0,
     };
     let is_wanted = world.cluster.spec.disruption.budget == Budget::Auto;
-    let pdb =
-        || desired::services::pdb(&world.cluster, voters - remote_voters, remote_voters, deleted_pvc::must_block_evictions(world));
+    let pdb = || {
+        desired::services::pdb(
+            &world.cluster,
+            voters - remote_voters,
+            remote_voters,
+            deleted_pvc::must_block_evictions(world),
+        )
+    };
     is_wanted.then(pdb).into_iter().collect()
 }
 
@@ -152,7 +164,8 @@ async fn sync_pvc_metadata(client: &Client, namespace: &str, world: &World, memb
         return Ok(());
     }
     let volumes: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
-    let metadata = json!({"ownerReferences": owners, "annotations": wanted.annotations(), "labels": {INSTANCE_LABEL: null}});
+    let metadata =
+        json!({"ownerReferences": owners, "annotations": wanted.annotations(), "labels": {INSTANCE_LABEL: null}});
     let patch = Patch::Merge(json!({"metadata": metadata}));
     volumes.patch_metadata(&volume.name_any(), &PatchParams::default(), &patch).await.map(drop)
 }
@@ -174,7 +187,9 @@ async fn label_voters(client: &Client, namespace: &str, world: &World) -> kube::
         let Some(pod) = &member.pod else { continue };
         let is_endpoint = match &world.etcd {
             EtcdState::Available(view) => pods::serves_clients(world, view, member),
-            EtcdState::Unavailable(failure) if failure.is_partitioned && pods::has_served_clients(world, member) => true,
+            EtcdState::Unavailable(failure) if failure.is_partitioned && pods::has_served_clients(world, member) => {
+                true
+            }
             EtcdState::Unavailable(_) | EtcdState::NoMembers => continue,
         };
         let is_labelled = pod.labels().get(label::VOTER).is_some_and(|value| value == "true");

@@ -110,7 +110,10 @@ fn client_of(id: u64, connections: &Connections) -> Result<&etcd_client::Client,
 }
 
 /// Returns a client for the leader or, if the leader is unreachable, for a member that forwards the request.
-pub fn leader_client<'a>(view: Option<&ClusterView>, connections: &'a Connections) -> Result<&'a etcd_client::Client, Error> {
+pub fn leader_client<'a>(
+    view: Option<&ClusterView>,
+    connections: &'a Connections,
+) -> Result<&'a etcd_client::Client, Error> {
     let leader = view.map(ClusterView::leader).unwrap_or_default();
     let is_voter = |id: u64| view.and_then(|view| view.entry(id)).is_some_and(|entry| !entry.is_learner);
     let preference = |(id, _): &&(u64, etcd_client::Client)| (*id == leader, is_voter(*id));

@@ -17,7 +17,8 @@ pub enum Error {
     #[error("Kubernetes refuses an object")]
     Kubernetes(#[from] kube::Error),
     #[error(
-        "{kind} {name} exists, but this EtcdCluster doesn't own it and needs that name; choose another name for one of them"
+        "{kind} {name} exists, but this EtcdCluster doesn't own it and needs that name; choose another name for one of \
+         them"
     )]
     ForeignOwner { kind: String, name: String },
 }
@@ -98,8 +99,8 @@ pub fn ignore_gone<T>(deleted: kube::Result<T>) -> kube::Result<()> {
     }
 }
 
-/// Applies the desired objects that are missing or have drifted, and deletes surplus objects. `existing` must contain only
-/// objects that the cluster owns.
+/// Applies the desired objects that are missing or have drifted, and deletes surplus objects. `existing` must contain
+/// only objects that the cluster owns.
 pub async fn sync_all<K: NamespacedObject>(
     client: &Client,
     namespace: &str,
@@ -121,15 +122,20 @@ pub async fn sync_all<K: NamespacedObject>(
     Ok(())
 }
 
-async fn apply_owned<K: NamespacedObject>(client: &Client, namespace: &str, found: Option<&K>, wanted: &K) -> Result<(), Error> {
+async fn apply_owned<K: NamespacedObject>(
+    client: &Client,
+    namespace: &str,
+    found: Option<&K>,
+    wanted: &K,
+) -> Result<(), Error> {
     let api: Api<K> = Api::namespaced(client.clone(), namespace);
     let name = wanted.name_any();
     if found.is_none() {
         check_owner(api.get_opt(&name).await?, wanted)?;
     }
     match apply(client, namespace, wanted).await {
-        // If the key of a list entry was changed, such as the port of a Service, applying would add a second entry. A merge patch replaces
-        // the whole list.
+        // If the key of a list entry was changed, such as the port of a Service, applying would add a second entry. A
+        // merge patch replaces the whole list.
         Err(kube::Error::Api(status)) if status.code == 422 && found.is_some() => {
             api.patch(&name, &PatchParams::default(), &Patch::Merge(wanted)).await?;
         }
@@ -164,8 +170,8 @@ fn is_up_to_date<K: NamespacedObject>(found: &K, wanted: &K) -> bool {
     }
 }
 
-/// Returns whether `found` contains everything in `wanted`. It may contain more, because Kubernetes adds defaults and other controllers add
-/// fields.
+/// Returns whether `found` contains everything in `wanted`. It may contain more, because Kubernetes adds defaults and
+/// other controllers add fields.
 fn contains(found: &Value, wanted: &Value) -> bool {
     match (found, wanted) {
         (Value::Object(found), Value::Object(wanted)) => {

@@ -8,8 +8,8 @@ use kube::api::{Api, Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 
-use super::pvc_finalizer;
 use super::objects::{ensure, is_namespace_terminating};
+use super::pvc_finalizer;
 use super::refusal::is_rejection;
 use crate::crd::{EtcdCluster, EtcdMember, label};
 use crate::desired;

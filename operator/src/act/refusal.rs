@@ -2,7 +2,7 @@
 //! don't abort the reconcile.
 
 use super::objects::Error;
-pub use crate::kubernetes::api_error::{is_invalid, is_rejection, format_error};
+pub use crate::kubernetes::api_error::{format_error, is_invalid, is_rejection};
 
 const MAX_MESSAGE_CHARS: usize = 500;
 
@@ -69,7 +69,9 @@ mod tests {
     fn rejections_are_deduplicated_and_transient_errors_propagate() {
         let mut refusals = Refusals::default();
         for _ in 0..2 {
-            assert!(refusals.record(Err::<(), _>(api_error(422, "Service \"a\" is invalid: spec.x"))).unwrap().is_none());
+            assert!(
+                refusals.record(Err::<(), _>(api_error(422, "Service \"a\" is invalid: spec.x"))).unwrap().is_none()
+            );
         }
         assert_eq!(refusals.record(Ok::<_, kube::Error>(7)).unwrap(), Some(7));
         refusals.record_for("the pod a-1", Err::<(), _>(api_error(400, "quantities must match"))).unwrap();

@@ -101,9 +101,11 @@ pub async fn not_issued_reason(client: &Client, cluster: &EtcdCluster, which: Ce
         Ok(Some(found)) => found,
         Ok(None) => return Ok(format!("there is no Certificate {name} yet")),
         Err(kube::Error::Api(status)) if status.code == 404 => {
-            return Ok("cert-manager is not installed: the CRD certificates.cert-manager.io is missing; install it, or \
+            return Ok(
+                "cert-manager is not installed: the CRD certificates.cert-manager.io is missing; install it, or \
                        choose another mode"
-                .to_owned());
+                    .to_owned(),
+            );
         }
         Err(error) => return Err(error),
     };

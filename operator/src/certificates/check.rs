@@ -7,8 +7,8 @@ use kube::ResourceExt;
 use quorate_tls::Role;
 use rustls::pki_types::UnixTime;
 
-use super::tls_secret::{TlsSecret, CaBundle, common_name};
 use super::contents::CertKind;
+use super::tls_secret::{CaBundle, TlsSecret, common_name};
 use crate::crd::EtcdCluster;
 use crate::crd::auth::ROOT;
 use crate::desired::name;
@@ -36,7 +36,8 @@ pub fn leaf(
     })?;
     match (kind, common_name(&material.pair).as_deref()) {
         (CertKind::Client, other) if cluster.spec.auth.enabled && other != Some(ROOT) => Err(format!(
-            "tls.crt has the common name {:?}; with auth.enabled the operator has to be root, so issue it with the common name root",
+            "tls.crt has the common name {:?}; with auth.enabled the operator has to be root, so issue it with the \
+             common name root",
             other.unwrap_or_default()
         )),
         _ => Ok(()),
@@ -65,7 +66,13 @@ fn required_sans(cluster: &EtcdCluster, kind: CertKind) -> String {
 }
 
 /// Verifies the certificate the way members and clients will.
-fn verify(material: &TlsSecret, ca_bundle: &CaBundle, role: Role, host: Option<&str>, now: Timestamp) -> Result<(), String> {
+fn verify(
+    material: &TlsSecret,
+    ca_bundle: &CaBundle,
+    role: Role,
+    host: Option<&str>,
+    now: Timestamp,
+) -> Result<(), String> {
     let chain = material.pair.chain()?;
     let now = UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(now.as_second()).unwrap_or_default()));
     let verified = ca_bundle.trust_store()?.verify(&chain[0], &chain[1..], role, host, now);
@@ -78,9 +85,9 @@ mod tests {
     use k8s_openapi::ByteString;
     use serde_json::json;
 
-    use crate::certificates::tls_secret::{CertAndKey, CaBundle, read};
     use crate::certificates::contents::CertKind;
-    use crate::certificates::contents::tests::{as_secret, new_ca_bundle, cluster, issued, now};
+    use crate::certificates::contents::tests::{as_secret, cluster, issued, new_ca_bundle, now};
+    use crate::certificates::tls_secret::{CaBundle, CertAndKey, read};
     use crate::certificates::{check, issue};
 
     #[test]
@@ -100,7 +107,8 @@ mod tests {
             let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
             let pair = issue::leaf(kind, "a", &names, &own, now()).unwrap();
             let material = read(&as_secret(&pair, &good.ca_bundle)).unwrap();
-            check::leaf(&cluster, kind, &material, ca_bundle, now() + SignedDuration::from_hours(24 * days)).unwrap_err()
+            check::leaf(&cluster, kind, &material, ca_bundle, now() + SignedDuration::from_hours(24 * days))
+                .unwrap_err()
         };
         let elsewhere = validate(CertKind::Server, &["elsewhere.test"], &good.ca_bundle, 0);
         assert!(elsewhere.contains("issue it for *.a-peers.ns.svc and a-client.ns.svc"), "{elsewhere}");

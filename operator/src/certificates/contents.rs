@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 
 use super::phases::{CurrentContents, SecretState};
-use super::tls_secret::{TlsSecret, CertAndKey, CaBundle, expiry, key_id};
+use super::tls_secret::{CaBundle, CertAndKey, TlsSecret, expiry, key_id};
 use crate::crd::EtcdCluster;
 use crate::crd::tls::Mode;
 use crate::desired::name;
@@ -47,7 +47,8 @@ pub enum Leaf {
 /// Returns the kinds of Secrets that members and clients of the cluster read, each with the source of its certificates.
 pub fn kinds(cluster: &EtcdCluster) -> Vec<(CertKind, Mode)> {
     let tls = &cluster.spec.tls;
-    let all = [(CertKind::Server, tls.client.mode), (CertKind::Client, tls.client.mode), (CertKind::Peer, tls.peer.mode)];
+    let all =
+        [(CertKind::Server, tls.client.mode), (CertKind::Client, tls.client.mode), (CertKind::Peer, tls.peer.mode)];
     all.into_iter().filter(|(_, mode)| *mode != Mode::Disabled).collect()
 }
 
@@ -61,7 +62,8 @@ pub fn secret(cluster: &EtcdCluster, kind: CertKind) -> String {
     }
 }
 
-/// Returns the name of the Secret from which the certificates are copied. Returns `None` if the cluster's own CA issues them.
+/// Returns the name of the Secret from which the certificates are copied. Returns `None` if the cluster's own CA issues
+/// them.
 pub fn source(cluster: &EtcdCluster, kind: CertKind) -> Option<String> {
     let tls = &cluster.spec.tls;
     let (mode, given) = match kind {
@@ -76,7 +78,8 @@ pub fn source(cluster: &EtcdCluster, kind: CertKind) -> Option<String> {
     }
 }
 
-/// Returns the name of a Secret that has one of the operator's names but another owner. Such a Secret is neither trusted nor changed.
+/// Returns the name of a Secret that has one of the operator's names but another owner. Such a Secret is neither
+/// trusted nor changed.
 pub fn unowned_secret(cluster: &EtcdCluster, secrets: &[Secret]) -> Option<String> {
     let kinds = kinds(cluster).into_iter().map(|(kind, _)| secret(cluster, kind));
     let names: Vec<String> = kinds.chain([name::ca_secret(&cluster.name_any())]).collect();
@@ -88,8 +91,16 @@ pub fn unowned_secret(cluster: &EtcdCluster, secrets: &[Secret]) -> Option<Strin
 impl DesiredSecret {
     /// Compares the Secret's current contents with the desired ones, for rotation planning.
     pub fn state(&self, found: Option<&TlsSecret>, now: Timestamp) -> SecretState {
-        let current = found.map(|found| CurrentContents { ca_bundle: found.ca_bundle.clone(), is_desired: self.is_satisfied_by(found, now) });
-        SecretState { secret: self.secret.clone(), is_peer: self.kind == CertKind::Peer, current, ca_bundle: self.ca_bundle.clone() }
+        let current = found.map(|found| CurrentContents {
+            ca_bundle: found.ca_bundle.clone(),
+            is_desired: self.is_satisfied_by(found, now),
+        });
+        SecretState {
+            secret: self.secret.clone(),
+            is_peer: self.kind == CertKind::Peer,
+            current,
+            ca_bundle: self.ca_bundle.clone(),
+        }
     }
 
     fn is_satisfied_by(&self, found: &TlsSecret, now: Timestamp) -> bool {
@@ -148,8 +159,8 @@ pub(crate) mod tests {
     use k8s_openapi::api::core::v1::Secret;
     use serde_json::json;
 
-    use super::{CertKind, Leaf, DesiredSecret, unowned_secret, is_rotation_due, kinds, names, secret, source};
-    use crate::certificates::tls_secret::{TlsSecret, CertAndKey, CaBundle, read};
+    use super::{CertKind, DesiredSecret, Leaf, is_rotation_due, kinds, names, secret, source, unowned_secret};
+    use crate::certificates::tls_secret::{CaBundle, CertAndKey, TlsSecret, read};
     use crate::certificates::{issue, rotation};
     use crate::crd::EtcdCluster;
     use crate::etcd_client::client_tls;
@@ -238,9 +249,8 @@ pub(crate) mod tests {
     fn issued_certificate_builds_client_tls_config() {
         let ca = issue::ca("a", now()).unwrap();
         let pair = issue::leaf(CertKind::Client, "a", &[], &ca, now()).unwrap();
-        let config_with_ca = |ca: &str| {
-            client_tls::config(ca.as_bytes(), pair.certificate.as_bytes(), pair.key.as_bytes())
-        };
+        let config_with_ca =
+            |ca: &str| client_tls::config(ca.as_bytes(), pair.certificate.as_bytes(), pair.key.as_bytes());
         assert!(config_with_ca(&ca.certificate).is_ok());
         assert!(config_with_ca("-----BEGIN CERTIFICATE-----\nnone\n-----END CERTIFICATE-----\n").is_err());
     }

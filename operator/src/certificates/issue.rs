@@ -6,8 +6,8 @@ use rcgen::{
     KeyUsagePurpose,
 };
 
-use super::tls_secret::CertAndKey;
 use super::contents::CertKind;
+use super::tls_secret::CertAndKey;
 
 /// Lifetime of the certificates of members and clients.
 pub const LEAF_DAYS: i64 = 90;
@@ -20,7 +20,8 @@ pub enum Error {
     #[error("failed to issue a certificate")]
     Generate(#[from] rcgen::Error),
     #[error(
-        "spec.tls.{side}.extraNames: a certificate can't contain {name:?}; use DNS names (non-ASCII ones in the form xn--…) or IP addresses"
+        "spec.tls.{side}.extraNames: a certificate can't contain {name:?}; use DNS names (non-ASCII ones in the form \
+         xn--…) or IP addresses"
     )]
     Name { side: &'static str, name: String },
 }
@@ -38,7 +39,13 @@ pub fn ca(cluster: &str, now: Timestamp) -> Result<CertAndKey, Error> {
 }
 
 /// Issues a leaf certificate with the SANs `names`.
-pub fn leaf(kind: CertKind, cluster: &str, names: &[String], ca: &CertAndKey, now: Timestamp) -> Result<CertAndKey, Error> {
+pub fn leaf(
+    kind: CertKind,
+    cluster: &str,
+    names: &[String],
+    ca: &CertAndKey,
+    now: Timestamp,
+) -> Result<CertAndKey, Error> {
     let key = KeyPair::generate()?;
     let mut params = params(kind, names)?;
     params.distinguished_name = subject(kind, cluster);
@@ -91,7 +98,9 @@ fn common_name(text: String) -> DistinguishedName {
 fn usages(kind: CertKind) -> Vec<ExtendedKeyUsagePurpose> {
     match kind {
         CertKind::Client => vec![ExtendedKeyUsagePurpose::ClientAuth],
-        CertKind::Server | CertKind::Peer => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
+        CertKind::Server | CertKind::Peer => {
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
+        }
     }
 }
 

@@ -9,16 +9,16 @@
 //! - [`tls_secret`]: parses TLS Secrets.
 //! - [`rotation`]: drives the process, using `source` and `write`.
 
-pub mod check;
-pub mod phases;
-pub mod issue;
 pub mod cert_manager;
-pub mod tls_secret;
+pub mod check;
+pub mod contents;
+pub mod issue;
+pub mod phases;
 pub mod probe;
 pub mod rotation;
 mod source;
-pub mod contents;
+pub mod tls_secret;
 mod write;
 
-pub use tls_secret::{TlsSecret, CertAndKey, CaBundle};
 pub use rotation::Certificates;
+pub use tls_secret::{CaBundle, CertAndKey, TlsSecret};

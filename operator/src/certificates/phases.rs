@@ -68,7 +68,8 @@ pub fn next(
     passed: Option<MemberCheck>,
 ) -> RotationStep {
     let missing = states.iter().filter(|state| state.current.is_none());
-    let missing: Vec<SecretWrite> = missing.map(|state| write(state, true, bundle_for_missing(states, state))).collect();
+    let missing: Vec<SecretWrite> =
+        missing.map(|state| write(state, true, bundle_for_missing(states, state))).collect();
     if !missing.is_empty() {
         return RotationStep::Write(missing);
     }
@@ -113,7 +114,9 @@ fn write(state: &SecretState, use_desired_cert: bool, ca_bundle: CaBundle) -> Se
 /// Secrets on its side (client or peer).
 fn bundle_for_missing(states: &[SecretState], lost: &SecretState) -> CaBundle {
     let same_side = states.iter().filter(|state| state.is_peer == lost.is_peer);
-    same_side.filter_map(|state| state.current.as_ref()).fold(lost.ca_bundle.clone(), |ca_bundle, current| ca_bundle.union(&current.ca_bundle))
+    same_side
+        .filter_map(|state| state.current.as_ref())
+        .fold(lost.ca_bundle.clone(), |ca_bundle, current| ca_bundle.union(&current.ca_bundle))
 }
 
 #[cfg(test)]
@@ -121,9 +124,9 @@ mod tests {
     use jiff::{SignedDuration, Timestamp};
     use proptest::prelude::*;
 
-    use super::{CurrentContents, RotationStep, SecretState, MemberCheck, next};
-    use crate::certificates::tls_secret::CaBundle;
+    use super::{CurrentContents, MemberCheck, RotationStep, SecretState, next};
     use crate::certificates::contents::tests::new_ca_bundle;
+    use crate::certificates::tls_secret::CaBundle;
 
     const NAMES: [&str; 3] = ["server", "client", "peer"];
 
@@ -167,7 +170,10 @@ mod tests {
             let state = |(index, copy): (usize, &SecretCopy)| SecretState {
                 secret: NAMES[index].to_owned(),
                 is_peer: index == 2,
-                current: Some(CurrentContents { ca_bundle: copy.ca_bundle.clone(), is_desired: copy.issuer == self.wanted }),
+                current: Some(CurrentContents {
+                    ca_bundle: copy.ca_bundle.clone(),
+                    is_desired: copy.issuer == self.wanted,
+                }),
                 ca_bundle: self.wanted.clone(),
             };
             self.secrets.iter().enumerate().map(state).collect()
@@ -188,7 +194,8 @@ mod tests {
                 RotationStep::Wait(_) => {}
                 RotationStep::Write(all) => self.write(&all[..writes.min(all.len())]),
                 RotationStep::Probe(check) if self.passes(check) => {
-                    let RotationStep::Write(all) = next(&self.states(), self.changed, grace, self.now, Some(check)) else {
+                    let RotationStep::Write(all) = next(&self.states(), self.changed, grace, self.now, Some(check))
+                    else {
                         panic!("agreed, and nothing is written")
                     };
                     self.write(&all[..writes.min(all.len())]);
@@ -201,7 +208,8 @@ mod tests {
         fn write(&mut self, writes: &[super::SecretWrite]) {
             for write in writes {
                 let index = NAMES.iter().position(|name| *name == write.secret).unwrap();
-                let issuer = if write.use_desired_cert { self.wanted.clone() } else { self.secrets[index].issuer.clone() };
+                let issuer =
+                    if write.use_desired_cert { self.wanted.clone() } else { self.secrets[index].issuer.clone() };
                 self.secrets[index] = SecretCopy { ca_bundle: write.ca_bundle.clone(), issuer };
                 self.changed = Some(self.now);
             }
@@ -275,14 +283,16 @@ mod tests {
     }
 
     fn secret_state(secret: &str, current: Option<(&CaBundle, bool)>, ca_bundle: &CaBundle) -> SecretState {
-        let current = current.map(|(ca_bundle, is_desired)| CurrentContents { ca_bundle: ca_bundle.clone(), is_desired });
+        let current =
+            current.map(|(ca_bundle, is_desired)| CurrentContents { ca_bundle: ca_bundle.clone(), is_desired });
         SecretState { secret: secret.to_owned(), is_peer: secret == "peer", current, ca_bundle: ca_bundle.clone() }
     }
 
     #[test]
     fn renewal_under_same_ca_skips_member_probes() {
         let own = new_ca_bundle();
-        let states = [secret_state("server", Some((&own, false)), &own), secret_state("peer", Some((&own, true)), &own)];
+        let states =
+            [secret_state("server", Some((&own, false)), &own), secret_state("peer", Some((&own, true)), &own)];
         let RotationStep::Write(writes) = next(&states, Some(now()), SignedDuration::from_secs(60), now(), None) else {
             panic!("nothing is written")
         };

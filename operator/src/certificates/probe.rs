@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::phases::MemberCheck;
-use super::tls_secret::{CertAndKey, CaBundle};
+use super::tls_secret::{CaBundle, CertAndKey};
 use crate::etcd_client::{MemberEndpoint, client_tls};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -91,7 +91,8 @@ async fn handshake(
     member: &MemberEndpoint,
 ) -> Result<Option<CertificateDer<'static>>, HandshakeError> {
     let stream = TcpStream::connect((member.address, port)).await.map_err(HandshakeError::Connect)?;
-    let host = ServerName::try_from(member.host.clone()).map_err(|error| HandshakeError::Connect(io::Error::other(error)))?;
+    let host =
+        ServerName::try_from(member.host.clone()).map_err(|error| HandshakeError::Connect(io::Error::other(error)))?;
     let opening = TlsConnector::from(Arc::new(config)).connect(host, stream);
     let mut stream = quorate_tls::explain_handshake(Role::Client, opening).await.map_err(HandshakeError::Refused)?;
     let refused = |error| HandshakeError::Refused(quorate_tls::explain_error(Role::Client, error));
@@ -102,7 +103,8 @@ async fn handshake(
     // alert.
     match tokio::time::timeout(ALERT_TIMEOUT, stream.read_u8()).await {
         Ok(Err(error)) if is_alert(&error) => return Err(refused(error)),
-        // The member trusts the certificate, but closes the connection because the certificate isn't valid for the operator's address.
+        // The member trusts the certificate, but closes the connection because the certificate isn't valid for the
+        // operator's address.
         Ok(_) => return Ok(presented),
         Err(_) => {}
     }

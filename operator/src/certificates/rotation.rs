@@ -8,18 +8,18 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::{Client, ResourceExt};
 use rustls::ClientConfig;
 
-use super::phases::{self, RotationStep, MemberCheck};
-use super::issue;
-use super::tls_secret::{self, TlsSecret, CertAndKey};
-use super::probe::{self, ProbeFailure, Probe};
 use super::contents::{self, CertKind, DesiredSecret};
+use super::issue;
+use super::phases::{self, MemberCheck, RotationStep};
+use super::probe::{self, Probe, ProbeFailure};
+use super::tls_secret::{self, CertAndKey, TlsSecret};
 use crate::crd::EtcdCluster;
 use crate::crd::status::CertificateStatus;
 use crate::crd::tls::Mode;
 use crate::desired::name;
 use crate::digest;
 use crate::etcd_client::{MemberEndpoint, client_tls};
-use crate::kubernetes::api_error::{is_rejection, format_error as sentence_of};
+use crate::kubernetes::api_error::{format_error as sentence_of, is_rejection};
 
 /// On an EtcdCluster, a new value of this annotation triggers a CA rotation. On the CA Secret, it records the last
 /// value handled.
@@ -49,7 +49,8 @@ pub enum Error {
     #[error("there are no certificates to start members with: {0}")]
     Unusable(String),
     #[error(
-        "Secret {0} exists, but this EtcdCluster didn't create it and needs that name; choose another name for one of them"
+        "Secret {0} exists, but this EtcdCluster didn't create it and needs that name; choose another name for one of \
+         them"
     )]
     NotOwned(String),
     #[error("Secret {secret} can't be used: {reason}; delete it, and the operator recreates it")]
@@ -161,7 +162,8 @@ impl CertReconciler<'_> {
                 .iter()
                 .filter_map(|entry| Some((entry.secret.clone(), tls_secret::read(find(secrets, &entry.secret)?).ok()?)))
                 .collect();
-            let states: Vec<_> = wanted.iter().map(|entry| entry.state(tls_secrets.get(&entry.secret), self.now)).collect();
+            let states: Vec<_> =
+                wanted.iter().map(|entry| entry.state(tls_secrets.get(&entry.secret), self.now)).collect();
             let changed = wanted.iter().filter_map(|entry| trust_changed_at(find(secrets, &entry.secret)?)).max();
             let next = phases::next(&states, changed, grace, self.now, passed);
             if !self.is_fresh && !matches!(next, RotationStep::Settled | RotationStep::Wait(_)) {
@@ -209,7 +211,9 @@ impl CertReconciler<'_> {
         for (port, server_kind, client_kind) in
             [(name::CLIENT_PORT, CertKind::Server, CertKind::Client), (name::PEER_PORT, CertKind::Peer, CertKind::Peer)]
         {
-            let (Some((_, server)), Some((entry, client))) = (by_kind(server_kind), by_kind(client_kind)) else { continue };
+            let (Some((_, server)), Some((entry, client))) = (by_kind(server_kind), by_kind(client_kind)) else {
+                continue;
+            };
             probes.push(Probe {
                 port: u16::try_from(port).unwrap_or_default(),
                 is_peer: server_kind == CertKind::Peer,
@@ -268,7 +272,8 @@ pub fn client_name(cluster: &EtcdCluster, secrets: &[Secret]) -> Option<String> 
     tls_secret::common_name(&tls_secret::pair(secret).ok()?)
 }
 
-/// Returns the TLS settings for the operator's connections to members. Returns `None` if TLS is off and no client certificate is left.
+/// Returns the TLS settings for the operator's connections to members. Returns `None` if TLS is off and no client
+/// certificate is left.
 pub fn client_tls(cluster: &EtcdCluster, secrets: &[Secret]) -> Result<Option<Arc<ClientConfig>>, Error> {
     let name = name::client_secret(&cluster.name_any());
     let invalid = |reason: String| Error::Secret { secret: name.clone(), reason };

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 
-use super::check;
-use super::issue;
 use super::cert_manager;
-use super::tls_secret::{self, TlsSecret, CertAndKey, CaBundle};
-use super::rotation::{Error, ROTATE_CA, CertReconciler, find};
-use super::contents::{self, CertKind, Leaf, DesiredSecret};
+use super::check;
+use super::contents::{self, CertKind, DesiredSecret, Leaf};
+use super::issue;
+use super::rotation::{CertReconciler, Error, ROTATE_CA, find};
+use super::tls_secret::{self, CaBundle, CertAndKey, TlsSecret};
 use crate::crd::tls::Mode;
 use crate::desired::name;
 

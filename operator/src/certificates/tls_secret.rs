@@ -6,7 +6,7 @@ use std::path::Path;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use quorate_format::hex;
-use quorate_tls::{TrustStore, Pem};
+use quorate_tls::{Pem, TrustStore};
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::CertificateDer;
 use sha2::{Digest, Sha256};

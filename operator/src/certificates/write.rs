@@ -6,11 +6,11 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 
-use super::phases::SecretWrite;
+use super::contents::{DesiredSecret, Leaf};
 use super::issue;
-use super::tls_secret::{TlsSecret, CertAndKey};
-use super::rotation::{TRUST_CHANGED_AT, Error, RESTART_TO_TRUST, CertReconciler, find};
-use super::contents::{Leaf, DesiredSecret};
+use super::phases::SecretWrite;
+use super::rotation::{CertReconciler, Error, RESTART_TO_TRUST, TRUST_CHANGED_AT, find};
+use super::tls_secret::{CertAndKey, TlsSecret};
 use crate::desired;
 use crate::kubernetes::apply::apply;
 
@@ -43,9 +43,7 @@ impl CertReconciler<'_> {
     fn leaf(&self, wanted: &DesiredSecret) -> Result<CertAndKey, Error> {
         Ok(match &wanted.leaf {
             Leaf::Provided(pair) => pair.clone(),
-            Leaf::Issued { ca, names } => {
-                issue::leaf(wanted.kind, &self.cluster.name_any(), names, ca, self.now)?
-            }
+            Leaf::Issued { ca, names } => issue::leaf(wanted.kind, &self.cluster.name_any(), names, ca, self.now)?,
         })
     }
 
@@ -54,9 +52,7 @@ impl CertReconciler<'_> {
     pub(super) fn probe_cert(&self, wanted: &DesiredSecret) -> Result<CertAndKey, Error> {
         Ok(match &wanted.leaf {
             Leaf::Provided(pair) => pair.clone(),
-            Leaf::Issued { ca, .. } => {
-                issue::leaf(wanted.kind, &self.cluster.name_any(), &[], ca, self.now)?
-            }
+            Leaf::Issued { ca, .. } => issue::leaf(wanted.kind, &self.cluster.name_any(), &[], ca, self.now)?,
         })
     }
 

@@ -31,7 +31,12 @@ pub const DELETED: &str = "Deleted";
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.clusterName"),
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
     printcolumn(name = "Revision", type_ = "integer", json_path = ".status.revision"),
-    printcolumn(name = "Size", type_ = "string", json_path = ".status.storedSize", description = "Size in the backup store"),
+    printcolumn(
+        name = "Size",
+        type_ = "string",
+        json_path = ".status.storedSize",
+        description = "Size in the backup store"
+    ),
     printcolumn(name = "Finished", type_ = "date", json_path = ".status.finished"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Id", type_ = "string", json_path = ".status.id", priority = 1),

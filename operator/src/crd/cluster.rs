@@ -187,8 +187,8 @@ impl EtcdClusterSpec {
 #[x_kube(validation = Rule::new("!has(self.tag) || !has(self.digest)").message("give either image.tag or image.digest"))]
 #[serde(rename_all = "camelCase")]
 pub struct Image {
-    /// Repository without tag or digest. Defaults to that of the operator's default image. etcd's own images of version 3.5 or newer work
-    /// too.
+    /// Repository without tag or digest. Defaults to that of the operator's default image. etcd's own images of version
+    /// 3.5 or newer work too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         regex(

@@ -14,7 +14,8 @@ pub const TLS_READY: &str = "TLSReady";
 pub const AUTH_READY: &str = "AuthReady";
 /// The resource is fully reconciled. Every kind has this condition, and tools such as Flux and Helm wait for it.
 pub const READY: &str = "Ready";
-/// The resource can't become ready until the user changes it or creates another one. The condition exists only while it is true.
+/// The resource can't become ready until the user changes it or creates another one. The condition exists only while it
+/// is true.
 pub const STALLED: &str = "Stalled";
 
 /// The reason of a condition.

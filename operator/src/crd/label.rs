@@ -11,10 +11,11 @@ pub const MEMBER: &str = "quorate.io/member";
 pub const VOTER: &str = "quorate.io/voter";
 /// Annotation on pods whose members load CAs only at startup: hash of the CAs. A change triggers a rolling restart.
 pub const TRUST: &str = "quorate.io/trust";
-/// Annotation on pods: hash of the certificates in their Secrets. When an annotation changes, the kubelet updates the pod's files within
-/// seconds; otherwise that takes up to a minute and a half.
+/// Annotation on pods: hash of the certificates in their Secrets. When an annotation changes, the kubelet updates the
+/// pod's files within seconds; otherwise that takes up to a minute and a half.
 pub const CERTIFICATES: &str = "quorate.io/certificates";
-/// Annotation on the pod of the bootstrap member: `new` until the member has served, then `existing`. Its containers read it when they start.
+/// Annotation on the pod of the bootstrap member: `new` until the member has served, then `existing`. Its containers
+/// read it when they start.
 pub const STATE: &str = "quorate.io/initial-cluster-state";
 /// Label with the name of an EtcdBackup, on the Jobs and pods that work on this backup.
 pub const BACKUP: &str = "quorate.io/backup";

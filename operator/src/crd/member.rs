@@ -25,7 +25,8 @@ pub struct EtcdMemberSpec {
     /// Name of the cluster.
     pub cluster: String,
 
-    /// Initial cluster token. Member IDs depend on it, so that a volume from an earlier cluster of the same name can't join.
+    /// Initial cluster token. Member IDs depend on it, so that a volume from an earlier cluster of the same name can't
+    /// join.
     pub token: String,
 
     /// Advertised peer URL.

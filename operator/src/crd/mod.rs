@@ -1,6 +1,7 @@
 //! The custom resources of `quorate.io/v1alpha1`.
 //!
-//! - [`EtcdCluster`], with the sections of its [`spec`], its [`status`], and the names of each [`condition`] and [`label`].
+//! - [`EtcdCluster`], with the sections of its [`spec`], its [`status`], and the names of each [`condition`] and
+//!   [`label`].
 //! - [`EtcdBackup`], [`EtcdBackupSchedule`] and [`EtcdRestore`], with their [`store`] and [`rehearsal`].
 //! - [`EtcdMember`]: the operator's own record of one member.
 //! - [`schema`]: completes the CRDs' schemas, and generates documents from them.

@@ -296,7 +296,8 @@ pub struct RecorderStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 
-    /// Revisions that were not recorded and can't be restored. The operator takes a backup immediately to close the gap.
+    /// Revisions that were not recorded and can't be restored. The operator takes a backup immediately to close the
+    /// gap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gap: Option<Gap>,
 }

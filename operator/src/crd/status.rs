@@ -229,7 +229,8 @@ pub struct RestoredStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
 
-    /// ID of the cluster that the data is from, in hexadecimal. Empty for a snapshot file, which doesn't contain the ID.
+    /// ID of the cluster that the data is from, in hexadecimal. Empty for a snapshot file, which doesn't contain the
+    /// ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
 

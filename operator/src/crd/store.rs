@@ -64,7 +64,8 @@ pub struct S3 {
     #[schemars(regex(pattern = r"^https?://"), length(max = 255))]
     pub endpoint: Option<String>,
 
-    /// Secret with `accessKeyId`, `secretAccessKey` and optionally `sessionToken`. Defaults to the pod's workload identity.
+    /// Secret with `accessKeyId`, `secretAccessKey` and optionally `sessionToken`. Defaults to the pod's workload
+    /// identity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub credentials_secret: Option<String>,
@@ -134,12 +135,14 @@ pub struct Azure {
     #[schemars(length(min = 1, max = 255))]
     pub container: String,
 
-    /// URL of the account's blobs, if the account isn't in Azure's public cloud, such as `https://ACCOUNT.blob.core.usgovcloudapi.net`.
+    /// URL of the account's blobs, if the account isn't in Azure's public cloud, such as
+    /// `https://ACCOUNT.blob.core.usgovcloudapi.net`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^https://"), length(max = 255))]
     pub endpoint: Option<String>,
 
-    /// Secret with `accountKey`, or with `clientId`, `clientSecret` and `tenantId`. Defaults to the pod's workload identity.
+    /// Secret with `accountKey`, or with `clientId`, `clientSecret` and `tenantId`. Defaults to the pod's workload
+    /// identity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub credentials_secret: Option<String>,
@@ -164,8 +167,8 @@ pub struct Encryption {
     #[schemars(length(max = 16), inner(regex(pattern = r"^age1[0-9a-z]+$"), length(max = 128)))]
     pub recipients: Vec<String>,
 
-    /// Secret with `identity`, a private key (`AGE-SECRET-KEY-…`). It is needed to restore encrypted backups. With it, new backups are
-    /// verified by decrypting them; without it, by their checksums.
+    /// Secret with `identity`, a private key (`AGE-SECRET-KEY-…`). It is needed to restore encrypted backups. With it,
+    /// new backups are verified by decrypting them; without it, by their checksums.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub identity_secret: Option<String>,
@@ -221,7 +224,8 @@ pub struct Worker {
     #[schemars(length(max = 253))]
     pub priority_class_name: Option<String>,
 
-    /// Secrets with the credentials for pulling the operator's image. Defaults to `registry.pullSecrets` of the operator's chart.
+    /// Secrets with the credentials for pulling the operator's image. Defaults to `registry.pullSecrets` of the
+    /// operator's chart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub image_pull_secrets: Vec<LocalObjectReference>,

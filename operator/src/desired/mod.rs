@@ -225,7 +225,8 @@ mod tests {
 
     #[test]
     fn fetch_pod_is_not_safe_to_evict() {
-        for (annotations, expected) in [(json!({}), Value::Null), (json!({label::EVICTABLE: "false"}), json!("false"))] {
+        for (annotations, expected) in [(json!({}), Value::Null), (json!({label::EVICTABLE: "false"}), json!("false"))]
+        {
             let cluster = cluster(json!({"podTemplate": {"annotations": annotations}}));
             let template = fetch::standalone_pod(pod::pod(&cluster, &seed(&cluster), &PARAMS), BTreeMap::new());
             assert_eq!(json!(template)["metadata"]["annotations"][label::EVICTABLE], expected);
@@ -247,7 +248,10 @@ mod tests {
         // These need a new pod, because tools such as sidecar injectors read labels and annotations only at pod
         // creation.
         assert_ne!(pod_hash(&pod_json(json!({"podTemplate": {"labels": {"team": "x"}}}))), same);
-        assert_ne!(pod_hash(&pod_json(json!({"podTemplate": {"annotations": {"quorate.io/restarted-at": "now"}}}))), same);
+        assert_ne!(
+            pod_hash(&pod_json(json!({"podTemplate": {"annotations": {"quorate.io/restarted-at": "now"}}}))),
+            same
+        );
         assert_ne!(pod_hash(&pod_json(json!({"etcd": {"logLevel": "debug"}}))), same);
         assert_ne!(pod_hash(&pod_json(json!({"resources": {"limits": {"memory": "1Gi"}}}))), same);
 
@@ -474,7 +478,8 @@ mod tests {
         let arguments = |client: &str| {
             let cluster = cluster(json!({"tls": {"client": {"mode": client}}}));
             let store = json!({"store": {"volume": {"claimName": "c"}, "prefix": ""}});
-            let source = origin::RestoreSource::from_origin(&serde_json::from_value(store).unwrap(), &cluster, None).unwrap();
+            let source =
+                origin::RestoreSource::from_origin(&serde_json::from_value(store).unwrap(), &cluster, None).unwrap();
             origin::fetch_command(&BootstrapSource::Backup(Box::new(source)), &seed(&cluster)).unwrap().0.arguments
         };
         let flag = "--refuse-authentication".to_owned();
@@ -487,7 +492,8 @@ mod tests {
         let cluster = cluster(json!({}));
         let origin = json!({"store": {"s3": {"bucket": "b", "credentialsSecret": "keys", "caSecret": "ca"}},
         "encryption": {"identitySecret": "identity"}});
-        let source = origin::RestoreSource::from_origin(&serde_json::from_value(origin).unwrap(), &cluster, None).unwrap();
+        let source =
+            origin::RestoreSource::from_origin(&serde_json::from_value(origin).unwrap(), &cluster, None).unwrap();
         let from = BootstrapSource::Backup(Box::new(source));
         let pod = pod::pod(&cluster, &seed(&cluster), &pod::PodParams { bootstrap_source: &from, ..PARAMS });
         let pod = serde_json::to_value(pod).unwrap();

@@ -40,8 +40,8 @@ fn port(name: &str, number: i32) -> ServicePort {
     ServicePort { name: Some(name.to_owned()), port: number, ..ServicePort::default() }
 }
 
-/// Returns the headless Service that gives each member a DNS name. It includes members that aren't ready, because the other members must
-/// find them while they start.
+/// Returns the headless Service that gives each member a DNS name. It includes members that aren't ready, because the
+/// other members must find them while they start.
 pub fn peers(cluster: &EtcdCluster) -> Service {
     Service {
         metadata: metadata(cluster, name::peers(&cluster.name_any())),
@@ -67,8 +67,8 @@ pub fn client(cluster: &EtcdCluster) -> Service {
     exposed(cluster, name, &cluster.spec.services.client, voter_selector(cluster), ports, false)
 }
 
-/// Returns the Service for one member. It works before the member is ready, because members in other Kubernetes clusters may have to reach
-/// it first.
+/// Returns the Service for one member. It works before the member is ready, because members in other Kubernetes
+/// clusters may have to reach it first.
 pub fn member(cluster: &EtcdCluster, member: &EtcdMember, exposure: &Exposure) -> Service {
     let name = member.name_any();
     let selector = BTreeMap::from([(label::MEMBER.to_owned(), name.clone())]);

@@ -11,8 +11,8 @@ use super::{member, name, quantity};
 use crate::crd::storage::{Medium, Policy};
 use crate::crd::{EtcdCluster, EtcdMember, EtcdRestore, label};
 
-/// Returns the owners of a PVC. This is the cluster, if volumes are to be deleted with it. Otherwise a PVC has no owner, so that it
-/// outlives its member and the cluster.
+/// Returns the owners of a PVC. This is the cluster, if volumes are to be deleted with it. Otherwise a PVC has no
+/// owner, so that it outlives its member and the cluster.
 pub fn owners(cluster: &EtcdCluster) -> Vec<OwnerReference> {
     let owner = || cluster.owner_ref(&());
     (cluster.spec.storage.reclaim.on_delete == Policy::Delete).then(owner).flatten().into_iter().collect()
@@ -21,9 +21,13 @@ pub fn owners(cluster: &EtcdCluster) -> Vec<OwnerReference> {
 /// A label that PVCs must not have: Argo CD prunes ownerless objects that carry it.
 pub const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 
-/// Returns the PVC for the first member of an EtcdRestore, before that member exists. Until then, the EtcdRestore owns the PVC. Returns
-/// `None` if the data is kept in memory.
-pub fn pvc_for_restore(restore: &EtcdRestore, cluster: &EtcdCluster, member: &EtcdMember) -> Option<PersistentVolumeClaim> {
+/// Returns the PVC for the first member of an EtcdRestore, before that member exists. Until then, the EtcdRestore owns
+/// the PVC. Returns `None` if the data is kept in memory.
+pub fn pvc_for_restore(
+    restore: &EtcdRestore,
+    cluster: &EtcdCluster,
+    member: &EtcdMember,
+) -> Option<PersistentVolumeClaim> {
     let mut pvc = pvc(cluster, member);
     pvc.labels_mut().insert(label::RESTORE.to_owned(), name::shortened(&restore.name_any(), name::MAX_LABEL_LEN));
     pvc.metadata.owner_references = Some(restore.owner_ref(&()).into_iter().collect());

@@ -11,7 +11,7 @@ use quorate_proto::etcdserverpb::{
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use super::{PROPOSAL_TIMEOUT, Client, Error, RPC_TIMEOUT, Token};
+use super::{Client, Error, PROPOSAL_TIMEOUT, RPC_TIMEOUT, Token};
 
 impl Client {
     fn auth(&self) -> AuthClient<Channel> {
@@ -41,11 +41,13 @@ impl Client {
     }
 
     pub async fn enable_auth(&self) -> Result<(), Error> {
-        self.decode(self.auth().auth_enable(self.request(PROPOSAL_TIMEOUT, AuthEnableRequest::default())).await).map(drop)
+        self.decode(self.auth().auth_enable(self.request(PROPOSAL_TIMEOUT, AuthEnableRequest::default())).await)
+            .map(drop)
     }
 
     pub async fn disable_auth(&self) -> Result<(), Error> {
-        self.decode(self.auth().auth_disable(self.request(PROPOSAL_TIMEOUT, AuthDisableRequest::default())).await).map(drop)
+        self.decode(self.auth().auth_disable(self.request(PROPOSAL_TIMEOUT, AuthDisableRequest::default())).await)
+            .map(drop)
     }
 
     pub async fn roles(&self) -> Result<Vec<String>, Error> {

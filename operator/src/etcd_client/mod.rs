@@ -68,8 +68,8 @@ impl Error {
     }
 }
 
-/// Address of a member. The operator connects to the IP address, because the DNS name may not exist yet. The certificate must be valid for
-/// `host`.
+/// Address of a member. The operator connects to the IP address, because the DNS name may not exist yet. The
+/// certificate must be valid for `host`.
 #[derive(Clone, Debug)]
 pub struct MemberEndpoint {
     pub member: String,
@@ -138,8 +138,9 @@ impl Client {
     }
 
     pub async fn status(&self) -> Result<StatusResponse, Error> {
-        let call =
-            MaintenanceClient::new(self.channel.clone()).status(self.request(RPC_TIMEOUT, StatusRequest::default())).await;
+        let call = MaintenanceClient::new(self.channel.clone())
+            .status(self.request(RPC_TIMEOUT, StatusRequest::default()))
+            .await;
         call.map(tonic::Response::into_inner).map_err(|status| self.rpc_error(status))
     }
 
@@ -187,8 +188,8 @@ impl Client {
             return Ok(response.hash.into());
         }
         self.compact(compacted).await?;
-        // For the revision of the last compaction, the member would return the hash from before the compaction. 0 makes it compute the hash
-        // of the current revision.
+        // For the revision of the last compaction, the member would return the hash from before the compaction. 0 makes
+        // it compute the hash of the current revision.
         Ok(hash_at(if compacted == revision { 0 } else { revision }).await?.hash.into())
     }
 

@@ -30,7 +30,10 @@ pub struct Clients {
 impl Clients {
     pub async fn connect(counters: &RequestCounters) -> kube::Result<Self> {
         let config = Config::infer().await.map_err(kube::Error::InferConfig)?;
-        Ok(Self { requests: build_client(&config, REQUEST_TIMEOUT, counters)?, watches: build_client(&config, WATCH_TIMEOUT, counters)? })
+        Ok(Self {
+            requests: build_client(&config, REQUEST_TIMEOUT, counters)?,
+            watches: build_client(&config, WATCH_TIMEOUT, counters)?,
+        })
     }
 }
 

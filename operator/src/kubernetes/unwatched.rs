@@ -20,7 +20,9 @@ type LastApplied = (String, Instant);
 impl Unwatched {
     pub fn is_due(&self, uid: &str, kind: &'static str, desired: &str) -> bool {
         let applied = self.applied.lock();
-        applied.get(&(uid.to_owned(), kind)).is_none_or(|(applied, at)| applied != desired || at.elapsed() >= RESYNC_INTERVAL)
+        applied
+            .get(&(uid.to_owned(), kind))
+            .is_none_or(|(applied, at)| applied != desired || at.elapsed() >= RESYNC_INTERVAL)
     }
 
     pub fn record_applied(&self, uid: &str, kind: &'static str, desired: String) {

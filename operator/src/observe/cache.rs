@@ -38,7 +38,12 @@ pub struct Caches {
 impl Caches {
     /// Returns the members of a cluster, with their pods and PVCs.
     pub fn objects(&self, cluster: &EtcdCluster) -> ClusterObjects {
-        group_by_member(cluster, for_cluster(&self.members, cluster), &for_cluster(&self.pods, cluster), &for_cluster(&self.pvcs, cluster))
+        group_by_member(
+            cluster,
+            for_cluster(&self.members, cluster),
+            &for_cluster(&self.pods, cluster),
+            &for_cluster(&self.pvcs, cluster),
+        )
     }
 }
 

@@ -12,10 +12,11 @@ use tokio::time::Instant;
 use super::cache::Watched;
 use super::decode::{Decoded, Undecodable};
 
-/// Number of consecutive errors after which a watch counts as failing. Single errors are normal, such as an expired resource version.
+/// Number of consecutive errors after which a watch counts as failing. Single errors are normal, such as an expired
+/// resource version.
 const FAILURE_THRESHOLD: u32 = 3;
-/// Longest time between two errors of a failing watch: kube's backoff of 30 s, doubled by its jitter. A watch that works again reports
-/// nothing until an object changes.
+/// Longest time between two errors of a failing watch: kube's backoff of 30 s, doubled by its jitter. A watch that
+/// works again reports nothing until an object changes.
 const MAX_BACKOFF: Duration = Duration::from_secs(65);
 
 /// Kind, namespace and name.
@@ -83,7 +84,8 @@ impl WatchFaults {
     /// Returns the kinds whose watches keep failing.
     pub fn failing_kinds(&self) -> Vec<String> {
         let errors = self.errors.lock();
-        let failing = errors.iter().filter(|(_, (count, last))| *count >= FAILURE_THRESHOLD && last.elapsed() < MAX_BACKOFF);
+        let failing =
+            errors.iter().filter(|(_, (count, last))| *count >= FAILURE_THRESHOLD && last.elapsed() < MAX_BACKOFF);
         failing.map(|(kind, _)| kind.clone()).collect()
     }
 

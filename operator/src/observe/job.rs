@@ -45,7 +45,8 @@ pub fn outcome(job: Option<&Job>, pods: &[Pod]) -> JobOutcome {
         let mut conditions = status.conditions.iter().flatten();
         conditions.find(|condition| condition.type_ == type_ && condition.status == "True").cloned()
     };
-    let output = pods.iter().filter_map(|pod| Some((created_at(pod), worker_message(pod)?))).max_by_key(|(created, _)| *created);
+    let output =
+        pods.iter().filter_map(|pod| Some((created_at(pod), worker_message(pod)?))).max_by_key(|(created, _)| *created);
     let output = output.map(|(_, output)| output);
     if condition("Complete").is_some() || pods.iter().any(|pod| exit_code_beside_sidecar(pod) == Some(0)) {
         let report = output.and_then(|output| serde_json::from_str(&output).ok());

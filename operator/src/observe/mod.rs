@@ -21,5 +21,5 @@ pub mod secrets;
 pub mod source;
 pub mod world;
 
-pub use members::etcd::{Alarm, EndpointStatus, EtcdState, MemberEntry, ProbeFailure, ClusterView};
-pub use world::{Member, ActiveRestore, World};
+pub use members::etcd::{Alarm, ClusterView, EndpointStatus, EtcdState, MemberEntry, ProbeFailure};
+pub use world::{ActiveRestore, Member, World};

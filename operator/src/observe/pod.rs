@@ -67,8 +67,8 @@ pub fn is_scheduled(pod: &Pod) -> bool {
     pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some())
 }
 
-/// Returns whether the server runs, or has just exited. If the pod was never scheduled, or can't pull its image or mount a volume,
-/// its state says nothing about the member's data.
+/// Returns whether the server runs, or has just exited. If the pod was never scheduled, or can't pull its image or
+/// mount a volume, its state says nothing about the member's data.
 pub fn has_run(pod: &Pod) -> bool {
     container(pod).is_some_and(|status| {
         let waits = status.state.as_ref().is_some_and(|state| state.waiting.is_some());
@@ -76,8 +76,8 @@ pub fn has_run(pod: &Pod) -> bool {
     })
 }
 
-/// Returns whether the pod is being created, or its server started recently. `timeout` is the longest time that the server may need to read
-/// its data.
+/// Returns whether the pod is being created, or its server started recently. `timeout` is the longest time that the
+/// server may need to read its data.
 pub fn is_starting(pod: &Pod, now: Timestamp, timeout: SignedDuration) -> bool {
     let status = container(pod);
     if is_stuck(pod) || status.is_some_and(exited_early) {
@@ -131,14 +131,15 @@ pub fn reports_disk_full(output: &str) -> bool {
     output.to_lowercase().contains("no space left on device")
 }
 
-/// Returns what prevents the pod from running, as Kubernetes reports it, with the termination message of the server. Returns `None` while the pod
-/// is starting normally.
+/// Returns what prevents the pod from running, as Kubernetes reports it, with the termination message of the server.
+/// Returns `None` while the pod is starting normally.
 pub fn blocked_reason(pod: &Pod) -> Option<String> {
     let why = not_started_reason(pod)?;
     Some(failure_cause(pod).map_or_else(|| why.clone(), |output| format!("{why}; termination message: {output}")))
 }
 
-/// Returns the termination message within the pod's [`blocked_reason`]. Pods with the same problem have the same message.
+/// Returns the termination message within the pod's [`blocked_reason`]. Pods with the same problem have the same
+/// message.
 pub fn failure_cause(pod: &Pod) -> Option<String> {
     not_started_reason(pod)?;
     let fetched = fetch_message(pod).and_then(|output| job::parse_failure(&output)).map(|failure| failure.message);
@@ -151,18 +152,22 @@ pub fn last_line(text: &str) -> String {
 }
 
 fn not_started_reason(pod: &Pod) -> Option<String> {
-    statuses(pod).find_map(waiting_reason).or_else(|| init_statuses(pod).find_map(init_failure)).or_else(|| unscheduled_reason(pod))
+    statuses(pod)
+        .find_map(waiting_reason)
+        .or_else(|| init_statuses(pod).find_map(init_failure))
+        .or_else(|| unscheduled_reason(pod))
 }
 
 /// Returns whether the server isn't running and won't start without intervention. Sidecar failures and failed probes of
 /// a running server don't count.
 pub fn is_stuck(pod: &Pod) -> bool {
     let is_waiting = init_statuses(pod).chain(container(pod)).any(|status| waiting_reason(status).is_some());
-    (is_waiting || init_statuses(pod).any(|status| init_failure(status).is_some())) && !is_running(pod) || unscheduled_reason(pod).is_some()
+    (is_waiting || init_statuses(pod).any(|status| init_failure(status).is_some())) && !is_running(pod)
+        || unscheduled_reason(pod).is_some()
 }
 
-/// Returns whether the pod has a node, but its server can't start because something is missing, such as an image or a Secret. The member's
-/// data is intact.
+/// Returns whether the pod has a node, but its server can't start because something is missing, such as an image or a
+/// Secret. The member's data is intact.
 pub fn lacks_dependency(pod: &Pod) -> bool {
     container(pod).is_some_and(|status| waiting_reason(status).is_some()) && !is_crashing(pod)
 }
@@ -194,8 +199,8 @@ pub fn lacks_image(pod: &Pod) -> bool {
 /// Returns a remedy for waiting reasons whose Kubernetes message suggests none.
 fn remedy(status: &ContainerStatus, reason: &str) -> Option<&'static str> {
     (reason.contains("Image") && status.name == CONTAINER).then_some(
-        "correct the image (spec.image, spec.version, or memberImage of the operator's chart), make it available to the node, or create the \
-         image pull Secret in this namespace",
+        "correct the image (spec.image, spec.version, or memberImage of the operator's chart), make it available to \
+         the node, or create the image pull Secret in this namespace",
     )
 }
 
@@ -215,7 +220,8 @@ fn init_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
 fn unscheduled_reason(pod: &Pod) -> Option<String> {
     let unscheduled = condition(pod, "PodScheduled").filter(|condition| condition.status == "False")?;
     let remedy = if pv_affinity_conflict_since(pod).is_some() {
-        "; its PV is on a node where the pod can't be scheduled: allow scheduling there (`kubectl uncordon`, spec.podTemplate)"
+        "; its PV is on a node where the pod can't be scheduled: allow scheduling there (`kubectl uncordon`, \
+         spec.podTemplate)"
     } else {
         ""
     };
@@ -315,7 +321,9 @@ mod tests {
         };
         assert_eq!(message(json!({"waiting": {"reason": "CrashLoopBackOff"}})).as_deref(), Some("earlier"));
         assert_eq!(message(terminated(1, "now")).as_deref(), Some("now"));
-        for state in [json!({"running": {}}), json!({"terminated": {"exitCode": 0}}), terminated(137, "the end of a log")] {
+        for state in
+            [json!({"running": {}}), json!({"terminated": {"exitCode": 0}}), terminated(137, "the end of a log")]
+        {
             assert_eq!(message(state), None);
         }
     }

@@ -17,7 +17,8 @@ pub struct SavedState {
     pub uid: String,
     pub namespace: String,
     pub name: String,
-    /// Uid of the namespace `kube-system`, which identifies the Kubernetes cluster. `None` if the operator may not read it.
+    /// Uid of the namespace `kube-system`, which identifies the Kubernetes cluster. `None` if the operator may not read
+    /// it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<String>,
     /// Distinguishes a restored copy from an original that may still exist. Retention treats the backups of each branch
@@ -61,8 +62,8 @@ impl SavedState {
     }
 }
 
-/// Returns the resource's [`SavedState::branch`] in the Kubernetes cluster `site`. A restored resource gets a new branch,
-/// unless it provably replaces its original.
+/// Returns the resource's [`SavedState::branch`] in the Kubernetes cluster `site`. A restored resource gets a new
+/// branch, unless it provably replaces its original.
 pub fn branch(resource: &impl Resource, site: Option<&str>) -> Option<String> {
     let saved = SavedState::from_annotation(resource)?;
     let is_in_place =

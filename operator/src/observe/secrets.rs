@@ -49,8 +49,8 @@ impl SecretCache {
         Ok(secrets)
     }
 
-    /// Replaces the cached Secrets after the operator has written some. This doesn't reset their age, so that changes by users are still
-    /// noticed in time.
+    /// Replaces the cached Secrets after the operator has written some. This doesn't reset their age, so that changes
+    /// by users are still noticed in time.
     pub fn store(&self, cluster: &EtcdCluster, secrets: Vec<Secret>) {
         if let Some(entry) = self.entries.lock().get_mut(&cluster.uid().unwrap_or_default()) {
             entry.secrets = secrets;

@@ -12,8 +12,8 @@ use crate::crd::store::{Encryption, Store};
 use crate::crd::{EtcdBackup, EtcdCluster, EtcdRestore};
 use crate::desired::backup::origin::{self, BootstrapSource, MissingSource, RestoreSource};
 
-/// Returns the source of the first member's data. The source is needed only until the first member has served; after that, this returns
-/// [`BootstrapSource::Empty`].
+/// Returns the source of the first member's data. The source is needed only until the first member has served; after
+/// that, this returns [`BootstrapSource::Empty`].
 pub async fn resolve(
     client: &Client,
     cluster: &EtcdCluster,
@@ -39,16 +39,18 @@ pub async fn resolve(
     };
     let backup = find_backup(client, &namespace, origin, restore).await?;
     Ok(match RestoreSource::from_origin(origin, cluster, backup.as_ref()) {
-        Ok(source) => match missing_reference(client, &source.namespace, &source.store, source.encryption.as_ref()).await? {
-            Some(missing) => BootstrapSource::Missing(MissingSource::pending(missing)),
-            None => BootstrapSource::Backup(Box::new(source)),
-        },
+        Ok(source) => {
+            match missing_reference(client, &source.namespace, &source.store, source.encryption.as_ref()).await? {
+                Some(missing) => BootstrapSource::Missing(MissingSource::pending(missing)),
+                None => BootstrapSource::Backup(Box::new(source)),
+            }
+        }
         Err(unavailable) => BootstrapSource::Missing(unavailable),
     })
 }
 
-/// Returns the EtcdBackup that `origin` names. For an EtcdRestore that has started, returns its stored copy, because schedules and users may
-/// delete the EtcdBackup.
+/// Returns the EtcdBackup that `origin` names. For an EtcdRestore that has started, returns its stored copy, because
+/// schedules and users may delete the EtcdBackup.
 pub async fn find_backup(
     client: &Client,
     namespace: &str,
@@ -98,7 +100,11 @@ pub async fn missing_reference(
 /// A field, the Secret that it names, and the keys that the Secret must have.
 type SecretReference<'a> = (&'a str, Option<&'a str>, &'a [&'a str]);
 
-async fn missing_secret(client: &Client, namespace: &str, wanted: &[SecretReference<'_>]) -> kube::Result<Option<String>> {
+async fn missing_secret(
+    client: &Client,
+    namespace: &str,
+    wanted: &[SecretReference<'_>],
+) -> kube::Result<Option<String>> {
     let secrets: Api<Secret> = Api::namespaced(client.clone(), namespace);
     for (field, name, keys) in wanted {
         let Some(name) = name else { continue };

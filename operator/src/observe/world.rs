@@ -9,7 +9,7 @@ use kube::ResourceExt;
 
 use super::fleet::Fleet;
 use super::follower::MirrorReport;
-use super::members::etcd::{EtcdState, MemberEntry, ClusterView};
+use super::members::etcd::{ClusterView, EtcdState, MemberEntry};
 use super::pod;
 use crate::certificates::Certificates;
 use crate::crd::auth::AuthStatus;
@@ -203,7 +203,8 @@ impl Member {
         self.pvc.as_ref().is_some_and(is_deleted) && self.pod.as_ref().is_some_and(|pod| !pod::is_terminating(pod))
     }
 
-    /// Returns whether the backup's data is already in the member's volume. An EtcdRestore fetches it before any member is replaced.
+    /// Returns whether the backup's data is already in the member's volume. An EtcdRestore fetches it before any member
+    /// is replaced.
     pub fn has_fetched_backup(&self) -> bool {
         self.pvc.as_ref().is_some_and(|pvc| pvc.labels().contains_key(label::RESTORE))
     }

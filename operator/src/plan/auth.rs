@@ -8,7 +8,7 @@ use std::fmt;
 use quorate_format::prefix_end;
 
 use crate::crd::auth::{Access, Auth, AuthPermission, AuthStatus, AuthUserStatus, ROOT};
-use crate::observe::members::auth::{Accounts, Password, Permissions, KeyRange, Plaintext};
+use crate::observe::members::auth::{Accounts, KeyRange, Password, Permissions, Plaintext};
 
 /// Entry in the status for a user without a password.
 pub const NO_PASSWORD: &str = "none";
@@ -42,8 +42,8 @@ pub enum Change {
     Disable,
 }
 
-/// Returns the changes that are needed. `fallback` is a random password for `root` if its Secret has no password: etcd requires that `root`
-/// exists, but no client should be able to log in as `root` then.
+/// Returns the changes that are needed. `fallback` is a random password for `root` if its Secret has no password: etcd
+/// requires that `root` exists, but no client should be able to log in as `root` then.
 pub fn changes(wanted: &DeclaredAccounts, actual: &Accounts, known: &AuthStatus, fallback: &Plaintext) -> Vec<Change> {
     let mut changes = Vec::new();
     if !actual.roles.contains_key(ROOT) {
@@ -106,8 +106,8 @@ fn user_changes(
     let had_password = before.is_some_and(|before| before != NO_PASSWORD);
     let (is_same, may_change) = match &wanted.password {
         Password::None => (before == Some(NO_PASSWORD), false),
-        // etcd can't add a password to a user that was created without one, so that user is created again. `root` always has a password,
-        // and can't be deleted.
+        // etcd can't add a password to a user that was created without one, so that user is created again. `root`
+        // always has a password, and can't be deleted.
         Password::Given { source, .. } => (before == Some(source), had_password || name == ROOT),
         Password::Missing(_) => (true, false),
     };
@@ -143,7 +143,12 @@ fn user_changes(
 
 /// Returns the status to write ahead of any change. It lists all users and roles that are about to be created, so that
 /// the operator knows that it owns them and may delete them later.
-pub fn write_ahead_status(known: AuthStatus, wanted: &DeclaredAccounts, root_secret: &str, cluster_id: String) -> AuthStatus {
+pub fn write_ahead_status(
+    known: AuthStatus,
+    wanted: &DeclaredAccounts,
+    root_secret: &str,
+    cluster_id: String,
+) -> AuthStatus {
     let is_same = known.cluster_id.as_ref() == Some(&cluster_id);
     let mut users = known.users;
     if !is_same {
@@ -186,7 +191,11 @@ pub fn prune_status(status: &mut AuthStatus, wanted: &DeclaredAccounts) {
 }
 
 /// Returns the roles and users that the spec declares. `password` looks up a key of a Secret.
-pub fn declared_accounts(auth: &Auth, root_secret: &str, password: impl Fn(&str, &str) -> Password) -> DeclaredAccounts {
+pub fn declared_accounts(
+    auth: &Auth,
+    root_secret: &str,
+    password: impl Fn(&str, &str) -> Password,
+) -> DeclaredAccounts {
     let roles = auth.roles.iter().map(|role| {
         let mut permissions = Permissions::new();
         for permission in &role.permissions {
@@ -255,11 +264,15 @@ mod tests {
         fn apply(&mut self, change: &Change) {
             let actual = &mut self.actual;
             match change.clone() {
-                Change::AddRole { role } => assert!(actual.roles.insert(role, Permissions::new()).is_none(), "{change}"),
+                Change::AddRole { role } => {
+                    assert!(actual.roles.insert(role, Permissions::new()).is_none(), "{change}")
+                }
                 Change::GrantPermission { role, range, access } => {
                     actual.roles.get_mut(&role).unwrap().insert(range, access);
                 }
-                Change::RevokePermission { role, range } => drop(actual.roles.get_mut(&role).unwrap().remove(&range).unwrap()),
+                Change::RevokePermission { role, range } => {
+                    drop(actual.roles.get_mut(&role).unwrap().remove(&range).unwrap())
+                }
                 Change::DeleteRole { role } => {
                     actual.roles.remove(&role).unwrap();
                     actual.users.values_mut().for_each(|roles| roles.retain(|one| *one != role));
@@ -383,7 +396,12 @@ mod tests {
         let mut by_password = declared();
         by_password["users"][1]["passwordSecret"] = json!({"name": "app"});
         for (what, auth, secrets, is_applied) in [
-            ("a narrower role", &narrow, SECRETS, (|sim| sim.permissions("reader").len() == 1) as fn(&FakeAuthStore) -> bool),
+            (
+                "a narrower role",
+                &narrow,
+                SECRETS,
+                (|sim| sim.permissions("reader").len() == 1) as fn(&FakeAuthStore) -> bool,
+            ),
             ("nobody else", &without, SECRETS, |sim| sim.actual.users.len() == 1 && sim.actual.roles.len() == 1),
             ("another password", &declared(), [("a-root", "r2"), ("app", "p2")], |sim| {
                 (sim.passwords["app"].as_deref(), sim.passwords[ROOT].as_deref()) == (Some("p2"), Some("r2"))
@@ -419,7 +437,9 @@ mod tests {
     fn missing_secret_delays_only_its_user_and_never_root() {
         let (mut sim, mut known) = (FakeAuthStore::default(), AuthStatus::default());
         sim.converge(&declared(), &[], &mut known);
-        assert!(sim.actual.is_enabled && !sim.actual.users.contains_key("app") && sim.actual.users.contains_key("robot"));
+        assert!(
+            sim.actual.is_enabled && !sim.actual.users.contains_key("app") && sim.actual.users.contains_key("robot")
+        );
         assert_eq!(sim.passwords[ROOT].as_deref(), Some("spare"));
         sim.converge(&declared(), &SECRETS, &mut known);
         assert_eq!((sim.passwords[ROOT].as_deref(), sim.passwords["app"].as_deref()), (Some("r"), Some("p")));
@@ -459,7 +479,8 @@ mod tests {
 
     #[test]
     fn change_formatting_redacts_password() {
-        let change = Change::AddUser { user: "app".to_owned(), password: Some(Plaintext("secret".to_owned())), source: None };
+        let change =
+            Change::AddUser { user: "app".to_owned(), password: Some(Plaintext("secret".to_owned())), source: None };
         assert!(!format!("{change} {change:?}").contains("secret"));
     }
 }

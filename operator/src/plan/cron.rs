@@ -21,7 +21,8 @@ impl<'a> Expression<'a> {
     pub fn parse(field: &'a str, text: &'a str) -> Result<Self, String> {
         let bad = |why: String| {
             format!(
-                "{field}: {text:?} is not a cron expression of five fields (minute hour day month weekday), such as \"0 3 * * *\": {why}"
+                "{field}: {text:?} is not a cron expression of five fields (minute hour day month weekday), such as \
+                 \"0 3 * * *\": {why}"
             )
         };
         let fields = text.split_whitespace().count();

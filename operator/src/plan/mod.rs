@@ -14,15 +14,15 @@ pub mod auth;
 pub mod backup;
 pub mod cron;
 pub mod membership;
-pub mod warnings;
 pub mod readiness;
 pub mod recovery;
 pub mod rollout;
 pub mod step;
 pub mod storage;
+pub mod warnings;
 
 pub use membership::next;
-pub use step::{Decision, Summary, Step};
+pub use step::{Decision, Step, Summary};
 
 #[cfg(test)]
 pub(crate) mod fixture;
@@ -91,16 +91,18 @@ mod tests {
             ..MemberEntry::default()
         });
         let before = sim.steps.len();
-        // The simulation has no pod for the member in the other Kubernetes cluster, so that member doesn't respond. Two of three voters serve.
+        // The simulation has no pod for the member in the other Kubernetes cluster, so that member doesn't respond. Two
+        // of three voters serve.
         sim.tick();
         for _ in 0..5 {
             sim.reconcile(Fault::None);
             sim.tick();
         }
         assert!(
-            !sim.steps[before..]
-                .iter()
-                .any(|step| matches!(step, Step::RemoveMember { .. } | Step::MarkForRemoval { .. } | Step::CreateMember(_))),
+            !sim.steps[before..].iter().any(|step| matches!(
+                step,
+                Step::RemoveMember { .. } | Step::MarkForRemoval { .. } | Step::CreateMember(_)
+            )),
             "{:?}",
             &sim.steps[before..]
         );

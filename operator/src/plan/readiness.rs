@@ -18,7 +18,8 @@ pub enum Readiness {
     Stalled,
 }
 
-/// Returns a condition. Its transition time changes only if its status changes. `before` contains the resource's previous conditions.
+/// Returns a condition. Its transition time changes only if its status changes. `before` contains the resource's
+/// previous conditions.
 pub fn condition(
     before: &[Condition],
     type_: &str,

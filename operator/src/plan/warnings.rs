@@ -19,18 +19,21 @@ pub fn find(world: &World, decision: &Decision) -> Vec<(&'static str, String)> {
     if !cluster.status.as_ref().is_some_and(is_observed) {
         found.extend(millibytes(&cluster.spec.resources).map(|note| ("SuspiciousQuantity", note)));
     }
-    let is_bootstrapping =
-        world.members.is_empty() && cluster.formed_id().is_none() && matches!(decision.step, Some(Step::CreateMember(_)));
+    let is_bootstrapping = world.members.is_empty()
+        && cluster.formed_id().is_none()
+        && matches!(decision.step, Some(Step::CreateMember(_)));
     if is_bootstrapping && cluster.spec.bootstrap.is_none() && !world.retained_pvcs.is_empty() {
         let pvcs: Vec<String> = world.retained_pvcs.iter().map(ResourceExt::name_any).collect();
         let note = format!(
-            "this cluster starts empty. To use the data of an earlier one, delete this EtcdCluster and create it with bootstrap.volumes; its \
-             PVCs are {}",
+            "this cluster starts empty. To use the data of an earlier one, delete this EtcdCluster and create it with \
+             bootstrap.volumes; its PVCs are {}",
             pvcs.join(", ")
         );
         found.push(("KeptVolumes", note));
     }
-    if let Some(warning) = cluster.spec.origin().map(pitr_auth_warning).filter(|warning| is_bootstrapping && !warning.is_empty()) {
+    if let Some(warning) =
+        cluster.spec.origin().map(pitr_auth_warning).filter(|warning| is_bootstrapping && !warning.is_empty())
+    {
         found.push(("PointInTime", format!("the keys are restored to the selected point{warning}")));
     }
     found

@@ -11,7 +11,7 @@ use kube::runtime::events::EventType;
 use serde_json::json;
 
 use super::saved::{original_status, save};
-use super::{STEP_DELAY, Context, POLL_INTERVAL, refetch, write_status};
+use super::{Context, POLL_INTERVAL, STEP_DELAY, refetch, write_status};
 use crate::act::{self, NamespacedObject};
 use crate::crd::condition::Reason;
 use crate::crd::status::EtcdClusterStatus;
@@ -41,7 +41,9 @@ pub(super) async fn run(cluster: &EtcdCluster, context: &Context) -> kube::Resul
         return Ok(Some(STEP_DELAY));
     }
     // A new cluster must not adopt an earlier cluster's CA, whose key that cluster's users may have.
-    if !etcd_members.iter().any(|etcd_member| member::belongs_to(cluster, etcd_member)) && cluster.spec.kept_volumes().is_none() {
+    if !etcd_members.iter().any(|etcd_member| member::belongs_to(cluster, etcd_member))
+        && cluster.spec.kept_volumes().is_none()
+    {
         return Ok(None);
     }
     let caches = &context.caches;
@@ -64,17 +66,18 @@ async fn resume(
     let secrets: Api<Secret> = Api::namespaced(context.client.clone(), &namespace);
     let has_client_secret = secrets.get_opt(&name::client_secret(&cluster.name_any())).await?.is_some();
     let pvcs = cache::for_cluster(&context.caches.pvcs, cluster);
-    let status = match adopt::resume(cluster, saved, &RestoredObjects { etcd_members, pvcs: &pvcs, has_client_secret, now }) {
-        ResumeDecision::Wait(message) => status::waiting(cluster, Reason::Restoring, &message, now),
-        ResumeDecision::Resume(missing) => {
-            for etcd_member in &missing {
-                act::ensure(&context.client, &namespace, etcd_member).await?;
+    let status =
+        match adopt::resume(cluster, saved, &RestoredObjects { etcd_members, pvcs: &pvcs, has_client_secret, now }) {
+            ResumeDecision::Wait(message) => status::waiting(cluster, Reason::Restoring, &message, now),
+            ResumeDecision::Resume(missing) => {
+                for etcd_member in &missing {
+                    act::ensure(&context.client, &namespace, etcd_member).await?;
+                }
+                adopt_members(cluster, &adopt::adoptable_members(cluster, etcd_members), context).await?;
+                let restored = EtcdCluster { status: original_status::<EtcdClusterStatus>(cluster), ..cluster.clone() };
+                status::waiting(&restored, Reason::Restoring, "the restored members are starting", now)
             }
-            adopt_members(cluster, &adopt::adoptable_members(cluster, etcd_members), context).await?;
-            let restored = EtcdCluster { status: original_status::<EtcdClusterStatus>(cluster), ..cluster.clone() };
-            status::waiting(&restored, Reason::Restoring, "the restored members are starting", now)
-        }
-    };
+        };
     write_status(&context.client, cluster, cluster.status.as_ref(), &status).await?;
     Ok(POLL_INTERVAL)
 }
@@ -85,7 +88,8 @@ async fn adopt_members(cluster: &EtcdCluster, orphans: &[&EtcdMember], context: 
     }
     if SavedState::from_annotation(cluster).is_none() {
         // The members' origin is unknown, so treat the cluster as a possible copy.
-        let saved = SavedState::new(cluster, &cluster.status.clone().unwrap_or_default(), context.kubernetes_id().await?);
+        let saved =
+            SavedState::new(cluster, &cluster.status.clone().unwrap_or_default(), context.kubernetes_id().await?);
         save(context, cluster, &SavedState { branch: Some(saved::new_branch(cluster)), ..saved }).await?;
     }
     for etcd_member in orphans {
@@ -123,7 +127,11 @@ async fn adopt_secrets(cluster: &EtcdCluster, context: &Context) -> kube::Result
 }
 
 /// Sets the owner reference, unless the object has changed since it was read. Returns false if `owner` is `None`.
-async fn set_owner<K: NamespacedObject>(object: &K, owner: Option<OwnerReference>, context: &Context) -> kube::Result<bool> {
+async fn set_owner<K: NamespacedObject>(
+    object: &K,
+    owner: Option<OwnerReference>,
+    context: &Context,
+) -> kube::Result<bool> {
     let Some(owner) = owner else { return Ok(false) };
     let api: Api<K> = Api::namespaced(context.client.clone(), &object.namespace().unwrap_or_default());
     let patch = json!({"metadata": {"ownerReferences": [owner], "resourceVersion": object.meta().resource_version}});

@@ -19,8 +19,8 @@ use crate::crd::auth::{AuthStatus, PASSWORD, ROOT};
 use crate::crd::condition::{self, Reason};
 use crate::desired::{self, name};
 use crate::etcd_client::{self, Client};
-use crate::observe::members::probe::Connections;
 use crate::observe::members::auth::{Password, Plaintext, read_accounts, read_password};
+use crate::observe::members::probe::Connections;
 use crate::observe::world::AuthOutcome;
 use crate::observe::{EtcdState, World, named};
 use crate::plan::auth::{self, Change, DeclaredAccounts};
@@ -47,7 +47,8 @@ struct AuthCheck {
 impl AuthChecks {
     fn is_due(&self, cluster: &EtcdCluster) -> bool {
         let last = self.last.lock();
-        let is_fresh = |check: &AuthCheck| check.at.elapsed() < CHECK_INTERVAL && check.generation == cluster.metadata.generation;
+        let is_fresh =
+            |check: &AuthCheck| check.at.elapsed() < CHECK_INTERVAL && check.generation == cluster.metadata.generation;
         !(is_ready(cluster) && last.get(&cluster.uid().unwrap_or_default()).is_some_and(is_fresh))
     }
 
@@ -73,9 +74,13 @@ fn is_ready(cluster: &EtcdCluster) -> bool {
     conditions.into_iter().any(|one| one.type_ == condition::AUTH_READY && one.status == "True")
 }
 
-/// Changes users and roles to match the spec. Returns `None` if no check was due or possible. If a member refuses a change, the result
-/// reports that, and the reconcile continues.
-pub async fn reconcile(world: &World, connections: &Connections, context: &Context) -> kube::Result<Option<AuthOutcome>> {
+/// Changes users and roles to match the spec. Returns `None` if no check was due or possible. If a member refuses a
+/// change, the result reports that, and the reconcile continues.
+pub async fn reconcile(
+    world: &World,
+    connections: &Connections,
+    context: &Context,
+) -> kube::Result<Option<AuthOutcome>> {
     let cluster = &world.cluster;
     let known = cluster.status.as_ref().and_then(|status| status.auth.clone()).unwrap_or_default();
     let is_enabled = cluster.spec.auth.enabled;
@@ -145,7 +150,8 @@ impl AuthSync<'_> {
         }
         let root_secret = root_secret(cluster);
         let secrets = self.secrets(&root_secret).await?;
-        let wanted = auth::declared_accounts(&cluster.spec.auth, &root_secret, |name, key| read_password(&secrets, name, key));
+        let wanted =
+            auth::declared_accounts(&cluster.spec.auth, &root_secret, |name, key| read_password(&secrets, name, key));
         let mut status = auth::write_ahead_status(known, &wanted, &root_secret, format!("{cluster_id:x}"));
         let applied = match self.apply_changes(&wanted, &mut status).await {
             Ok(applied) => applied,
@@ -163,7 +169,8 @@ impl AuthSync<'_> {
         Ok(AuthOutcome { changes: applied, ..AuthOutcome::new(status, reason, message) })
     }
 
-    /// Returns a problem if the members wouldn't accept the operator as `root`, either already or once authentication is enabled.
+    /// Returns a problem if the members wouldn't accept the operator as `root`, either already or once authentication
+    /// is enabled.
     async fn check_root_identity(&self, known: &AuthStatus) -> kube::Result<Option<AuthOutcome>> {
         let cluster = &self.world.cluster;
         let outcome = |reason, message| Some(AuthOutcome::new(known.clone(), reason, message));
@@ -177,8 +184,8 @@ impl AuthSync<'_> {
             return Ok(None);
         }
         let message = format!(
-            "spec.tls.client: the operator's certificate has the common name {:?}, but the operator has to be root to manage users; issue it \
-             with the common name root",
+            "spec.tls.client: the operator's certificate has the common name {:?}, but the operator has to be root to \
+             manage users; issue it with the common name root",
             common_name.unwrap_or_default()
         );
         Ok(outcome(Reason::NotRoot, message))
@@ -209,7 +216,11 @@ impl AuthSync<'_> {
     }
 
     /// Applies the necessary changes, and returns their descriptions.
-    async fn apply_changes(&self, wanted: &DeclaredAccounts, status: &mut AuthStatus) -> Result<Vec<String>, SyncError> {
+    async fn apply_changes(
+        &self,
+        wanted: &DeclaredAccounts,
+        status: &mut AuthStatus,
+    ) -> Result<Vec<String>, SyncError> {
         let cluster = &self.world.cluster;
         let response = self.client.auth_status().await?;
         let key = digest::short(format!("{status:?} {:?} {} {wanted:?}", response.enabled, response.auth_revision));

@@ -12,13 +12,13 @@ use serde_json::json;
 
 use super::job::{TrackedJob, track};
 use super::saved::{original_status, write_and_save};
-use super::{Context, Error, RETRY_INTERVAL, POLL_INTERVAL, backups_of, find, refetch};
+use super::{Context, Error, POLL_INTERVAL, RETRY_INTERVAL, backups_of, find, refetch};
 use crate::crd::backup::{EtcdBackup, EtcdBackupStatus, Phase};
 use crate::crd::{EtcdBackupSchedule, label};
 use crate::desired::backup::job;
 use crate::observe::job::JobOutcome;
 use crate::observe::{cache, source};
-use crate::plan::backup::{self, BackupAction, BackupDecision, FINALIZER, REFERENCE_MISSING, ObservedBackup};
+use crate::plan::backup::{self, BackupAction, BackupDecision, FINALIZER, ObservedBackup, REFERENCE_MISSING};
 use crate::{act, events};
 
 pub async fn reconcile(backup: Arc<EtcdBackup>, context: Arc<Context>) -> Result<Action, Error> {
@@ -60,7 +60,8 @@ pub async fn reconcile(backup: Arc<EtcdBackup>, context: Arc<Context>) -> Result
     if status.phase != phase && status.phase.is_some() {
         publish_event(&backup, status.phase, status.message.as_deref().unwrap_or_default(), &context).await;
     }
-    if let Some(message) = backup::undeleted_data_warning(&observed).filter(|_| action == BackupAction::RemoveFinalizer) {
+    if let Some(message) = backup::undeleted_data_warning(&observed).filter(|_| action == BackupAction::RemoveFinalizer)
+    {
         let event = events::event(EventType::Warning, "BackupDataLeft", "Delete", &message, None);
         context.events.publish_for(&backup.object_ref(&()), vec![event]).await;
     }
@@ -71,7 +72,14 @@ pub async fn reconcile(backup: Arc<EtcdBackup>, context: Arc<Context>) -> Result
         backup_job.clean_up(&context.client, &namespace).await?;
     }
     Ok(match (status.phase, action) {
-        (_, BackupAction::AddFinalizer | BackupAction::RemoveFinalizer | BackupAction::StartBackup | BackupAction::DeleteData | BackupAction::CancelBackup) => Action::requeue(POLL_INTERVAL),
+        (
+            _,
+            BackupAction::AddFinalizer
+            | BackupAction::RemoveFinalizer
+            | BackupAction::StartBackup
+            | BackupAction::DeleteData
+            | BackupAction::CancelBackup,
+        ) => Action::requeue(POLL_INTERVAL),
         (Some(Phase::Pending), _) => Action::requeue(RETRY_INTERVAL),
         (Some(Phase::Running), _) => Action::requeue(POLL_INTERVAL),
         _ if is_blocked => Action::requeue(RETRY_INTERVAL),
@@ -80,7 +88,11 @@ pub async fn reconcile(backup: Arc<EtcdBackup>, context: Arc<Context>) -> Result
     })
 }
 
-async fn observe<'a>(backup: &'a EtcdBackup, backup_job: JobOutcome, context: &Context) -> Result<ObservedBackup<'a>, Error> {
+async fn observe<'a>(
+    backup: &'a EtcdBackup,
+    backup_job: JobOutcome,
+    context: &Context,
+) -> Result<ObservedBackup<'a>, Error> {
     let (namespace, uid) = (backup.namespace().unwrap_or_default(), backup.uid().unwrap_or_default());
     let is_copy = context.branch(backup).await?.is_some();
     let mut observed = ObservedBackup { backup_job, is_copy, ..ObservedBackup::without_jobs(backup, Timestamp::now()) };
@@ -141,7 +153,9 @@ async fn execute(action: BackupAction, backup: &EtcdBackup, namespace: &str, con
         BackupAction::CancelBackup => {
             let jobs: Api<Job> = Api::namespaced(context.client.clone(), namespace);
             // With foreground deletion, the Job exists until its pods are gone.
-            act::ignore_gone(jobs.delete(&job::backup_job_name(&backup.name_any()), &DeleteParams::foreground()).await)?;
+            act::ignore_gone(
+                jobs.delete(&job::backup_job_name(&backup.name_any()), &DeleteParams::foreground()).await,
+            )?;
         }
         BackupAction::StartBackup => {
             let Some(cluster) = context.cluster(namespace, &backup.spec.cluster_name) else { return Ok(()) };
@@ -181,7 +195,9 @@ async fn blocked_reason(
     if job::candidates(cache::for_cluster(&context.caches.members, &cluster), &cluster).is_empty() {
         return Ok(Some(("ClusterNotFormed", format!("EtcdCluster {} has no member yet", spec.cluster_name))));
     }
-    if let Some(missing) = source::missing_reference(&context.client, namespace, &spec.store, spec.encryption.as_ref()).await? {
+    if let Some(missing) =
+        source::missing_reference(&context.client, namespace, &spec.store, spec.encryption.as_ref()).await?
+    {
         return Ok(Some((REFERENCE_MISSING, missing)));
     }
     let others = backups_of(context, namespace, &spec.cluster_name);

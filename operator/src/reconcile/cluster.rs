@@ -11,8 +11,8 @@ use rand::seq::IndexedRandom;
 use serde_json::json;
 
 use super::{
-    STEP_DELAY, Context, Error, RETRY_INTERVAL, POLL_INTERVAL, active_restore, adopt, auth, backups_of, refetch, migration, saved,
-    write_status,
+    Context, Error, POLL_INTERVAL, RETRY_INTERVAL, STEP_DELAY, active_restore, adopt, auth, backups_of, migration,
+    refetch, saved, write_status,
 };
 use crate::act::{self, Refusals};
 use crate::certificates::{Certificates, cert_manager, rotation};
@@ -23,7 +23,7 @@ use crate::observe::kubernetes::ClusterObjects;
 use crate::observe::members::probe;
 use crate::observe::members::probe::Connections;
 use crate::observe::saved::{SavedState, new_branch};
-use crate::observe::{self, EtcdState, Member, ActiveRestore, World, decode, source, world};
+use crate::observe::{self, ActiveRestore, EtcdState, Member, World, decode, source, world};
 use crate::plan::membership::pods;
 use crate::plan::storage::offline_expansion;
 use crate::plan::{self, Decision, Step};
@@ -91,7 +91,8 @@ async fn execute(
     let namespace = cluster.namespace().unwrap_or_default();
     let (decision, is_refused) =
         if cluster.spec.paused { (decision, false) } else { ensure(&namespace, &world, decision, context).await? };
-    // If TLS is being switched off, authentication must be disabled first: the operator can authenticate only to members with TLS.
+    // If TLS is being switched off, authentication must be disabled first: the operator can authenticate only to
+    // members with TLS.
     let is_auth_blocking = world.auth.as_ref().is_some_and(|auth| !auth.is_ready && !cluster.spec.auth.enabled);
     let decision = if is_auth_blocking { decision.without_step() } else { decision };
     report(&world, &decision, context).await?;
@@ -155,8 +156,8 @@ fn log_step(cluster: &EtcdCluster, step: &Step, why: &str) {
     tracing::debug!(cluster = name, namespace, "{step:?}");
 }
 
-/// Creates and updates all objects of the cluster. If Kubernetes refuses an object, the status reports it, and only a step that needs this
-/// object is held back. Returns the decision, and whether anything was refused.
+/// Creates and updates all objects of the cluster. If Kubernetes refuses an object, the status reports it, and only a
+/// step that needs this object is held back. Returns the decision, and whether anything was refused.
 async fn ensure(
     namespace: &str,
     world: &World,
@@ -181,7 +182,10 @@ async fn ensure(
     let decision = if admitted && !has_conflict { decision } else { decision.without_step() };
     let (messages, mut expansion_errors) = (refusals.into_messages(), expansion_errors.into_messages());
     expansion_errors.extend(plan::storage::volume::infeasible_message(world));
-    Ok((decision.with_refusals(&messages).with_refused_expansions(&expansion_errors), !messages.is_empty() || !expansion_errors.is_empty()))
+    Ok((
+        decision.with_refusals(&messages).with_refused_expansions(&expansion_errors),
+        !messages.is_empty() || !expansion_errors.is_empty(),
+    ))
 }
 
 /// Dry-runs a planned PVC expansion, and replans without it if the API server rejects it.
@@ -264,7 +268,8 @@ async fn observe(
     let targets = observe::kubernetes::targets(&members);
     let issued = if bypass_cache && !cluster.spec.paused { apply_certificates(cluster, context).await } else { Ok(()) };
     let mut secrets = context.secrets.get(&context.client, cluster, bypass_cache).await?;
-    let rotator = rotation::CertReconciler { client: &context.client, cluster, members: &targets, now, is_fresh: bypass_cache };
+    let rotator =
+        rotation::CertReconciler { client: &context.client, cluster, members: &targets, now, is_fresh: bypass_cache };
     let certificates = match (rotator.update(&mut secrets).await, issued) {
         (Ok(certificates), Ok(())) => certificates,
         // The members keep their current certificates.
@@ -447,7 +452,8 @@ mod tests {
         let world = Sim::new(3).world();
         let decision = plan::next(&world);
         let write = || log_step(&world.cluster, decision.step.as_ref().unwrap(), &decision.summary.message);
-        // With only one subscriber in the process, a thread of another test could switch the logging statement off for all threads.
+        // With only one subscriber in the process, a thread of another test could switch the logging statement off for
+        // all threads.
         let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
         tracing::subscriber::with_default(lines, write);
         let mut text = String::new();
@@ -520,11 +526,7 @@ mod tests {
             let reported = decision.with_refused_expansions(&refusals.into_messages());
             assert!(matches!(reported.step, Some(Step::DeletePod { .. })), "{reported:?}");
             assert_eq!((reported.summary.phase, reported.summary.reason), (Phase::Changing, Reason::RollingOut));
-            assert!(
-                reported.summary.message.contains("the storage class \"fixed\""),
-                "{}",
-                reported.summary.message
-            );
+            assert!(reported.summary.message.contains("the storage class \"fixed\""), "{}", reported.summary.message);
         }
     }
 

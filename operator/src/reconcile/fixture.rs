@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::SetOnce;
 
-use super::{Context, AuthChecks, UpdateGate};
+use super::{AuthChecks, Context, UpdateGate};
 use crate::backoff::Backoffs;
 use crate::crd::EtcdCluster;
 use crate::desired::platform::Platform;

@@ -40,7 +40,8 @@ pub async fn sync_mirror(namespace: &str, world: &World, context: &Context) -> k
     // The mirror writes to the oldest member that has served, because newer ones are more likely to be replaced.
     let target = job::candidates(members, cluster).into_iter().find(|member| member.spec.begins == Begins::Joined);
     let wanted = target.filter(|_| migrate::is_in_progress(&world.cluster));
-    let wanted = wanted.map(|target| context.platform.apply(deployment::mirror(cluster, spec, &target, &context.worker_image)));
+    let wanted =
+        wanted.map(|target| context.platform.apply(deployment::mirror(cluster, spec, &target, &context.worker_image)));
     if wanted.is_some() {
         let token = Alphanumeric.sample_string(&mut rand::rng(), TOKEN_LENGTH);
         let secrets: Api<Secret> = Api::namespaced(context.client.clone(), namespace);

@@ -6,16 +6,16 @@ mod adopt;
 mod auth;
 pub mod backup;
 pub mod cluster;
+mod drill;
 #[cfg(test)]
 pub(crate) mod fixture;
 mod job;
 mod migration;
-mod drill;
 pub mod restore_request;
 mod saved;
 pub mod schedule;
-mod update_gate;
 pub mod undecodable;
+mod update_gate;
 
 use std::collections::HashSet;
 use std::fmt::Debug;
@@ -119,8 +119,8 @@ impl Context {
         *self.is_synced.wait().await
     }
 
-    /// Waits for the cache sync on behalf of all callers of [`Context::caches_synced`]. Returns false if `stop` resolves
-    /// first.
+    /// Waits for the cache sync on behalf of all callers of [`Context::caches_synced`]. Returns false if `stop`
+    /// resolves first.
     ///
     /// kube's `wait_until_ready` wakes only the last task that called it, and each reconcile is a task. So reconciles
     /// never call it, and this function runs in the same task as the controllers, which also call it.

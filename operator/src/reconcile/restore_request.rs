@@ -1,5 +1,5 @@
-//! Reconciles an `EtcdRestore`. It fetches the backup's data and reports the progress. The reconcile of the `EtcdCluster` replaces the
-//! members.
+//! Reconciles an `EtcdRestore`. It fetches the backup's data and reports the progress. The reconcile of the
+//! `EtcdCluster` replaces the members.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use kube::{Client, Resource, ResourceExt};
 
 use super::job::track;
 use super::saved::{original_status, write_and_save};
-use super::{Context, Error, RETRY_INTERVAL, POLL_INTERVAL, refetch};
+use super::{Context, Error, POLL_INTERVAL, RETRY_INTERVAL, refetch};
 use crate::crd::restore::{EtcdRestore, EtcdRestoreStatus, Phase};
 use crate::crd::storage::Medium;
 use crate::crd::{EtcdBackup, EtcdCluster};
@@ -21,7 +21,7 @@ use crate::desired::backup::origin::{MissingSource, RestoreSource};
 use crate::desired::backup::{job, origin};
 use crate::desired::{member, name, volume};
 use crate::observe::{Member, cache, source};
-use crate::plan::recovery::restore_request::{self, TargetPvc, RestoreDecision, FetchAction, ObservedRestore};
+use crate::plan::recovery::restore_request::{self, FetchAction, ObservedRestore, RestoreDecision, TargetPvc};
 use crate::{act, events};
 
 pub async fn reconcile(restore: Arc<EtcdRestore>, context: Arc<Context>) -> Result<Action, Error> {
@@ -107,17 +107,25 @@ async fn find_source(
     backup: Option<&EtcdBackup>,
     context: &Context,
 ) -> kube::Result<(Option<RestoreSource>, Option<MissingSource>)> {
-    let Some(cluster) = cluster else { return Ok((None, Some(MissingSource::pending("the cluster is missing".to_owned())))) };
+    let Some(cluster) = cluster else {
+        return Ok((None, Some(MissingSource::pending("the cluster is missing".to_owned()))));
+    };
     let found = match RestoreSource::from_origin(&restore.spec.origin, cluster, backup) {
         Ok(found) => found,
         Err(unavailable) => return Ok((None, Some(unavailable))),
     };
-    let missing = source::missing_reference(&context.client, &found.namespace, &found.store, found.encryption.as_ref()).await?;
+    let missing =
+        source::missing_reference(&context.client, &found.namespace, &found.store, found.encryption.as_ref()).await?;
     Ok((Some(found), missing.map(MissingSource::pending)))
 }
 
 /// Returns the state of the PVC for the first new member.
-async fn find_target_pvc(client: &Client, namespace: &str, restore: &EtcdRestore, members: &[Member]) -> kube::Result<TargetPvc> {
+async fn find_target_pvc(
+    client: &Client,
+    namespace: &str,
+    restore: &EtcdRestore,
+    members: &[Member],
+) -> kube::Result<TargetPvc> {
     let name = name::bootstrap_member(&restore.spec.cluster_name, &restore.uid().unwrap_or_default());
     let member = members.iter().find(|member| member.name() == name);
     let pvcs: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
@@ -178,8 +186,7 @@ fn is_waiting(restore: &EtcdRestore) -> bool {
 fn unused_pvcs(cluster: &EtcdCluster, members: &[Member], context: &Context) -> Vec<String> {
     let names: Vec<String> = members.iter().map(|member| name::pvc(&member.name())).collect();
     let pvcs = cache::for_cluster(&context.caches.pvcs, cluster).into_iter();
-    let unused =
-        pvcs.filter(|pvc| pvc.metadata.deletion_timestamp.is_none() && !names.contains(&pvc.name_any()));
+    let unused = pvcs.filter(|pvc| pvc.metadata.deletion_timestamp.is_none() && !names.contains(&pvc.name_any()));
     unused.map(|pvc| pvc.name_any()).collect()
 }
 

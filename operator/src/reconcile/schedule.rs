@@ -10,14 +10,14 @@ use kube::runtime::events::EventType;
 use kube::{Resource, ResourceExt};
 
 use super::saved::{original_status, write_and_save};
-use super::{STEP_DELAY, Context, Error, RETRY_INTERVAL, POLL_INTERVAL, backups_of, refetch, sync_deployment, drill};
+use super::{Context, Error, POLL_INTERVAL, RETRY_INTERVAL, STEP_DELAY, backups_of, drill, refetch, sync_deployment};
 use crate::crd::backup::EtcdBackup;
 use crate::crd::schedule::EtcdBackupSchedule;
 use crate::crd::{EtcdCluster, condition, label};
 use crate::desired::backup::deployment;
 use crate::observe::{follower as observed, source};
 use crate::plan::backup::REFERENCE_MISSING;
-use crate::plan::backup::schedule::{self, ScheduleDecision, ObservedSchedule};
+use crate::plan::backup::schedule::{self, ObservedSchedule, ScheduleDecision};
 use crate::{act, events};
 
 pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>) -> Result<Action, Error> {
@@ -56,14 +56,19 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
     };
     let ScheduleDecision { create, delete, status, wait } = schedule::next(&observed);
     let wait = drill_delay.map_or(wait, |drill_delay| drill_delay.min(wait));
-    context.metrics.record_schedule(&schedule, &status, observed.recorder.as_ref().and_then(|report| report.as_ref().ok()));
+    context.metrics.record_schedule(
+        &schedule,
+        &status,
+        observed.recorder.as_ref().and_then(|report| report.as_ref().ok()),
+    );
     let backups: Api<EtcdBackup> = Api::namespaced(context.client.clone(), &namespace);
     for name in &delete {
         act::ignore_gone(backups.delete(name, &DeleteParams::default()).await)?;
     }
     let has_started = create.is_some();
     if let Some(backup) = create {
-        // The name contains the due time. If the operator stopped before it wrote the status, the EtcdBackup already exists.
+        // The name contains the due time. If the operator stopped before it wrote the status, the EtcdBackup already
+        // exists.
         match backups.create(&PostParams::default(), &backup).await {
             Ok(_) => {
                 let note = format!("EtcdBackup {} was created", backup.name_any());

@@ -14,7 +14,9 @@ mod tests {
 
     #[test]
     fn grpc_is_detected_by_content_type() {
-        for (content_type, expected) in [("application/grpc", true), ("application/grpc+proto", true), ("text/plain", false)] {
+        for (content_type, expected) in
+            [("application/grpc", true), ("application/grpc+proto", true), ("text/plain", false)]
+        {
             let request = Request::post("/etcdserverpb.KV/Range").header(CONTENT_TYPE, content_type).body(()).unwrap();
             assert_eq!(is_grpc(&request), expected, "{content_type}");
         }

@@ -1,8 +1,8 @@
 //! Cooperative yielding between the chunks of a large response, so that other connections are served.
 //!
-//! A client that reads as fast as the server writes would otherwise occupy a thread until the response is complete. A task that
-//! only wakes itself doesn't help: the runtime may poll it dozens of times before it checks the sockets for new requests. A
-//! task that calls `yield_now` continues after that check.
+//! A client that reads as fast as the server writes would otherwise occupy a thread until the response is complete. A
+//! task that only wakes itself doesn't help: the runtime may poll it dozens of times before it checks the sockets for
+//! new requests. A task that calls `yield_now` continues after that check.
 
 use std::pin::pin;
 use std::task::{Context, Poll};

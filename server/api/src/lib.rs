@@ -9,13 +9,13 @@
 
 pub mod admin;
 pub mod client;
-pub mod gateway;
 pub mod content_type;
+mod coop;
+pub mod gateway;
 pub mod listener;
 pub mod peer;
 pub mod status;
 mod timeout;
-mod coop;
 pub mod waiting;
 
 #[doc(hidden)]

@@ -1,7 +1,7 @@
 //! The only mapping from our errors to gRPC codes and etcd's messages. Clients match on the exact message.
 //!
-//! Codes and messages come from etcd's `rpctypes` (API 3.7). No `match` has a wildcard arm, so the compiler reports every error
-//! that is missing here.
+//! Codes and messages come from etcd's `rpctypes` (API 3.7). No `match` has a wildcard arm, so the compiler reports
+//! every error that is missing here.
 
 use quorate_consensus::{self as consensus, ChangeRefusal, StrictRefusal};
 use quorate_store::{self as store, RequestError};
@@ -152,7 +152,8 @@ pub fn raft(error: consensus::Error) -> Status {
         // Not `Unavailable`, which clients would keep retrying.
         consensus::Error::MostDisksFull => (
             Code::ResourceExhausted,
-            "etcdserver: no space left on the disk: free some first, because even deletes and compactions need a little",
+            "etcdserver: no space left on the disk: free some first, because even deletes and compactions need a \
+             little",
         ),
         consensus::Error::TooLarge { .. } => (Code::InvalidArgument, "etcdserver: request is too large"),
         consensus::Error::Overloaded => (Code::ResourceExhausted, "etcdserver: too many requests"),
@@ -203,8 +204,8 @@ pub fn not_for_learner() -> Status {
     Status::new(Code::FailedPrecondition, "etcdserver: rpc not supported for learner")
 }
 
-/// Replaces the code of a status with `Unknown` and keeps the message. etcd's Lock and Election services do this with the errors
-/// of the services that they call.
+/// Replaces the code of a status with `Unknown` and keeps the message. etcd's Lock and Election services do this with
+/// the errors of the services that they call.
 pub fn erase_code(status: Status) -> Status {
     Status::new(Code::Unknown, status.message())
 }
@@ -242,7 +243,11 @@ mod tests {
     #[test]
     fn status_codes_and_messages_match_etcd() {
         for (status, code, message) in [
-            (refusal(RequestError::Compacted), Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted"),
+            (
+                refusal(RequestError::Compacted),
+                Code::OutOfRange,
+                "etcdserver: mvcc: required revision has been compacted",
+            ),
             (refusal(RequestError::LeaseNotFound), Code::NotFound, "etcdserver: requested lease not found"),
             (refusal(RequestError::NoSpace), Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
             (raft(consensus::Error::NotLeader), Code::FailedPrecondition, "etcdserver: not leader"),

@@ -107,7 +107,9 @@ pub async fn serve_probes_during<'a, T>(
 }
 
 /// Returns a peer port handler that serves `process_id` and rejects everything else.
-pub fn peer_handler(process_id: ProcessId) -> impl Fn(Request<Incoming>, &Totals) -> ResponseFuture + Clone + Send + Sync {
+pub fn peer_handler(
+    process_id: ProcessId,
+) -> impl Fn(Request<Incoming>, &Totals) -> ResponseFuture + Clone + Send + Sync {
     const REFUSAL: &str = "this member takes no part in its cluster yet";
     let refuse = || std::future::ready(admin::plain_error(StatusCode::SERVICE_UNAVAILABLE, REFUSAL));
     let router = peer::process_route(process_id).fallback(refuse);

@@ -12,7 +12,8 @@ pub enum Error {
     /// A flag and its variable are both set. The flag would silently override the variable, so the server refuses to
     /// start. The second `)` at the end of the message is etcd's.
     #[error(
-        "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))"
+        "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment \
+         variable or disable flag))"
     )]
     EnvConflict { variable: String },
     #[error("invalid value {value:?} for {variable}: {reason}")]
@@ -36,7 +37,8 @@ pub enum Error {
     #[error("--initial-advertise-peer-urls {urls:?} must be \"host:port\" ({reason})")]
     AdvertisePeer { urls: String, reason: url::Error },
     #[error(
-        "--advertise-client-urls {urls:?} must be in the format \"host:port\", \"unix:/path/to/socket\" or \"unixs:/path/to/socket\" ({reason})"
+        "--advertise-client-urls {urls:?} must be in the format \"host:port\", \"unix:/path/to/socket\" or \
+         \"unixs:/path/to/socket\" ({reason})"
     )]
     AdvertiseClient { urls: String, reason: url::Error },
     #[error("--advertise-client-urls is required when --listen-client-urls is set explicitly")]
@@ -44,11 +46,13 @@ pub enum Error {
     #[error("{url} is in both --listen-client-urls and --listen-client-http-urls; remove it from one of them")]
     SameUrlTwice { url: String },
     #[error(
-        "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery-endpoints\" or \"discovery-srv\""
+        "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery-endpoints\" or \
+         \"discovery-srv\""
     )]
     ConflictingBootstrap,
     #[error(
-        "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery\", \"discovery-endpoints\" or \"discovery-srv\""
+        "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery\", \
+         \"discovery-endpoints\" or \"discovery-srv\""
     )]
     ConflictingBootstrapUrl,
     #[error("--{flag}={given} can't be used: {reason}")]

@@ -24,7 +24,7 @@ pub use feature_gate::{FeatureGates, Gate, Stage};
 pub use flag::help::{COMMIT, git_sha, go_arch};
 pub use notice::Notice;
 pub use resolved::{
-    AuthToken, AutoCompaction, Config, Discovery, DiscoveryV3, DiscoveryV2, InitialClusterState, Log, LogFormat,
+    AuthToken, AutoCompaction, Config, Discovery, DiscoveryV2, DiscoveryV3, InitialClusterState, Log, LogFormat,
     LogLevel, LogOutput, LogRotation, OnDataLoss, Tls, TlsVersion, Tracing,
 };
 pub use threads::threads;

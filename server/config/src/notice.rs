@@ -31,7 +31,8 @@ pub enum Notice {
     EnvUnknown {
         text: String,
     },
-    /// `ETCD_VERSION` is set. Container images set it to the release that they contain, so it doesn't mean the flag `--version`.
+    /// `ETCD_VERSION` is set. Container images set it to the release that they contain, so it doesn't mean the flag
+    /// `--version`.
     EnvVersionDropped {
         value: String,
     },
@@ -114,7 +115,8 @@ fn log_without_effect(flag: &str, reason: &str) {
 fn log_lost_value(line: usize) {
     tracing::warn!(
         line,
-        "a key of the configuration file has its default, because YAML ignores a value that begins with & or #: put it in quotes"
+        "a key of the configuration file has its default, because YAML ignores a value that begins with & or #: put it \
+         in quotes"
     );
 }
 
@@ -123,7 +125,8 @@ impl Notice {
         match self {
             Self::FileLoaded { path } => tracing::info!(
                 path,
-                "loaded server configuration, other configuration command line flags and environment variables will be ignored if provided"
+                "loaded server configuration, other configuration command line flags and environment variables will be \
+                 ignored if provided"
             ),
             Self::FileEmpty { path } => {
                 tracing::warn!(path, "the configuration file has no settings, so all of them have their defaults")
@@ -156,7 +159,8 @@ impl Notice {
                 tracing::warn!(
                     name,
                     note = "members should not share the default name; please set a value for --name",
-                    "it isn't recommended to use default name, please set a value for --name. Note that etcd might run into issue when multiple members have the same default name"
+                    "it isn't recommended to use default name, please set a value for --name. Note that etcd might run \
+                     into issue when multiple members have the same default name"
                 )
             }
             Self::DefaultDataDir { path } => {
@@ -165,8 +169,8 @@ impl Notice {
             Self::CoercedDataDir { path, default } => tracing::warn!(
                 "data-dir" = path,
                 "default-data-dir" = default,
-                "'data-dir' was empty; using the directory with this member's data, which is named after 'name' as a number. Rename it to the \
-                 default, or set 'data-dir'"
+                "'data-dir' was empty; using the directory with this member's data, which is named after 'name' as a \
+                 number. Rename it to the default, or set 'data-dir'"
             ),
             Self::DefaultHost { host } => tracing::info!(host, "detected default host for advertise"),
             Self::Replaced { flag, given, used } => {

@@ -117,7 +117,8 @@ impl FlagReader<'_> {
     }
 }
 
-/// Builds the [`Config`]. Call `FlagValues::normalize` first. `sources` provides the default host and file existence checks.
+/// Builds the [`Config`]. Call `FlagValues::normalize` first. `sources` provides the default host and file existence
+/// checks.
 #[allow(clippy::too_many_lines, reason = "most of it is one table of all settings")]
 pub fn resolve(given: &FlagValues, sources: &Sources, notices: &mut Vec<Notice>) -> Result<Config, Error> {
     let mut r = FlagReader { given, notices };
@@ -430,7 +431,7 @@ fn default_addresses(config: &mut Config, default_host: &dyn Fn() -> Option<IpAd
 mod tests {
     use std::time::Duration;
 
-    use crate::command::tests::{read, error_line, serve};
+    use crate::command::tests::{error_line, read, serve};
     use crate::*;
 
     fn config(args: &[&str]) -> Config {
@@ -564,7 +565,8 @@ mod tests {
             (&["--listen-metrics-urls=http://a.b:1"], "expected IP in URL for binding (http://a.b:1)"),
             (
                 &["--listen-client-http-urls=http://localhost:2379"],
-                "http://localhost:2379 is in both --listen-client-urls and --listen-client-http-urls; remove it from one of them",
+                "http://localhost:2379 is in both --listen-client-urls and --listen-client-http-urls; remove it from \
+                 one of them",
             ),
             (
                 &["--initial-advertise-peer-urls=http://:2380"],
@@ -746,7 +748,10 @@ mod tests {
         assert_eq!(reported(&["--feature-gates=InitialCorruptCheck=true"]), Vec::<String>::new());
         let alpha = ["LeaseCheckpoint", "LeaseCheckpointPersist", "PriorityRequest"];
         assert_eq!(reported(&["--feature-gates=AllAlpha=true"]), alpha);
-        assert_eq!(reported(&["--feature-gates=AllBeta=false"]), ["FastLeaseKeepAlive", "TxnModeWriteWithSharedBuffer"]);
+        assert_eq!(
+            reported(&["--feature-gates=AllBeta=false"]),
+            ["FastLeaseKeepAlive", "TxnModeWriteWithSharedBuffer"]
+        );
         assert_eq!(reported(&["--experimental-enable-lease-checkpoint=true"]), ["LeaseCheckpoint"]);
     }
 }

@@ -41,19 +41,23 @@ pub struct Config {
     pub quota_backend_bytes: Option<u64>,
     /// `--max-txn-ops`: maximum number of operations in one transaction. Default 128.
     pub max_txn_ops: usize,
-    /// `--max-request-bytes`: maximum size of one encoded request. Default 1.5 MiB. Above 10 MiB the server logs a warning.
+    /// `--max-request-bytes`: maximum size of one encoded request. Default 1.5 MiB. Above 10 MiB the server logs a
+    /// warning.
     pub max_request_bytes: usize,
     /// `--max-concurrent-streams`: maximum number of open HTTP/2 streams per client connection. Default `u32::MAX`.
     pub max_concurrent_streams: u32,
-    /// `--grpc-keepalive-interval`: idle time after which the server pings a client. Default 2 h. `None` (0) means never.
+    /// `--grpc-keepalive-interval`: idle time after which the server pings a client. Default 2 h. `None` (0) means
+    /// never.
     pub grpc_keepalive_interval: Option<Duration>,
-    /// `--grpc-keepalive-timeout`: time to wait for a client's response to a ping. Default 20 s (also for `None`, which is 0).
+    /// `--grpc-keepalive-timeout`: time to wait for a client's response to a ping. Default 20 s (also for `None`, which
+    /// is 0).
     pub grpc_keepalive_timeout: Option<Duration>,
 
     // --- listeners ---
     /// `--listen-peer-urls`: default `http://localhost:2380`. The host is an IP or `localhost`.
     pub listen_peer_urls: Vec<Url>,
-    /// `--listen-client-urls`: default `http://localhost:2379`. Serves gRPC, and also HTTP if `listen_client_http_urls` is empty.
+    /// `--listen-client-urls`: default `http://localhost:2379`. Serves gRPC, and also HTTP if `listen_client_http_urls`
+    /// is empty.
     pub listen_client_urls: Vec<Url>,
     /// `--listen-client-http-urls`: listeners for HTTP only. Empty by default.
     pub listen_client_http_urls: Vec<Url>,
@@ -91,7 +95,8 @@ pub struct Config {
     pub on_data_loss: OnDataLoss,
     /// `--max-learners`: maximum number of learners in the cluster. Default 1, at least 1.
     pub max_learners: usize,
-    /// `--force-new-cluster`: makes this member the only one of its cluster, and keeps its data and identity. Default false.
+    /// `--force-new-cluster`: makes this member the only one of its cluster, and keeps its data and identity. Default
+    /// false.
     pub force_new_cluster: bool,
     /// `--unsafe-no-fsync`: doesn't fsync the WAL, so a crash of the machine loses data. Default false.
     pub unsafe_no_fsync: bool,
@@ -99,7 +104,8 @@ pub struct Config {
     // --- history and checks ---
     /// `--auto-compaction-mode` and `--auto-compaction-retention`. Default off.
     pub auto_compaction: AutoCompaction,
-    /// `--compaction-batch-limit`: number of revisions that a compaction deletes in one step. Default 1000 (also for 0).
+    /// `--compaction-batch-limit`: number of revisions that a compaction deletes in one step. Default 1000 (also for
+    /// 0).
     pub compaction_batch_limit: usize,
     /// `--compaction-sleep-interval`: pause between two steps of a compaction. Default 10 ms (also for 0).
     pub compaction_sleep_interval: Duration,
@@ -112,7 +118,8 @@ pub struct Config {
     pub compact_hash_check_time: Duration,
     /// `--downgrade-check-time`: interval at which a running downgrade is checked. Default 5 s. `None` (0) means never.
     pub downgrade_check_time: Option<Duration>,
-    /// `--bootstrap-defrag-threshold-megabytes`: defragments the store at startup if that frees at least this many MB. Default off.
+    /// `--bootstrap-defrag-threshold-megabytes`: defragments the store at startup if that frees at least this many MB.
+    /// Default off.
     pub bootstrap_defrag_threshold_megabytes: Option<u64>,
     /// `--warning-apply-duration`: time above which applying an entry is logged as slow. Default 100 ms.
     pub warning_apply_duration: Duration,

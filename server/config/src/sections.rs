@@ -8,8 +8,8 @@ use quorate_format::secret;
 use super::flag::value;
 use super::resolve::FlagReader;
 use super::resolved::{
-    AuthToken, AutoCompaction, Discovery, DiscoveryV3, DiscoveryV2, Log, LogFormat, LogLevel, LogOutput,
-    LogRotation, Tls, TlsVersion, Tracing,
+    AuthToken, AutoCompaction, Discovery, DiscoveryV2, DiscoveryV3, Log, LogFormat, LogLevel, LogOutput, LogRotation,
+    Tls, TlsVersion, Tracing,
 };
 use super::{Error, url};
 
@@ -156,7 +156,8 @@ fn discovery_v3(r: &FlagReader) -> Result<Option<DiscoveryV3>, Error> {
     }))
 }
 
-/// Resolves automatic compaction. A bare number means hours or revisions, by the mode. Anything else must be a duration.
+/// Resolves automatic compaction. A bare number means hours or revisions, by the mode. Anything else must be a
+/// duration.
 pub(super) fn auto_compaction(r: &FlagReader) -> Result<AutoCompaction, Error> {
     let mode = r.text("auto-compaction-mode")?;
     let text = r.text("auto-compaction-retention")?;

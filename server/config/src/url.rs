@@ -54,7 +54,8 @@ impl Url {
         if text.contains(|c: char| c.is_ascii_control()) {
             return Err(Error::Control(text.to_owned()));
         }
-        // Without a colon, Go finds no scheme; in `localhost:2379` it takes `localhost` as the scheme. Both give this error.
+        // Without a colon, Go finds no scheme; in `localhost:2379` it takes `localhost` as the scheme. Both give this
+        // error.
         let (scheme_text, rest) = text.split_once(':').ok_or_else(|| Error::Scheme(text.to_owned()))?;
         let scheme = match scheme_text.to_ascii_lowercase().as_str() {
             "http" => Scheme::Http,
@@ -132,7 +133,8 @@ impl Url {
         matches!(self.scheme, Scheme::Https | Scheme::Unixs)
     }
 
-    /// Returns `host:port` as `connect` and `bind` accept it, with IPv6 in brackets. For Unix sockets, returns the path.
+    /// Returns `host:port` as `connect` and `bind` accept it, with IPv6 in brackets. For Unix sockets, returns the
+    /// path.
     pub fn address(&self) -> String {
         if self.is_unix() {
             self.host.clone()

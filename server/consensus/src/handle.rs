@@ -18,8 +18,8 @@ use quorate_wal::Wal;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
-use super::election::vote_gate::VoteGate;
 use super::election::transfer::{LeaderTransfer, Transferee, choose_successor};
+use super::election::vote_gate::VoteGate;
 use super::integrity::heartbeat_state::HeartbeatState;
 use super::integrity::state::Integrity;
 use super::membership::reconfigure::{self, Reconfigurator};
@@ -137,10 +137,11 @@ impl Health {
 impl Handle {
     /// Proposes a request. Returns the result of applying it on this member.
     ///
-    /// A request that was passed to a leader is never proposed again. So after any error other than `Refused`, `TooLarge` and
-    /// `Overloaded`, the request may or may not have taken effect.
+    /// A request that was passed to a leader is never proposed again. So after any error other than `Refused`,
+    /// `TooLarge` and `Overloaded`, the request may or may not have taken effect.
     ///
-    /// Hot paths should pass a `Box`. A request has a field for every kind of request, and each nested future would hold a copy.
+    /// Hot paths should pass a `Box`. A request has a field for every kind of request, and each nested future would
+    /// hold a copy.
     pub async fn propose(&self, request: impl Into<Box<pb::InternalRaftRequest>>) -> Result<apply::Response, Error> {
         let _span = traces::child_span("propose", Vec::new);
         let mut is_stalled = self.0.health.is_stalled.subscribe();
@@ -189,8 +190,9 @@ impl Handle {
         self.0.core.status.borrow().clone()
     }
 
-    /// Returns the members as of the last applied entry. [`status`](Self::status) also has changes that aren't committed, and a new leader may
-    /// discard those. Before a new cluster has applied anything, returns its first members.
+    /// Returns the members as of the last applied entry. [`status`](Self::status) also has changes that aren't
+    /// committed, and a new leader may discard those. Before a new cluster has applied anything, returns its first
+    /// members.
     pub fn applied_members(&self) -> Vec<Member> {
         let applied = self.0.core.store.membership().and_then(|(_, data)| convert::members(&data).ok());
         applied.unwrap_or_else(|| self.status().members)
@@ -252,8 +254,8 @@ impl Handle {
         self.0.core.applied.borrow().index
     }
 
-    /// Returns the leader's member ID and a client for its peer protocol. Returns `None` if this member leads or no leader is
-    /// known.
+    /// Returns the leader's member ID and a client for its peer protocol. Returns `None` if this member leads or no
+    /// leader is known.
     pub fn leader_client(&self) -> Option<(u64, PeerClient<Channel>)> {
         let leader = self.0.core.status.borrow().leader;
         if leader == 0 || leader == self.0.core.identity.member_id {

@@ -10,9 +10,11 @@
 //! - [`transport`]: both sides of the peer protocol.
 //! - [`integrity`]: detection of lost entries, split brain and duplicate members.
 //!
-//! Background tasks collect state and leave the decisions to pure functions. The transcripts in `testdata/` show and test these decisions.
+//! Background tasks collect state and leave the decisions to pure functions. The transcripts in `testdata/` show and
+//! test these decisions.
 //!
-//! Only this crate uses openraft, which counts indexes and terms from 0. Other crates see etcd's numbers, which begin at 1.
+//! Only this crate uses openraft, which counts indexes and terms from 0. Other crates see etcd's numbers, which begin
+//! at 1.
 
 mod election;
 mod handle;
@@ -34,14 +36,15 @@ pub use handle::{Error, FatalReason, Handle, Remedy};
 pub use integrity::acknowledged::Acknowledged;
 pub use integrity::duplicate::is_already_running;
 pub use membership::convert::{Error as MembershipError, entry as membership_entry, members as members_of};
-pub use membership::reconfigure::{Change, Refusal as ChangeRefusal, Replacement, ReconfigOptions};
-pub use membership::rejoin::{ReplacementClient, CommittedLost, ReplacementError};
+pub use membership::reconfigure::{Change, ReconfigOptions, Refusal as ChangeRefusal, Replacement};
+pub use membership::rejoin::{CommittedLost, ReplacementClient, ReplacementError};
 pub use membership::strict::Refusal as StrictRefusal;
-pub use observer::{Direction, Observer, SnapshotTransfer, NoopObserver};
+pub use observer::{Direction, NoopObserver, Observer, SnapshotTransfer};
 pub use quorate_member::identity::Identity;
 pub use request::quorum::is_quorum;
 pub use snapshot::receive::{
-    Error as SnapshotError, Incoming as IncomingSnapshot, is_incoming as is_incoming_snapshot, clean_up as tidy_snapshots,
+    Error as SnapshotError, Incoming as IncomingSnapshot, clean_up as tidy_snapshots,
+    is_incoming as is_incoming_snapshot,
 };
 pub use start::{Error as StartError, Options, start};
 pub use status::{Member, Status};

@@ -21,7 +21,7 @@ use super::handle::{Core, Handle, Health, Inner};
 use super::integrity::heartbeat_state::HeartbeatState;
 use super::integrity::state::Integrity;
 use super::membership::promotion;
-use super::membership::reconfigure::{Reconfigurator, ReconfigOptions};
+use super::membership::reconfigure::{ReconfigOptions, Reconfigurator};
 use super::observer::Observer;
 use super::request::propose::Proposals;
 use super::request::quorum::ConfirmationLimiter;
@@ -48,7 +48,8 @@ pub struct Options {
     pub max_request_bytes: usize,
     /// Directory for snapshots to send. It must be on the store's file system.
     pub snapshot_dir: PathBuf,
-    /// Peer URLs of other members. A new member knows no others until it gets its first entries, and may be removed before that.
+    /// Peer URLs of other members. A new member knows no others until it gets its first entries, and may be removed
+    /// before that.
     pub seed_urls: Vec<String>,
     /// Connector to the other members.
     pub dial: Dialer,
@@ -92,7 +93,8 @@ pub async fn start(options: Options, wal: Wal, store: Store, writer: Writer) -> 
     let others = other_voters(&raft, identity.member_id).await?;
     let leader_changes = Arc::default();
     let last_leader_contact = Arc::new(parking_lot::Mutex::new(Instant::now()));
-    let check_quorum = CheckQuorum::new(identity.member_id, raft.metrics(), last_leader_contact.clone(), options.election);
+    let check_quorum =
+        CheckQuorum::new(identity.member_id, raft.metrics(), last_leader_contact.clone(), options.election);
     let status = status::spawn_tracker(identity, raft.server_metrics(), check_quorum, Arc::clone(&leader_changes));
     transport.track_membership(status.clone());
     let core = Arc::new(Core {
@@ -179,9 +181,9 @@ fn check_reported_terms(inner: &Arc<Inner>) {
 
 /// Steps down if the WAL shows that this member was leader before the restart. Returns whether it was.
 ///
-/// openraft would resume leadership in the same term, without an election. But a leader may acknowledge entries that a quorum of the others
-/// has on disk while its own disk doesn't. After a crash of all members, it would return with a shorter log and overwrite theirs. An
-/// election compares the logs first.
+/// openraft would resume leadership in the same term, without an election. But a leader may acknowledge entries that a
+/// quorum of the others has on disk while its own disk doesn't. After a crash of all members, it would return with a
+/// shorter log and overwrite theirs. An election compares the logs first.
 async fn step_down(log: &mut LogStore, member_id: u64) -> io::Result<bool> {
     let leader_vote = log.read_vote().await?.filter(|vote| types::elected(vote) == Some(member_id));
     let Some(mut vote) = leader_vote else { return Ok(false) };

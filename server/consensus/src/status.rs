@@ -12,7 +12,7 @@ use quorate_member::wakeups;
 use tokio::sync::watch;
 
 use super::election::check_quorum::CheckQuorum;
-use super::membership::{logging, convert};
+use super::membership::{convert, logging};
 use super::types::{self, TypeConfig};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

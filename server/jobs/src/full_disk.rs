@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use quorate_consensus::{self as consensus, FatalReason, Remedy};
 use quorate_machine::{background, threads};
-use quorate_member::full_disk::{DiskMonitor, DiskStatus, DiskFullGate};
+use quorate_member::full_disk::{DiskFullGate, DiskMonitor, DiskStatus};
 use quorate_store::Store;
 
 /// Interval for polling free space and new compactions.
@@ -107,11 +107,12 @@ impl SpaceLevel {
         match self {
             Self::Enough => tracing::info!("there is space on the disk of this member again"),
             Self::Low => tracing::error!(
-                "no space left on the disk of this member: delete keys and compact, or make the disk larger; reads and deletes continue"
+                "no space left on the disk of this member: delete keys and compact, or make the disk larger; reads and \
+                 deletes continue"
             ),
             Self::Exhausted => tracing::error!(
-                "no space left on the disk of this member, not even for deletes and compactions: delete other files, or make the disk larger; \
-                 only serializable reads continue"
+                "no space left on the disk of this member, not even for deletes and compactions: delete other files, \
+                 or make the disk larger; only serializable reads continue"
             ),
         }
     }
@@ -157,7 +158,8 @@ async fn reclaim_space(raft: &consensus::Handle, store: &Store, gate: &DiskFullG
         let lacks_space = is_full && lacks_space_to_flush(store).await;
         if lacks_space && !lacked_space {
             tracing::warn!(
-                "no space to flush the store: deletes and compactions return no space until other files are deleted or the disk is larger"
+                "no space to flush the store: deletes and compactions return no space until other files are deleted or \
+                 the disk is larger"
             );
         }
         lacked_space = lacks_space;

@@ -1,4 +1,5 @@
-//! Background tasks, such as [`lease`] expiry, [`compaction`] and [`corruption`] checks. This crate is internal to Quorate's binaries.
+//! Background tasks, such as [`lease`] expiry, [`compaction`] and [`corruption`] checks. This crate is internal to
+//! Quorate's binaries.
 //!
 //! Many run only on the leader. They change the cluster's data only by proposing requests.
 
@@ -13,10 +14,11 @@ mod version;
 
 pub use compaction::compact_periodically;
 pub use corruption::{
-    CorruptionChecker, initial_corruption_check, check_compact_hashes, periodic_corruption_check, check_on_checksum_mismatch,
+    CorruptionChecker, check_compact_hashes, check_on_checksum_mismatch, initial_corruption_check,
+    periodic_corruption_check,
 };
 pub use full_disk::{wait_for_space, watch_disks};
 pub use lease::Lessor;
-pub use memory::{flush_when_idle, evict_old_events};
+pub use memory::{evict_old_events, flush_when_idle};
 pub use publish::publish_attributes;
-pub use version::{monitor_downgrade, monitor_cluster_version};
+pub use version::{monitor_cluster_version, monitor_downgrade};

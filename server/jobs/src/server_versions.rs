@@ -18,8 +18,10 @@ struct VersionResponse {
 pub async fn fetch_all(raft: &consensus::Handle, dial: &Dialer) -> Vec<Option<Version>> {
     let own_id = raft.identity().member_id;
     let (members, timeout) = (raft.status().members, raft.fetch_timeout());
-    let others =
-        members.iter().filter(|member| member.id != own_id).map(|member| fetch_member(dial, &member.peer_urls, timeout));
+    let others = members
+        .iter()
+        .filter(|member| member.id != own_id)
+        .map(|member| fetch_member(dial, &member.peer_urls, timeout));
     let mut releases = vec![Some(Version::CURRENT)];
     releases.extend(futures::future::join_all(others).await);
     releases

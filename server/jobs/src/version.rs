@@ -53,7 +53,10 @@ pub async fn monitor_downgrade(raft: consensus::Handle, store: Store, dial: Dial
     loop {
         tokio::time::sleep(interval).await;
         // Skip querying the others while this member itself doesn't run the target version.
-        let Some(target) = VersionState::from_store(&store).downgrade.filter(|target| *target == Version::CURRENT) else { continue };
+        let Some(target) = VersionState::from_store(&store).downgrade.filter(|target| *target == Version::CURRENT)
+        else {
+            continue;
+        };
         if !raft.is_leader() || server_versions::fetch_all(&raft, &dial).await.iter().any(|own| *own != Some(target)) {
             continue;
         }
@@ -97,11 +100,12 @@ impl VersionState {
         }
     }
 
-    /// Returns the next cluster version. Returns `None` if it stays the same, or if a member's server version is unknown.
+    /// Returns the next cluster version. Returns `None` if it stays the same, or if a member's server version is
+    /// unknown.
     fn next(self, releases: &[Option<Version>]) -> Option<Version> {
         let Some(cluster) = self.cluster else {
-            // A new cluster doesn't wait for members that haven't started. They have to support the version that the others
-            // choose.
+            // A new cluster doesn't wait for members that haven't started. They have to support the version that the
+            // others choose.
             return releases.iter().flatten().min().copied();
         };
         let lowest = releases.iter().copied().min().flatten()?;

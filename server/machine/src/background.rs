@@ -60,7 +60,8 @@ impl YieldTimer {
         Self(Instant::now())
     }
 
-    /// Yields the CPU if [`YIELD_INTERVAL`] has elapsed since the last yield. Call it after every unit of work, however small.
+    /// Yields the CPU if [`YIELD_INTERVAL`] has elapsed since the last yield. Call it after every unit of work, however
+    /// small.
     pub fn maybe_yield(&mut self) {
         if self.0.elapsed() >= YIELD_INTERVAL {
             thread::yield_now();

@@ -140,7 +140,8 @@ pub fn is_cause_of(error: &(dyn Error + 'static)) -> bool {
 
 /// Returns whether `bytes` more can be written before the disk counts as full.
 pub fn has_free_space(dir: &Path, bytes: u64) -> bool {
-    DiskSpace::from_path(dir).map_or(true, |space| !DiskSpace { free: space.free.saturating_sub(bytes), ..space }.is_full(false))
+    DiskSpace::from_path(dir)
+        .map_or(true, |space| !DiskSpace { free: space.free.saturating_sub(bytes), ..space }.is_full(false))
 }
 
 /// Capacity and free space of a file system, in bytes.
@@ -160,7 +161,8 @@ impl DiskSpace {
 
     fn from_blocks(size: u64, free: u64, block_bytes: u64) -> Self {
         match size.saturating_mul(block_bytes) {
-            // The file system reports no size, as ramfs and some FUSE file systems do. Only a failed write shows that it is full.
+            // The file system reports no size, as ramfs and some FUSE file systems do. Only a failed write shows that
+            // it is full.
             0 => Self { size: UNKNOWN_BYTES, free: UNKNOWN_BYTES },
             size => Self { size, free: free.saturating_mul(block_bytes) },
         }
@@ -232,7 +234,9 @@ mod tests {
 
     #[test]
     fn file_system_reporting_no_size_is_never_full() {
-        assert!(!DiskSpace::from_blocks(0, 0, 4096).is_full(true) && !DiskSpace::from_blocks(100, 100, 0).is_full(true));
+        assert!(
+            !DiskSpace::from_blocks(0, 0, 4096).is_full(true) && !DiskSpace::from_blocks(100, 100, 0).is_full(true)
+        );
         assert!(DiskSpace::from_blocks(1 << 20, 0, 4096).is_full(false));
     }
 

@@ -47,7 +47,8 @@ pub enum Error {
     #[error("the data directory {} is not writable by this user", path.display())]
     NotWritable { path: PathBuf, source: io::Error },
     #[error(
-        "the data directory {} is in use by another process; stop that server, or give this one a directory of its own by --data-dir",
+        "the data directory {} is in use by another process; stop that server, or give this one a directory of its own \
+         by --data-dir",
         .0.display()
     )]
     InUse(PathBuf),
@@ -98,8 +99,8 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Opens `<data_dir>/member`, or creates it so that only its owner can read it. Refuses the directory of a proxy, of an unfinished restore
-    /// or of a newer format.
+    /// Opens `<data_dir>/member`, or creates it so that only its owner can read it. Refuses the directory of a proxy,
+    /// of an unfinished restore or of a newer format.
     pub fn open(data_dir: &Path) -> Result<Self, Error> {
         let proxy = data_dir.join("proxy");
         // Without the `cluster` file, the directory is a leftover of a process that exited before it became a proxy.
@@ -185,7 +186,8 @@ impl DataDir {
         cleared.map_err(|source| Error::CleanUp { path, source })
     }
 
-    /// Deletes outgoing snapshots left by the previous process, and calls `clean_up_incoming` to clean up incoming ones.
+    /// Deletes outgoing snapshots left by the previous process, and calls `clean_up_incoming` to clean up incoming
+    /// ones.
     pub fn clean_up(&self, clean_up_incoming: impl FnOnce(&dyn Disk, &Path) -> io::Result<()>) -> Result<(), Error> {
         let cleaned = self.disk.list(&self.member).and_then(|names| {
             let mut outgoing = names.iter().filter(|name| name.starts_with(OUTGOING_PREFIX));
@@ -223,12 +225,14 @@ impl DataDir {
         self.has(IDENTITY_FILE)
     }
 
-    /// Returns the recorded identity. Returns `None` if the member has never started, or only with a release that didn't record it.
+    /// Returns the recorded identity. Returns `None` if the member has never started, or only with a release that
+    /// didn't record it.
     pub fn identity(&self) -> Result<Option<Identity>, Error> {
         Ok(self.ids(IDENTITY_FILE)?.map(|(cluster_id, member_id)| Identity { cluster_id, member_id }))
     }
 
-    /// Records that the member was removed. The cluster may not report this again, and the data must never be used again.
+    /// Records that the member was removed. The cluster may not report this again, and the data must never be used
+    /// again.
     pub fn mark_removed(&self) -> Result<(), Error> {
         self.write(REMOVED_FILE, b"")
     }
@@ -258,7 +262,10 @@ impl DataDir {
     /// Records data loss: the member must not continue with its WAL and store.
     pub fn record_loss(&self, loss: &Loss) -> Result<(), Error> {
         let content = serde_json::to_vec_pretty(loss);
-        self.write(LOSS_FILE, &content.map_err(|error| Error::Write { path: self.member.join(LOSS_FILE), source: error.into() })?)
+        self.write(
+            LOSS_FILE,
+            &content.map_err(|error| Error::Write { path: self.member.join(LOSS_FILE), source: error.into() })?,
+        )
     }
 
     pub fn loss(&self) -> Result<Option<Loss>, Error> {
@@ -378,7 +385,8 @@ impl DataDir {
     }
 }
 
-/// Returns etcd's database in a data directory that has no store yet. Unlike [`DataDir::open`], it creates and locks nothing.
+/// Returns etcd's database in a data directory that has no store yet. Unlike [`DataDir::open`], it creates and locks
+/// nothing.
 pub fn database_to_import(data_dir: &Path) -> Option<PathBuf> {
     let member = data_dir.join(MEMBER);
     Some(member.join(ETCD_DATABASE)).filter(|database| database.exists() && !member.join(STORE_DIR).exists())
@@ -421,7 +429,8 @@ fn lock(member: &Path) -> Result<Option<File>, Error> {
 fn create(path: &Path) -> Result<(), Error> {
     use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
     let failed = |source| Error::Create { path: path.to_owned(), source };
-    let missing = path.ancestors().take_while(|ancestor| !ancestor.as_os_str().is_empty() && !ancestor.exists()).count();
+    let missing =
+        path.ancestors().take_while(|ancestor| !ancestor.as_os_str().is_empty() && !ancestor.exists()).count();
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed)?;
     // Fsync the parent even if `path` existed: its creator may have been killed before the fsync.
     for parent in path.ancestors().skip(1).take(missing.max(1)) {

@@ -68,7 +68,8 @@ impl DiskMonitor {
             // Measure again: the store may have deleted the temporary files meanwhile.
             data = DiskSpace::from_path(&self.data)?;
         }
-        let SpaceDecision { mut is_full, reserve } = decide(data, temporary_bytes, self.has_reserve(data), self.is_full);
+        let SpaceDecision { mut is_full, reserve } =
+            decide(data, temporary_bytes, self.has_reserve(data), self.is_full);
         match reserve {
             ReserveAction::Keep => {}
             // Another process may have used the space since it was measured.

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::fetch;
 use crate::identity::Identity;
 
-/// Path on the peer port at which a process responds with its [`ProcessId`], in JSON. Releases up to 90d04af5 and etcd don't have it.
+/// Path on the peer port at which a process responds with its [`ProcessId`], in JSON. Releases up to 90d04af5 and etcd
+/// don't have it.
 pub const PATH: &str = "/quorate/process";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +28,8 @@ impl ProcessId {
 
     /// Fetches the IDs of the processes that serve `peer_urls`.
     pub async fn fetch_all(dial: &Dialer, peer_urls: &[String], timeout: Duration) -> Vec<Self> {
-        let responses = futures::future::join_all(peer_urls.iter().map(|url| fetch::get(dial, url, PATH, timeout))).await;
+        let responses =
+            futures::future::join_all(peer_urls.iter().map(|url| fetch::get(dial, url, PATH, timeout))).await;
         responses.into_iter().flatten().filter_map(|response| serde_json::from_slice(response.body()).ok()).collect()
     }
 }

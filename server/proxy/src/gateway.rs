@@ -1,5 +1,5 @@
-//! `etcd gateway start`: forwards TCP connections to the members of a cluster. The gateway doesn't terminate TLS: clients
-//! and members see each other's certificates.
+//! `etcd gateway start`: forwards TCP connections to the members of a cluster. The gateway doesn't terminate TLS:
+//! clients and members see each other's certificates.
 
 use std::io;
 use std::net::SocketAddr;
@@ -31,7 +31,9 @@ pub enum Error {
     Listen { address: String, source: io::Error },
     #[error("--endpoints has {0:?}, which is not HOST:PORT")]
     Endpoint(String),
-    #[error("--endpoints has {0}, the address that the gateway itself listens on: it would forward connections to itself")]
+    #[error(
+        "--endpoints has {0}, the address that the gateway itself listens on: it would forward connections to itself"
+    )]
     Loop(String),
     #[error("no usable member was discovered: {0}")]
     NoMember(String),
@@ -145,7 +147,8 @@ impl Balancer {
             failed_at(remote).is_none_or(|failed_at| failed_at < started && failed_at.elapsed() >= self.retry_delay)
         };
         let Some(first) = self.remotes.iter().filter(is_active).map(|remote| remote.priority).min() else {
-            let left = self.remotes.iter().filter(|remote| failed_at(remote).is_some_and(|failed_at| failed_at < started));
+            let left =
+                self.remotes.iter().filter(|remote| failed_at(remote).is_some_and(|failed_at| failed_at < started));
             return left.min_by_key(|remote| failed_at(remote));
         };
         let chosen: Vec<&Remote> =

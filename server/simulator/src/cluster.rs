@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_consensus::Member as Listed;
 
-use crate::event_queue::{EventQueue, Event};
 use crate::environment::network::{Link, Network};
+use crate::event_queue::{Event, EventQueue};
 use crate::member::flags::Flags;
 use crate::member::process::Components;
 use crate::member::{Crash, Member, machine_of};
@@ -91,7 +91,8 @@ impl Cluster {
         initial_members.iter().try_for_each(|id| self.add_member(*id, &initial_members))
     }
 
-    /// Adds a machine with an empty disk, and starts its member. `initial_members` is empty if the member joins a running cluster.
+    /// Adds a machine with an empty disk, and starts its member. `initial_members` is empty if the member joins a
+    /// running cluster.
     pub fn add_member(&mut self, id: Id, initial_members: &[Id]) -> Result<(), String> {
         let others = self.known_members().into_iter().filter(|member| machine_of(member.id) != id);
         let others: Vec<String> = others.flat_map(|member| member.peer_urls).collect();

@@ -67,12 +67,21 @@ impl Event {
     /// events.
     pub fn is_phase_scoped(self) -> bool {
         match self {
-            Self::StartFaultPhase | Self::InjectFault | Self::ScenarioStep | Self::OneShotPut | Self::OneShotPutToAll | Self::StartRecoveryPhase => true,
+            Self::StartFaultPhase
+            | Self::InjectFault
+            | Self::ScenarioStep
+            | Self::OneShotPut
+            | Self::OneShotPutToAll
+            | Self::StartRecoveryPhase => true,
             Self::CheckWrites(_) | Self::SendReads | Self::CheckLeaderRead | Self::CheckReads => true,
             Self::Restart(_) | Self::Resume(_) | Self::HealDisk(_) | Self::HealLink(..) => true,
             Self::Request(_) | Self::RequestTimeout(..) | Self::Watch(_) | Self::Lease => false,
             Self::ChangeMembership | Self::StartNewMembers | Self::Replace(..) | Self::Maintain => false,
-            Self::StartFinalPhase | Self::CopyDisk | Self::RollBackDisk | Self::ArmSnapshotFault | Self::StopWorkload => false,
+            Self::StartFinalPhase
+            | Self::CopyDisk
+            | Self::RollBackDisk
+            | Self::ArmSnapshotFault
+            | Self::StopWorkload => false,
         }
     }
 }
@@ -118,11 +127,16 @@ mod tests {
     #[test]
     fn events_are_popped_in_time_order() {
         let (mut event_queue, at) = (EventQueue::default(), Time::from_secs);
-        for (time, event) in [(3, Event::StartFaultPhase), (1, Event::Request(1)), (1, Event::Request(2)), (2, Event::StopWorkload)] {
+        for (time, event) in
+            [(3, Event::StartFaultPhase), (1, Event::Request(1)), (1, Event::Request(2)), (2, Event::StopWorkload)]
+        {
             event_queue.schedule(at(time), event);
         }
         event_queue.cancel(|event| event == Event::StopWorkload);
-        assert_eq!((event_queue.next_time(), event_queue.next_time_of(|event| *event == Event::StartFaultPhase)), (Some(at(1)), Some(at(3))));
+        assert_eq!(
+            (event_queue.next_time(), event_queue.next_time_of(|event| *event == Event::StartFaultPhase)),
+            (Some(at(1)), Some(at(3)))
+        );
         let due: Vec<Event> = std::iter::from_fn(|| event_queue.pop_due(at(2))).collect();
         assert_eq!(due, [Event::Request(1), Event::Request(2)]);
         assert_eq!(event_queue.next_time(), Some(at(3)));

@@ -10,18 +10,18 @@
 //! - [`checks`] has the invariants: linearizability, election safety, durability, liveness and resource bounds.
 //! - [`world`] is the event loop. Some seeds run one of its scripts instead of random fault phases.
 //!
-//! [`trace`] records the events, and [`log_capture`] captures the members' log lines. [`simulation`] runs one seed, [`runs`]
-//! runs many in parallel, and [`summary`] aggregates their reports.
+//! [`trace`] records the events, and [`log_capture`] captures the members' log lines. [`simulation`] runs one seed,
+//! [`runs`] runs many in parallel, and [`summary`] aggregates their reports.
 
-mod event_queue;
 mod checks;
 mod cluster;
 mod environment;
+mod event_queue;
 mod faults;
+mod log_capture;
 mod member;
 mod random;
 pub mod runs;
-mod log_capture;
 pub mod simulation;
 pub mod summary;
 mod trace;

@@ -49,7 +49,8 @@ pub fn cpu_count() -> NonZero<usize> {
     thread::available_parallelism().unwrap_or(NonZero::<usize>::MIN)
 }
 
-/// Simulates all `runs`, `parallelism` at a time, and passes each result to `on_result`. Stops early if the user presses Ctrl-C.
+/// Simulates all `runs`, `parallelism` at a time, and passes each result to `on_result`. Stops early if the user
+/// presses Ctrl-C.
 pub fn run_all(
     binary: &Path,
     parallelism: NonZero<usize>,

@@ -59,7 +59,8 @@ impl fmt::Display for Summary {
         let (minutes, hours) = (started_at.elapsed().as_secs() / 60, *seconds as f64 / 3600.0);
         write!(
             f,
-            "{minutes} min: {seeds} seeds, {hours:.1} simulated hours, {responses} checked responses, {findings} findings"
+            "{minutes} min: {seeds} seeds, {hours:.1} simulated hours, {responses} checked responses, {findings} \
+             findings"
         )?;
         let mut separator = "; faults: ";
         for (kind, count) in faults {

@@ -28,7 +28,8 @@ pub enum Error {
     #[error("--name {0:?} can't be a part of --initial-cluster: choose a name without \",\" and \"=\"")]
     Name(String),
     #[error(
-        "member {0:x} has already been bootstrapped: its data directory is gone; remove the member from the cluster and add it again"
+        "member {0:x} has already been bootstrapped: its data directory is gone; remove the member from the cluster \
+         and add it again"
     )]
     AlreadyBootstrapped(u64),
     #[error(
@@ -47,8 +48,9 @@ pub enum Error {
     #[error("cannot import the data directory of etcd: another process uses {}; stop etcd first", .0.display())]
     EtcdRunning(PathBuf),
     #[error(
-        "cannot import the data directory of etcd: {} isn't the database that this member has imported, and {} has what the member has \
-         written since then. Move the former away to continue with this member's data, or the latter to continue with etcd's",
+        "cannot import the data directory of etcd: {} isn't the database that this member has imported, and {} has \
+         what the member has written since then. Move the former away to continue with this member's data, or the \
+         latter to continue with etcd's",
         database.display(),
         store.display()
     )]
@@ -60,15 +62,17 @@ pub enum Error {
     #[error("cannot import the data directory of etcd: {} names no members", .0.display())]
     NoMembers(PathBuf),
     #[error(
-        "cannot import the data directory of etcd: its WAL {} ends at entry {last}, but its database only has entries through {applied}. \
-         Start etcd on it again, stop all clients, and then stop etcd with SIGTERM. Or restore a snapshot of etcd by `etcdutl snapshot restore`",
+        "cannot import the data directory of etcd: its WAL {} ends at entry {last}, but its database only has entries \
+         through {applied}. Start etcd on it again, stop all clients, and then stop etcd with SIGTERM. Or restore a \
+         snapshot of etcd by `etcdutl snapshot restore`",
         log.display()
     )]
     WalAhead { log: PathBuf, last: u64, applied: u64 },
     #[error("cannot import the data directory of etcd: its database {} can't be read", path.display())]
     Database { path: PathBuf, source: bbolt::Error },
     #[error(
-        "the members at {} still run etcd, and Quorate can't be in one cluster with them. Nothing was changed: start etcd here again. To migrate the cluster to Quorate, stop all members, and then start Quorate on each of them",
+        "the members at {} still run etcd, and Quorate can't be in one cluster with them. Nothing was changed: start \
+         etcd here again. To migrate the cluster to Quorate, stop all members, and then start Quorate on each of them",
         .0.join(", ")
     )]
     PeersRunEtcd(Vec<String>),

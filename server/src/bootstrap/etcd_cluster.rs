@@ -17,7 +17,7 @@ use quorate_tls::net::dial::Dialer;
 use quorate_wal::{self as wal, Wal};
 use tokio::time::Instant;
 
-use super::peers::{MemberList, ListedMember, PeerHttpClient, parse_urls};
+use super::peers::{ListedMember, MemberList, PeerHttpClient, parse_urls};
 use super::{Error, static_list};
 use crate::own_address;
 
@@ -83,8 +83,9 @@ impl EtcdCluster {
                 let missing = self.members.iter().filter(|member| !ready.contains(&member.id));
                 tracing::warn!(
                     peer_urls = ?missing.flat_map(|member| &member.peer_urls).collect::<Vec<_>>(),
-                    "waiting to import the data directory of etcd until a quorum of the members runs Quorate; until then, etcd can start on it \
-                     again. If the others are lost for good, start this member with --force-new-cluster"
+                    "waiting to import the data directory of etcd until a quorum of the members runs Quorate; until \
+                     then, etcd can start on it again. If the others are lost for good, start this member with \
+                     --force-new-cluster"
                 );
             }
             backoff.wait().await;

@@ -58,7 +58,9 @@ pub async fn identify(config: &Config, dial: &Dialer) -> Result<BootstrapInfo, E
     Ok(BootstrapInfo {
         member_id: cluster.own,
         cluster_id: cluster.cluster_id,
-        initial_members: Some(cluster.members.into_iter().map(|member| (member.id, to_strings(&member.peer_urls))).collect()),
+        initial_members: Some(
+            cluster.members.into_iter().map(|member| (member.id, to_strings(&member.peer_urls))).collect(),
+        ),
         joined: None,
     })
 }

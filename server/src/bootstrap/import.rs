@@ -227,8 +227,8 @@ impl<'a> ImportMarker<'a> {
     }
 }
 
-/// Locks the database as etcd does, until the returned file is dropped. An etcd that still runs would write to the original files after the
-/// import.
+/// Locks the database as etcd does, until the returned file is dropped. An etcd that still runs would write to the
+/// original files after the import.
 fn lock(database: &Path) -> Result<File, Error> {
     // On NFS, only a file that is open for writing can be locked.
     let file = File::options().read(true).write(true).open(database).or_else(|_| File::open(database));
@@ -455,7 +455,8 @@ mod tests {
             let wal_dir = dir.path().join("wal");
             let data_dir = restore(&dir.path().join("data"), &wal_dir, 1);
             let (database, backup_dir) = (data_dir.etcd_database(), wal_dir.join(PRE_IMPORT_NAME));
-            let (marker, summary) = (ImportMarker::new(&data_dir, &database).unwrap(), read_etcd_wal(&wal_dir).unwrap());
+            let (marker, summary) =
+                (ImportMarker::new(&data_dir, &database).unwrap(), read_etcd_wal(&wal_dir).unwrap());
             if step == 0 {
                 // An older release crashed halfway through swapping the WAL directories.
                 fs::rename(&wal_dir, with_suffix(&wal_dir, PRE_IMPORT_NAME)).unwrap();

@@ -7,9 +7,10 @@ use quorate_format::position::Position;
 use quorate_tls::net::dial::Dialer;
 use quorate_wal::{Entry, EntryKind, Wal, completion};
 
-use super::{Error, BootstrapInfo, first_start};
+use super::{BootstrapInfo, Error, first_start};
 
-/// Returns the first entry. Returns `None` for a member that joins a running cluster, because it gets its log from the others.
+/// Returns the first entry. Returns `None` for a member that joins a running cluster, because it gets its log from the
+/// others.
 pub fn first_entry(info: &BootstrapInfo) -> Result<Option<Entry>, Error> {
     let Some(members) = &info.initial_members else { return Ok(None) };
     let members = members.iter().map(|(id, peer_urls)| (*id, peer_urls.clone(), false)).collect();
@@ -24,9 +25,7 @@ pub async fn ensure_first_entry(config: &Config, dial: &Dialer, wal: &Wal, info:
         return Ok(());
     }
     let entry = match identify(config, dial).await {
-        Ok(found) if (found.member_id, found.cluster_id) == (info.member_id, info.cluster_id) => {
-            first_entry(&found)?
-        }
+        Ok(found) if (found.member_id, found.cluster_id) == (info.member_id, info.cluster_id) => first_entry(&found)?,
         // The member may have joined a running cluster, whose leader will send it the log.
         Ok(_) => None,
         Err(error) => {

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::peers::{self, MemberList, PeerHttpClient};
 use super::static_list::{self, check_advertised, same_hosts};
-use super::{Error, BootstrapInfo};
+use super::{BootstrapInfo, Error};
 
 /// How long to retry. Peers may be electing a leader, restarting or lagging, but a wrong `--initial-cluster` should
 /// fail soon.
@@ -32,7 +32,9 @@ pub async fn join(config: &Config, list: &str, dial: &Dialer) -> Result<Bootstra
     loop {
         let pause = backoff.next_delay();
         match try_join(list, PeerHttpClient::new(config, dial), &named, &own_urls, &others).await {
-            Err(error @ (Error::NoPeerResponds(_) | Error::ListDiffers { .. })) if Instant::now() + pause < deadline => {
+            Err(error @ (Error::NoPeerResponds(_) | Error::ListDiffers { .. }))
+                if Instant::now() + pause < deadline =>
+            {
                 tracing::warn!(%error, "cannot join yet; retrying");
                 tokio::time::sleep(pause).await;
             }
@@ -70,7 +72,11 @@ async fn try_join(
     Err(last_error)
 }
 
-async fn own_id(own_urls: &[Url], named: &BTreeMap<String, Vec<Url>>, members: &[peers::ListedMember]) -> Result<u64, Error> {
+async fn own_id(
+    own_urls: &[Url],
+    named: &BTreeMap<String, Vec<Url>>,
+    members: &[peers::ListedMember],
+) -> Result<u64, Error> {
     let list = || named.iter().map(|(name, urls)| format!("{name}={urls:?}")).collect::<Vec<_>>().join(",");
     if members.len() != named.len() {
         return Err(Error::ListDiffers {

@@ -1,22 +1,22 @@
 //! Bootstrap: determines a new member's identity and initial cluster, or imports an etcd data directory. The members of
 //! a new cluster derive the same IDs independently from the same list.
 
-mod first_start;
 mod discovery;
 mod error;
 mod etcd_cluster;
-mod initial_entry;
+mod first_start;
 mod import;
+mod initial_entry;
 mod join;
 mod peers;
 mod srv;
 pub mod static_list;
 
-pub use first_start::{BootstrapInfo, identify, check_learners};
 pub use discovery::url as discovery_url;
 pub use error::Error;
 pub use etcd_cluster::reject_mixed_cluster;
-pub use initial_entry::{ensure_first_entry, first_entry};
+pub use first_start::{BootstrapInfo, check_learners, identify};
 pub use import::Import;
+pub use initial_entry::{ensure_first_entry, first_entry};
 pub use peers::{ListedMember, PeerHttpClient, parse_urls};
 pub use static_list::{InitialCluster, Member};

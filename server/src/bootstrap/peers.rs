@@ -100,8 +100,9 @@ impl<'a> PeerHttpClient<'a> {
     /// Probes the peers that sent these member lists. Fails if any runs etcd, and otherwise returns the URLs of those
     /// confirmed to run Quorate.
     pub async fn reject_etcd(self, responses: impl IntoIterator<Item = &MemberList>) -> Result<Vec<Url>, Error> {
-        let probes =
-            responses.into_iter().map(|MemberList { url, .. }| async move { Some((url.clone(), self.is_etcd(url).await?)) });
+        let probes = responses
+            .into_iter()
+            .map(|MemberList { url, .. }| async move { Some((url.clone(), self.is_etcd(url).await?)) });
         let probed = futures::future::join_all(probes).await.into_iter().flatten();
         let (etcd, quorate): (Vec<_>, Vec<_>) = probed.partition(|(_, is_etcd)| *is_etcd);
         if !etcd.is_empty() {

@@ -12,8 +12,8 @@ pub enum Error {
     #[error("failed to resolve --initial-advertise-peer-urls {url}")]
     Advertised { url: String, source: std::io::Error },
     #[error(
-        "error querying DNS SRV records for _{service} of --discovery-srv={domain}: {reason}; check the records and the \
-         name servers in /etc/resolv.conf"
+        "error querying DNS SRV records for _{service} of --discovery-srv={domain}: {reason}; check the records and \
+         the name servers in /etc/resolv.conf"
     )]
     Query { service: String, domain: String, reason: String },
     #[error(

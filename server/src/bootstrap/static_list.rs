@@ -36,7 +36,8 @@ pub enum Error {
     #[error("invalid --initial-cluster: {0}")]
     List(initial_cluster::Error),
     #[error(
-        "couldn't find local name {0:?} in the initial cluster configuration; --initial-cluster must contain this member's --name"
+        "couldn't find local name {0:?} in the initial cluster configuration; --initial-cluster must contain this \
+         member's --name"
     )]
     LocalNameMissing(String),
     #[error("--initial-cluster has {missing} but missing from --initial-advertise-peer-urls={advertised} ({reason})")]
@@ -46,7 +47,8 @@ pub enum Error {
     #[error("initial cluster {0} has duplicate url; the --initial-advertise-peer-urls of its members must differ")]
     DuplicateUrl(String),
     #[error(
-        "initial cluster {list} gives members {first:?} and {second:?} the same id; their --initial-advertise-peer-urls must differ"
+        "initial cluster {list} gives members {first:?} and {second:?} the same id; their \
+         --initial-advertise-peer-urls must differ"
     )]
     DuplicateId { list: String, first: String, second: String },
 }
@@ -254,7 +256,8 @@ mod tests {
                 "a=http://10.0.0.1:1,b=http://10.0.0.1:1",
                 "a",
                 "http://10.0.0.1:1",
-                "initial cluster a=http://10.0.0.1:1,b=http://10.0.0.1:1 has duplicate url; the --initial-advertise-peer-urls of its members must differ",
+                "initial cluster a=http://10.0.0.1:1,b=http://10.0.0.1:1 has duplicate url; the \
+                 --initial-advertise-peer-urls of its members must differ",
             ),
             (
                 "a=10.0.0.1:1",

@@ -212,8 +212,7 @@ mod tests {
         let mut printed = String::new();
         let lines = capture::lines(|| {
             for base in BASE_ARGS {
-                let with =
-                    |own: &[String]| base.iter().map(ToString::to_string).chain(own.iter().cloned()).collect();
+                let with = |own: &[String]| base.iter().map(ToString::to_string).chain(own.iter().cloned()).collect();
                 printed += &log_startup(with(&[format!("--{flag}={value}")]), Vec::new(), String::new());
                 printed += &log_startup(with(&[format!("--{flag}"), value.to_owned()]), Vec::new(), String::new());
                 printed += &log_startup(with(&[]), vec![(variable.clone(), value.to_owned())], String::new());

@@ -9,7 +9,7 @@ use quorate_config::{Config, Gate};
 use quorate_consensus as consensus;
 use quorate_jobs as jobs;
 use quorate_member::data_dir::DataDir;
-use quorate_member::full_disk::{DiskStatus, DiskFullGate};
+use quorate_member::full_disk::{DiskFullGate, DiskStatus};
 use quorate_member::identity::Identity;
 use quorate_store::Store;
 use quorate_tls::net::dial::Dialer;

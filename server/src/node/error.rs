@@ -58,7 +58,7 @@ mod tests {
     const ERRORS: [(&str, &str); 14] = [
         ("auth::Error", include_str!("../../api/src/client/auth/jwt.rs")),
         ("bootstrap::Error", include_str!("../bootstrap/error.rs")),
-        ("data_folder::Error", include_str!("../../member/src/data_dir.rs")),
+        ("data_dir::Error", include_str!("../../member/src/data_dir.rs")),
         ("discovery::keys::Error", include_str!("../bootstrap/discovery/keys.rs")),
         ("discovery::url::Error", include_str!("../bootstrap/discovery/url.rs")),
         ("listener::Error", include_str!("../../api/src/listener/mod.rs")),

@@ -1,7 +1,7 @@
 //! `--discovery-fallback=proxy`: if the cluster is full, the process becomes a proxy to it instead of a member.
 //!
-//! `<data-dir>/proxy/cluster` records that the process is a proxy, as with etcd. So a restart doesn't contact the discovery
-//! service again. The proxy has no data. It fetches the members' client URLs from their peer ports.
+//! `<data-dir>/proxy/cluster` records that the process is a proxy, as with etcd. So a restart doesn't contact the
+//! discovery service again. The proxy has no data. It fetches the members' client URLs from their peer ports.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 use super::security::{self, Security};
-use super::{ExitReason, Error};
+use super::{Error, ExitReason};
 use crate::bootstrap::{self, PeerHttpClient, discovery_url};
 
 /// Interval between refreshes of the members' client URLs.
@@ -104,7 +104,8 @@ fn peer_urls(members: &[String]) -> Vec<String> {
 async fn serve(config: &Config, peer_urls: &[String], stop: CancellationToken) -> Result<(), Error> {
     let security = Security::load(config)?;
     let peers: Vec<Url> = peer_urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
-    let Some(endpoints) = stop.run_until_cancelled(endpoints(PeerHttpClient::new(config, &security.peer_dialer), &peers)).await
+    let Some(endpoints) =
+        stop.run_until_cancelled(endpoints(PeerHttpClient::new(config, &security.peer_dialer), &peers)).await
     else {
         return Ok(());
     };

@@ -1,12 +1,12 @@
 //! Wires a member's components together, and defines their startup and shutdown order.
 
 mod announce;
+mod components;
 mod error;
 pub mod fallback;
 pub(crate) mod host;
 mod observers;
 mod open;
-mod components;
 mod security;
 mod settings;
 mod sockets;
@@ -16,10 +16,10 @@ pub(crate) mod test_config;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use components::{client_member, raft_options, run_jobs};
 pub use error::Error;
 use host::Host;
 use observers::RaftObserver;
-pub use components::{client_member, raft_options, run_jobs};
 use quorate_api::listener::Listener;
 use quorate_api::waiting::Waiting;
 use quorate_api::{admin, client, gateway, peer};
@@ -28,8 +28,8 @@ use quorate_config::{Config, Gate};
 use quorate_consensus as consensus;
 use quorate_jobs::{self as jobs, Lessor};
 use quorate_member::data_dir::DataDir;
-use quorate_member::full_disk::{DiskMonitor, DiskFullGate};
-use quorate_member::{termination_log, notify};
+use quorate_member::full_disk::{DiskFullGate, DiskMonitor};
+use quorate_member::{notify, termination_log};
 use quorate_store::Store;
 use quorate_telemetry as telemetry;
 use quorate_telemetry::metrics::Metrics;
@@ -55,8 +55,8 @@ pub async fn run(
 ) -> Result<ExitReason, Error> {
     let security = Security::load(&config)?;
     bootstrap::reject_mixed_cluster(&config, &security.peer_dialer).await?;
-    // Binds the sockets before it creates the data directory. Scripts take an existing directory as a sign that the member has
-    // run.
+    // Binds the sockets before it creates the data directory. Scripts take an existing directory as a sign that the
+    // member has run.
     let sockets = Sockets::bind(&config, &security).await?;
     let data_dir = DataDir::open(&config.data_dir)?;
     announce::start(&config);
@@ -117,8 +117,8 @@ async fn run_opened(
     let traces = config.tracing.as_ref().map(Traces::start).transpose()?;
     let running = RunningMember::new(config, member, lessor.clone(), metrics.clone(), observer, traces.clone(), log);
 
-    // Serves peers first, because without them there is no quorum. Then serves metrics, so that a member that can't join
-    // can be observed.
+    // Serves peers first, because without them there is no quorum. Then serves metrics, so that a member that can't
+    // join can be observed.
     running.serve_peers(sockets.peers, data_dir);
     running.serve_metrics(sockets.metrics);
     announce::serving_peers(config, identity.member_id);

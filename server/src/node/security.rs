@@ -16,7 +16,8 @@ pub enum Error {
     #[error("--{prefix}cert-file and --{prefix}key-file must both be given, or neither")]
     IncompleteKeyPair { prefix: &'static str },
     #[error(
-        "cannot listen on TLS for {url}: --{prefix}cert-file and --{prefix}key-file are not given, nor --{prefix}auto-tls"
+        "cannot listen on TLS for {url}: --{prefix}cert-file and --{prefix}key-file are not given, nor \
+         --{prefix}auto-tls"
     )]
     NoCertificate { url: String, prefix: &'static str },
     #[error("--cipher-suites can't be used")]
@@ -97,7 +98,8 @@ impl ListenerTls<'_> {
             }
             (None, None) if self.tls.auto => {
                 let hosts: Vec<String> = self.urls.iter().map(|url| url.host().to_owned()).collect();
-                let pair = self_signed::ensure_key_pair(&self.fixtures, &hosts, years).map_err(Error::tls(self.prefix))?;
+                let pair =
+                    self_signed::ensure_key_pair(&self.fixtures, &hosts, years).map_err(Error::tls(self.prefix))?;
                 Ok(Some(pair))
             }
             (None, None) => Ok(None),
@@ -117,7 +119,12 @@ impl ListenerTls<'_> {
         }
     }
 
-    fn listen(&self, pair: Option<&KeyPair>, endpoint: Endpoint, protocol: &Protocol) -> Result<Option<ListenerTls>, Error> {
+    fn listen(
+        &self,
+        pair: Option<&KeyPair>,
+        endpoint: Endpoint,
+        protocol: &Protocol,
+    ) -> Result<Option<ListenerTls>, Error> {
         if self.tls.client_cert_auth {
             let flag = format!("--{}client-cert-auth", self.prefix);
             self.warn_about_plain_urls(&format!("{flag} is enabled; ignoring client cert auth for this URL"));

@@ -1,6 +1,7 @@
 //! The effective settings of a member, for its log.
 //!
-//! They have the names from etcd's line `starting an etcd server`. Settings that this line lacks have the names of their flags.
+//! They have the names from etcd's line `starting an etcd server`. Settings that this line lacks have the names of
+//! their flags.
 
 use std::path::Path;
 use std::time::Duration;

@@ -112,7 +112,8 @@ pub fn decide(state: FaultState) -> RecoveryAction {
 
 fn at_start(state: FaultState) -> RecoveryAction {
     let FaultState { fault, wal_is_complete, peers, force, .. } = state;
-    let continues_alone = force == ForceNewCluster::Requested || force == ForceNewCluster::StillSet && peers == PeerPresence::Absent;
+    let continues_alone =
+        force == ForceNewCluster::Requested || force == ForceNewCluster::StillSet && peers == PeerPresence::Absent;
     match fault {
         _ if fault.affects_store() && wal_is_complete => RecoveryAction::RebuildStore,
         _ if fault.affects_store() && continues_alone => RecoveryAction::Stop(StopReason::Fault),
@@ -173,10 +174,14 @@ mod tests {
         let all = all.flat_map(|state| [0, 10, 59, 60].map(|s| FaultState { lasted: Duration::from_secs(s), ..state }));
         let all = all.flat_map(|state| [false, true].map(|is_running| FaultState { is_running, ..state }));
         let all = all.flat_map(|state| [false, true].map(|wal_is_complete| FaultState { wal_is_complete, ..state }));
-        let all = all
-            .flat_map(|state| [PeerPresence::Absent, PeerPresence::Unknown, PeerPresence::Known].map(|peers| FaultState { peers, ..state }));
-        let all = all
-            .flat_map(|state| [ForceNewCluster::Unset, ForceNewCluster::Requested, ForceNewCluster::StillSet].map(|force| FaultState { force, ..state }));
+        let all = all.flat_map(|state| {
+            [PeerPresence::Absent, PeerPresence::Unknown, PeerPresence::Known]
+                .map(|peers| FaultState { peers, ..state })
+        });
+        let all = all.flat_map(|state| {
+            [ForceNewCluster::Unset, ForceNewCluster::Requested, ForceNewCluster::StillSet]
+                .map(|force| FaultState { force, ..state })
+        });
         all.flat_map(|state| {
             [OnDataLoss::Replace, OnDataLoss::Stop].map(|on_data_loss| FaultState { on_data_loss, ..state })
         })
@@ -196,8 +201,12 @@ mod tests {
     fn data_is_discarded_only_with_force_flag_or_complete_wal() {
         for state in all_states() {
             match decide(state) {
-                RecoveryAction::SalvageWal => assert!(state.force != ForceNewCluster::Unset && !state.is_running, "{state:?}"),
-                RecoveryAction::RebuildStore => assert!(state.wal_is_complete && state.fault.affects_store(), "{state:?}"),
+                RecoveryAction::SalvageWal => {
+                    assert!(state.force != ForceNewCluster::Unset && !state.is_running, "{state:?}")
+                }
+                RecoveryAction::RebuildStore => {
+                    assert!(state.wal_is_complete && state.fault.affects_store(), "{state:?}")
+                }
                 RecoveryAction::Serve => assert!(state.is_running, "{state:?}"),
                 RecoveryAction::Wait => assert!(state.lasted < GRACE_BEFORE_REPLACEMENT, "{state:?}"),
                 RecoveryAction::Replace | RecoveryAction::Stop(_) => {}

@@ -19,32 +19,37 @@ pub enum Error {
     #[error("the log of this member can't be used")]
     Wal(#[source] wal::Error),
     #[error(
-        "the log of this member can't be used, because it is corrupt or incomplete: remove the member from the cluster and add it again with an \
-         empty data directory. If it is the only member, restore a snapshot, or use --force-new-cluster to continue with the readable data"
+        "the log of this member can't be used, because it is corrupt or incomplete: remove the member from the cluster \
+         and add it again with an empty data directory. If it is the only member, restore a snapshot, or use \
+         --force-new-cluster to continue with the readable data"
     )]
     WalCorrupt(#[source] wal::Error),
     #[error(
-        "the store of this member can't be used; if its files are corrupt, remove the member from the cluster and add it \
-         again with an empty data directory. For a single member, try `etcdutl repair`, or restore a snapshot"
+        "the store of this member can't be used; if its files are corrupt, remove the member from the cluster and add \
+         it again with an empty data directory. For a single member, try `etcdutl repair`, or restore a snapshot"
     )]
     Store(#[source] store::Error),
     #[error("no space left on the member's disk to start: free some, or make it larger; nothing is lost")]
     DiskFull(#[source] Box<dyn std::error::Error + Send + Sync>),
+    // The operator of release 90d04af5 recognises data loss by the first words.
     #[error(
-        "{} belongs to a member that has run before, but {} contains no WAL: a part of the data directory is gone. Mount its volume or put the WAL back, or remove the member from the cluster and add it again with an empty data directory. If it is the only member, \
-         --force-new-cluster continues with its store, which may lack the last writes",
+        "the log of this member can't be used: {} belongs to a member that has run before, but {} contains no WAL, so \
+         a part of the data directory is gone. Mount its volume or put the WAL back, or remove the member from the \
+         cluster and add it again with an empty data directory. If it is the only member, --force-new-cluster \
+         continues with its store, which may lack the last writes",
         member.display(), wal.display()
     )]
     WalMissing { member: PathBuf, wal: PathBuf },
     #[error(
-        "the WAL ends at entry {last}, but the store in {} has applied entries through {applied}: the disk has lost the end of the WAL. A \
-         single member may have lost its last writes: restore a snapshot, or continue with the data in the store by --force-new-cluster",
+        "the WAL ends at entry {last}, but the store in {} has applied entries through {applied}: the disk has lost \
+         the end of the WAL. A single member may have lost its last writes: restore a snapshot, or continue with the \
+         data in the store by --force-new-cluster",
         dir.display()
     )]
     WalBehindStore { dir: PathBuf, last: u64, applied: u64 },
     #[error(
-        "the store in {} ends at entry {applied}, and the WAL starts at entry {first}: the store is missing or too old for this WAL. Put the \
-         store back, remove the member and add a new one, or restore a snapshot",
+        "the store in {} ends at entry {applied}, and the WAL starts at entry {first}: the store is missing or too old \
+         for this WAL. Put the store back, remove the member and add a new one, or restore a snapshot",
         dir.display()
     )]
     StoreTooOld { dir: PathBuf, applied: u64, first: u64 },
@@ -52,8 +57,8 @@ pub enum Error {
     #[error("{0}")]
     Recorded(String),
     #[error(
-        "no readable file has the peer URLs of the other members: if there are any, start this member with --initial-cluster, and they \
-         replace it ({0})"
+        "no readable file has the peer URLs of the other members: if there are any, start this member with \
+         --initial-cluster, and they replace it ({0})"
     )]
     PeersUnknown(String),
     #[error("{}", stopped_by_policy(.0))]
@@ -61,13 +66,16 @@ pub enum Error {
     #[error("{lost} ({detail})")]
     PeersLostData { lost: consensus::CommittedLost, detail: String },
     #[error(
-        "member {member_id:x} is running already, and {} is a copy of its data directory: add this one as a new member, with an empty directory{}",
+        "member {member_id:x} is running already, and {} is a copy of its data directory: add this one as a new \
+         member, with an empty directory{}",
         data_dir.display(),
         if at.is_empty() { String::new() } else { format!(". The other process listens at {}", at.join(", ")) }
     )]
     DuplicateMember { member_id: u64, data_dir: PathBuf, at: Vec<String> },
     #[error(
-        "the other members expect member {member_id:x} at {}, where this process doesn't listen, so {} is a copy of its data directory. It is corrupt or incomplete ({reason}). To run it as a cluster of its own, start it with --force-new-cluster",
+        "the other members expect member {member_id:x} at {}, where this process doesn't listen, so {} is a copy of \
+         its data directory. It is corrupt or incomplete ({reason}). To run it as a cluster of its own, start it with \
+         --force-new-cluster",
         at.join(", "),
         data_dir.display()
     )]
@@ -76,8 +84,8 @@ pub enum Error {
     ForceRefused(&'static str),
     /// Lists the IDs and peer URLs of the running members.
     #[error(
-        "--force-new-cluster is refused: the other members have a quorum without this one, and would exit ({0}). Start this member without the \
-         flag. To continue with its data alone, stop the others first"
+        "--force-new-cluster is refused: the other members have a quorum without this one, and would exit ({0}). Start \
+         this member without the flag. To continue with its data alone, stop the others first"
     )]
     ClusterHasQuorum(String),
     #[error("failed to write the new membership to the WAL")]
@@ -119,8 +127,8 @@ impl Error {
 /// Returns the exit message for data loss under `--on-data-loss=stop`.
 pub fn stopped_by_policy(reason: &str) -> String {
     format!(
-        "this member has lost a part of its data, and --on-data-loss is stop. Put the data back, or start the member with \
-         --on-data-loss=replace, so that the others replace it ({reason})"
+        "this member has lost a part of its data, and --on-data-loss is stop. Put the data back, or start the member \
+         with --on-data-loss=replace, so that the others replace it ({reason})"
     )
 }
 

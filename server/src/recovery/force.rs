@@ -36,7 +36,8 @@ impl<H: Host> Recovery<'_, H> {
         }
         if force == ForceNewCluster::StillSet && self.any_peer_running(members, identity).await {
             tracing::warn!(
-                "--force-new-cluster took effect on an earlier start, and other members of the cluster are running: ignoring it"
+                "--force-new-cluster took effect on an earlier start, and other members of the cluster are running: \
+                 ignoring it"
             );
             return Ok(());
         }
@@ -75,10 +76,12 @@ impl<H: Host> Recovery<'_, H> {
         let ids: Vec<u64> = running.iter().map(|other| other.id).collect();
         let urls: Vec<Url> = running.iter().flat_map(|other| other.urls.clone()).collect();
         // Also try a linearizable read: the quorum may include members whose URLs this one doesn't know.
-        if !running.iter().any(|other| ListedMember::are_quorum(&other.members, &ids)) && !peers.has_quorum(&urls).await {
+        if !running.iter().any(|other| ListedMember::are_quorum(&other.members, &ids)) && !peers.has_quorum(&urls).await
+        {
             return Ok(());
         }
-        let named = running.iter().map(|RunningPeer { id, urls, .. }| format!("{id:x} at {}", to_strings(urls).join(", ")));
+        let named =
+            running.iter().map(|RunningPeer { id, urls, .. }| format!("{id:x} at {}", to_strings(urls).join(", ")));
         Err(Error::ClusterHasQuorum(named.collect::<Vec<_>>().join("; ")))
     }
 }

@@ -102,8 +102,10 @@ impl<H: Host> Recovery<'_, H> {
             self.data_dir.clear_loss()?;
             return Ok(None);
         }
-        let peer_urls = if peer_urls.is_empty() { to_strings(&static_list::other_peer_urls(self.config)) } else { peer_urls };
-        let surviving = SurvivingState { identity: Identity { cluster_id, member_id: former_id }, committed, last, peer_urls };
+        let peer_urls =
+            if peer_urls.is_empty() { to_strings(&static_list::other_peer_urls(self.config)) } else { peer_urls };
+        let surviving =
+            SurvivingState { identity: Identity { cluster_id, member_id: former_id }, committed, last, peer_urls };
         let error = Error::Recorded(reason);
         Ok(Some(FaultReport { fault: Fault::Recorded, error, wal_is_complete: false, surviving: Some(surviving) }))
     }
@@ -120,7 +122,8 @@ impl<H: Host> Recovery<'_, H> {
                 if self.data_dir.identity()?.is_none()
                     && let Some(owner) = Wal::owner(&dir, &options)
                 {
-                    self.data_dir.mark_initialized(Identity { cluster_id: owner.cluster_id, member_id: owner.node_id })?;
+                    self.data_dir
+                        .mark_initialized(Identity { cluster_id: owner.cluster_id, member_id: owner.node_id })?;
                 }
                 let fault = if error.is_data_loss() { Fault::WalCorrupt } else { Fault::WalUnreadable };
                 let store = self.open_store().await.ok();
@@ -206,7 +209,8 @@ impl<H: Host> Recovery<'_, H> {
                 let owner = wal::Metadata { node_id: identity.member_id, cluster_id: identity.cluster_id };
                 // A WAL that fails to open may still have a readable prefix. An error means that it has nothing after
                 // the applied index.
-                Wal::preview_salvage(&self.config.wal_path(), owner, applied, &self.host.wal_options()).unwrap_or_default()
+                Wal::preview_salvage(&self.config.wal_path(), owner, applied, &self.host.wal_options())
+                    .unwrap_or_default()
             }
         };
         let members = match changed {

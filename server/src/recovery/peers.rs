@@ -12,7 +12,8 @@ pub async fn record_peers(own_id: u64, mut changes: watch::Receiver<Status>, dat
         // A member that has just joined knows no members yet.
         if !members.is_empty() {
             let others = members.into_iter().filter(|other| other.id != own_id);
-            let (peer_urls, data_dir) = (others.flat_map(|other| other.peer_urls).collect::<Vec<_>>(), data_dir.clone());
+            let (peer_urls, data_dir) =
+                (others.flat_map(|other| other.peer_urls).collect::<Vec<_>>(), data_dir.clone());
             if let Err(error) = background::run("peers", move || data_dir.record_peers(&peer_urls)).await {
                 tracing::warn!(%error, "failed to run the thread that records the addresses of the other members");
             }

@@ -41,7 +41,8 @@ pub fn move_aside(data_dir: &DataDir, former_id: u64, wal_dir: &Path) -> io::Res
     disk.sync_dir(root)?;
     tracing::warn!(
         path = %former.display(),
-        "kept the old data of this member, which was replaced; move this directory away if nothing is missing in the cluster"
+        "kept the old data of this member, which was replaced; move this directory away if nothing is missing in the \
+         cluster"
     );
     Ok(())
 }
@@ -95,7 +96,10 @@ mod tests {
             // Simulates a crash after the move, before the new member has started.
             fill(&data_dir.store(), "new");
             move_aside(&data_dir, former_id, &wal_dir).unwrap();
-            assert_eq!([read_quarantined(dir.path(), name, "store"), read_quarantined(dir.path(), name, "wal")], [name; 2]);
+            assert_eq!(
+                [read_quarantined(dir.path(), name, "store"), read_quarantined(dir.path(), name, "wal")],
+                [name; 2]
+            );
         }
         assert!(!dir.path().join("former-a").exists());
         let remove = || data_dir::remove_former(data_dir.disk(), dir.path()).unwrap();
@@ -109,7 +113,9 @@ mod tests {
             let (data_dir, wal_dir) = (DataDir::open(dir.path()).unwrap(), dir.path().join("member/wal"));
             let unfinished = dir.path().join("former-a.part/member");
             fs::create_dir_all(&unfinished).unwrap();
-            for (at, (original, name)) in [(data_dir.store(), "store"), (wal_dir.clone(), "wal")].into_iter().enumerate() {
+            for (at, (original, name)) in
+                [(data_dir.store(), "store"), (wal_dir.clone(), "wal")].into_iter().enumerate()
+            {
                 fill(&if at < moved { unfinished.join(name) } else { original }, name);
             }
             move_aside(&data_dir, 10, &wal_dir).unwrap();

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use quorate_backoff::Backoff;
 use quorate_config::Url;
-use quorate_consensus::{ReplacementClient, CommittedLost, ReplacementError, Replacement};
+use quorate_consensus::{CommittedLost, Replacement, ReplacementClient, ReplacementError};
 use quorate_member::data_dir::Loss;
 use quorate_member::identity::Identity;
-use quorate_member::termination_log;
 use quorate_member::process_id::ProcessId;
+use quorate_member::termination_log;
 use quorate_wal::Wal;
 use tokio::time::Instant;
 
@@ -63,7 +63,12 @@ enum RoundResult {
 
 impl<H: Host> Recovery<'_, H> {
     /// Runs one round of replacement requests. `reason` describes the data loss.
-    pub(super) async fn try_replace(&self, attempts: &mut ReplacementAttempts, reason: String, surviving: &SurvivingState) -> Result<ReplacementOutcome, Error> {
+    pub(super) async fn try_replace(
+        &self,
+        attempts: &mut ReplacementAttempts,
+        reason: String,
+        surviving: &SurvivingState,
+    ) -> Result<ReplacementOutcome, Error> {
         let (urls, members) = (self.other_urls(&surviving.peer_urls), self.members(surviving).await);
         let member_id = surviving.identity.member_id;
         if let Some(at) = members.get(&member_id)
@@ -96,8 +101,9 @@ impl<H: Host> Recovery<'_, H> {
             tracing::warn!(
                 peer_urls = ?urls.iter().map(Url::as_str).collect::<Vec<_>>(),
                 reasons,
-                "waiting for the other members to elect a leader, which will replace this member by a new one. If too many members are lost for \
-                 good, start the one with the newest data with --force-new-cluster: docs/recovery.md says how to find it{}",
+                "waiting for the other members to elect a leader, which will replace this member by a new one. If too \
+                 many members are lost for good, start the one with the newest data with --force-new-cluster: \
+                 docs/recovery.md says how to find it{}",
                 if self.config.force_new_cluster { FORCE_IGNORED_HINT } else { "" }
             );
         }
@@ -131,7 +137,11 @@ impl<H: Host> Recovery<'_, H> {
                 Err(reason) => reasons.push(reason.to_string()),
             }
         }
-        Ok(RoundResult::NotYet(if reasons.is_empty() { "no other member responds".to_owned() } else { reasons.join("; ") }))
+        Ok(RoundResult::NotYet(if reasons.is_empty() {
+            "no other member responds".to_owned()
+        } else {
+            reasons.join("; ")
+        }))
     }
 
     /// Waits until the others have a leader, for at least `shortest` and at most `longest`.
@@ -170,8 +180,13 @@ impl<H: Host> Recovery<'_, H> {
     /// Returns the members' peer URLs by ID, as reported by the reachable peers.
     pub(super) async fn members(&self, surviving: &SurvivingState) -> BTreeMap<u64, Vec<String>> {
         let urls = self.other_urls(&surviving.peer_urls);
-        let responses = PeerHttpClient::new(self.config, self.dial).member_lists_in(surviving.identity.cluster_id, &urls).await;
-        responses.into_iter().flat_map(|response| response.members).map(|member| (member.id, member.peer_urls)).collect()
+        let responses =
+            PeerHttpClient::new(self.config, self.dial).member_lists_in(surviving.identity.cluster_id, &urls).await;
+        responses
+            .into_iter()
+            .flat_map(|response| response.members)
+            .map(|member| (member.id, member.peer_urls))
+            .collect()
     }
 
     /// Returns the other members' URLs: those that are `known` from the data directory, and those in the configuration.

@@ -17,10 +17,12 @@ use quorate_store::Store;
 use quorate_wal::Wal;
 use tokio::time::Instant;
 
-use super::decision::{RecoveryAction, FaultState, Fault, ForceNewCluster, GRACE_BEFORE_REPLACEMENT, PeerPresence, decide};
+use super::decision::{
+    Fault, FaultState, ForceNewCluster, GRACE_BEFORE_REPLACEMENT, PeerPresence, RecoveryAction, decide,
+};
 use super::error::stopped_by_policy;
 use super::inspect::SurvivingState;
-use super::scrub::{WalFault, VerifyWal, verify_wal_chunk, scrub};
+use super::scrub::{VerifyWal, WalFault, scrub, verify_wal_chunk};
 use super::{Error, Host, Recovery};
 
 /// Interval between replacement requests.
@@ -202,7 +204,9 @@ impl<'a, H: Host> Supervisor<'a, H> {
                 on_data_loss: self.recovery.config.on_data_loss,
             }) {
                 RecoveryAction::Wait => tokio::time::sleep(READ_RETRY_INTERVAL).await,
-                RecoveryAction::RebuildStore => return FaultOutcome::Exit(ExitReason::Lost { reason, is_replaced: false }),
+                RecoveryAction::RebuildStore => {
+                    return FaultOutcome::Exit(ExitReason::Lost { reason, is_replaced: false });
+                }
                 RecoveryAction::Stop(_) => return FaultOutcome::Exit(ExitReason::Failed(stopped_by_policy(&reason))),
                 RecoveryAction::Serve | RecoveryAction::SalvageWal => {
                     log_advice(source, &reason);
@@ -215,11 +219,13 @@ impl<'a, H: Host> Supervisor<'a, H> {
                     if last_error.as_ref() != Some(&error) {
                         tracing::warn!(
                             error = error,
-                            "the data of this member is corrupt, and the member can't be replaced yet; it continues with the readable data"
+                            "the data of this member is corrupt, and the member can't be replaced yet; it continues \
+                             with the readable data"
                         );
                         last_error = Some(error);
                     }
-                    tokio::time::sleep(if fault.is_io_error() { READ_RETRY_INTERVAL } else { REPLACE_RETRY_INTERVAL }).await;
+                    tokio::time::sleep(if fault.is_io_error() { READ_RETRY_INTERVAL } else { REPLACE_RETRY_INTERVAL })
+                        .await;
                 }
             }
         }
@@ -230,7 +236,9 @@ impl<'a, H: Host> Supervisor<'a, H> {
     async fn recheck(&self, source: &FaultSource) -> Result<(Fault, String), FaultOutcome> {
         let log = match source {
             FaultSource::Store => return self.recheck_store().await,
-            FaultSource::Wal(corruption) if corruption.is_transient => verify_wal_chunk(&self.verify_wal, corruption.first).await.err(),
+            FaultSource::Wal(corruption) if corruption.is_transient => {
+                verify_wal_chunk(&self.verify_wal, corruption.first).await.err()
+            }
             FaultSource::Wal(corruption) => Some(corruption.clone()),
         };
         let WalFault { reason, is_transient, .. } = log.ok_or(FaultOutcome::Cleared)?;
@@ -263,7 +271,8 @@ impl<'a, H: Host> Supervisor<'a, H> {
     async fn verify_store(&self) {
         if verify(&self.store, &self.recovery.data_dir.temp_checkpoint_path()).await == Some(Ok(())) {
             tracing::info!(
-                "the store of this member is readable, so the snapshot that another member could not read was corrupted in transit"
+                "the store of this member is readable, so the snapshot that another member could not read was \
+                 corrupted in transit"
             );
         }
     }
@@ -313,13 +322,13 @@ fn log_advice(source: &FaultSource, reason: &str) {
     match source {
         FaultSource::Store => tracing::error!(
             reason,
-            "the store of this member is corrupt, there is no other member to copy the data from, and the WAL doesn't start at entry 1. It \
-             serves what it can read. Stop it and try `etcdutl repair`, or restore a snapshot"
+            "the store of this member is corrupt, there is no other member to copy the data from, and the WAL doesn't \
+             start at entry 1. It serves what it can read. Stop it and try `etcdutl repair`, or restore a snapshot"
         ),
         FaultSource::Wal(_) => tracing::error!(
             reason,
-            "the WAL of this member is corrupt, so the next start will fail, but the store has everything: stop the member with SIGTERM, and \
-             start it with --force-new-cluster"
+            "the WAL of this member is corrupt, so the next start will fail, but the store has everything: stop the \
+             member with SIGTERM, and start it with --force-new-cluster"
         ),
     }
 }

@@ -21,7 +21,8 @@ impl<H: Host> Recovery<'_, H> {
         if let Some(surviving) = &report.surviving {
             self.ensure_not_listed_by_peers(surviving).await?;
             // Record the loss first: after a crash, the member must not rejoin the old cluster with a salvaged WAL.
-            self.data_dir.record_loss(&surviving.to_loss(report.reason(), self.successor(surviving.identity.member_id)?))?;
+            self.data_dir
+                .record_loss(&surviving.to_loss(report.reason(), self.successor(surviving.identity.member_id)?))?;
         }
         let (start, owner) = (store.applied(), wal::Metadata { node_id: member_id, cluster_id });
         match Wal::salvage(&self.config.wal_path(), owner, start, &self.host.wal_options()) {
@@ -42,7 +43,8 @@ impl<H: Host> Recovery<'_, H> {
         peer_urls.extend(self.data_dir.peers().unwrap_or_default());
         if !PeerHttpClient::new(self.config, self.dial).member_lists(&self.other_urls(&peer_urls)).await.is_empty() {
             return Err(Error::ForceRefused(
-                "the ids of this member are lost, and other members of its cluster are running. Remove it, and add it again with an empty data directory",
+                "the ids of this member are lost, and other members of its cluster are running. Remove it, and add it \
+                 again with an empty data directory",
             ));
         }
         Ok(bootstrap::static_list::standalone_identity(self.config).map_err(bootstrap::Error::from)?)
@@ -53,7 +55,8 @@ impl<H: Host> Recovery<'_, H> {
     pub(super) async fn ensure_not_listed_by_peers(&self, surviving: &SurvivingState) -> Result<(), Error> {
         match self.members(surviving).await.get(&surviving.identity.member_id) {
             Some(peer_urls) if self.serves_peer_urls(peer_urls).await => Err(Error::ForceRefused(
-                "this member has lost data, and other members of its cluster are running. Start it without the flag, and they replace it",
+                "this member has lost data, and other members of its cluster are running. Start it without the flag, \
+                 and they replace it",
             )),
             _ => Ok(()),
         }

@@ -9,9 +9,9 @@ use quorate_store::{Store, Writer};
 use quorate_wal::{self as wal, Wal};
 use tokio::time::Instant;
 
-use super::decision::{RecoveryAction, FaultState, ForceNewCluster, StopReason, decide};
+use super::decision::{FaultState, ForceNewCluster, RecoveryAction, StopReason, decide};
 use super::inspect::{FaultReport, Inspection, Intact, newest_members};
-use super::replace::{ReplacementOutcome, ReplacementAttempts};
+use super::replace::{ReplacementAttempts, ReplacementOutcome};
 use super::{Error, Host, Recovery};
 use crate::bootstrap::{self, BootstrapInfo};
 
@@ -95,14 +95,18 @@ impl<H: Host> Recovery<'_, H> {
         loop {
             let pause = MIN_INSPECT_INTERVAL.max(inspect_time * INSPECT_INTERVAL_FACTOR);
             match (action, &report.surviving) {
-                (RecoveryAction::Replace, Some(surviving)) => match self.try_replace(&mut request, report.reason(), surviving).await? {
-                    ReplacementOutcome::Replaced(loss) => return Ok(StartOutcome::Member(Box::new(self.reinitialize(&loss).await?))),
-                    ReplacementOutcome::Removed => {
-                        self.data_dir.mark_removed()?;
-                        return Ok(StartOutcome::Removed);
+                (RecoveryAction::Replace, Some(surviving)) => {
+                    match self.try_replace(&mut request, report.reason(), surviving).await? {
+                        ReplacementOutcome::Replaced(loss) => {
+                            return Ok(StartOutcome::Member(Box::new(self.reinitialize(&loss).await?)));
+                        }
+                        ReplacementOutcome::Removed => {
+                            self.data_dir.mark_removed()?;
+                            return Ok(StartOutcome::Removed);
+                        }
+                        ReplacementOutcome::NotYet => self.wait_for_leader(surviving, inspect_time, pause).await,
                     }
-                    ReplacementOutcome::NotYet => self.wait_for_leader(surviving, inspect_time, pause).await,
-                },
+                }
                 _ => {
                     tracing::warn!(
                         error = report.reason(),
@@ -120,13 +124,16 @@ impl<H: Host> Recovery<'_, H> {
         }
     }
 
-    /// Inspects the data, and performs the repairs that don't need peers. `started` is the time of the first inspection.
+    /// Inspects the data, and performs the repairs that don't need peers. `started` is the time of the first
+    /// inspection.
     async fn repair_locally(&self, started: Instant) -> Result<RepairOutcome, Error> {
         let mut last_repair = None;
         loop {
             let report = match self.diagnose().await? {
                 Inspection::Empty => return Ok(RepairOutcome::Ready(StartOutcome::Empty)),
-                Inspection::Intact(intact) => return Ok(RepairOutcome::Ready(StartOutcome::Member(Box::new(self.restart(*intact).await?)))),
+                Inspection::Intact(intact) => {
+                    return Ok(RepairOutcome::Ready(StartOutcome::Member(Box::new(self.restart(*intact).await?))));
+                }
                 Inspection::Faulty(report) => report,
             };
             let action = decide(FaultState {
@@ -473,7 +480,9 @@ mod tests {
         written.await.unwrap();
         wal.close().await.unwrap();
         // The store is empty, as after a crash before the first flush.
-        for (break_wal, last) in [(truncate_segments as fn(&Path), last), (remove_wal as fn(&Path), Position::default())] {
+        for (break_wal, last) in
+            [(truncate_segments as fn(&Path), last), (remove_wal as fn(&Path), Position::default())]
+        {
             break_wal(&wal_dir);
             let loss = surviving_state(&data_dir, dir.path()).await;
             assert_eq!((loss.last, loss.peer_urls), (last, vec![other.clone()]));

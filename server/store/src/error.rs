@@ -12,7 +12,8 @@ pub enum Error {
     /// The request can't be executed. The store is unchanged.
     #[error(transparent)]
     Rejected(#[from] RequestError),
-    /// RocksDB failed. After a failed write, the process must stop, because the state in memory is newer than the stored rows.
+    /// RocksDB failed. After a failed write, the process must stop, because the state in memory is newer than the
+    /// stored rows.
     #[error("database operation failed")]
     Database(#[from] rocksdb::Error),
     #[error("file operation on {} failed", path.display())]

@@ -16,8 +16,8 @@ use super::auth::{AuthStore, Tokens};
 use super::backend::{Backend, Family};
 use super::cluster::Downgrade;
 use super::error::Error;
-use super::integrity::corruption::CorruptionTracker;
 use super::integrity::checksums::{Checksum, Checksums};
+use super::integrity::corruption::CorruptionTracker;
 use super::kv::compactor::Compactor;
 use super::kv::hash::HashKv;
 use super::lease::LeaseView;
@@ -41,7 +41,8 @@ impl Store {
     /// Opens the store in `dir`, or creates it if `dir` doesn't exist. `dir` may also be a copy made by
     /// [`Store::checkpoint`]. Reads every row once to build the index.
     ///
-    /// After a crash, the applied position may be older than before. The caller must then apply the log entries after it again.
+    /// After a crash, the applied position may be older than before. The caller must then apply the log entries after
+    /// it again.
     pub fn open(dir: &Path, options: Options) -> Result<(Self, Writer), Error> {
         let store_dir = StoreDir::open(options.engine.disk(), dir)?;
         let backend = options.engine.open(&store_dir.db_path(), &options)?;
@@ -63,7 +64,11 @@ impl Store {
         Self::start(backend, options, None)
     }
 
-    fn start(backend: Arc<dyn Backend>, options: Options, store_dir: Option<StoreDir>) -> Result<(Self, Writer), Error> {
+    fn start(
+        backend: Arc<dyn Backend>,
+        options: Options,
+        store_dir: Option<StoreDir>,
+    ) -> Result<(Self, Writer), Error> {
         let state = open::restore(backend)?;
         let checksums = Checksums::restore(&*state.backend, state.applied.index)?;
         let shared = Shared::new(state, checksums, options, store_dir);
@@ -180,8 +185,8 @@ impl Store {
         self.shared.compaction_hashes.lock().iter().rev().copied().collect()
     }
 
-    /// Returns the term of an applied entry, even if it was purged from the Raft log. `None` if the entry isn't applied, or if
-    /// its term isn't known.
+    /// Returns the term of an applied entry, even if it was purged from the Raft log. `None` if the entry isn't
+    /// applied, or if its term isn't known.
     pub fn term_of(&self, index: u64) -> Option<u64> {
         let state = self.shared.read();
         state.terms.at(index).filter(|_| index <= state.applied.index)
@@ -285,7 +290,8 @@ impl Store {
         &self.shared.options.corruption
     }
 
-    /// Returns true if the store can be written to. After some failures, RocksDB rejects all writes until it is opened again.
+    /// Returns true if the store can be written to. After some failures, RocksDB rejects all writes until it is opened
+    /// again.
     pub fn is_writable(&self) -> bool {
         self.shared.read().backend.wait_writable().is_ok()
     }

@@ -3,7 +3,8 @@
 //! Applying entries is deterministic: it depends on no clock, network or random number. The same entries give the same
 //! rows, events and responses on every member, whatever batches they are applied in.
 //!
-//! - [`Writer`] writes: [`apply`] changes the index in [`kv`], writes one batch to the [`backend`], and publishes events to [`watch`].
+//! - [`Writer`] writes: [`apply`] changes the index in [`kv`], writes one batch to the [`backend`], and publishes
+//!   events to [`watch`].
 //! - [`Store`] reads: [`kv`] finds the rows in the index, and the [`backend`] returns them.
 //! - [`lease`], [`auth`], [`alarm`], [`cluster`]: the state besides keys.
 //! - [`snapshot`]: checkpoints, import and export. [`integrity`]: detects corruption. [`repair`]: corrects flipped bits offline.
@@ -36,12 +37,12 @@ pub use apply::Writer;
 pub use cluster::Downgrade;
 pub use error::{Error, RequestError};
 pub use handle::Store;
+pub use integrity::checksums::Checksum;
 pub use integrity::corruption::CorruptionTracker;
 pub use integrity::scrub::Scrub;
-pub use integrity::checksums::Checksum;
 pub use kv::hash::HashKv;
 pub use lease::LeaseView;
-pub use observer::{OpCounts, Observer};
+pub use observer::{Observer, OpCounts};
 pub use options::Options;
 pub use size::Size;
 pub use snapshot::export::{Bucket, ExportMeta, MemberRows};

@@ -14,7 +14,7 @@ macro_rules! operations {
             pub const COUNT: usize = [$(stringify!($name),)* $($text,)*].len();
 
             /// Returns the kind of a request in the Raft log.
-            pub fn of(request: &pb::InternalRaftRequest) -> Self {
+            pub fn from_request(request: &pb::InternalRaftRequest) -> Self {
                 $(if request.$field.is_some() {
                     return Self::$name;
                 })*

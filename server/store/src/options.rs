@@ -22,7 +22,8 @@ pub struct Options {
     pub compaction_batch_rows: usize,
     /// Sum of the pauses between the steps of one batch.
     pub compaction_pause: Duration,
-    /// Whether to keep a hash of every compaction. Each hash reads the whole history once. Pending compactions then run one by one instead of being coalesced.
+    /// Whether to keep a hash of every compaction. Each hash reads the whole history once. Pending compactions then run
+    /// one by one instead of being coalesced.
     pub compaction_hashes: bool,
     /// Whether writes wait for free space when the disk is full. By default they fail.
     pub disk_full_gate: DiskFullGate,

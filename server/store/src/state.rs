@@ -17,7 +17,8 @@ use super::kv::index::Index;
 use super::lease::Leases;
 use super::size::{self, Size};
 
-/// All state that log entries read or change. Readers share its lock. The writer locks it exclusively while it applies a batch.
+/// All state that log entries read or change. Readers share its lock. The writer locks it exclusively while it applies
+/// a batch.
 pub(super) struct State {
     pub backend: Arc<dyn Backend>,
     pub index: Index,
@@ -29,7 +30,8 @@ pub(super) struct State {
     pub compacted_before: Option<i64>,
     /// Revision of the last compaction whose rows are all removed.
     pub finished: i64,
-    /// Revisions of the compactions whose rows are yet to be removed, oldest first. At most [`MAX_PENDING_COMPACTIONS`].
+    /// Revisions of the compactions whose rows are yet to be removed, oldest first. At most
+    /// [`MAX_PENDING_COMPACTIONS`].
     pub compactions: VecDeque<i64>,
     /// Whether some rows of the next compaction may already be removed.
     pub partly_compacted: bool,

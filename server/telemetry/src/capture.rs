@@ -48,7 +48,9 @@ impl Capture {
     /// Returns the lines so far, without time and caller.
     pub fn lines(&self) -> Vec<String> {
         let text = std::fs::read_to_string(self.dir.path().join("log")).unwrap();
-        text.lines().map(|line| remove_between(remove_between(line, "\"ts\":\"", "\","), "\"caller\":\"", "\",")).collect()
+        text.lines()
+            .map(|line| remove_between(remove_between(line, "\"ts\":\"", "\","), "\"caller\":\"", "\","))
+            .collect()
     }
 }
 

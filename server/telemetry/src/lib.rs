@@ -1,14 +1,18 @@
 //! The server's log, [`metrics`], [`traces`] and [profiles](profile). This crate is internal to Quorate's binaries.
 //!
-//! The log has etcd's format, so that collectors for etcd can read it. Write lines with `tracing`'s macros, whose fields appear as follows:
-//! - `message` becomes `msg`. Underscores in field names become dashes. Quoted names may contain dashes: `"member-id" = id`.
+//! The log has etcd's format, so that collectors for etcd can read it. Write lines with `tracing`'s macros, whose
+//! fields appear as follows:
+//! - `message` becomes `msg`. Underscores in field names become dashes. Quoted names may contain dashes:
+//!   `"member-id" = id`.
 //! - Numbers and booleans keep their type, and a `&str` is always a string.
-//! - `%value` and `?value` are strings, unless they format as a JSON array or object. For example, `?urls` prints a list of
-//!   strings as a JSON array.
-//! - Each entry of a JSON object with the name `settings` becomes a field, because a line can have only 32 fields otherwise.
+//! - `%value` and `?value` are strings, unless they format as a JSON array or object. For example, `?urls` prints a
+//!   list of strings as a JSON array.
+//! - Each entry of a JSON object with the name `settings` becomes a field, because a line can have only 32 fields
+//!   otherwise.
 //! - `fatal = true` on an error changes the level to `fatal`. The caller must then exit.
 //!
-//! Passwords in URLs are redacted. Other secrets must not be logged: `quorate_format::secret` removes them from settings.
+//! Passwords in URLs are redacted. Other secrets must not be logged: `quorate_format::secret` removes them from
+//! settings.
 //!
 //! Rapidly repeating messages are sampled ([`sampler`]).
 //!
@@ -70,11 +74,13 @@ pub struct Handle {
 pub fn init(log: &Log) -> Result<Handle, Error> {
     let layer = EtcdLayer::new(log)?;
     let handle = Handle { level: Arc::clone(&layer.level) };
-    tracing::subscriber::set_global_default(tracing_subscriber::registry().with(layer)).map_err(|_| Error::AlreadyInitialized)?;
+    tracing::subscriber::set_global_default(tracing_subscriber::registry().with(layer))
+        .map_err(|_| Error::AlreadyInitialized)?;
     Ok(handle)
 }
 
-/// Writes panics to the log. By default, Rust prints them to standard error, in a format that log collectors can't parse.
+/// Writes panics to the log. By default, Rust prints them to standard error, in a format that log collectors can't
+/// parse.
 pub fn log_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let location = panic.location().map(ToString::to_string).unwrap_or_default();
@@ -279,7 +285,8 @@ mod tests {
 
     /// Applies requests to an empty store. Returns the lines without their levels and durations.
     fn lines_of_applied(requests: Vec<pb::InternalRaftRequest>) -> Vec<Value> {
-        let (_store, mut writer) = Store::open_on(Arc::new(MemoryBackend::default()), store::Options::default()).unwrap();
+        let (_store, mut writer) =
+            Store::open_on(Arc::new(MemoryBackend::default()), store::Options::default()).unwrap();
         let entries = (1..).zip(requests).map(|(index, request)| Entry {
             position: Position::new(1, index),
             payload: Payload::Request(Box::new(request)),
@@ -366,7 +373,8 @@ mod tests {
     /// Log output can be slow, so the store must not log while holding a lock.
     #[test]
     fn store_is_not_locked_while_logging_rejected_request() {
-        let (store, mut writer) = Store::open_on(Arc::new(MemoryBackend::default()), store::Options::default()).unwrap();
+        let (store, mut writer) =
+            Store::open_on(Arc::new(MemoryBackend::default()), store::Options::default()).unwrap();
         let unknown = pb::AuthUserDeleteRequest { name: "ann".to_owned() };
         let request = pb::InternalRaftRequest { auth_user_delete: Some(unknown), ..Default::default() };
         let entry = Entry { position: Position::new(1, 1), payload: Payload::Request(Box::new(request)) };

@@ -58,7 +58,8 @@ pub(crate) fn render(event: &Event<'_>, format: LogFormat, now: jiff::Timestamp)
     Line { level, caller, text: secret::urls(&line) }
 }
 
-/// Returns the file name with its directory, which is how etcd shows a caller. A file in `src` gets the directory of its crate.
+/// Returns the file name with its directory, which is how etcd shows a caller. A file in `src` gets the directory of
+/// its crate.
 fn short_path(path: &str) -> String {
     let mut parts = path.rsplit('/').filter(|part| *part != "src");
     match (parts.next(), parts.next()) {

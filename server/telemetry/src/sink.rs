@@ -60,8 +60,8 @@ impl Sink {
     }
 }
 
-/// Writes a line to a pipe or terminal. If the reader stalls, fails after [`WRITE_TIMEOUT_MS`], because the calling thread
-/// may also handle Raft heartbeats. While `stalled` is set, fails without waiting.
+/// Writes a line to a pipe or terminal. If the reader stalls, fails after [`WRITE_TIMEOUT_MS`], because the calling
+/// thread may also handle Raft heartbeats. While `stalled` is set, fails without waiting.
 fn write_with_timeout(output: &mut (impl Write + AsFd), stalled: &AtomicBool, text: &[u8]) -> io::Result<()> {
     for chunk in text.chunks(CHUNK_BYTES) {
         let timeout_ms = if stalled.load(Ordering::Relaxed) { 0 } else { WRITE_TIMEOUT_MS };

@@ -241,8 +241,8 @@ mod tests {
         (Traces::from_provider(provider), exporter)
     }
 
-    /// Returns the headers of a caller with these trace flags. `01` means that the caller records the trace. Empty flags
-    /// mean that the header is missing.
+    /// Returns the headers of a caller with these trace flags. `01` means that the caller records the trace. Empty
+    /// flags mean that the header is missing.
     fn headers(flags: &str) -> HeaderMap {
         let mut headers = HeaderMap::new();
         if !flags.is_empty() {

@@ -24,8 +24,8 @@ pub(super) struct Segment {
     pub(super) name: SegmentName,
     pub(super) path: PathBuf,
     pub(super) file: Arc<dyn File>,
-    /// Highest index of an entry written to the segment, including replaced ones. If it has no entries, the index before the first
-    /// one that it can have.
+    /// Highest index of an entry written to the segment, including replaced ones. If it has no entries, the index
+    /// before the first one that it can have.
     pub(super) highest_index: u64,
 }
 
@@ -75,7 +75,8 @@ impl Catalog {
         seek_points
             .zip(ends)
             .map(|(seek_point, end_index)| {
-                let segment = self.segments.iter().find(|segment| segment.name.sequence == seek_point.sequence)?.clone();
+                let segment =
+                    self.segments.iter().find(|segment| segment.name.sequence == seek_point.sequence)?.clone();
                 Some(EntryRun { segment, seek_point: *seek_point, end_index })
             })
             .collect()

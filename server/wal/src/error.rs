@@ -25,8 +25,8 @@ pub enum Error {
     #[error("the WAL {} is in use by another process; stop that server, or give this one its own --wal-dir", .0.display())]
     InUse(PathBuf),
     #[error(
-        "{} is not the name of a WAL segment (16 hex digits, '-', 16 hex digits, '.wal'): move the file out of the directory, or rename \
-         it back if it is one",
+        "{} is not the name of a WAL segment (16 hex digits, '-', 16 hex digits, '.wal'): move the file out of the \
+         directory, or rename it back if it is one",
         .0.display()
     )]
     BadName(PathBuf),
@@ -35,8 +35,8 @@ pub enum Error {
     #[error("{} is corrupt at byte {offset}: {reason}", file.display())]
     Corrupt { file: PathBuf, offset: u64, reason: String },
     #[error(
-        "{} ends at byte {end}, but the WAL was fsynced through byte {offset} of segment {sequence:#018x}: the disk has lost the last \
-         writes, which may have been acknowledged",
+        "{} ends at byte {end}, but the WAL was fsynced through byte {offset} of segment {sequence:#018x}: the disk \
+         has lost the last writes, which may have been acknowledged",
         file.display()
     )]
     SyncedDataLost { file: PathBuf, end: u64, sequence: u64, offset: u64 },
@@ -61,8 +61,8 @@ pub enum Error {
     HardStateRegressed { last: u64, found: u64 },
     /// Happens only if a leader sends entries that conflict with committed ones.
     #[error(
-        "the other members have lost entries that this one knows to be committed, {} to {committed}. Keep this data directory: it may be the only \
-         complete copy. docs/recovery.md explains how to create a new cluster from it",
+        "the other members have lost entries that this one knows to be committed, {} to {committed}. Keep this data \
+         directory: it may be the only complete copy. docs/recovery.md explains how to create a new cluster from it",
         index + 1
     )]
     TruncatesCommitted { index: u64, committed: u64 },
@@ -75,7 +75,13 @@ pub enum Error {
 impl Error {
     /// Returns whether data that was once durable is missing or has changed.
     pub fn is_data_loss(&self) -> bool {
-        matches!(self, Self::Corrupt { .. } | Self::SyncedDataLost { .. } | Self::MissingSegment { .. } | Self::NoSnapshotMarker(_))
+        matches!(
+            self,
+            Self::Corrupt { .. }
+                | Self::SyncedDataLost { .. }
+                | Self::MissingSegment { .. }
+                | Self::NoSnapshotMarker(_)
+        )
     }
 
     /// Returns whether reading a WAL file failed with `EIO`. Unlike corruption, this may be transient.
@@ -108,8 +114,8 @@ impl WriteFailure {
         Self { action, path: path.to_owned(), source: Arc::new(source) }
     }
 
-    /// Returns whether the disk or the quota is full. After a restart, the WAL works without more space until the current segment is
-    /// full.
+    /// Returns whether the disk or the quota is full. After a restart, the WAL works without more space until the
+    /// current segment is full.
     pub fn is_out_of_space(&self) -> bool {
         full_disk::is_out_of_space(&self.source)
     }
@@ -140,12 +146,9 @@ mod tests {
     fn only_eio_on_read_counts_as_unreadable() {
         const EIO: i32 = 5;
         const EINTR: i32 = 4;
-        for (action, code, expected) in [
-            ("read", EIO, true),
-            ("rewrite the end of", EIO, true),
-            ("sync", EIO, false),
-            ("read", EINTR, false),
-        ] {
+        for (action, code, expected) in
+            [("read", EIO, true), ("rewrite the end of", EIO, true), ("sync", EIO, false), ("read", EINTR, false)]
+        {
             let error = Error::io(action, Path::new("0.wal"))(io::Error::from_raw_os_error(code));
             assert_eq!(error.is_unreadable(), expected, "{action} {code}");
         }

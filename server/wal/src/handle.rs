@@ -23,10 +23,10 @@ use super::writer::{Writer, create};
 /// A handle to the WAL and to the thread that writes it. Clones share the same WAL.
 ///
 /// Commands ([`append`](Self::append), [`save_state`](Self::save_state), [`mark_snapshot`](Self::mark_snapshot),
-/// [`purge_through`](Self::purge_through)) return once they are queued. Readers see their changes from then on. The writer thread calls
-/// `done` when the command is durable, in the order of the commands. `done` must be quick and must not block. If a command returns an
-/// error, it wasn't queued, and its `done` is dropped without a call. If the queue is full, a command waits (backpressure). Dropping its future while
-/// it waits cancels it.
+/// [`purge_through`](Self::purge_through)) return once they are queued. Readers see their changes from then on. The
+/// writer thread calls `done` when the command is durable, in the order of the commands. `done` must be quick and must
+/// not block. If a command returns an error, it wasn't queued, and its `done` is dropped without a call. If the queue
+/// is full, a command waits (backpressure). Dropping its future while it waits cancels it.
 ///
 /// A failed write or fsync makes all further commands fail, see [`failed`](Self::failed).
 #[derive(Clone)]
@@ -63,7 +63,12 @@ impl Wal {
     }
 
     /// Returns what [`salvage`](Self::salvage) would recover, as a dry run.
-    pub fn preview_salvage(dir: &Path, owner: Metadata, start: Position, options: &Options) -> Result<SalvagePreview, Error> {
+    pub fn preview_salvage(
+        dir: &Path,
+        owner: Metadata,
+        start: Position,
+        options: &Options,
+    ) -> Result<SalvagePreview, Error> {
         salvage::preview(dir, owner, start, options)
     }
 
@@ -150,8 +155,8 @@ impl Wal {
             .await
     }
 
-    /// Saves term and vote. The commit index never decreases: saves the higher of the given and the known one, but at most the index
-    /// of the last entry.
+    /// Saves term and vote. The commit index never decreases: saves the higher of the given and the known one, but at
+    /// most the index of the last entry.
     pub async fn save_state(
         &self,
         state: HardState,
@@ -173,8 +178,8 @@ impl Wal {
             .await
     }
 
-    /// Raises the commit index to `index`, or to the last entry if that comes first. The index is written with the next command and
-    /// never causes an fsync. If it is lost, Raft recovers it.
+    /// Raises the commit index to `index`, or to the last entry if that comes first. The index is written with the next
+    /// command and never causes an fsync. If it is lost, Raft recovers it.
     pub fn save_commit_lazily(&self, index: u64) {
         let mut state = self.shared().state.lock();
         let last = state.last.index;
@@ -226,11 +231,11 @@ impl Wal {
             .await
     }
 
-    /// Deletes the entries through `position`. Readers see this at once. Does nothing if they are purged already. `done` is called
-    /// when the new start of the WAL is durable. Then segments without other entries are removed.
+    /// Deletes the entries through `position`. Readers see this at once. Does nothing if they are purged already.
+    /// `done` is called when the new start of the WAL is durable. Then segments without other entries are removed.
     ///
-    /// If the WAL doesn't contain `position`, because its end is lower or the term differs, the position belongs to a snapshot from
-    /// another member. Then this deletes the whole WAL, and the next entry follows `position`.
+    /// If the WAL doesn't contain `position`, because its end is lower or the term differs, the position belongs to a
+    /// snapshot from another member. Then this deletes the whole WAL, and the next entry follows `position`.
     pub async fn purge_through(
         &self,
         position: Position,
@@ -246,15 +251,15 @@ impl Wal {
             .await
     }
 
-    /// Returns the entries in a range of indexes. Recent entries come from memory. Others are read from disk, which blocks the thread
-    /// and verifies their checksums. Returns fewer entries if the WAL ends before the range does, or if their data would exceed
-    /// `limit_bytes`. But it always returns at least one entry if the range has any.
+    /// Returns the entries in a range of indexes. Recent entries come from memory. Others are read from disk, which
+    /// blocks the thread and verifies their checksums. Returns fewer entries if the WAL ends before the range does, or
+    /// if their data would exceed `limit_bytes`. But it always returns at least one entry if the range has any.
     pub fn read(&self, range: Range<u64>, limit_bytes: usize) -> Result<Vec<Entry>, Error> {
         read::read(self.shared(), range, limit_bytes)
     }
 
-    /// Reads the next entries from disk, even if they are in memory, and verifies their checksums. Blocks the thread. Returns the index at
-    /// which to continue, or `None` at the end of the WAL.
+    /// Reads the next entries from disk, even if they are in memory, and verifies their checksums. Blocks the thread.
+    /// Returns the index at which to continue, or `None` at the end of the WAL.
     pub fn verify(&self, start: u64, limit_bytes: usize) -> Result<Option<u64>, Error> {
         read::verify(self.shared(), start, limit_bytes)
     }
@@ -285,7 +290,8 @@ impl Wal {
         self.shared().state.lock().is_complete
     }
 
-    /// Returns the position of the last entry, which may not be durable yet. Returns [`purged`](Self::purged) if the WAL is empty.
+    /// Returns the position of the last entry, which may not be durable yet. Returns [`purged`](Self::purged) if the
+    /// WAL is empty.
     pub fn last(&self) -> Position {
         self.shared().state.lock().last
     }
@@ -297,14 +303,15 @@ impl Wal {
         if state.durable_index < state.purged.index { 0 } else { state.durable_index }
     }
 
-    /// Returns the term of an entry, or of the position directly before the first entry. `None` if the WAL doesn't have the index.
+    /// Returns the term of an entry, or of the position directly before the first entry. `None` if the WAL doesn't have
+    /// the index.
     pub fn term_of(&self, index: u64) -> Option<u64> {
         let state = self.shared().state.lock();
         (index >= state.purged.index).then(|| state.terms.term_of(index)).flatten()
     }
 
-    /// Returns a receiver that becomes `Some` when a write or fsync has failed. Then all commands fail, including queued ones, and the
-    /// process must stop.
+    /// Returns a receiver that becomes `Some` when a write or fsync has failed. Then all commands fail, including
+    /// queued ones, and the process must stop.
     pub fn failed(&self) -> watch::Receiver<Option<WriteFailure>> {
         self.shared().failure.subscribe()
     }

@@ -10,11 +10,11 @@ use super::disk::{Disk, RealDisk};
 /// WAL configuration.
 #[derive(Clone)]
 pub struct Options {
-    /// Size of a segment in bytes, which is preallocated. Default 64 MB, as in etcd. A segment is larger only if it holds a
-    /// single larger record.
+    /// Size of a segment in bytes, which is preallocated. Default 64 MB, as in etcd. A segment is larger only if it
+    /// holds a single larger record.
     pub segment_bytes: u64,
-    /// Maximum bytes of durable entries to keep in memory. Each entry counts as its data plus [`ENTRY_OVERHEAD_BYTES`]. Default 16
-    /// MiB. Entries that aren't durable yet don't count: `queue_bytes` limits those.
+    /// Maximum bytes of durable entries to keep in memory. Each entry counts as its data plus [`ENTRY_OVERHEAD_BYTES`].
+    /// Default 16 MiB. Entries that aren't durable yet don't count: `queue_bytes` limits those.
     pub tail_bytes: usize,
     /// Maximum bytes that may wait to be written. Default 16 MiB. The command that exceeds the limit is still accepted.
     pub queue_bytes: usize,
@@ -28,8 +28,8 @@ pub struct Options {
     pub disk_full_gate: DiskFullGate,
 }
 
-/// Memory that an entry takes besides its data: its slot, its share of an allocation, and the allocator's overhead. Because of it,
-/// a limit in bytes also bounds the number of entries.
+/// Memory that an entry takes besides its data: its slot, its share of an allocation, and the allocator's overhead.
+/// Because of it, a limit in bytes also bounds the number of entries.
 pub const ENTRY_OVERHEAD_BYTES: usize = 96;
 
 impl Default for Options {

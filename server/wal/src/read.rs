@@ -57,8 +57,8 @@ pub(super) fn read(shared: &Shared, range: Range<u64>, limit_bytes: usize) -> Re
     Ok(entries)
 }
 
-/// Reads the next entries from disk, even if they are in memory, and verifies their checksums. Returns the index after them, or `None` if
-/// the disk has no entry from `start` on.
+/// Reads the next entries from disk, even if they are in memory, and verifies their checksums. Returns the index after
+/// them, or `None` if the disk has no entry from `start` on.
 pub(super) fn verify(shared: &Shared, start: u64, limit_bytes: usize) -> Result<Option<u64>, Error> {
     let (start, runs) = {
         let state = shared.state.lock();

@@ -64,8 +64,8 @@ pub(super) enum Command {
 }
 
 impl Shared {
-    /// Waits until the queue has capacity, and queues one command. `change` creates the command and applies its effect for
-    /// readers, under the lock.
+    /// Waits until the queue has capacity, and queues one command. `change` creates the command and applies its effect
+    /// for readers, under the lock.
     pub(super) async fn enqueue(&self, change: impl FnOnce(&mut State) -> Result<Command, Error>) -> Result<(), Error> {
         loop {
             let mut freed = std::pin::pin!(self.not_full.notified());

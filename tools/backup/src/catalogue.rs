@@ -266,7 +266,8 @@ pub async fn prune(
     // deletions that failed in an earlier run.
     if listed.unreadable == 0 {
         for ((cluster_id, branch), revision) in oldest {
-            pruned.record_result(delete_changes_up_to(store, layout::changes_prefix(cluster_id, branch), revision).await);
+            pruned
+                .record_result(delete_changes_up_to(store, layout::changes_prefix(cluster_id, branch), revision).await);
         }
     }
     for id in abandoned_ids(store, now).await? {
@@ -276,7 +277,11 @@ pub async fn prune(
 }
 
 /// Returns the IDs of the backups that `retention` doesn't keep.
-fn expired_ids<'a>(newest_first: impl Iterator<Item = &'a Entry>, retention: &Retention, now: Timestamp) -> Vec<String> {
+fn expired_ids<'a>(
+    newest_first: impl Iterator<Item = &'a Entry>,
+    retention: &Retention,
+    now: Timestamp,
+) -> Vec<String> {
     let mut groups: BTreeMap<_, Vec<&Entry>> = BTreeMap::new();
     for entry in newest_first.filter(|entry| retention.applies_to(entry.manifest.series.as_deref())) {
         let series = entry.manifest.series.as_deref().or(retention.series.as_deref());
@@ -325,7 +330,11 @@ pub async fn delete_other_attempts(store: &dyn ObjectStore, manifest: &Manifest)
     delete_prefix_except(store, &format!("{}/{id}", layout::BACKUPS), is_kept).await
 }
 
-async fn delete_prefix_except(store: &dyn ObjectStore, prefix: &str, is_kept: impl Fn(&Path) -> bool) -> Result<(), Error> {
+async fn delete_prefix_except(
+    store: &dyn ObjectStore,
+    prefix: &str,
+    is_kept: impl Fn(&Path) -> bool,
+) -> Result<(), Error> {
     let path = Path::from(prefix);
     let mut listed = store.list(Some(&path));
     while let Some(object) = listed.try_next().await.map_err(list_error)? {
@@ -366,7 +375,11 @@ async fn delete_changes_up_to(store: &dyn ObjectStore, prefix: String, revision:
             _ => Ok(()),
         }
     };
-    store.list(Some(&path)).map_err(list_error).try_for_each_concurrent(CONCURRENT_DELETES_MAX, delete_if_obsolete).await
+    store
+        .list(Some(&path))
+        .map_err(list_error)
+        .try_for_each_concurrent(CONCURRENT_DELETES_MAX, delete_if_obsolete)
+        .await
 }
 
 #[cfg(test)]
@@ -379,9 +392,9 @@ mod tests {
     use object_store::throttle::{ThrottleConfig, ThrottledStore};
 
     use super::*;
-    use crate::transfer;
-    use crate::manifest::Compression;
     use crate::codec::Encoding;
+    use crate::manifest::Compression;
+    use crate::transfer;
 
     fn now() -> Timestamp {
         Timestamp::from_second(1_700_000_000).unwrap()
@@ -481,7 +494,10 @@ mod tests {
         let before = names(&store, "").await.len();
         // The unreadable backup may need any of the changes, so all are kept.
         write(&store, "broken", "{".to_owned()).await;
-        assert_eq!(prune(&store, Scope::Cluster("c1"), Retention::default(), now()).await.unwrap().remaining.unreadable, 1);
+        assert_eq!(
+            prune(&store, Scope::Cluster("c1"), Retention::default(), now()).await.unwrap().remaining.unreadable,
+            1
+        );
         assert_eq!(names(&store, "").await.len(), before + 1);
         delete(&store, "broken").await.unwrap();
         // Chunks that precede the oldest backup are deleted.

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::changes::ChunkStore;
 use crate::command::copy::Copy;
 use crate::command::export::Export;
-use crate::command::flags::{StoreAccess, MemberArguments};
+use crate::command::flags::{MemberArguments, StoreAccess};
 use crate::command::mirror::{self, Mirror};
 use crate::command::prune::{Delete, Prune};
 use crate::command::record::Record;
@@ -23,7 +23,7 @@ use crate::command::take::Take;
 use crate::command::verify::Verify;
 use crate::report::{self, Failure, Reason};
 use crate::restore::{self, SelectedBackup};
-use crate::{transfer, catalogue, layout};
+use crate::{catalogue, layout, transfer};
 
 /// The value of `--report` in the operator's pods.
 const OPERATOR_REPORT: &str = "/dev/termination-log";

@@ -162,7 +162,9 @@ impl Session {
         let request = AuthenticateRequest { name: name.clone(), password: password.clone() };
         let mut client = AuthClient::new(self.channel.clone());
         let response = tokio::time::timeout(LOGIN_TIMEOUT, client.authenticate(request)).await;
-        let timed_out = || Status::deadline_exceeded("timed out; password authentication needs a quorum, a client certificate doesn't");
+        let timed_out = || {
+            Status::deadline_exceeded("timed out; password authentication needs a quorum, a client certificate doesn't")
+        };
         self.token = match response.unwrap_or_else(|_| Err(timed_out())) {
             Ok(response) => TokenInterceptor(response.into_inner().token.parse().ok()),
             // Continue without a token, so that the same command works before and after `etcdctl auth enable`.

@@ -11,22 +11,22 @@
 //!
 //! This crate is internal to Quorate's binaries.
 
-pub mod transfer;
 pub mod catalogue;
 pub mod changes;
+pub mod cli;
+pub mod codec;
 pub mod command;
 pub mod contents;
 pub mod etcd;
-pub mod live_rows;
 pub mod layout;
+pub mod live_rows;
 pub mod manifest;
 pub mod mirror;
-pub mod cli;
 pub mod progress;
 pub mod record;
 pub mod report;
 pub mod restore;
 pub mod retention;
-pub mod codec;
 pub mod store;
 pub mod take;
+pub mod transfer;

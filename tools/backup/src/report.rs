@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::Path;
 
 use quorate_format::secret;
-pub use quorate_format::short_error_chain as sentence;
+use quorate_format::short_error_chain;
 use serde::{Deserialize, Serialize};
 
 /// A machine-readable failure reason.
@@ -60,7 +60,7 @@ pub struct Failure {
 impl Failure {
     /// Formats the error chain as one message, redacts passwords in URLs, and truncates it.
     pub fn new(error: Reason, cause: &dyn std::error::Error) -> Self {
-        let message = secret::urls(&sentence(cause));
+        let message = secret::urls(&short_error_chain(cause));
         Self { error, message: message.chars().take(MESSAGE_CHARS_MAX).collect() }
     }
 

@@ -8,10 +8,10 @@ use object_store::ObjectStore;
 use quorate_format::hex;
 use sha2::{Digest, Sha256};
 
+use crate::codec::{self, DecryptionKeys, Encoding, PartReader};
 use crate::manifest::{Manifest, Part};
 use crate::progress::Progress;
 use crate::report::Reason;
-use crate::codec::{self, DecryptionKeys, PartReader, Encoding};
 use crate::{layout, store};
 
 #[derive(Debug, thiserror::Error)]
@@ -38,12 +38,14 @@ impl Error {
         match self {
             Self::Store(error) => error.reason(),
             Self::Codec(codec::Error::KeyMissing | codec::Error::KeyWrong(_)) => Reason::KeyMissing,
-            Self::Codec(codec::Error::Identity { .. } | codec::Error::IdentityFile(_) | codec::Error::Recipient { .. }) => {
-                Reason::InvalidArguments
-            }
+            Self::Codec(
+                codec::Error::Identity { .. } | codec::Error::IdentityFile(_) | codec::Error::Recipient { .. },
+            ) => Reason::InvalidArguments,
             Self::Codec(codec::Error::Write(error)) | Self::Read(error) if is_full(error) => Reason::NoSpace,
             Self::Codec(codec::Error::Read(_)) => Reason::BackupDamaged,
-            Self::CorruptPart { .. } | Self::MissingPart { .. } | Self::ManifestMismatch { .. } => Reason::BackupDamaged,
+            Self::CorruptPart { .. } | Self::MissingPart { .. } | Self::ManifestMismatch { .. } => {
+                Reason::BackupDamaged
+            }
             Self::Codec(_) | Self::Read(_) | Self::TaskFailed => Reason::Other,
         }
     }
@@ -57,7 +59,13 @@ pub struct Uploaded {
 }
 
 /// Compresses and encrypts `file`, and uploads it in parts under the prefix `attempt` of backup `id`.
-pub async fn upload(store: &dyn ObjectStore, id: &str, attempt: &str, file: &Path, encoding: &Encoding) -> Result<Uploaded, Error> {
+pub async fn upload(
+    store: &dyn ObjectStore,
+    id: &str,
+    attempt: &str,
+    file: &Path,
+    encoding: &Encoding,
+) -> Result<Uploaded, Error> {
     let file = File::open(file).map_err(Error::Read)?;
     let (writer, mut receiver) = codec::parts();
     let encoding = encoding.clone();
@@ -84,7 +92,12 @@ pub async fn upload(store: &dyn ObjectStore, id: &str, attempt: &str, file: &Pat
 }
 
 /// Downloads a backup, writes the database to `out`, and verifies all sizes and checksums against the manifest.
-pub async fn download<W>(store: &dyn ObjectStore, manifest: &Manifest, keys: &DecryptionKeys, mut out: W) -> Result<W, Error>
+pub async fn download<W>(
+    store: &dyn ObjectStore,
+    manifest: &Manifest,
+    keys: &DecryptionKeys,
+    mut out: W,
+) -> Result<W, Error>
 where
     W: Write + Send + 'static,
 {
@@ -148,8 +161,8 @@ pub(crate) mod tests {
     use rand::RngExt;
 
     use super::*;
-    use crate::manifest::{Compression, KvHash};
     use crate::codec::PART_BYTES;
+    use crate::manifest::{Compression, KvHash};
 
     const ID: &str = "20261128T050000Z-4f3a9c1e";
 
@@ -208,7 +221,8 @@ pub(crate) mod tests {
         let identity = Identity::generate();
         let database = database();
         for recipients in [Vec::new(), vec![identity.to_public()]] {
-            let (store, manifest) = upload_to_memory(&database, &Encoding { compression: Compression::Zstd, recipients }).await;
+            let (store, manifest) =
+                upload_to_memory(&database, &Encoding { compression: Compression::Zstd, recipients }).await;
             assert_eq!(manifest.parts.len(), 3);
             assert_eq!(manifest.database_bytes, database.len() as u64);
             check_parts(&store, &manifest).await.unwrap();
@@ -247,7 +261,10 @@ pub(crate) mod tests {
         let encoding = Encoding { compression: Compression::Zstd, recipients: Vec::new() };
         let (store, mut manifest) = upload_to_memory(&[1; 4096], &encoding).await;
         manifest.database_sha256 = hex(&Sha256::digest([2; 4096]));
-        assert!(matches!(download(&store, &manifest, &DecryptionKeys::default(), io::sink()).await, Err(Error::ManifestMismatch { .. })));
+        assert!(matches!(
+            download(&store, &manifest, &DecryptionKeys::default(), io::sink()).await,
+            Err(Error::ManifestMismatch { .. })
+        ));
         manifest.parts.clear();
         assert_eq!(reason(&store, &manifest, &DecryptionKeys::default()).await, Reason::BackupDamaged);
     }
@@ -267,7 +284,10 @@ pub(crate) mod tests {
     #[tokio::test]
     async fn upload_never_overwrites_existing_part() {
         let store = InMemory::new();
-        store.put(&Name::from(layout::backup_object(ID, "attempt/00000")), Bytes::from_static(b"1").into()).await.unwrap();
+        store
+            .put(&Name::from(layout::backup_object(ID, "attempt/00000")), Bytes::from_static(b"1").into())
+            .await
+            .unwrap();
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), [1; 4096]).unwrap();
         let encoding = Encoding { compression: Compression::None, recipients: Vec::new() };

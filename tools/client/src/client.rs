@@ -12,8 +12,8 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
-use crate::call::retry::RetryState;
 use crate::call::metadata;
+use crate::call::retry::RetryState;
 use crate::connection::backoff::ConnectBackoff;
 use crate::globals::Globals;
 use crate::output::Json;
@@ -72,7 +72,8 @@ impl Client {
         if endpoints.is_empty() {
             return Err(Error::NoEndpoint);
         }
-        let (max_request_bytes, max_recv_bytes) = message_size_limits(globals.max_request_bytes, globals.max_recv_bytes)?;
+        let (max_request_bytes, max_recv_bytes) =
+            message_size_limits(globals.max_request_bytes, globals.max_recv_bytes)?;
         let mut client = Self {
             endpoints,
             current: 0,
@@ -133,13 +134,13 @@ impl Client {
     }
 
     /// Sends a unary RPC with the command timeout.
-    pub async fn call<C: Call>(&mut self, request: C) -> Result<C::Reply, Error> {
+    pub async fn call<C: Call>(&mut self, request: C) -> Result<C::Response, Error> {
         self.call_until(request, Instant::now() + self.command_timeout).await
     }
 
     /// Sends a unary RPC, failing over between endpoints until the deadline. A request that may have reached a server
     /// is retried only if that is safe.
-    pub async fn call_until<C: Call>(&mut self, request: C, deadline: Instant) -> Result<C::Reply, Error> {
+    pub async fn call_until<C: Call>(&mut self, request: C, deadline: Instant) -> Result<C::Response, Error> {
         let bytes = request.encoded_len();
         if bytes > self.max_request_bytes {
             return Err(Error::TooLarge { bytes, limit: self.max_request_bytes });
@@ -157,7 +158,7 @@ impl Client {
                 return Err(error);
             } else if self.needs_token_refresh(&error) {
                 self.log_in_until(deadline).await?;
-            } else if error.is_unavailable() && C::REPEATABLE {
+            } else if error.is_unavailable() && C::IDEMPOTENT {
                 self.next_endpoint();
             } else {
                 return Err(error);
@@ -166,7 +167,7 @@ impl Client {
         }
     }
 
-    async fn attempt_until<C: Call>(&mut self, request: &C, deadline: Instant) -> Result<C::Reply, Error> {
+    async fn attempt_until<C: Call>(&mut self, request: &C, deadline: Instant) -> Result<C::Response, Error> {
         let metadata = CallMetadata { token: self.token.clone(), require_leader: false };
         let channel = self.connection_until(metadata, deadline).await?;
         let call = self.unary(channel, request.clone());
@@ -184,7 +185,7 @@ impl Client {
         }
     }
 
-    async fn unary<C: Call>(&self, channel: AuthorizedChannel, request: C) -> Result<C::Reply, Error> {
+    async fn unary<C: Call>(&self, channel: AuthorizedChannel, request: C) -> Result<C::Response, Error> {
         let mut grpc = Grpc::new(channel).max_decoding_message_size(self.max_recv_bytes);
         grpc.ready().await.map_err(Error::transport)?;
         let path = PathAndQuery::from_static(C::PATH);

@@ -198,7 +198,8 @@ impl WatchStream {
             }
             return;
         }
-        let last_revision = response.events.iter().filter_map(|event| event.kv.as_ref()).map(|pair| pair.mod_revision).max();
+        let last_revision =
+            response.events.iter().filter_map(|event| event.kv.as_ref()).map(|pair| pair.mod_revision).max();
         // A progress notification means that everything up to its revision was sent.
         let last_revision = last_revision.or((response.events.is_empty()).then_some(revision));
         if let Some(last_revision) = last_revision {
@@ -295,7 +296,8 @@ mod tests {
     /// Otherwise a lock waiter would miss the release of the lock and block all waiters behind it.
     #[tokio::test]
     async fn watch_fails_over_from_member_without_leader() {
-        let endpoints = [start(MockMember { is_partitioned: true }).await, start(MockMember { is_partitioned: false }).await];
+        let endpoints =
+            [start(MockMember { is_partitioned: true }).await, start(MockMember { is_partitioned: false }).await];
         let mut watches = WatchStream::with_failover(Client::with_defaults(&endpoints).await);
         watches.add(WatchCreateRequest { key: "key".into(), ..Default::default() }, Vec::new());
         let update = timeout(TEST_TIMEOUT, watches.next()).await.unwrap().unwrap();

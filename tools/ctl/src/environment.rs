@@ -35,8 +35,8 @@ impl EnvDiagnostics {
         let Some(variable) = self.conflict else { return Ok(()) };
         log::line(
             "fatal",
-            "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or \
-             disable flag))",
+            "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment \
+             variable or disable flag))",
             field(variable),
         );
         Err(Failure::silent(ExitKind::Error))
@@ -44,7 +44,11 @@ impl EnvDiagnostics {
 }
 
 /// Adds the variables to the command line as flags. Skips those whose flag is already given or whose value is invalid.
-pub fn apply(root: &Command, line: &mut CommandLine, variables: impl Iterator<Item = (OsString, OsString)>) -> EnvDiagnostics {
+pub fn apply(
+    root: &Command,
+    line: &mut CommandLine,
+    variables: impl Iterator<Item = (OsString, OsString)>,
+) -> EnvDiagnostics {
     let flags: Vec<&str> = line.inherited_flags(root).filter_map(clap::Arg::get_long).collect();
     let mut diagnostics = EnvDiagnostics::default();
     let mut variables: Vec<_> = variables.filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect();
@@ -119,7 +123,9 @@ mod tests {
     fn parse_with_env(flags: &str, variables: &[(&str, &str)]) -> (Globals, EnvDiagnostics, Vec<String>) {
         let root = command_line::define(Cli::command());
         let words = format!("get {flags}").split_whitespace().map(OsString::from).collect();
-        let Ok(ParseOutcome::Command(mut line)) = CommandLine::read(&root, words) else { panic!("{flags} can't be read") };
+        let Ok(ParseOutcome::Command(mut line)) = CommandLine::read(&root, words) else {
+            panic!("{flags} can't be read")
+        };
         let diagnostics = apply(&root, &mut line, variables.iter().map(|(name, value)| (name.into(), value.into())));
         let Cli { globals, command: TestCommand::Get } = line.parse(&root).unwrap();
         (globals, diagnostics, settings(&root, &line))
@@ -136,7 +142,8 @@ mod tests {
 
     #[test]
     fn invalid_or_unknown_env_variables_are_ignored_with_warning() {
-        let (globals, diagnostics, _) = parse_with_env("", &[("ETCDCTL_HEX", "maybe"), ("ETCDCTL_X", "1"), ("OTHER", "2")]);
+        let (globals, diagnostics, _) =
+            parse_with_env("", &[("ETCDCTL_HEX", "maybe"), ("ETCDCTL_X", "1"), ("OTHER", "2")]);
         assert!(!globals.hex);
         assert!(
             matches!(diagnostics.ignored.as_slice(), [(_, hex), (_, x)] if hex.starts_with("ETCDCTL_HEX: ") && x == "ETCDCTL_X=1")

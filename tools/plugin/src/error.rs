@@ -15,7 +15,13 @@ pub enum Error {
     #[error("the EtcdCluster CRD is not installed in this Kubernetes cluster")]
     NotInstalled,
     #[error("there is no EtcdCluster {name} in namespace {namespace}")]
-    NoCluster { name: String, namespace: String, existing: Vec<String>, elsewhere: Vec<String>, retained_pvcs: Vec<String> },
+    NoCluster {
+        name: String,
+        namespace: String,
+        existing: Vec<String>,
+        elsewhere: Vec<String>,
+        retained_pvcs: Vec<String>,
+    },
     #[error("{cluster} has no member {name}")]
     NoMember { name: String, cluster: String, existing: Vec<String> },
     #[error("the API server refuses to {verb} {resource}: {message}")]
@@ -63,15 +69,14 @@ impl Error {
             Self::Credentials { .. } => "log in again; `kubectl auth whoami` shows your user name".into(),
             Self::Forbidden { verb, resource, namespace } => {
                 format!(
-                    "request an RBAC role with this permission; check with `kubectl auth can-i {verb} {resource} -n {namespace}`"
+                    "request an RBAC role with this permission; check with `kubectl auth can-i {verb} {resource} -n \
+                     {namespace}`"
                 )
             }
-            Self::NotInstalled => {
-                "install the operator with its CRDs, or choose another --context".into()
-            }
+            Self::NotInstalled => "install the operator with its CRDs, or choose another --context".into(),
             Self::NoCluster { name, retained_pvcs, .. } if !retained_pvcs.is_empty() => format!(
-                "a deleted one has left its PVCs ({}): an EtcdCluster {name} with bootstrap.volumes starts from them, see \
-                 docs/operator/restore.md#from-the-volumes-of-a-deleted-cluster",
+                "a deleted one has left its PVCs ({}): an EtcdCluster {name} with bootstrap.volumes starts from them, \
+                 see docs/operator/restore.md#from-the-volumes-of-a-deleted-cluster",
                 retained_pvcs.join(", ")
             ),
             Self::NoCluster { name, existing, elsewhere, .. } if existing.is_empty() && elsewhere.is_empty() => {
@@ -143,7 +148,11 @@ mod tests {
                  docs/operator/restore.md#from-the-volumes-of-a-deleted-cluster",
             ),
             (
-                Error::NoMember { name: "a".into(), cluster: "sample".into(), existing: names(&["sample-x", "sample-y"]) },
+                Error::NoMember {
+                    name: "a".into(),
+                    cluster: "sample".into(),
+                    existing: names(&["sample-x", "sample-y"]),
+                },
                 "sample has no member a\n  there are: sample-x, sample-y",
             ),
             (

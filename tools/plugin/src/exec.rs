@@ -35,7 +35,12 @@ pub async fn etcdctl(access: &KubeClient, pod: &str, arguments: Vec<String>) -> 
 }
 
 /// Starts etcdctl in a pod, attaching stdin if `uses_stdin` is true.
-async fn start(access: &KubeClient, pod: &str, arguments: Vec<String>, uses_stdin: bool) -> Result<AttachedProcess, Error> {
+async fn start(
+    access: &KubeClient,
+    pod: &str,
+    arguments: Vec<String>,
+    uses_stdin: bool,
+) -> Result<AttachedProcess, Error> {
     let parameters = AttachParams::default().container(CONTAINER).stdin(uses_stdin).stdout(true).stderr(true);
     let command: Vec<String> = std::iter::once(ETCDCTL.to_owned()).chain(arguments).collect();
     let refused = |error| access.subresource_error("create", "pods/exec", error);
@@ -61,7 +66,8 @@ pub async fn attach(access: &KubeClient, pod: &str, arguments: Vec<String>, uses
     let mut process = start(access, pod, arguments, uses_stdin).await?;
     let (input, stdout, stderr) = (process.stdin(), process.stdout(), process.stderr());
     let finished = async {
-        let (stdout, stderr) = tokio::join!(forward_output(stdout, std::io::stdout()), forward_output(stderr, std::io::stderr()));
+        let (stdout, stderr) =
+            tokio::join!(forward_output(stdout, std::io::stdout()), forward_output(stderr, std::io::stderr()));
         stdout.and(stderr)?;
         Ok::<_, Error>(exit_status(&mut process).await)
     };

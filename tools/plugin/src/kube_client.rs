@@ -61,7 +61,9 @@ impl KubeClient {
     /// Returns the cluster of this name. If it doesn't exist, the error lists the clusters that do.
     pub async fn cluster(&self, name: &str) -> Result<EtcdCluster, Error> {
         let clusters = self.api::<Decoded<EtcdCluster>>();
-        if let Some(found) = clusters.get_opt(name).await.map_err(|error| self.api_error::<EtcdCluster>("get", error))? {
+        if let Some(found) =
+            clusters.get_opt(name).await.map_err(|error| self.api_error::<EtcdCluster>("get", error))?
+        {
             return found
                 .0
                 .map_err(|bad| Error::precondition(format!("EtcdCluster {name} can't be decoded"), bad.message()));
@@ -80,7 +82,13 @@ impl KubeClient {
         // Also best effort: list PVCs retained from a deleted cluster.
         let retained_pvcs = self.list_for_cluster::<PersistentVolumeClaim>(name).await.unwrap_or_default();
         let retained_pvcs = retained_pvcs.iter().map(ResourceExt::name_any).collect();
-        Err(Error::NoCluster { name: name.to_owned(), namespace: self.namespace.clone(), existing, elsewhere, retained_pvcs })
+        Err(Error::NoCluster {
+            name: name.to_owned(),
+            namespace: self.namespace.clone(),
+            existing,
+            elsewhere,
+            retained_pvcs,
+        })
     }
 
     /// Changes the EtcdCluster resource by a merge patch.
@@ -99,7 +107,8 @@ impl KubeClient {
 
     /// Lists the objects of one kind, without those that can't be decoded.
     pub async fn list<K: Kind + Serialize>(&self, parameters: &ListParams) -> Result<Vec<K>, Error> {
-        let list = self.api::<Decoded<K>>().list(parameters).await.map_err(|error| self.api_error::<K>("list", error))?;
+        let list =
+            self.api::<Decoded<K>>().list(parameters).await.map_err(|error| self.api_error::<K>("list", error))?;
         Ok(list.items.into_iter().filter_map(|item| item.0.ok()).collect())
     }
 

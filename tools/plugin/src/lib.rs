@@ -12,12 +12,12 @@
 //!
 //! This crate is internal to Quorate's binaries.
 
-pub mod kube_client;
 pub mod arguments;
 pub mod as_root;
 pub mod command;
 pub mod error;
 pub mod exec;
+pub mod kube_client;
 pub mod member_url;
 pub mod merge;
 pub mod observe;

@@ -27,7 +27,8 @@ impl Line {
     }
 }
 
-/// A log whose lines are already sorted by time. `head` is its next line; a limited number of further lines waits in the channel.
+/// A log whose lines are already sorted by time. `head` is its next line; a limited number of further lines waits in
+/// the channel.
 struct Source {
     lines: Receiver<Line>,
     head: Option<(Line, Instant)>,
@@ -65,8 +66,8 @@ impl Merge {
         self.sources.push(Source { lines, head: None, has_ended: false });
     }
 
-    /// Returns the oldest line, once every log has a next line or has ended, or once the line was held back for long enough. Returns `None`
-    /// when all logs have ended.
+    /// Returns the oldest line, once every log has a next line or has ended, or once the line was held back for long
+    /// enough. Returns `None` when all logs have ended.
     pub async fn next(&mut self) -> Option<Line> {
         loop {
             self.sources.retain(|source| source.head.is_some() || !source.has_ended);

@@ -7,8 +7,8 @@ use clap::Args;
 use etcd_client::TxnOp;
 use quorate_e2e::Error;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::resource_usage::ResourceUsage;
 use quorate_e2e::process::Process;
+use quorate_e2e::resource_usage::ResourceUsage;
 use tokio::time::sleep;
 
 use super::process::{Console, etcdctl};
@@ -53,7 +53,8 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     pair.once("filling", "keys", async |cluster| put_keys(cluster, keys).await).await?;
     let started = pair.rounds("start", "ms", async |cluster| Ok(Console::start(cluster).await?.started_ms)).await?;
     let all = pair.rounds("first page of the keys", "ms", async |cluster| paint(cluster, ROOT_PAGE).await).await?;
-    let prefixes = pair.rounds("page of 100 prefixes", "ms", async |cluster| paint(cluster, PREFIXES_PAGE).await).await?;
+    let prefixes =
+        pair.rounds("page of 100 prefixes", "ms", async |cluster| paint(cluster, PREFIXES_PAGE).await).await?;
     let memory = pair.rounds("memory after both pages", "MiB", async |cluster| memory(cluster).await).await?;
     let unit = "µs/s";
     let watch = pair.rounds("members' time for a watch", unit, async |cluster| watches(cluster, puts).await).await?;

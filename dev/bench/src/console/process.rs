@@ -70,7 +70,8 @@ impl Console {
         Ok(painted_ms)
     }
 
-    /// Loads the overview as a browser does. If it stays visible, a task receives its live updates until the console exits.
+    /// Loads the overview as a browser does. If it stays visible, a task receives its live updates until the console
+    /// exits.
     pub async fn visit(&self, stays_visible: bool) -> Result<(), Error> {
         let login = get(&self.address, "text/html", "").await?;
         let cookie = login.headers().get(header::SET_COOKIE).and_then(|cookie| cookie.to_str().ok());
@@ -94,7 +95,8 @@ fn parse_url(output: &str) -> Option<String> {
 }
 
 async fn get(url: &str, accepted: &str, cookie: &str) -> Result<Response<Incoming>, Error> {
-    let failed = |reason: &dyn std::fmt::Display| Error::Unexpected { what: url.to_owned(), detail: reason.to_string() };
+    let failed =
+        |reason: &dyn std::fmt::Display| Error::Unexpected { what: url.to_owned(), detail: reason.to_string() };
     let request = Request::get(url).header(header::ACCEPT, accepted).header(header::COOKIE, cookie);
     let request = request.body(Empty::<Bytes>::new()).map_err(|error| failed(&error))?;
     let client = Client::builder(TokioExecutor::new()).build_http();

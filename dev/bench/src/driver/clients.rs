@@ -35,8 +35,10 @@ impl Clients {
         self.stop.store(true, Ordering::Relaxed);
         let mut all = PutStats::default();
         for task in self.tasks {
-            let join_error =
-                |error: tokio::task::JoinError| Error::Unexpected { what: "a client".into(), detail: error.to_string() };
+            let join_error = |error: tokio::task::JoinError| Error::Unexpected {
+                what: "a client".into(),
+                detail: error.to_string(),
+            };
             let stats = task.await.map_err(join_error)?;
             all.millis.extend(stats.millis);
             all.failed += stats.failed;

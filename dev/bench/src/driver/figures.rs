@@ -55,8 +55,8 @@ pub fn data_dir_mib(cluster: &Cluster) -> Result<f64, Error> {
     Ok(bytes as f64 / MIB)
 }
 
-/// Returns the space that the directory uses on disk. It isn't the sum of the lengths, because files are preallocated and
-/// have holes.
+/// Returns the space that the directory uses on disk. It isn't the sum of the lengths, because files are preallocated
+/// and have holes.
 fn allocated_bytes(dir: &Path) -> std::io::Result<u64> {
     use std::os::unix::fs::MetadataExt;
     let mut sum = 0;

@@ -17,8 +17,14 @@ pub struct Workload {
 }
 
 /// Defaults for workloads: calls go to the leader and count once.
-const DEFAULTS: Workload =
-    Workload { name: "", to_leader: true, arguments: &[], total_flag: "--total", total: 100_000, responses_per_call: 1 };
+const DEFAULTS: Workload = Workload {
+    name: "",
+    to_leader: true,
+    arguments: &[],
+    total_flag: "--total",
+    total: 100_000,
+    responses_per_call: 1,
+};
 
 /// Arguments for puts from 1000 clients on 100 connections.
 const PUT_FROM_1000: &[&str] = &[
@@ -66,8 +72,8 @@ pub const PUTS_AND_RANGES: [Workload; 5] = [
     },
 ];
 
-/// Watchers of one key. The generator measures the time from the response to a put until each watcher has its event. The
-/// rate is fixed, so that both servers do the same work.
+/// Watchers of one key. The generator measures the time from the response to a put until each watcher has its event.
+/// The rate is fixed, so that both servers do the same work.
 pub const FAN_OUT: [Workload; 1] = [Workload {
     name: "10 puts/s for 10,000 watchers on 200 streams",
     to_leader: false,
@@ -98,7 +104,8 @@ pub struct Summary {
 
 impl Summary {
     /// Parses the generator's report, which has lines such as `Requests/sec: 123.4`, `50% in 0.0012 secs.` and
-    /// `99% in 0.0034 secs.` If it has several summaries, the last one counts: `watch-latency` reports puts first, then events.
+    /// `99% in 0.0034 secs.` If it has several summaries, the last one counts: `watch-latency` reports puts first, then
+    /// events.
     pub fn parse(report: &str) -> Option<Summary> {
         let (_, last) = report.rsplit_once("\nSummary:\n")?;
         let after = |label: &str| {

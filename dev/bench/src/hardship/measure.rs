@@ -9,7 +9,7 @@ use quorate_e2e::binaries::Flavour;
 use quorate_e2e::environment::machines::Machines;
 
 use super::distance::{self, ROUND_TRIPS_MS, Samples};
-use super::load::{WriteStats, Load};
+use super::load::{Load, WriteStats};
 use super::scenarios::{SCENARIOS, Scenario};
 use super::table::{Rounds, cells, table};
 use super::{distance_table, faults};

@@ -113,7 +113,8 @@ impl<'a> Load<'a> {
             (Method::PUT, format!("{LEASES}/{}", objects::node_name(node)))
         };
         let response = self.api.expect(method, &path, Some(&lease)).await?;
-        self.leases.borrow_mut()[node] = response["metadata"]["resourceVersion"].as_str().unwrap_or_default().to_owned();
+        self.leases.borrow_mut()[node] =
+            response["metadata"]["resourceVersion"].as_str().unwrap_or_default().to_owned();
         Ok(())
     }
 

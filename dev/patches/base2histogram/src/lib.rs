@@ -1,10 +1,11 @@
 //! Takes the place of the crate `base2histogram` in openraft, and records nothing.
 //!
-//! openraft counts the sizes of its batches in histograms, which a program can read only with the feature `runtime-stats`. The server
-//! doesn't use that feature. But the first histogram of the real crate fills tables for all 16 precisions, which take 26 MB: more than all
-//! other memory that an empty member allocates.
+//! openraft counts the sizes of its batches in histograms, which a program can read only with the feature
+//! `runtime-stats`. The server doesn't use that feature. But the first histogram of the real crate fills tables for all
+//! 16 precisions, which take 26 MB: more than all other memory that an empty member allocates.
 //!
-//! This crate has only the names that openraft needs to compile. Remove it when the real crate fills only the table that is used.
+//! This crate has only the names that openraft needs to compile. Remove it when the real crate fills only the table
+//! that is used.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -47,7 +48,8 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// A chart of empty histograms. openraft only draws it with `runtime-stats`, so that feature doesn't compile with this crate.
+/// A chart of empty histograms. openraft only draws it with `runtime-stats`, so that feature doesn't compile with this
+/// crate.
 #[derive(Debug, Default)]
 pub struct AsciiChart;
 

@@ -1,5 +1,5 @@
-//! Builds the simulator from a copy of the checkout that has all mutants. The copy and its build are kept in the cache, so that the next run
-//! compiles only what has changed.
+//! Builds the simulator from a copy of the checkout that has all mutants. The copy and its build are kept in the cache,
+//! so that the next run compiles only what has changed.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,8 +8,8 @@ use crate::paths::Paths;
 use crate::run::{self, Failure};
 use crate::{build, sources};
 
-/// Builds the simulator with the file contents in `contents`, keyed by path relative to the checkout. Returns the binary's
-/// path.
+/// Builds the simulator with the file contents in `contents`, keyed by path relative to the checkout. Returns the
+/// binary's path.
 pub fn build(paths: &Paths, contents: &BTreeMap<PathBuf, String>) -> Result<PathBuf, Failure> {
     let dir = paths.cache.join("mutants");
     // Use a separate target directory, or cargo would confuse the copy's crates with the checkout's.

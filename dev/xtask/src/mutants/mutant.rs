@@ -1,7 +1,8 @@
 //! A mutant: a deliberate bug, defined by a file in `server/simulator/mutants/`.
 //!
-//! The file has a sentence that says what goes wrong, the path of a source file, and a change as in a diff. The changed text is an
-//! expression or whole statements. Lines without `-` and `+` are context. Spaces and line breaks may differ from the source.
+//! The file has a sentence that says what goes wrong, the path of a source file, and a change as in a diff. The changed
+//! text is an expression or whole statements. Lines without `-` and `+` are context. Spaces and line breaks may differ
+//! from the source.
 //!
 //! ```text
 //! A member sends its vote before persisting it.

@@ -31,9 +31,9 @@ pub fn apply_all(checkout: &Path) -> Result<MutatedSources, Failure> {
     for (name, text) in read_all(&checkout.join(MUTANTS_DIR))? {
         match Mutant::parse(&name, &text) {
             Some(mutant) => by_source.entry(mutant.source.clone()).or_default().push(mutant),
-            None => {
-                mutated.errors.push(format!("{MUTANTS_DIR}/{name}.txt: invalid format, see dev/xtask/src/mutants/mutant.rs"))
-            }
+            None => mutated
+                .errors
+                .push(format!("{MUTANTS_DIR}/{name}.txt: invalid format, see dev/xtask/src/mutants/mutant.rs")),
         }
     }
     let roots = by_source.keys().map(|source| crate_root(source)).collect::<Result<BTreeSet<_>, _>>()?;
@@ -58,13 +58,13 @@ impl MutatedSources {
     fn change(&mut self, text: &str, mutants: Vec<Mutant>) -> String {
         let mut spans: Vec<(Range<usize>, Mutant)> = Vec::new();
         for mutant in mutants {
-            let is_free = |span: &Range<usize>| {
-                spans.iter().all(|(other, _)| span.end <= other.start || other.end <= span.start)
-            };
+            let is_free =
+                |span: &Range<usize>| spans.iter().all(|(other, _)| span.end <= other.start || other.end <= span.start);
             let Some(span) = mutant.find(text).filter(is_free) else {
                 let Mutant { name, source, .. } = mutant;
                 self.errors.push(format!(
-                    "{MUTANTS_DIR}/{name}.txt: {source} must have the old text exactly once, and no other mutant may change it"
+                    "{MUTANTS_DIR}/{name}.txt: {source} must have the old text exactly once, and no other mutant may \
+                     change it"
                 ));
                 continue;
             };

@@ -1,4 +1,5 @@
-//! Installs Azurite, Microsoft's emulator of Azure's storage, with npm. All of its packages are pinned with hashes. Don't upgrade it: the next release sends telemetry.
+//! Installs Azurite, Microsoft's emulator of Azure's storage, with npm. All of its packages are pinned with hashes.
+//! Don't upgrade it: the next release sends telemetry.
 
 use crate::paths::Paths;
 use crate::prerequisite::clients;

@@ -1,7 +1,8 @@
 //! Builds test clients that use a cluster through the client libraries of other languages.
 //!
-//! Each language has a directory in `e2e/clients/` with pinned dependencies. As in [`crate::prerequisite::tools`], a build is cached in a directory named by
-//! the hash of its sources, and `bin/clients/` links to it. If a toolchain is missing, its test is skipped.
+//! Each language has a directory in `e2e/clients/` with pinned dependencies. As in [`crate::prerequisite::tools`], a
+//! build is cached in a directory named by the hash of its sources, and `bin/clients/` links to it. If a toolchain is
+//! missing, its test is skipped.
 
 use std::path::{Path, PathBuf};
 
@@ -78,7 +79,8 @@ fn python(paths: &Paths, sources: &Path, dir: &Path) -> Result<(), Failure> {
     copy(sources, dir, &["client.py"])
 }
 
-/// Creates a Python environment in `environment/` of the directory, with the packages that `requirements.txt` of the sources pins.
+/// Creates a Python environment in `environment/` of the directory, with the packages that `requirements.txt` of the
+/// sources pins.
 pub fn create_venv(paths: &Paths, sources: &Path, dir: &Path) -> Result<(), Failure> {
     let mut environment = run::command(paths, "python3", &["-m", "venv"]);
     environment.arg(dir.join("environment"));

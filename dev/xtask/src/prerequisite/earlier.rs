@@ -23,7 +23,8 @@ const FIRST: Release = Release {
     binaries: &["etcd", "etcdctl", "etcdutl", "quorate-backup", "quorate-operator"],
     link: "earlier",
 };
-/// The part of the first release that the operator's tests need. Its server takes longer to compile than both of these binaries.
+/// The part of the first release that the operator's tests need. Its server takes longer to compile than both of these
+/// binaries.
 const FIRST_OPERATOR: Release =
     Release { commit: FIRST.commit, binaries: &["quorate-backup", "quorate-operator"], link: "earlier-operator" };
 /// The release before this one. Its members and ours form one cluster during a rolling upgrade.
@@ -41,7 +42,8 @@ pub fn build(paths: &Paths) -> Result<(), Failure> {
     images(paths)
 }
 
-/// Builds the images that the test of `helm upgrade` begins with, unless the cache has them, and links them in `bin/images/`. Skipped in a shallow clone.
+/// Builds the images that the test of `helm upgrade` begins with, unless the cache has them, and links them in
+/// `bin/images/`. Skipped in a shallow clone.
 pub fn images(paths: &Paths) -> Result<(), Failure> {
     if !is_available(paths) {
         return Ok(());
@@ -65,12 +67,14 @@ pub fn images(paths: &Paths) -> Result<(), Failure> {
     archives.into_iter().try_for_each(|file| run::link(&built.join(file), &paths.images(), file))
 }
 
-/// Builds the first release's binaries unless the cache has them. Links their directory as `bin/earlier`, and returns it.
+/// Builds the first release's binaries unless the cache has them. Links their directory as `bin/earlier`, and returns
+/// it.
 pub fn binaries(paths: &Paths) -> Result<PathBuf, Failure> {
     FIRST.ensure_built(paths)
 }
 
-/// Builds the previous release's binaries unless the cache has them, and links their directory as `bin/previous`. Skipped in a shallow clone.
+/// Builds the previous release's binaries unless the cache has them, and links their directory as `bin/previous`.
+/// Skipped in a shallow clone.
 pub fn previous(paths: &Paths) -> Result<(), Failure> {
     if is_available(paths) {
         PREVIOUS.ensure_built(paths)?;

@@ -1,8 +1,8 @@
-//! Builds archives of the container images for the Kubernetes test cluster, which has no registry: our own images and those
-//! of third-party tools.
+//! Builds archives of the container images for the Kubernetes test cluster, which has no registry: our own images and
+//! those of third-party tools.
 //!
-//! An archive is cached in a directory named by the hash of everything that affects the image, and `bin/images/` links to
-//! it.
+//! An archive is cached in a directory named by the hash of everything that affects the image, and `bin/images/` links
+//! to it.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -80,15 +80,17 @@ fn build_group(paths: &Paths, group: &Group) -> Result<PathBuf, Failure> {
         clear(&staging)?;
         match std::fs::rename(&staging, &dir) {
             // Another run may have finished the same build first.
-            Err(_) if dir.is_dir() => std::fs::remove_dir_all(&staging)
-                .map_err(Failure::io(format!("removing {}", staging.display())))?,
+            Err(_) if dir.is_dir() => {
+                std::fs::remove_dir_all(&staging).map_err(Failure::io(format!("removing {}", staging.display())))?
+            }
             renamed => renamed.map_err(Failure::io(format!("renaming {}", staging.display())))?,
         }
     }
     Ok(dir)
 }
 
-/// Builds one target of a Dockerfile from the directory `context` in `staging`. Writes it to `IMAGE.tar` there, which containerd can import.
+/// Builds one target of a Dockerfile from the directory `context` in `staging`. Writes it to `IMAGE.tar` there, which
+/// containerd can import.
 pub fn archive(paths: &Paths, dockerfile: &Path, target: &str, image: &str, staging: &Path) -> Result<(), Failure> {
     let buildah = || {
         // The build has its own storage: it leaves nothing in the system's storage, and parallel builds don't wait for

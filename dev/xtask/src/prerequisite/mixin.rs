@@ -1,15 +1,16 @@
 //! Renders etcd's alerting rules and dashboard, and provides promtool, which evaluates the rules.
 //!
-//! The files are rendered on every run, which takes less than a second, from the same etcd module as the tests' tools. promtool is
-//! extracted from Debian's package: building it from its module takes minutes, and installing the package would start a Prometheus server.
+//! The files are rendered on every run, which takes less than a second, from the same etcd module as the tests' tools.
+//! promtool is extracted from Debian's package: building it from its module takes minutes, and installing the package
+//! would start a Prometheus server.
 
 use std::path::{Path, PathBuf};
 
 use crate::paths::Paths;
 use crate::run::{self, Failure};
 
-/// Fields of the mixin, each with the file that it is written to. The dashboard is the older one (`grafana7x`): it has all queries of the
-/// newer one and needs no library.
+/// Fields of the mixin, each with the file that it is written to. The dashboard is the older one (`grafana7x`): it has
+/// all queries of the newer one and needs no library.
 const PARTS: [(&str, &str); 2] =
     [("prometheusAlerts", "etcd-rules.json"), ("grafanaDashboards", "etcd-dashboard.json")];
 
@@ -37,7 +38,8 @@ fn module(paths: &Paths) -> Result<PathBuf, Failure> {
     dir.map(PathBuf::from).ok_or_else(|| Failure(format!("go reports no directory for etcd's module: {stdout}")))
 }
 
-/// Returns the path of the promtool in `PATH`. If there is no such binary, returns the one in the cache, which is extracted if missing.
+/// Returns the path of the promtool in `PATH`. If there is no such binary, returns the one in the cache, which is
+/// extracted if missing.
 fn promtool(paths: &Paths) -> Result<PathBuf, Failure> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     if let Some(own) = std::env::split_paths(&path).map(|dir| dir.join("promtool")).find(|file| file.is_file()) {
@@ -55,7 +57,8 @@ fn promtool(paths: &Paths) -> Result<PathBuf, Failure> {
     Ok(file)
 }
 
-/// Downloads Debian's package `prometheus` and extracts it into a new directory inside `dir`. Returns the new directory.
+/// Downloads Debian's package `prometheus` and extracts it into a new directory inside `dir`. Returns the new
+/// directory.
 fn unpack(paths: &Paths, dir: &Path) -> Result<PathBuf, Failure> {
     let unpacked = dir.join(format!("{}.unfinished", std::process::id()));
     std::fs::create_dir_all(&unpacked).map_err(Failure::io(format!("creating {}", unpacked.display())))?;

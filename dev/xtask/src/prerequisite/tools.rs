@@ -1,7 +1,8 @@
 //! Builds the third-party tools of the tests from pinned Go modules.
 //!
-//! The modules are in `e2e/tools/`. All tools that use client-go share the module `kubernetes`, so Go compiles that library once. A
-//! build is cached in a directory named by the hash of the module's files and the build options, and `bin/tools/` links to it.
+//! The modules are in `e2e/tools/`. All tools that use client-go share the module `kubernetes`, so Go compiles that
+//! library once. A build is cached in a directory named by the hash of the module's files and the build options, and
+//! `bin/tools/` links to it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,7 +22,8 @@ struct Group {
     tools: &'static [(&'static str, &'static str)],
 }
 
-/// Options for Go's linker. Without a version, Kubernetes reports a placeholder that kubectl refuses. Other tools ignore it.
+/// Options for Go's linker. Without a version, Kubernetes reports a placeholder that kubectl refuses. Other tools
+/// ignore it.
 const LDFLAGS: &str = "-s -w -X k8s.io/component-base/version.gitVersion=v1.37.3";
 
 /// All groups in the order in which they are built, the quickest first.
@@ -117,9 +119,11 @@ fn build_group(paths: &Paths, group: &Group) -> Result<PathBuf, Failure> {
     Ok(dir)
 }
 
-/// Returns the command `go build` without its package. All builds have the same settings, so that Go compiles a package only once.
+/// Returns the command `go build` without its package. All builds have the same settings, so that Go compiles a package
+/// only once.
 pub fn go_build(paths: &Paths, binary: &Path) -> Command {
-    // The compiler takes less time if it writes no debug information and collects its garbage less often. The code is the same.
+    // The compiler takes less time if it writes no debug information and collects its garbage less often. The code is
+    // the same.
     let options = ["build", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false"];
     let mut command = run::command(paths, "go", &options);
     command.arg(format!("-ldflags={LDFLAGS}")).arg("-o").arg(binary).env("CGO_ENABLED", "0").env("GOGC", "400");

@@ -4,12 +4,13 @@ use std::path::Path;
 use std::process::Command;
 
 use super::Release;
+use crate::arch::Arch;
 use crate::files;
 use crate::paths::Paths;
-use crate::arch::Arch;
 use crate::run::{self, Failure};
 
-/// Builds the archive of the server and its tools. As in etcd's archives, they are in one directory with the archive's name.
+/// Builds the archive of the server and its tools. As in etcd's archives, they are in one directory with the archive's
+/// name.
 pub(super) fn server(
     paths: &Paths,
     release: &Release,

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::{Release, image, archive};
+use super::{Release, archive, image};
 use crate::files;
 use crate::paths::Paths;
 use crate::prerequisite::tools;
@@ -57,7 +57,8 @@ fn bundle_files(paths: &Paths, release: &Release, chart: &[Value]) -> Result<Vec
         if object["kind"] != "PodDisruptionBudget" {
             return Err(Failure(format!("the chart has a {}, which the bundle can't contain", object["kind"])));
         }
-        bundle.push((format!("manifests/{PACKAGE}.poddisruptionbudget.yaml"), to_yaml(&strip_install_metadata(object))?));
+        bundle
+            .push((format!("manifests/{PACKAGE}.poddisruptionbudget.yaml"), to_yaml(&strip_install_metadata(object))?));
     }
     let version = service_version(paths, release, chart, &crds)?;
     bundle.push((format!("manifests/{PACKAGE}.clusterserviceversion.yaml"), to_yaml(&version)?));
@@ -258,8 +259,12 @@ spec:
         let deployment = &install["deployments"][0];
         assert_eq!((&deployment["name"], &deployment["label"]), (&json!("quorate-operator"), &json!({"a": "b"})));
         assert_eq!(deployment["spec"]["template"]["metadata"]["labels"], json!({"a": "b"}));
-        let permissions = |resource: &str| json!([{"serviceAccountName": "robot", "rules": [{"resources": [resource]}]}]);
-        assert_eq!((&install["clusterPermissions"], &install["permissions"]), (&permissions("pods"), &permissions("leases")));
+        let permissions =
+            |resource: &str| json!([{"serviceAccountName": "robot", "rules": [{"resources": [resource]}]}]);
+        assert_eq!(
+            (&install["clusterPermissions"], &install["permissions"]),
+            (&permissions("pods"), &permissions("leases"))
+        );
         assert_eq!(
             file("poddisruptionbudget.yaml")["metadata"],
             json!({"name": "quorate-operator", "labels": {"a": "b"}})

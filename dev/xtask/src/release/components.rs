@@ -48,7 +48,8 @@ pub(super) fn find(paths: &Paths) -> Result<Vec<Component>, Failure> {
     Ok(components)
 }
 
-/// Returns the third-party crates that the binaries contain. Macros and build scripts run only while the binaries are compiled.
+/// Returns the third-party crates that the binaries contain. Macros and build scripts run only while the binaries are
+/// compiled.
 fn crates(metadata: &Value) -> Vec<Component> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -205,7 +206,8 @@ mod tests {
             let (licence, url) = ("MIT".to_owned(), String::new());
             Component { name: name.to_owned(), version: "1".to_owned(), licence, url, source: Some(source) }
         };
-        let output = licences(&[component("a", "free\n"), component("b", "free\r\n"), component("c", "other")]).unwrap();
+        let output =
+            licences(&[component("a", "free\n"), component("b", "free\r\n"), component("c", "other")]).unwrap();
         assert!(output.starts_with("a 1 (MIT)\nb 1 (MIT)\n\nfree\n"), "{output}");
         assert!(output.contains("c 1 (MIT)\n\nother") && !output.contains("no licence"), "{output}");
     }

@@ -4,9 +4,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use super::Release;
+use crate::arch::Arch;
 use crate::files;
 use crate::paths::Paths;
-use crate::arch::Arch;
 use crate::run::{self, Failure};
 
 const BINARIES: [&str; 4] = ["etcd", "etcdctl", "etcdutl", "quorate-backup"];

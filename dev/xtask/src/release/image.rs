@@ -6,9 +6,9 @@ use std::process::Command;
 use serde_json::Value;
 
 use super::{Release, archive};
+use crate::arch::Arch;
 use crate::files;
 use crate::paths::Paths;
-use crate::arch::Arch;
 use crate::run::{self, Failure};
 
 /// Version of etcd that the server implements. The operator uses it as an image tag.
@@ -17,7 +17,8 @@ const ETCD_VERSION: &str = "3.7.3";
 const NAME: &str = "io.containerd.image.name";
 const REFERENCE: &str = "org.opencontainers.image.ref.name";
 
-/// Returns the targets in the Dockerfile, each with the names of its image. The charts and the operator use these names.
+/// Returns the targets in the Dockerfile, each with the names of its image. The charts and the operator use these
+/// names.
 pub(super) fn images(release: &Release) -> [(&'static str, Vec<String>); 2] {
     let tagged = |image: &str, version: &str| format!("ghcr.io/quorate/{image}:v{version}");
     [

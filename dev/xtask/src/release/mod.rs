@@ -1,28 +1,28 @@
 //! Builds the files of a release in `bin/release/`. `docs/releases.md` lists them.
 //!
-//! Every file depends only on the commit and on the versions of compilers and packers: all times are the commit's, lists are sorted, and
-//! owners and permissions are fixed. Builds are therefore reproducible.
+//! Every file depends only on the commit and on the versions of compilers and packers: all times are the commit's,
+//! lists are sorted, and owners and permissions are fixed. Builds are therefore reproducible.
 //!
 //! - [`archive`]: the archives of binaries. [`debian`]: the packages. [`image`]: the container images. [`chart`]: the Helm charts.
 //! - [`bundle`]: the operator for the Operator Lifecycle Manager.
 //! - [`components`]: the list of all components and their licences. [`notes`]: the release notes.
 
+mod archive;
 mod bundle;
 mod chart;
 mod components;
 mod debian;
 mod image;
 mod notes;
-mod archive;
 
 use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
+use crate::arch::Arch;
 use crate::build::{self, Build};
 use crate::files;
 use crate::paths::Paths;
-use crate::arch::Arch;
 use crate::run::{self, Failure};
 
 /// Metadata shared by all release artifacts.

@@ -6,10 +6,10 @@ use std::process::Command;
 use clap::ValueEnum;
 
 use super::needs;
+use crate::arch::{self, Arch};
 use crate::build::{self, Build};
 use crate::paths::Paths;
 use crate::prerequisite::{azurite, clients, debian, earlier, images, schemathesis, tools};
-use crate::arch::{self, Arch};
 use crate::release;
 use crate::run::Failure;
 
@@ -19,9 +19,11 @@ pub enum Group {
     InProcess,
     /// Simulated clusters.
     Simulation,
-    /// The quick tests of the e2e suites `server` and `compat` that any user can run. They need our binaries and etcd's.
+    /// The quick tests of the e2e suites `server` and `compat` that any user can run. They need our binaries and
+    /// etcd's.
     ProcessesBasic,
-    /// The other tests of these suites, and the ignored unit tests. They are slow, or need root, a browser or other tools.
+    /// The other tests of these suites, and the ignored unit tests. They are slow, or need root, a browser or other
+    /// tools.
     ProcessesExtra,
     /// Both `processes-basic` and `processes-extra`.
     Processes,
@@ -29,7 +31,8 @@ pub enum Group {
     Kubernetes,
     /// The e2e suite `install`, on packages of the development binaries.
     Install,
-    /// The e2e suites `install` and `release`, on a real release for all architectures. It compiles for more than an hour.
+    /// The e2e suites `install` and `release`, on a real release for all architectures. It compiles for more than an
+    /// hour.
     Release,
     /// The transcripts of the e2e suite `compat`, with release binaries for the other architecture.
     Emulated,

@@ -20,11 +20,13 @@ use crate::paths::Paths;
 use crate::prerequisite::cargo_tool;
 use crate::run::{self, Failure};
 
-/// Runs the groups, or those of `make test` if `groups` is empty. Fails if a test failed or no test ran. In CI, a skipped test fails too.
+/// Runs the groups, or those of `make test` if `groups` is empty. Fails if a test failed or no test ran. In CI, a
+/// skipped test fails too.
 pub fn run(paths: &Paths, groups: &[Group]) -> Result<(), Failure> {
     let groups = if groups.is_empty() { &Group::FIRST_TIER } else { groups };
     let nextest = cargo_tool::nextest(paths)?;
-    // Tests on real processes often wait. Simulations never wait and have no time limit, so they use the CPUs meanwhile.
+    // Tests on real processes often wait. Simulations never wait and have no time limit, so they use the CPUs
+    // meanwhile.
     let (background, foreground): (Vec<_>, Vec<_>) =
         groups.iter().flat_map(Group::parts).partition(|group| **group == Group::Simulation);
     let (mut report, simulated) = thread::scope(|scope| {
@@ -84,7 +86,8 @@ fn command(paths: &Paths, binary: &Path, group: Group) -> Command {
         // Each test starts up to three members, so three tests keep two CPUs busy. The basic ones wait more.
         let at_once = if group == Group::ProcessesBasic { "4" } else { "3" };
         nextest.arg("--test-threads").arg(std::env::var("QUORATE_E2E_AT_ONCE").unwrap_or_else(|_| at_once.to_owned()));
-        // A failed test reports its error and the logs of its processes. A backtrace would add a hundred stack frames of tokio.
+        // A failed test reports its error and the logs of its processes. A backtrace would add a hundred stack frames
+        // of tokio.
         nextest.env("RUST_BACKTRACE", "0");
     }
     nextest

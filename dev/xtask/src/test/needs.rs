@@ -1,5 +1,5 @@
-//! Tests with prerequisites have an attribute such as `#[ignore = "needs root, ipv6"]`, so a plain `cargo test` reports them as ignored.
-//! `make` runs those whose prerequisites this machine has.
+//! Tests with prerequisites have an attribute such as `#[ignore = "needs root, ipv6"]`, so a plain `cargo test` reports
+//! them as ignored. `make` runs those whose prerequisites this machine has.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

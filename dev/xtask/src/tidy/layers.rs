@@ -16,7 +16,7 @@ struct Crate {
 const SERVER: Crate = Crate {
     sources: "server/src/",
     modules: &[("bootstrap", &[]), ("recovery", &["bootstrap"]), ("node", &[])],
-    wiring: &["node", "program", "main", "lib"],
+    wiring: &["node", "subcommand", "main", "lib"],
     shared: &[],
 };
 

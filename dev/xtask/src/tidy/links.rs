@@ -9,8 +9,7 @@ const EXEMPT_DIR: &str = "dev/xtask/";
 
 pub(super) fn check(files: &[File], violations: &mut Vec<String>) {
     let pages = files.iter().filter(|file| is_page(file));
-    let pages: BTreeMap<&str, BTreeSet<String>> =
-        pages.map(|page| (page.path.as_str(), anchors(&page.text))).collect();
+    let pages: BTreeMap<&str, BTreeSet<String>> = pages.map(|page| (page.path.as_str(), anchors(&page.text))).collect();
     for file in files.iter().filter(|file| !file.path.starts_with(EXEMPT_DIR)) {
         for (number, line) in (1..).zip(file.text.lines()) {
             let targets = if is_page(file) { links(&file.path, line) } else { mentions(line) };

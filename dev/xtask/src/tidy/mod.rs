@@ -8,9 +8,9 @@
 //! - [`mutants`]: mutants that no longer apply to the source.
 
 mod crates;
+mod layers;
 mod links;
 mod name;
-mod layers;
 mod text;
 
 use std::path::Path;

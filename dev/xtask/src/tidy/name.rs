@@ -14,7 +14,8 @@ pub(super) fn check(file: &File, violations: &mut Vec<String>) {
         return;
     }
     if ["_test.rs", "/tests.rs", "/src/tests/"].iter().any(|name| file.path.contains(name)) {
-        violations.push(format!("{}: put unit tests into `mod tests` at the end of the file that they test", file.path));
+        violations
+            .push(format!("{}: put unit tests into `mod tests` at the end of the file that they test", file.path));
     }
     for part in file.path.trim_end_matches(".rs").split('/') {
         if FORBIDDEN.contains(&part) {

@@ -8,8 +8,8 @@ const LINES_LIMIT: usize = 700;
 /// Markers of unfinished work. Each is written in two halves, so that this file doesn't contain it.
 const UNFINISHED: [(&str, &str); 5] =
     [("to", "do!("), ("unimple", "mented!("), ("TO", "DO"), ("FIX", "ME"), ("#[ig", "nore]")];
-/// Directories that exist only on one person's machine, such as home directories. Each is written in two halves, so that this
-/// file doesn't contain it.
+/// Directories that exist only on one person's machine, such as home directories. Each is written in two halves, so
+/// that this file doesn't contain it.
 const MACHINE_PATHS: [(&str, &str); 4] = [("/ro", "ot/"), ("/ho", "me/"), ("/Us", "ers/"), ("/wo", "rk/")];
 
 pub(super) fn check(file: &File, violations: &mut Vec<String>) {
@@ -20,7 +20,8 @@ pub(super) fn check(file: &File, violations: &mut Vec<String>) {
     }
     let is_module_root = ["/mod.rs", "/lib.rs"].iter().any(|name| file.path.ends_with(name));
     if is_module_root && !file.text.starts_with("//!") {
-        violations.push(format!("{}: begin the file with a comment (`//!`) that says what the module is for", file.path));
+        violations
+            .push(format!("{}: begin the file with a comment (`//!`) that says what the module is for", file.path));
     }
     for (number, line) in (1..).zip(file.text.lines()) {
         if let Some((one, two)) = found(line, &UNFINISHED).filter(|_| is_rust) {
@@ -39,8 +40,8 @@ fn found<'a>(line: &str, forbidden: &'a [(&'a str, &'a str)]) -> Option<&'a (&'a
     })
 }
 
-/// Returns whether the match is part of a longer path, such as `network/` or `docs/home/`. An absolute path starts at the
-/// start of a word.
+/// Returns whether the match is part of a longer path, such as `network/` or `docs/home/`. An absolute path starts at
+/// the start of a word.
 fn continues_a_word(line: &str, at: usize, one: &str) -> bool {
     one.starts_with('/')
         && line[..at].ends_with(|c: char| c.is_alphanumeric() || matches!(c, '.' | '_' | '-' | '}' | ')'))

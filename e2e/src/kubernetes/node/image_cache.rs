@@ -10,8 +10,8 @@ use crate::Error;
 use crate::binaries::images_dir;
 use crate::kubernetes::sandbox::run;
 
-/// Shell script that locks the entry `$1` against other tests, and defines `copy`. containerd never changes a layer, so hard links will do
-/// within one file system. It changes its databases in place.
+/// Shell script that locks the entry `$1` against other tests, and defines `copy`. containerd never changes a layer, so
+/// hard links will do within one file system. It changes its databases in place.
 const PRELUDE: &str = r#"
 mkdir -p "$1"
 exec 9<"$1"
@@ -42,10 +42,7 @@ impl Entry {
             (stamp.map_err(Error::io(format!("reading {}", archive.display())))?, image.aliases()).hash(&mut hash);
         }
         let names: Vec<String> = images.iter().map(|image| format!("{image:?}")).collect();
-        Ok(Entry {
-            dir: images_dir().join("imported").join(names.join("+")),
-            version: format!("{:x}", hash.finish()),
-        })
+        Ok(Entry { dir: images_dir().join("imported").join(names.join("+")), version: format!("{:x}", hash.finish()) })
     }
 
     /// Creates containerd's directory `root` with the images. Returns false if the cache lacks them.

@@ -14,8 +14,8 @@ use std::time::Duration;
 use image::Image;
 
 use super::credentials::{Credentials, User, write};
-use super::network::{self, IpStack, IpFamily};
-use super::sandbox::{self, SandboxKind, Sandbox, run};
+use super::network::{self, IpFamily, IpStack};
+use super::sandbox::{self, Sandbox, SandboxKind, run};
 use crate::Error;
 use crate::binaries::tool;
 use crate::process::Process;
@@ -23,8 +23,8 @@ use crate::wait::{self, Check};
 
 const CONTAINERD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Shell script that prepares the machine. It gives the machine its own disk for containers and volumes, its own directory for logs, and a
-/// `/run` that is empty after each start.
+/// Shell script that prepares the machine. It gives the machine its own disk for containers and volumes, its own
+/// directory for logs, and a `/run` that is empty after each start.
 const SETUP_SCRIPT: &str = r#"
 ip link set lo up
 mount --bind "$1" /var/lib
@@ -38,16 +38,17 @@ for setting in vm/overcommit_memory=1 kernel/panic=10 kernel/panic_on_oops=1; do
 done
 "#;
 
-/// Shell script that stands in for `ip6tables-restore`. kube-router 2.1.0 gives sets of IPv6 addresses names with the prefix `inet6:`, but
-/// leaves it out in its rules (cloudnativelabs/kube-router#1653), and then enforces nothing. The script is in the first directory of `PATH`, the
-/// real binary in another one.
+/// Shell script that stands in for `ip6tables-restore`. kube-router 2.1.0 gives sets of IPv6 addresses names with the
+/// prefix `inet6:`, but leaves it out in its rules (cloudnativelabs/kube-router#1653), and then enforces nothing. The
+/// script is in the first directory of `PATH`, the real binary in another one.
 const IP6TABLES_RESTORE_SHIM: &str = r#"#!/bin/sh
 PATH=${PATH#*:}
 sed 's/--match-set KUBE/--match-set inet6:KUBE/g' | ip6tables-restore "$@"
 "#;
 
-/// Shell script that stands in for `ipset`, and hides the existing sets. For each IP version, kube-router 2.1.0 reads all sets, changes those of
-/// that version, and writes all of them back. In half of all cases, it would undo the changes of the other version.
+/// Shell script that stands in for `ipset`, and hides the existing sets. For each IP version, kube-router 2.1.0 reads
+/// all sets, changes those of that version, and writes all of them back. In half of all cases, it would undo the
+/// changes of the other version.
 const IPSET_SHIM: &str = r#"#!/bin/sh
 PATH=${PATH#*:}
 [ "$1" = save ] || exec ipset "$@"
@@ -77,13 +78,7 @@ struct Machine {
 
 impl Node {
     /// Prepares node `number` of `count`, counted from 1. Starts nothing.
-    pub(super) fn prepare(
-        number: usize,
-        count: usize,
-        stack: IpStack,
-        dir: &Path,
-        logs: &Path,
-    ) -> Result<Node, Error> {
+    pub(super) fn prepare(number: usize, count: usize, stack: IpStack, dir: &Path, logs: &Path) -> Result<Node, Error> {
         let name = name(number);
         // cgroups are shared with other tests on this machine. The directory's name is unique.
         let unique = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -149,7 +144,8 @@ impl Node {
         command.arg("--config").arg(self.dir.join("containerd.toml"));
         let name = format!("containerd of {}", self.name());
         let mut containerd = Process::start(&name, command, &self.logs.join("containerd.log"))?;
-        // The socket is visible only in the machine's mounts, which can be reached through the holder's directory in `/proc`.
+        // The socket is visible only in the machine's mounts, which can be reached through the holder's directory in
+        // `/proc`.
         let socket = format!("/proc/{}/root{}", sandbox.pid().as_raw_nonzero(), settings::CONTAINERD_SOCKET);
         wait::until(&format!("the socket of {name}"), CONTAINERD_TIMEOUT, async || {
             containerd.check_running()?;
@@ -288,7 +284,8 @@ impl Node {
     }
 }
 
-/// Returns the command for a kube-proxy that makes Services reachable in the sandbox's network. The kube-proxy acts as node `number`.
+/// Returns the command for a kube-proxy that makes Services reachable in the sandbox's network. The kube-proxy acts as
+/// node `number`.
 pub(super) fn proxy(sandbox: &Sandbox, credentials: &Credentials, number: usize) -> Result<Command, Error> {
     run(shell(sandbox, &drop_untranslated_script(credentials.stack)))?;
     let mut command = sandbox.command_inside(tool("kube-proxy")?);
@@ -302,9 +299,9 @@ pub(super) fn proxy(sandbox: &Sandbox, credentials: &Credentials, number: usize)
     Ok(command)
 }
 
-/// Returns a script that drops packets to a Service if kube-proxy's rules haven't translated their address. kube-proxy writes its tables
-/// one after another. A connection that starts in between would otherwise fail, and so would every later connection from the same port. If
-/// the packet is dropped, the client sends it again after a second.
+/// Returns a script that drops packets to a Service if kube-proxy's rules haven't translated their address. kube-proxy
+/// writes its tables one after another. A connection that starts in between would otherwise fail, and so would every
+/// later connection from the same port. If the packet is dropped, the client sends it again after a second.
 fn drop_untranslated_script(stack: IpStack) -> String {
     let mut script = String::new();
     for (version, chain) in stack.versions().iter().flat_map(|version| [(version, "OUTPUT"), (version, "FORWARD")]) {

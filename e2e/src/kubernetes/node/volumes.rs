@@ -104,7 +104,9 @@ async fn provision(api: &Api, nodes: &[(String, PathBuf)], pvc: &Value) -> Resul
             "nodeAffinity": {"required": {"nodeSelectorTerms": here}}}});
     match api.call(Method::POST, VOLUMES, Some(&volume)).await? {
         (201 | 409, _) => Ok(()),
-        (code, response) => Err(Error::Unexpected { what: format!("creating {name}"), detail: format!("{code} {response}") }),
+        (code, response) => {
+            Err(Error::Unexpected { what: format!("creating {name}"), detail: format!("{code} {response}") })
+        }
     }
 }
 

@@ -127,11 +127,17 @@ async fn check_name_limit(recorder: &mut Recorder) {
     for (bytes, expected) in [(32_768, "ok"), (32_769, refused)] {
         let name = "n".repeat(bytes);
         let role = pb::AuthRoleAddRequest { name: name.clone() };
-        recorder.call_quorate_only("etcdserverpb.Auth/RoleAdd", &format!("a name of {bytes} bytes"), role, expected).await;
+        recorder
+            .call_quorate_only("etcdserverpb.Auth/RoleAdd", &format!("a name of {bytes} bytes"), role, expected)
+            .await;
         let user = pb::AuthUserAddRequest { name, password: "p".to_owned(), ..Default::default() };
-        recorder.call_quorate_only("etcdserverpb.Auth/UserAdd", &format!("a name of {bytes} bytes"), user, expected).await;
+        recorder
+            .call_quorate_only("etcdserverpb.Auth/UserAdd", &format!("a name of {bytes} bytes"), user, expected)
+            .await;
     }
-    recorder.call_quorate_only("etcdserverpb.Maintenance/Snapshot", "with long names", pb::SnapshotRequest {}, "ok").await;
+    recorder
+        .call_quorate_only("etcdserverpb.Maintenance/Snapshot", "with long names", pb::SnapshotRequest {}, "ok")
+        .await;
 }
 
 async fn send_cases(recorder: &mut Recorder) {

@@ -112,7 +112,8 @@ async fn send_maintenance_cases(recorder: &mut Recorder) {
     // This request makes etcd panic.
     let request = pb::AlarmRequest { action: UNKNOWN_ENUM_VALUE, ..Default::default() };
     recorder.call_quorate_only("etcdserverpb.Maintenance/Alarm", "an unknown action", request, "ok").await;
-    for (action, version) in [(UNKNOWN_ENUM_VALUE, "3.6.0"), (0, ""), (0, "3"), (1, "3.6.0.0"), (1, "3.99.0"), (2, "")] {
+    for (action, version) in [(UNKNOWN_ENUM_VALUE, "3.6.0"), (0, ""), (0, "3"), (1, "3.6.0.0"), (1, "3.99.0"), (2, "")]
+    {
         let request = pb::DowngradeRequest { action, version: version.to_owned() };
         recorder.call("etcdserverpb.Maintenance/Downgrade", &format!("{action} {version:?}"), request).await;
     }

@@ -120,7 +120,10 @@ async fn send_cases(recorder: &mut Recorder) {
     recorder.send(PUT, "a key", &[], frame(0, &bytes_field(1, b"k"))).await;
     if recorder.flavour == Flavour::Quorate {
         // etcd never responds to an RPC without a message, and accepts transactions nested up to 10,000 deep.
-        assert_eq!(format_result(recorder.wire.call(RANGE, &[], Vec::new()).await), "Internal: Missing request message.");
+        assert_eq!(
+            format_result(recorder.wire.call(RANGE, &[], Vec::new()).await),
+            "Internal: Missing request message."
+        );
         let deep = recorder.wire.call(TXN, &[], frame(0, &nested_txn(100_000))).await;
         assert_eq!(format_result(deep), "InvalidArgument: etcdserver: too many operations in txn request");
     }

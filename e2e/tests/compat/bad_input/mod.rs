@@ -3,14 +3,14 @@
 
 mod auth;
 mod certificates;
+mod jwt;
 mod kv;
+mod locks;
 mod members;
 mod messages;
 mod metadata;
-mod locks;
-mod jwt;
-mod streams;
 mod raw_client;
+mod streams;
 
 use std::fmt::Write as _;
 

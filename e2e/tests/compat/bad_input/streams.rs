@@ -40,7 +40,10 @@ fn watches() -> Vec<(&'static str, Vec<Option<RequestUnion>>)> {
         ("a future revision", vec![from(i64::MAX)]),
         ("the same id twice", vec![with_id(5), with_id(5)]),
         ("negative ids", vec![with_id(-1), with_id(-2), with_id(i64::MIN)]),
-        ("an id that was given", vec![create(for_key("k")), create(for_key("k")), with_id(1), with_id(2), create(for_key("k"))]),
+        (
+            "an id that was given",
+            vec![create(for_key("k")), create(for_key("k")), with_id(1), with_id(2), create(for_key("k"))],
+        ),
         ("unknown filters", vec![filtered(vec![UNKNOWN_ENUM_VALUE, -1])]),
         ("every filter twice", vec![filtered(vec![0, 1, 0, 1])]),
         ("100,000 filters", vec![filtered(vec![0; 100_000])]),

@@ -3,7 +3,7 @@
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::transcript::{Step, with_prompts, difference, record, step, with_stdin};
+use quorate_e2e::transcript::{Step, difference, record, step, with_prompts, with_stdin};
 
 /// Servers on which our etcdctl runs. The expected output comes from upstream's etcdctl on upstream's server.
 const SERVERS: [Flavour; 2] = [Flavour::Upstream, Flavour::Quorate];

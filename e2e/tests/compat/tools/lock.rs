@@ -1,4 +1,5 @@
-//! Compares `lock` and `elect` of our etcdctl and upstream's on both servers: output, exit codes, and the keys that remain.
+//! Compares `lock` and `elect` of our etcdctl and upstream's on both servers: output, exit codes, and the keys that
+//! remain.
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt;

@@ -35,7 +35,8 @@ fn assert_fails(output: &Output, reason: &str) {
     assert!(output.code == 1 && output.stderr.contains(reason), "{output:?}");
 }
 
-/// Returns a running member whose WAL can't rebuild its store, because it was restored from a snapshot. It has one more key than the snapshot.
+/// Returns a running member whose WAL can't rebuild its store, because it was restored from a snapshot. It has one more
+/// key than the snapshot.
 async fn restored_member(wal_dir: Option<&Path>) -> Cluster {
     let source = Cluster::single(Flavour::Quorate).await.unwrap();
     let mut client = source.client().await.unwrap();
@@ -66,8 +67,8 @@ async fn restored_member(wal_dir: Option<&Path>) -> Cluster {
     cluster
 }
 
-/// Kills a member from [`restored_member`], so that its last key is only in the WAL. Returns it with its data directory and a
-/// path for the repaired copy.
+/// Kills a member from [`restored_member`], so that its last key is only in the WAL. Returns it with its data directory
+/// and a path for the repaired copy.
 async fn crashed_member() -> (Cluster, PathBuf, PathBuf) {
     let mut cluster = restored_member(None).await;
     cluster.member(0).kill().unwrap();
@@ -170,7 +171,8 @@ async fn repair_leaves_source_data_dir_and_wal_dir_unchanged() {
     let before = [files(&data_dir), files(wal_dir.path())];
     let message = repair(&data_dir, &cluster.dir().join("partial"), &[]).await.success().unwrap();
     assert!(message.contains("the copy has no WAL"), "{message}");
-    let message = repair(&data_dir, &repaired_dir, &["--wal-dir", wal_dir.path().to_str().unwrap()]).await.success().unwrap();
+    let message =
+        repair(&data_dir, &repaired_dir, &["--wal-dir", wal_dir.path().to_str().unwrap()]).await.success().unwrap();
     assert!(message.contains("without --wal-dir"), "{message}");
     cluster.member(0).flag("--wal-dir=");
     check_serves_all(&mut cluster, &repaired_dir).await;

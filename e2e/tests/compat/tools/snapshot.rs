@@ -122,12 +122,14 @@ async fn etcd_starts_on_data_dir_restored_by_quorate_etcdutl() {
 
 #[tokio::test]
 async fn restore_accepts_redundant_etcd_format_flag() {
-    check_restore_with(Flavour::Upstream, Flavour::Upstream, Flavour::Quorate, Flavour::Upstream, &["--etcd-format"]).await;
+    check_restore_with(Flavour::Upstream, Flavour::Upstream, Flavour::Quorate, Flavour::Upstream, &["--etcd-format"])
+        .await;
 }
 
 #[tokio::test]
 async fn quorate_starts_on_data_dir_restored_with_native_format() {
-    check_restore_with(Flavour::Upstream, Flavour::Upstream, Flavour::Quorate, Flavour::Quorate, &["--native-format"]).await;
+    check_restore_with(Flavour::Upstream, Flavour::Upstream, Flavour::Quorate, Flavour::Quorate, &["--native-format"])
+        .await;
 }
 
 #[tokio::test]
@@ -175,7 +177,10 @@ async fn snapshot_status_matches_upstream() {
             let upstream = Ctl::etcdutl(Flavour::Upstream).unwrap().run(&arguments).await.unwrap();
             let ours = Ctl::etcdutl(Flavour::under_test()).unwrap().run(&arguments).await.unwrap();
             let deprecated = Ctl::etcdctl(Flavour::under_test(), &[]).unwrap().run(&arguments).await.unwrap();
-            assert!(deprecated.stderr.starts_with("Deprecated: Use `etcdutl snapshot status` instead."), "{deprecated:?}");
+            assert!(
+                deprecated.stderr.starts_with("Deprecated: Use `etcdutl snapshot status` instead."),
+                "{deprecated:?}"
+            );
             for own in [ours, deprecated] {
                 let (stdout, code) = (&upstream.stdout, upstream.code);
                 assert_eq!((&own.stdout, own.code), (stdout, code), "a snapshot of {from} as {format}");

@@ -1,4 +1,5 @@
-//! Quotas and admission policies delay or change the pods that take backups. No backup may be lost or fail because of them.
+//! Quotas and admission policies delay or change the pods that take backups. No backup may be lost or fail because of
+//! them.
 
 use hyper::Method;
 use quorate_e2e::kubernetes::{Image, Kubernetes};
@@ -6,7 +7,7 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::support::namespace::{Namespace, condition, items, one_shot_schedule, text, backup_spec, merged};
+use crate::support::namespace::{Namespace, backup_spec, condition, items, merged, one_shot_schedule, text};
 
 const POLICIES: &str = "/apis/admissionregistration.k8s.io/v1";
 const SCHEDULE: &str = "etcdbackupschedules/nightly";

@@ -8,7 +8,7 @@ use quorate_e2e::kubernetes::{OperatorEnv, bucket};
 use quorate_e2e::wait::{self, Check};
 use serde_json::{Value, json};
 
-use crate::install::kstatus::{TERMINATING, KstatusChecker};
+use crate::install::kstatus::{KstatusChecker, TERMINATING};
 use crate::support::etcdctl::etcdctl;
 use crate::support::namespace::{resource, single_member_spec};
 use crate::support::store;
@@ -146,7 +146,10 @@ async fn check_invalid_then_valid_schedule(env: &OperatorEnv) {
     });
     apply(env, &schedule).await;
     let wrong = until(env, "an invalid schedule", "etcdbackupschedules/often", phase("Invalid")).await;
-    assert!(wrong["status"]["message"].as_str().unwrap().contains("is not a cron expression of five fields"), "{wrong:#}");
+    assert!(
+        wrong["status"]["message"].as_str().unwrap().contains("is not a cron expression of five fields"),
+        "{wrong:#}"
+    );
     schedule["spec"]["schedule"] = json!("* * * * *");
     apply(env, &schedule).await;
     let is_first = |schedule: &Value| schedule["status"]["successes"].as_i64() >= Some(1);
@@ -186,7 +189,11 @@ async fn check_restore_drill_cleanup(env: &OperatorEnv) {
     };
     until(env, "the deletion of restore drill clusters", "etcdclusters", has_no_drills).await;
     let pvcs = "/api/v1/namespaces/default/persistentvolumeclaims";
-    env.kubernetes.api().until("the deletion of restore drill PVCs", CONVERGE_TIMEOUT, pvcs, has_no_drills).await.unwrap();
+    env.kubernetes
+        .api()
+        .until("the deletion of restore drill PVCs", CONVERGE_TIMEOUT, pvcs, has_no_drills)
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
@@ -226,7 +233,10 @@ async fn in_place_restore_runs_only_after_cluster_id_is_confirmed() {
     apply(&env, &restore(json!("beef"))).await;
     let id = running["status"]["clusterId"].as_str().unwrap();
     let pending = until(&env, "a request for confirmation", "etcdrestores/back", phase("Pending")).await;
-    assert!(pending["status"]["message"].as_str().unwrap().contains(&format!("set spec.confirm to {id:?}")), "{pending:#}");
+    assert!(
+        pending["status"]["message"].as_str().unwrap().contains(&format!("set spec.confirm to {id:?}")),
+        "{pending:#}"
+    );
     assert_eq!(get(&env, "sample", "a").await, "new\n");
     apply(&env, &restore(json!(id))).await;
     env.kill().await.unwrap();
@@ -241,11 +251,8 @@ async fn in_place_restore_runs_only_after_cluster_id_is_confirmed() {
     assert_ne!(replaced["status"]["clusterId"], running["status"]["clusterId"]);
     assert_eq!(get(&env, "sample", "a").await, "old\n");
     // The old member's PVC is kept next to the new one.
-    let pvcs = env
-        .kubernetes
-        .kubectl(&["get", "pvc", "--selector=quorate.io/cluster=sample", "--output=name"])
-        .await
-        .unwrap();
+    let pvcs =
+        env.kubernetes.kubectl(&["get", "pvc", "--selector=quorate.io/cluster=sample", "--output=name"]).await.unwrap();
     assert_eq!(pvcs.success().unwrap().lines().count(), 2);
 
     // With `deletionPolicy: Delete`, deleting the resource also deletes the backup from the store.
@@ -328,7 +335,8 @@ async fn backups_complete_despite_killed_operator_and_workers() {
     };
     env.kubernetes.api().until("the exit of all backup pods", CONVERGE_TIMEOUT, &pods, ended).await.unwrap();
 
-    // A snapshot file that was copied to the store manually isn't listed as a backup, but a cluster can be created from it.
+    // A snapshot file that was copied to the store manually isn't listed as a backup, but a cluster can be created from
+    // it.
     let file = env.kubernetes.dir().join("monday.db").display().to_string();
     etcdctl(&env.kubernetes, "sample", "default", &["snapshot", "save", &file]).await;
     let copy = ["cp", &file, "store:/data/backups/monday.db", "--container=shell"];

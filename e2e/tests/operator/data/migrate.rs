@@ -113,13 +113,9 @@ async fn migration_from_etcd_under_load_loses_no_data() {
         assert_eq!(hash(&env, name, revision).await, [reported; 3], "{name} at {revision}");
     }
     env.wait_running("new", 3).await.unwrap();
-    let count = etcdctl(
-        &env.kubernetes,
-        "new",
-        "default",
-        &["get", "--prefix", "kept/", "--count-only", "--write-out=fields"],
-    )
-    .await;
+    let count =
+        etcdctl(&env.kubernetes, "new", "default", &["get", "--prefix", "kept/", "--count-only", "--write-out=fields"])
+            .await;
     assert!(count.contains(&format!("\"Count\" : {KEYS}")), "{count}");
     let newest =
         etcdctl(&env.kubernetes, "new", "default", &["get", &format!("live/{}", last % 1000), "--print-value-only"])

@@ -2,9 +2,9 @@
 
 pub(crate) mod admission;
 pub(crate) mod backup;
+pub(crate) mod migrate;
+pub(crate) mod permissions;
 pub(crate) mod pvc_deletion;
 pub(crate) mod recreate;
-pub(crate) mod velero;
-pub(crate) mod migrate;
 pub(crate) mod relocation;
-pub(crate) mod permissions;
+pub(crate) mod velero;

@@ -5,14 +5,12 @@ use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
 use quorate_e2e::kubernetes::{Kubernetes, bucket};
 use serde_json::{Value, json};
 
-use crate::support::namespace::{Namespace, items, single_member_spec, text, merged};
+use crate::support::namespace::{Namespace, items, merged, single_member_spec, text};
 
 const CLUSTER: &str = "etcdclusters/sample";
 const VOLUMES: &str = "/api/v1/persistentvolumes";
 
-pub async fn pvs_survive_cluster_deletion_but_not_namespace_deletion(
-    kubernetes: &Kubernetes,
-) {
+pub async fn pvs_survive_cluster_deletion_but_not_namespace_deletion(kubernetes: &Kubernetes) {
     let namespace = Namespace::create(kubernetes, "volumes").await;
     let before = namespace.cluster("sample", json!({"replicas": 3})).await;
     namespace.put("sample", "greeting", "hello").await;

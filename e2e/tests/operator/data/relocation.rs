@@ -1,5 +1,5 @@
-//! Restarts members and moves them to other nodes while users delete PVCs. No acknowledged write may be lost, and at the end no member
-//! may use a deleted PVC. The status must never give advice that could lose data.
+//! Restarts members and moves them to other nodes while users delete PVCs. No acknowledged write may be lost, and at
+//! the end no member may use a deleted PVC. The status must never give advice that could lose data.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use crate::data::pvc_deletion::{PVCS, PODS, delete_pvcs, any_terminating};
+use crate::data::pvc_deletion::{PODS, PVCS, any_terminating, delete_pvcs};
 use crate::support::writer::Writer;
 
 const CLUSTER: &str = "/apis/quorate.io/v1alpha1/namespaces/default/etcdclusters/sample";
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Watches the status of a cluster that has already served clients. Fails if the status reports that the cluster is forming, or gives advice
-/// that could lose data.
+/// Watches the status of a cluster that has already served clients. Fails if the status reports that the cluster is
+/// forming, or gives advice that could lose data.
 fn watch(env: &OperatorEnv) -> JoinHandle<()> {
     let api = env.kubernetes.api().clone();
     tokio::spawn(async move {
@@ -47,9 +47,7 @@ async fn restart(env: &OperatorEnv) {
 /// Waits until no PVC is being deleted and all members are ready.
 async fn wait_converged(env: &mut OperatorEnv, replicas: usize) -> Value {
     let all_stay = |pvcs: &Value| {
-        pvcs["items"]
-            .as_array()
-            .is_some_and(|all| all.iter().all(|one| one["metadata"]["deletionTimestamp"].is_null()))
+        pvcs["items"].as_array().is_some_and(|all| all.iter().all(|one| one["metadata"]["deletionTimestamp"].is_null()))
     };
     env.kubernetes.api().until("no terminating PVCs", 2 * CONVERGE_TIMEOUT, PVCS, all_stay).await.unwrap();
     env.wait_running("sample", replicas).await.unwrap()
@@ -60,8 +58,8 @@ fn nodes(cluster: &Value) -> Vec<String> {
     members.iter().map(|member| member["node"].as_str().unwrap().to_owned()).collect()
 }
 
-/// Moves members to another node, as docs/operator/operations.md describes: cordons the node and deletes the PVCs. Also restarts all
-/// members, and deletes the PVCs of members that join meanwhile.
+/// Moves members to another node, as docs/operator/operations.md describes: cordons the node and deletes the PVCs. Also
+/// restarts all members, and deletes the PVCs of members that join meanwhile.
 async fn move_and_restart(env: &mut OperatorEnv, replicas: usize) {
     let before = env.wait_running("sample", replicas).await.unwrap();
     let cordoned = nodes(&before).swap_remove(0);
@@ -93,8 +91,8 @@ async fn check_missing_image(env: &mut OperatorEnv) {
     env.wait_running("sample", 1).await.unwrap();
 }
 
-/// Forces a single member to a node that doesn't have its PV, and deletes its PVC. The member can't run there, but its data must not be
-/// lost.
+/// Forces a single member to a node that doesn't have its PV, and deletes its PVC. The member can't run there, but its
+/// data must not be lost.
 async fn schedule_away_from_pv(env: &mut OperatorEnv) {
     let here = nodes(&env.wait_running("sample", 1).await.unwrap()).swap_remove(0);
     let there = if here == "node-1" { "node-2" } else { "node-1" };

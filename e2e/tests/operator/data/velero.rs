@@ -136,7 +136,9 @@ pub async fn namespace_restore_keeps_data_and_backups(kubernetes: &Kubernetes) {
     let namespace = Namespace::create(kubernetes, "restored").await;
     let before = namespace.cluster("sample", json!({"replicas": 3})).await;
     namespace.put("sample", "a", "1").await;
-    namespace.add("EtcdBackupSchedule", "nightly", one_shot_schedule(json!({"retention": {"keepLast": 3}, "recorder": {}}))).await;
+    namespace
+        .add("EtcdBackupSchedule", "nightly", one_shot_schedule(json!({"retention": {"keepLast": 3}, "recorder": {}})))
+        .await;
     let first = namespace.last_success("nightly").await;
     for (key, backup) in [("b", "second"), ("c", "third")] {
         namespace.put("sample", key, "1").await;

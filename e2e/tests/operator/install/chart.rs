@@ -6,7 +6,7 @@ use std::process::Command;
 use hyper::Method;
 use quorate_e2e::binaries::{self, Flavour, tool};
 use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
-use quorate_e2e::kubernetes::{Image, Kubernetes, IpStack};
+use quorate_e2e::kubernetes::{Image, IpStack, Kubernetes};
 use serde_json::{Value, json};
 
 use crate::install::quickstart;
@@ -259,8 +259,8 @@ impl HelmEnv {
         self.install_operator_chart(&chart("quorate-operator"), images, &[command, release], namespace, values).await;
     }
 
-    /// Like [`HelmEnv::install_operator`], but with another chart, and other images of the operator and the members. `what`
-    /// is the command and the name of the release.
+    /// Like [`HelmEnv::install_operator`], but with another chart, and other images of the operator and the members.
+    /// `what` is the command and the name of the release.
     pub async fn install_operator_chart(
         &self,
         chart: &str,
@@ -415,7 +415,9 @@ async fn check_upgrade_updates_crd(env: &HelmEnv) {
     assert_eq!(columns(&after), columns(&before));
     // Helm doesn't wait for the second replica to terminate, and its log could vanish while it is read.
     let one = |list: &Value| list["items"].as_array().is_some_and(|pods| pods.len() == 1);
-    api.until("one pod of the operator", CONVERGE_TIMEOUT, "/api/v1/namespaces/quorate-system/pods", one).await.unwrap();
+    api.until("one pod of the operator", CONVERGE_TIMEOUT, "/api/v1/namespaces/quorate-system/pods", one)
+        .await
+        .unwrap();
 }
 
 async fn check_least_privilege(env: &HelmEnv) {

@@ -1,10 +1,10 @@
 //! Tests the charts, upgrades, and the tools that users run beside the operator.
 
 pub(crate) mod chart;
+pub(crate) mod kstatus;
 pub(crate) mod platforms;
 pub(crate) mod plugin;
 pub(crate) mod policies;
 pub(crate) mod quickstart;
 pub(crate) mod updates;
 pub(crate) mod upgrade;
-pub(crate) mod kstatus;

@@ -33,7 +33,8 @@ pub async fn back_up(env: &HelmEnv) -> String {
         is_true("BackedUp") && is_true("Recording")
     };
     let path = format!("{API}/etcdbackupschedules/nightly");
-    let schedule = env.kubernetes.api().until("a backup and its recorder", CONVERGE_TIMEOUT, &path, is_recorded).await.unwrap();
+    let schedule =
+        env.kubernetes.api().until("a backup and its recorder", CONVERGE_TIMEOUT, &path, is_recorded).await.unwrap();
     schedule["status"]["lastSuccess"]["name"].as_str().unwrap().to_owned()
 }
 
@@ -43,7 +44,11 @@ async fn restore(env: &HelmEnv, backup: &str) {
         "bootstrap": {"restore": {"backupName": backup}}});
     apply(env, "quorate.io/v1alpha1", "EtcdCluster", "copy", copy).await;
     let runs = |cluster: &Value| cluster["status"]["phase"] == "Running";
-    env.kubernetes.api().until("the restored copy", CONVERGE_TIMEOUT, &format!("{API}/etcdclusters/copy"), runs).await.unwrap();
+    env.kubernetes
+        .api()
+        .until("the restored copy", CONVERGE_TIMEOUT, &format!("{API}/etcdclusters/copy"), runs)
+        .await
+        .unwrap();
 }
 
 #[tokio::test]

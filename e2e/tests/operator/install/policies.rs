@@ -13,8 +13,8 @@ use crate::install::chart::HelmEnv;
 
 const NAMESPACE: &str = "prod";
 
-/// Reads a key from a pod with these labels and a valid client certificate. Returns the final phase of the pod. The network admits a new
-/// pod only after some seconds.
+/// Reads a key from a pod with these labels and a valid client certificate. Returns the final phase of the pod. The
+/// network admits a new pod only after some seconds.
 async fn read(env: &HelmEnv, name: &str, labels: Value, timeout_s: u32) -> Value {
     let certificate = ["--cacert=/tls/ca.crt", "--cert=/tls/tls.crt", "--key=/tls/tls.key"];
     let [dial, request] = ["dial", "command"].map(|what| format!("--{what}-timeout={timeout_s}s"));

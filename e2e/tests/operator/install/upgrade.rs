@@ -23,7 +23,8 @@ async fn pods(namespace: Namespace<'_>) -> BTreeSet<String> {
     items(&pods).iter().map(|pod| text(&pod["metadata"]["uid"]).to_owned()).collect()
 }
 
-/// Installs a release's operator, and a cluster with one key, a schedule and a recorder. Returns the name of the schedule's backup.
+/// Installs a release's operator, and a cluster with one key, a schedule and a recorder. Returns the name of the
+/// schedule's backup.
 async fn install(env: &HelmEnv, charts: &Path, images: [Image; 2]) -> String {
     let chart = |name: &str| charts.join(name).display().to_string();
     env.kubernetes.load(images[0]).await.unwrap();
@@ -36,7 +37,8 @@ async fn install(env: &HelmEnv, charts: &Path, images: [Image; 2]) -> String {
     back_up(env).await
 }
 
-/// Checks that the schedule takes another backup and records changes, and that a backup from before the upgrade can be restored.
+/// Checks that the schedule takes another backup and records changes, and that a backup from before the upgrade can be
+/// restored.
 async fn backups_work(namespace: Namespace<'_>, old: &str) {
     namespace.put("sample", "later", "too").await;
     // The schedule immediately catches up on the run that it missed at the last full minute.

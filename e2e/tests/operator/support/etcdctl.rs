@@ -30,7 +30,8 @@ pub async fn run(kubernetes: &Kubernetes, cluster: &str, namespace: &str, argume
     etcdctl.run(arguments).await.unwrap()
 }
 
-/// Returns etcdctl for the cluster's Service. Its timeouts are long, because the Service gets its endpoints after the status has changed.
+/// Returns etcdctl for the cluster's Service. Its timeouts are long, because the Service gets its endpoints after the
+/// status has changed.
 pub fn at_service(kubernetes: &Kubernetes, cluster: &str, namespace: &str) -> Ctl {
     let endpoints = format!("--endpoints=https://{cluster}-client.{namespace}.svc:2379");
     kubernetes

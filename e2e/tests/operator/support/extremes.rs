@@ -1,4 +1,5 @@
-//! Generates extreme values for the fields of an OpenAPI schema. Many of them break the schema's rules; the API server decides.
+//! Generates extreme values for the fields of an OpenAPI schema. Many of them break the schema's rules; the API server
+//! decides.
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -88,7 +89,8 @@ impl<'a> SpecMutator<'a> {
         SpecMutator { groups, random: StdRng::seed_from_u64(seed) }
     }
 
-    /// Returns `spec` with an extreme value in one field, and with the required fields of the objects around that field.
+    /// Returns `spec` with an extreme value in one field, and with the required fields of the objects around that
+    /// field.
     pub fn mutate(&mut self, spec: &Value) -> Value {
         let leaf = self.groups.choose(&mut self.random).unwrap().choose(&mut self.random).unwrap().clone();
         let mut changed = spec.clone();
@@ -134,7 +136,8 @@ fn collect<'a>(schema: &'a Value, path: &Leaf<'a>, all: &mut Vec<Leaf<'a>>) {
     let fields = schema["properties"].as_object().into_iter().flatten();
     let mut parts: Leaf<'a> = fields.map(|(name, part)| (PathSegment::Field(name), part)).collect();
     // Maps of resources need a key that Kubernetes knows, and all other maps accept it.
-    let others = [(PathSegment::Field("memory"), &schema["additionalProperties"]), (PathSegment::Item, &schema["items"])];
+    let others =
+        [(PathSegment::Field("memory"), &schema["additionalProperties"]), (PathSegment::Item, &schema["items"])];
     parts.extend(others.into_iter().filter(|(_, part)| part.is_object()));
     if parts.is_empty() {
         all.push(path.clone());

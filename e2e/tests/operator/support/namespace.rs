@@ -147,7 +147,9 @@ impl<'a> Namespace<'a> {
         let (api, all) = (self.kubernetes.api(), "/api/v1/namespaces");
         api.expect(Method::DELETE, &format!("{all}/{}", self.name), None).await.unwrap();
         let is_gone = |list: &Value| items(list).iter().all(|item| item["metadata"]["name"] != self.name);
-        api.until(&format!("the deletion of the namespace {}", self.name), CONVERGE_TIMEOUT, all, is_gone).await.unwrap();
+        api.until(&format!("the deletion of the namespace {}", self.name), CONVERGE_TIMEOUT, all, is_gone)
+            .await
+            .unwrap();
     }
 
     /// Waits until `predicate` accepts an object or a list.
@@ -171,7 +173,8 @@ impl<'a> Namespace<'a> {
     /// Waits for a backup to finish, and asserts that it succeeded.
     pub async fn completed(&self, name: &str) -> Value {
         let has_finished = |backup: &Value| matches!(text(&backup["status"]["phase"]), "Completed" | "Failed");
-        let backup = self.until(&format!("the completion of {name}"), &format!("etcdbackups/{name}"), has_finished).await;
+        let backup =
+            self.until(&format!("the completion of {name}"), &format!("etcdbackups/{name}"), has_finished).await;
         assert_eq!(backup["status"]["phase"], "Completed", "{backup:#}");
         backup
     }

@@ -1,6 +1,6 @@
 //! Clients that read and write continuously, and the check of their history.
 
-use quorate_e2e::history::{Committed, Traffic, HistoryStats, check};
+use quorate_e2e::history::{Committed, HistoryStats, Traffic, check};
 use quorate_e2e::kubernetes::operator_env::AbortOnDrop;
 use quorate_e2e::kubernetes::{NetnsRuntime, OperatorEnv};
 

@@ -110,7 +110,11 @@ async fn lease_expires_despite_restarts_more_frequent_than_ttl() {
         // Wait for 2 s of the TTL to pass, because lease checkpoints are rounded up to whole seconds.
         wait::until("two seconds less", WAIT_TIMEOUT, async || {
             let now = leased.remaining().await;
-            Ok(if now <= (left - 2).max(-1) { Check::Ready(()) } else { Check::Pending(format!("{now} s of {left} s")) })
+            Ok(if now <= (left - 2).max(-1) {
+                Check::Ready(())
+            } else {
+                Check::Pending(format!("{now} s of {left} s"))
+            })
         })
         .await
         .unwrap();

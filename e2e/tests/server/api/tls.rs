@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_e2e::binaries::Flavour;
-use quorate_e2e::certs::{TestCa, IssuedCert, CertSpec};
+use quorate_e2e::certs::{CertSpec, IssuedCert, TestCa};
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::tls_cluster::{TlsCluster, ctl, enable_mtls};

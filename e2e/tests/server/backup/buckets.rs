@@ -60,8 +60,8 @@ struct Emulator {
 }
 
 impl Emulator {
-    /// Runs the command that `build_command` builds for a free port and a temporary directory, and waits until it accepts
-    /// connections.
+    /// Runs the command that `build_command` builds for a free port and a temporary directory, and waits until it
+    /// accepts connections.
     async fn start(name: &str, build_command: impl FnOnce(&Port, &TempDir) -> Command) -> Emulator {
         let (port, dir) = (Port::reserve().unwrap(), tempfile::tempdir().unwrap());
         let log = dir.path().join("server.log");
@@ -158,7 +158,14 @@ async fn object_lock_bucket_accepts_backups_and_retains_pruned_ones() {
     for keeps_versions in [true, false] {
         let server = Emulator::s3(keeps_versions).await;
         server.s3_request(Method::PUT, "/backups", &[("x-amz-bucket-object-lock-enabled", "true")], "").await;
-        server.s3_request(Method::PUT, "/backups?object-lock=", &[("x-amz-checksum-sha256", OBJECT_LOCK_SHA256)], OBJECT_LOCK).await;
+        server
+            .s3_request(
+                Method::PUT,
+                "/backups?object-lock=",
+                &[("x-amz-checksum-sha256", OBJECT_LOCK_SHA256)],
+                OBJECT_LOCK,
+            )
+            .await;
         let options = [format!("aws_endpoint={}", server.port.url()), "aws_allow_http=true".to_owned()];
         let owner = [("AWS_ACCESS_KEY_ID", USER), ("AWS_SECRET_ACCESS_KEY", SECRET)];
         let variables = [&owner[..], &[("AWS_CHECKSUM_ALGORITHM", "sha256")]].concat();

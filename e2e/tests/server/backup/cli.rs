@@ -163,7 +163,8 @@ async fn restore_and_copy_reject_existing_data_dir() {
 async fn commands_of_released_operator_are_idempotent() {
     let (cluster, mut fixture) = (start_member().await, Fixture::new());
     // Mount a private /dev for /dev/termination-log.
-    fixture.wrap("unshare", &["--map-root-user", "--mount", "sh", "-c", r#"mount -t tmpfs none /dev && exec "$0" "$@""#]);
+    fixture
+        .wrap("unshare", &["--map-root-user", "--mount", "sh", "-c", r#"mount -t tmpfs none /dev && exec "$0" "$@""#]);
     let report = "--report=/dev/termination-log";
     let delete = format!("delete --id=20261128T050000Z-4f3a9c1e {report}");
     let flags = format!("--series=nightly {} --spool=@ --compression=zstd --keep-last=1", source_flags(&cluster).await);
@@ -270,7 +271,9 @@ async fn recorder_flushes_buffered_changes_when_cluster_goes_down() {
 async fn pitr_to_now_works_on_idle_cluster_and_warns_about_auth_data() {
     let cluster = start_member().await;
     let (fixture, port) = (with_backup(&cluster).await, Port::reserve().unwrap());
-    let _recorder = fixture.record(&format!("{} --interval-ms=100 --listen={}", source_flags(&cluster).await, port.address())).await;
+    let _recorder = fixture
+        .record(&format!("{} --interval-ms=100 --listen={}", source_flags(&cluster).await, port.address()))
+        .await;
     let revision = put(&cluster).await;
     fixture.wait_for_verify(&format!("--at-revision={revision}")).await;
     let now = Ctl::new("date".into()).run(&["-u", "+%FT%T.%NZ"]).await.unwrap().stdout;

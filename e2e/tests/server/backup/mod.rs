@@ -1,5 +1,5 @@
 //! Tests `quorate-backup`.
 
-pub(crate) mod cli;
 pub(crate) mod buckets;
+pub(crate) mod cli;
 pub(crate) mod workload_identity;

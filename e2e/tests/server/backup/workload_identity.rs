@@ -13,7 +13,7 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use quorate_e2e::binaries;
-use quorate_e2e::certs::{TestCa, CertSpec};
+use quorate_e2e::certs::{CertSpec, TestCa};
 use quorate_e2e::client::ctl::{Ctl, Output};
 use quorate_e2e::port::Port;
 use rustls::ServerConfig;
@@ -59,7 +59,10 @@ impl Drop for MockCloud {
     }
 }
 
-async fn respond(request: Request<Incoming>, requests: Arc<Mutex<Vec<String>>>) -> hyper::Result<Response<Full<Bytes>>> {
+async fn respond(
+    request: Request<Incoming>,
+    requests: Arc<Mutex<Vec<String>>>,
+) -> hyper::Result<Response<Full<Bytes>>> {
     let (head, body) = request.into_parts();
     let mut text = format!("{} {}\n", head.method, head.uri);
     for (name, value) in &head.headers {
@@ -172,7 +175,10 @@ async fn gcs_uses_token_from_metadata_server() {
     let store = ["--store=gs://backups/ns/sample".to_owned(), base];
     let server = ["GCE_METADATA_HOST", "GCE_METADATA_IP"].map(|name| (name, cloud.port.address().to_string()));
     let requests = cloud.list(dir.path(), &store, &server).await;
-    assert_contains(&requests[0], &["GET /computeMetadata/v1/instance/service-accounts/default/token", "metadata-flavor: Google"]);
+    assert_contains(
+        &requests[0],
+        &["GET /computeMetadata/v1/instance/service-accounts/default/token", "metadata-flavor: Google"],
+    );
     assert_contains(&requests[1], &["GET /backups?", "authorization: Bearer temporary"]);
 }
 
@@ -196,7 +202,10 @@ async fn azure_uses_federated_workload_identity_token() {
         ("AZURE_AUTHORITY_HOST", format!("{secured}/")),
     ];
     let requests = cloud.list(dir.path(), &store, &variables).await;
-    assert_contains(&requests[0], &["POST /tenant/oauth2/v2.0/token", "client_id=client", &format!("client_assertion={TOKEN}")]);
+    assert_contains(
+        &requests[0],
+        &["POST /tenant/oauth2/v2.0/token", "client_id=client", &format!("client_assertion={TOKEN}")],
+    );
     assert_contains(&requests[1], &["GET /backups?", "restype=container", "authorization: Bearer temporary"]);
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quorate_e2e::binaries::Flavour;
-use quorate_e2e::certs::{TestCa, CertSpec};
+use quorate_e2e::certs::{CertSpec, TestCa};
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::client::health;
 use quorate_e2e::cluster::Cluster;
@@ -355,7 +355,8 @@ async fn invalid_discovery_responses_fail_startup_with_clear_error() {
     const ENDLESS: &str = "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n";
     const BAD_SIZE: &str =
         "HTTP/1.1 200 OK\r\nContent-Length: 32\r\nConnection: close\r\n\r\n{\"node\":{\"key\":\"k\",\"value\":\"x\"}}";
-    const REDIRECT_LOOP: &str = "HTTP/1.1 302 Found\r\nLocation: /elsewhere\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
+    const REDIRECT_LOOP: &str =
+        "HTTP/1.1 302 Found\r\nLocation: /elsewhere\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
     for (response, text) in [
         (PAGE, "discovery: bad discovery endpoint"),
         (ENDLESS, "longer than 1048576 bytes"),

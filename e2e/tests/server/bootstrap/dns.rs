@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_e2e::binaries::Flavour;
-use quorate_e2e::certs::{TestCa, CertSpec};
+use quorate_e2e::certs::{CertSpec, TestCa};
 use quorate_e2e::environment::network::Network;
 use quorate_e2e::process::Process;
 use quorate_e2e::wait::{self, Check};

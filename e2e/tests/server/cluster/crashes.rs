@@ -95,7 +95,8 @@ async fn member_killed_during_wal_purge_keeps_acknowledged_writes() {
         wait::until("a second WAL segment", WAIT_TIMEOUT, async || {
             put_all(&client, batches, WRITES, 64 << 10).await;
             batches += 1;
-            let files = std::fs::read_dir(&wal_dir).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
+            let files =
+                std::fs::read_dir(&wal_dir).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
             let files: Vec<_> = files.filter(|name| name.ends_with(".wal")).collect();
             Ok(if files.len() > 1 { Check::Ready(()) } else { Check::Pending(format!("{files:?}")) })
         })

@@ -46,9 +46,11 @@ async fn start_machines(size: usize) -> Machines {
 /// Retries a write until it succeeds.
 async fn put_to(cluster: &Machines, at: usize) {
     let mut client = connect(&cluster.endpoints()[at..=at]).await.unwrap();
-    wait::until("a write", WAIT_TIMEOUT, async || Ok(Check::from_result(client.put("key", "value", None).await.map(drop))))
-        .await
-        .unwrap();
+    wait::until("a write", WAIT_TIMEOUT, async || {
+        Ok(Check::from_result(client.put("key", "value", None).await.map(drop)))
+    })
+    .await
+    .unwrap();
 }
 
 fn restore(snapshot: &Path, cluster: &Cluster, at: usize, token: &str) {
@@ -61,8 +63,8 @@ fn restore(snapshot: &Path, cluster: &Cluster, at: usize, token: &str) {
     assert!(command.output().unwrap().status.success());
 }
 
-/// etcd's runbooks describe this procedure. Members of the old cluster still run at the same addresses when the first members of the new
-/// one start.
+/// etcd's runbooks describe this procedure. Members of the old cluster still run at the same addresses when the first
+/// members of the new one start.
 #[tokio::test]
 async fn rolling_in_place_snapshot_restore_succeeds() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();

@@ -55,7 +55,13 @@ impl ScalingCluster {
 
     /// Retries a membership change until `member list` shows it. A failed attempt is inconclusive, because the leader
     /// may have been killed during it.
-    async fn retry_until_listed(&mut self, what: &str, at: usize, arguments: &[&str], done: impl Fn(Option<&str>) -> bool) {
+    async fn retry_until_listed(
+        &mut self,
+        what: &str,
+        at: usize,
+        arguments: &[&str],
+        done: impl Fn(Option<&str>) -> bool,
+    ) {
         let this = &mut *self;
         wait::until(what, RECONFIG_TIMEOUT, async || {
             match this.list_entry(at).await {
@@ -268,9 +274,11 @@ async fn member_removed_during_restart_exits_and_can_be_replaced() {
         let id = members.members().iter().find(|member| member.peer_urls() == [peer_url.clone()]).unwrap().id();
         cluster.member(2).kill().unwrap();
         cluster.member(2).start(&list).unwrap();
-        wait::until("a member removed", RECONFIG_TIMEOUT, async || Ok(Check::from_result(client.member_remove(id).await.map(drop))))
-            .await
-            .unwrap();
+        wait::until("a member removed", RECONFIG_TIMEOUT, async || {
+            Ok(Check::from_result(client.member_remove(id).await.map(drop)))
+        })
+        .await
+        .unwrap();
         let status = cluster.member(2).running().unwrap().wait_for_exit().await.unwrap();
         assert!(status.success(), "a removed member must exit with code 0: {status}");
 
@@ -327,12 +335,15 @@ async fn caught_up_learner_is_not_promoted_while_down() {
     client.put("key", "after", None).await.unwrap();
 
     cluster.launch(1).unwrap();
-    wait::until("a learner promoted", RECONFIG_TIMEOUT, async || Ok(Check::from_result(client.member_promote(id).await.map(drop))))
-        .await
-        .unwrap();
+    wait::until("a learner promoted", RECONFIG_TIMEOUT, async || {
+        Ok(Check::from_result(client.member_promote(id).await.map(drop)))
+    })
+    .await
+    .unwrap();
 }
 
-/// Starts the first member alone, and adds the second one as a learner without starting it. Returns a client and the learner's id.
+/// Starts the first member alone, and adds the second one as a learner without starting it. Returns a client and the
+/// learner's id.
 async fn first_member_and_learner(cluster: &mut Cluster) -> (Client, u64) {
     let first = cluster.members()[0].initial_entry();
     cluster.member(0).start(&first).unwrap();

@@ -1,8 +1,8 @@
 //! Kills, pauses and restarts members of a three-member cluster under continuous client load.
 
 pub(crate) mod crashes;
-pub(crate) mod latency;
 pub(crate) mod faults;
+pub(crate) mod latency;
 pub(crate) mod members;
 pub(crate) mod removal;
 
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::health;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::history::{Committed, Progress, Traffic, HistoryStats, check};
+use quorate_e2e::history::{Committed, HistoryStats, Progress, Traffic, check};
 use quorate_e2e::wait::{self, Check};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -45,7 +45,9 @@ impl Collector {
             let received = self.received.lock();
             Ok(match received.iter().find(|(_, span)| span.name == name) {
                 Some(found) => Check::Ready(found.clone()),
-                None => Check::Pending(format!("{:?}", received.iter().map(|(_, span)| &span.name).collect::<Vec<_>>())),
+                None => {
+                    Check::Pending(format!("{:?}", received.iter().map(|(_, span)| &span.name).collect::<Vec<_>>()))
+                }
             })
         })
         .await

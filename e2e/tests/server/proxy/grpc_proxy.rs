@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_client::{Client, GetOptions, PutOptions, WatchOptions, WatchStream};
 use quorate_e2e::binaries::Flavour;
-use quorate_e2e::certs::{TestCa, CertSpec};
+use quorate_e2e::certs::{CertSpec, TestCa};
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::client::health;
 use quorate_e2e::cluster::Cluster;

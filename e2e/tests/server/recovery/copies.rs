@@ -9,8 +9,10 @@ use quorate_e2e::cluster::Cluster;
 use quorate_e2e::member::Member;
 use quorate_e2e::wait::{self, Check};
 
-use crate::recovery::data_loss::{copy_dir, count_keys, put_many, member_failure_log};
-use crate::recovery::replacement::{KEYS, assert_recovered, start_and_fill, ids_from_leader, corrupt_wal, prepare_cluster};
+use crate::recovery::data_loss::{copy_dir, count_keys, member_failure_log, put_many};
+use crate::recovery::replacement::{
+    KEYS, assert_recovered, corrupt_wal, ids_from_leader, prepare_cluster, start_and_fill,
+};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 

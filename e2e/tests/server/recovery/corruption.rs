@@ -242,8 +242,8 @@ async fn compact_hash_check_identifies_diverged_member() {
     let mut client = cluster.client().await.unwrap();
     let revision = client.put("key", "the same", None).await.unwrap().header().unwrap().revision();
     assert_eq!(alarmed_members(&mut client).await, Vec::<u64>::new());
-    // The compaction removes the rows that differ. Only the hashes that the members have stored for the compaction still show the
-    // difference.
+    // The compaction removes the rows that differ. Only the hashes that the members have stored for the compaction
+    // still show the difference.
     client.compact(revision, None).await.unwrap();
     assert_eq!(wait_for_alarm(&cluster, 0).await, [diverged_id]);
 }

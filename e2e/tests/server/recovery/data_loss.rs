@@ -144,7 +144,10 @@ async fn force_new_cluster_recovers_wal_truncated_after_clean_shutdown() {
     let segment = newest_segment(&cluster, 0);
     std::fs::OpenOptions::new().write(true).open(&segment).unwrap().set_len(4096).unwrap();
     cluster.launch(0).unwrap();
-    fatal_errors::assert_reason(&failure_log(&mut cluster, 0).await, "can't be used, because it is corrupt or incomplete");
+    fatal_errors::assert_reason(
+        &failure_log(&mut cluster, 0).await,
+        "can't be used, because it is corrupt or incomplete",
+    );
     assert_eq!(force_new_cluster(&mut cluster).await, 50);
     let quarantined = segment.parent().unwrap().join("damaged").join(segment.file_name().unwrap());
     assert_eq!(quarantined.metadata().unwrap().len(), 4096);
@@ -166,7 +169,8 @@ async fn force_new_cluster_without_wal_is_rejected_while_peers_run() {
     wait_for_rejoin(&mut cluster, 2, &before).await;
 }
 
-/// The store may be empty too, because it was never flushed. Most people leave out `--initial-cluster` after the first start.
+/// The store may be empty too, because it was never flushed. Most people leave out `--initial-cluster` after the first
+/// start.
 #[tokio::test]
 async fn member_without_wal_rejoins_without_initial_cluster_flag() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
@@ -178,8 +182,8 @@ async fn member_without_wal_rejoins_without_initial_cluster_flag() {
     wait_for_rejoin(&mut cluster, 2, &before).await;
 }
 
-/// Starts a single member with `--force-new-cluster`, and then again without it, as docs/recovery.md says. Returns the number of keys that
-/// are left.
+/// Starts a single member with `--force-new-cluster`, and then again without it, as docs/recovery.md says. Returns the
+/// number of keys that are left.
 async fn force_new_cluster(cluster: &mut Cluster) -> i64 {
     let mut found = Vec::new();
     for flag in ["--force-new-cluster", "--force-new-cluster=false"] {

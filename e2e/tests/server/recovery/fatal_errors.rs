@@ -14,7 +14,8 @@ use quorate_e2e::member::{Member, connect};
 use quorate_e2e::wait::{self, Check};
 
 use crate::recovery::data_loss::{
-    EXIT_TIMEOUT, copy_dir, back_up_data_dir, count_keys, zero_tail, newest_segment, restore_dir, put_many, failure_log, member_failure_log,
+    EXIT_TIMEOUT, back_up_data_dir, copy_dir, count_keys, failure_log, member_failure_log, newest_segment, put_many,
+    restore_dir, zero_tail,
 };
 use crate::recovery::full_disk;
 
@@ -212,7 +213,10 @@ async fn member_exits_and_keeps_data_when_majority_is_rolled_back() {
     }
     advance_term(&cluster, [0, 1]).await;
     cluster.launch(2).unwrap();
-    assert_reason(&failure_log(&mut cluster, 2).await, "the other members have lost entries that this one knows to be committed");
+    assert_reason(
+        &failure_log(&mut cluster, 2).await,
+        "the other members have lost entries that this one knows to be committed",
+    );
     assert!(cluster.members()[2].data_dir().join("member/store").is_dir());
 }
 
@@ -240,7 +244,10 @@ async fn member_rejects_snapshot_from_rolled_back_majority() {
     advance_term(&cluster, [1, 2]).await;
     put_many(&cluster, 1, 1000, 300).await;
     cluster.launch(0).unwrap();
-    assert_reason(&failure_log(&mut cluster, 0).await, "the other members have lost entries that this one knows to be committed");
+    assert_reason(
+        &failure_log(&mut cluster, 0).await,
+        "the other members have lost entries that this one knows to be committed",
+    );
     assert!(cluster.members()[0].data_dir().join("member/store").is_dir());
     for at in [1, 2] {
         cluster.member(at).running().unwrap().check_running().unwrap();

@@ -1,5 +1,5 @@
-//! Members with a full disk must be able to start, and to read, delete and compact keys. When there is space again, they must continue
-//! without manual steps.
+//! Members with a full disk must be able to start, and to read, delete and compact keys. When there is space again,
+//! they must continue without manual steps.
 
 use std::time::Duration;
 

@@ -20,7 +20,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinHandle;
 
-use crate::recovery::data_loss::{copy_dir, back_up_data_dir, member_ids, restore_dir, wait_for_promotion};
+use crate::recovery::data_loss::{back_up_data_dir, copy_dir, member_ids, restore_dir, wait_for_promotion};
 
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
 /// A new cluster is started after this many faults, so that both short and long WALs are tested.

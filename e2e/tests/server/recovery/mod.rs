@@ -3,9 +3,9 @@
 pub(crate) mod copies;
 pub(crate) mod corruption;
 pub(crate) mod data_loss;
+pub(crate) mod fatal_errors;
 pub(crate) mod full_disk;
 pub(crate) mod losses;
-pub(crate) mod fatal_errors;
 pub(crate) mod replacement;
 
 use std::fs;
@@ -22,7 +22,9 @@ use quorate_e2e::process::Process;
 use quorate_e2e::wait::{self, Check};
 use serde_json::Value;
 
-use crate::recovery::data_loss::{wait_for_rejoin, copy_dir, back_up_data_dir, count_keys, member_ids, restore_dir, put_many};
+use crate::recovery::data_loss::{
+    back_up_data_dir, copy_dir, count_keys, member_ids, put_many, restore_dir, wait_for_rejoin,
+};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const KEYS: i64 = 200;

@@ -13,7 +13,9 @@ use quorate_e2e::contents::DirSnapshot;
 use quorate_e2e::member::Member;
 use quorate_e2e::wait::{self, Check};
 
-use crate::recovery::data_loss::{wait_for_rejoin, copy_dir, count_keys, member_ids, newest_segment, restore_dir, put_many, failure_log};
+use crate::recovery::data_loss::{
+    copy_dir, count_keys, failure_log, member_ids, newest_segment, put_many, restore_dir, wait_for_rejoin,
+};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a member waits before it treats a possibly transient fault as data loss.
@@ -180,7 +182,10 @@ async fn assert_replaced(cluster: &mut Cluster, before: &BTreeSet<u64>) {
     .await
     .unwrap();
     wait_for_rejoin(cluster, 2, before).await;
-    assert!(started.elapsed() < TRANSIENT_FAULT_TIMEOUT, "definite data loss must not wait for the transient fault timeout");
+    assert!(
+        started.elapsed() < TRANSIENT_FAULT_TIMEOUT,
+        "definite data loss must not wait for the transient fault timeout"
+    );
 }
 
 /// As with `/var/lib/etcd-wal`, the server's user owns the directory, but not its parent.

@@ -50,7 +50,11 @@ async fn version_summaries(cluster: &Cluster, ctl: &Ctl) -> Vec<String> {
 async fn wait_for_versions(cluster: &Cluster, ctl: &Ctl, expected: &str) {
     wait::until(expected, WAIT_TIMEOUT, async || {
         let reported = version_summaries(cluster, ctl).await;
-        Ok(if reported.iter().all(|reported| reported == expected) { Check::Ready(()) } else { Check::Pending(format!("{reported:?}")) })
+        Ok(if reported.iter().all(|reported| reported == expected) {
+            Check::Ready(())
+        } else {
+            Check::Pending(format!("{reported:?}"))
+        })
     })
     .await
     .unwrap();

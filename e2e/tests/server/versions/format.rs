@@ -7,7 +7,7 @@ use quorate_e2e::cluster::Cluster;
 use quorate_e2e::contents::DirSnapshot;
 
 use crate::recovery::data_loss::failure_log;
-use crate::recovery::replacement::{assert_recovered, start_and_fill, ids_from_leader, corrupt_wal, prepare_cluster};
+use crate::recovery::replacement::{assert_recovered, corrupt_wal, ids_from_leader, prepare_cluster, start_and_fill};
 
 #[tokio::test]
 async fn data_dir_has_format_version_1_and_opens_without_format_file() {

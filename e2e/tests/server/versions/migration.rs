@@ -10,7 +10,7 @@ use quorate_e2e::history::Traffic;
 use quorate_e2e::wait::{self, Check};
 
 use crate::cluster::{PREFIX, check_history, wait_for_progress};
-use crate::recovery::data_loss::{put_many, failure_log};
+use crate::recovery::data_loss::{failure_log, put_many};
 use crate::recovery::replacement::{KEYS, assert_recovered, start_and_fill, wait_until_unready};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);

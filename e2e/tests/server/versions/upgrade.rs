@@ -5,8 +5,8 @@ use quorate_e2e::cluster::Cluster;
 use quorate_e2e::history::{Dialer, Traffic};
 
 use crate::cluster::{PREFIX, check_history, wait_for_progress};
-use crate::recovery::data_loss::{wait_for_rejoin, count_keys, member_ids};
-use crate::recovery::replacement::{KEYS, start_and_fill, prepare_cluster};
+use crate::recovery::data_loss::{count_keys, member_ids, wait_for_rejoin};
+use crate::recovery::replacement::{KEYS, prepare_cluster, start_and_fill};
 
 /// Returns three members of the previous release that haven't started.
 fn previous_release_cluster() -> Cluster {

@@ -97,7 +97,9 @@ fn check_page(page: &Page, bounds: &PendingPage, pending: &mut Vec<PendingPage>)
                     // cause unbounded recursion.
                     true if bounds.page == INLINE => return Err(page.corrupt("a bucket within an inline bucket")),
                     true => match Root::parse(row.value, page.header.id)? {
-                        Root::Page(root) => Some(PendingPage { page: root, depth: bounds.depth + 1, from: None, to: None }),
+                        Root::Page(root) => {
+                            Some(PendingPage { page: root, depth: bounds.depth + 1, from: None, to: None })
+                        }
                         Root::Inline(inline) => {
                             check_page(
                                 &inline,

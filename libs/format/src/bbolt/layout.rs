@@ -2,8 +2,8 @@
 
 use super::Error;
 
-/// Page size of the files that [`Writer`](super::Writer) creates. [`Reader`](super::Reader) uses the size recorded in the
-/// file.
+/// Page size of the files that [`Writer`](super::Writer) creates. [`Reader`](super::Reader) uses the size recorded in
+/// the file.
 pub const PAGE_BYTES: usize = 4096;
 
 /// Longest key that bbolt accepts.

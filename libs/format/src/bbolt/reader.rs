@@ -7,16 +7,16 @@ use bytes::Bytes;
 
 use super::Error;
 use super::layout::{
-    BRANCH, BUCKET_BYTES, BUCKET_ELEMENT, ELEMENT_BYTES, HEADER_BYTES, Header, LEAF, META_BYTES, Meta,
-    PAGE_BYTES_MAX, PAGE_BYTES_MIN, u32_at, u64_at,
+    BRANCH, BUCKET_BYTES, BUCKET_ELEMENT, ELEMENT_BYTES, HEADER_BYTES, Header, LEAF, META_BYTES, Meta, PAGE_BYTES_MAX,
+    PAGE_BYTES_MIN, u32_at, u64_at,
 };
 use super::rows::{Row, Rows};
 
 /// Maximum tree depth. Every branch has at least two children, so a deeper tree would have billions of leaves.
 pub(super) const DEPTH_MAX: usize = 32;
 
-/// Maximum number of bytes that a page and its overflow pages may have. bbolt puts at most two of the largest values on a page,
-/// which is half of this.
+/// Maximum number of bytes that a page and its overflow pages may have. bbolt puts at most two of the largest values on
+/// a page, which is half of this.
 const SPAN_BYTES_MAX: usize = 8 << 30;
 
 /// Reader of a database file, one page at a time.

@@ -46,8 +46,8 @@ fn push_fmt(out: &mut String, text: std::fmt::Arguments<'_>) {
     let _ = out.write_fmt(text);
 }
 
-/// Returns whether Go prints `c` unescaped. Go and Rust both decide by Unicode category. But Rust also escapes a combining mark at
-/// the start of a string, so this puts a letter before it.
+/// Returns whether Go prints `c` unescaped. Go and Rust both decide by Unicode category. But Rust also escapes a
+/// combining mark at the start of a string, so this puts a letter before it.
 fn is_printable(c: char) -> bool {
     if c.is_ascii() {
         return !c.is_ascii_control();
@@ -57,8 +57,8 @@ fn is_printable(c: char) -> bool {
     str::from_utf8(&buffer[..=length]).is_ok_and(|text| !text.escape_debug().any(|escaped| escaped == '\\'))
 }
 
-/// Reads the quoted string at the start of `text`: either `"…"` with escapes, or `` `…` `` without. Returns its bytes and
-/// the rest of `text`.
+/// Reads the quoted string at the start of `text`: either `"…"` with escapes, or `` `…` `` without. Returns its bytes
+/// and the rest of `text`.
 pub fn unquote_prefix(text: &str) -> Result<(Vec<u8>, &str), BadQuote> {
     if let Some(raw) = text.strip_prefix('`') {
         let (inside, after) = raw.split_once('`').ok_or(BadQuote)?;

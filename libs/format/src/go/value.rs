@@ -59,8 +59,8 @@ pub fn parse_uint(text: &str, base: u32) -> Result<u64, Error> {
     u64::from_str_radix(text, base).map_err(|error| Error::number("ParseUint", text, &error))
 }
 
-/// Parses a number as Go's flags do. It is decimal, or has the prefix `0x`, `0o`, `0b`, or `0` for octal. Underscores may
-/// separate its digits.
+/// Parses a number as Go's flags do. It is decimal, or has the prefix `0x`, `0o`, `0b`, or `0` for octal. Underscores
+/// may separate its digits.
 pub fn parse_flag_int(text: &str) -> Result<i64, Error> {
     let (sign, number) = text.split_at(usize::from(text.starts_with(['+', '-'])));
     let (digits, base) = flag_digits(number).ok_or_else(|| Error::strconv("ParseInt", text, false))?;
@@ -124,7 +124,8 @@ pub fn parse_duration(text: &str) -> Result<i64, Error> {
     i64::try_from(if text.starts_with('-') { -total } else { total }).map_err(|_| Error::duration(text, true))
 }
 
-/// Returns `number` times `unit` in nanoseconds. `number` has digits and points. `text` is the whole duration, for errors.
+/// Returns `number` times `unit` in nanoseconds. `number` has digits and points. `text` is the whole duration, for
+/// errors.
 fn scaled(text: &str, number: &str, unit: &str) -> Result<i128, Error> {
     let invalid = |reason: String| Error {
         text: format!("time: {reason} in duration {}", quote(text.as_bytes())),

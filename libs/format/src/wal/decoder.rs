@@ -49,14 +49,14 @@ struct RawRecord {
 impl<R: Read> Decoder<R> {
     /// Reads a segment of `segment_bytes` from its first byte. Wrap a file in a `BufReader`.
     ///
-    /// `chain` is the crc at the end of the previous segment ([`Decoder::crc`]), or `None` if that isn't known. `last_segment` says
-    /// that no segment follows, so a torn write at the end is possible.
+    /// `chain` is the crc at the end of the previous segment ([`Decoder::crc`]), or `None` if that isn't known.
+    /// `last_segment` says that no segment follows, so a torn write at the end is possible.
     pub fn new(reader: R, segment_bytes: u64, chain: Option<u32>, last_segment: bool) -> Self {
         Self { reader, segment_bytes, last_segment, offset: 0, crc: chain.unwrap_or(0), chain, records: 0 }
     }
 
-    /// Continues in the middle of a segment. `reader` must be at `offset`, where a frame begins, and `crc` is the chain before that
-    /// frame. Treats every unreadable record as corruption, never as a torn write.
+    /// Continues in the middle of a segment. `reader` must be at `offset`, where a frame begins, and `crc` is the chain
+    /// before that frame. Treats every unreadable record as corruption, never as a torn write.
     pub fn resume(reader: R, segment_bytes: u64, offset: u64, crc: u32) -> Self {
         // Skips the checks of a segment's first two records.
         Self { reader, segment_bytes, last_segment: false, offset, crc, chain: Some(crc), records: 2 }
@@ -64,8 +64,8 @@ impl<R: Read> Decoder<R> {
 
     /// Returns the next record, or `None` at the end of the file or at the start of preallocated space.
     ///
-    /// In the last segment, parts of a torn write may follow the end, if its first sector was lost. Before appending, fill everything
-    /// from [`Decoder::offset`] on with zeros.
+    /// In the last segment, parts of a torn write may follow the end, if its first sector was lost. Before appending,
+    /// fill everything from [`Decoder::offset`] on with zeros.
     #[allow(clippy::should_implement_trait, reason = "an iterator of results would continue after an error")]
     pub fn next(&mut self) -> Result<Option<Record>, Error> {
         let Some(length) = self.length_field()? else { return Ok(None) };
@@ -104,7 +104,8 @@ impl<R: Read> Decoder<R> {
         self.offset
     }
 
-    /// Returns the CRC chain after the last record read. [`Encoder::new`](super::Encoder::new) and the next segment continue it.
+    /// Returns the CRC chain after the last record read. [`Encoder::new`](super::Encoder::new) and the next segment
+    /// continue it.
     pub fn crc(&self) -> u32 {
         self.crc
     }
@@ -136,7 +137,8 @@ impl<R: Read> Decoder<R> {
         }
     }
 
-    /// Checks the order of records: a segment begins with a CRC record and a metadata record, and has no other metadata.
+    /// Checks the order of records: a segment begins with a CRC record and a metadata record, and has no other
+    /// metadata.
     fn check_record_order(&self, raw: &RawRecord) -> Result<(), Error> {
         match (self.records, raw.kind) {
             (0, Kind::Crc) | (2.., Kind::Crc) => match self.chain {

@@ -48,8 +48,8 @@ pub struct State {
     /// The member that got this member's vote in this term, or 0.
     pub vote: u64,
     pub commit: u64,
-    /// Whether a quorum has granted this vote, so that its candidate leads the term. This field (1001) is Quorate's own;
-    /// etcd ignores it.
+    /// Whether a quorum has granted this vote, so that its candidate leads the term. This field (1001) is Quorate's
+    /// own; etcd ignores it.
     pub vote_committed: bool,
 }
 
@@ -121,7 +121,8 @@ pub(super) fn put_state(out: &mut Vec<u8>, state: &State) {
     put_uint(out, 1, term);
     put_uint(out, 2, vote);
     put_uint(out, 3, commit);
-    // Written even if false. A record's type isn't covered by its crc, so this field distinguishes a state from an entry.
+    // Written even if false. A record's type isn't covered by its crc, so this field distinguishes a state from an
+    // entry.
     put_uint(out, VOTE_COMMITTED, u64::from(vote_committed));
 }
 

@@ -11,7 +11,7 @@ use super::original::Entry;
 use super::{Error, Original, STORE, WAL};
 use crate::leftovers::{exists, sync};
 use crate::staging::CleanupErrorHandler;
-use crate::{TargetDirs, Leftovers};
+use crate::{Leftovers, TargetDirs};
 
 /// A copy of a member in the staging directory, whose presence keeps a server from starting. Dropping it before
 /// [`MemberCopy::publish`] removes it.
@@ -26,7 +26,11 @@ pub struct MemberCopy<'a> {
 
 impl<'a> MemberCopy<'a> {
     /// Validates and locks the new data directory, and cleans up after an interrupted run. Copies nothing yet.
-    pub fn create(original: &'a Original, data_dir: &Path, on_cleanup_error: CleanupErrorHandler) -> Result<Self, Error> {
+    pub fn create(
+        original: &'a Original,
+        data_dir: &Path,
+        on_cleanup_error: CleanupErrorHandler,
+    ) -> Result<Self, Error> {
         if original.overlaps(data_dir) {
             return Err(Error::Nested(data_dir.to_owned()));
         }

@@ -156,6 +156,9 @@ mod tests {
         let original = Original::list(&data, Some(&wal)).unwrap();
         let copy = staged_copy(&original, &new).unwrap();
         copy.check_no_wal_gap(Position::new(1, 10)).unwrap();
-        assert!(matches!(copy.check_no_wal_gap(Position::new(1, 9)), Err(Error::StoreTooOld { applied: 9, first: 11 })));
+        assert!(matches!(
+            copy.check_no_wal_gap(Position::new(1, 9)),
+            Err(Error::StoreTooOld { applied: 9, first: 11 })
+        ));
     }
 }

@@ -36,7 +36,8 @@ pub(super) struct Entry {
 }
 
 impl Original {
-    /// Lists the files. Follows symbolic links, so that the copy shares nothing with the original. A WAL in `wal_dir` becomes `member/wal`.
+    /// Lists the files. Follows symbolic links, so that the copy shares nothing with the original. A WAL in `wal_dir`
+    /// becomes `member/wal`.
     pub fn list(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
         let metadata = fs::metadata(data_dir).map_err(Error::read(data_dir))?;
         let member = data_dir.join(MEMBER);
@@ -93,9 +94,14 @@ impl Original {
     pub(super) fn overlaps(&self, path: &Path) -> bool {
         let own = || self.entries.iter().filter(|entry| entry.metadata.is_dir());
         let ancestors = ancestor_ids(path);
-        let is_inside = own().map(|entry| &entry.metadata).chain([&self.metadata]).any(|metadata| ancestors.contains(&file_id(metadata)));
+        let is_inside = own()
+            .map(|entry| &entry.metadata)
+            .chain([&self.metadata])
+            .any(|metadata| ancestors.contains(&file_id(metadata)));
         let mut own_paths = own().map(|entry| &entry.from).chain([&self.data_dir]);
-        is_inside || fs::metadata(path).is_ok_and(|metadata| own_paths.any(|own| ancestor_ids(own).contains(&file_id(&metadata))))
+        is_inside
+            || fs::metadata(path)
+                .is_ok_and(|metadata| own_paths.any(|own| ancestor_ids(own).contains(&file_id(&metadata))))
     }
 }
 
@@ -119,7 +125,9 @@ fn ancestor_ids(path: &Path) -> Vec<(u64, u64)> {
     }
     let (mut at, mut ids) = (at.to_owned(), Vec::new());
     // The root is its own parent.
-    while let Some(found) = fs::metadata(&at).ok().map(|metadata| file_id(&metadata)).filter(|found| ids.last() != Some(found)) {
+    while let Some(found) =
+        fs::metadata(&at).ok().map(|metadata| file_id(&metadata)).filter(|found| ids.last() != Some(found))
+    {
         ids.push(found);
         at.push("..");
     }

@@ -52,11 +52,13 @@ impl<T> Drop for Owned<T> {
 }
 
 impl X509Handle {
-    /// Parses DER. Returns `None` if the certificate or an extension that AWS-LC knows is malformed, or if other bytes follow.
+    /// Parses DER. Returns `None` if the certificate or an extension that AWS-LC knows is malformed, or if other bytes
+    /// follow.
     pub fn parse(der: &[u8]) -> Option<Self> {
         let mut end = der.as_ptr();
         let len = c_long::try_from(der.len()).ok()?;
-        // SAFETY: `len` bytes can be read from `end`, which the function moves to the end of the certificate. It returns a new object.
+        // SAFETY: `len` bytes can be read from `end`, which the function moves to the end of the certificate. It
+        // returns a new object.
         let object = unsafe { Self::new(lc::d2i_X509(ptr::null_mut(), &raw mut end, len), lc::X509_free) };
         // SAFETY: the object is valid.
         let flags = |object: &Self| unsafe { lc::X509_get_extension_flags(object.get()) }.cast_signed();
@@ -100,8 +102,8 @@ fn try_verify(list: &[&X509Handle], now: i64, ignore_akid: bool) -> Result<(), V
             Owned::new(lc::X509_STORE_CTX_new(), lc::X509_STORE_CTX_free).ok_or(SETUP_FAILED)?,
         )
     };
-    // SAFETY: all objects are valid until the end of this function, and only the context refers to the others. All lists of AWS-LC are
-    // `OPENSSL_STACK`s; their other types exist only for C's compiler.
+    // SAFETY: all objects are valid until the end of this function, and only the context refers to the others. All
+    // lists of AWS-LC are `OPENSSL_STACK`s; their other types exist only for C's compiler.
     unsafe {
         let is_prepared = intermediates.iter().all(|one| lc::OPENSSL_sk_push(others.get(), one.get().cast()) != 0)
             && lc::X509_STORE_add_cert(store.get(), ca.get()) == 1

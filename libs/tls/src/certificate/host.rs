@@ -23,10 +23,12 @@ pub fn matches_san(names: &SubjectAltNames, host: &str) -> bool {
         return names.ips.iter().any(|known| known.to_canonical() == ip.to_canonical());
     }
     let relative = host.strip_suffix('.').unwrap_or(host);
-    names.dns.iter().any(|pattern| match is_valid_hostname(relative) && is_valid_hostname(pattern.strip_prefix("*.").unwrap_or(pattern)) {
-        true => matches_pattern(pattern, relative),
-        // Invalid host names are compared literally, without wildcard matching.
-        false => !["", "."].contains(&host) && pattern.eq_ignore_ascii_case(host),
+    names.dns.iter().any(|pattern| {
+        match is_valid_hostname(relative) && is_valid_hostname(pattern.strip_prefix("*.").unwrap_or(pattern)) {
+            true => matches_pattern(pattern, relative),
+            // Invalid host names are compared literally, without wildcard matching.
+            false => !["", "."].contains(&host) && pattern.eq_ignore_ascii_case(host),
+        }
     })
 }
 
@@ -69,7 +71,9 @@ mod tests {
 
     #[test]
     fn wildcard_matches_exactly_one_label() {
-        let is_valid = |pattern: &str, host| matches_san(&SubjectAltNames { dns: vec![pattern.to_owned()], ips: Vec::new() }, host);
+        let is_valid = |pattern: &str, host| {
+            matches_san(&SubjectAltNames { dns: vec![pattern.to_owned()], ips: Vec::new() }, host)
+        };
         for (pattern, host) in [
             ("*.lan", "etcd1.lan"),
             ("*.LAN", "Etcd1.lan."),

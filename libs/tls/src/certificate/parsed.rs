@@ -14,7 +14,7 @@ use x509_parser::signature_algorithm::SignatureAlgorithm;
 use x509_parser::x509::{AlgorithmIdentifier, SubjectPublicKeyInfo};
 
 use super::aws_lc::X509Handle;
-use super::rejection::{Role, RejectReason};
+use super::rejection::{RejectReason, Role};
 
 /// Shortest RSA key that aws-lc-rs verifies signatures with. Go accepts 1024 bits.
 const MIN_RSA_BITS: usize = 2048;

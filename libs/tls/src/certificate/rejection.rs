@@ -43,8 +43,8 @@ pub enum RejectReason {
     UnknownCa,
     /// A CA's subject matches the issuer, but the CA fails verification.
     #[error(
-        "x509: certificate signed by unknown authority (possibly because of {:?} while trying to verify candidate authority \
-         certificate {candidate:?})",
+        "x509: certificate signed by unknown authority (possibly because of {:?} while trying to verify candidate \
+         authority certificate {candidate:?})",
         .reason.to_string()
     )]
     InvalidCa { candidate: String, reason: Box<RejectReason> },
@@ -112,8 +112,12 @@ impl Rejection {
             RejectReason::NotYetValid(_) => "compare the clocks of both machines",
             RejectReason::Expired(_) => "renew it",
             RejectReason::ShortKey { .. } => "issue it for another key",
-            RejectReason::Host(_) => "issue it with this name as subject alternative name, or connect by one of its names",
-            RejectReason::UnknownExtension(_) => "issue it without this extension, or mark the extension as not critical",
+            RejectReason::Host(_) => {
+                "issue it with this name as subject alternative name, or connect by one of its names"
+            }
+            RejectReason::UnknownExtension(_) => {
+                "issue it without this extension, or mark the extension as not critical"
+            }
             RejectReason::InsecureAlgorithm(_) | RejectReason::UnknownAlgorithm => "sign it with SHA-256",
             RejectReason::NotAllowed => "allow its common name or one of its host names",
             RejectReason::NoRoots => "install the system CA certificates, or specify a CA file",
@@ -168,8 +172,8 @@ mod tests {
         };
         assert_eq!(
             message(Role::Server, RejectReason::UnknownCa),
-            "tls: failed to verify certificate: x509: certificate signed by unknown authority (the certificate of the server is \
-             \"CN=m1\", issued by \"CN=ca\"; add the certificate of its issuer to ca.crt)"
+            "tls: failed to verify certificate: x509: certificate signed by unknown authority (the certificate of the \
+             server is \"CN=m1\", issued by \"CN=ca\"; add the certificate of its issuer to ca.crt)"
         );
         let revoked = message(Role::Client, RejectReason::Revoked("2a".to_owned()));
         assert!(

@@ -47,8 +47,8 @@ impl From<Error> for io::Error {
 }
 
 impl Address {
-    /// Parses `HOST:PORT`, `http://HOST:PORT`, `https://HOST:PORT`, `unix:PATH` or `unixs:PATH`. `is_tls` selects whether
-    /// an address without a scheme uses TLS. The default port is that of HTTP.
+    /// Parses `HOST:PORT`, `http://HOST:PORT`, `https://HOST:PORT`, `unix:PATH` or `unixs:PATH`. `is_tls` selects
+    /// whether an address without a scheme uses TLS. The default port is that of HTTP.
     pub fn parse(text: &str, is_tls: bool) -> Result<Self, Error> {
         let text = text.trim();
         let is_socket = |scheme: &str| ["unix", "unixs"].iter().any(|socket| scheme.eq_ignore_ascii_case(socket));
@@ -121,7 +121,8 @@ impl Address {
         matches!(self.target, DialTarget::Socket(_))
     }
 
-    /// Returns the name that the server's certificate must be valid for. As in etcd, a Unix socket uses its file name up to the first colon.
+    /// Returns the name that the server's certificate must be valid for. As in etcd, a Unix socket uses its file name
+    /// up to the first colon.
     pub(crate) fn server_name(&self) -> &str {
         match &self.target {
             DialTarget::Host { .. } => strip_brackets(self.uri.host().unwrap_or_default()),

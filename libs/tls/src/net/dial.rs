@@ -141,11 +141,13 @@ impl Dialer {
         let mut uri = address.uri().clone().into_parts();
         uri.path_and_query = Some(PathAndQuery::from_static(path));
         let uri = Uri::from_parts(uri).map_err(io::Error::other)?;
-        let client = Client::builder(TokioExecutor::new()).build::<_, Empty<Bytes>>(self.clone().connector(address.clone()));
+        let client =
+            Client::builder(TokioExecutor::new()).build::<_, Empty<Bytes>>(self.clone().connector(address.clone()));
         client.get(uri).await.map_err(io::Error::other)
     }
 
-    /// Returns a connector to one address, for hyper's client and for the channels of [`grpc::endpoint`](super::grpc::endpoint). Unlike a request URI, the address may be a Unix socket.
+    /// Returns a connector to one address, for hyper's client and for the channels of
+    /// [`grpc::endpoint`](super::grpc::endpoint). Unlike a request URI, the address may be a Unix socket.
     pub fn connector(
         self,
         address: Address,
@@ -206,7 +208,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let local = listener.local_addr().unwrap();
         for (host, is_valid) in [("member.test", true), ("other.test", false)] {
-            let address = Address::parse(&format!("https://{host}:{}", local.port()), false).unwrap().with_ip(local.ip());
+            let address =
+                Address::parse(&format!("https://{host}:{}", local.port()), false).unwrap().with_ip(local.ip());
             let accept = async { acceptor.accept(listener.accept().await.unwrap().0).await };
             let (opened, _) = tokio::join!(dial.connect(&address), accept);
             assert_eq!(opened.is_ok(), is_valid, "{host}");

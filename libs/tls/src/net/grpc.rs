@@ -16,8 +16,8 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Returns the endpoint for a member. Callers set the connect timeout, and connect with
 /// [`Dialer::connector`](super::dial::Dialer::connector).
 ///
-/// Requests contain the member's address, but tonic never sees it: if any crate in the build enables tonic's TLS feature, tonic
-/// refuses `https` addresses without TLS settings of its own.
+/// Requests contain the member's address, but tonic never sees it: if any crate in the build enables tonic's TLS
+/// feature, tonic refuses `https` addresses without TLS settings of its own.
 pub fn endpoint(address: &Address) -> Endpoint {
     Endpoint::from_static("http://member")
         .origin(address.uri().clone())
@@ -27,8 +27,8 @@ pub fn endpoint(address: &Address) -> Endpoint {
         .http2_max_local_error_reset_streams(None::<usize>)
 }
 
-/// Prepares an endpoint for a connector that does the TLS handshake itself. Call this first: other settings are lost. For an
-/// [`Address`], use [`endpoint`].
+/// Prepares an endpoint for a connector that does the TLS handshake itself. Call this first: other settings are lost.
+/// For an [`Address`], use [`endpoint`].
 pub fn with_external_tls(endpoint: Endpoint) -> Endpoint {
     let address = endpoint.uri().clone();
     let mut parts = address.clone().into_parts();

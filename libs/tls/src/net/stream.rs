@@ -37,7 +37,8 @@ impl AsyncRead for Stream {
     }
 }
 
-/// Delegates all `AsyncWrite` methods except `poll_shutdown` to a field. It needs `io`, `Pin`, `Context` and `Poll` in scope.
+/// Delegates all `AsyncWrite` methods except `poll_shutdown` to a field. It needs `io`, `Pin`, `Context` and `Poll` in
+/// scope.
 #[macro_export]
 macro_rules! forward_writes {
     ($field:ident) => {

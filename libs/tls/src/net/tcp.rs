@@ -123,7 +123,8 @@ mod tests {
         let refusing = closed.local_addr().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let serving = listener.local_addr().unwrap();
-        let opened = timeout(Duration::from_secs(30), connect_any(vec![unresponsive, refusing, serving], None)).await.unwrap();
+        let opened =
+            timeout(Duration::from_secs(30), connect_any(vec![unresponsive, refusing, serving], None)).await.unwrap();
         assert_eq!(opened.unwrap().peer_addr().unwrap(), serving);
         let refused = connect_any(vec![refusing], None).await.unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);

@@ -42,8 +42,7 @@ fn kind(crd: &CustomResourceDefinition, infos: &BTreeMap<String, FieldInfo>) -> 
     let page = page(crd, infos);
     let names = &crd.spec.names;
     let short = names.short_names.iter().flatten().map(|name| format!(", short `{name}`")).collect::<String>();
-    let schema =
-        crd.spec.versions.iter().filter_map(|version| version.schema.as_ref()?.open_api_v3_schema.as_ref());
+    let schema = crd.spec.versions.iter().filter_map(|version| version.schema.as_ref()?.open_api_v3_schema.as_ref());
     let about = schema.filter_map(|schema| schema.description.clone()).next().unwrap_or_default();
     let mut text = format!("## {}\n\n{about} In kubectl: `{}`{short}.\n", names.kind, names.plural);
     for part in ["spec", "status"] {
@@ -189,7 +188,8 @@ fn link(name: &str) -> String {
     format!("[{kind}](https://kubernetes.io/docs/reference/generated/kubernetes-api/{KUBERNETES_VERSION}/#{anchor})")
 }
 
-/// Returns the default of a field, or an empty string for objects and lists: the fields inside of an object show their own defaults.
+/// Returns the default of a field, or an empty string for objects and lists: the fields inside of an object show their
+/// own defaults.
 fn default_of(schema: &Value) -> String {
     match schema.get("default") {
         None | Some(Value::Null | Value::Object(_) | Value::Array(_)) => String::new(),

@@ -136,8 +136,8 @@ pub struct AuthStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub root_secret: Option<String>,
 
-    /// ID of the cluster in which the passwords were set, in hexadecimal. Restored data contains other passwords, so the operator sets them
-    /// again when the ID changes.
+    /// ID of the cluster in which the passwords were set, in hexadecimal. Restored data contains other passwords, so
+    /// the operator sets them again when the ID changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
 

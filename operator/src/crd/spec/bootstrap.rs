@@ -75,7 +75,8 @@ pub struct Origin {
     #[schemars(length(min = 1, max = 512))]
     pub snapshot: Option<String>,
 
-    /// Number added to the backup's revision, so that it exceeds every revision that clients have seen. All lower revisions are marked compacted, which forces watchers and caches to resync. 0 keeps the backup's revision.
+    /// Number added to the backup's revision, so that it exceeds every revision that clients have seen. All lower
+    /// revisions are marked compacted, which forces watchers and caches to resync. 0 keeps the backup's revision.
     #[serde(default = "bump")]
     #[schemars(range(min = 0, max = 1_000_000_000_000_i64))]
     pub bump_revision: i64,
@@ -107,8 +108,8 @@ pub struct Migrate {
     pub worker: Worker,
 }
 
-/// Settings of a cluster with members in several Kubernetes clusters. Each of these has an EtcdCluster for its own members, and all
-/// EtcdClusters have the same `static`, `discovery` or `dns`.
+/// Settings of a cluster with members in several Kubernetes clusters. Each of these has an EtcdCluster for its own
+/// members, and all EtcdClusters have the same `static`, `discovery` or `dns`.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[x_kube(
     validation = Rule::new("[has(self.static), has(self.discovery), has(self.dns)].filter(given, given).size() == 1").message("bootstrap.spanning: give one of static, discovery and dns"),

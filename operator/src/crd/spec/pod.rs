@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PodTemplate {
-    /// Additional labels. The operator's own labels take precedence. A change of `labels` or `annotations` triggers a rolling restart.
+    /// Additional labels. The operator's own labels take precedence. A change of `labels` or `annotations` triggers a
+    /// rolling restart.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
 
@@ -21,8 +22,8 @@ pub struct PodTemplate {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
 
-    /// Whether two members may run on the same node: `Preferred` avoids it if possible, `Required` forbids it, `Disabled` leaves it to the
-    /// scheduler.
+    /// Whether two members may run on the same node: `Preferred` avoids it if possible, `Required` forbids it,
+    /// `Disabled` leaves it to the scheduler.
     #[serde(default)]
     pub anti_affinity: AntiAffinity,
 
@@ -49,7 +50,8 @@ pub struct PodTemplate {
     #[schemars(length(max = 253))]
     pub priority_class_name: Option<String>,
 
-    /// Security context of the pods. It replaces the operator's default, which meets the Pod Security level `restricted`.
+    /// Security context of the pods. It replaces the operator's default, which meets the Pod Security level
+    /// `restricted`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub security_context: Option<PodSecurityContext>,
 

@@ -119,7 +119,8 @@ pub struct PodMonitor {
     #[schemars(regex(pattern = r"^([0-9]+(ms|s|m|h))+$"), length(max = 16))]
     pub interval: Option<String>,
 
-    /// Value of the `job` label. Defaults to `NAMESPACE/CLUSTER`. etcd's own alerting rules and dashboard find only jobs whose names contain `etcd`.
+    /// Value of the `job` label. Defaults to `NAMESPACE/CLUSTER`. etcd's own alerting rules and dashboard find only
+    /// jobs whose names contain `etcd`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub job: Option<String>,

@@ -76,7 +76,8 @@ pub struct AutoCompaction {
     #[serde(default)]
     pub mode: CompactionMode,
 
-    /// Amount of history to keep: for `Periodic` a duration such as `5m` or `1h`, or a number of hours; for `Revision` a number of revisions.
+    /// Amount of history to keep: for `Periodic` a duration such as `5m` or `1h`, or a number of hours; for `Revision`
+    /// a number of revisions.
     #[schemars(regex(pattern = r"^([0-9]+|([0-9]+(ms|s|m|h))+)$"), length(max = 16))]
     pub retention: String,
 }

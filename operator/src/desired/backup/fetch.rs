@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec, PodTemplateSpec, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 
-use super::worker::{CONTAINER, BackupCommand};
+use super::worker::{BackupCommand, CONTAINER};
 use crate::crd::label;
 use crate::crd::store::Worker;
 use crate::desired::member;
@@ -15,8 +15,8 @@ use crate::desired::member;
 /// Prefix of the operator's own annotations.
 const ANNOTATION_PREFIX: &str = "quorate.io/";
 
-/// Adds the container to the member's pod, with the labels, identity and scheduling rules that it needs. Settings that the pod already has
-/// take precedence.
+/// Adds the container to the member's pod, with the labels, identity and scheduling rules that it needs. Settings that
+/// the pod already has take precedence.
 pub fn add_init_container(pod: &mut Pod, command: BackupCommand, worker: Worker, image: &str) {
     let container = command.container(image, &worker);
     insert_missing(pod.labels_mut(), worker.labels);
@@ -61,7 +61,9 @@ pub fn standalone_pod(member: Pod, labels: BTreeMap<String, String>) -> PodTempl
     all.extend(labels);
     let mut annotations = metadata.annotations.unwrap_or_default();
     // Unlike a member, this pod isn't safe to evict: the download would start over.
-    annotations.retain(|key, value| !key.starts_with(ANNOTATION_PREFIX) && (key != label::EVICTABLE || value.as_str() == "false"));
+    annotations.retain(|key, value| {
+        !key.starts_with(ANNOTATION_PREFIX) && (key != label::EVICTABLE || value.as_str() == "false")
+    });
     PodTemplateSpec {
         metadata: Some(ObjectMeta { labels: Some(all), annotations: Some(annotations), ..ObjectMeta::default() }),
         spec: Some(PodSpec {

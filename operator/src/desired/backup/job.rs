@@ -53,7 +53,8 @@ pub fn add_endpoints(command: &mut BackupCommand, cluster: &EtcdCluster, members
     add_credentials(command, cluster);
 }
 
-/// Adds the client certificate. Without TLS, adds the password of `root` if authentication may have been enabled by hand.
+/// Adds the client certificate. Without TLS, adds the password of `root` if authentication may have been enabled by
+/// hand.
 pub fn add_credentials(command: &mut BackupCommand, cluster: &EtcdCluster) {
     add_certificates(command, cluster, "");
     if let Some(secret) =
@@ -139,7 +140,13 @@ const FETCH_RETRIES: i32 = 3;
 
 /// Returns the Job that downloads a backup for the new bootstrap member before any old member is stopped. It runs the
 /// same container as that member's init container.
-pub fn fetch(restore: &EtcdRestore, cluster: &EtcdCluster, member: &EtcdMember, source: RestoreSource, image: &str) -> Job {
+pub fn fetch(
+    restore: &EtcdRestore,
+    cluster: &EtcdCluster,
+    member: &EtcdMember,
+    source: RestoreSource,
+    image: &str,
+) -> Job {
     let from = BootstrapSource::Backup(Box::new(source));
     let params = pod::PodParams {
         image,
@@ -171,7 +178,14 @@ impl JobMeta {
     }
 }
 
-fn job(mut command: BackupCommand, worker: &Worker, meta: JobMeta, image: &str, retries: i32, deadline_seconds: i64) -> Job {
+fn job(
+    mut command: BackupCommand,
+    worker: &Worker,
+    meta: JobMeta,
+    image: &str,
+    retries: i32,
+    deadline_seconds: i64,
+) -> Job {
     command.flag("report", worker::TERMINATION_LOG);
     let pod = command.pod(command.container(image, worker), worker, meta.labels());
     job_from_pod(pod, meta, retries, deadline_seconds)
@@ -206,7 +220,9 @@ fn job_from_pod(mut pod: PodTemplateSpec, meta: JobMeta, retries: i32, deadline_
 pub fn candidates(members: Vec<EtcdMember>, cluster: &EtcdCluster) -> Vec<EtcdMember> {
     let mut members: Vec<EtcdMember> = members
         .into_iter()
-        .filter(|record| member::belongs_to(cluster, record) && record.spec.leaves.is_none() && record.spec.id.is_some())
+        .filter(|record| {
+            member::belongs_to(cluster, record) && record.spec.leaves.is_none() && record.spec.id.is_some()
+        })
         .collect();
     members.sort_by_key(|record| (record.metadata.creation_timestamp.as_ref().map(|time| time.0), record.name_any()));
     members

@@ -5,9 +5,9 @@
 //! - [`fetch`]: the container that seeds the bootstrap member from its [`origin`].
 //! - [`drill`]: the temporary cluster of a restore drill.
 
-pub mod fetch;
 pub mod deployment;
+pub mod drill;
+pub mod fetch;
 pub mod job;
 pub mod origin;
-pub mod drill;
 pub mod worker;

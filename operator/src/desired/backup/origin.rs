@@ -74,7 +74,8 @@ impl MissingSource {
     }
 }
 
-/// Returns the parts of an EtcdBackup that are needed to fetch its data, as JSON. [`saved_backup`] reads them if the EtcdBackup was deleted.
+/// Returns the parts of an EtcdBackup that are needed to fetch its data, as JSON. [`saved_backup`] reads them if the
+/// EtcdBackup was deleted.
 pub fn save_backup(backup: &EtcdBackup) -> Option<String> {
     let mut saved = EtcdBackup::new(&backup.name_any(), backup.spec.clone());
     saved.status = backup.status.as_ref().map(|status| EtcdBackupStatus {
@@ -92,7 +93,11 @@ pub fn saved_backup(restore: &EtcdRestore) -> Option<EtcdBackup> {
 
 impl RestoreSource {
     /// Returns the source that `origin` describes. `found` is the EtcdBackup that it names, if that exists.
-    pub fn from_origin(origin: &Origin, cluster: &EtcdCluster, found: Option<&EtcdBackup>) -> Result<Self, MissingSource> {
+    pub fn from_origin(
+        origin: &Origin,
+        cluster: &EtcdCluster,
+        found: Option<&EtcdBackup>,
+    ) -> Result<Self, MissingSource> {
         let select = origin.select.clone().unwrap_or_default();
         let (store, encryption, name, id) = match (&origin.backup_name, found, &origin.store) {
             (Some(_), Some(backup), _) => {
@@ -106,7 +111,9 @@ impl RestoreSource {
                 let Some(id) = id.filter(|_| is_complete) else {
                     let message = backup.status.as_ref().and_then(|status| status.message.as_ref());
                     let message = message.map(|message| format!(" ({message})")).unwrap_or_default();
-                    return Err(MissingSource::pending(format!("EtcdBackup {name} is not complete{message}; waiting for it")));
+                    return Err(MissingSource::pending(format!(
+                        "EtcdBackup {name} is not complete{message}; waiting for it"
+                    )));
                 };
                 let spec = &backup.spec;
                 (spec.store.clone(), spec.encryption.clone(), spec.cluster_name.clone(), Some(id))

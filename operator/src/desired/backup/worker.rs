@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::crd::label;
 use crate::crd::store::{Encryption, S3, Store, Worker};
-use crate::desired::pod::{unprivileged, restricted, variable};
+use crate::desired::pod::{restricted, unprivileged, variable};
 
 pub const CONTAINER: &str = "quorate-backup";
 /// The kubelet reads the container's termination message from this file.

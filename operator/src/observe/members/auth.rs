@@ -18,7 +18,8 @@ pub type Permissions = BTreeMap<KeyRange, Access>;
 #[derive(Clone, Debug, PartialEq)]
 pub enum Password {
     None,
-    /// A password and its source. Only the source is stored in the status, because a weak password could be guessed even from its digest.
+    /// A password and its source. Only the source is stored in the status, because a weak password could be guessed
+    /// even from its digest.
     Given {
         text: Plaintext,
         source: String,

@@ -33,7 +33,8 @@ pub struct ClusterView {
     pub entries: Vec<MemberEntry>,
     /// Status of each member that responded, by member id.
     pub statuses: BTreeMap<u64, EndpointStatus>,
-    /// Ids of members whose pods are being deleted, or are gone. They may respond for a few more seconds, but don't count as ready.
+    /// Ids of members whose pods are being deleted, or are gone. They may respond for a few more seconds, but don't
+    /// count as ready.
     pub terminating: BTreeSet<u64>,
 }
 
@@ -94,7 +95,8 @@ pub enum Alarm {
 }
 
 impl Alarm {
-    /// Parses one of a status's errors, such as `memberID:10501334649042878790 alarm:NOSPACE` or `memberID:7 no space left on the disk`.
+    /// Parses one of a status's errors, such as `memberID:10501334649042878790 alarm:NOSPACE` or
+    /// `memberID:7 no space left on the disk`.
     pub fn parse(entry: &str) -> Option<(u64, Alarm)> {
         let value = |key: &str| entry.split_whitespace().find_map(|word| word.strip_prefix(key));
         let alarm = match value("alarm:") {
@@ -137,8 +139,8 @@ impl ClusterView {
         self.voters().map(|entry| entry.id).filter(|id| self.is_ready(*id)).collect()
     }
 
-    /// Returns whether the member has applied at least 90% of the leader's log entries. etcd requires this of a learner before its
-    /// promotion.
+    /// Returns whether the member has applied at least 90% of the leader's log entries. etcd requires this of a learner
+    /// before its promotion.
     pub fn has_caught_up(&self, id: u64) -> bool {
         let applied = |id| self.statuses.get(&id).map(|status| status.applied);
         let (Some(own), Some(leader)) = (applied(id), applied(self.leader())) else { return false };
@@ -151,8 +153,8 @@ impl ClusterView {
         all.map(|(id, alarm)| (*alarm, *id)).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// Returns the value of `--initial-cluster` for a member. `own_name` is needed because the list has no name for a member that hasn't
-    /// started yet.
+    /// Returns the value of `--initial-cluster` for a member. `own_name` is needed because the list has no name for a
+    /// member that hasn't started yet.
     pub fn initial_cluster(&self, own_name: &str, own_id: u64) -> String {
         quorate_format::initial_cluster::print(self.entries.iter().map(|entry| {
             let name = if entry.id == own_id { own_name } else { entry.name.as_str() };

@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb::{MemberListResponse, StatusResponse};
 use rustls::ClientConfig;
 
 use super::auth::Plaintext;
-use super::etcd::{Alarm, EndpointStatus, EtcdState, MemberEntry, ProbeFailure, ClusterView};
+use super::etcd::{Alarm, ClusterView, EndpointStatus, EtcdState, MemberEntry, ProbeFailure};
 use crate::crd::auth::ROOT;
 use crate::etcd_client::{Client, Error, MemberEndpoint, Token};
 
@@ -18,7 +18,11 @@ pub struct Connections {
 }
 
 /// Probes all members concurrently. Authenticates as `root` with `password` if a member requires it.
-pub async fn probe_cluster(targets: &[MemberEndpoint], tls: Option<Arc<ClientConfig>>, password: Option<&Plaintext>) -> (EtcdState, Connections) {
+pub async fn probe_cluster(
+    targets: &[MemberEndpoint],
+    tls: Option<Arc<ClientConfig>>,
+    password: Option<&Plaintext>,
+) -> (EtcdState, Connections) {
     if targets.is_empty() {
         return (EtcdState::NoMembers, Connections::default());
     }
@@ -78,7 +82,8 @@ pub async fn probe_cluster(targets: &[MemberEndpoint], tls: Option<Arc<ClientCon
 pub async fn probe_remote_members(view: &mut ClusterView, own: &[u64], tls: Option<Arc<ClientConfig>>) {
     let entries: Vec<&MemberEntry> = view.entries.iter().filter(|entry| !own.contains(&entry.id)).collect();
     let responses = join_all(entries.iter().map(|entry| probe_entry(entry, tls.clone()))).await;
-    let responses: Vec<_> = entries.iter().zip(responses).filter_map(|(entry, response)| Some((entry.id, response?))).collect();
+    let responses: Vec<_> =
+        entries.iter().zip(responses).filter_map(|(entry, response)| Some((entry.id, response?))).collect();
     view.statuses.extend(responses);
 }
 
@@ -113,7 +118,11 @@ async fn authenticate(target: &MemberEndpoint, tls: Option<Arc<ClientConfig>>, p
     client.authenticate(ROOT, &password.0).await.ok()?
 }
 
-async fn probe_member(target: &MemberEndpoint, tls: Option<Arc<ClientConfig>>, token: Option<&Token>) -> Result<ProbeResponse, Error> {
+async fn probe_member(
+    target: &MemberEndpoint,
+    tls: Option<Arc<ClientConfig>>,
+    token: Option<&Token>,
+) -> Result<ProbeResponse, Error> {
     let client = Client::connect(target, tls.filter(|_| target.is_tls)).await?.with_token(token.cloned());
     // A learner rejects the linearizable MemberList, and a member without quorum can't serve it. During an election it
     // blocks until there is a leader. Status comes second, so that it reports the new leader.

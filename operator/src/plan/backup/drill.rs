@@ -99,7 +99,8 @@ fn run(observed: &ObservedDrill<'_>, status: RehearsalStatus, timeout: SignedDur
         return match expected {
             Some(expected) if expected != hash => {
                 let message = format!(
-                    "the restored data differs from the backup: it has hash {hash} at revision {revision}, and {} has {expected}",
+                    "the restored data differs from the backup: it has hash {hash} at revision {revision}, and {} has \
+                     {expected}",
                     status.backup
                 );
                 finish(status, RehearsalPhase::Failed, message)
@@ -169,7 +170,12 @@ mod tests {
         EtcdCluster::new("a", serde_json::from_value(spec).unwrap())
     }
 
-    fn decide_at(status: &Value, drill_cluster: Option<&EtcdCluster>, hash: Option<Result<i64, String>>, now: &str) -> DrillDecision {
+    fn decide_at(
+        status: &Value,
+        drill_cluster: Option<&EtcdCluster>,
+        hash: Option<Result<i64, String>>,
+        now: &str,
+    ) -> DrillDecision {
         let (schedule, backup, cluster) = (schedule(status), backup(), cluster());
         let now: Timestamp = now.parse().unwrap();
         let due: Timestamp = DUE.parse().unwrap();

@@ -89,7 +89,9 @@ pub fn next(observed: &ObservedBackup<'_>) -> BackupDecision {
         return keep_result(observed, status, phase);
     }
     match (&observed.backup_job, &observed.blocker) {
-        (JobOutcome::Absent, Some((reason, message))) => set_phase(observed, status, Phase::Pending, reason, message.clone()),
+        (JobOutcome::Absent, Some((reason, message))) => {
+            set_phase(observed, status, Phase::Pending, reason, message.clone())
+        }
         (JobOutcome::Absent, None) => {
             let message = "its pod is being created".to_owned();
             let mut decision = set_phase(observed, status, Phase::Running, "Running", message);
@@ -140,14 +142,16 @@ pub fn restored(
             "create another EtcdBackup: this one was restored from a Kubernetes backup while it ran"
         }
         _ if predates_resources(backup, schedule?) => {
-            "use `quorate-backup list` to find the data: this EtcdBackup was restored without its saved state, and doesn't run again"
+            "use `quorate-backup list` to find the data: this EtcdBackup was restored without its saved state, and \
+             doesn't run again"
         }
         _ => return None,
     };
     Some(set_phase(&observed, saved, Phase::Failed, "ResultUnknown", message.to_owned()).status)
 }
 
-/// Returns whether the backup was due before it and its schedule were created. The name of a scheduled backup ends with its due time.
+/// Returns whether the backup was due before it and its schedule were created. The name of a scheduled backup ends with
+/// its due time.
 fn predates_resources(backup: &EtcdBackup, schedule: &EtcdBackupSchedule) -> bool {
     let due = backup.name_any().rsplit('-').next().and_then(|due| parse_utc("%Y%m%d%H%M%S", due));
     let created = backup.creation_timestamp().min(schedule.creation_timestamp());
@@ -174,8 +178,14 @@ pub fn has_pruned(backup: &EtcdBackup, backup_job: &JobOutcome, other: &EtcdBack
 /// Returns the status of a backup that a schedule's retention policy has pruned.
 pub fn pruned(backup: &EtcdBackup, now: Timestamp) -> EtcdBackupStatus {
     let message = "the retention of a schedule with the same store and prefix has deleted the data".to_owned();
-    set_phase(&ObservedBackup::without_jobs(backup, now), backup.status.clone().unwrap_or_default(), Phase::Failed, "Pruned", message)
-        .status
+    set_phase(
+        &ObservedBackup::without_jobs(backup, now),
+        backup.status.clone().unwrap_or_default(),
+        Phase::Failed,
+        "Pruned",
+        message,
+    )
+    .status
 }
 
 /// Returns why the data of a deleted EtcdBackup stays in the store despite `deletionPolicy: Delete`.
@@ -210,11 +220,12 @@ pub fn refused(observed: &ObservedBackup<'_>, is_invalid: bool, error: &str) -> 
 pub fn deletion_blocked(observed: &ObservedBackup<'_>, error: &str) -> EtcdBackupStatus {
     let mut status = observed.backup.status.clone().unwrap_or_default();
     let message = format!(
-        "Kubernetes refuses the Job that deletes the data from the store: {error}. The operator tries again; if spec.deletionPolicy becomes Retain, \
-         this resource is deleted at once, and the data stays"
+        "Kubernetes refuses the Job that deletes the data from the store: {error}. The operator tries again; if \
+         spec.deletionPolicy becomes Retain, this resource is deleted at once, and the data stays"
     );
     let generation = observed.backup.metadata.generation;
-    let held = readiness::condition(&status.conditions, DELETED, ("False", HELD_UP, &message), generation, observed.now);
+    let held =
+        readiness::condition(&status.conditions, DELETED, ("False", HELD_UP, &message), generation, observed.now);
     status.conditions.retain(|condition| condition.type_ != DELETED);
     status.conditions.push(held);
     status.observed_generation = generation;
@@ -222,14 +233,16 @@ pub fn deletion_blocked(observed: &ObservedBackup<'_>, error: &str) -> EtcdBacku
     status
 }
 
-/// Returns whether the backup can't continue until the user creates or fixes something. Other backups don't wait for it.
+/// Returns whether the backup can't continue until the user creates or fixes something. Other backups don't wait for
+/// it.
 pub fn is_stuck(backup: &EtcdBackup) -> bool {
     let conditions = backup.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
     conditions.iter().any(|condition| matches!(condition.reason.as_str(), HELD_UP | REFERENCE_MISSING))
 }
 
-/// Returns whether `backup` has to wait until `other`, a backup of the same cluster, has finished. Only one runs at a time, because each reads
-/// all data of a member. A slow backup may only be waiting for its store, so backups to other stores don't wait for it.
+/// Returns whether `backup` has to wait until `other`, a backup of the same cluster, has finished. Only one runs at a
+/// time, because each reads all data of a member. A slow backup may only be waiting for its store, so backups to other
+/// stores don't wait for it.
 pub fn waits_for(backup: &EtcdBackup, other: &EtcdBackup, now: Timestamp) -> bool {
     let status = other.status.clone().unwrap_or_default();
     let created_at = |backup: &EtcdBackup| backup.metadata.creation_timestamp.as_ref().map(|time| time.0);
@@ -266,8 +279,8 @@ fn finalize(observed: &ObservedBackup<'_>, status: EtcdBackupStatus, is_protecte
         _ if matches!(observed.backup_job, JobOutcome::Running { .. }) => BackupAction::CancelBackup,
         JobOutcome::Absent => BackupAction::DeleteData,
         JobOutcome::Running { .. } => BackupAction::Nothing,
-        // A failed deletion doesn't block the finalizer. An event reports the failure, and a schedule's next pruning can still delete the
-        // data.
+        // A failed deletion doesn't block the finalizer. An event reports the failure, and a schedule's next pruning
+        // can still delete the data.
         JobOutcome::Succeeded(_) | JobOutcome::Failed(_) => BackupAction::RemoveFinalizer,
     };
     BackupDecision { action, status }
@@ -304,7 +317,8 @@ fn complete(observed: &ObservedBackup<'_>, mut status: EtcdBackupStatus, report:
         None => format!("all data up to revision {revision} is in the store, and was read back"),
         Some(problem) => {
             format!(
-                "all data up to revision {revision} is in the store, and was read back; old backups could not be deleted: {problem}"
+                "all data up to revision {revision} is in the store, and was read back; old backups could not be \
+                 deleted: {problem}"
             )
         }
     };
@@ -320,14 +334,21 @@ fn catalogue(report: &Value) -> Option<Catalogue> {
     })
 }
 
-fn set_phase(observed: &ObservedBackup<'_>, mut status: EtcdBackupStatus, phase: Phase, reason: &str, message: String) -> BackupDecision {
+fn set_phase(
+    observed: &ObservedBackup<'_>,
+    mut status: EtcdBackupStatus,
+    phase: Phase,
+    reason: &str,
+    message: String,
+) -> BackupDecision {
     let readiness = match phase {
         Phase::Completed => Readiness::Ready,
         Phase::Failed => Readiness::Stalled,
         Phase::Pending | Phase::Running => Readiness::InProgress,
     };
     let (before, generation) = (std::mem::take(&mut status.conditions), observed.backup.metadata.generation);
-    status.conditions = readiness::one_shot_conditions(&before, COMPLETE, readiness, (reason, &message), generation, observed.now);
+    status.conditions =
+        readiness::one_shot_conditions(&before, COMPLETE, readiness, (reason, &message), generation, observed.now);
     status.observed_generation = generation;
     status.phase = Some(phase);
     status.message = Some(message);
@@ -370,8 +391,9 @@ mod tests {
     #[test]
     fn backup_goes_from_pending_to_completed_with_job_report() {
         let new = backup(json!({}));
-        let waits =
-            decide(&new, |observed| observed.blocker = Some(("ClusterMissing", "there is no EtcdCluster a".to_owned())));
+        let waits = decide(&new, |observed| {
+            observed.blocker = Some(("ClusterMissing", "there is no EtcdCluster a".to_owned()))
+        });
         assert_eq!((waits.action, waits.status.phase), (BackupAction::Nothing, Some(Phase::Pending)));
         assert_eq!(waits.status.conditions[0].reason, "ClusterMissing");
         let started = decide(&new, |_| {});
@@ -380,8 +402,12 @@ mod tests {
         let report = json!({"backup": {"revision": 7, "clusterId": "c1", "keys": 6, "databaseBytes": 20480, "storedBytes": 900,
         "sha256": "ab", "hash": {"hash": 5}, "finished": "2026-11-28T05:00:12Z"}});
         let running = backup(json!({"status": started.status}));
-        let completed = decide(&running, |observed| observed.backup_job = JobOutcome::Succeeded(Some(report.clone()))).status;
-        assert_eq!((completed.phase, completed.revision, completed.hash_kv), (Some(Phase::Completed), Some(7), Some(5)));
+        let completed =
+            decide(&running, |observed| observed.backup_job = JobOutcome::Succeeded(Some(report.clone()))).status;
+        assert_eq!(
+            (completed.phase, completed.revision, completed.hash_kv),
+            (Some(Phase::Completed), Some(7), Some(5))
+        );
         assert_eq!((completed.duration_seconds, completed.stored_size.as_deref()), (Some(2), Some("900")));
         assert_eq!(completed.location.as_deref(), Some("s3://c/ns/a/backups/20261128T050000Z-4f3a9c1e"));
         assert_eq!(completed.conditions[0].status, "True");
@@ -393,7 +419,8 @@ mod tests {
     #[test]
     fn failed_backup_reports_reason_and_is_not_retried() {
         let failure = Failure { reason: "StoreMissing".to_owned(), message: "no bucket c".to_owned(), tries: 2 };
-        let failed = decide(&backup(json!({})), |observed| observed.backup_job = JobOutcome::Failed(failure.clone())).status;
+        let failed =
+            decide(&backup(json!({})), |observed| observed.backup_job = JobOutcome::Failed(failure.clone())).status;
         assert_eq!((failed.phase, failed.conditions[0].reason.as_str()), (Some(Phase::Failed), "StoreMissing"));
         assert_eq!(decide(&backup(json!({"status": failed})), |_| {}).action, BackupAction::Nothing);
     }
@@ -429,12 +456,22 @@ mod tests {
             decide(&leaving, |observed| observed.delete_job = JobOutcome::Running { failed: 0, problem: None }).action,
             BackupAction::Nothing
         );
-        assert_eq!(decide(&leaving, |observed| observed.delete_job = JobOutcome::Succeeded(None)).action, BackupAction::RemoveFinalizer);
-        assert_eq!(decide(&leaving, |observed| observed.is_namespace_terminating = true).action, BackupAction::RemoveFinalizer);
-        assert_eq!(decide(&leaving, |observed| observed.backup_job = JobOutcome::Running { failed: 0, problem: None }).action, BackupAction::CancelBackup);
+        assert_eq!(
+            decide(&leaving, |observed| observed.delete_job = JobOutcome::Succeeded(None)).action,
+            BackupAction::RemoveFinalizer
+        );
+        assert_eq!(
+            decide(&leaving, |observed| observed.is_namespace_terminating = true).action,
+            BackupAction::RemoveFinalizer
+        );
+        assert_eq!(
+            decide(&leaving, |observed| observed.backup_job = JobOutcome::Running { failed: 0, problem: None }).action,
+            BackupAction::CancelBackup
+        );
         let just_started = backup(json!({"spec": spec, "metadata": metadata(json!([FINALIZER]))}));
         assert_eq!(decide(&just_started, |_| {}).action, BackupAction::RemoveFinalizer);
-        let recorded = decide(&just_started, |observed| observed.backup_job = JobOutcome::Running { failed: 0, problem: None });
+        let recorded =
+            decide(&just_started, |observed| observed.backup_job = JobOutcome::Running { failed: 0, problem: None });
         assert_eq!((recorded.action, recorded.status.id.is_some()), (BackupAction::Nothing, true));
         // Switching to `Retain` unblocks a deletion whose Job keeps being rejected.
         let given_up = json!({"clusterName": "a", "store": {"s3": {"bucket": "c"}}, "deletionPolicy": "Retain"});
@@ -448,9 +485,10 @@ mod tests {
     fn retrying_backup_does_not_block_others() {
         let after = |failed: i32, problem: Option<&str>| {
             let problem = problem.map(str::to_owned);
-            let status =
-                decide(&backup(json!({})), |observed| observed.backup_job = JobOutcome::Running { failed, problem: problem.clone() })
-                    .status;
+            let status = decide(&backup(json!({})), |observed| {
+                observed.backup_job = JobOutcome::Running { failed, problem: problem.clone() }
+            })
+            .status;
             is_stuck(&backup(json!({"status": status})))
         };
         assert!(!after(0, None));
@@ -466,7 +504,15 @@ mod tests {
             );
             let now = "2026-11-28T05:00:10Z".parse().unwrap();
             let (backup_job, delete_job) = (JobOutcome::Absent, JobOutcome::Absent);
-            let observed = ObservedBackup { backup: &new, blocker: None, backup_job, delete_job, is_namespace_terminating: false, is_copy: false, now };
+            let observed = ObservedBackup {
+                backup: &new,
+                blocker: None,
+                backup_job,
+                delete_job,
+                is_namespace_terminating: false,
+                is_copy: false,
+                now,
+            };
             let status = refused(&observed, is_invalid, "must be less than or equal to memory limit");
             assert_eq!((status.phase, status.conditions[0].reason.as_str()), (Some(phase), reason));
             assert!(status.message.as_ref().unwrap().ends_with("memory limit"));

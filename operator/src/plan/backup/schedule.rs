@@ -24,7 +24,8 @@ const RECORDER_POLL_INTERVAL: Duration = Duration::from_secs(15);
 const IDLE_INTERVAL: Duration = Duration::from_secs(600);
 /// Poll interval for a missing cluster or Secret, whose creation triggers no reconcile.
 const BLOCKED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// Number of revisions by which the recorder may lag before the status reports it. Revisions that wait for the next upload count too.
+/// Number of revisions by which the recorder may lag before the status reports it. Revisions that wait for the next
+/// upload count too.
 const MAX_RECORDER_LAG: i64 = 100_000;
 
 /// Observed state of a schedule, its backups and its PITR recorder.
@@ -55,7 +56,8 @@ pub struct ScheduleDecision {
 
 pub fn next(observed: &ObservedSchedule<'_>) -> ScheduleDecision {
     let schedule = observed.schedule;
-    let mut decision = ScheduleDecision { status: schedule.status.clone().unwrap_or_default(), ..ScheduleDecision::default() };
+    let mut decision =
+        ScheduleDecision { status: schedule.status.clone().unwrap_or_default(), ..ScheduleDecision::default() };
     decision.status.observed_generation = schedule.metadata.generation;
     decision.status.rehearsal.clone_from(&observed.drill);
     update_history(observed, &mut decision);
@@ -159,7 +161,8 @@ fn restart_stuck(observed: &ObservedSchedule<'_>, decision: &mut ScheduleDecisio
     let schedule = observed.schedule;
     let is_changed = schedule.status.as_ref()?.observed_generation != schedule.metadata.generation;
     let stuck = observed.backups.iter().find(|backup| is_changed && is_unfinished(backup) && is_stuck(backup))?;
-    let replacement = Some(new_backup(schedule, stuck.name_any())).filter(|replacement| replacement.spec != stuck.spec)?;
+    let replacement =
+        Some(new_backup(schedule, stuck.name_any())).filter(|replacement| replacement.spec != stuck.spec)?;
     decision.delete.push(stuck.name_any());
     decision.create = Some(replacement);
     Some(format!("{} was started again with the changed settings", stuck.name_any()))
@@ -178,7 +181,8 @@ fn start_if_due(observed: &ObservedSchedule<'_>, times: &DueTimes, decision: &mu
     });
     let unscheduled = gap.or_else(|| {
         let why = "the last backup is of an earlier cluster with another id".to_owned();
-        // With the whole id, the names of the backup's Jobs could be longer than the 63 characters that Kubernetes allows.
+        // With the whole id, the names of the backup's Jobs could be longer than the 63 characters that Kubernetes
+        // allows.
         changed_cluster_id(observed, decision).map(|id| (format!("{name}-of-{}", id.get(..12).unwrap_or(id)), why))
     });
     if let Some((name, why)) = unscheduled
@@ -227,7 +231,8 @@ fn uncovered_gap(decision: &ScheduleDecision) -> Option<&Gap> {
 /// Returns the id of the current cluster, if the last backup was taken from an earlier cluster of the same name.
 fn changed_cluster_id<'a>(observed: &'a ObservedSchedule<'_>, decision: &ScheduleDecision) -> Option<&'a String> {
     let last = decision.status.last_success.as_ref()?;
-    let backed_up_id = observed.backups.iter().find(|backup| backup.name_any() == last.name)?.status.as_ref()?.cluster_id.as_ref()?;
+    let backed_up_id =
+        observed.backups.iter().find(|backup| backup.name_any() == last.name)?.status.as_ref()?.cluster_id.as_ref()?;
     observed.cluster_id.as_ref().filter(|now| *now != backed_up_id)
 }
 
@@ -291,8 +296,9 @@ fn update_history(observed: &ObservedSchedule<'_>, decision: &mut ScheduleDecisi
         if let Some(catalogue) = &reported.catalogue {
             status.backups = catalogue.count;
             status.stored_size = Some(catalogue.stored_size.clone());
-            // The catalogue lists the backups of one cluster in one store. A restore changes the cluster's id, so older backups aren't in
-            // this list. An id has the time at which its resource was created, and a backup can be taken much later.
+            // The catalogue lists the backups of one cluster in one store. A restore changes the cluster's id, so older
+            // backups aren't in this list. An id has the time at which its resource was created, and a backup can be
+            // taken much later.
             let oldest = time_of(&catalogue.oldest);
             let is_gone = |backup: &&EtcdBackup| {
                 let is_listed = |status: &&EtcdBackupStatus| status.cluster_id == reported.cluster_id;
@@ -300,7 +306,9 @@ fn update_history(observed: &ObservedSchedule<'_>, decision: &mut ScheduleDecisi
                 backup.spec.store == newest.spec.store
                     && finished.zip(oldest).is_some_and(|(finished, oldest)| finished.0 < oldest)
             };
-            decision.delete.extend(completed.iter().map(|(_, backup)| *backup).filter(is_gone).map(ResourceExt::name_any));
+            decision
+                .delete
+                .extend(completed.iter().map(|(_, backup)| *backup).filter(is_gone).map(ResourceExt::name_any));
         }
     }
     let since = status.last_success.as_ref().map(|success| success.finished.0);
@@ -390,7 +398,9 @@ fn finish(
         match (drill.phase, &drill.last_passed) {
             (RehearsalPhase::Passed, _) => set_condition(REHEARSED, ("True", "Passed", &detail)),
             (RehearsalPhase::Failed, _) => set_condition(REHEARSED, ("False", "RehearsalFailed", &detail)),
-            (RehearsalPhase::Running, Some(_)) => set_condition(REHEARSED, ("True", "Running", "another restore drill is running")),
+            (RehearsalPhase::Running, Some(_)) => {
+                set_condition(REHEARSED, ("True", "Running", "another restore drill is running"))
+            }
             (RehearsalPhase::Running, None) => {
                 set_condition(REHEARSED, ("Unknown", "Running", "the first restore drill is running"))
             }
@@ -400,7 +410,8 @@ fn finish(
         let detail = recorder.message.clone().unwrap_or_default();
         match (&recorder.gap, recorder.phase) {
             (Some(gap), _) => {
-                let detail = format!("revisions {} to {} were not recorded: {}", gap.after + 1, gap.resumed_at, gap.why);
+                let detail =
+                    format!("revisions {} to {} were not recorded: {}", gap.after + 1, gap.resumed_at, gap.why);
                 set_condition(RECORDING, ("False", "Gap", &detail));
             }
             (None, RecorderPhase::Recording) => set_condition(RECORDING, ("True", "Recording", "changes are recorded")),
@@ -489,7 +500,10 @@ mod tests {
         let handled = schedule(json!({}), json!({"lastTime": due.status.last_time}));
         assert_eq!(created(&decide_at(&handled, "2026-11-28T05:00:02Z", Vec::new())), None);
         let immediate = schedule(json!({"immediate": true}), json!({}));
-        assert_eq!(created(&decide_at(&immediate, "2026-11-28T04:30:01Z", Vec::new())).as_deref(), Some("s-20261128043000"));
+        assert_eq!(
+            created(&decide_at(&immediate, "2026-11-28T04:30:01Z", Vec::new())).as_deref(),
+            Some("s-20261128043000")
+        );
     }
 
     #[test]
@@ -613,14 +627,21 @@ mod tests {
         status.message = Some("trying again, failed attempts: 1 (no such bucket)".to_owned());
         status.conditions[0].reason = "HeldUp".to_owned();
         let reported = |backups| {
-            decide_at(&schedule(json!({}), json!({"lastTime": "2026-11-28T05:00:00Z"})), "2026-11-28T05:30:00Z", backups)
-                .status
-                .message
-                .unwrap()
+            decide_at(
+                &schedule(json!({}), json!({"lastTime": "2026-11-28T05:00:00Z"})),
+                "2026-11-28T05:30:00Z",
+                backups,
+            )
+            .status
+            .message
+            .unwrap()
         };
         assert_eq!(reported(vec![one]), "a backup is running; b: trying again, failed attempts: 1 (no such bucket)");
         let new = backup("c", json!({"phase": "Running"}));
-        assert_eq!(reported(vec![failed("b", "2026-11-28T05:10:00Z"), new]), "a backup is running; b failed: no bucket");
+        assert_eq!(
+            reported(vec![failed("b", "2026-11-28T05:10:00Z"), new]),
+            "a backup is running; b failed: no bucket"
+        );
     }
 
     #[test]
@@ -628,7 +649,9 @@ mod tests {
         let wrong = schedule(json!({"rehearsal": {"schedule": "61 0 * * *"}}), json!({}));
         let reported = decide_at(&wrong, "2026-11-28T05:30:00Z", Vec::new()).status;
         assert_eq!(reported.phase, Some(Phase::Invalid));
-        assert!(reported.message.unwrap().starts_with("spec.rehearsal.schedule: \"61 0 * * *\" is not a cron expression"));
+        assert!(
+            reported.message.unwrap().starts_with("spec.rehearsal.schedule: \"61 0 * * *\" is not a cron expression")
+        );
         let fine = schedule(json!({"rehearsal": {"schedule": "0 5 * * *"}}), json!({}));
         assert_eq!(drill_due(&fine, "2026-11-28T04:59:00Z".parse().unwrap()), None);
         assert_eq!(drill_due(&fine, "2026-11-28T05:30:00Z".parse().unwrap()), "2026-11-28T05:00:00Z".parse().ok());
@@ -636,8 +659,7 @@ mod tests {
             [("Passed", "True", "Passed"), ("Failed", "False", "RehearsalFailed"), ("Running", "Unknown", "Running")]
         {
             let time = "2026-11-28T05:00:00Z";
-            let drill =
-                serde_json::from_value(json!({"phase": phase, "due": time, "backup": "b", "started": time}));
+            let drill = serde_json::from_value(json!({"phase": phase, "due": time, "backup": "b", "started": time}));
             let now = "2026-11-28T05:30:00Z".parse().unwrap();
             let observed = ObservedSchedule {
                 schedule: &fine,
@@ -771,8 +793,15 @@ mod tests {
     fn missing_secret_is_rechecked_within_seconds() {
         let (schedule, blocker) = (&schedule(json!({}), json!({})), Some(("ReferenceMissing", String::new())));
         let now = "2026-11-28T04:40:00Z".parse().unwrap();
-        let observed =
-            ObservedSchedule { schedule, blocker, cluster_id: None, backups: Vec::new(), recorder: None, drill: None, now };
+        let observed = ObservedSchedule {
+            schedule,
+            blocker,
+            cluster_id: None,
+            backups: Vec::new(),
+            recorder: None,
+            drill: None,
+            now,
+        };
         assert!(next(&observed).wait <= Duration::from_secs(5));
     }
 }

@@ -4,22 +4,22 @@
 //! - [`pods`]: which members need a pod and a PVC.
 //! - [`quorum_rules`]: which steps preserve quorum.
 
-pub mod scale_up;
+pub mod peer_tls;
 pub mod pods;
 pub mod quorum_rules;
-pub mod peer_tls;
 pub mod replace;
 pub mod scale_down;
+pub mod scale_up;
 
-use super::recovery::{advice, migrate, quorum_loss, restore, from_pvcs};
+use super::recovery::{advice, from_pvcs, migrate, quorum_loss, restore};
 use super::rollout::{rolling_update, update, version, window};
-use super::step::{Decision, Summary, Step};
-use super::storage::{deleted_pvc, offline_expansion, quota, defrag, volume};
+use super::step::{Decision, Step, Summary};
+use super::storage::{defrag, deleted_pvc, offline_expansion, quota, volume};
 use crate::crd::condition::Reason;
 use crate::crd::member::Begins;
 use crate::crd::status::Phase;
 use crate::desired::name;
-use crate::observe::{Alarm, EtcdState, Member, MemberEntry, ProbeFailure, ClusterView, World, pod};
+use crate::observe::{Alarm, ClusterView, EtcdState, Member, MemberEntry, ProbeFailure, World, pod};
 use crate::quorum_size::quorum_size;
 
 /// Returns the next step for a cluster that isn't being deleted.
@@ -48,7 +48,12 @@ fn next_unguarded(world: &World) -> Decision {
     if world.desired_replicas() == 0 {
         return hibernate(world);
     }
-    let steps = [from_pvcs::next, update::start_if_image_missing, replace::delete_terminated_pod, rolling_update::restart_stuck_pod];
+    let steps = [
+        from_pvcs::next,
+        update::start_if_image_missing,
+        replace::delete_terminated_pod,
+        rolling_update::restart_stuck_pod,
+    ];
     if let Some(decision) = steps.iter().find_map(|step| step(world)) {
         return decision;
     }
@@ -62,27 +67,29 @@ fn next_unguarded(world: &World) -> Decision {
 fn without_members(world: &World) -> Decision {
     match world.cluster_id() {
         None if world.desired_replicas() == 0 => {
-            Summary::new(Phase::Hibernated, Reason::Hibernated, "spec.replicas is 0, and no member was ever created").waiting()
+            Summary::new(Phase::Hibernated, Reason::Hibernated, "spec.replicas is 0, and no member was ever created")
+                .waiting()
         }
         None if !world.stale_members.is_empty() => Summary::new(
             Phase::Forming,
             Reason::UnknownMember,
             format!(
-                "waiting until the EtcdMembers of another EtcdCluster of this name are gone ({}), because its members may still run. If you \
-                 delete them, their pods are deleted, and this cluster starts without data",
+                "waiting until the EtcdMembers of another EtcdCluster of this name are gone ({}), because its members \
+                 may still run. If you delete them, their pods are deleted, and this cluster starts without data",
                 world.stale_members.join(", ")
             ),
         )
         .waiting(),
-        None => {
-            from_pvcs::next(world).or_else(|| scale_up::bootstrap_spanning(world)).unwrap_or_else(|| scale_up::bootstrap(world))
-        }
+        None => from_pvcs::next(world)
+            .or_else(|| scale_up::bootstrap_spanning(world))
+            .unwrap_or_else(|| scale_up::bootstrap(world)),
         Some(id) => Summary::new(
             Phase::Unavailable,
             Reason::QuorumLost,
             format!(
-                "restore the EtcdMembers from a Kubernetes backup, or create this EtcdCluster again with bootstrap.volumes: all EtcdMembers \
-                 of cluster {id:x} are gone, and the operator forms no empty cluster in its place"
+                "restore the EtcdMembers from a Kubernetes backup, or create this EtcdCluster again with \
+                 bootstrap.volumes: all EtcdMembers of cluster {id:x} are gone, and the operator forms no empty \
+                 cluster in its place"
             ),
         )
         .waiting(),
@@ -110,7 +117,11 @@ fn hibernated(world: &World) -> Decision {
     let protected = remaining.iter().filter(|member| member.has_pvc_finalizer() && !member.has_live_pvc());
     let protected: Vec<String> = protected.map(|member| name::pvc(&member.name())).collect();
     if !protected.is_empty() {
-        let message = format!("the members are stopped; deleted PVCs ({}) {}", protected.join(", "), deleted_pvc::FINALIZER_ADVICE);
+        let message = format!(
+            "the members are stopped; deleted PVCs ({}) {}",
+            protected.join(", "),
+            deleted_pvc::FINALIZER_ADVICE
+        );
         return Summary::new(Phase::Hibernated, Reason::VolumesLeaving, message).waiting();
     }
     let lost = remaining.iter().filter(|member| deleted_pvc::has_lost_data(world, member));
@@ -137,8 +148,9 @@ fn without_view(world: &World, failure: &ProbeFailure) -> Decision {
     }
     if failure.is_denied {
         let message = format!(
-            "put the password of root under the key `password` of a Secret, and name it in spec.auth.rootSecret: authentication is on, and \
-             the members refuse the operator{why}. They serve clients, but nothing is repaired or backed up"
+            "put the password of root under the key `password` of a Secret, and name it in spec.auth.rootSecret: \
+             authentication is on, and the members refuse the operator{why}. They serve clients, but nothing is \
+             repaired or backed up"
         );
         return Summary::new(Phase::Degraded, Reason::NotRoot, message).waiting();
     }
@@ -151,8 +163,9 @@ fn without_view(world: &World, failure: &ProbeFailure) -> Decision {
     }
     if quorum_rules::is_operator_partitioned(world) {
         let message = format!(
-            "the operator reaches no member{why}, but Kubernetes considers their pods ready, so they probably serve clients. Nothing changes until \
-             the operator reaches them: check NetworkPolicies and the network between the operator and the members"
+            "the operator reaches no member{why}, but Kubernetes considers their pods ready, so they probably serve \
+             clients. Nothing changes until the operator reaches them: check NetworkPolicies and the network between \
+             the operator and the members"
         );
         return Summary::new(Phase::Degraded, Reason::MembersUnreachable, message).waiting();
     }
@@ -171,7 +184,8 @@ fn with_view(world: &World, view: &ClusterView) -> Decision {
             Phase::Invalid,
             Reason::UnknownMember,
             format!(
-                "the members report the cluster id {:x}, but this EtcdCluster has the id {known_id:x}: the operator leaves them alone",
+                "the members report the cluster id {:x}, but this EtcdCluster has the id {known_id:x}: the operator \
+                 leaves them alone",
                 view.cluster_id
             ),
         )
@@ -208,7 +222,8 @@ fn with_view(world: &World, view: &ClusterView) -> Decision {
     steps.iter().find_map(|step| step(world, view)).unwrap_or_else(|| steady_state(world, view))
 }
 
-/// Lists what prevents members from running, so that the user can fix it. Members with the same problem share one entry.
+/// Lists what prevents members from running, so that the user can fix it. Members with the same problem share one
+/// entry.
 fn blocked_reasons(world: &World) -> String {
     let mut shared: Vec<(Vec<String>, String, String)> = Vec::new();
     let mut deleted = String::new();
@@ -242,11 +257,12 @@ pub fn unreachable_voters<'a>(world: &World, view: &'a ClusterView) -> Vec<&'a M
 
 /// Reports that the member list was served, but the operator sees too few ready voters for a membership change.
 fn lost_quorum(world: &World, view: &ClusterView) -> Decision {
-    let unreachable: Vec<String> = unreachable_voters(world, view).into_iter().map(|entry| world.describe_member(entry)).collect();
+    let unreachable: Vec<String> =
+        unreachable_voters(world, view).into_iter().map(|entry| world.describe_member(entry)).collect();
     if !unreachable.is_empty() {
         let message = format!(
-            "a quorum of the members serves, but the operator can't reach {}, and changes nothing until it can: check NetworkPolicies and the \
-             network between the operator and the members",
+            "a quorum of the members serves, but the operator can't reach {}, and changes nothing until it can: check \
+             NetworkPolicies and the network between the operator and the members",
             unreachable.join(", ")
         );
         return Summary::new(Phase::Degraded, Reason::MembersUnreachable, message).waiting();
@@ -311,16 +327,17 @@ fn handle_alarm(world: &World, view: &ClusterView, alarm: Alarm, id: u64) -> Dec
             let remedy = volume::progress(world)
                 .unwrap_or_else(|| "raise spec.storage.size, or delete keys and compact".to_owned());
             let message = format!(
-                "No space left on the disk of {name}: {remedy}. The member takes part again as soon as there is space; writes are refused while \
-                 most disks are full"
+                "No space left on the disk of {name}: {remedy}. The member takes part again as soon as there is space; \
+                 writes are refused while most disks are full"
             );
             (Reason::NoSpace, message)
         }
         Alarm::Corrupt => (
             Reason::Corrupt,
             format!(
-                "the data of {name} differs from the other members'. Have it replaced: set the reclaim policy of its PersistentVolume to Retain, which \
-                 keeps the data, and run `kubectl delete pvc data-{name} --wait=false`. Then run `etcdctl alarm disarm`"
+                "the data of {name} differs from the other members'. Have it replaced: set the reclaim policy of its \
+                 PersistentVolume to Retain, which keeps the data, and run `kubectl delete pvc data-{name} \
+                 --wait=false`. Then run `etcdctl alarm disarm`"
             ),
         ),
     };
@@ -328,7 +345,8 @@ fn handle_alarm(world: &World, view: &ClusterView, alarm: Alarm, id: u64) -> Dec
 }
 
 fn steady_state(world: &World, view: &ClusterView) -> Decision {
-    let (serving, unready): (Vec<&MemberEntry>, Vec<&MemberEntry>) = world.local_voters(view).partition(|entry| view.is_ready(entry.id));
+    let (serving, unready): (Vec<&MemberEntry>, Vec<&MemberEntry>) =
+        world.local_voters(view).partition(|entry| view.is_ready(entry.id));
     let (ready, wanted) = (serving.len(), world.desired_replicas());
     if ready < wanted {
         let names: Vec<String> = unready.iter().map(|entry| world.describe_member(entry)).collect();
@@ -340,7 +358,8 @@ fn steady_state(world: &World, view: &ClusterView) -> Decision {
         return summary.waiting();
     }
     if let Some(left) = world.members.iter().find(|member| member.entry(&view.entries).is_none()) {
-        let message = format!("{}; waiting for the pod of the former member {} to terminate", all_serve(wanted), left.name());
+        let message =
+            format!("{}; waiting for the pod of the former member {} to terminate", all_serve(wanted), left.name());
         return Summary::new(Phase::Changing, Reason::Shrinking, message).waiting();
     }
     if let Some(decision) = migrate::report_progress(world) {
@@ -358,7 +377,9 @@ fn steady_state(world: &World, view: &ClusterView) -> Decision {
     if let Err(wrong) = window::next_opening(&world.cluster.spec.maintenance, world.now) {
         return Summary::new(Phase::Invalid, Reason::InvalidSpec, wrong).waiting();
     }
-    if let Some(decision) = volume::wait(world).or_else(|| defrag::routine(world, view)).or_else(|| update::start(world)) {
+    if let Some(decision) =
+        volume::wait(world).or_else(|| defrag::routine(world, view)).or_else(|| update::start(world))
+    {
         return decision;
     }
     if quorum_loss::has_consent(world) {
@@ -458,7 +479,11 @@ mod tests {
         expected.sort_unstable();
         assert_eq!(kinds, expected);
         assert_eq!(sim.entries.len(), 3);
-        assert!(sim.etcd_members.values().all(|etcd_member| etcd_member.spec.begins == Begins::Joined && etcd_member.spec.id.is_some()));
+        assert!(
+            sim.etcd_members
+                .values()
+                .all(|etcd_member| etcd_member.spec.begins == Begins::Joined && etcd_member.spec.id.is_some())
+        );
     }
 
     #[test]
@@ -509,7 +534,11 @@ mod tests {
         sim.etcd_members.get_mut(&name).unwrap().spec.leaves = Some(Leaves::Replaced);
         let before = sim.steps.len();
         sim.converge();
-        assert!(matches!(sim.steps[before], Step::TransferLeadership { from, .. } if from == leader), "{:?}", sim.steps[before]);
+        assert!(
+            matches!(sim.steps[before], Step::TransferLeadership { from, .. } if from == leader),
+            "{:?}",
+            sim.steps[before]
+        );
         assert!(matches!(sim.steps[before + 1], Step::RemoveMember { id, .. } if id == leader));
         assert_eq!(sim.entries.len(), 3);
     }

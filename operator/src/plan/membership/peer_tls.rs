@@ -9,14 +9,15 @@ use crate::crd::condition::Reason;
 use crate::crd::status::Phase;
 use crate::crd::tls::Mode;
 use crate::desired::name;
-use crate::observe::{Member, ClusterView, World, pod};
-use crate::plan::step::{Decision, Summary, Step};
+use crate::observe::{ClusterView, Member, World, pod};
+use crate::plan::step::{Decision, Step, Summary};
 
 fn changing(message: String) -> Summary {
     Summary::new(Phase::Changing, Reason::RollingOut, message)
 }
 
-/// Returns the TLS mode for members that join now. They use TLS only if every running member has a certificate to reach them.
+/// Returns the TLS mode for members that join now. They use TLS only if every running member has a certificate to reach
+/// them.
 pub fn mode_for_new_members(world: &World) -> Mode {
     let wanted = world.cluster.spec.tls.peer.mode;
     let can_reach = |member: &Member| member.pod.as_ref().is_none_or(pod::has_peer_certificates);
@@ -127,7 +128,8 @@ mod tests {
         sim.converge();
         assert!(!all_use_tls(&sim) && !sim.pods.values().any(pod::has_peer_certificates));
         let kinds: Vec<_> = sim.steps[start..].iter().map(Step::kind).filter(|kind| *kind != "HandOver").collect();
-        // The last member to change restarts without certificates at once. The other two need another restart to drop theirs.
+        // The last member to change restarts without certificates at once. The other two need another restart to drop
+        // theirs.
         assert_eq!(kinds, [&one[..], &one, &one, &["DeletePod"; 2]].concat());
     }
 
@@ -154,7 +156,8 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
-        /// In the simulation, members reach each other only with the listed scheme, and by TLS only if they have certificates.
+        /// In the simulation, members reach each other only with the listed scheme, and by TLS only if they have
+        /// certificates.
         #[test]
         fn peer_tls_switch_keeps_quorum_despite_crashes_and_reversals(
             reconciles in prop::collection::vec((0usize..3, 0u8..20), 1..80)

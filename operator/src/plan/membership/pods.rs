@@ -10,18 +10,19 @@ use crate::crd::member::Begins;
 use crate::desired;
 use crate::desired::backup::origin::{BootstrapSource, MissingSource};
 use crate::desired::pod::PodParams;
-use crate::observe::{EtcdState, Member, ClusterView, World, pod};
-use crate::plan::recovery::{migrate, quorum_loss, restore, from_pvcs};
+use crate::observe::{ClusterView, EtcdState, Member, World, pod};
+use crate::plan::recovery::{from_pvcs, migrate, quorum_loss, restore};
 use crate::plan::rollout::version;
 use crate::plan::storage::{offline_expansion, volume};
 
-/// Returns whether the cluster has removed this member. Returns false if the member list isn't available: the member may be needed for a
-/// quorum then.
+/// Returns whether the cluster has removed this member. Returns false if the member list isn't available: the member
+/// may be needed for a quorum then.
 pub fn is_removed(world: &World, member: &Member) -> bool {
     match &world.etcd {
         EtcdState::Available(view) => {
             // A member recreated from a retained PVC has no id until it responds, so match it by name.
-            let is_unlisted = || from_pvcs::is_unidentified(member) && view.entries.iter().all(|entry| entry.name != member.name());
+            let is_unlisted =
+                || from_pvcs::is_unidentified(member) && view.entries.iter().all(|entry| entry.name != member.name());
             member.entry(&view.entries).is_none() && (member.id().is_some() || is_unlisted())
         }
         EtcdState::NoMembers | EtcdState::Unavailable(_) => false,
@@ -46,7 +47,11 @@ pub fn wants_pod(world: &World, member: &Member) -> bool {
 /// Returns why the member's bootstrap source is unavailable.
 pub fn missing_source<'a>(world: &'a World, member: &Member) -> Option<&'a MissingSource> {
     match &world.bootstrap_source {
-        BootstrapSource::Missing(unavailable) if member.object.spec.begins == Begins::Forming && !member.has_fetched_backup() => Some(unavailable),
+        BootstrapSource::Missing(unavailable)
+            if member.object.spec.begins == Begins::Forming && !member.has_fetched_backup() =>
+        {
+            Some(unavailable)
+        }
         _ => None,
     }
 }
@@ -107,7 +112,9 @@ pub fn has_stale_certificates(world: &World, pod: &Pod) -> bool {
 /// Returns whether the pod lacks the cluster autoscaler's `safe-to-evict` annotation. Release 82d7c89 created pods
 /// without it.
 pub fn blocks_autoscaler(world: &World, pod: &Pod) -> bool {
-    desired::pod::is_safe_to_evict(&world.cluster) && !pod::is_terminating(pod) && !pod.annotations().contains_key(label::EVICTABLE)
+    desired::pod::is_safe_to_evict(&world.cluster)
+        && !pod::is_terminating(pod)
+        && !pod.annotations().contains_key(label::EVICTABLE)
 }
 
 /// Returns whether the member may run now. During disaster recovery only the survivor runs, and only after all other
@@ -133,7 +140,8 @@ pub fn could_rebootstrap(member: &Member) -> bool {
 
 /// Returns whether the client Service should select the member. Members marked for removal are drained first.
 pub fn serves_clients(world: &World, view: &ClusterView, member: &Member) -> bool {
-    may_serve_clients(world, member) && member.entry(&view.entries).is_some_and(|entry| !entry.is_learner && !entry.name.is_empty())
+    may_serve_clients(world, member)
+        && member.entry(&view.entries).is_some_and(|entry| !entry.is_learner && !entry.name.is_empty())
 }
 
 /// Returns whether the member served clients when the member list was last available. Its new pod must join the Service

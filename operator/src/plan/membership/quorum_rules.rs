@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::observe::{EtcdState, ClusterView, World, pod};
+use crate::observe::{ClusterView, EtcdState, World, pod};
 use crate::quorum_size::quorum_size;
 
 /// Returns whether enough voters are ready to commit a membership change.
@@ -37,8 +37,8 @@ pub fn can_promote(view: &ClusterView, learner: u64) -> bool {
     can_reconfigure(view) && ready.len() + usize::from(view.is_ready(learner)) >= quorum_size(after)
 }
 
-/// Returns whether the remaining voters have a quorum without this member. If one of two voters leaves, both must serve, so that the
-/// remaining one has every committed entry.
+/// Returns whether the remaining voters have a quorum without this member. If one of two voters leaves, both must
+/// serve, so that the remaining one has every committed entry.
 pub fn can_remove(view: &ClusterView, id: u64) -> bool {
     let voters: BTreeSet<u64> = view.voters().map(|entry| entry.id).collect();
     if !voters.contains(&id) {
@@ -52,8 +52,8 @@ pub fn can_remove(view: &ClusterView, id: u64) -> bool {
     voters.len() > 1 && ready.len() >= quorum_size(voters.len() - 1)
 }
 
-/// Returns whether the member can be restarted. With one or two voters, a restart always interrupts the service, so it is allowed at any
-/// time.
+/// Returns whether the member can be restarted. With one or two voters, a restart always interrupts the service, so it
+/// is allowed at any time.
 pub fn can_restart(view: &ClusterView, id: u64) -> bool {
     let serves = view.ready_voters().contains(&id);
     !serves || view.voters().count() <= 2 || has_quorum_without(view, id)

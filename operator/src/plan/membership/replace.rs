@@ -9,9 +9,9 @@ use crate::crd::condition::Reason;
 use crate::crd::member::{Begins, Leaves};
 use crate::crd::repair::Auto;
 use crate::crd::status::Phase;
-use crate::observe::{Member, MemberEntry, ClusterView, World, pod};
+use crate::observe::{ClusterView, Member, MemberEntry, World, pod};
 use crate::plan::rollout::rolling_update;
-use crate::plan::step::{Decision, Summary, Step};
+use crate::plan::step::{Decision, Step, Summary};
 
 /// Substrings of a termination message that indicate missing or corrupt data. Used for servers that report no exit
 /// reason: etcd, and Quorate releases up to 90d04af5. They must match those servers' wording exactly.
@@ -32,7 +32,8 @@ fn reports_data_loss(message: &str) -> bool {
         return reason == exit::Reason::DataLost;
     }
     let message = message.to_lowercase();
-    let is_transient = TRANSIENT_ERRORS.iter().any(|text| message.contains(text)) && !message.contains("no such file or directory");
+    let is_transient =
+        TRANSIENT_ERRORS.iter().any(|text| message.contains(text)) && !message.contains("no such file or directory");
     DATA_LOST.iter().any(|loss| message.contains(loss)) && !is_transient
 }
 

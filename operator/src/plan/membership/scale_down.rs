@@ -7,8 +7,8 @@ use crate::crd::member::{Begins, Leaves};
 use crate::crd::repair::Auto;
 use crate::crd::status::Phase;
 use crate::crd::storage::Policy;
-use crate::observe::{EtcdState, Member, MemberEntry, ClusterView, World, pod};
-use crate::plan::step::{Decision, Summary, Step};
+use crate::observe::{ClusterView, EtcdState, Member, MemberEntry, World, pod};
+use crate::plan::step::{Decision, Step, Summary};
 use crate::plan::storage::deleted_pvc;
 
 fn removing(why: Leaves, message: String) -> Summary {
@@ -29,7 +29,8 @@ pub fn clean_up_removed(world: &World, _: &ClusterView) -> Option<Decision> {
     };
     let has_left = |member: &&Member| pods::is_removed(world, member) && !is_terminating(member);
     // The member may have the only copy of some data until others have joined.
-    let is_deletable = |member: &&Member| !deleted_pvc::must_run(world, member) && !deleted_pvc::is_last_copy(world, member);
+    let is_deletable =
+        |member: &&Member| !deleted_pvc::must_run(world, member) && !deleted_pvc::is_last_copy(world, member);
     let member = world.members.iter().filter(has_left).find(is_deletable)?;
     // A member that the user removed from the cluster is treated like a replaced one.
     let why = member.object.spec.leaves.unwrap_or(Leaves::Replaced);
@@ -78,8 +79,8 @@ pub fn handle_unmanaged(world: &World, view: &ClusterView) -> Option<Decision> {
         return Some(removing(Leaves::Replaced, message).with_step(Step::RemoveMember { member: None, id }));
     }
     let message = format!(
-        "member {id:x} ({}, {}) is in the cluster, but has no EtcdMember; if it isn't meant to be there, remove it with \
-         `etcdctl member remove {id:x}`",
+        "member {id:x} ({}, {}) is in the cluster, but has no EtcdMember; if it isn't meant to be there, remove it \
+         with `etcdctl member remove {id:x}`",
         unmanaged.name,
         unmanaged.peer_urls.join(", ")
     );
@@ -151,7 +152,10 @@ pub fn mark_surplus(world: &World, view: &ClusterView) -> Option<Decision> {
     let victim = remaining().min_by_key(|entry| keep_priority(world, view, entry))?;
     let member = world.member_of(victim)?;
     let message = format!("{} members are wanted, and {} has to leave", world.desired_replicas(), member.name());
-    Some(removing(Leaves::ScaleDown, message).with_step(Step::MarkForRemoval { member: member.name(), reason: Leaves::ScaleDown }))
+    Some(
+        removing(Leaves::ScaleDown, message)
+            .with_step(Step::MarkForRemoval { member: member.name(), reason: Leaves::ScaleDown }),
+    )
 }
 
 /// Returns a sort key: the member with the lowest key is removed first. In order of importance, it favours the leader,

@@ -5,14 +5,14 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
-use super::{pods, quorum_rules, peer_tls, replace};
+use super::{peer_tls, pods, quorum_rules, replace};
 use crate::crd::condition::Reason;
 use crate::crd::member::Leaves;
 use crate::crd::status::Phase;
 use crate::desired;
 use crate::desired::backup::origin::{BootstrapSource, MissingSource};
-use crate::observe::{Member, ClusterView, World, job, pod};
-use crate::plan::step::{Decision, Summary, Step};
+use crate::observe::{ClusterView, Member, World, job, pod};
+use crate::plan::step::{Decision, Step, Summary};
 use crate::plan::storage::deleted_pvc;
 
 /// Assumed snapshot transfer rate on a slow disk or network.
@@ -34,8 +34,8 @@ pub fn bootstrap(world: &World) -> Decision {
 fn report_missing_source(world: &World, unavailable: &MissingSource) -> Decision {
     if unavailable.is_final(world.cluster.metadata.creation_timestamp.as_ref(), world.now) {
         let message = format!(
-            "bootstrap.restore: {}; this field can't be changed: delete this EtcdCluster, which has no data yet, and create it again with a \
-             backup that `kubectl get etcdbackups` shows as Completed",
+            "bootstrap.restore: {}; this field can't be changed: delete this EtcdCluster, which has no data yet, and \
+             create it again with a backup that `kubectl get etcdbackups` shows as Completed",
             unavailable.why
         );
         return Summary::new(Phase::Invalid, Reason::Restoring, message).waiting();
@@ -59,7 +59,8 @@ pub fn await_first_member(world: &World, why: &str) -> Decision {
     let has_failed = |pod: &Pod| pod::fetch_message(pod).is_some_and(|message| job::parse_failure(&message).is_some());
     let is_wrong = world.restore.is_none() && world.members.iter().filter_map(|one| one.pod.as_ref()).any(has_failed);
     let remedy = if is_wrong {
-        "; spec.bootstrap can't be changed: if it is wrong, delete this EtcdCluster, which has no data yet, and create it again"
+        "; spec.bootstrap can't be changed: if it is wrong, delete this EtcdCluster, which has no data yet, and create \
+         it again"
     } else {
         ""
     };
@@ -167,14 +168,19 @@ pub fn advance_learner(world: &World, view: &ClusterView) -> Option<Decision> {
     }
     if !quorum_rules::can_promote(view, entry.id) {
         return Some(
-            scaling_up(format!("{name} has caught up; waiting for the other members to serve before it is promoted")).waiting(),
+            scaling_up(format!("{name} has caught up; waiting for the other members to serve before it is promoted"))
+                .waiting(),
         );
     }
-    Some(scaling_up(format!("{name} has caught up and is promoted to voter")).with_step(Step::PromoteLearner { member: name, id: entry.id }))
+    Some(
+        scaling_up(format!("{name} has caught up and is promoted to voter"))
+            .with_step(Step::PromoteLearner { member: name, id: entry.id }),
+    )
 }
 
 fn lacks_members(world: &World, view: &ClusterView) -> bool {
-    let remaining = view.entries.iter().filter(|entry| world.is_local(entry) && !world.is_marked_for_removal(entry)).count();
+    let remaining =
+        view.entries.iter().filter(|entry| world.is_local(entry) && !world.is_marked_for_removal(entry)).count();
     remaining < deleted_pvc::replicas_with_surge(world, view)
 }
 
@@ -183,9 +189,10 @@ pub fn create_member(world: &World, view: &ClusterView) -> Option<Decision> {
     if !lacks_members(world, view) || !quorum_rules::can_add(view) {
         return None;
     }
-    let mut member = desired::member::joining(&world.cluster, &world.new_member_name, peer_tls::mode_for_new_members(world));
-    // The new member belongs to the same restore as the others. A later restore uses this to tell the members of this cluster from its own
-    // new ones.
+    let mut member =
+        desired::member::joining(&world.cluster, &world.new_member_name, peer_tls::mode_for_new_members(world));
+    // The new member belongs to the same restore as the others. A later restore uses this to tell the members of this
+    // cluster from its own new ones.
     let inherited = || world.members.iter().find_map(|member| member.object.spec.incarnation.clone());
     member.spec.incarnation = world.restore.as_ref().map(|restore| restore.uid.clone()).or_else(inherited);
     Some(scaling_up(format!("{} joins the cluster", member.name_any())).with_step(Step::CreateMember(Box::new(member))))

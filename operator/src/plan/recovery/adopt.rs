@@ -18,8 +18,8 @@ const RESTORE_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
 /// Time allowed for restoring the objects that the operator doesn't check for, such as pods and Services.
 const RESTORE_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(5);
 
-/// Returns the saved state of a cluster that was restored without its status. In another namespace, the members would have other DNS names,
-/// so the resource counts as a new cluster there.
+/// Returns the saved state of a cluster that was restored without its status. In another namespace, the members would
+/// have other DNS names, so the resource counts as a new cluster there.
 pub fn original_state(cluster: &EtcdCluster) -> Option<SavedState> {
     let is_usable = |saved: &SavedState| {
         saved.status.contains_key("clusterId") && Some(&saved.namespace) == cluster.metadata.namespace.as_ref()
@@ -51,8 +51,8 @@ pub fn resume(cluster: &EtcdCluster, saved: &SavedState, found: &RestoredObjects
     if !saved.members.keys().any(has_pvc) {
         let pvcs: Vec<String> = saved.members.keys().map(|member| name::pvc(member)).collect();
         return ResumeDecision::Wait(format!(
-            "restore the PVCs {}: this resource is a copy of a cluster whose data is on them. To start without that data, delete it and the \
-             objects with the label {}={}, and create it without the annotation {}",
+            "restore the PVCs {}: this resource is a copy of a cluster whose data is on them. To start without that \
+             data, delete it and the objects with the label {}={}, and create it without the annotation {}",
             pvcs.join(", "),
             label::CLUSTER,
             cluster.name_any(),
@@ -79,8 +79,8 @@ pub fn is_orphan(cluster: &EtcdCluster, object: &impl Resource) -> bool {
         && has(label::CLUSTER, &cluster.name_any())
 }
 
-/// Returns the EtcdMembers that the cluster adopts. A cluster that has formed with members of its own doesn't adopt those of an
-/// earlier one: they have other data.
+/// Returns the EtcdMembers that the cluster adopts. A cluster that has formed with members of its own doesn't adopt
+/// those of an earlier one: they have other data.
 pub fn adoptable_members<'a>(cluster: &EtcdCluster, etcd_members: &'a [EtcdMember]) -> Vec<&'a EtcdMember> {
     let own_token = member::first(cluster, "").spec.token;
     let own: Vec<&EtcdMember> = etcd_members.iter().filter(|etcd_member| belongs_to(cluster, etcd_member)).collect();
@@ -92,7 +92,10 @@ pub fn adoptable_members<'a>(cluster: &EtcdCluster, etcd_members: &'a [EtcdMembe
             .into_iter()
             .any(|mode| name::peer_url(cluster, &etcd_member.name_any(), mode) == etcd_member.spec.peer_url)
     };
-    etcd_members.iter().filter(|etcd_member| is_orphan(cluster, *etcd_member) && is_reachable(etcd_member) && is_related(etcd_member)).collect()
+    etcd_members
+        .iter()
+        .filter(|etcd_member| is_orphan(cluster, *etcd_member) && is_reachable(etcd_member) && is_related(etcd_member))
+        .collect()
 }
 
 /// Returns the owner for an orphaned pod, Service or PDB: its EtcdMember, or else the EtcdCluster.
@@ -119,7 +122,8 @@ mod tests {
     fn restored() -> (EtcdCluster, Vec<EtcdMember>, Vec<PersistentVolumeClaim>) {
         let sim = Sim::converged(3);
         let mut saved = SavedState::new(&sim.cluster, &sim.cluster.status, None);
-        saved.members = sim.etcd_members.iter().map(|(name, etcd_member)| (name.clone(), etcd_member.spec.clone())).collect();
+        saved.members =
+            sim.etcd_members.iter().map(|(name, etcd_member)| (name.clone(), etcd_member.spec.clone())).collect();
         let mut cluster = EtcdCluster { status: None, ..sim.cluster.clone() };
         cluster.metadata.uid = Some("restored".to_owned());
         cluster.metadata.creation_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
@@ -141,7 +145,9 @@ mod tests {
         assert!(matches!(after(10, &etcd_members[1..], &pvcs), ResumeDecision::Wait(_)));
         let ResumeDecision::Resume(created) = after(60, &etcd_members[1..], &pvcs) else { unreachable!() };
         assert!(created.len() == 1 && created[0].spec == etcd_members[0].spec && belongs_to(&cluster, &created[0]));
-        assert!(matches!(after(3600, &etcd_members, &[]), ResumeDecision::Wait(why) if why.starts_with("restore the PVCs data-")));
+        assert!(
+            matches!(after(3600, &etcd_members, &[]), ResumeDecision::Wait(why) if why.starts_with("restore the PVCs data-"))
+        );
     }
 
     #[test]

@@ -30,8 +30,8 @@ pub fn without_quorum(world: &World) -> String {
     if !at_risk.is_empty() {
         let names = at_risk.join(", ");
         return format!(
-            "The PVCs of {names} were deleted, but the data still exists: retain the PVs before the pods terminate, and then create new PVCs, \
-             see docs/operator/failure-modes.md#a-claim-was-deleted"
+            "The PVCs of {names} were deleted, but the data still exists: retain the PVs before the pods terminate, \
+             and then create new PVCs, see docs/operator/failure-modes.md#a-claim-was-deleted"
         );
     }
     let lacks_dependency = |member: &&Member| member.pod.as_ref().is_some_and(pod::lacks_dependency);
@@ -50,14 +50,16 @@ pub fn without_quorum(world: &World) -> String {
     let voters = world.cluster.status.as_ref().map_or(0, |status| usize::try_from(status.voters).unwrap_or_default());
     if voters == 1 {
         return format!(
-            "No other member can take over, and the data is on the PVC of {}: bring this member back. Only if the volume can't be read any \
-             more, create another cluster from a backup: everything written after the backup is lost then",
+            "No other member can take over, and the data is on the PVC of {}: bring this member back. Only if the \
+             volume can't be read any more, create another cluster from a backup: everything written after the backup \
+             is lost then",
             with_data.join(", ")
         );
     }
     let remedy = if with_data.len() < quorum_size(voters) {
-        "Too few PVCs are left for a quorum. If PersistentVolumes of other members were retained (`kubectl get persistentvolumes`), bring \
-         these members back with new PVCs, see docs/operator/failure-modes.md#a-claim-was-deleted"
+        "Too few PVCs are left for a quorum. If PersistentVolumes of other members were retained (`kubectl get \
+         persistentvolumes`), bring these members back with new PVCs, see \
+         docs/operator/failure-modes.md#a-claim-was-deleted"
     } else {
         "Bring back enough members for a quorum, and nothing is lost"
     };
@@ -66,15 +68,17 @@ pub fn without_quorum(world: &World) -> String {
 
 /// Returns the advice for `storage.medium` `Memory`, where a member's data lasts as long as its pod.
 fn in_memory(world: &World) -> String {
-    let remaining = world.members.iter().filter(|member| member.pod.as_ref().is_some_and(|pod| !pod::is_terminating(pod)));
+    let remaining =
+        world.members.iter().filter(|member| member.pod.as_ref().is_some_and(|pod| !pod::is_terminating(pod)));
     let remaining: Vec<String> = remaining.map(Member::name).collect();
     if remaining.is_empty() {
         return "storage.medium is Memory, so all data was lost with the pods: create the cluster again from a backup"
             .to_owned();
     }
     format!(
-        "storage.medium is Memory, so the data exists only in the remaining pods ({}): leave them alone, and bring their nodes back. Only if \
-         too few are left for a quorum, create the cluster again from a backup: everything written after the backup is lost then",
+        "storage.medium is Memory, so the data exists only in the remaining pods ({}): leave them alone, and bring \
+         their nodes back. Only if too few are left for a quorum, create the cluster again from a backup: everything \
+         written after the backup is lost then",
         remaining.join(", ")
     )
 }
@@ -177,7 +181,10 @@ mod tests {
         sim.now += 10 * MINUTE;
         sim.scale(3);
         let reported = messages(&mut sim, 20);
-        assert!(!sim.step_kinds().contains(&"Elect") && reported.iter().all(|message| !is_destructive(message)), "{reported:?}");
+        assert!(
+            !sim.step_kinds().contains(&"Elect") && reported.iter().all(|message| !is_destructive(message)),
+            "{reported:?}"
+        );
     }
 
     /// The cluster was unavailable long before its members failed, because it was hibernated.

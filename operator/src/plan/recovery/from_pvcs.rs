@@ -15,7 +15,7 @@ use crate::crd::status::Phase;
 use crate::desired::{self, name};
 use crate::observe::{EndpointStatus, EtcdState, Member, World};
 use crate::plan::membership::pods;
-use crate::plan::step::{Decision, Summary, Step};
+use crate::plan::step::{Decision, Step, Summary};
 
 /// Advice for when the PVCs belong to several clusters.
 const CHOOSE_PVCS_ADVICE: &str = "Delete this EtcdCluster, which has no data yet, and create it again with the names of the PVCs that it should start from \
@@ -36,7 +36,10 @@ pub fn next(world: &World) -> Option<Decision> {
         Ok(pvcs) => {
             let member = pvcs.first()?.labels().get(label::MEMBER)?;
             let etcd_member = desired::member::from_retained_pvc(&world.cluster, member);
-            Some(bootstrapping(format!("{member} is recreated from its PVC")).with_step(Step::CreateMember(Box::new(etcd_member))))
+            Some(
+                bootstrapping(format!("{member} is recreated from its PVC"))
+                    .with_step(Step::CreateMember(Box::new(etcd_member))),
+            )
         }
         Err(why) if world.members.is_empty() => {
             let message = format!("bootstrap.volumes: {why}");
@@ -86,7 +89,10 @@ fn ambiguous(origins: &BTreeMap<Option<&String>, Vec<&PersistentVolumeClaim>>) -
         let since = newest.map(|time| format!(" (the newest was created at {})", time.0)).unwrap_or_default();
         format!("{what}: {}{since}", names.join(", "))
     });
-    format!("it isn't clear which PVCs belong together. {CHOOSE_PVCS_ADVICE} ({})", lists.collect::<Vec<_>>().join("; "))
+    format!(
+        "it isn't clear which PVCs belong together. {CHOOSE_PVCS_ADVICE} ({})",
+        lists.collect::<Vec<_>>().join("; ")
+    )
 }
 
 /// Returns whether the member was recreated from a PVC and its id isn't known yet. The cluster may have removed it.
@@ -147,7 +153,8 @@ mod tests {
     use crate::plan::fixture::{Fault, Sim};
     use crate::plan::recovery::from_pvcs;
 
-    /// Deletes the EtcdCluster with its EtcdMembers and pods, and creates another one of the same name with this `bootstrap`.
+    /// Deletes the EtcdCluster with its EtcdMembers and pods, and creates another one of the same name with this
+    /// `bootstrap`.
     fn recreate_cluster(sim: &mut Sim, bootstrap: Value) {
         sim.etcd_members.clear();
         sim.pods.clear();
@@ -266,8 +273,10 @@ mod tests {
         let mut sim = Sim::converged(3);
         recreate_cluster(&mut sim, json!({"volumes": {}}));
         let mut world = sim.world();
-        let statuses = [1, 2].map(|cluster_id| (cluster_id, EndpointStatus { cluster_id, ..EndpointStatus::default() }));
-        world.etcd = EtcdState::Unavailable(ProbeFailure { statuses: BTreeMap::from(statuses), ..ProbeFailure::default() });
+        let statuses =
+            [1, 2].map(|cluster_id| (cluster_id, EndpointStatus { cluster_id, ..EndpointStatus::default() }));
+        world.etcd =
+            EtcdState::Unavailable(ProbeFailure { statuses: BTreeMap::from(statuses), ..ProbeFailure::default() });
         let message = from_pvcs::wait(&world, "").unwrap().summary.message;
         assert!(message.contains("different clusters. Delete this EtcdCluster"), "{message}");
     }

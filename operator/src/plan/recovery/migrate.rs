@@ -5,12 +5,13 @@ use crate::crd::EtcdCluster;
 use crate::crd::condition::Reason;
 use crate::crd::status::{MigrationPhase, MigrationStatus, Phase};
 use crate::observe::{ClusterView, World};
-use crate::plan::step::{Decision, Summary, Step};
+use crate::plan::step::{Decision, Step, Summary};
 
 /// Returns whether the migration is in progress. Until the cut-over, the client Service has no endpoints and only the
 /// mirror writes to this cluster.
 pub fn is_in_progress(cluster: &EtcdCluster) -> bool {
-    cluster.spec.migrate().is_some() && previous_status(cluster).is_none_or(|status| status.phase != MigrationPhase::Done)
+    cluster.spec.migrate().is_some()
+        && previous_status(cluster).is_none_or(|status| status.phase != MigrationPhase::Done)
 }
 
 fn previous_status(cluster: &EtcdCluster) -> Option<&MigrationStatus> {
@@ -24,8 +25,10 @@ fn migrating(message: String) -> Summary {
 /// Plans the cut-over once the user has requested it and the mirror has nearly caught up.
 pub fn cut_over(world: &World, _: &ClusterView) -> Option<Decision> {
     let is_requested = is_in_progress(&world.cluster) && world.cluster.spec.cut_over;
-    let is_following = world.mirror.as_ref()?.as_ref().is_ok_and(|report| report.phase == "Following" || report.phase == "Cut");
-    (is_requested && is_following).then(|| migrating("this cluster takes over from the other etcd".to_owned()).with_step(Step::CutOver))
+    let is_following =
+        world.mirror.as_ref()?.as_ref().is_ok_and(|report| report.phase == "Following" || report.phase == "Cut");
+    (is_requested && is_following)
+        .then(|| migrating("this cluster takes over from the other etcd".to_owned()).with_step(Step::CutOver))
 }
 
 /// Reports the migration's progress when no other step is pending.
@@ -39,8 +42,8 @@ fn message(world: &World) -> String {
         Some(Err(why)) => format!("waiting for the mirror of the other etcd: {why}"),
         Some(Ok(report)) => match (report.phase.as_str(), &report.trouble) {
             ("Diverged", problem) => format!(
-                "the data of this cluster differs from the other etcd's ({}). Save the keys that only this cluster has, if any: they are lost when \
-                 you delete this EtcdCluster and its PVCs. Then create it again",
+                "the data of this cluster differs from the other etcd's ({}). Save the keys that only this cluster \
+                 has, if any: they are lost when you delete this EtcdCluster and its PVCs. Then create it again",
                 problem.as_deref().unwrap_or("no reason given")
             ),
             (_, Some(problem)) => format!("the mirror of the other etcd reports a problem: {problem}"),

@@ -9,8 +9,8 @@
 
 pub mod adopt;
 pub mod advice;
+pub mod from_pvcs;
 pub mod migrate;
 pub mod quorum_loss;
 pub mod restore;
 pub mod restore_request;
-pub mod from_pvcs;

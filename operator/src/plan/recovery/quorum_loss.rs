@@ -10,10 +10,10 @@ use crate::crd::condition::{self, Reason};
 use crate::crd::member::Begins;
 use crate::crd::status::Phase;
 use crate::desired;
-use crate::observe::{EndpointStatus, Member, ClusterView, World, pod};
+use crate::observe::{ClusterView, EndpointStatus, Member, World, pod};
 use crate::plan::membership::replace::delete_pod;
 use crate::plan::membership::{pods, quorum_rules};
-use crate::plan::step::{Decision, Summary, Step};
+use crate::plan::step::{Decision, Step, Summary};
 
 /// Time allowed for quorum to return before disaster recovery is offered or started.
 const QUORUM_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(30);
@@ -43,8 +43,8 @@ pub fn consent_instructions(world: &World) -> String {
         .map(|given| format!(" (it says {:?}, which is invalid or was used before)", given.consent))
         .unwrap_or_default();
     format!(
-        "Only if members are lost for good, set spec.recovery.consent to {consent:?}{other}: the survivor with the highest commit index then starts a new \
-         cluster, and everything that only the others had is lost"
+        "Only if members are lost for good, set spec.recovery.consent to {consent:?}{other}: the survivor with the \
+         highest commit index then starts a new cluster, and everything that only the others had is lost"
     )
 }
 
@@ -64,7 +64,8 @@ fn is_named(world: &World, member: &Member) -> bool {
     named.is_some_and(|name| *name == member.name())
 }
 
-/// Returns whether a new cluster can start from the member's data. A member that hadn't joined yet has only a part of the data, if any.
+/// Returns whether a new cluster can start from the member's data. A member that hadn't joined yet has only a part of
+/// the data, if any.
 fn has_data(member: &Member) -> bool {
     member.pvc.is_some() && member.object.spec.begins != Begins::Joining
 }
@@ -95,8 +96,8 @@ fn start(world: &World, statuses: &BTreeMap<u64, EndpointStatus>) -> Option<Deci
     if world.is_spanning() || !has_consent(world) || !world.has_volumes() || !is_down {
         return None;
     }
-    // A member that is starting may have log entries that the others lack. A member without a pod isn't waited for, because Kubernetes has
-    // refused its pod.
+    // A member that is starting may have log entries that the others lack. A member without a pod isn't waited for,
+    // because Kubernetes has refused its pod.
     if pods::starting(world).any(|member| member.pod.is_some()) {
         return None;
     }
@@ -111,8 +112,9 @@ fn start(world: &World, statuses: &BTreeMap<u64, EndpointStatus>) -> Option<Deci
             None => {
                 let with_data = world.members.iter().filter(|member| has_data(member)).map(Member::name);
                 format!(
-                    "no member responds, so the operator can't tell which one has the highest commit index: bring one back, or name the survivor in \
-                     spec.recovery.survivor ({}); everything that only the others had is lost then",
+                    "no member responds, so the operator can't tell which one has the highest commit index: bring one \
+                     back, or name the survivor in spec.recovery.survivor ({}); everything that only the others had is \
+                     lost then",
                     with_data.collect::<Vec<_>>().join(", ")
                 )
             }
@@ -124,7 +126,8 @@ fn start(world: &World, statuses: &BTreeMap<u64, EndpointStatus>) -> Option<Deci
     Some(recovering(message).with_step(Step::SelectSurvivor { member: name }))
 }
 
-/// Returns whether the operator has reported the cluster as unavailable for at least `QUORUM_GRACE_PERIOD`. A hibernated cluster isn't unavailable.
+/// Returns whether the operator has reported the cluster as unavailable for at least `QUORUM_GRACE_PERIOD`. A
+/// hibernated cluster isn't unavailable.
 pub fn is_outage_sustained(world: &World) -> bool {
     let status = world.cluster.status.as_ref().filter(|status| status.phase == Some(Phase::Unavailable));
     let is_sustained = |type_: &str| {
@@ -184,8 +187,11 @@ fn other_survivor_hint(world: &World, survivor: &Member) -> String {
 /// Restarts the survivor without `--force-new-cluster` before another member joins. With the flag, its next restart
 /// would remove the other members.
 pub fn clear_force_new_cluster(world: &World, _: &ClusterView) -> Option<Decision> {
-    let forced =
-        world.members.iter().filter_map(|member| member.pod.as_ref()).find(|pod| desired::pod::forces_new_cluster(pod))?;
+    let forced = world
+        .members
+        .iter()
+        .filter_map(|member| member.pod.as_ref())
+        .find(|pod| desired::pod::forces_new_cluster(pod))?;
     let summary = recovering(format!("{} serves alone, and restarts as a normal member", forced.name_any()));
     Some(if pod::is_terminating(forced) { summary.waiting() } else { summary.with_step(delete_pod(forced)) })
 }
@@ -227,7 +233,10 @@ mod tests {
             sim.tick();
             let decision = sim.reconcile(faults.next().unwrap_or(Fault::None));
             let forced = sim.pods.values().filter(|pod| forces_new_cluster(pod)).count();
-            assert!(forced == 0 || sim.entries.len() == 1 || !sim.step_kinds().contains(&"Elect"), "scaled up with --force-new-cluster");
+            assert!(
+                forced == 0 || sim.entries.len() == 1 || !sim.step_kinds().contains(&"Elect"),
+                "scaled up with --force-new-cluster"
+            );
             if decision.summary.phase == Phase::Running {
                 return decision;
             }
@@ -349,7 +358,9 @@ mod tests {
                 sim.now += SignedDuration::from_secs(60);
                 let mut world = sim.world();
                 match &mut world.etcd {
-                    etcd if is_partitioned => *etcd = EtcdState::Unavailable(ProbeFailure { is_partitioned, ..ProbeFailure::default() }),
+                    etcd if is_partitioned => {
+                        *etcd = EtcdState::Unavailable(ProbeFailure { is_partitioned, ..ProbeFailure::default() })
+                    }
                     EtcdState::Available(view) => drop(view.statuses.remove(&sim.leader)),
                     _ => panic!("no quorum responds"),
                 }

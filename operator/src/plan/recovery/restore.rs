@@ -10,7 +10,7 @@ use crate::observe::{Member, World, pod};
 use crate::plan::membership::pods;
 use crate::plan::membership::replace::delete_pod;
 use crate::plan::membership::scale_down::delete_objects;
-use crate::plan::step::{Decision, Summary, Step};
+use crate::plan::step::{Decision, Step, Summary};
 
 fn restoring(message: impl Into<String>) -> Summary {
     Summary::new(Phase::Changing, Reason::Restoring, message)
@@ -45,7 +45,8 @@ fn last_restore(world: &World) -> Option<&str> {
 /// were already reinstated.
 fn new_members(world: &World) -> impl Iterator<Item = &Member> {
     let restore = last_restore(world);
-    // Release 82d7c89 didn't record for which EtcdRestore a member was retired. New members start only after all old ones have stopped.
+    // Release 82d7c89 didn't record for which EtcdRestore a member was retired. New members start only after all old
+    // ones have stopped.
     let unannotated = world.retired.first().filter(|_| world.retired.iter().all(|old| old.pod.is_none()));
     world.members.iter().filter(move |member| match (restore, &member.object.spec.incarnation) {
         (Some(restore), incarnation) => incarnation.as_deref() == Some(restore),
@@ -58,8 +59,8 @@ fn has_served(world: &World) -> bool {
     new_members(world).any(|member| !pods::may_start_empty(member))
 }
 
-/// Returns whether this is the first member of a restored cluster that hasn't served yet. If the EtcdRestore is deleted now, so is this
-/// member.
+/// Returns whether this is the first member of a restored cluster that hasn't served yet. If the EtcdRestore is deleted
+/// now, so is this member.
 pub fn is_provisional(member: &Member) -> bool {
     member.object.spec.begins == Begins::Forming && member.object.spec.incarnation.is_some()
 }
@@ -114,11 +115,13 @@ pub fn delete_retired(world: &World) -> Option<Decision> {
     let restore = world.restore.as_ref().filter(|restore| old.retired_by().is_none_or(|uid| uid == restore.uid));
     let policy = restore.map_or(Policy::Retain, |restore| restore.old_volumes);
     if policy == Policy::Retain && old.retained_pv().is_some() && !old.has_live_pvc() {
-        return Some(
-            restoring(format!("the PVC of {} was deleted; its PV gets a new PVC", old.name())).waiting(),
-        );
+        return Some(restoring(format!("the PVC of {} was deleted; its PV gets a new PVC", old.name())).waiting());
     }
-    Some(delete_objects(old, policy, restoring(format!("the new members serve; the old member {} is removed", old.name()))))
+    Some(delete_objects(
+        old,
+        policy,
+        restoring(format!("the new members serve; the old member {} is removed", old.name())),
+    ))
 }
 
 #[cfg(test)]
@@ -135,10 +138,10 @@ mod tests {
     use crate::desired::backup::origin::{BootstrapSource, MissingSource};
     use crate::desired::{self, name, volume};
     use crate::observe::job::JobOutcome;
-    use crate::observe::{Member, ActiveRestore};
+    use crate::observe::{ActiveRestore, Member};
     use crate::plan::fixture::{CLUSTER_ID, Fault, Sim};
     use crate::plan::membership::pods;
-    use crate::plan::recovery::restore_request::{self, TargetPvc, FetchAction, ObservedRestore};
+    use crate::plan::recovery::restore_request::{self, FetchAction, ObservedRestore, TargetPvc};
     use crate::plan::step::{Decision, Step};
 
     fn request(old_volumes: Policy) -> Option<ActiveRestore> {
@@ -168,8 +171,7 @@ mod tests {
     fn restored_before(replicas: i32, replaced: usize) -> Sim {
         Sim::prepared(format!("restored {replicas} {replaced}"), || {
             let mut sim = Sim::converged(replicas);
-            sim.restore =
-                request(Policy::Delete).map(|request| ActiveRestore { uid: "earlier".to_owned(), ..request });
+            sim.restore = request(Policy::Delete).map(|request| ActiveRestore { uid: "earlier".to_owned(), ..request });
             run(&mut sim, []);
             sim.restore = None;
             let members: Vec<String> = sim.etcd_members.keys().take(replaced).cloned().collect();
@@ -195,7 +197,8 @@ mod tests {
         assert_eq!(kinds[kinds.len() - 3..], ["Forget", "Forget", "Forget"]);
         assert_eq!(id(&sim), format!("{:x}", CLUSTER_ID + 1));
         assert!(
-            old.iter().all(|name| !sim.etcd_members.contains_key(name) && sim.pvcs.contains_key(&format!("data-{name}")))
+            old.iter()
+                .all(|name| !sim.etcd_members.contains_key(name) && sim.pvcs.contains_key(&format!("data-{name}")))
         );
         assert_eq!((sim.etcd_members.len(), sim.entries.len(), sim.pvcs.len()), (3, 3, 6));
         // After the restore, the cluster works without the EtcdRestore.
@@ -212,7 +215,11 @@ mod tests {
         run(&mut sim, []);
         assert_eq!(sim.pvcs.len(), 3);
         let first = sim.step_kinds().iter().position(|kind| *kind == "DeleteVolume").unwrap();
-        assert_eq!(sim.step_kinds()[..first].iter().filter(|kind| **kind == "Promote").count(), 4, "2 for each cluster");
+        assert_eq!(
+            sim.step_kinds()[..first].iter().filter(|kind| **kind == "Promote").count(),
+            4,
+            "2 for each cluster"
+        );
     }
 
     #[test]
@@ -228,7 +235,8 @@ mod tests {
                 sim.reconcile(Fault::None);
                 sim.tick();
                 // The new members don't start, because the backup can't be fetched.
-                sim.down = sim.entries.iter().filter(|entry| !old.contains(&entry.name)).map(|entry| entry.id).collect();
+                sim.down =
+                    sim.entries.iter().filter(|entry| !old.contains(&entry.name)).map(|entry| entry.id).collect();
             }
             sim.restore = None;
             let settled = sim.converge();
@@ -237,13 +245,13 @@ mod tests {
         }
     }
 
-    /// The cluster of the first EtcdRestore has served, but its old members still exist when the second EtcdRestore starts.
+    /// The cluster of the first EtcdRestore has served, but its old members still exist when the second EtcdRestore
+    /// starts.
     #[test]
     fn cancelled_second_restore_rolls_back_to_first_restore() {
         for rounds in 0..12 {
             let mut sim = Sim::converged(3);
-            sim.restore =
-                request(Policy::Retain).map(|request| ActiveRestore { uid: "earlier".to_owned(), ..request });
+            sim.restore = request(Policy::Retain).map(|request| ActiveRestore { uid: "earlier".to_owned(), ..request });
             while sim.step_kinds().iter().filter(|kind| **kind == "Promote").count() < 4 {
                 sim.tick();
                 sim.reconcile(Fault::None);
@@ -268,14 +276,12 @@ mod tests {
                 sim.etcd_members.keys().eq(before.members.iter().map(Member::name).collect::<Vec<_>>().iter()),
                 "after {rounds}"
             );
-            assert!(
-                before.retired.iter().all(|old| sim.pvcs.contains_key(&name::pvc(&old.name()))),
-                "after {rounds}"
-            );
+            assert!(before.retired.iter().all(|old| sim.pvcs.contains_key(&name::pvc(&old.name()))), "after {rounds}");
         }
     }
 
-    /// Returns a cluster in which the first member of an EtcdRestore has just formed the new cluster. The status doesn't say that yet.
+    /// Returns a cluster in which the first member of an EtcdRestore has just formed the new cluster. The status
+    /// doesn't say that yet.
     fn just_restored(mut sim: Sim) -> Sim {
         sim.restore = request(Policy::Retain);
         while sim.cluster_id == CLUSTER_ID {
@@ -360,7 +366,11 @@ mod tests {
         fn new(sim: &Sim) -> Self {
             let spec = json!({"clusterName": "a", "origin": {"backupName": "b"}, "confirm": id(sim)});
             let object = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdRestore", "metadata": {"name": "r", "uid": "restore"}, "spec": spec});
-            Self { object: serde_json::from_value(object).unwrap(), fetch: JobOutcome::Absent, replaces: sim.cluster_id }
+            Self {
+                object: serde_json::from_value(object).unwrap(),
+                fetch: JobOutcome::Absent,
+                replaces: sim.cluster_id,
+            }
         }
 
         fn phase(&self) -> Option<restore::Phase> {
@@ -382,7 +392,11 @@ mod tests {
                 missing: None,
                 source: None,
                 fetch: self.fetch.clone(),
-                target_pvc: TargetPvc::new(sim.pvcs.get(&volume), member, restore_request::is_in_progress(&self.object)),
+                target_pvc: TargetPvc::new(
+                    sim.pvcs.get(&volume),
+                    member,
+                    restore_request::is_in_progress(&self.object),
+                ),
                 retired: world.retired.len(),
                 terminating: terminating.map(Member::name).collect(),
                 unused: Vec::new(),

@@ -49,8 +49,8 @@ pub enum TargetPvc {
 }
 
 impl TargetPvc {
-    /// `member` is the first new member, if its EtcdMember exists. `has_started` is true once the restore may create that
-    /// member.
+    /// `member` is the first new member, if its EtcdMember exists. `has_started` is true once the restore may create
+    /// that member.
     pub fn new(pvc: Option<&PersistentVolumeClaim>, member: Option<&Member>, has_started: bool) -> Self {
         // A running pod keeps its volume even if the PVC was deleted.
         let is_mounted = member.and_then(|member| member.pod.as_ref()).is_some_and(pod::has_run);
@@ -92,12 +92,18 @@ pub fn next(observed: &ObservedRestore<'_>) -> RestoreDecision {
 
 /// Returns the final status if the restore has nothing left to do. An EtcdRestore that comes from a Kubernetes backup
 /// runs only if its original, whose status is `saved`, never started.
-pub fn final_status(restore: &EtcdRestore, saved: Option<EtcdRestoreStatus>, now: Timestamp) -> Option<EtcdRestoreStatus> {
+pub fn final_status(
+    restore: &EtcdRestore,
+    saved: Option<EtcdRestoreStatus>,
+    now: Timestamp,
+) -> Option<EtcdRestoreStatus> {
     let own = restore.status.clone().filter(|status| status.phase.is_some());
     let is_own = own.is_some();
     let status = own.or(saved)?;
     match status.phase? {
-        Phase::Completed | Phase::Failed => Some(keep_result(&EtcdRestore { status: Some(status), ..restore.clone() }, now)),
+        Phase::Completed | Phase::Failed => {
+            Some(keep_result(&EtcdRestore { status: Some(status), ..restore.clone() }, now))
+        }
         Phase::Checking | Phase::Restoring if !is_own => {
             let message = "create another EtcdRestore: this one was restored from a Kubernetes backup while it ran";
             Some(build_status(restore, status, now, Phase::Failed, ("ResultUnknown", message.to_owned())))
@@ -194,8 +200,8 @@ fn check_confirmation(observed: &ObservedRestore<'_>, id: &str) -> Result<(), Bl
     }
     let provided = spec.confirm.as_ref().map(|provided| format!(" (it says {provided:?})")).unwrap_or_default();
     let message = format!(
-        "set spec.confirm to {id:?}{provided}: all data of cluster {} is then replaced by the backup's. Later writes are only on the old \
-         members' PVCs, which spec.oldVolumes keeps or deletes",
+        "set spec.confirm to {id:?}{provided}: all data of cluster {} is then replaced by the backup's. Later writes \
+         are only on the old members' PVCs, which spec.oldVolumes keeps or deletes",
         spec.cluster_name
     );
     Err(Blocker::pending("ConfirmationMissing", message))
@@ -221,12 +227,15 @@ fn check_idle(observed: &ObservedRestore<'_>, cluster: &EtcdCluster) -> Result<(
 
 fn check_backup(observed: &ObservedRestore<'_>) -> Result<(), Blocker> {
     // Once the Job exists, it needs neither the EtcdBackup nor the Secrets.
-    let Some(unavailable) = observed.missing.as_ref().filter(|_| observed.fetch == JobOutcome::Absent) else { return Ok(()) };
+    let Some(unavailable) = observed.missing.as_ref().filter(|_| observed.fetch == JobOutcome::Absent) else {
+        return Ok(());
+    };
     if !unavailable.is_final(observed.restore.metadata.creation_timestamp.as_ref(), observed.now) {
         return Err(Blocker::pending("BackupMissing", unavailable.why.clone()));
     }
     let message = format!(
-        "{}, and the cluster was left as it is; create another EtcdRestore with a backup that `kubectl get etcdbackups` shows as Completed",
+        "{}, and the cluster was left as it is; create another EtcdRestore with a backup that `kubectl get \
+         etcdbackups` shows as Completed",
         unavailable.why
     );
     Err(Blocker::failed("BackupMissing", message))
@@ -267,11 +276,14 @@ fn fetch(observed: &ObservedRestore<'_>, before: EtcdRestoreStatus) -> RestoreDe
         }
         JobOutcome::Failed(Failure { reason, message, .. }) => {
             let message = format!(
-                "the backup can't be used, and the cluster was left as it is: {message}; an EtcdRestore can't be changed: create another one when \
-                 the problem is solved"
+                "the backup can't be used, and the cluster was left as it is: {message}; an EtcdRestore can't be \
+                 changed: create another one when the problem is solved"
             );
             // Delete the Job, because its pods would block the deletion of the unneeded PVC.
-            RestoreDecision { fetch: FetchAction::Discard, ..set_phase(observed, before, Phase::Failed, reason, message) }
+            RestoreDecision {
+                fetch: FetchAction::Discard,
+                ..set_phase(observed, before, Phase::Failed, reason, message)
+            }
         }
     }
 }
@@ -293,7 +305,8 @@ fn would_lose_data(observed: &ObservedRestore<'_>) -> bool {
 
 fn terminating_pvcs_message(observed: &ObservedRestore<'_>) -> String {
     format!(
-        "PVCs of the old members were deleted ({}): the restore waits until other members, whose PVCs can be kept, have replaced them",
+        "PVCs of the old members were deleted ({}): the restore waits until other members, whose PVCs can be kept, \
+         have replaced them",
         observed.terminating.join(", ")
     )
 }
@@ -302,7 +315,8 @@ fn track_progress(observed: &ObservedRestore<'_>, mut before: EtcdRestoreStatus)
     let spec = &observed.restore.spec;
     let Some(cluster) = observed.cluster else {
         let message = format!(
-            "EtcdCluster {} was deleted while its data was being replaced; create it again with bootstrap.restore to get the backup's data",
+            "EtcdCluster {} was deleted while its data was being replaced; create it again with bootstrap.restore to \
+             get the backup's data",
             spec.cluster_name
         );
         return set_phase(observed, before, Phase::Failed, "ClusterMissing", message);
@@ -310,7 +324,8 @@ fn track_progress(observed: &ObservedRestore<'_>, mut before: EtcdRestoreStatus)
     let status = cluster.status.clone().unwrap_or_default();
     let is_new = status.cluster_id.is_some() && status.cluster_id != spec.confirm;
     // Delete the Job, because its pod would block a later deletion of the PVC.
-    let fetch = if is_new && observed.fetch != JobOutcome::Absent { FetchAction::Discard } else { FetchAction::Nothing };
+    let fetch =
+        if is_new && observed.fetch != JobOutcome::Absent { FetchAction::Discard } else { FetchAction::Nothing };
     if is_new && status.phase == Some(status::Phase::Running) && observed.retired == 0 {
         before.finished = Some(Time(observed.now));
         let kept = match (spec.old_volumes, observed.unused.is_empty()) {
@@ -326,7 +341,8 @@ fn track_progress(observed: &ObservedRestore<'_>, mut before: EtcdRestoreStatus)
     // Roll back to the old members, as if the EtcdRestore had been deleted. They are retired again after the next
     // fetch.
     if !is_new && observed.target_pvc != TargetPvc::Present {
-        let message = "the PVC with the backup's data was deleted: the old members serve again, and the data is fetched again";
+        let message =
+            "the PVC with the backup's data was deleted: the old members serve again, and the data is fetched again";
         let status = set_phase(observed, before, Phase::Checking, "Checking", message.to_owned()).status;
         return RestoreDecision { fetch: FetchAction::Discard, status };
     }
@@ -342,14 +358,24 @@ fn track_progress(observed: &ObservedRestore<'_>, mut before: EtcdRestoreStatus)
 pub fn pitr_auth_warning(origin: &Origin) -> &'static str {
     match &origin.select {
         Some(select) if select.time.is_some() || select.revision.is_some() => {
-            "; check users, roles and passwords: they are as at the backup, so users that were deleted after it exist again"
+            "; check users, roles and passwords: they are as at the backup, so users that were deleted after it exist \
+             again"
         }
         _ => "",
     }
 }
 
-fn set_phase(observed: &ObservedRestore<'_>, status: EtcdRestoreStatus, phase: Phase, reason: &str, message: String) -> RestoreDecision {
-    RestoreDecision { fetch: FetchAction::Nothing, status: build_status(observed.restore, status, observed.now, phase, (reason, message)) }
+fn set_phase(
+    observed: &ObservedRestore<'_>,
+    status: EtcdRestoreStatus,
+    phase: Phase,
+    reason: &str,
+    message: String,
+) -> RestoreDecision {
+    RestoreDecision {
+        fetch: FetchAction::Nothing,
+        status: build_status(observed.restore, status, observed.now, phase, (reason, message)),
+    }
 }
 
 fn build_status(
@@ -365,7 +391,8 @@ fn build_status(
         Phase::Pending | Phase::Checking | Phase::Restoring => Readiness::InProgress,
     };
     let (before, generation) = (std::mem::take(&mut status.conditions), restore.metadata.generation);
-    status.conditions = readiness::one_shot_conditions(&before, RESTORED, readiness, (reason, &message), generation, now);
+    status.conditions =
+        readiness::one_shot_conditions(&before, RESTORED, readiness, (reason, &message), generation, now);
     status.observed_generation = generation;
     status.phase = Some(phase);
     status.message = Some(message);
@@ -405,7 +432,11 @@ mod tests {
         serde_json::from_value(object).unwrap()
     }
 
-    fn decide(restore: &EtcdRestore, cluster: Option<&EtcdCluster>, change: impl Fn(&mut ObservedRestore<'_>)) -> RestoreDecision {
+    fn decide(
+        restore: &EtcdRestore,
+        cluster: Option<&EtcdCluster>,
+        change: impl Fn(&mut ObservedRestore<'_>),
+    ) -> RestoreDecision {
         let now = "2026-11-28T05:00:10Z".parse().unwrap();
         let mut observed = ObservedRestore {
             restore,
@@ -430,8 +461,19 @@ mod tests {
         let (fetch, target_pvc) = (JobOutcome::Absent, TargetPvc::Missing);
         let (terminating, unused) = (Vec::new(), Vec::new());
         let (cluster, other, missing, source) = (None, None, None, None);
-        let observed =
-            ObservedRestore { restore: &restore, cluster, other, missing, source, fetch, target_pvc, retired: 0, terminating, unused, now };
+        let observed = ObservedRestore {
+            restore: &restore,
+            cluster,
+            other,
+            missing,
+            source,
+            fetch,
+            target_pvc,
+            retired: 0,
+            terminating,
+            unused,
+            now,
+        };
         for (is_invalid, phase) in [(true, Phase::Failed), (false, Phase::Pending)] {
             let status = refused(&observed, is_invalid, "must be no more than 63 characters");
             assert_eq!((status.phase, status.conditions[0].reason.as_str()), (Some(phase), "JobRefused"));
@@ -456,14 +498,16 @@ mod tests {
             reason(&decide(&provided, Some(&running), |observed| observed.other = Some("x".to_owned()))),
             "WaitingForAnother"
         );
-        let waits =
-            decide(&provided, Some(&running), |observed| observed.missing = Some(MissingSource::pending("no Secret".to_owned())));
+        let waits = decide(&provided, Some(&running), |observed| {
+            observed.missing = Some(MissingSource::pending("no Secret".to_owned()))
+        });
         assert_eq!((waits.status.phase, reason(&waits).as_str()), (Some(Phase::Pending), "BackupMissing"));
         let paused = cluster(json!({"paused": true}), json!({"clusterId": "c1"}));
         assert_eq!(reason(&decide(&provided, Some(&paused), |_| {})), "ClusterPaused");
         assert_eq!(decide(&provided, Some(&running), |_| {}).fetch, FetchAction::Start);
         let report = json!({"restored": {"revision": 7}});
-        let fetched = decide(&provided, Some(&running), |observed| observed.fetch = JobOutcome::Succeeded(Some(report.clone())));
+        let fetched =
+            decide(&provided, Some(&running), |observed| observed.fetch = JobOutcome::Succeeded(Some(report.clone())));
         assert_eq!((fetched.status.phase, fetched.status.restored.unwrap().revision), (Some(Phase::Restoring), 7));
         let bad = Failure { reason: "BackupDamaged".to_owned(), message: "part 3".to_owned(), tries: 1 };
         let failed = decide(&provided, Some(&running), |observed| observed.fetch = JobOutcome::Failed(bad.clone()));
@@ -550,7 +594,8 @@ mod tests {
         ] {
             let decision = decide(&later, Some(&running), |observed| {
                 observed.fetch = fetch.clone();
-                (observed.missing, observed.source) = (Some(MissingSource::not_found("there is no EtcdBackup b".to_owned())), None);
+                (observed.missing, observed.source) =
+                    (Some(MissingSource::not_found("there is no EtcdBackup b".to_owned())), None);
             });
             assert_eq!((decision.status.phase, decision.status.source.as_deref()), (Some(phase), Some("noted")));
         }
@@ -559,7 +604,9 @@ mod tests {
         "status": {"phase": "Completed", "id": "i", "finished": "2026-11-28T05:00:10Z", "keys": 5}});
         let backup: crate::crd::EtcdBackup = serde_json::from_value(object).unwrap();
         let provided = restore_with(json!({}), json!({"source": origin::save_backup(&backup).unwrap()}));
-        let source_of = |backup: &crate::crd::EtcdBackup| RestoreSource::from_origin(&provided.spec.origin, &running, Some(backup)).unwrap();
+        let source_of = |backup: &crate::crd::EtcdBackup| {
+            RestoreSource::from_origin(&provided.spec.origin, &running, Some(backup)).unwrap()
+        };
         assert_eq!(source_of(&origin::saved_backup(&provided).unwrap()), source_of(&backup));
     }
 
@@ -584,21 +631,32 @@ mod tests {
         let checking = restore_with(json!({"confirm": "c1"}), json!({"phase": "Checking"}));
         let restoring = restore_with(json!({"confirm": "c1"}), json!({"phase": "Restoring"}));
         let lost = |restore: &EtcdRestore, cluster: &EtcdCluster, target_pvc: TargetPvc, fetch: JobOutcome| {
-            let decision = decide(restore, Some(cluster), |observed| (observed.target_pvc, observed.fetch) = (target_pvc, fetch.clone()));
+            let decision = decide(restore, Some(cluster), |observed| {
+                (observed.target_pvc, observed.fetch) = (target_pvc, fetch.clone())
+            });
             (decision.status.phase.unwrap(), decision.fetch)
         };
         let fetched = JobOutcome::Succeeded(None);
         for target_pvc in [TargetPvc::Missing, TargetPvc::Terminating] {
             assert_eq!(lost(&checking, &running, target_pvc, fetched.clone()), (Phase::Checking, FetchAction::Discard));
-            assert_eq!(lost(&restoring, &running, target_pvc, fetched.clone()), (Phase::Checking, FetchAction::Discard));
+            assert_eq!(
+                lost(&restoring, &running, target_pvc, fetched.clone()),
+                (Phase::Checking, FetchAction::Discard)
+            );
             assert_eq!(
                 lost(&restoring, &new, target_pvc, fetched.clone()),
                 (Phase::Restoring, FetchAction::Discard),
                 "no rollback once clients write to the new cluster"
             );
         }
-        assert_eq!(lost(&checking, &running, TargetPvc::Terminating, JobOutcome::Absent), (Phase::Checking, FetchAction::Nothing));
-        assert_eq!(lost(&checking, &running, TargetPvc::Missing, JobOutcome::Absent), (Phase::Checking, FetchAction::Start));
+        assert_eq!(
+            lost(&checking, &running, TargetPvc::Terminating, JobOutcome::Absent),
+            (Phase::Checking, FetchAction::Nothing)
+        );
+        assert_eq!(
+            lost(&checking, &running, TargetPvc::Missing, JobOutcome::Absent),
+            (Phase::Checking, FetchAction::Start)
+        );
     }
 
     #[test]
@@ -615,7 +673,11 @@ mod tests {
                 observed.fetch = JobOutcome::Succeeded(None);
                 observed.terminating = vec!["data-a-1".to_owned()];
             });
-            assert_eq!((decision.status.phase, decision.fetch), (Some(after), FetchAction::Nothing), "{before} {policy}");
+            assert_eq!(
+                (decision.status.phase, decision.fetch),
+                (Some(after), FetchAction::Nothing),
+                "{before} {policy}"
+            );
         }
     }
 

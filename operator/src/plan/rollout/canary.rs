@@ -40,7 +40,10 @@ pub fn blocked_reason(fleet: &Fleet, cluster: &EtcdCluster, now: Timestamp) -> O
     };
     let others = || fleet.clusters.iter().map(Deref::deref).filter(counts);
     if let Some(failed) = others().find(|other| has_failed(fleet, other, now)) {
-        return Some(BlockedReason::Failed { namespace: failed.namespace().unwrap_or_default(), name: failed.name_any() });
+        return Some(BlockedReason::Failed {
+            namespace: failed.namespace().unwrap_or_default(),
+            name: failed.name_any(),
+        });
     }
     let canary_passed = others().any(|other| is_done(fleet, other));
     let limit = if canary_passed { fleet.max_concurrent } else { 1 };
@@ -67,15 +70,18 @@ fn update_status(cluster: &EtcdCluster) -> Option<&UpdateStatus> {
 }
 
 pub fn is_updating(cluster: &EtcdCluster) -> bool {
-    update_status(cluster).is_some_and(|update| matches!(update.phase, Some(UpdatePhase::Running | UpdatePhase::Failed)))
+    update_status(cluster)
+        .is_some_and(|update| matches!(update.phase, Some(UpdatePhase::Running | UpdatePhase::Failed)))
 }
 
 fn is_done(fleet: &Fleet, cluster: &EtcdCluster) -> bool {
-    update_status(cluster).is_some_and(|update| update.id == fleet.defaults_id && update.phase == Some(UpdatePhase::Done))
+    update_status(cluster)
+        .is_some_and(|update| update.id == fleet.defaults_id && update.phase == Some(UpdatePhase::Done))
 }
 
 fn is_busy(fleet: &Fleet, cluster: &EtcdCluster) -> bool {
-    let has_just_started = cluster.uid().is_some_and(|uid| fleet.just_started.contains(&uid)) && !is_done(fleet, cluster);
+    let has_just_started =
+        cluster.uid().is_some_and(|uid| fleet.just_started.contains(&uid)) && !is_done(fleet, cluster);
     is_updating(cluster) || has_just_started
 }
 

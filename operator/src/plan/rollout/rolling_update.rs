@@ -6,10 +6,10 @@ use super::{canary, update};
 use crate::crd::condition::{self, Reason};
 use crate::crd::member::Leaves;
 use crate::crd::status::{EtcdClusterStatus, Phase};
-use crate::observe::{Member, MemberEntry, ClusterView, World, pod};
+use crate::observe::{ClusterView, Member, MemberEntry, World, pod};
 use crate::plan::membership::replace::delete_pod;
-use crate::plan::membership::{pods, quorum_rules, peer_tls, scale_down};
-use crate::plan::step::{Decision, Summary, Step};
+use crate::plan::membership::{peer_tls, pods, quorum_rules, scale_down};
+use crate::plan::step::{Decision, Step, Summary};
 use crate::plan::storage::{deleted_pvc, volume};
 
 fn rolling(message: String) -> Summary {
@@ -63,12 +63,13 @@ pub fn next(world: &World, view: &ClusterView) -> Option<Decision> {
     }
     let left = outdated.len();
     let is_pod_ready = |member: &Member| member.pod.as_ref().is_some_and(pod::is_ready);
-    let (candidate, id) = outdated.iter().filter_map(|member| Some((*member, member.entry(&view.entries)?.id))).min_by_key(
-        |(member, id)| {
+    let (candidate, id) = outdated
+        .iter()
+        .filter_map(|member| Some((*member, member.entry(&view.entries)?.id)))
+        .min_by_key(|(member, id)| {
             let rank = (*id == view.leader(), view.is_ready(*id), is_pod_ready(member));
             (!peer_tls::is_switching(member), rank, member.name())
-        },
-    )?;
+        })?;
     let name = candidate.name();
     // A failing sidecar can make a pod unready. If that pod is outdated, its restart may fix it, so wait only for the
     // readiness of up-to-date pods.
@@ -113,7 +114,8 @@ pub fn stop_reason(before: &EtcdClusterStatus) -> Option<Reason> {
     reasons.into_iter().find(|reason| reason.text() == progress.reason)
 }
 
-/// Returns the reason of an operation that only waits for its last members to start. `unready` lists the unready members.
+/// Returns the reason of an operation that only waits for its last members to start. `unready` lists the unready
+/// members.
 pub fn pending_operation(world: &World, unready: &[&MemberEntry]) -> Option<Reason> {
     let before = world.cluster.status.as_ref().filter(|before| before.phase == Some(Phase::Changing))?;
     let starts = |entry: &&MemberEntry| world.member_of(entry).is_some_and(|member| pods::is_starting(world, member));
@@ -149,9 +151,7 @@ fn replace_in_memory(world: &World, view: &ClusterView, member: &Member, id: u64
         );
         return Summary::new(Phase::Degraded, Reason::RollingOut, message).waiting();
     }
-    let message = format!(
-        "{name} has its data in memory, so another member with the current spec replaces it"
-    );
+    let message = format!("{name} has its data in memory, so another member with the current spec replaces it");
     let step = Step::MarkForRemoval { member: name, reason: Leaves::Replaced };
     rolling(message).with_step(step).with_replacement_pod(pods::desired_pod(world, member))
 }
@@ -320,7 +320,11 @@ mod tests {
         let (before, ids) = (sim.steps.len(), sim.entries.iter().map(|entry| entry.id).collect::<Vec<_>>());
         sim.cluster.spec.etcd.snapshot_count = Some(5000);
         sim.converge();
-        assert!(sim.entries.len() == 3 && sim.entries.iter().all(|entry| !ids.contains(&entry.id)), "{:?}", sim.entries);
+        assert!(
+            sim.entries.len() == 3 && sim.entries.iter().all(|entry| !ids.contains(&entry.id)),
+            "{:?}",
+            sim.entries
+        );
         for (at, step) in sim.steps.iter().enumerate().skip(before) {
             // A member's pod is deleted only after the member has left the cluster.
             let Step::DeletePod { pod, .. } = step else { continue };
@@ -361,7 +365,11 @@ mod tests {
         let first = sim.reconcile(Fault::None);
         assert!(matches!(first.step, Some(Step::DeletePod { .. })), "{first:?}");
         let second = sim.reconcile(Fault::None);
-        assert_eq!((second.step, second.summary.reason), (None, Reason::RollingOut), "the first member hasn't restarted yet");
+        assert_eq!(
+            (second.step, second.summary.reason),
+            (None, Reason::RollingOut),
+            "the first member hasn't restarted yet"
+        );
         sim.converge();
         assert_eq!(deleted_pods(&sim.steps[before..]).len(), 3);
 
@@ -573,7 +581,10 @@ mod tests {
         assert!(sim.pods.contains_key(&name), "most volumes grow while they are in use");
         attempt_expansion(&mut sim, &name, None);
         let reported = advance_minutes(&mut sim, 2).summary;
-        assert!(!sim.pods.contains_key(&name) && reported.message.contains("doesn't grow while it is in use"), "{reported:?}");
+        assert!(
+            !sim.pods.contains_key(&name) && reported.message.contains("doesn't grow while it is in use"),
+            "{reported:?}"
+        );
         attempt_expansion(&mut sim, &name, None);
         assert!(!sim.pods.contains_key(&name), "the attempt hasn't ended yet");
         set_pvc_conditions(&mut sim, &name, &[("FileSystemResizePending", "")]);
@@ -583,7 +594,10 @@ mod tests {
         assert_eq!(sim.converge().summary.phase, Phase::Running);
         assert_eq!(deleted_pods(&sim.steps[before..]), std::slice::from_ref(&name));
         let annotations = sim.etcd_members[&name].annotations();
-        assert!(!annotations.contains_key(label::GROWS) && !annotations.contains_key(label::STOPPED), "{annotations:?}");
+        assert!(
+            !annotations.contains_key(label::GROWS) && !annotations.contains_key(label::STOPPED),
+            "{annotations:?}"
+        );
     }
 
     #[test]

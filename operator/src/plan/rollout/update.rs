@@ -1,6 +1,6 @@
 //! Rolls out new operator defaults. After an operator upgrade, the default image or the generated pods can differ
-//! although the EtcdCluster is unchanged. Members keep their pods until the [canary rollout](super::canary) reaches their
-//! cluster, and then restart one at a time. Spec changes don't wait for this.
+//! although the EtcdCluster is unchanged. Members keep their pods until the [canary rollout](super::canary) reaches
+//! their cluster, and then restart one at a time. Spec changes don't wait for this.
 
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -14,7 +14,7 @@ use crate::crd::status::Phase;
 use crate::desired::{self, member};
 use crate::observe::{Member, World, pod};
 use crate::plan::membership::pods;
-use crate::plan::step::{Decision, Summary, Step};
+use crate::plan::step::{Decision, Step, Summary};
 
 /// An update fails if a member that isn't starting is unready for this long. Members are briefly unready during an
 /// election.
@@ -72,7 +72,8 @@ fn has_deferred_restart(world: &World) -> bool {
 
 /// Returns whether members have to restart for an update that hasn't started.
 fn is_due(world: &World) -> bool {
-    !is_updating(&world.cluster) && (effective_default_image(world) != world.default_image || has_deferred_restart(world))
+    !is_updating(&world.cluster)
+        && (effective_default_image(world) != world.default_image || has_deferred_restart(world))
 }
 
 /// Starts the update of an otherwise converged cluster, or reports why it is blocked.
@@ -81,7 +82,8 @@ pub fn start(world: &World) -> Option<Decision> {
         return None;
     }
     let Some(why) = blocked_reason(world, false) else { return Some(adopt_defaults()) };
-    let message = format!("all {} members serve; an update of the operator's defaults waits: {why}", world.desired_replicas());
+    let message =
+        format!("all {} members serve; an update of the operator's defaults waits: {why}", world.desired_replicas());
     Some(Summary::new(Phase::Running, Reason::AsWanted, message).waiting())
 }
 
@@ -120,7 +122,8 @@ fn cluster_blocker(world: &World, is_urgent: bool) -> Option<String> {
     if maintenance.updates == Updates::Approved && maintenance.approved_update.as_ref() != Some(id) {
         return Some(format!("it needs your approval: set spec.maintenance.approvedUpdate to {id:?}"));
     }
-    if let Some(refusal) = version::rejection_reason(world, &desired::pod::image(&world.cluster, &world.default_image)) {
+    if let Some(refusal) = version::rejection_reason(world, &desired::pod::image(&world.cluster, &world.default_image))
+    {
         return Some(refusal);
     }
     // These members can't restart, so the update would never finish and would block other clusters.
@@ -177,12 +180,20 @@ pub fn status(world: &World, decision: &Decision) -> Option<UpdateStatus> {
         (same.and_then(|same| same.phase).filter(|phase| *phase == UpdatePhase::Done), None)
     };
     let pods = has_deferred_restart(world).then(|| sample_spec_hash(world));
-    Some(UpdateStatus { id, phase, message, default_image: effective_default_image(world).to_owned(), pods, started: None })
+    Some(UpdateStatus {
+        id,
+        phase,
+        message,
+        default_image: effective_default_image(world).to_owned(),
+        pods,
+        started: None,
+    })
 }
 
 /// Returns whether all members serve with the new defaults. A hibernated cluster starts with them.
 fn is_complete(world: &World) -> bool {
-    world.desired_replicas() == 0 || world.members.iter().all(|member| is_ready(member) && !rolling_update::has_stale_spec(world, member))
+    world.desired_replicas() == 0
+        || world.members.iter().all(|member| is_ready(member) && !rolling_update::has_stale_spec(world, member))
 }
 
 /// Returns why the update is stuck.
@@ -417,7 +428,11 @@ mod tests {
         let before = sim.steps.len();
         sim.upgrade(NEW_IMAGE);
         let reported = sim.converge().summary;
-        assert!(reported.phase == Phase::Running && reported.message.contains("scale to 3 members first"), "{}", reported.message);
+        assert!(
+            reported.phase == Phase::Running && reported.message.contains("scale to 3 members first"),
+            "{}",
+            reported.message
+        );
         assert_eq!((sim.steps.len(), update(&sim).phase), (before, Some(UpdatePhase::Waiting)));
     }
 
@@ -465,7 +480,11 @@ mod tests {
         let windows = json!({"windows": [{"schedule": "every night", "minutes": 60}]});
         sim.cluster.spec.maintenance = serde_json::from_value(windows).unwrap();
         let reported = sim.reconcile(Fault::None).summary;
-        assert!(reported.phase == Phase::Invalid && reported.message.contains("is not a cron expression"), "{}", reported.message);
+        assert!(
+            reported.phase == Phase::Invalid && reported.message.contains("is not a cron expression"),
+            "{}",
+            reported.message
+        );
     }
 
     /// The default image was wrong, or has been deleted from its registry.

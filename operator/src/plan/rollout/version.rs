@@ -16,7 +16,9 @@ pub struct ImageChoice {
 /// guide, upgrades go one minor version at a time. Downgrades below the oldest member's minor version are rejected.
 pub fn choose(world: &World) -> ImageChoice {
     let requested = desired::pod::image(&world.cluster, update::effective_default_image(world));
-    let Some(refusal) = rejection_reason(world, &requested) else { return ImageChoice { image: requested, refusal: None } };
+    let Some(refusal) = rejection_reason(world, &requested) else {
+        return ImageChoice { image: requested, refusal: None };
+    };
     let before = most_common_image(world).or_else(|| world.cluster.status.as_ref()?.image.clone());
     ImageChoice { image: before.unwrap_or(requested), refusal: Some(refusal) }
 }
@@ -24,7 +26,8 @@ pub fn choose(world: &World) -> ImageChoice {
 /// Returns the image that most of the serving members run.
 fn most_common_image(world: &World) -> Option<String> {
     let EtcdState::Available(view) = &world.etcd else { return None };
-    let serving = world.members.iter().filter(|member| member.entry(&view.entries).is_some_and(|entry| view.is_ready(entry.id)));
+    let serving =
+        world.members.iter().filter(|member| member.entry(&view.entries).is_some_and(|entry| view.is_ready(entry.id)));
     let mut images: Vec<String> = serving.filter_map(|member| pod::image(member.pod.as_ref()?)).collect();
     images.sort();
     let most = images.chunk_by(|one, other| one == other).max_by_key(|same| same.len())?;
@@ -37,8 +40,8 @@ pub fn rejection_reason(world: &World, image: &str) -> Option<String> {
     let running = oldest_running(world)?;
     if wanted.major != running.major || wanted.minor < running.minor {
         return Some(format!(
-            "spec.version {wanted} is older than the {running} that members run, and a downgrade to an older minor version isn't possible; \
-             ask for {}.{} or newer, or restore a backup into another cluster",
+            "spec.version {wanted} is older than the {running} that members run, and a downgrade to an older minor \
+             version isn't possible; ask for {}.{} or newer, or restore a backup into another cluster",
             running.major, running.minor
         ));
     }

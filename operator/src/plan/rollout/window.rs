@@ -64,7 +64,10 @@ mod tests {
     fn invalid_window_error_names_field() {
         let error_for = |maintenance| opening_at("2026-11-28T00:00:00Z", maintenance).unwrap_err();
         let line = error_for(json!({"windows": [{"schedule": "every night", "minutes": 60}]}));
-        assert!(line.starts_with("spec.maintenance.windows[].schedule: \"every night\" is not a cron expression"), "{line}");
+        assert!(
+            line.starts_with("spec.maintenance.windows[].schedule: \"every night\" is not a cron expression"),
+            "{line}"
+        );
         let zone = error_for(json!({"timeZone": "Berlin"}));
         assert!(zone.starts_with("spec.maintenance.timeZone: \"Berlin\" is not a time zone"), "{zone}");
     }

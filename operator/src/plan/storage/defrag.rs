@@ -11,10 +11,10 @@ use crate::crd::condition::Reason;
 use crate::crd::maintenance::Auto;
 use crate::crd::status::Phase;
 use crate::desired::{flags, quantity};
-use crate::observe::{EndpointStatus, MemberEntry, ClusterView, World, pod};
+use crate::observe::{ClusterView, EndpointStatus, MemberEntry, World, pod};
 use crate::plan::membership::scale_down;
 use crate::plan::rollout::window;
-use crate::plan::step::{Decision, Summary, Step};
+use crate::plan::step::{Decision, Step, Summary};
 
 /// The NOSPACE alarm is disarmed once all databases are within this percentage of the quota. Above it, the alarm would
 /// soon return.
@@ -39,7 +39,8 @@ const MANUAL_ADVICE: &str = "delete keys, compact and run `etcdctl defrag`, or r
 pub fn routine(world: &World, view: &ClusterView) -> Option<Decision> {
     let maintenance = &world.cluster.spec.maintenance;
     let is_disruptive = view.voters().count() <= 2;
-    if !is_enabled(world) || is_disruptive && maintenance.windows.is_empty() || !window::is_open(maintenance, world.now) {
+    if !is_enabled(world) || is_disruptive && maintenance.windows.is_empty() || !window::is_open(maintenance, world.now)
+    {
         return None;
     }
     let quota = flags::quota_bytes(&world.cluster, volume::min_size_bytes(world));
@@ -72,7 +73,8 @@ fn next_nospace_step(world: &World, view: &ClusterView, id: u64) -> Result<(Step
     }
     let quota = flags::quota_bytes(&world.cluster, volume::min_size_bytes(world));
     let is_below = |bytes: i64, percent: i64| bytes.saturating_mul(100) <= quota.saturating_mul(percent);
-    let statuses: Vec<&EndpointStatus> = world.local_voters(view).filter_map(|entry| view.statuses.get(&entry.id)).collect();
+    let statuses: Vec<&EndpointStatus> =
+        world.local_voters(view).filter_map(|entry| view.statuses.get(&entry.id)).collect();
     if statuses.iter().all(|status| is_below(status.database_bytes, DISARM_PERCENT)) {
         return Ok((Step::DisarmAlarm { id }, "there is free space again, and the alarm is disarmed".to_owned()));
     }
@@ -85,7 +87,8 @@ fn next_nospace_step(world: &World, view: &ClusterView, id: u64) -> Result<(Step
     }
     let wait = "defragmentation will free space, and starts when all pods are ready, no backup is being taken, and some minutes have passed since \
                 the last one";
-    defragment(world, view, ALARM_DEFRAG_INTERVAL, |status| !is_below(status.database_bytes, DISARM_PERCENT)).ok_or_else(|| wait.to_owned())
+    defragment(world, view, ALARM_DEFRAG_INTERVAL, |status| !is_below(status.database_bytes, DISARM_PERCENT))
+        .ok_or_else(|| wait.to_owned())
 }
 
 /// Returns why defragmentation could crash the member.
@@ -93,13 +96,16 @@ fn defrag_risk(world: &World, status: &EndpointStatus) -> Option<String> {
     let data = status.in_use_bytes;
     if data > MAX_DEFRAG_BYTES {
         let shown = quantity::format_bytes(data);
-        return Some(format!("with {shown} of data, a defragmentation takes too long for the operator; {MANUAL_ADVICE}"));
+        return Some(format!(
+            "with {shown} of data, a defragmentation takes too long for the operator; {MANUAL_ADVICE}"
+        ));
     }
     // etcd copies the data. If the disk fills up, the member exits, and the partial copy can prevent its restart.
     let disk = quantity::bytes(&volume::min_size(world)?)?;
     let needed = status.database_bytes.saturating_add(data) as f64;
-    (needed > MAX_DISK_FRACTION * disk)
-        .then(|| "the volumes lack free space for the copy that defragmentation creates: raise spec.storage.size".to_owned())
+    (needed > MAX_DISK_FRACTION * disk).then(|| {
+        "the volumes lack free space for the copy that defragmentation creates: raise spec.storage.size".to_owned()
+    })
 }
 
 /// Returns whether automatic maintenance is allowed. A cluster that spans Kubernetes clusters has several operators,
@@ -132,7 +138,8 @@ fn full_database_advice(world: &World, data: i64) -> String {
     let history = if spec.maintenance.auto == Auto::All {
         ""
     } else {
-        ". Old revisions count too: compact them, or let the operator remove them by setting spec.maintenance.auto to All"
+        ". Old revisions count too: compact them, or let the operator remove them by setting spec.maintenance.auto to \
+         All"
     };
     format!("its data takes {}; delete keys, or raise {quota}{history}", quantity::format_bytes(data))
 }
@@ -145,7 +152,8 @@ fn defragment(
     need: impl Fn(&EndpointStatus) -> bool,
 ) -> Option<(Step, String)> {
     let is_due = |entry: &&MemberEntry| {
-        let interval_elapsed = last_defragmented(world, &entry.name).is_none_or(|last| world.now.duration_since(last) > min_interval);
+        let interval_elapsed =
+            last_defragmented(world, &entry.name).is_none_or(|last| world.now.duration_since(last) > min_interval);
         interval_elapsed && view.statuses.get(&entry.id).is_some_and(&need)
     };
     let entry = world.local_voters(view).filter(is_due).min_by_key(|entry| entry.id == view.leader())?;

@@ -10,11 +10,11 @@ use crate::crd::member::{Begins, Leaves};
 use crate::crd::repair::Auto;
 use crate::crd::status::Phase;
 use crate::crd::storage::Policy;
-use crate::observe::{EtcdState, Member, MemberEntry, ClusterView, World, pod};
+use crate::observe::{ClusterView, EtcdState, Member, MemberEntry, World, pod};
 use crate::plan::membership::pods;
 use crate::plan::membership::quorum_rules::{self, can_remove};
 use crate::plan::recovery::{quorum_loss, restore};
-use crate::plan::step::{Decision, Summary, Step};
+use crate::plan::step::{Decision, Step, Summary};
 use crate::quorum_size::quorum_size;
 
 /// Advice for when the operator can't replace the members.
@@ -98,7 +98,8 @@ fn remaining<'a>(world: &'a World, view: &'a ClusterView) -> impl Iterator<Item 
 
 /// Returns the next member to replace because its PVC was deleted. The leader comes last.
 fn next_to_replace<'a>(world: &'a World, view: &'a ClusterView) -> Option<(&'a Member, &'a MemberEntry)> {
-    let terminating = remaining(world, view).filter(|entry| Durability::for_voter(world, entry) == Durability::Terminating);
+    let terminating =
+        remaining(world, view).filter(|entry| Durability::for_voter(world, entry) == Durability::Terminating);
     let members = terminating.filter_map(|entry| Some((world.member_of(entry)?, entry)));
     members.min_by_key(|(member, entry)| (entry.id == view.leader(), member.name()))
 }
@@ -124,7 +125,8 @@ pub fn replace(world: &World, view: &ClusterView) -> Option<Decision> {
     let pvc = pvc_name(member);
     if world.cluster.spec.repair.auto == Auto::Disabled {
         let message = format!(
-            "{pvc} was deleted, and its data is lost when the pod of {name} terminates. The operator restarts nothing until another member has replaced it, but spec.repair.auto is Disabled: set it to DataLoss"
+            "{pvc} was deleted, and its data is lost when the pod of {name} terminates. The operator restarts nothing \
+             until another member has replaced it, but spec.repair.auto is Disabled: set it to DataLoss"
         );
         return Some(Summary::new(Phase::Degraded, Reason::VolumesLeaving, message).waiting());
     }
@@ -169,8 +171,8 @@ pub fn must_run(world: &World, member: &Member) -> bool {
     }
 }
 
-/// Returns whether the member has left the cluster, but may have the last complete copy of the data, because the PVCs of the other
-/// members were deleted.
+/// Returns whether the member has left the cluster, but may have the last complete copy of the data, because the PVCs
+/// of the other members were deleted.
 pub fn is_last_copy(world: &World, member: &Member) -> bool {
     holds_data(member) && !is_data_safe(world) && !is_surplus_copy(world, member)
 }
@@ -205,7 +207,8 @@ pub fn guard(world: &World, decision: Decision) -> Decision {
         return decision;
     }
     let message = format!(
-        "{}; this waits, because PVCs were deleted ({}): their data is lost when the pods terminate, and {RETAIN_PVS_ADVICE}",
+        "{}; this waits, because PVCs were deleted ({}): their data is lost when the pods terminate, and \
+         {RETAIN_PVS_ADVICE}",
         decision.summary.message,
         terminating_pvcs(world).join(", ")
     );
@@ -292,8 +295,8 @@ mod tests {
         sim.etcd_members.keys().cloned().collect()
     }
 
-    /// Reconciles until nothing is left to do, and checks that no deleted PVC is in use then. The simulation panics if a step would lose
-    /// data.
+    /// Reconciles until nothing is left to do, and checks that no deleted PVC is in use then. The simulation panics if
+    /// a step would lose data.
     fn assert_converges_on_live_pvcs(sim: &mut Sim, change: SpecChange) {
         let wanted = sim.cluster.spec.replicas as usize;
         let decision = sim.converge();
@@ -380,9 +383,8 @@ mod tests {
                 let has_data = sim.entries.iter().any(|entry| sim.pvcs.contains_key(&pvc(&entry.name)));
                 assert!(has_data, "{change:?} after {rounds} turns: {message}");
             }
-            let is_left = |name: &&String| {
-                sim.pvcs.get(&pvc(name)).is_some_and(|pvc| pvc.metadata.deletion_timestamp.is_some())
-            };
+            let is_left =
+                |name: &&String| sim.pvcs.get(&pvc(name)).is_some_and(|pvc| pvc.metadata.deletion_timestamp.is_some());
             let left: Vec<String> = members.iter().filter(is_left).cloned().collect();
             if !left.is_empty() {
                 assert!(message.contains("failure-modes.md#a-claim-was-deleted"), "{message}");
@@ -575,7 +577,8 @@ mod tests {
                             sim.delete_pod(name);
                         }
                     }
-                    // If the operator may not retain PVs, a member without an image would wait for the user, and the test would never converge.
+                    // If the operator may not retain PVs, a member without an image would wait for the user, and the
+                    // test would never converge.
                     6 => sim.set_image_missing(can_retain_pvs),
                     7 => sim.set_image_missing(false),
                     _ => sim.delete_pvcs(&running.get(member).cloned().into_iter().collect::<Vec<_>>()),

@@ -4,9 +4,9 @@
 //! - [`deleted_pvc`]: PVCs that were deleted while in use. [`pv`]: PV retention.
 //! - [`quota`]: raises the backend quota. [`defrag`]: defragmentation and NOSPACE alarms.
 
+pub mod defrag;
 pub mod deleted_pvc;
 pub mod offline_expansion;
 pub mod pv;
 pub mod quota;
-pub mod defrag;
 pub mod volume;

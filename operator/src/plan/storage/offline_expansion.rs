@@ -15,7 +15,7 @@ use super::volume::{FS_RESIZE_PENDING, condition, is_infeasible};
 use crate::crd::condition::Reason;
 use crate::crd::label;
 use crate::crd::status::Phase;
-use crate::observe::{EtcdState, Member, ClusterView, World, pod};
+use crate::observe::{ClusterView, EtcdState, Member, World, pod};
 use crate::plan::step::{Decision, Summary};
 
 /// Time allowed for online expansion before the member is stopped.
@@ -69,7 +69,10 @@ pub fn needs_stop(member: &Member, now: Timestamp) -> bool {
 pub fn stays_stopped(world: &World, member: &Member) -> bool {
     let may_be_down = matches!(world.etcd, EtcdState::Available(_)) || world.desired_replicas() < 3;
     let is_early = |since: Timestamp| world.now.duration_since(since) < MAX_DOWNTIME;
-    member.pod.is_none() && may_be_down && is_stalled(member, world.now) && annotated_time(member, label::STOPPED).is_none_or(is_early)
+    member.pod.is_none()
+        && may_be_down
+        && is_stalled(member, world.now)
+        && annotated_time(member, label::STOPPED).is_none_or(is_early)
 }
 
 /// Reports a member that stays stopped.

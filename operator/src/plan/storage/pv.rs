@@ -74,7 +74,9 @@ fn is_at_risk(world: &World, member: &Member) -> bool {
     // Don't retain the PV of a crashing member: users delete its PVC to have it replaced.
     let needs_restart = member.pod.as_ref().is_some_and(pod::lacks_dependency) && !deleted_pvc::is_data_safe(world);
     let is_irreplaceable = member.would_lose_data() && (needs_restart || !quorum_rules::has_quorum(world));
-    (is_stopped || is_unprotected || is_irreplaceable) && member.object.spec.begins != Begins::Joining && is_member_kept(world, member)
+    (is_stopped || is_unprotected || is_irreplaceable)
+        && member.object.spec.begins != Begins::Joining
+        && is_member_kept(world, member)
 }
 
 /// Returns whether the member's data survives the deletion of both its pod and its PVC.
@@ -99,7 +101,8 @@ pub fn to_retain_before<'a>(world: &'a World, step: &Step) -> Option<&'a Member>
     members.find(|member| member.name() == *pod && is_member_kept(world, member))
 }
 
-/// Returns the retired member whose PV and PVC must be released before this step, because the step deletes the member's objects.
+/// Returns the retired member whose PV and PVC must be released before this step, because the step deletes the member's
+/// objects.
 pub fn to_release_before<'a>(world: &'a World, step: &Step) -> Option<&'a Member> {
     let is_deleted = |member: &&Member| match step {
         Step::DeleteMember { member: name } => *name == member.name(),

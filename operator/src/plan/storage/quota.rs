@@ -5,12 +5,13 @@ use crate::crd::condition::Reason;
 use crate::crd::status::Phase;
 use crate::desired::{flags, quantity};
 use crate::observe::{ClusterView, World};
-use crate::plan::step::{Decision, Summary, Step};
+use crate::plan::step::{Decision, Step, Summary};
 
 /// The quota is raised when the data reaches this percentage of it.
 const RAISE_THRESHOLD_PERCENT: i64 = 75;
 
-/// Returns the larger quota that the data needs, in bytes, if the spec allows one. It is at most half of `storage.maxSize`.
+/// Returns the larger quota that the data needs, in bytes, if the spec allows one. It is at most half of
+/// `storage.maxSize`.
 pub fn next_quota(world: &World, view: &ClusterView) -> Option<i64> {
     let limit = quantity::bytes(world.cluster.spec.storage.max_size.as_ref()?)? as i64 / 2;
     let current = flags::quota_bytes(&world.cluster, volume::min_size_bytes(world));

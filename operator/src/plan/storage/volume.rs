@@ -9,8 +9,8 @@ use super::{offline_expansion, quota};
 use crate::crd::condition::Reason;
 use crate::crd::status::Phase;
 use crate::desired::quantity;
-use crate::observe::{Alarm, EtcdState, Member, ClusterView, World, pod};
-use crate::plan::step::{Decision, Summary, Step};
+use crate::observe::{Alarm, ClusterView, EtcdState, Member, World, pod};
+use crate::plan::step::{Decision, Step, Summary};
 
 /// PVC condition: the volume has been expanded, but its file system hasn't.
 pub(crate) const FS_RESIZE_PENDING: &str = "FileSystemResizePending";
@@ -89,11 +89,7 @@ fn desired_size(world: &World, quota: Option<i64>) -> Quantity {
         return storage.size.clone();
     };
     let present = quantity::largest(
-        pvcs(world)
-            .filter(|pvc| !is_infeasible(pvc))
-            .filter_map(requested)
-            .cloned()
-            .chain([storage.size.clone()]),
+        pvcs(world).filter(|pvc| !is_infeasible(pvc)).filter_map(requested).cloned().chain([storage.size.clone()]),
     );
     let more = present.as_ref().filter(|_| is_full(world)).and_then(quantity::bytes);
     let more = more.map(|bytes| quantity::from_bytes(bytes * EXPANSION_FACTOR));
@@ -139,7 +135,9 @@ pub fn needs_restart(member: &Member, now: Timestamp) -> bool {
     let since = pending.and_then(|pending| pending.last_transition_time.as_ref());
     let pod = member.pod.as_ref().filter(|pod| !pod::is_terminating(pod));
     let created = pod.and_then(|pod| pod.metadata.creation_timestamp.as_ref());
-    since.zip(created).is_some_and(|(since, created)| created.0 < since.0 && now.duration_since(since.0) > FS_RESIZE_TIMEOUT)
+    since
+        .zip(created)
+        .is_some_and(|(since, created)| created.0 < since.0 && now.duration_since(since.0) > FS_RESIZE_TIMEOUT)
         || offline_expansion::needs_stop(member, now)
 }
 
@@ -148,7 +146,8 @@ fn is_expanding(world: &World, pvc: &PersistentVolumeClaim) -> bool {
         quantity::bytes(has).zip(quantity::bytes(wanted)).is_some_and(|(has, wanted)| has < wanted)
     });
     let has_condition = condition(pvc, &["Resizing", FS_RESIZE_PENDING]).is_some();
-    !is_infeasible(pvc) && (has_condition || lacks && since_expansion(world).is_some_and(|time| time < RESIZE_START_TIMEOUT))
+    !is_infeasible(pvc)
+        && (has_condition || lacks && since_expansion(world).is_some_and(|time| time < RESIZE_START_TIMEOUT))
 }
 
 /// Describes an expansion in progress.

@@ -1,5 +1,5 @@
-//! Access rules for plain HTTP: allowed hosts (`--host-whitelist`) and allowed browser origins (`--cors`). As in etcd, neither
-//! applies to gRPC.
+//! Access rules for plain HTTP: allowed hosts (`--host-whitelist`) and allowed browser origins (`--cors`). As in etcd,
+//! neither applies to gRPC.
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
@@ -28,8 +28,8 @@ pub async fn check(State(access): State<AccessRules>, request: Request, next: Ne
     if request.extensions().get::<OverTls>().is_none() && !allows(&access.hosts, &host) {
         tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
         let message = format!(
-            "the host {host:?} in the Host header is not in --host-whitelist, which protects this server from web pages that use DNS \
-             rebinding (CVE-2018-5702). Add the host to --host-whitelist, or use TLS."
+            "the host {host:?} in the Host header is not in --host-whitelist, which protects this server from web \
+             pages that use DNS rebinding (CVE-2018-5702). Add the host to --host-whitelist, or use TLS."
         );
         return plain_error(StatusCode::MISDIRECTED_REQUEST, &message);
     }
@@ -63,7 +63,8 @@ impl AccessRules {
 /// Returns the host that the request was sent to, without the port.
 fn host(request: &Request) -> String {
     let host_port = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
-    let host_port = host_port.or_else(|| request.uri().authority().map(|uri_host| uri_host.as_str())).unwrap_or_default();
+    let host_port =
+        host_port.or_else(|| request.uri().authority().map(|uri_host| uri_host.as_str())).unwrap_or_default();
     let name = match host_port.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) => name,
         _ => host_port,

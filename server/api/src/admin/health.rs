@@ -66,7 +66,8 @@ pub(super) fn router<P: Probe>() -> Router {
     router
 }
 
-/// Runs the checks one after another. The response lists all results if a check fails, or if the query contains `verbose`.
+/// Runs the checks one after another. The response lists all results if a check fails, or if the query contains
+/// `verbose`.
 async fn run_checks<P: Probe>(
     method: &Method,
     uri: &Uri,
@@ -123,7 +124,8 @@ async fn health<P: Probe>(method: Method, uri: Uri, Extension(admin): Extension<
     plain_error(StatusCode::SERVICE_UNAVAILABLE, &body)
 }
 
-/// Returns the first problem, in etcd's order: alarms, missing leader, failed read. Known corruption counts as a failed read.
+/// Returns the first problem, in etcd's order: alarms, missing leader, failed read. Known corruption counts as a failed
+/// read.
 async fn unhealthy_reason<P: Probe>(admin: &Admin<P>, excluded: &[String], serializable: bool) -> Option<String> {
     let raised = admin.probe.alarms().into_iter().find(|alarm| !excluded.iter().any(|name| name == alarm.name()));
     if let Some(alarm) = raised {

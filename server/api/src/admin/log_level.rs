@@ -44,7 +44,8 @@ async fn handle(method: Method, Extension(log): Extension<Handle>, body: Body) -
 }
 
 async fn parse_level(body: Body) -> Result<LogLevel, String> {
-    let body = to_bytes(body, MAX_BODY_BYTES).await.map_err(|_| format!("the body has more than {MAX_BODY_BYTES} bytes"))?;
+    let body =
+        to_bytes(body, MAX_BODY_BYTES).await.map_err(|_| format!("the body has more than {MAX_BODY_BYTES} bytes"))?;
     let Level { level } = serde_json::from_slice(&body)
         .map_err(|error| format!("Invalid json body, not {{\"Level\":\"INFO\"}}: {error}"))?;
     let invalid_level = || format!("Level must be DEBUG, INFO, WARN, ERROR, PANIC or FATAL (set to {level:?})");

@@ -1,7 +1,7 @@
 //! HTTP endpoints for operators and probes: `/health`, `/livez`, `/readyz`, `/version`, `/metrics` and `/debug/`.
 //!
-//! Paths, bodies and status codes are etcd's (`server/etcdserver/api/etcdhttp`), because probes in existing manifests match on
-//! them.
+//! Paths, bodies and status codes are etcd's (`server/etcdserver/api/etcdhttp`), because probes in existing manifests
+//! match on them.
 
 mod access;
 mod health;
@@ -28,7 +28,8 @@ use tower::ServiceExt;
 
 use super::listener::drain;
 
-/// State of the member that the endpoints report. A read that takes longer than [`Admin::request_timeout`] counts as failed.
+/// State of the member that the endpoints report. A read that takes longer than [`Admin::request_timeout`] counts as
+/// failed.
 pub trait Probe: Send + Sync + 'static {
     /// Returns the alarms of all members.
     fn alarms(&self) -> Vec<Alarm>;
@@ -265,7 +266,11 @@ mod tests {
     fn health_responses_match_etcd() {
         let no_space = || FakeProbe { alarms: vec![Alarm::NoSpace], ..FakeProbe::healthy() };
         let both = || FakeProbe { alarms: vec![Alarm::NoSpace, Alarm::Corrupt], ..FakeProbe::healthy() };
-        let leaderless = || FakeProbe { leader: None, linearizable_result: Err("etcdserver: no leader".to_owned()), ..FakeProbe::healthy() };
+        let leaderless = || FakeProbe {
+            leader: None,
+            linearizable_result: Err("etcdserver: no leader".to_owned()),
+            ..FakeProbe::healthy()
+        };
         for (member, path, status, body) in [
             (FakeProbe::healthy(), "/health", 200, OK),
             (no_space(), "/health", 503, "{\"health\":\"false\",\"reason\":\"ALARM NOSPACE\"}\n"),
@@ -276,7 +281,10 @@ mod tests {
             (leaderless(), "/health?serializable=false", 503, "{\"health\":\"false\",\"reason\":\"RAFT NO LEADER\"}\n"),
             (leaderless(), "/health?serializable=true", 200, OK),
             (
-                FakeProbe { linearizable_result: Err("etcdserver: request timed out".to_owned()), ..FakeProbe::healthy() },
+                FakeProbe {
+                    linearizable_result: Err("etcdserver: request timed out".to_owned()),
+                    ..FakeProbe::healthy()
+                },
                 "/health",
                 503,
                 "{\"health\":\"false\",\"reason\":\"RANGE ERROR:etcdserver: request timed out\"}\n",

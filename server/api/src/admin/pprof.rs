@@ -1,7 +1,8 @@
-//! Profiling endpoints under `/debug/pprof/`. The paths are those of Go's `net/http/pprof`, for `go tool pprof` and for continuous
-//! profilers.
+//! Profiling endpoints under `/debug/pprof/`. The paths are those of Go's `net/http/pprof`, for `go tool pprof` and for
+//! continuous profilers.
 //!
-//! Profiles that only a Go runtime can provide are not implemented. Their error messages name an alternative where there is one.
+//! Profiles that only a Go runtime can provide are not implemented. Their error messages name an alternative where
+//! there is one.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use super::{plain_error, query};
 
 /// Default duration of a CPU profile; Go's value.
 const CPU_SECONDS: u64 = 30;
-/// Default duration of a heap profile. It is short because profilers don't wait long for one: Go returns it immediately.
+/// Default duration of a heap profile. It is short because profilers don't wait long for one: Go returns it
+/// immediately.
 const HEAP_SECONDS: u64 = 5;
 /// Maximum duration of a profile. Bounds the size of the file that samples spill to.
 const MAX_SECONDS: u64 = 300;
@@ -28,7 +30,8 @@ const SUPPORTED: &[(&str, &str)] = &[
     ("cmdline", "The command line, its arguments separated by NUL."),
     (
         "heap",
-        "Memory that is allocated during the profile and still in use at its end. <code>seconds</code> sets the duration (5 by default).",
+        "Memory that is allocated during the profile and still in use at its end. <code>seconds</code> sets the \
+         duration (5 by default).",
     ),
     ("profile", "CPU profile. <code>seconds</code> sets its duration (30 by default)."),
     ("symbol", "Tells tools that no look-up of addresses is needed, because profiles contain the names of functions."),

@@ -22,14 +22,15 @@ pub fn map_status(status: Status) -> Status {
     to_etcd_status(&status, Code::Internal).unwrap_or(status)
 }
 
-/// Returns etcd's status for a decoding error, or `None` for any other status. `truncated_code` is the code for a truncated message.
+/// Returns etcd's status for a decoding error, or `None` for any other status. `truncated_code` is the code for a
+/// truncated message.
 fn to_etcd_status(status: &Status, truncated_code: Code) -> Option<Status> {
     let text = status.message();
     if text == "Unexpected EOF decoding stream." {
         return Some(Status::new(truncated_code, "unexpected EOF"));
     }
-    // The transactions are nested too deeply for the decoder. etcd can decode them, but refuses them because of the number of
-    // operations.
+    // The transactions are nested too deeply for the decoder. etcd can decode them, but refuses them because of the
+    // number of operations.
     if text.ends_with("recursion limit reached") && text.contains("TxnRequest") {
         return Some(invalid(Invalid::TooManyOps));
     }

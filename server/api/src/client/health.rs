@@ -1,5 +1,5 @@
-//! gRPC's standard health service. It reports the server as serving, except during a defragmentation if the feature gate
-//! `StopGRPCServiceOnDefrag` is on.
+//! gRPC's standard health service. It reports the server as serving, except during a defragmentation if the feature
+//! gate `StopGRPCServiceOnDefrag` is on.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -12,15 +12,15 @@ use quorate_proto::peer::peer_client::PeerClient;
 use quorate_proto::peer::{self};
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::lease_server::Lease;
-use quorate_store::auth::{Caller, AuthStore};
+use quorate_store::auth::{AuthStore, Caller};
 use quorate_store::{RequestError, Store, apply};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::auth::Credentials;
+use super::decode_error;
 use super::kv::quota;
 use super::member::Member;
-use super::decode_error;
 use crate::status;
 
 /// Backoff between attempts while the leader is unknown or unreachable.
@@ -91,12 +91,7 @@ async fn run_on_leader(member: &Member, lessor: &Lessor, op: LeaseOp) -> Result<
     result.unwrap_or_else(|_| Err(status::raft(consensus::Error::Timeout)))
 }
 
-async fn forward(
-    member: &Member,
-    leader: u64,
-    mut client: PeerClient<Channel>,
-    op: LeaseOp,
-) -> Result<i64, Status> {
+async fn forward(member: &Member, leader: u64, mut client: PeerClient<Channel>, op: LeaseOp) -> Result<i64, Status> {
     let ttls = match op {
         LeaseOp::Renew(id) => {
             let request = member.raft().peer_request(leader, peer::LeaseKeepAliveRequest { ids: vec![id] });

@@ -8,7 +8,7 @@ use quorate_config::Config;
 use quorate_consensus as consensus;
 use quorate_machine::threads;
 use quorate_proto::served::etcdserverpb as pb;
-use quorate_store::auth::{Caller, AuthError, AuthStore};
+use quorate_store::auth::{AuthError, AuthStore, Caller};
 use quorate_store::{self as store, Store, apply};
 use tonic::Status;
 
@@ -121,8 +121,8 @@ impl Member {
         }
     }
 
-    /// Returns the storage version of this member's snapshots. As in etcd, it is the cluster's version; `None` before the
-    /// cluster has agreed on one.
+    /// Returns the storage version of this member's snapshots. As in etcd, it is the cluster's version; `None` before
+    /// the cluster has agreed on one.
     pub fn storage_version(&self) -> Option<String> {
         self.0.store.cluster_version()
     }
@@ -168,7 +168,9 @@ impl Member {
             request.header = Some(pb::RequestHeader { id: 0, username, auth_revision });
             match self.0.raft.propose(request).await {
                 // The request had no effect, because users or roles have changed. Identify the caller again.
-                Err(consensus::Error::Refused(store::RequestError::Auth(AuthError::OldRevision))) if attempt < MAX_ATTEMPTS => {
+                Err(consensus::Error::Refused(store::RequestError::Auth(AuthError::OldRevision)))
+                    if attempt < MAX_ATTEMPTS =>
+                {
                     attempt += 1;
                 }
                 outcome => return outcome.map_err(status::raft),
@@ -180,7 +182,8 @@ impl Member {
     /// reach its quota. The latter also raises the NOSPACE alarm.
     pub async fn check_quota(&self, cost_bytes: usize) -> Result<(), Status> {
         let size = self.0.store.size().total.max(0) as u64;
-        let quota_bytes = match quota::check(cost_bytes, self.0.raft.refuses_growth(), size, self.0.limits.quota_bytes) {
+        let quota_bytes = match quota::check(cost_bytes, self.0.raft.refuses_growth(), size, self.0.limits.quota_bytes)
+        {
             None => return Ok(()),
             Some(NoSpace::DisksFull) => return Err(status::no_space()),
             Some(NoSpace::Quota(quota_bytes)) => quota_bytes,

@@ -1,19 +1,19 @@
-//! The client port. Each service decodes a request, checks limits and permissions, calls the store or raft, and encodes the
-//! response.
+//! The client port. Each service decodes a request, checks limits and permissions, calls the store or raft, and encodes
+//! the response.
 
 pub mod auth;
 pub mod cluster;
 mod concurrency;
-mod rpc_tracker;
+mod decode_error;
 mod health;
 pub mod kv;
 mod lease;
 mod maintenance;
 mod member;
 mod probe;
+mod rpc_tracker;
 mod scrape;
 mod services;
-mod decode_error;
 pub mod watch;
 mod watch_setup;
 

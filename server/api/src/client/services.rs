@@ -26,11 +26,11 @@ use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
 use tower::Service;
 
-use super::rpc_tracker::RpcTracker;
 use super::kv::read_timer::ReadTimer;
 use super::kv::{self, large};
 use super::member::Member;
-use super::{auth, cluster, concurrency, health, lease, maintenance, decode_error, watch};
+use super::rpc_tracker::RpcTracker;
+use super::{auth, cluster, concurrency, decode_error, health, lease, maintenance, watch};
 use crate::content_type::is_grpc;
 use crate::{admin, status, timeout};
 
@@ -47,8 +47,8 @@ pub struct Dependencies {
     pub stop_grpc_on_defrag: bool,
 }
 
-/// Services of the client port. gRPC requests are dispatched by the service name in their path, and other requests go to the
-/// HTTP router. Cheap to clone.
+/// Services of the client port. gRPC requests are dispatched by the service name in their path, and other requests go
+/// to the HTTP router. Cheap to clone.
 #[derive(Clone)]
 pub struct Services {
     member: Member,
@@ -140,7 +140,8 @@ impl Services {
         let path = request.uri().path();
         let rpc = self.metrics.rpcs.get(path);
         // Don't trace unknown methods: clients could create an unbounded number of span names.
-        let span = self.traces.as_ref().filter(|_| rpc.is_some()).map(|traces| traces.start_rpc(path, request.headers()));
+        let span =
+            self.traces.as_ref().filter(|_| rpc.is_some()).map(|traces| traces.start_rpc(path, request.headers()));
         let context = span.as_ref().map(RpcSpan::context);
         let tracker = RpcTracker::start(rpc, self.member.limits().slow_call, span);
         let admitted = check_timeout(request.headers())
@@ -218,8 +219,8 @@ fn check_timeout(headers: &HeaderMap) -> Result<(), Status> {
     }
 }
 
-/// Returns true if learners serve this method: their own status, snapshots, and ranges. `range` then refuses ranges that aren't
-/// serializable.
+/// Returns true if learners serve this method: their own status, snapshots, and ranges. `range` then refuses ranges
+/// that aren't serializable.
 fn allowed_on_learner(path: &str) -> bool {
     matches!(path, "/etcdserverpb.Maintenance/Status" | "/etcdserverpb.Maintenance/Snapshot" | "/etcdserverpb.KV/Range")
 }

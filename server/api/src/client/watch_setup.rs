@@ -10,7 +10,7 @@ use tonic::Status;
 
 use super::auth::Credentials;
 use super::member::Member;
-use super::watch::{Authorizer, StreamContext, Options, Service};
+use super::watch::{Authorizer, Options, Service, StreamContext};
 
 /// Checks read permission on the key range when a watcher is created.
 struct ReadAuthorizer(Member);
@@ -20,7 +20,8 @@ impl Authorizer for ReadAuthorizer {
     async fn check(&self, caller: &StreamContext, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
         let credentials = Credentials::from_parts(&caller.metadata, &caller.extensions);
         let key = Bytes::copy_from_slice(key);
-        let authorize = |caller: &auth::Caller, registry: &auth::AuthStore| caller.check_read(registry, &key, range_end);
+        let authorize =
+            |caller: &auth::Caller, registry: &auth::AuthStore| caller.check_read(registry, &key, range_end);
         self.0.authorize(&credentials, authorize).await?.confirm(&self.0)
     }
 }

@@ -16,10 +16,10 @@ use tonic::{Response, Status, Streaming};
 
 use super::codec::{Codec, Encoded};
 use super::json;
+use super::json_body::{self, JsonBody};
 use super::objects::ObjectReader;
 use super::responses::Line;
 use super::route::Route;
-use super::json_body::{self, JsonBody};
 use crate::client::{InProcess, Services};
 use crate::status;
 
@@ -119,7 +119,9 @@ async fn read(descriptor: MessageDescriptor, object: Bytes) -> Result<DynamicMes
     if object.len() <= json_body::MAX_INLINE_BYTES {
         return json::read(descriptor, &object);
     }
-    background::run("json", move || json::read(descriptor, &object)).await.map_err(|error| json::Error::Body(error.into()))?
+    background::run("json", move || json::read(descriptor, &object))
+        .await
+        .map_err(|error| json::Error::Body(error.into()))?
 }
 
 async fn send(

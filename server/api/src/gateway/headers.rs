@@ -75,7 +75,10 @@ mod tests {
     #[test]
     fn response_metadata_gets_grpc_metadata_prefix() {
         let metadata = MetadataMap::from_headers(headers(&[("content-type", "application/grpc")]));
-        assert_eq!(from_metadata(&metadata)["grpc-metadata-content-type"], HeaderValue::from_static("application/grpc"));
+        assert_eq!(
+            from_metadata(&metadata)["grpc-metadata-content-type"],
+            HeaderValue::from_static("application/grpc")
+        );
     }
 
     #[test]

@@ -2,8 +2,8 @@
 //!
 //! - [`service`] receives a request, and finds its method in [`route`], a table built from the protobuf descriptors.
 //! - [`objects`] splits the body into JSON objects. [`strict`] checks them, and [`json`] converts them to messages.
-//! - [`call`] passes the messages to the gRPC services in this process, so that limits, checks and metrics are the same. [`codec`]
-//!   encodes them.
+//! - [`call`] passes the messages to the gRPC services in this process, so that limits, checks and metrics are the
+//!   same. [`codec`] encodes them.
 //! - [`json_body`], [`responses`] and [`headers`] build the response.
 //! - [`web_socket`] serves the same calls over a WebSocket, which can stream in both directions.
 //! - [`openapi`] and [`schema`] describe the gateway as OpenAPI.
@@ -12,16 +12,16 @@
 
 mod call;
 mod codec;
-mod strict;
 pub mod headers;
 pub mod json;
+mod json_body;
 pub mod objects;
 mod openapi;
 mod responses;
 mod route;
 mod schema;
 mod service;
-mod json_body;
+mod strict;
 pub mod web_socket;
 
 pub use json::Error as JsonError;

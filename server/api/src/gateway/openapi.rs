@@ -1,4 +1,5 @@
-//! OpenAPI 3.1 description of the gateway, generated from the protobuf descriptors: paths, messages, and their comments.
+//! OpenAPI 3.1 description of the gateway, generated from the protobuf descriptors: paths, messages, and their
+//! comments.
 
 use serde_json::{Map, Value, json};
 
@@ -6,9 +7,9 @@ use super::route::{Route, Routes};
 use super::schema::{ERROR_SCHEMA, Schemas, comment, describe, reference};
 
 const JSON: &str = "application/json";
-/// Methods that refuse a call with HTTP status 500, because their errors have no specific gRPC code. As in etcd, Lock and
-/// Election return the error messages of the services that they call, without the codes. etcd also has no code for an unknown action in
-/// `Downgrade`, and for a password hash that isn't base64.
+/// Methods that refuse a call with HTTP status 500, because their errors have no specific gRPC code. As in etcd, Lock
+/// and Election return the error messages of the services that they call, without the codes. etcd also has no code for
+/// an unknown action in `Downgrade`, and for a password hash that isn't base64.
 const UNKNOWN_CODE_METHODS: [&str; 4] = [
     "v3lockpb.Lock.",
     "v3electionpb.Election.",
@@ -83,7 +84,9 @@ fn responses(method: &str, response: Value) -> Map<String, Value> {
     let refused = refused.then_some(("500", "The call was refused. The message has the reason."));
     let failures = failures.into_iter().chain(refused);
     let mut responses: Map<String, Value> = failures
-        .map(|(code, why)| (code.to_owned(), json!({ "description": why, "content": content(reference(ERROR_SCHEMA)) })))
+        .map(|(code, why)| {
+            (code.to_owned(), json!({ "description": why, "content": content(reference(ERROR_SCHEMA)) }))
+        })
         .collect();
     responses.insert("200".to_owned(), json!({ "description": "Success.", "content": content(response) }));
     responses

@@ -79,7 +79,11 @@ pub fn error_response(status: &Status) -> Response<axum::body::Body> {
     json_response(http_code(status.code()), headers, error_body(status))
 }
 
-pub fn json_response(code: StatusCode, headers: HeaderMap, body: impl Into<axum::body::Body>) -> Response<axum::body::Body> {
+pub fn json_response(
+    code: StatusCode,
+    headers: HeaderMap,
+    body: impl Into<axum::body::Body>,
+) -> Response<axum::body::Body> {
     let mut response = Response::new(body.into());
     *response.status_mut() = code;
     *response.headers_mut() = headers;

@@ -45,8 +45,8 @@ pub struct Schemas {
 }
 
 impl Schemas {
-    /// Adds the schema of a request. Add all requests before the first response: a type that is used in both keeps the schema for
-    /// requests.
+    /// Adds the schema of a request. Add all requests before the first response: a type that is used in both keeps the
+    /// schema for requests.
     pub fn add_input(&mut self, message: &MessageDescriptor) {
         self.add(message, Direction::Request);
     }
@@ -105,7 +105,8 @@ impl Schemas {
     }
 }
 
-/// Returns all pairs of fields that can't be set together, because they belong to the same `oneof`. `null` counts as not set.
+/// Returns all pairs of fields that can't be set together, because they belong to the same `oneof`. `null` counts as
+/// not set.
 fn oneof_conflicts(message: &MessageDescriptor) -> Vec<Value> {
     let non_null = || json!({ "not": { "type": "null" } });
     let mut pairs = Vec::new();
@@ -113,11 +114,9 @@ fn oneof_conflicts(message: &MessageDescriptor) -> Vec<Value> {
         let names: Vec<String> = oneof.fields().map(|field| field.name().to_owned()).collect();
         for (at, one) in names.iter().enumerate() {
             let other = names.iter().skip(at + 1);
-            pairs.extend(
-                other.map(
-                    |other| json!({ "required": [one, other], "properties": { (one): non_null(), (other): non_null() } }),
-                ),
-            );
+            pairs.extend(other.map(
+                |other| json!({ "required": [one, other], "properties": { (one): non_null(), (other): non_null() } }),
+            ));
         }
     }
     pairs
@@ -150,7 +149,9 @@ fn value(kind: &Kind, direction: Direction) -> Value {
         Kind::Uint32 | Kind::Fixed32 => {
             json!({ "type": "integer", "format": "uint32", "minimum": 0, "maximum": u32::MAX })
         }
-        Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => int64_schema("int64", INTEGER, i64::MIN.into(), i64::MAX.into(), direction),
+        Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => {
+            int64_schema("int64", INTEGER, i64::MIN.into(), i64::MAX.into(), direction)
+        }
         Kind::Uint64 | Kind::Fixed64 => int64_schema("uint64", UNSIGNED, 0.into(), u64::MAX.into(), direction),
         Kind::Message(message) => reference(message.full_name()),
         Kind::Enum(kind) => match direction {
@@ -164,8 +165,8 @@ fn value(kind: &Kind, direction: Direction) -> Value {
     }
 }
 
-/// Returns the schema of a 64-bit integer. Responses contain it as a string, because numbers in JavaScript have a precision of 53
-/// bits.
+/// Returns the schema of a 64-bit integer. Responses contain it as a string, because numbers in JavaScript have a
+/// precision of 53 bits.
 fn int64_schema(format: &str, pattern: &str, minimum: Value, maximum: Value, direction: Direction) -> Value {
     match direction {
         Direction::Request => json!({

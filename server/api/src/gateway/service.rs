@@ -15,11 +15,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::Status;
 
-use super::call::{CallResponse, ResponseBody, Call, Deadline};
+use super::call::{Call, CallResponse, Deadline, ResponseBody};
+use super::json_body::JsonBody;
 use super::objects::{Chunks, ObjectReader};
 use super::responses::Line;
 use super::route::Routes;
-use super::json_body::JsonBody;
 use super::{headers, openapi, responses, web_socket};
 use crate::admin;
 use crate::client::Services;
@@ -29,7 +29,8 @@ use crate::listener::tls::CommonName;
 const LEGACY_ROOT: &str = "/v3beta/";
 const ROOT: &str = "/v3/";
 /// etcd's error message for a client whose certificate has a common name.
-const COMMON_NAME_ERROR: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
+const COMMON_NAME_ERROR: &str =
+    "CommonName of client sending a request against gateway will be ignored and not used as expected";
 /// A JSON object may be this many times the protobuf size limit, plus a fixed overhead. Base64 adds a third, and field
 /// names and numbers add more.
 const JSON_GROWTH: usize = 2;
@@ -107,7 +108,8 @@ async fn serve_openapi(State(gateway): State<Gateway>) -> Response {
 }
 
 async fn serve(State(gateway): State<Gateway>, request: Request) -> Response {
-    // The gateway can't identify a caller by its client certificate. Refuse the call, because the client may rely on that.
+    // The gateway can't identify a caller by its client certificate. Refuse the call, because the client may rely on
+    // that.
     let has_common_name = request.extensions().get::<CommonName>().is_some_and(|name| !name.0.is_empty());
     if has_common_name && gateway.0.services.uses_cert_auth() {
         return admin::plain_error(StatusCode::BAD_REQUEST, COMMON_NAME_ERROR);
@@ -126,7 +128,9 @@ async fn serve(State(gateway): State<Gateway>, request: Request) -> Response {
 async fn respond(response: CallResponse) -> Response {
     let headers = headers::from_metadata(&response.metadata);
     let mut lines = match response.body {
-        ResponseBody::Message(JsonBody::Buffered(message)) => return responses::json_response(StatusCode::OK, headers, message),
+        ResponseBody::Message(JsonBody::Buffered(message)) => {
+            return responses::json_response(StatusCode::OK, headers, message);
+        }
         ResponseBody::Message(JsonBody::Chunked(chunks)) => {
             return responses::json_response(StatusCode::OK, headers, Body::from_stream(chunks));
         }

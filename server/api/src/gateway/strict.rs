@@ -1,5 +1,5 @@
-//! Strict JSON validation: rejects input that the deserializer accepts but etcd doesn't. The most dangerous is a duplicate field:
-//! a proxy that has checked the request may have read the other value.
+//! Strict JSON validation: rejects input that the deserializer accepts but etcd doesn't. The most dangerous is a
+//! duplicate field: a proxy that has checked the request may have read the other value.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -81,8 +81,8 @@ impl<'de> Visitor<'de> for Validator {
         Ok(())
     }
 
-    /// Refuses numbers that are outside the range of the field. Integers of more than 64 bits also arrive here as floats, and
-    /// rounding may have moved them to the edge of the range.
+    /// Refuses numbers that are outside the range of the field. Integers of more than 64 bits also arrive here as
+    /// floats, and rounding may have moved them to the edge of the range.
     fn visit_f64<E: Error>(self, number: f64) -> Result<(), E> {
         let in_range = match self.0 {
             Some(Kind::Int64 | Kind::Sint64 | Kind::Sfixed64) => number.abs() < TWO_TO_THE_63,

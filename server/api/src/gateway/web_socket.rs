@@ -1,8 +1,8 @@
-//! Calls over a WebSocket. The client's messages are the JSON body of the call, and each line of the response is one message.
-//! In a browser, this is the only way to stream requests.
+//! Calls over a WebSocket. The client's messages are the JSON body of the call, and each line of the response is one
+//! message. In a browser, this is the only way to stream requests.
 //!
-//! etcd serves WebSockets with grpc-websocket-proxy. As there, the token goes in a cookie or the subprotocol, because browsers can't
-//! set headers for a WebSocket.
+//! etcd serves WebSockets with grpc-websocket-proxy. As there, the token goes in a cookie or the subprotocol, because
+//! browsers can't set headers for a WebSocket.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Drains request bodies that the handler didn't read to the end.
 //!
-//! If such a body is dropped, HTTP/2 resets the stream, and clients such as curl then lose the response that was already sent.
-//! The rest of the body is therefore read and discarded, within limits.
+//! If such a body is dropped, HTTP/2 resets the stream, and clients such as curl then lose the response that was
+//! already sent. The rest of the body is therefore read and discarded, within limits.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -1,8 +1,8 @@
 //! Lingering close of connections whose clients are still sending.
 //!
-//! If a socket is closed while it has unread bytes, the kernel resets the connection, and the client may lose a response that it
-//! hasn't read yet. The server therefore first closes only its sending direction. It then reads and discards input until the
-//! client closes the connection, too, or a timeout expires.
+//! If a socket is closed while it has unread bytes, the kernel resets the connection, and the client may lose a
+//! response that it hasn't read yet. The server therefore first closes only its sending direction. It then reads and
+//! discards input until the client closes the connection, too, or a timeout expires.
 
 use std::io;
 use std::mem::MaybeUninit;

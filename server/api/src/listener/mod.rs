@@ -1,31 +1,32 @@
 //! Listeners and their connections. HTTP/1.1 and HTTP/2 share a port and are distinguished by the first bytes.
 //!
-//! [`tls`] performs the TLS handshake, and [`san`] checks a peer certificate's SANs. [`first_request`] closes connections
-//! without a request. [`drain`] (HTTP/2) and [`linger`] (HTTP/1.1) drain the request after an early response.
+//! [`tls`] performs the TLS handshake, and [`san`] checks a peer certificate's SANs. [`first_request`] closes
+//! connections without a request. [`drain`] (HTTP/2) and [`linger`] (HTTP/1.1) drain the request after an early
+//! response.
 
+pub(crate) mod drain;
+pub(crate) mod first_request;
 pub(crate) mod linger;
 pub(crate) mod san;
-pub(crate) mod first_request;
-pub(crate) mod tls;
 pub(crate) mod socket;
-pub(crate) mod drain;
+pub(crate) mod tls;
 
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use first_request::FirstRequestTimeout;
 use futures::future::BoxFuture;
 use http::{Extensions, Request, Response};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use linger::Lingering;
-use first_request::FirstRequestTimeout;
 use quorate_config::Url;
 use quorate_telemetry::traffic::{Meter, Metered};
-pub use tls::{Endpoint, ListenerTls};
 use socket::{Incoming, Io, Socket, is_tls};
+pub use tls::{Endpoint, ListenerTls};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -45,8 +46,8 @@ pub struct Options {
     pub drain_timeout: Duration,
 }
 
-/// Largest total size of a request's headers over HTTP/2; etcd's value. Most clients themselves refuse a call with larger
-/// headers.
+/// Largest total size of a request's headers over HTTP/2; etcd's value. Most clients themselves refuse a call with
+/// larger headers.
 const HEADER_LIST_BYTES: u32 = 16 << 20;
 /// Size limit of the HTTP/1.1 buffers. They must hold a request's headers: 1 MiB as in etcd, and a margin.
 const HTTP1_BUFFER_BYTES: usize = 5 << 18;
@@ -117,7 +118,8 @@ impl Listener {
             }
             let others = urls[index + 1..].iter().filter(|other| share_socket(other, url));
             let schemes: Vec<bool> = others.chain([url]).map(|url| url.is_tls()).collect();
-            let (is_tls, allow_plaintext) = (schemes.contains(&true), schemes.contains(&true) && schemes.contains(&false));
+            let (is_tls, allow_plaintext) =
+                (schemes.contains(&true), schemes.contains(&true) && schemes.contains(&false));
             let tls = match (is_tls, tls) {
                 (true, None) => return Err(Error::NoCertificate(url.to_string())),
                 (true, tls) => tls.cloned(),
@@ -129,8 +131,9 @@ impl Listener {
         Ok(listeners)
     }
 
-    /// Accepts connections until `stop` is cancelled. Open connections may then finish their requests, but are closed after
-    /// [`Options::drain_timeout`]. `meter` creates a meter for each connection, which `service` receives with every request.
+    /// Accepts connections until `stop` is cancelled. Open connections may then finish their requests, but are closed
+    /// after [`Options::drain_timeout`]. `meter` creates a meter for each connection, which `service` receives with
+    /// every request.
     pub async fn serve<S, M>(
         self,
         service: S,
@@ -182,7 +185,8 @@ impl Listener {
                 accepted = self.socket.accept() => match accepted {
                     Ok(accepted) => accepted,
                     Err(error) => {
-                        // The process has no free file descriptor, or the client has already disconnected. Pause and continue.
+                        // The process has no free file descriptor, or the client has already disconnected. Pause and
+                        // continue.
                         tracing::warn!(%error, "failed to accept a connection");
                         tokio::time::sleep(Duration::from_millis(10)).await;
                         continue;
@@ -269,14 +273,16 @@ where
     M: Meter + 'static,
     S: Service<M>,
 {
-    /// Serves the connection until it ends. Each request gets the extensions. After `stop` is cancelled, running requests may finish.
+    /// Serves the connection until it ends. Each request gets the extensions. After `stop` is cancelled, running
+    /// requests may finish.
     async fn serve(self, stream: impl Io, extensions: Extensions) {
         let Self { options, service, meter, stop } = self;
         let mut builder = auto::Builder::new(TokioExecutor::new());
         // Write header names in Go's title case, because scripts match on them.
         builder
             .http1()
-            // hyper's timeout would also close idle keep-alive connections. `FirstRequestTimeout` covers the first request.
+            // hyper's timeout would also close idle keep-alive connections. `FirstRequestTimeout` covers the first
+            // request.
             .header_read_timeout(None)
             .max_buf_size(HTTP1_BUFFER_BYTES)
             .title_case_headers(true);
@@ -291,7 +297,10 @@ where
             .max_local_error_reset_streams(MAX_ERROR_RESETS)
             .keep_alive_interval(options.keepalive_interval)
             .keep_alive_timeout(options.keepalive_timeout);
-        let io = TokioIo::new(Metered::new(Lingering::new(FirstRequestTimeout::new(stream, FIRST_REQUEST_TIMEOUT)), meter.clone()));
+        let io = TokioIo::new(Metered::new(
+            Lingering::new(FirstRequestTimeout::new(stream, FIRST_REQUEST_TIMEOUT)),
+            meter.clone(),
+        ));
         let service = service_fn(move |mut request: Request<hyper::body::Incoming>| {
             request.extensions_mut().extend(extensions.clone());
             service(request, &meter)
@@ -322,7 +331,9 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::{Listener, share_socket};
-    use crate::testing::{DATA, HEADERS, PREFACE, RESET, SLOW, WATCH, connect, read_frames, options, spawn_copy, request};
+    use crate::testing::{
+        DATA, HEADERS, PREFACE, RESET, SLOW, WATCH, connect, options, read_frames, request, spawn_copy,
+    };
 
     /// If the dual-stack wildcard were bound first, it would take the IPv6 address's port.
     #[tokio::test]

@@ -82,7 +82,8 @@ impl Socket {
         match self {
             Self::Tcp(socket) => {
                 let (stream, remote) = listen::accept(socket).await?;
-                // Disable Nagle's algorithm: a small response must not wait until the client has acknowledged the previous one.
+                // Disable Nagle's algorithm: a small response must not wait until the client has acknowledged the
+                // previous one.
                 if let Err(error) = stream.set_nodelay(true) {
                     tracing::debug!(%error, "failed to set TCP_NODELAY");
                 }

@@ -25,8 +25,8 @@ pub struct ListenerTls {
 }
 
 impl ListenerTls {
-    /// Performs the TLS handshake. Returns the connection and the extensions for its requests: [`OverTls`], and [`CommonName`] if the
-    /// client has presented a certificate. Returns `None` if the connection was refused.
+    /// Performs the TLS handshake. Returns the connection and the extensions for its requests: [`OverTls`], and
+    /// [`CommonName`] if the client has presented a certificate. Returns `None` if the connection was refused.
     pub async fn accept(&self, stream: Box<dyn Io>, remote: Option<SocketAddr>) -> Option<(Box<dyn Io>, Extensions)> {
         match self.acceptor.accept(stream).await {
             Ok(stream) => {
@@ -93,7 +93,11 @@ impl HandshakeNames {
         let (_, session) = stream.get_ref();
         Self {
             server_name: session.server_name().unwrap_or_default().to_owned(),
-            names: session.peer_certificates().and_then(|chain| chain.first()).map(SubjectAltNames::from_der).unwrap_or_default(),
+            names: session
+                .peer_certificates()
+                .and_then(|chain| chain.first())
+                .map(SubjectAltNames::from_der)
+                .unwrap_or_default(),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Requests that other members forward to the leader for their clients: proposals, read indexes and membership changes.
 
 use quorate_consensus::{
-    self as consensus, ACKNOWLEDGED_HEADER, Handle, PROCESS_HEADER, REASON_HEADER, REMOVED_HEADER, PeerError,
+    self as consensus, ACKNOWLEDGED_HEADER, Handle, PROCESS_HEADER, PeerError, REASON_HEADER, REMOVED_HEADER,
     SnapshotError,
 };
 use quorate_proto::peer;

@@ -1,5 +1,5 @@
-//! Checks that a call comes from a member of this cluster and is meant for this member. IP addresses are reused. Without the
-//! check, a leader could count acknowledgements from a member of another cluster.
+//! Checks that a call comes from a member of this cluster and is meant for this member. IP addresses are reused.
+//! Without the check, a leader could count acknowledgements from a member of another cluster.
 
 use std::time::{Duration, Instant};
 

@@ -25,7 +25,8 @@ pub struct Service {
 }
 
 impl Service {
-    /// Checks that a call comes from a current member of this cluster and is meant for this member. Returns the caller's id.
+    /// Checks that a call comes from a current member of this cluster and is meant for this member. Returns the
+    /// caller's id.
     fn admit(&self, headers: &MetadataMap) -> Result<u64, Status> {
         // Check for removal first, as etcd does: a removed member may not know which member listens here now.
         if let Some(from) = identity::caller(headers.as_ref(), self.raft.identity()) {

@@ -1,5 +1,5 @@
-//! Dispatch of requests on the peer port. gRPC calls are recognized by their path, and all other requests go to the HTTP
-//! router.
+//! Dispatch of requests on the peer port. gRPC calls are recognized by their path, and all other requests go to the
+//! HTTP router.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -92,7 +92,8 @@ mod tests {
             let urls = [format!("http://{}", listener.local_addr().unwrap())];
             tokio::spawn(axum::serve(listener, member).into_future());
             let timing = Timing::new(Duration::from_secs(1), Duration::from_secs(30));
-            let found = is_already_running(Identity { cluster_id: 1, member_id: 2 }, &urls, timing, Default::default()).await;
+            let found =
+                is_already_running(Identity { cluster_id: 1, member_id: 2 }, &urls, timing, Default::default()).await;
             assert_eq!(found, runs, "{probe:?} {pre_vote:?}");
         }
     }

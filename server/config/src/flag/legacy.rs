@@ -1,4 +1,5 @@
-//! Flags of etcd 3.4 to 3.6 that 3.7 removed. Manifests still contain them, so the server accepts them and uses their successors.
+//! Flags of etcd 3.4 to 3.6 that 3.7 removed. Manifests still contain them, so the server accepts them and uses their
+//! successors.
 
 use super::table::Kind;
 use crate::feature_gate::Gate;
@@ -32,8 +33,8 @@ const fn removed(name: &'static str, kind: Kind, replacement: Replacement) -> Re
     RemovedFlag { name, kind, replacement }
 }
 
-use Replacement::{DebugLevel, Flag, Ignored, ProxyOff};
 use Kind::{Bool, Duration, Int, List, Text, Uint};
+use Replacement::{DebugLevel, Flag, Ignored, ProxyOff};
 
 const NO_V2: &str = "the v2 store was removed in 3.6";
 

@@ -1,6 +1,7 @@
 //! Table of all flags. The command line, the environment, the configuration file and the help text use it.
 //!
-//! Names, defaults and kinds are those of etcd 3.7 (`server/embed/config.go`, `server/etcdmain/config.go`). The descriptions are Quorate's own.
+//! Names, defaults and kinds are those of etcd 3.7 (`server/embed/config.go`, `server/etcdmain/config.go`). The
+//! descriptions are Quorate's own.
 
 use super::value::{self, Value};
 use crate::feature_gate::FeatureGates;

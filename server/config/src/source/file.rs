@@ -1,8 +1,9 @@
 //! `--config-file`: a YAML or JSON file that replaces all flags and environment variables.
 //!
-//! Keys are flag names, with etcd's four exceptions: TLS files are in maps, discovery is a nested object, socket options are a
-//! map, and durations may be numbers of nanoseconds. A value means the same as that of the flag, with or without quotes. Unknown
-//! keys are ignored with a notice, because sample files contain keys that etcd removed long ago. As in etcd, keys are case-insensitive, and the last duplicate wins.
+//! Keys are flag names, with etcd's four exceptions: TLS files are in maps, discovery is a nested object, socket
+//! options are a map, and durations may be numbers of nanoseconds. A value means the same as that of the flag, with or
+//! without quotes. Unknown keys are ignored with a notice, because sample files contain keys that etcd removed long
+//! ago. As in etcd, keys are case-insensitive, and the last duplicate wins.
 
 use quorate_format::{secret, text_file};
 
@@ -26,7 +27,8 @@ const NOT_TOP_LEVEL: &[&str] = &[
     "discovery-proxy",
 ];
 
-/// Keys of `client-transport-security` and `peer-transport-security`, each with the client flag and the peer flag that it sets.
+/// Keys of `client-transport-security` and `peer-transport-security`, each with the client flag and the peer flag that
+/// it sets.
 const TLS: &[(&str, &str, &str)] = &[
     ("cert-file", "cert-file", "peer-cert-file"),
     ("key-file", "key-file", "peer-key-file"),
@@ -242,7 +244,7 @@ fn duration(text: &str) -> Option<Value> {
 mod tests {
     use std::path::Path;
 
-    use crate::command::tests::{read, error_line, serve};
+    use crate::command::tests::{error_line, read, serve};
     use crate::*;
 
     const SAMPLE: &str = "\

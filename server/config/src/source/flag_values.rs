@@ -14,7 +14,8 @@ pub struct FlagValues {
     values: BTreeMap<&'static str, Value>,
     /// Gates set by the removed `--experimental-...` flags. `--feature-gates` overrides them.
     pub gates: Vec<(Gate, bool)>,
-    /// Whether the values come from a configuration file. etcd checks some rules only for flags and variables (see `resolve`).
+    /// Whether the values come from a configuration file. etcd checks some rules only for flags and variables (see
+    /// `resolve`).
     pub from_file: bool,
     /// The configuration file's `name` as etcd would read it, if YAML coerces it to a number or boolean.
     pub coerced_name: Option<String>,
@@ -50,7 +51,8 @@ impl FlagValues {
         self.values.get(name)
     }
 
-    /// Replaces removed flags by their successors, adds notices for flags without effect, and refuses unsupported flags.
+    /// Replaces removed flags by their successors, adds notices for flags without effect, and refuses unsupported
+    /// flags.
     pub fn normalize(&mut self, notices: &mut Vec<Notice>) -> Result<(), Error> {
         for name in self.values.keys().copied().collect::<Vec<_>>() {
             if let Some(removed) = legacy::find(name) {

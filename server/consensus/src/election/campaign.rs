@@ -23,7 +23,7 @@ use quorate_format::position::Position;
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
 
-use super::policy::{ElectionAction, ElectionPolicy, VoterRank, ElectionState};
+use super::policy::{ElectionAction, ElectionPolicy, ElectionState, VoterRank};
 use crate::handle::{Core, Error};
 use crate::transport::{DEFAULT_PEER_PORT, NO_MEMBER};
 use crate::types::{self, LogId, Peer, TypeConfig, Vote};
@@ -54,8 +54,8 @@ pub fn start(core: Weak<Core>, timing: CampaignOptions) {
 
 /// Queries the other voters for their last log positions.
 ///
-/// A member that was leader before the restart (`was_leader`) and still has the most up-to-date log campaigns as soon as all
-/// have responded. Waiting for an election timeout would only prolong the outage.
+/// A member that was leader before the restart (`was_leader`) and still has the most up-to-date log campaigns as soon
+/// as all have responded. Waiting for an election timeout would only prolong the outage.
 pub fn query_peer_logs(core: &Arc<Core>, others: BTreeMap<u64, Peer>, was_leader: bool, pre_vote: bool) {
     let core = core.clone();
     tokio::spawn(async move {
@@ -73,12 +73,19 @@ impl Core {
         let (vote, since_contact) = self.own_vote().await?;
         let transfer = self.leader_transfer.lock().filter(|transfer| transfer.vote == vote);
         let transfer_elapsed = transfer.map(|transfer| transfer.started.elapsed());
-        let view = ElectionState { own_id: self.identity.member_id, vote, since_contact, voter_rank: self.voter_rank(), transfer_elapsed };
+        let view = ElectionState {
+            own_id: self.identity.member_id,
+            vote,
+            since_contact,
+            voter_rank: self.voter_rank(),
+            transfer_elapsed,
+        };
         let leader_exited = match policy.suspected_leader(&view) {
             Some(leader) => self.has_exited(leader, policy.slot()).await,
             None => false,
         };
-        let ElectionAction { step_down, forget_leader, campaign, pause } = policy.decide(&view, leader_exited, rand::random());
+        let ElectionAction { step_down, forget_leader, campaign, pause } =
+            policy.decide(&view, leader_exited, rand::random());
         if let Some(transfer) = transfer.filter(|_| step_down)
             && !self.step_down(transfer).await?
         {
@@ -107,7 +114,8 @@ impl Core {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         // A voter that is being removed starts elections too, because its vote may be needed to commit its removal.
-        VoterRank::new(own, &metrics.membership_config).or_else(|| VoterRank::new(own, &metrics.committed_membership_config))
+        VoterRank::new(own, &metrics.membership_config)
+            .or_else(|| VoterRank::new(own, &metrics.committed_membership_config))
     }
 
     /// Drops the leader lease, so that this member can vote for another candidate immediately.
@@ -218,7 +226,10 @@ mod tests {
         let urls = [format!("unix://{}", socket.display()), format!("http://{}", by_port.local_addr().unwrap())];
         let refuse = async || {
             let timeout = Duration::from_secs(10);
-            [refuses_connections(&Dialer::default(), &urls[0], timeout).await, refuses_connections(&Dialer::default(), &urls[1], timeout).await]
+            [
+                refuses_connections(&Dialer::default(), &urls[0], timeout).await,
+                refuses_connections(&Dialer::default(), &urls[1], timeout).await,
+            ]
         };
         assert_eq!(refuse().await, [false, false]);
         drop((by_socket, by_port));

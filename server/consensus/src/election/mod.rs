@@ -3,6 +3,6 @@
 pub(crate) mod campaign;
 pub(crate) mod check_quorum;
 pub(crate) mod heartbeat;
-pub(crate) mod vote_gate;
 pub(crate) mod policy;
 pub(crate) mod transfer;
+pub(crate) mod vote_gate;

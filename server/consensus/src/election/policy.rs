@@ -83,7 +83,8 @@ pub struct ElectionAction {
     pub pause: Duration,
 }
 
-/// Decides when one member campaigns. Each tick calls [`suspected_leader`](Self::suspected_leader), then [`decide`](Self::decide).
+/// Decides when one member campaigns. Each tick calls [`suspected_leader`](Self::suspected_leader), then
+/// [`decide`](Self::decide).
 #[derive(Debug)]
 pub struct ElectionPolicy {
     heartbeat: Duration,
@@ -115,26 +116,40 @@ impl ElectionPolicy {
         view.vote.committed && view.since_contact >= self.heartbeat * MAX_MISSED_HEARTBEATS
     }
 
-    /// Runs one tick. `leader_exited` is true if the leader returned by [`suspected_leader`](Self::suspected_leader) has exited.
+    /// Runs one tick. `leader_exited` is true if the leader returned by [`suspected_leader`](Self::suspected_leader)
+    /// has exited.
     pub fn decide(&mut self, view: &ElectionState, leader_exited: bool, random: Jitter) -> ElectionAction {
         // The transfer has failed: by now, every follower that could replace this leader has campaigned.
         if view.transfer_elapsed.is_some_and(|transfer_elapsed| transfer_elapsed >= self.election * 3 / 2) {
-            let campaign =
-                self.timer.insert(ElectionTimer::new(self.election, true, random)).is_due(Duration::ZERO, false, random);
+            let campaign = self.timer.insert(ElectionTimer::new(self.election, true, random)).is_due(
+                Duration::ZERO,
+                false,
+                random,
+            );
             return ElectionAction { step_down: true, campaign, pause: self.heartbeat, ..ElectionAction::default() };
         }
         let Some(voter_rank) = view.candidate_rank() else {
             return ElectionAction { pause: self.heartbeat, ..ElectionAction::default() };
         };
         let (since_contact, slot, is_missed) = (view.since_contact, self.slot(), self.misses_heartbeats(view));
-        let timer = self.timer.get_or_insert_with(|| ElectionTimer::new(self.election, voter_rank.voters == 1, self.initial_jitter));
+        let timer = self
+            .timer
+            .get_or_insert_with(|| ElectionTimer::new(self.election, voter_rank.voters == 1, self.initial_jitter));
         if leader_exited {
             self.exited_leader = Some(view.vote);
             let rank = voter_rank.rank_without(view.vote.leader_id.voted_for);
-            timer.start_fast_failover(since_contact, DETECTION_MARGIN + slot * rank, slot * (voter_rank.voters - 1).max(1));
+            timer.start_fast_failover(
+                since_contact,
+                DETECTION_MARGIN + slot * rank,
+                slot * (voter_rank.voters - 1).max(1),
+            );
         }
         let campaign = timer.is_due(since_contact, view.vote.committed, random);
-        let next_tick = if is_missed { self.heartbeat / 2 } else { (self.heartbeat * MAX_MISSED_HEARTBEATS).saturating_sub(since_contact) };
+        let next_tick = if is_missed {
+            self.heartbeat / 2
+        } else {
+            (self.heartbeat * MAX_MISSED_HEARTBEATS).saturating_sub(since_contact)
+        };
         let pause = timer.remaining().min(next_tick).max(MIN_TICK_INTERVAL);
         ElectionAction { step_down: false, forget_leader: leader_exited, campaign, pause }
     }

@@ -1,8 +1,8 @@
 //! Detects lost Raft log entries by comparing a member's log with its earlier acknowledgements.
 //!
-//! Within a term, only the leader changes a follower's log, and it never deletes entries that the follower has acknowledged to it. And before a
-//! member leads a term, it has that term on its disk. So if a member's log or term is older than that, its data is lost: its data directory was
-//! replaced by an older copy, or its disk lost synced writes.
+//! Within a term, only the leader changes a follower's log, and it never deletes entries that the follower has
+//! acknowledged to it. And before a member leads a term, it has that term on its disk. So if a member's log or term is
+//! older than that, its data is lost: its data directory was replaced by an older copy, or its disk lost synced writes.
 
 use std::collections::HashMap;
 
@@ -43,7 +43,8 @@ impl Acknowledged {
             Some(format!("this member has led term {remembered}, but its data directory has only term {term}"))
         } else if term < remembered {
             Some(format!(
-                "this member's data directory has only term {term}, but it has acknowledged entry {index} in term {remembered}"
+                "this member's data directory has only term {term}, but it has acknowledged entry {index} in term \
+                 {remembered}"
             ))
         } else if term == remembered && last < index {
             Some(format!("the log of this member ends at entry {last}, but it has acknowledged entry {index}"))

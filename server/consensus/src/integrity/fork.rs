@@ -54,7 +54,8 @@ pub async fn find(wal: &Wal, request: &peer::AppendRequest) -> Option<Position> 
     (checksum_at(wal, position).await? != theirs).then_some(position)
 }
 
-/// Chooses the entry to compare: the last request at a position that both logs have. `last` and `term_of` describe the receiver's log.
+/// Chooses the entry to compare: the last request at a position that both logs have. `last` and `term_of` describe the
+/// receiver's log.
 fn last_shared(
     request: &peer::AppendRequest,
     last: u64,

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_proto::peer;
-use quorate_store::{Store, Checksum};
+use quorate_store::{Checksum, Store};
 use tokio::sync::watch;
 
 use crate::status::Status;
@@ -85,11 +85,12 @@ impl HeartbeatReports {
     /// Processes a follower's response. `last_index` is the last entry in this leader's log.
     pub fn on_response(&mut self, from: u64, response: &peer::BeatAnswer, last_index: u64) -> Divergence {
         self.set_disk_full(from, response.disk_is_full);
-        // The sender follows this leader. The entries that it has applied are committed, and a leader has all entries that were committed
-        // before its term.
+        // The sender follows this leader. The entries that it has applied are committed, and a leader has all entries
+        // that were committed before its term.
         let is_ahead = response.applied > last_index && self.ahead.insert(from);
         // Ignore checksums from an earlier comparison round.
-        let differs = if let (Some(theirs), Some((_, own))) = (response.sum.as_ref().map(from_wire), self.checksum_round)
+        let differs = if let (Some(theirs), Some((_, own))) =
+            (response.sum.as_ref().map(from_wire), self.checksum_round)
             && (theirs.index, theirs.lineage) == (own.index, own.lineage)
         {
             self.record_mismatch(from, theirs != own)
@@ -218,7 +219,11 @@ mod tests {
         let (store, writer) = Store::open_on(Arc::new(MemoryBackend::default()), Options::default()).unwrap();
         let heartbeats = HeartbeatState::new(id, store, || 1);
         let member = |id| Member { id, peer_urls: Vec::new(), is_learner: id > voters };
-        heartbeats.on_status(&Status { leader: LEADER, members: (1..=voters + 1).map(member).collect(), ..Status::default() });
+        heartbeats.on_status(&Status {
+            leader: LEADER,
+            members: (1..=voters + 1).map(member).collect(),
+            ..Status::default()
+        });
         (heartbeats, writer)
     }
 

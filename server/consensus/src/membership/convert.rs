@@ -13,7 +13,9 @@ use crate::types::{Membership, Peer};
 pub enum Error {
     #[error("a membership entry in the Raft log can't be decoded")]
     Decode(#[from] prost::DecodeError),
-    #[error("a membership entry in the Raft log has no configuration in its context: it was not written by this server")]
+    #[error(
+        "a membership entry in the Raft log has no configuration in its context: it was not written by this server"
+    )]
     Foreign,
     #[error("a membership entry in the Raft log is not a valid configuration: {0}")]
     Invalid(String),

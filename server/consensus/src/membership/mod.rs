@@ -1,7 +1,7 @@
 //! Membership changes: validation, sequencing and Raft log encoding.
 
-pub(crate) mod logging;
 pub(crate) mod convert;
+pub(crate) mod logging;
 pub(crate) mod promotion;
 mod reason;
 pub(crate) mod reconfigure;

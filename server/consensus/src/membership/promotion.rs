@@ -39,7 +39,9 @@ pub fn start(members: &Arc<Reconfigurator>, is_stalled: watch::Receiver<bool>, s
             let Some(members) = members.upgrade() else { return };
             let core = &members.core;
             let unreachable = core.check_own_removal(&mut removal, &seed_urls).await;
-            if unreachable_logged.is_none_or(|at: Instant| at.elapsed() >= WARNING_INTERVAL) && core.log_unreachable(&unreachable) {
+            if unreachable_logged.is_none_or(|at: Instant| at.elapsed() >= WARNING_INTERVAL)
+                && core.log_unreachable(&unreachable)
+            {
                 unreachable_logged = Some(Instant::now());
             }
             has_had_leader |= core.status.borrow().leader != 0;
@@ -110,8 +112,10 @@ impl Core {
         let others: Vec<u64> = self.membership().voter_ids().filter(|id| *id != own).collect();
         let Some(cluster_id) = self.transport.majority_foreign_cluster(&others) else { return false };
         tracing::warn!(
-            "waiting for the other members: those at their addresses belong to cluster {cluster_id:x}, and this member to cluster {:x}. \
-             If the whole cluster is being restored, this ends when the others are restored too. Otherwise, this data directory belongs to another cluster, or this member first started with another --initial-cluster or --initial-cluster-token",
+            "waiting for the other members: those at their addresses belong to cluster {cluster_id:x}, and this member \
+             to cluster {:x}. If the whole cluster is being restored, this ends when the others are restored too. \
+             Otherwise, this data directory belongs to another cluster, or this member first started with another \
+             --initial-cluster or --initial-cluster-token",
             self.identity.cluster_id
         );
         true
@@ -130,8 +134,8 @@ impl Core {
         let named = unreachable.iter().map(|id| format!("{id:x} at {}", self.transport.urls(*id).join(", ")));
         tracing::warn!(
             members = named.collect::<Vec<_>>().join("; "),
-            "there is no leader, because too many members are unreachable; if they can't come back, restart the member with the newest log with \
-             --force-new-cluster: see docs/recovery.md"
+            "there is no leader, because too many members are unreachable; if they can't come back, restart the member \
+             with the newest log with --force-new-cluster: see docs/recovery.md"
         );
         true
     }
@@ -170,7 +174,8 @@ impl Core {
     }
 }
 
-/// Returns whether the voters have a quorum without the `unreachable` members. During joint consensus, both sets of voters need one.
+/// Returns whether the voters have a quorum without the `unreachable` members. During joint consensus, both sets of
+/// voters need one.
 fn has_quorum_without(unreachable: &[u64], members: &Membership) -> bool {
     let reachable = members.voter_ids().filter(|id| !unreachable.contains(id)).collect();
     quorum::is_quorum(&reachable, members.get_joint_config())

@@ -41,8 +41,8 @@ pub enum Change {
 
 /// The replacement of a member that has lost a part of its state.
 ///
-/// The former member may have forgotten entries that it acknowledged and votes that it gave, so it must never return. The new member votes
-/// when it has caught up.
+/// The former member may have forgotten entries that it acknowledged and votes that it gave, so it must never return.
+/// The new member votes when it has caught up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Replacement {
     pub former_id: u64,
@@ -190,7 +190,8 @@ impl Handle {
     async fn execute_change(&self, change: Change) -> Result<(), Error> {
         let Inner { core, members, health, .. } = &*self.0;
         let _guard = members.reconfiguring.lock().await;
-        // A leader may not know the current members if another one has replaced it, or if it hasn't committed an entry in its term yet.
+        // A leader may not know the current members if another one has replaced it, or if it hasn't committed an entry
+        // in its term yet.
         core.catch_up_as_leader(health.is_stalled.subscribe()).await?;
         members.finish_joint_change().await?;
         let membership = core.membership();
@@ -363,8 +364,8 @@ impl Reconfigurator {
         }
     }
 
-    /// Returns whether this member replaced another leader less than [`strict::HEALTH_INTERVAL`] ago, too recently to judge peer
-    /// health.
+    /// Returns whether this member replaced another leader less than [`strict::HEALTH_INTERVAL`] ago, too recently to
+    /// judge peer health.
     fn is_new_leader(&self) -> bool {
         let leader_since = self.core.status.borrow().leader_since;
         let has_known_leaders = self.leader_changes.load(Ordering::Relaxed) > 1;
@@ -530,7 +531,8 @@ impl Reconfigurator {
 
     fn cluster_health(&self, membership: &StoredMembership) -> ClusterHealth {
         let started = self.core.store.member_attributes().into_iter().filter(|(_, own)| !own.name.is_empty());
-        let mut health = ClusterHealth::new(self.core.identity.member_id, membership, started.map(|(id, _)| id).collect());
+        let mut health =
+            ClusterHealth::new(self.core.identity.member_id, membership, started.map(|(id, _)| id).collect());
         let is_new_leader = self.is_new_leader();
         for (id, since) in self.core.transport.active_since() {
             health.record_connected(id, since.elapsed(), is_new_leader);

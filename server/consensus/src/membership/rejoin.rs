@@ -30,8 +30,8 @@ pub enum ReplacementError {
 /// The other members have lost committed entries. Holds the highest index that this member knows to be committed.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the other members have lost entries that this one knows to be committed, through entry {0}. Keep this data directory: it may be the only \
-     complete copy. docs/recovery.md explains how to create a new cluster from it"
+    "the other members have lost entries that this one knows to be committed, through entry {0}. Keep this data \
+     directory: it may be the only complete copy. docs/recovery.md explains how to create a new cluster from it"
 )]
 pub struct CommittedLost(pub u64);
 
@@ -51,7 +51,8 @@ impl ReplacementClient {
 
     /// Sends the request to a member. After `Ok`, the new member belongs to the cluster.
     pub async fn send(&self, member_id: u64, peer_urls: &[String]) -> Result<(), ReplacementError> {
-        let retryable = |reason: &dyn std::fmt::Display| ReplacementError::Retryable(format!("{member_id:x}: {reason}"));
+        let retryable =
+            |reason: &dyn std::fmt::Display| ReplacementError::Retryable(format!("{member_id:x}: {reason}"));
         let mut client =
             self.transport.client_at(member_id, peer_urls, Traffic::Forward).map_err(|error| retryable(&error))?;
         let request = self.transport.change_request(member_id, Change::Replace(self.replacement));

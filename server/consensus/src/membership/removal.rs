@@ -1,7 +1,7 @@
 //! Decides when a member probes its peers to learn whether it was removed. Pure logic without clock or I/O.
 //!
-//! The leader stops replicating to a removed member, so that member may never learn that its removal was committed. It may also have
-//! been offline during its removal. A voter learns it when it requests votes, but a learner never does.
+//! The leader stops replicating to a removed member, so that member may never learn that its removal was committed. It
+//! may also have been offline during its removal. A voter learns it when it requests votes, but a learner never does.
 
 use std::time::{Duration, Instant};
 

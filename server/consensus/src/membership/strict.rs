@@ -14,7 +14,8 @@ pub struct ClusterHealth {
     pub voters: BTreeSet<u64>,
     /// Members that have started at least once.
     pub started: BTreeSet<u64>,
-    /// Members connected for at least [`HEALTH_INTERVAL`], or all connected members after a leader change. Includes this member.
+    /// Members connected for at least [`HEALTH_INTERVAL`], or all connected members after a leader change. Includes
+    /// this member.
     pub healthy: BTreeSet<u64>,
     /// Members that are currently connected, including this one.
     pub connected: BTreeSet<u64>,
@@ -110,7 +111,12 @@ mod tests {
     #[test]
     fn removing_only_started_member_is_rejected() {
         let own = BTreeSet::from([1]);
-        let view = ClusterHealth { voters: BTreeSet::from([1, 2]), started: own.clone(), healthy: own.clone(), connected: own };
+        let view = ClusterHealth {
+            voters: BTreeSet::from([1, 2]),
+            started: own.clone(),
+            healthy: own.clone(),
+            connected: own,
+        };
         assert_eq!(view.check_remove_voter(1), Err(Refusal::NotEnoughStarted));
     }
 }

@@ -81,14 +81,20 @@ async fn run(transport: Transport, status: watch::Receiver<Status>, mut waiting:
     }
 }
 
-async fn send_batch(transport: &Transport, mut status: watch::Receiver<Status>, leader: u64, batch: Vec<QueuedProposal>) {
+async fn send_batch(
+    transport: &Transport,
+    mut status: watch::Receiver<Status>,
+    leader: u64,
+    batch: Vec<QueuedProposal>,
+) {
     let (data, decided): (Vec<_>, Vec<_>) = batch.into_iter().map(|waiting| (waiting.data, waiting.decided)).unzip();
     let is_successor = |member: u64| member != 0 && member != leader;
     let is_replaced = is_successor(status.borrow().leader);
     let client = match transport.client(leader, Traffic::Forward) {
         Ok(client) => (!is_replaced).then_some(client),
         Err(error) => {
-            // The leader was removed, or this member doesn't know it yet. That is usual while a new member gets its snapshot.
+            // The leader was removed, or this member doesn't know it yet. That is usual while a new member gets its
+            // snapshot.
             tracing::debug!(leader = format!("{leader:x}"), %error, "failed to reach the leader");
             None
         }

@@ -1,5 +1,5 @@
-//! Proposes writes. If this member leads, it appends them to its log, otherwise it forwards them to the leader. In both cases,
-//! the result comes from applying the entry on this member.
+//! Proposes writes. If this member leads, it appends them to its log, otherwise it forwards them to the leader. In both
+//! cases, the result comes from applying the entry on this member.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -55,8 +55,8 @@ impl Handle {
     /// Appends an internal request to this member's log, if it leads in `term`. The request is neither forwarded
     /// nor retried: a leader's decision that depends on its clock must not take effect under the next leader.
     ///
-    /// After `NotLeader`, `Overloaded`, `TooLarge` and `Refused`, the request has no effect. After any other error, it may or
-    /// may not have taken effect.
+    /// After `NotLeader`, `Overloaded`, `TooLarge` and `Refused`, the request has no effect. After any other error, it
+    /// may or may not have taken effect.
     pub async fn propose_in_term(
         &self,
         term: u64,
@@ -72,8 +72,8 @@ impl Handle {
         self.0.proposals.timed(operation, pin!(self.0.proposals.append_in_term(term, data))).await
     }
 
-    /// Confirms with a quorum that this member leads, and waits until its store has every write that was acknowledged before
-    /// this call. The returned position has the term in which this member leads.
+    /// Confirms with a quorum that this member leads, and waits until its store has every write that was acknowledged
+    /// before this call. The returned position has the term in which this member leads.
     pub async fn confirm_leadership(&self) -> Result<Position, Error> {
         let confirmed = self.0.core.confirm_leadership().await?;
         self.wait_applied(confirmed.index).await?;
@@ -188,7 +188,11 @@ impl Proposals {
         if size > self.max_request_bytes {
             return Err(Error::TooLarge { size, limit: self.max_request_bytes });
         }
-        Ok(EncodedRequest { id, operation: Operation::of(request), data: Bytes::from(request.encode_to_vec()) })
+        Ok(EncodedRequest {
+            id,
+            operation: Operation::from_request(request),
+            data: Bytes::from(request.encode_to_vec()),
+        })
     }
 
     /// Awaits a proposal under the request timeout, and records its latency. Borrows the future, because an async
@@ -275,8 +279,8 @@ impl Proposals {
                         (&mut applied.outcome).await.map(Some).map_err(|_| Error::Stopped)
                     }
                 },
-                // The RPC failed, and the leader may have appended the request. If so, this member will apply it. But once
-                // this member has applied entries of a later term, the outcome stays unknown.
+                // The RPC failed, and the leader may have appended the request. If so, this member will apply it. But
+                // once this member has applied entries of a later term, the outcome stays unknown.
                 None => tokio::select! {
                     biased;
                     outcome = &mut applied.outcome => outcome.map(Some).map_err(|_| Error::Stopped),

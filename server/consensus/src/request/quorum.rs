@@ -43,8 +43,8 @@ pub fn is_quorum(members: &BTreeSet<u64>, voters: &[BTreeSet<u64>]) -> bool {
 }
 
 impl Core {
-    /// Confirms with a quorum that this member leads. Returns a position that covers every write that was acknowledged before this call. It
-    /// has the term in which this member leads.
+    /// Confirms with a quorum that this member leads. Returns a position that covers every write that was acknowledged
+    /// before this call. It has the term in which this member leads.
     pub(crate) async fn confirm_leadership(&self) -> Result<Position, Error> {
         let read_state =
             |state: &openraft::RaftState<TypeConfig>| (*state.vote_ref(), state.membership_state.effective().clone());

@@ -98,11 +98,12 @@ pub fn serve(core: &Arc<Core>, is_stalled: watch::Receiver<bool>, mut waiting: R
 
 async fn run_round(core: &Core, is_stalled: watch::Receiver<bool>) -> ReadResult {
     let mut status = core.status.clone();
-    let (leader, term) = match tokio::time::timeout(READ_INDEX_RETRY_TIME, status.wait_for(|status| status.leader != 0)).await {
-        Ok(Ok(status)) => (status.leader, status.term),
-        Ok(Err(_)) => return Err(Error::Stopped),
-        Err(_) => return Err(Error::NoLeader),
-    };
+    let (leader, term) =
+        match tokio::time::timeout(READ_INDEX_RETRY_TIME, status.wait_for(|status| status.leader != 0)).await {
+            Ok(Ok(status)) => (status.leader, status.term),
+            Ok(Err(_)) => return Err(Error::Stopped),
+            Err(_) => return Err(Error::NoLeader),
+        };
     let index = tokio::select! {
         biased;
         index = request_read_index(core, leader) => index?,
@@ -153,8 +154,8 @@ impl Core {
         Ok(self.confirm_leadership().await?.index)
     }
 
-    /// Confirms that this member leads, and waits until it has applied an entry of its own term. All entries of former leaders are then
-    /// committed. Fails on other members.
+    /// Confirms that this member leads, and waits until it has applied an entry of its own term. All entries of former
+    /// leaders are then committed. Fails on other members.
     pub(crate) async fn catch_up_as_leader(&self, is_stalled: watch::Receiver<bool>) -> ReadResult {
         let term = self.status.borrow().term;
         let index = self.read_index().await?;

@@ -1,8 +1,8 @@
 //! Raft snapshots. They are RocksDB checkpoints, made when a follower needs one.
 //!
 //! Snapshots have two purposes. Before the log is purged, the store must be durable. For this, a flush of the store is
-//! enough, and no files are copied. To bring a follower up to date, a directory of files is needed. For this, a checkpoint
-//! (hard links) is made, and removed when it was sent.
+//! enough, and no files are copied. To bring a follower up to date, a directory of files is needed. For this, a
+//! checkpoint (hard links) is made, and removed when it was sent.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -136,8 +136,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let store = self.store.clone();
         let (flushed, membership) = blocking(move || {
             let flushed = store.flush().map_err(io::Error::other)?;
-            // Reads the membership after the flush, so it may be newer than the flushed position. openraft allows this. An
-            // older one would be wrong: after the log is purged, the newer one would be lost.
+            // Reads the membership after the flush, so it may be newer than the flushed position. openraft allows this.
+            // An older one would be wrong: after the log is purged, the newer one would be lost.
             Ok((flushed, store.membership()))
         })
         .await?;

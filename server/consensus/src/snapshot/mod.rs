@@ -1,6 +1,6 @@
 //! Raft snapshots: when they are taken, and how they reach a follower.
 
-pub(crate) mod schedule;
 pub(crate) mod checkpoint;
 pub(crate) mod receive;
+pub(crate) mod schedule;
 pub(crate) mod send;

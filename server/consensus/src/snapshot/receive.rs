@@ -1,7 +1,8 @@
-//! Receives a snapshot. All of its files are complete, checked and synced in their own directory before anything is installed.
+//! Receives a snapshot. All of its files are complete, checked and synced in their own directory before anything is
+//! installed.
 //!
-//! If a transfer is interrupted, its complete SST files stay in a directory beside the store, and the next transfer from the same source
-//! reuses them. RocksDB never changes an SST file, so its name and source identify its content.
+//! If a transfer is interrupted, its complete SST files stay in a directory beside the store, and the next transfer
+//! from the same source reuses them. RocksDB never changes an SST file, so its name and source identify its content.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,7 +22,7 @@ use quorate_store::{self as store, Store};
 use tokio::task::{JoinHandle, JoinSet};
 use tonic::Status;
 
-use super::checkpoint::{SnapshotDir, Snapshot, SnapshotMeta, blocking};
+use super::checkpoint::{Snapshot, SnapshotDir, SnapshotMeta, blocking};
 use crate::transport::wire;
 use crate::types::{StoredMembership, Vote};
 
@@ -350,7 +351,9 @@ impl Drop for StagingDir {
 
 fn check_names(files: &[peer::SnapshotFile]) -> Result<(), Error> {
     let is_plain = |name: &str| {
-        !(matches!(name, "" | "." | ".." | SOURCE_FILE) || name.contains(['/', '\\', '\0']) || name.ends_with(PARTIAL_SUFFIX))
+        !(matches!(name, "" | "." | ".." | SOURCE_FILE)
+            || name.contains(['/', '\\', '\0'])
+            || name.ends_with(PARTIAL_SUFFIX))
     };
     let mut names = BTreeSet::new();
     match files.iter().find(|file| !is_plain(&file.name) || !names.insert(&file.name)) {

@@ -1,7 +1,8 @@
 //! Decides when to take a snapshot, so that the log can be purged.
 //!
-//! A snapshot is a flush of the store. etcd takes one every `--snapshot-count` entries. Under load, this would write many
-//! tiny files, so a busy member waits for `UNFLUSHED_ENTRIES`. Replaying that many after a crash takes well under a second.
+//! A snapshot is a flush of the store. etcd takes one every `--snapshot-count` entries. Under load, this would write
+//! many tiny files, so a busy member waits for `UNFLUSHED_ENTRIES`. Replaying that many after a crash takes well under
+//! a second.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +14,8 @@ use crate::types;
 
 /// Number of entries after which even a busy member takes a snapshot.
 const UNFLUSHED_ENTRIES: u64 = 200_000;
-/// A member is busy if it has applied at least this many entries since the last check. Otherwise only `--snapshot-count`
-/// decides.
+/// A member is busy if it has applied at least this many entries since the last check. Otherwise only
+/// `--snapshot-count` decides.
 const BUSY_ENTRIES: u64 = 5_000;
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -41,7 +42,8 @@ impl SnapshotSchedule {
         Self { snapshot_count, last_applied: None }
     }
 
-    /// Returns whether to take a snapshot now. Expects one call in each [`CHECK_INTERVAL`] in which entries were applied.
+    /// Returns whether to take a snapshot now. Expects one call in each [`CHECK_INTERVAL`] in which entries were
+    /// applied.
     pub fn is_due(&mut self, progress: Progress) -> bool {
         let Progress { applied, snapshot, is_log_needed } = progress;
         let is_busy = applied - self.last_applied.unwrap_or(applied) >= BUSY_ENTRIES;
@@ -55,7 +57,8 @@ impl SnapshotSchedule {
 
 /// Starts a task that takes snapshots until Raft shuts down.
 pub fn start(core: &Arc<Core>, snapshot_count: u64) {
-    let (mut applied, core, mut schedule) = (core.applied.clone(), Arc::downgrade(core), SnapshotSchedule::new(snapshot_count));
+    let (mut applied, core, mut schedule) =
+        (core.applied.clone(), Arc::downgrade(core), SnapshotSchedule::new(snapshot_count));
     tokio::spawn(async move {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;

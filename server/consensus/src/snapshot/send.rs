@@ -72,7 +72,9 @@ pub async fn send(
     };
     let opened = tokio::time::timeout(stall, opening).await.map_err(|_| stalled(stall))?;
     let (reused, mut responses) = opened.map_err(streaming_error)?;
-    let Some(peer::SnapshotAnswer { answer: Some(Answer::Kept(reused)) }) = reused else { return Err(unexpected_response()) };
+    let Some(peer::SnapshotAnswer { answer: Some(Answer::Kept(reused)) }) = reused else {
+        return Err(unexpected_response());
+    };
     let reused: BTreeSet<u32> = reused.files.into_iter().collect();
     let missing = (0..).zip(files).filter(|(number, _)| !reused.contains(number)).collect();
 

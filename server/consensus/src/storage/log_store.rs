@@ -35,8 +35,8 @@ impl LogStore {
         Self { store: Some(store), ..self }
     }
 
-    /// Returns the entries with `first <= index < end`, in etcd's numbering. Returns at least one entry, and more only up to
-    /// `limit_bytes`.
+    /// Returns the entries with `first <= index < end`, in etcd's numbering. Returns at least one entry, and more only
+    /// up to `limit_bytes`.
     pub fn read(&self, first: u64, end: u64, limit_bytes: usize) -> io::Result<Vec<Entry>> {
         let entries = self.wal.read(first..end, limit_bytes).map_err(io::Error::other)?;
         entries.into_iter().map(from_wal).collect()
@@ -217,7 +217,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::LogStore;
-    use crate::snapshot::checkpoint::{Builder, SnapshotDir, Snapshot, SnapshotMeta};
+    use crate::snapshot::checkpoint::{Builder, Snapshot, SnapshotDir, SnapshotMeta};
     use crate::storage::state_machine::{ForwardedProposals, StateMachine};
     use crate::types::{Entry, LogId, StoredMembership, TypeConfig, Vote};
 
@@ -242,13 +242,15 @@ mod tests {
     impl StoreBuilder<TypeConfig, PaddedLog, CheckpointingMachine, TempDir> for RealStorage {
         async fn build(&self) -> Result<(TempDir, PaddedLog, CheckpointingMachine), StorageError<TypeConfig>> {
             let dir = tempfile::tempdir().unwrap();
-            // Uses small segments. Otherwise, most of the time would go into reserving 64 MB for each of the suite's logs.
+            // Uses small segments. Otherwise, most of the time would go into reserving 64 MB for each of the suite's
+            // logs.
             let options = wal::Options { segment_bytes: 1 << 20, ..wal::Options::default() };
             let metadata = wal::Metadata { node_id: 1, cluster_id: 1 };
             let wal = Wal::create(&dir.path().join("wal"), metadata, options).unwrap();
             let (store, writer) = Store::open(&dir.path().join("store"), store::Options::default()).unwrap();
             let machine =
-                StateMachine::new(store, writer, Arc::new(ForwardedProposals::default()), dir.path().to_owned()).unwrap();
+                StateMachine::new(store, writer, Arc::new(ForwardedProposals::default()), dir.path().to_owned())
+                    .unwrap();
             Ok((dir, PaddedLog { log: LogStore::new(wal), first: Arc::default() }, CheckpointingMachine(machine)))
         }
     }

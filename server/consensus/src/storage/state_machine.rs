@@ -21,7 +21,7 @@ use tokio::sync::{oneshot, watch};
 use super::log_store::LogStore;
 use crate::membership::convert;
 use crate::observer::Observer;
-use crate::snapshot::checkpoint::{Builder, SnapshotDir, Snapshot, SnapshotMeta};
+use crate::snapshot::checkpoint::{Builder, Snapshot, SnapshotDir, SnapshotMeta};
 use crate::types::{self, Entry, LogId, Proposal, Reply, StoredMembership, TypeConfig};
 
 /// Maximum number of entries per apply batch. A batch is written to RocksDB, and published to watchers, as a unit.
@@ -78,7 +78,12 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    pub fn new(store: Store, writer: Writer, forwarded: Arc<ForwardedProposals>, snapshot_dir: PathBuf) -> io::Result<Self> {
+    pub fn new(
+        store: Store,
+        writer: Writer,
+        forwarded: Arc<ForwardedProposals>,
+        snapshot_dir: PathBuf,
+    ) -> io::Result<Self> {
         let applied = watch::Sender::new(store.applied());
         let members = members(&store)?;
         let applier = DedicatedThread::start("apply", writer)?;
@@ -112,7 +117,8 @@ impl StateMachine {
             let entries = log.read(next, commit + 1, CHUNK_BYTES)?;
             let Some(last) = entries.last() else {
                 return Err(io::Error::other(format!(
-                    "the log lacks entry {next}: entries through {commit} are committed, but the store has only those before {next}"
+                    "the log lacks entry {next}: entries through {commit} are committed, but the store has only those \
+                     before {next}"
                 )));
             };
             next = types::position(&last.log_id).index + 1;
@@ -122,8 +128,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Applies entries. Returns the request ID and the outcome of each. The entries are decoded on the store's thread too: thousands of
-    /// them, or long transactions, would hold up heartbeats and clients.
+    /// Applies entries. Returns the request ID and the outcome of each. The entries are decoded on the store's thread
+    /// too: thousands of them, or long transactions, would hold up heartbeats and clients.
     async fn write(&mut self, entries: Vec<Entry>) -> io::Result<Vec<(u64, apply::Outcome)>> {
         let mut members = std::mem::take(&mut self.members);
         let write = move |writer: &mut Writer| {

@@ -7,7 +7,7 @@ use openraft::ChangeMembers;
 
 use super::{Scenario, duration, number, timed};
 use crate::membership::promotion::{self, next_voter};
-use crate::membership::reconfigure::{Change, ChangeContext, ReconfigOptions, ChangeStep, is_learner_ready};
+use crate::membership::reconfigure::{Change, ChangeContext, ChangeStep, ReconfigOptions, is_learner_ready};
 use crate::membership::removal::{self, RemovalDetector};
 use crate::membership::strict;
 use crate::request::quorum;
@@ -101,7 +101,11 @@ impl Changes {
 
     /// Cuts a member off from the leader. `started` is the member's start time.
     fn isolate(&mut self, id: u64, started: Instant, is_being_removed: bool) {
-        let isolated = IsolatedMember { removal: RemovalDetector::new(ELECTION_TIMEOUT, started), since: self.now, is_being_removed };
+        let isolated = IsolatedMember {
+            removal: RemovalDetector::new(ELECTION_TIMEOUT, started),
+            since: self.now,
+            is_being_removed,
+        };
         self.isolated.insert(id, isolated);
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{Scenario, duration, number, timed};
-use crate::election::policy::{ElectionAction, ElectionPolicy, VoterRank, Jitter, ElectionState};
+use crate::election::policy::{ElectionAction, ElectionPolicy, ElectionState, Jitter, VoterRank};
 use crate::types::{self, Membership, StoredMembership, Vote};
 
 const HEARTBEAT: Duration = Duration::from_millis(100);
@@ -108,8 +108,9 @@ impl Elections {
     }
 
     fn deliver_heartbeats(&mut self) {
-        let sends =
-            |leader: &Member| leader.process == Process::Running && leader.vote.committed && leader.transfer_started.is_none();
+        let sends = |leader: &Member| {
+            leader.process == Process::Running && leader.vote.committed && leader.transfer_started.is_none()
+        };
         let hears = |id: &u64| !self.members[id].is_partitioned && self.leader_of(*id).is_some_and(sends);
         let hearing: Vec<u64> = self.members.keys().copied().filter(hears).collect();
         for id in hearing {
@@ -141,9 +142,16 @@ impl Elections {
         let member = self.members.get_mut(&id).unwrap();
         let since_contact = self.now - member.last_leader_contact;
         let transfer_elapsed = member.transfer_started.map(|started| self.now - started);
-        let view = ElectionState { own_id: id, vote: member.vote, since_contact, voter_rank: VoterRank::new(id, &members), transfer_elapsed };
+        let view = ElectionState {
+            own_id: id,
+            vote: member.vote,
+            since_contact,
+            voter_rank: VoterRank::new(id, &members),
+            transfer_elapsed,
+        };
         let leader_exited = member.policy.suspected_leader(&view).is_some() && is_leader_dead;
-        let ElectionAction { step_down, forget_leader, campaign, pause } = member.policy.decide(&view, leader_exited, jitter(id));
+        let ElectionAction { step_down, forget_leader, campaign, pause } =
+            member.policy.decide(&view, leader_exited, jitter(id));
         member.next_tick = self.now + pause;
         let leader = member.vote.leader_id.voted_for;
         let forget_leader =

@@ -1,7 +1,8 @@
 //! Data-driven tests: the transcripts in `testdata/` are golden files of the members' decisions.
 //!
-//! An unindented line is a command, and the indented lines after it are the decisions that follow. `#` begins a comment. `make fix`
-//! regenerates the decisions. Each module here understands the commands of some transcripts, and passes them to the code that decides:
+//! An unindented line is a command, and the indented lines after it are the decisions that follow. `#` begins a
+//! comment. `make fix` regenerates the decisions. Each module here understands the commands of some transcripts, and
+//! passes them to the code that decides:
 //!
 //! - [`elections`] drives `election::reclaim_policy`
 //! - [`changes`] drives `reconfigure`, `strict`, `promotion` and `removal`
@@ -12,10 +13,10 @@
 
 mod changes;
 mod elections;
-mod transfers;
 mod losses;
 mod restarts;
 mod snapshots;
+mod transfers;
 
 use std::path::Path;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::{Scenario, duration, number, timed};
-use crate::snapshot::schedule::{CHECK_INTERVAL, SnapshotSchedule, Progress};
+use crate::snapshot::schedule::{CHECK_INTERVAL, Progress, SnapshotSchedule};
 use crate::transport::OutgoingSnapshots;
 
 pub struct Snapshots {

@@ -21,7 +21,8 @@ impl Scenario for Transfers {
     fn execute(&mut self, command: &[&str]) -> Vec<String> {
         let decision = match command {
             ["voters", "1", others @ ..] => {
-                let transferee = |id| Transferee { id, is_voter: true, is_responsive: true, has_full_disk: false, matched: None };
+                let transferee =
+                    |id| Transferee { id, is_voter: true, is_responsive: true, has_full_disk: false, matched: None };
                 self.others = others.iter().map(|id| (number(id), transferee(number(id)))).collect();
                 (self.leader, self.term, self.transfer) = (1, 1, None);
                 None

@@ -1,5 +1,5 @@
-//! Addresses of the other members. When a member's peer URLs change, existing connections to it stay open, and new ones also try its
-//! former URLs: it listens there until it restarts.
+//! Addresses of the other members. When a member's peer URLs change, existing connections to it stay open, and new ones
+//! also try its former URLs: it listens there until it restarts.
 
 use std::collections::HashMap;
 use std::io;

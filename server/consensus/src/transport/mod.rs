@@ -3,9 +3,9 @@
 
 pub(crate) mod addresses;
 pub(crate) mod hash;
-pub(crate) mod probe;
 pub(crate) mod network;
 pub(crate) mod peer;
+pub(crate) mod probe;
 pub mod wire;
 
 use std::collections::HashMap;
@@ -33,7 +33,7 @@ use tower::Service;
 use super::integrity::acknowledged::Acknowledged;
 use super::integrity::state::Integrity;
 use super::membership::reconfigure::Change;
-use super::observer::{Direction, Observer, SnapshotTransfer, NoopObserver};
+use super::observer::{Direction, NoopObserver, Observer, SnapshotTransfer};
 use super::status::Status;
 use super::timing::Timing;
 use super::types::TypeConfig;
@@ -97,7 +97,8 @@ pub(crate) struct OutgoingSnapshots {
 }
 
 impl OutgoingSnapshots {
-    /// Returns whether a member is receiving a snapshot or has recently received one. It then needs the log entries after that snapshot.
+    /// Returns whether a member is receiving a snapshot or has recently received one. It then needs the log entries
+    /// after that snapshot.
     pub fn needs_log(&self, now: Instant) -> bool {
         self.count > 0 || self.last_success.is_some_and(|end| now.duration_since(end) < SNAPSHOT_RELEASE_DELAY)
     }
@@ -315,7 +316,8 @@ impl Transport {
         SendingSnapshot(self.sending.clone())
     }
 
-    /// Returns whether a member is receiving a snapshot or has recently received one. It then needs the log entries after that snapshot.
+    /// Returns whether a member is receiving a snapshot or has recently received one. It then needs the log entries
+    /// after that snapshot.
     pub fn needs_entries_after_snapshot(&self) -> bool {
         self.sending.lock().needs_log(Instant::now())
     }
@@ -376,21 +378,26 @@ impl Transport {
         self.request_with_acknowledged(target, message, self.integrity.leader_terms.newest(target))
     }
 
-    /// Creates the request that opens a stream of appends. It includes the last entry that the receiver has acknowledged, so that the
-    /// receiver can detect if it has lost that.
+    /// Creates the request that opens a stream of appends. It includes the last entry that the receiver has
+    /// acknowledged, so that the receiver can detect if it has lost that.
     pub fn append_stream_request<T>(&self, target: u64, appends: T) -> tonic::Request<T> {
         self.request_with_acknowledged(target, appends, Some(self.integrity.acknowledged.get(target)))
     }
 
-    /// Creates the request for a membership change. It names this process, so that the leader can check that a replacement is the member's
-    /// own request.
+    /// Creates the request for a membership change. It names this process, so that the leader can check that a
+    /// replacement is the member's own request.
     pub fn change_request(&self, target: u64, change: Change) -> tonic::Request<MemberChange> {
         let mut request = self.request(target, wire::member_change(change));
         request.metadata_mut().insert(PROCESS_HEADER, self.process_id.nonce.into());
         request
     }
 
-    fn request_with_acknowledged<T>(&self, target: u64, message: T, remembered: Option<Acknowledged>) -> tonic::Request<T> {
+    fn request_with_acknowledged<T>(
+        &self,
+        target: u64,
+        message: T,
+        remembered: Option<Acknowledged>,
+    ) -> tonic::Request<T> {
         let mut request = self.request(target, message);
         if let Some(value) = remembered.and_then(|remembered| remembered.to_header().parse().ok()) {
             request.metadata_mut().insert(ACKNOWLEDGED_HEADER, value);

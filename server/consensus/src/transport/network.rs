@@ -21,7 +21,7 @@ use tonic::transport::Channel;
 use super::{Traffic, Transport, wire};
 use crate::integrity::fork;
 use crate::observer::Direction;
-use crate::snapshot::checkpoint::{SnapshotDir, Snapshot};
+use crate::snapshot::checkpoint::{Snapshot, SnapshotDir};
 use crate::snapshot::send;
 use crate::types::{self, LogId, Peer, TypeConfig, Vote};
 
@@ -91,7 +91,8 @@ impl Network {
     /// which blocks the leader's applies.
     async fn pause_snapshots(&self) {
         let responsive = async {
-            while let (changed, false) = (self.transport.activity_changed(), self.transport.is_responsive(self.target)) {
+            while let (changed, false) = (self.transport.activity_changed(), self.transport.is_responsive(self.target))
+            {
                 changed.await;
             }
         };
@@ -139,10 +140,12 @@ async fn with_timeout<T>(
 /// An append in flight: the leader's term, the previous log ID and the last log ID.
 type InFlight = (u64, Option<LogId>, Option<LogId>);
 
-/// Returns how many append requests may be in flight on a link. One more for each millisecond beyond [`LAN_ROUND_TRIP`], so that no write waits
-/// for the response to an earlier one.
+/// Returns how many append requests may be in flight on a link. One more for each millisecond beyond
+/// [`LAN_ROUND_TRIP`], so that no write waits for the response to an earlier one.
 fn window(round_trip: Duration) -> usize {
-    APPENDS_IN_FLIGHT.saturating_add(round_trip.saturating_sub(LAN_ROUND_TRIP).as_millis() as usize).min(APPENDS_IN_FLIGHT_MAX)
+    APPENDS_IN_FLIGHT
+        .saturating_add(round_trip.saturating_sub(LAN_ROUND_TRIP).as_millis() as usize)
+        .min(APPENDS_IN_FLIGHT_MAX)
 }
 
 /// Returns the request side of an append stream. Records each request in `sent` before it is sent.
@@ -206,7 +209,8 @@ pub(crate) fn read_results(
         let (mut responses, mut in_flight, transport) = state?;
         // openraft doesn't purge entries in flight. A follower that stops acknowledging, because its disk is full or
         // hung, could therefore fill the leader's disk.
-        let is_full = || transport.integrity().heartbeats().is_some_and(|heartbeats| heartbeats.is_full(transport.own_id()));
+        let is_full =
+            || transport.integrity().heartbeats().is_some_and(|heartbeats| heartbeats.is_full(transport.own_id()));
         let needs_space = || !in_flight.is_empty() && is_full();
         let poll_interval = 10 * transport.timing().rpc;
         let Some(response) = await_unless(responses.message(), poll_interval, needs_space).await else {
@@ -320,7 +324,8 @@ impl RaftNetworkV2<C> for Network {
     async fn pre_vote(&mut self, rpc: VoteRequest<C>, _: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
         let request = self.transport.vote_request(self.target, wire::vote_request(rpc));
         let mut client = self.client()?;
-        let response = with_timeout(self.transport.timing().rpc, self.inspect_rejection(client.pre_vote(request))).await?;
+        let response =
+            with_timeout(self.transport.timing().rpc, self.inspect_rejection(client.pre_vote(request))).await?;
         wire::vote_response(response).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 
@@ -343,7 +348,11 @@ impl RaftNetworkV2<C> for Network {
             let sent = send::send(&self.transport, client, self.target, vote, snapshot).await;
             // openraft never sends these entries again, so the member must notice if it loses them.
             if sent.as_ref().is_ok_and(|response| response.vote == vote) {
-                self.transport.integrity().acknowledged.record(self.target, types::term(vote.leader_id.term), last.index);
+                self.transport.integrity().acknowledged.record(
+                    self.target,
+                    types::term(vote.leader_id.term),
+                    last.index,
+                );
             }
             if sent.is_ok() {
                 transfer.succeeded();

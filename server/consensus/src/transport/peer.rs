@@ -101,13 +101,15 @@ impl Handle {
         Ok(wire::append_request_from_wire(request)?)
     }
 
-    /// Stops this member if it has lost entries that it acknowledged, or a term that it led. Otherwise it could vote for a leader without
-    /// those entries.
+    /// Stops this member if it has lost entries that it acknowledged, or a term that it led. Otherwise it could vote
+    /// for a leader without those entries.
     pub fn check_acknowledged(&self, acknowledged: Acknowledged) -> Result<(), PeerError> {
         let Core { wal, store, .. } = &*self.0.core;
         let term = wal.state().map_or(0, |state| state.term);
         // While a snapshot is being installed, the store is ahead of the WAL.
-        let Some(loss) = acknowledged.describe_loss(term, wal.last().index.max(store.applied().index)) else { return Ok(()) };
+        let Some(loss) = acknowledged.describe_loss(term, wal.last().index.max(store.applied().index)) else {
+            return Ok(());
+        };
         let reason = format!("{loss}: the directory was replaced by an older one, or the disk has lost writes");
         self.declare_fatal(FatalReason { reason, remedy: Remedy::Replacement });
         Err(PeerError::DataLost(loss))
@@ -150,7 +152,8 @@ impl Handle {
         Ok(peer::AppendResponse { beat, ..wire::append_response_to_wire(response) })
     }
 
-    /// Stops this member and keeps its data. It may be the only complete copy, so data from other members must not replace it.
+    /// Stops this member and keeps its data. It may be the only complete copy, so data from other members must not
+    /// replace it.
     fn declare_committed_lost(&self) {
         let reason = CommittedLost(self.0.core.store.applied().index).to_string();
         self.declare_fatal(FatalReason { reason, remedy: Remedy::Manual });
@@ -204,7 +207,11 @@ impl Handle {
     }
 
     /// Serves a peer's membership change request. `nonce` identifies the requesting process.
-    pub async fn change_member_for_peer(&self, message: peer::MemberChange, nonce: Option<u64>) -> Result<(), PeerError> {
+    pub async fn change_member_for_peer(
+        &self,
+        message: peer::MemberChange,
+        nonce: Option<u64>,
+    ) -> Result<(), PeerError> {
         let mut change = wire::member_change_from_wire(message)?;
         if let Change::Replace(replacement) = &mut change {
             replacement.requester = nonce;
@@ -302,7 +309,7 @@ mod tests {
     use crate::membership::reconfigure::{Change, ReconfigOptions};
     use crate::observer::NoopObserver;
     use crate::request::forward::Forwarder;
-    use crate::snapshot::checkpoint::{SnapshotDir, Snapshot, SnapshotMeta};
+    use crate::snapshot::checkpoint::{Snapshot, SnapshotDir, SnapshotMeta};
     use crate::storage::log_store::LogStore;
     use crate::storage::state_machine::StateMachine;
     use crate::timing::Timing;
@@ -379,7 +386,8 @@ mod tests {
         LogStore::new(wal.clone()).save_vote(&wire::vote_from_wire(Some(leader)).unwrap()).await.unwrap();
         wal.close().await.unwrap();
         // The WAL writer is never run, which simulates a hung disk.
-        let (wal, _, _writer) = Wal::open_without_thread(&fixture.dir.path().join("wal"), wal::Options::default()).unwrap();
+        let (wal, _, _writer) =
+            Wal::open_without_thread(&fixture.dir.path().join("wal"), wal::Options::default()).unwrap();
         let member = fixture.start(wal).await;
 
         let first = peer::LogId { term: 1, index: 1 };

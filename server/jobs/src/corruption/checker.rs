@@ -13,7 +13,7 @@ use quorate_proto::served::etcdserverpb::{self as pb};
 use quorate_store::{self as store, HashKv, RequestError, Store};
 use tonic::Status;
 
-use super::comparison::{self, Committed, SkipReason, HashReport, Verdict};
+use super::comparison::{self, Committed, HashReport, SkipReason, Verdict};
 
 /// Maximum number of attempts per comparison. It restarts if it races with a compaction.
 const MAX_ATTEMPTS: usize = 3;
@@ -91,7 +91,8 @@ impl CorruptionChecker {
         loop {
             self.raft.read_barrier().await?;
             let (request, others) = (self.current_request(), self.peer_ids());
-            let (local, responses) = tokio::join!(self.local_hash(request.revision), self.fetch_hashes(&others, request));
+            let (local, responses) =
+                tokio::join!(self.local_hash(request.revision), self.fetch_hashes(&others, request));
             let local = match local {
                 Err(Error::Store(store::Error::Rejected(RequestError::Compacted))) if attempt < MAX_ATTEMPTS => {
                     attempt += 1;
@@ -107,8 +108,8 @@ impl CorruptionChecker {
         }
     }
 
-    /// Like [`CorruptionChecker::compare_now`], but retries up to the request timeout while there is no majority and some members
-    /// were skipped. Members that start together may respond a little late.
+    /// Like [`CorruptionChecker::compare_now`], but retries up to the request timeout while there is no majority and
+    /// some members were skipped. Members that start together may respond a little late.
     pub async fn compare_until_majority(&self) -> Result<Comparison, Error> {
         let deadline = Instant::now() + self.raft.request_timeout();
         let mut backoff = RETRY_BACKOFF;
@@ -146,12 +147,16 @@ impl CorruptionChecker {
         Ok(background::run("hash", move || store.hash_kv(revision)).await??)
     }
 
-    async fn fetch_hashes(&self, members: &[u64], request: HashKvRequest) -> Vec<(u64, Result<HashKvResponse, Status>)> {
+    async fn fetch_hashes(
+        &self,
+        members: &[u64],
+        request: HashKvRequest,
+    ) -> Vec<(u64, Result<HashKvResponse, Status>)> {
         join_all(members.iter().map(async |member| (*member, self.raft.peer_hash_kv(*member, request).await))).await
     }
 
-    /// Interprets the responses. Reads the committed revision only after all members have responded, so that an intact member can't be ahead
-    /// of it.
+    /// Interprets the responses. Reads the committed revision only after all members have responded, so that an intact
+    /// member can't be ahead of it.
     async fn compare(
         &self,
         local: HashKv,

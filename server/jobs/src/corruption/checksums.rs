@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use quorate_backoff::Backoff;
 
+use super::checker::CorruptionChecker;
 use super::comparison::Verdict;
 use super::initial::handle_verdict;
-use super::checker::CorruptionChecker;
 
 /// Backoff before retrying a failed comparison.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(1));

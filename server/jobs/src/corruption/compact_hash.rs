@@ -2,13 +2,17 @@
 
 use std::time::Duration;
 
-use super::comparison::Verdict;
 use super::checker::CorruptionChecker;
+use super::comparison::Verdict;
 
 /// Runs the compaction hash check every `interval`. `None` disables it.
 pub async fn check_compact_hashes(checker: CorruptionChecker, interval: Option<Duration>) {
     let Some(interval) = interval else { return };
-    tracing::info!(local_member_id = format!("{:x}", checker.local_id()), ?interval, "enabled compaction hash checking");
+    tracing::info!(
+        local_member_id = format!("{:x}", checker.local_id()),
+        ?interval,
+        "enabled compaction hash checking"
+    );
     let mut checked = 0;
     loop {
         tokio::time::sleep(interval).await;

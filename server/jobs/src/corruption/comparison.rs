@@ -69,10 +69,13 @@ pub fn compare_hashes(reported: &[(u64, HashReport)], cluster_size: usize) -> Ve
     if groups.len() < 2 {
         return Verdict::Consistent;
     }
-    let Some(majority) = groups.iter().find(|(_, members)| members.len() * 2 > cluster_size).map(|(reported, _)| *reported) else {
+    let Some(majority) =
+        groups.iter().find(|(_, members)| members.len() * 2 > cluster_size).map(|(reported, _)| *reported)
+    else {
         return Verdict::NoMajority;
     };
-    let mut others: Vec<u64> = reported.iter().filter(|(_, reported)| *reported != majority).map(|(member, _)| *member).collect();
+    let mut others: Vec<u64> =
+        reported.iter().filter(|(_, reported)| *reported != majority).map(|(member, _)| *member).collect();
     others.sort_unstable();
     Verdict::Mismatch(others)
 }
@@ -91,7 +94,9 @@ impl fmt::Display for SkipReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoResponse(reason) => write!(f, "no response: {reason}"),
-            Self::CompactRevisionMismatch { compact_revision } => write!(f, "its compact revision is {compact_revision}"),
+            Self::CompactRevisionMismatch { compact_revision } => {
+                write!(f, "its compact revision is {compact_revision}")
+            }
             Self::Compacted { compact_revision } => {
                 write!(f, "it has no such hash any more; its compact revision is {compact_revision}")
             }
@@ -121,7 +126,7 @@ mod tests {
 
     #[test]
     fn hash_comparison_blames_members_outside_majority() {
-        use Verdict::{Mismatch, NoMajority, Consistent};
+        use Verdict::{Consistent, Mismatch, NoMajority};
         for (all, expected) in [
             ("a", Consistent),
             ("aaa", Consistent),

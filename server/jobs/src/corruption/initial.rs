@@ -5,8 +5,8 @@ use std::time::Duration;
 use quorate_backoff::Backoff;
 use quorate_consensus::{FatalReason, Remedy};
 
+use super::checker::{Comparison, CorruptionChecker, Error};
 use super::comparison::Verdict;
-use super::checker::{Comparison, Error, CorruptionChecker};
 
 /// Delay before retrying members that couldn't be compared.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(5));
@@ -29,7 +29,8 @@ pub async fn initial_corruption_check(checker: &CorruptionChecker) {
     } else {
         tracing::warn!(
             members = format!("{pending:x?}"),
-            "initial corruption checking found no corruption so far, but it could not compare with every member; it continues in the background"
+            "initial corruption checking found no corruption so far, but it could not compare with every member; it \
+             continues in the background"
         );
         tokio::spawn(retry_skipped(checker.clone(), pending));
     }

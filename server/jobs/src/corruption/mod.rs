@@ -10,15 +10,15 @@
 //! [`checker`] collects the hashes, and [`comparison`] decides which members differ. A mismatch raises the CORRUPT
 //! alarm or stops the corrupt member.
 
+mod checker;
+mod checksums;
 mod compact_hash;
 mod comparison;
 mod initial;
-mod checker;
 mod periodic;
-mod checksums;
 
+pub use checker::CorruptionChecker;
+pub use checksums::check_on_checksum_mismatch;
 pub use compact_hash::check_compact_hashes;
 pub use initial::initial_corruption_check;
-pub use checker::CorruptionChecker;
 pub use periodic::periodic_corruption_check;
-pub use checksums::check_on_checksum_mismatch;

@@ -62,7 +62,8 @@ fn checkpoint_delay(remaining: Duration) -> Duration {
 }
 
 impl Deadlines {
-    /// Creates the deadlines of a new leader. Each lease is extended by `extension`, because clients couldn't renew during the election.
+    /// Creates the deadlines of a new leader. Each lease is extended by `extension`, because clients couldn't renew
+    /// during the election.
     pub fn restore(leases: &[LeaseView], now: Duration, extension: Duration) -> Self {
         let mut deadlines = Self::default();
         for lease in leases {
@@ -249,7 +250,11 @@ mod tests {
         assert_eq!(deadlines.next_revocation(), Some(s(2) + GRACE_PERIOD));
         assert!(deadlines.revoke(s(2), ALL).is_empty());
         assert_eq!(deadlines.revoke(s(2) + GRACE_PERIOD, ALL), [1]);
-        assert_eq!((deadlines.revoke(s(9), ALL), deadlines.next_revocation()), (vec![], None), "the revocation is in flight");
+        assert_eq!(
+            (deadlines.revoke(s(9), ALL), deadlines.next_revocation()),
+            (vec![], None),
+            "the revocation is in flight"
+        );
         assert_eq!(deadlines.renew(1, s(9)), Renewal::Revoking);
         deadlines.apply(LeaseChange::Revoked { id: 1 }, s(9));
         assert_eq!(deadlines.renew(1, s(9)), Renewal::NotFound);

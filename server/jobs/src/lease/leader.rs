@@ -43,8 +43,8 @@ pub struct LeaseLoop {
     pub extension: Duration,
 }
 
-/// Signals that the [`TermState`] is over: this member lost leadership or must rebuild its lease state. Pending requests are
-/// dropped, and their callers retry with the next leader.
+/// Signals that the [`TermState`] is over: this member lost leadership or must rebuild its lease state. Pending
+/// requests are dropped, and their callers retry with the next leader.
 struct TermEnded;
 
 impl LeaseLoop {
@@ -229,7 +229,8 @@ impl TermState<'_> {
         if self.is_checkpointing {
             return;
         }
-        let renewals: Vec<Request> = self.awaiting_clear.drain(..self.awaiting_clear.len().min(MAX_CHECKPOINT_BATCH)).collect();
+        let renewals: Vec<Request> =
+            self.awaiting_clear.drain(..self.awaiting_clear.len().min(MAX_CHECKPOINT_BATCH)).collect();
         let due = self.deadlines.take_checkpoints(now, MAX_CHECKPOINT_BATCH - renewals.len());
         if renewals.is_empty() && due.is_empty() {
             if self.deadlines.next_checkpoint().is_none_or(|at| at > now)
@@ -252,8 +253,9 @@ impl TermState<'_> {
             ..Default::default()
         };
         let (raft, term) = (self.leader.raft.clone(), self.term);
-        self.in_flight
-            .push(Box::pin(async move { Completion::Checkpointed(renewals, raft.propose_in_term(term, request).await) }));
+        self.in_flight.push(Box::pin(async move {
+            Completion::Checkpointed(renewals, raft.propose_in_term(term, request).await)
+        }));
     }
 
     fn finish(&mut self, done: Completion) -> Result<(), TermEnded> {
@@ -282,7 +284,11 @@ impl TermState<'_> {
         }
     }
 
-    fn on_confirmed(&mut self, requests: Vec<Request>, confirmed: Result<Position, consensus::Error>) -> Result<(), TermEnded> {
+    fn on_confirmed(
+        &mut self,
+        requests: Vec<Request>,
+        confirmed: Result<Position, consensus::Error>,
+    ) -> Result<(), TermEnded> {
         match confirmed {
             Ok(position) if position.term == self.term => {
                 self.apply_changes();
@@ -335,7 +341,8 @@ impl TermState<'_> {
             let request =
                 pb::InternalRaftRequest { lease_revoke: Some(pb::LeaseRevokeRequest { id }), ..Default::default() };
             let (raft, term) = (self.leader.raft.clone(), self.term);
-            self.in_flight.push(Box::pin(async move { Completion::Revoked(id, raft.propose_in_term(term, request).await) }));
+            self.in_flight
+                .push(Box::pin(async move { Completion::Revoked(id, raft.propose_in_term(term, request).await) }));
         }
     }
 

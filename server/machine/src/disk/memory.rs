@@ -122,7 +122,8 @@ impl MemoryDisk {
         self.state.lock().survives_failed_sync = Some(Box::new(survives));
     }
 
-    /// Returns the disk as it is after a power loss at this moment. Calls `survives` for each unsynced sector and each changed directory.
+    /// Returns the disk as it is after a power loss at this moment. Calls `survives` for each unsynced sector and each
+    /// changed directory.
     pub fn crash(&self, mut survives: impl FnMut() -> bool) -> Self {
         let after = Self::default();
         let root = self.state.lock().root.clone();

@@ -45,8 +45,8 @@ pub trait Disk: Send + Sync + 'static {
     fn age(&self, _path: &Path) -> io::Result<Duration> {
         Ok(Duration::ZERO)
     }
-    /// Locks a directory until the returned file is dropped. Returns an error of the kind `WouldBlock` if it's locked already, and
-    /// `None` if locking isn't possible.
+    /// Locks a directory until the returned file is dropped. Returns an error of the kind `WouldBlock` if it's locked
+    /// already, and `None` if locking isn't possible.
     fn lock(&self, _dir: &Path) -> io::Result<Option<std::fs::File>> {
         Ok(None)
     }

@@ -29,8 +29,11 @@ struct Thread<T> {
 
 impl<T: Send + 'static> DedicatedThread<T> {
     pub fn start(name: &'static str, value: T) -> io::Result<Self> {
-        let executor =
-            if is_simulated() { Executor::Inline(Mutex::new(value)) } else { Executor::Thread(Thread::start(name, value)?) };
+        let executor = if is_simulated() {
+            Executor::Inline(Mutex::new(value))
+        } else {
+            Executor::Thread(Thread::start(name, value)?)
+        };
         Ok(Self(executor))
     }
 

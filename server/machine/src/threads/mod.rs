@@ -9,14 +9,14 @@
 //! scheduling.
 
 mod blocking;
-mod feed;
 mod dedicated;
+mod feed;
 mod simulated;
 mod worker;
 
 pub use blocking::spawn_blocking;
-pub use feed::feed;
 pub use dedicated::DedicatedThread;
+pub use feed::feed;
 pub use simulated::{LatencyFn, simulate};
 pub use worker::{NextStep, Worker};
 

@@ -15,12 +15,15 @@ use super::registry::{Error, PREFIX, Registry};
 #[derive(Clone)]
 pub struct Service(pub Registry);
 
-/// Checks that a key or range belongs to a single token. A wider range would reveal tokens to clients that don't know them.
+/// Checks that a key or range belongs to a single token. A wider range would reveal tokens to clients that don't know
+/// them.
 fn check_range(key: &[u8], range_end: &[u8]) -> Result<(), Status> {
     let prefix = PREFIX.as_bytes();
     let token = key.strip_prefix(prefix).and_then(|rest| rest.split(|byte| *byte == b'/').next()).unwrap_or_default();
     let token_prefix = [prefix, token, b"/"].concat();
-    let is_inside = !token.is_empty() && key.starts_with(&token_prefix) && (range_end.is_empty() || range_end.starts_with(&token_prefix));
+    let is_inside = !token.is_empty()
+        && key.starts_with(&token_prefix)
+        && (range_end.is_empty() || range_end.starts_with(&token_prefix));
     match is_inside {
         true => Ok(()),
         false => Err(Status::permission_denied(format!("this service serves only the keys below {PREFIX}TOKEN/"))),

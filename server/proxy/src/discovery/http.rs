@@ -13,7 +13,7 @@ use quorate_api::admin;
 use quorate_proto::mvccpb::KeyValue;
 use serde_json::{Value, json};
 
-use super::registry::{Error, RegistrationEvent, PREFIX, Registry};
+use super::registry::{Error, PREFIX, RegistrationEvent, Registry};
 
 /// Long-poll timeout. The client then gets an empty response and must poll again.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(600);
@@ -183,7 +183,9 @@ fn error_response(error: &Error) -> Response {
             (StatusCode::BAD_REQUEST, 209, "Invalid field", 0)
         }
         Error::TooManyMembers => (StatusCode::FORBIDDEN, 110, "The request requires user authentication", 0),
-        Error::TooManyTokens(_) | Error::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, 300, "Raft Internal Error", 0),
+        Error::TooManyTokens(_) | Error::Unavailable(_) => {
+            (StatusCode::SERVICE_UNAVAILABLE, 300, "Raft Internal Error", 0)
+        }
     };
     let body = json!({ "errorCode": code, "message": message, "cause": error.to_string(), "index": revision });
     json_response(status, &body, Some(revision))

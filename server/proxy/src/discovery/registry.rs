@@ -1,7 +1,7 @@
 //! Discovery tokens and member registrations, stored as keys in a cluster.
 //!
-//! All keys of a token share a lease, so they expire together. Each token also has an index key under `TOKEN_INDEX`, for
-//! counting tokens.
+//! All keys of a token share a lease, so they expire together. Each token also has an index key under `TOKEN_INDEX`,
+//! for counting tokens.
 
 use std::time::Duration;
 

@@ -52,8 +52,8 @@ pub enum Error {
     Listen(#[from] listener::Error),
 }
 
-/// Serves until `stop` is cancelled. `embedded_socket` is the Unix socket of the embedded member, which is used if no endpoints are
-/// given.
+/// Serves until `stop` is cancelled. `embedded_socket` is the Unix socket of the embedded member, which is used if no
+/// endpoints are given.
 pub async fn serve(arguments: Serve, embedded_socket: &Path, stop: CancellationToken) -> Result<(), Error> {
     if let Some(url) = &arguments.public_url {
         let is_http = url.parse::<::http::Uri>().is_ok_and(|url| matches!(url.scheme_str(), Some("http" | "https")));

@@ -179,7 +179,8 @@ pub async fn sync_endpoints(upstream: Upstream, interval: Duration, stop: Cancel
 
 async fn client_urls(upstream: &Upstream) -> Result<Vec<String>, Status> {
     let request = Request::new(pb::MemberListRequest { linearizable: false });
-    let response: Response<pb::MemberListResponse> = upstream.with_timeout(upstream.unary(MEMBER_LIST, request)).await?;
+    let response: Response<pb::MemberListResponse> =
+        upstream.with_timeout(upstream.unary(MEMBER_LIST, request)).await?;
     let voters = response.into_inner().members.into_iter().filter(|member| !member.is_learner);
     Ok(voters.flat_map(|member| member.client_ur_ls).collect())
 }

@@ -97,7 +97,8 @@ async fn serve(upstream: Upstream, token: Option<String>, mut renewals: mpsc::Re
         let Ok(Some(first)) = tokio::time::timeout(IDLE_TIMEOUT, renewals.recv()).await else { break };
         let mut pending = PendingRenewals::from([(first.lease, vec![first.reply])]);
         let mut backoff = RETRY_BACKOFF;
-        while let Err(failed) = run_stream(&upstream, token.as_deref(), &mut renewals, &mut pending, &mut failover_timeout).await
+        while let Err(failed) =
+            run_stream(&upstream, token.as_deref(), &mut renewals, &mut pending, &mut failover_timeout).await
         {
             if failed.code() != Code::Unavailable {
                 for reply in pending.drain().flat_map(|(_, waiters)| waiters) {
@@ -117,8 +118,8 @@ async fn serve(upstream: Upstream, token: Option<String>, mut renewals: mpsc::Re
     }
 }
 
-/// Runs one upstream stream. Returns `Ok` when the queue is closed, or after [`IDLE_TIMEOUT`] with nothing pending. If the
-/// member doesn't respond within `failover_timeout`, increases that timeout and fails.
+/// Runs one upstream stream. Returns `Ok` when the queue is closed, or after [`IDLE_TIMEOUT`] with nothing pending. If
+/// the member doesn't respond within `failover_timeout`, increases that timeout and fails.
 async fn run_stream(
     upstream: &Upstream,
     token: Option<&str>,
@@ -135,7 +136,8 @@ async fn run_stream(
         request.metadata_mut().insert("token", token);
     }
     let opened = upstream.stream::<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse>(PATH, request);
-    let mut responses = tokio::time::timeout(*failover_timeout, opened).await.map_err(|_| on_timeout(failover_timeout))??;
+    let mut responses =
+        tokio::time::timeout(*failover_timeout, opened).await.map_err(|_| on_timeout(failover_timeout))??;
     // Time of the last response, or of the oldest pending keepalive if that is later.
     let mut last_progress = Instant::now();
     loop {
@@ -265,7 +267,11 @@ mod tests {
             let latency = self.latency;
             let renew = move |keepalive: Result<pb::LeaseKeepAliveRequest, Status>| async move {
                 tokio::time::sleep(latency).await;
-                keepalive.map(|keepalive| pb::LeaseKeepAliveResponse { id: keepalive.id, ttl: TTL_S, ..Default::default() })
+                keepalive.map(|keepalive| pb::LeaseKeepAliveResponse {
+                    id: keepalive.id,
+                    ttl: TTL_S,
+                    ..Default::default()
+                })
             };
             Ok(Response::new(Box::pin(request.into_inner().then(renew))))
         }

@@ -6,8 +6,8 @@
 //! proxy has no cache: a read through it is as fresh as a direct one.
 
 mod admin;
-mod cluster;
 mod body;
+mod cluster;
 mod dispatch;
 mod kv;
 mod lease;

@@ -85,7 +85,8 @@ impl Namespace {
         self.prefix_interval(&mut delete.key, &mut delete.range_end);
     }
 
-    /// Adds the prefix to all keys of a transaction and of its nested transactions. The decoder has already limited their depth.
+    /// Adds the prefix to all keys of a transaction and of its nested transactions. The decoder has already limited
+    /// their depth.
     pub fn prefix_txn(&self, txn: &mut pb::TxnRequest) {
         for compare in &mut txn.compare {
             self.prefix_interval(&mut compare.key, &mut compare.range_end);

@@ -80,7 +80,8 @@ pub async fn start(arguments: GrpcProxy, stop: CancellationToken) -> Result<(), 
 
 /// Serves until `stop` is cancelled.
 pub async fn run(options: Options, stop: CancellationToken) -> Result<(), Error> {
-    let Options { listen, metrics, server_tls, listener, upstream, namespace, advertised, auto_sync_interval, .. } = options;
+    let Options { listen, metrics, server_tls, listener, upstream, namespace, advertised, auto_sync_interval, .. } =
+        options;
     let clients = Listener::bind_all(&listen, server_tls.as_ref(), &listener).await?;
     let metrics_listeners = Listener::bind_all(&metrics, server_tls.as_ref(), &listener).await?;
 

@@ -179,7 +179,9 @@ impl Upstream {
 
     fn grpc(&self) -> Grpc<Self> {
         let Settings { max_response_bytes, max_request_bytes, .. } = self.shared.settings;
-        Grpc::new(self.clone()).max_decoding_message_size(max_response_bytes).max_encoding_message_size(max_request_bytes)
+        Grpc::new(self.clone())
+            .max_decoding_message_size(max_response_bytes)
+            .max_encoding_message_size(max_request_bytes)
     }
 
     async fn pick_connection(&self) -> Result<(Arc<Member>, SendRequest<Body>), Status> {
@@ -297,7 +299,7 @@ mod tests {
     use http_body::Frame;
     use http_body_util::BodyExt;
     use hyper_util::rt::TokioIo;
-    use quorate_api::testing::{DATA, HEADERS, QUICK, WATCH, connect, read_frames, spawn_copy, request};
+    use quorate_api::testing::{DATA, HEADERS, QUICK, WATCH, connect, read_frames, request, spawn_copy};
     use quorate_proto::served::etcdserverpb as pb;
     use quorate_tls::net::dial::Dialer;
     use tokio::io::AsyncWriteExt;

@@ -28,11 +28,16 @@ pub fn check_busy(cluster: &Cluster, id: Id, components: &Components) -> Result<
 
 /// Checks the limits for an idle member, at the end of the simulation.
 pub fn check_idle(cluster: &Cluster, id: Id) -> Result<(), String> {
-    let Some((member, components)) = cluster.members.get(&id).and_then(|member| Some((member, member.components()?))) else {
+    let Some((member, components)) = cluster.members.get(&id).and_then(|member| Some((member, member.components()?)))
+    else {
         return Ok(());
     };
-    let (tasks, connections, pending) = (member.tasks(), cluster.network.connections(id), components.raft.pending_proposals());
-    if tasks > MAX_IDLE_TASKS || connections > MAX_CONNECTIONS_PER_PEER * cluster.members.len() || pending > MAX_IDLE_PENDING {
+    let (tasks, connections, pending) =
+        (member.tasks(), cluster.network.connections(id), components.raft.pending_proposals());
+    if tasks > MAX_IDLE_TASKS
+        || connections > MAX_CONNECTIONS_PER_PEER * cluster.members.len()
+        || pending > MAX_IDLE_PENDING
+    {
         return Err(format!(
             "member {id} is idle, but has {tasks} tasks, {connections} connections and {pending} pending requests"
         ));

@@ -29,7 +29,9 @@ impl Elections {
         }
         match self.leaders.insert(term, leader) {
             Some(known) if known == leader => Ok(None),
-            Some(known) => Err(format!("it follows leader {leader} in term {term}, but another member follows {known}")),
+            Some(known) => {
+                Err(format!("it follows leader {leader} in term {term}, but another member follows {known}"))
+            }
             None => {
                 // Late votes may elect the leader of a term that is already over.
                 let is_newest = term == self.term();

@@ -112,7 +112,8 @@ impl History {
     /// Checks a put's create revision, mod revision and version against the key's previous version.
     fn check_versions(&self, pair: &KeyValue, revision: i64) -> Result<(), String> {
         let previous = self.at(&pair.key, revision - 1);
-        let (created, version) = previous.map_or((revision, 1), |previous| (previous.create_revision, previous.version + 1));
+        let (created, version) =
+            previous.map_or((revision, 1), |previous| (previous.create_revision, previous.version + 1));
         let is_valid = (pair.create_revision, pair.mod_revision, pair.version) == (created, revision, version);
         is_valid.then_some(()).ok_or_else(|| {
             format!("{pair:?} was written at revision {revision}, but must have version {version}, and create revision {created}")
@@ -233,7 +234,9 @@ mod tests {
     fn compacted_revision_must_be_subset_of_recorded_changes() {
         let history = history();
         let (nothing, written) = (Frame { revision: 2, events: Box::new([]) }, pair("a", 2));
-        assert!(history.check_compacted(&nothing).is_ok() && history.check_compacted(&frame(2, Some(&written))).is_ok());
+        assert!(
+            history.check_compacted(&nothing).is_ok() && history.check_compacted(&frame(2, Some(&written))).is_ok()
+        );
         assert!(history.check_compacted(&frame(2, None)).is_err() && history.check_compacted(&frame(6, None)).is_err());
     }
 
@@ -277,7 +280,10 @@ mod tests {
         assert!(history.record_rejected_write(&a).is_err(), "a write that was denied");
         history.record_response(4);
         assert!(history.check_order(history.acked_revision(), 4, false).is_ok());
-        assert!(history.check_order(history.acked_revision(), 4, true).is_err() && history.check_order(4, 3, false).is_err());
+        assert!(
+            history.check_order(history.acked_revision(), 4, true).is_err()
+                && history.check_order(4, 3, false).is_err()
+        );
     }
 
     #[test]

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::event_queue::Event;
 use crate::cluster::Cluster;
 use crate::environment::hardware;
+use crate::event_queue::Event;
 use crate::faults::disk_faults::SLOW_SYNC;
 use crate::member::Member;
 use crate::member::flags::ELECTION_TIMEOUT;
@@ -17,7 +17,8 @@ use crate::{Id, Time};
 /// Time from the start of a recovery phase until a write must succeed: three election timeouts plus Raft's maximum
 /// reconnect backoff, measured by the slowest clock. This covers detecting the leader's failure, one or two split
 /// votes, and the new leader's first contact with its followers.
-pub const RECOVERY_TIMEOUT: Duration = hardware::on_slowest_clock(Duration::from_secs(3 * ELECTION_TIMEOUT.as_secs() + 1));
+pub const RECOVERY_TIMEOUT: Duration =
+    hardware::on_slowest_clock(Duration::from_secs(3 * ELECTION_TIMEOUT.as_secs() + 1));
 /// Time in which a member must serve a read once there is a leader.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time in which a write must succeed after a read-mostly period.
@@ -83,7 +84,9 @@ impl Liveness {
     /// Returns the members whose read is still pending, except those whose process has exited since.
     fn pending_reads(&self, cluster: &Cluster) -> impl Iterator<Item = Id> {
         let Liveness { sent, served } = self;
-        let is_same_process = move |(id, started_at): &&(Id, Time)| cluster.members.get(id).and_then(Member::started_at) == Some(*started_at);
+        let is_same_process = move |(id, started_at): &&(Id, Time)| {
+            cluster.members.get(id).and_then(Member::started_at) == Some(*started_at)
+        };
         sent.iter().filter(is_same_process).map(|(id, _)| *id).filter(|id| !served.lock().contains(id))
     }
 }

@@ -8,7 +8,7 @@ pub(crate) mod liveness;
 use std::collections::BTreeMap;
 
 use quorate_store::watch::History;
-use quorate_store::{Store, Checksum};
+use quorate_store::{Checksum, Store};
 
 use crate::Id;
 use crate::checks::history::History;

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use quorate_machine::disk::{Disk, MemoryDisk};
-use quorate_store::backend::{Backend, Batch, Engine, Family, MemoryBackend, View, RowVisitor};
+use quorate_store::backend::{Backend, Batch, Engine, Family, MemoryBackend, RowVisitor, View};
 use quorate_store::kv::row::RowKey;
 use quorate_store::{CorruptionTracker, Error, Options};
 
@@ -127,9 +127,14 @@ struct Row {
 }
 
 impl Database {
-    /// Loads the live SST files. Corruption that later reads detect is recorded in `corruption`. With `create_if_missing`, an empty
-    /// directory becomes a new database.
-    fn read(engine: &FakeEngine, dir: &Path, corruption: CorruptionTracker, create_if_missing: bool) -> Result<Self, Error> {
+    /// Loads the live SST files. Corruption that later reads detect is recorded in `corruption`. With
+    /// `create_if_missing`, an empty directory becomes a new database.
+    fn read(
+        engine: &FakeEngine,
+        dir: &Path,
+        corruption: CorruptionTracker,
+        create_if_missing: bool,
+    ) -> Result<Self, Error> {
         let FakeEngine { disk, fails_checkpoint, .. } = engine.clone();
         let names = disk.list(dir).map_err(file_error(dir))?;
         let has_ssts = names.iter().any(|name| name.ends_with(SST_SUFFIX));
@@ -145,7 +150,8 @@ impl Database {
         for sst in &ssts {
             let changes = SstFile::load(&disk, &dir.join(sst))?.changes;
             let others = changes.into_iter().map(Change::into_parts).collect::<Option<Vec<_>>>();
-            let others = others.ok_or_else(|| Error::Corrupt(format!("SST file {sst} has an unknown column family")))?;
+            let others =
+                others.ok_or_else(|| Error::Corrupt(format!("SST file {sst} has an unknown column family")))?;
             rows.write(Batch { others, ..Batch::default() })?;
         }
         let numbers = names.iter().filter_map(|name| name.strip_suffix(SST_SUFFIX)?.parse::<u64>().ok());
@@ -172,7 +178,8 @@ impl Database {
 
     /// Flushes the memtable to a new SST file. With `compact_all`, the file gets all rows and replaces the other files.
     fn write_sst(&self, files: &mut Files, compact_all: bool) -> io::Result<()> {
-        let changes = if compact_all { self.all_rows()? } else { files.unflushed.iter().map(Change::from_entry).collect() };
+        let changes =
+            if compact_all { self.all_rows()? } else { files.unflushed.iter().map(Change::from_entry).collect() };
         files.last_number += 1;
         let name = format!("{:06}{SST_SUFFIX}", files.last_number);
         SstFile { changes }.save(&self.disk, &self.dir.join(&name))?;

@@ -409,7 +409,8 @@ mod tests {
 
     impl Disk {
         fn open_wal(&mut self) -> Result<Wal, wal::Error> {
-            let (wal, _, writer) = Wal::open_without_thread(Path::new(WAL_DIR), wal_options(Arc::new(self.files.clone())))?;
+            let (wal, _, writer) =
+                Wal::open_without_thread(Path::new(WAL_DIR), wal_options(Arc::new(self.files.clone())))?;
             self.writer.replace(Some(writer));
             Ok(wal)
         }

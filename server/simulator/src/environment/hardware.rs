@@ -128,7 +128,10 @@ mod tests {
             let elapsed = |time: Duration| hardware.to_local_time(now + time) - hardware.to_local_time(now);
             assert!(elapsed(hardware.to_true_time(pause)) >= pause);
             assert!(elapsed(hardware.to_true_time(pause) - Duration::from_nanos(3)) < pause);
-            assert!(hardware.to_true_time(pause) <= on_slowest_clock(pause) && hardware.to_true_time(pause) >= on_fastest_clock(pause));
+            assert!(
+                hardware.to_true_time(pause) <= on_slowest_clock(pause)
+                    && hardware.to_true_time(pause) >= on_fastest_clock(pause)
+            );
         }
     }
 

@@ -76,12 +76,7 @@ impl recovery::Host for Host {
             batch_bytes: 1 << (kernel::random() % 12),
         };
         let compaction_hashes = self.config.feature_gates.enabled(Gate::CompactHashCheck);
-        store::Options {
-            engine: Arc::new(self.engine.clone()),
-            watch,
-            compaction_hashes,
-            ..store::Options::default()
-        }
+        store::Options { engine: Arc::new(self.engine.clone()), watch, compaction_hashes, ..store::Options::default() }
     }
 
     fn open_wal(&self, dir: &Path) -> Result<(Wal, wal::Recovered), wal::Error> {

@@ -99,7 +99,8 @@ unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c_uin
 unsafe extern "C" fn epoll_wait(queue: c_int, events: *mut epoll_event, max_events: c_int, timeout_ms: c_int) -> c_int {
     let Some(now) = NOW.get() else {
         let no_mask: *const c_void = std::ptr::null();
-        // SAFETY: passes the caller's arguments on to the system call that this function wraps. It reads no signal mask.
+        // SAFETY: passes the caller's arguments on to the system call that this function wraps. It reads no signal
+        // mask.
         return unsafe {
             libc::syscall(libc::SYS_epoll_pwait, queue, events, max_events, timeout_ms, no_mask, 0_usize) as c_int
         };

@@ -5,9 +5,9 @@
 //! data.
 
 use crate::Id;
-use crate::event_queue::Event;
 use crate::cluster::Cluster;
 use crate::environment::disk::LostFiles;
+use crate::event_queue::Event;
 use crate::faults::nemesis::{MS, SECOND};
 use crate::faults::process_faults;
 use crate::member::{Crash, Member};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::event_queue::Event;
 use crate::cluster::Cluster;
 use crate::environment::disk::{Disk, Space};
+use crate::event_queue::Event;
 use crate::faults::nemesis::{MS, SECOND};
 use crate::random::Random;
 use crate::{Id, Time};
@@ -55,7 +55,8 @@ pub fn fail_sync(cluster: &mut Cluster, id: Id) -> &'static str {
 pub fn stall_store(cluster: &mut Cluster, random: &mut Random, id: Id) -> &'static str {
     let end = cluster.now + random.duration(200 * MS, 6 * SECOND);
     // A stalled task can't be woken early, so the stall must end with the fault phase.
-    let phase_end = cluster.event_queue.next_time_of(|event| matches!(event, Event::StartRecoveryPhase | Event::StartFinalPhase));
+    let phase_end =
+        cluster.event_queue.next_time_of(|event| matches!(event, Event::StartRecoveryPhase | Event::StartFinalPhase));
     let end = phase_end.map_or(end, |phase_end| end.min(phase_end));
     cluster.log_fault(format_args!("the store of member {id} stalls until {end:?}"));
     if let Some(member) = cluster.members.get_mut(&id) {

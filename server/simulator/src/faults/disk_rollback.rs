@@ -11,9 +11,9 @@
 use std::time::Duration;
 
 use crate::Id;
-use crate::event_queue::Event;
 use crate::checks::Checks;
 use crate::cluster::Cluster;
+use crate::event_queue::Event;
 use crate::member::process::Components;
 use crate::member::{Crash, Member, machine_of};
 use crate::random::Random;
@@ -125,5 +125,6 @@ fn kill_minority(cluster: &mut Cluster, spared: [Id; 2]) {
 /// Returns whether the store has flushed entries after `index` that didn't come from a snapshot. The WAL only purges
 /// flushed entries.
 fn has_flushed_after(Components { wal, store, .. }: &Components, index: u64) -> bool {
-    wal.purged().index > index && store.installed_snapshot().is_ok_and(|installed| installed.is_none_or(|at| at.index <= index))
+    wal.purged().index > index
+        && store.installed_snapshot().is_ok_and(|installed| installed.is_none_or(|at| at.index <= index))
 }

@@ -1,17 +1,19 @@
 //! Network faults: symmetric and asymmetric partitions, latency, packet loss, connection resets and firewalls.
 
 use crate::Id;
-use crate::event_queue::Event;
 use crate::cluster::Cluster;
 use crate::environment::network::Link;
+use crate::event_queue::Event;
 use crate::faults::nemesis::{MS, SECOND};
 use crate::random::Random;
 
 /// Cuts the link between two machines, in one direction or in both.
 pub fn cut(cluster: &mut Cluster, random: &mut Random, one: Id, other: Id) -> &'static str {
     let is_symmetric = random.chance(50);
-    cluster
-        .log_fault(format_args!("the link from {one} to {other} is cut{}", if is_symmetric { ", and back" } else { "" }));
+    cluster.log_fault(format_args!(
+        "the link from {one} to {other} is cut{}",
+        if is_symmetric { ", and back" } else { "" }
+    ));
     let cut = Link { is_cut: true, ..Link::default() };
     cluster.network.set_link(one, other, cut);
     if is_symmetric {

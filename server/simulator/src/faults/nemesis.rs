@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::Id;
-use crate::event_queue::Event;
 use crate::cluster::Cluster;
+use crate::event_queue::Event;
 use crate::faults::scenarios::Scenario;
 use crate::faults::{data_loss, disk_faults, link_faults, process_faults};
 use crate::member::{Crash, Member};
@@ -92,7 +92,9 @@ impl Nemesis {
     pub fn trigger_vote_crash(&mut self, cluster: &mut Cluster, id: Id) {
         let Some(armed_term) = self.vote_crashes.get(&id) else { return };
         let Some(member) = cluster.members.get(&id) else { return };
-        if member.components().is_some_and(|components| components.raft.term() > *armed_term) && member.disk.is_writing() {
+        if member.components().is_some_and(|components| components.raft.term() > *armed_term)
+            && member.disk.is_writing()
+        {
             self.vote_crashes.remove(&id);
             cluster.log_fault(format_args!("member {id} loses power while it votes"));
             cluster.crash(id, Crash::PowerLoss);

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::Id;
-use crate::event_queue::Event;
 use crate::cluster::Cluster;
 use crate::environment::kernel;
+use crate::event_queue::Event;
 use crate::faults::nemesis::{MS, SECOND};
 use crate::member::Crash;
 use crate::random::Random;

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use crate::event_queue::Event;
 use crate::checks::liveness::{self, RECOVERY_TIMEOUT};
 use crate::cluster::Cluster;
+use crate::event_queue::Event;
 use crate::faults::nemesis::{Nemesis, SECOND};
 use crate::faults::{data_loss, disk_faults};
 use crate::member::{Crash, Member};
@@ -19,7 +19,8 @@ impl Nemesis {
     /// Starts a recovery phase. Except in the final one, a minority may stay down, all disks may be slow, or the leader
     /// may be partitioned from a quorum.
     pub fn start_recovery_phase(&mut self, cluster: &mut Cluster, is_last: bool) -> Result<(), String> {
-        cluster.log(Actor::Nemesis, if is_last { "the final recovery phase starts" } else { "a recovery phase starts" });
+        cluster
+            .log(Actor::Nemesis, if is_last { "the final recovery phase starts" } else { "a recovery phase starts" });
         cluster.event_queue.cancel(Event::is_phase_scoped);
         (cluster.phase.is_recovery, cluster.phase.is_final) = (true, is_last);
         (self.minority_leader, self.scenario) = (None, None);
@@ -29,7 +30,8 @@ impl Nemesis {
         let leader = cluster.known_leader().filter(|leader| may_degrade && voters.machines().contains(leader));
         let is_partitioned = self.random.chance(20);
         let minority_leader = leader.filter(|_| is_partitioned);
-        let kept_down = if may_degrade && minority_leader.is_none() { self.pick_kept_down(cluster) } else { Vec::new() };
+        let kept_down =
+            if may_degrade && minority_leader.is_none() { self.pick_kept_down(cluster) } else { Vec::new() };
         let is_slow = may_degrade && minority_leader.is_none() && self.random.chance(15);
         // A leader in a partial partition can delay the election of its successor, and so can slow disks.
         let recovery = if minority_leader.is_some() || is_slow { 2 * RECOVERY_TIMEOUT } else { RECOVERY_TIMEOUT };

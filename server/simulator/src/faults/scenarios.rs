@@ -7,13 +7,13 @@ use std::time::Duration;
 use quorate_consensus::Change;
 
 use crate::Id;
-use crate::event_queue::Event;
 use crate::checks::Checks;
 use crate::cluster::Cluster;
 use crate::environment::disk::LostFiles;
 use crate::environment::network::url;
+use crate::event_queue::Event;
 use crate::faults::data_loss;
-use crate::faults::nemesis::{Nemesis, MS, SECOND};
+use crate::faults::nemesis::{MS, Nemesis, SECOND};
 use crate::member::Crash;
 use crate::workload::Workload;
 
@@ -206,7 +206,9 @@ impl Nemesis {
             [(Trigger::Election | Trigger::Snapshot, _), ..] => {}
             [] => {
                 cluster.count_fault(name);
-                cluster.event_queue.schedule(cluster.now + self.random.duration(100 * MS, SECOND), Event::StartRecoveryPhase);
+                cluster
+                    .event_queue
+                    .schedule(cluster.now + self.random.duration(100 * MS, SECOND), Event::StartRecoveryPhase);
             }
         }
     }
@@ -238,8 +240,9 @@ fn read_at_old_leader(context: &mut StepContext, roles: &Roles) -> Result<(), St
 fn write_at_isolated_leader(context: &mut StepContext, roles: &Roles) -> Result<(), String> {
     context.cluster.phase.is_read_mostly = true;
     context.cluster.partition(&[roles.old_leader], &roles.except(&[roles.old_leader]));
-    (0..UNCOMMITTED_ENTRIES)
-        .for_each(|_| context.workload.clients.one_shot_put(context.cluster, &context.checks.history, roles.old_leader));
+    (0..UNCOMMITTED_ENTRIES).for_each(|_| {
+        context.workload.clients.one_shot_put(context.cluster, &context.checks.history, roles.old_leader)
+    });
     Ok(())
 }
 

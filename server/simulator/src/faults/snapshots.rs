@@ -9,11 +9,11 @@ use quorate_proto::EncodedKeyValue;
 use quorate_proto::served::etcdserverpb::RangeRequest;
 use quorate_store::Store;
 
-use crate::event_queue::Event;
 use crate::checks::Checks;
 use crate::checks::history::History;
 use crate::cluster::Cluster;
 use crate::environment::disk::Space;
+use crate::event_queue::Event;
 use crate::faults::nemesis::Nemesis;
 use crate::member::Crash;
 use crate::member::process::Components;
@@ -184,5 +184,7 @@ fn compare_keys(store: &Store, history: &History) -> Result<(), String> {
     let reply = store.range(&request).map_err(|error| error.to_string())?;
     let found = reply.kvs.iter().map(EncodedKeyValue::decode).collect::<Result<Vec<_>, _>>();
     let found = found.map_err(|error| error.to_string())?;
-    history.check_keyspace(store.revision(), &found).map_err(|reason| format!("it has installed a wrong snapshot: {reason}"))
+    history
+        .check_keyspace(store.revision(), &found)
+        .map_err(|reason| format!("it has installed a wrong snapshot: {reason}"))
 }

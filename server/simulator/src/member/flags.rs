@@ -13,7 +13,8 @@ pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Flags of every member. The snapshot settings are so low that a few seconds of downtime require a snapshot.
-const BASE_FLAGS: [&str; 3] = ["--snapshot-count=30", "--snapshot-catchup-entries=12", "--initial-cluster-state=existing"];
+const BASE_FLAGS: [&str; 3] =
+    ["--snapshot-count=30", "--snapshot-catchup-entries=12", "--initial-cluster-state=existing"];
 /// Enables jobs that are off by default, with short intervals so that they overlap with faults.
 const PERIODIC_JOB_FLAGS: [&str; 4] = [
     "--auto-compaction-retention=10s",

@@ -20,7 +20,7 @@ use crate::environment::kernel;
 use crate::environment::machine::{Idle, Machine};
 use crate::environment::network::{Interface, Network, url};
 use crate::member::flags::Flags;
-use crate::member::process::{ProcessExit, Components, ProcessState};
+use crate::member::process::{Components, ProcessExit, ProcessState};
 use crate::random::Random;
 use crate::{Id, Time};
 
@@ -79,9 +79,15 @@ pub enum Crash {
 }
 
 impl Member {
-    /// Creates a machine and its first member. `initial_members` is the initial cluster. It is empty for a member that joins
-    /// later, which gets the peer URLs `others` instead.
-    pub fn new(id: Id, initial_members: &[Id], others: &[String], flags: Flags, mut random: Random) -> Result<Self, String> {
+    /// Creates a machine and its first member. `initial_members` is the initial cluster. It is empty for a member that
+    /// joins later, which gets the peer URLs `others` instead.
+    pub fn new(
+        id: Id,
+        initial_members: &[Id],
+        others: &[String],
+        flags: Flags,
+        mut random: Random,
+    ) -> Result<Self, String> {
         let metadata = Metadata { node_id: id, cluster_id: CLUSTER_ID };
         let first = if initial_members.is_empty() { Vec::new() } else { vec![first_entry(initial_members)?] };
         let disk = Disk::new(random.split(), metadata, &first).map_err(|error| error.to_string())?;
@@ -159,7 +165,9 @@ impl Member {
 
     /// Returns whether a failure of the process would be a bug, because neither its disk nor its data has had a fault.
     pub fn must_not_fail(&self) -> bool {
-        !self.is_forked && self.is_intact() && self.started_at().is_some_and(|started_at| self.disk.is_healthy_since(started_at))
+        !self.is_forked
+            && self.is_intact()
+            && self.started_at().is_some_and(|started_at| self.disk.is_healthy_since(started_at))
     }
 
     /// Returns whether the member has detected data loss, and may have requested its replacement.
@@ -181,7 +189,11 @@ impl Member {
     /// Adopts the member ID of the running process. Returns true if it changed, which means that the member was
     /// replaced.
     pub fn refresh_id(&mut self) -> bool {
-        let Some(id) = self.serving_components().map(|components| components.raft.identity().member_id).filter(|id| *id != self.id) else {
+        let Some(id) = self
+            .serving_components()
+            .map(|components| components.raft.identity().member_id)
+            .filter(|id| *id != self.id)
+        else {
             return false;
         };
         (self.id, self.has_successor, self.corrupted_at) = (id, false, None);

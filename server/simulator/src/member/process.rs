@@ -12,7 +12,7 @@ use quorate_api::{admin, client, listener, peer};
 use quorate_consensus::{self as consensus, Remedy};
 use quorate_jobs::{self as jobs, Lessor};
 use quorate_member::data_dir::DataDir;
-use quorate_member::full_disk::{DiskStatus, DiskFullGate};
+use quorate_member::full_disk::{DiskFullGate, DiskStatus};
 use quorate_member::termination_log;
 use quorate_server::node;
 use quorate_server::recovery::{self, OpenedMember, Recovery, StartOutcome, Supervisor};
@@ -22,7 +22,7 @@ use quorate_telemetry::metrics::Metrics;
 use quorate_tls::net::dial::Dialer;
 use quorate_wal::Wal;
 
-use crate::environment::disk::{MEMBER_DIR, DATA_DIR};
+use crate::environment::disk::{DATA_DIR, MEMBER_DIR};
 use crate::environment::hardware;
 use crate::environment::host::{self, Host};
 use crate::environment::network::url;
@@ -107,7 +107,8 @@ async fn run_opened(
     opened: OpenedMember,
     state: &RefCell<ProcessState>,
 ) -> Result<ProcessExit, ProcessExit> {
-    let (Recovery { config, data_dir, dial, host }, OpenedMember { identity, wal, store, writer, .. }) = (recovery, opened);
+    let (Recovery { config, data_dir, dial, host }, OpenedMember { identity, wal, store, writer, .. }) =
+        (recovery, opened);
     let options = node::raft_options(config, identity, data_dir, (*dial).clone(), Arc::new(consensus::NoopObserver));
     // Segments are small here, so even one purged entry may free one.
     let raft = consensus::start(consensus::Options { purge_batch: 1, ..options }, wal.clone(), store.clone(), writer);
@@ -120,10 +121,15 @@ async fn run_opened(
     let (disk, disk_full_gate) = (host.engine.disk(), DiskFullGate::default());
     let check_space = move || {
         let has_space = disk.has_free_space(Path::new(MEMBER_DIR), 0);
-        Ok(DiskStatus { is_full: hardware::current().is_disk_full, can_reopen_store: has_space, next_check: SPACE_CHECK_INTERVAL })
+        Ok(DiskStatus {
+            is_full: hardware::current().is_disk_full,
+            can_reopen_store: has_space,
+            next_check: SPACE_CHECK_INTERVAL,
+        })
     };
     let jobs = tokio::spawn(node::run_jobs(config, &member, data_dir, dial, check_space, &disk_full_gate));
-    let (Components { raft: publishing, store, .. }, name, own) = (components.clone(), config.name.clone(), host.interface.host_id);
+    let (Components { raft: publishing, store, .. }, name, own) =
+        (components.clone(), config.name.clone(), host.interface.host_id);
     tokio::spawn(async move { jobs::publish_attributes(&publishing, &store, &name, vec![url(own)]).await });
     let peers = serve_peers(host, &components, member, metrics);
     state.borrow_mut().components = Some(components.clone());

@@ -7,9 +7,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_consensus::{Change, Member as Listed};
 
-use crate::event_queue::Event;
 use crate::cluster::Cluster;
 use crate::environment::network::url;
+use crate::event_queue::Event;
 use crate::member::machine_of;
 use crate::random::Random;
 use crate::trace::Actor;

@@ -7,12 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::event_queue::Event;
 use crate::checks::history::History;
 use crate::cluster::Cluster;
+use crate::event_queue::Event;
 use crate::random::Random;
 use crate::trace::Actor;
-use crate::workload::operation::{KvResponse, Failure, KEYS, Operation, Outcome};
+use crate::workload::operation::{Failure, KEYS, KvResponse, Operation, Outcome};
 use crate::{Id, Time};
 
 /// Number of regular clients. Higher indexes belong to one-shot clients, which send a single request.
@@ -225,7 +225,8 @@ impl Clients {
         match self.last_change >= Some(since) {
             true => Ok(()),
             false => Err(format!(
-                "no write has succeeded since {since:?}, although a quorum of the members was connected and had working disks"
+                "no write has succeeded since {since:?}, although a quorum of the members was connected and had \
+                 working disks"
             )),
         }
     }

@@ -11,11 +11,11 @@ use quorate_proto::peer::{LeaseKeepAliveRequest, LeaseTimeToLiveRequest};
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::apply;
 
-use crate::event_queue::Event;
 use crate::checks::elections::Elections;
 use crate::checks::history::History;
 use crate::cluster::Cluster;
 use crate::environment::hardware;
+use crate::event_queue::Event;
 use crate::member::flags::ELECTION_TIMEOUT;
 use crate::member::process::Components;
 use crate::random::Random;
@@ -162,14 +162,7 @@ impl Leases {
         });
     }
 
-    fn send_rpc(
-        &mut self,
-        cluster: &mut Cluster,
-        elections: &Elections,
-        member: Id,
-        id: i64,
-        rpc: LeaseRpc,
-    ) {
+    fn send_rpc(&mut self, cluster: &mut Cluster, elections: &Elections, member: Id, id: i64, rpc: LeaseRpc) {
         let newest_term = elections.term();
         self.spawn_request(cluster, member, id, move |components| async move {
             let is_local = components.raft.leader_client().is_none();
@@ -179,7 +172,9 @@ impl Leases {
             Ok(match (rpc, response) {
                 (_, None) => LeaseResponse::Missing,
                 (LeaseRpc::Renew, Some(_)) if is_local && recorded > 0 => LeaseResponse::StaleCheckpoint(recorded),
-                (LeaseRpc::Renew, Some(_)) if is_local && term < newest_term => LeaseResponse::RenewedByStaleLeader(term),
+                (LeaseRpc::Renew, Some(_)) if is_local && term < newest_term => {
+                    LeaseResponse::RenewedByStaleLeader(term)
+                }
                 (LeaseRpc::Renew, Some(_)) => LeaseResponse::Renewed,
                 (LeaseRpc::TimeToLive, Some(seconds)) => LeaseResponse::TimeToLive(seconds),
             })
@@ -243,14 +238,22 @@ impl Leases {
     /// extended it by an election timeout.
     pub fn check_all_expired(&self) -> Result<(), String> {
         match self.leases.first() {
-            Some(lease) => Err(format!("lease {} was last renewed at {:?} and has not expired", lease.id, lease.renewed_at)),
+            Some(lease) => {
+                Err(format!("lease {} was last renewed at {:?} and has not expired", lease.id, lease.renewed_at))
+            }
             None => Ok(()),
         }
     }
 }
 
 impl Lease {
-    fn check_response(&mut self, response: LeaseResponse, sent_at: Time, now: Time, elected: Time) -> Result<(), String> {
+    fn check_response(
+        &mut self,
+        response: LeaseResponse,
+        sent_at: Time,
+        now: Time,
+        elected: Time,
+    ) -> Result<(), String> {
         match response {
             LeaseResponse::Missing => self.check_expiry(now, elected),
             LeaseResponse::Renewed => {
@@ -264,7 +267,9 @@ impl Lease {
                 Err(format!("lease {} was renewed by the leader of term {term}, which was replaced", self.id))
             }
             // A new leader extends each lease by an election timeout.
-            LeaseResponse::TimeToLive(seconds) if Duration::from_secs(seconds.unsigned_abs()) > self.ttl + ELECTION_TIMEOUT => {
+            LeaseResponse::TimeToLive(seconds)
+                if Duration::from_secs(seconds.unsigned_abs()) > self.ttl + ELECTION_TIMEOUT =>
+            {
                 Err(format!("lease {} of {:?} has {seconds} s left", self.id, self.ttl))
             }
             LeaseResponse::TimeToLive(_) | LeaseResponse::Granted(_) | LeaseResponse::Revoked(_) => Ok(()),
@@ -277,18 +282,27 @@ impl Lease {
         let Self { id, ttl, renewed_at, is_revoked, .. } = self;
         let end = *renewed_at + hardware::on_fastest_clock(*ttl);
         // A new leader gives a lease its remaining TTL, at least a second, plus an election timeout.
-        let extended = if *renewed_at <= elected && elected < end { elected + hardware::on_fastest_clock(MIN_TTL_AFTER_ELECTION) } else { end };
+        let extended = if *renewed_at <= elected && elected < end {
+            elected + hardware::on_fastest_clock(MIN_TTL_AFTER_ELECTION)
+        } else {
+            end
+        };
         if *is_revoked || now >= end.max(extended) {
             return Ok(());
         }
         Err(format!(
-            "lease {id} of {ttl:?} has expired, but it was renewed at {renewed_at:?}, and a leader elected at {elected:?}"
+            "lease {id} of {ttl:?} has expired, but it was renewed at {renewed_at:?}, and a leader elected at \
+             {elected:?}"
         ))
     }
 }
 
 /// Serves or forwards a lease RPC, as the Lease service does. Returns `None` if the lease doesn't exist.
-async fn call_leader(Components { raft, lessor, .. }: &Components, rpc: LeaseRpc, id: i64) -> Result<Option<i64>, Error> {
+async fn call_leader(
+    Components { raft, lessor, .. }: &Components,
+    rpc: LeaseRpc,
+    id: i64,
+) -> Result<Option<i64>, Error> {
     let Some((leader, mut client)) = raft.leader_client() else {
         return match rpc {
             LeaseRpc::Renew => lessor.renew(id).await,

@@ -13,9 +13,9 @@ use quorate_store::kv::row::RowKey;
 use quorate_store::{self as store, Bucket, MemberRows, Store};
 
 use crate::Id;
-use crate::event_queue::Event;
 use crate::checks::history::History;
 use crate::cluster::Cluster;
+use crate::event_queue::Event;
 use crate::member::Member;
 use crate::member::process::Components;
 use crate::random::Random;

@@ -5,8 +5,8 @@ pub(crate) mod clients;
 pub(crate) mod leases;
 pub(crate) mod maintenance;
 pub(crate) mod operation;
-pub(crate) mod watch_stream;
 pub(crate) mod voters;
+pub(crate) mod watch_stream;
 pub(crate) mod watchers;
 
 pub struct Workload {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_store::Store;
-use quorate_store::watch::{WatchBatch, Cursor, Filters, WatchSpec, Range};
+use quorate_store::watch::{Cursor, Filters, Range, WatchBatch, WatchSpec};
 use tokio::sync::mpsc;
 
 use crate::checks::history::Change;
@@ -39,9 +39,14 @@ pub enum Notification {
     Failed(String),
 }
 
-/// Runs a watch stream until `requests` is closed, and passes its messages to `notify`. `read_delay` is the client's processing
-/// time per message.
-pub async fn serve(store: Store, mut requests: mpsc::Receiver<Request>, read_delay: Duration, notify: impl Fn(u64, Notification)) {
+/// Runs a watch stream until `requests` is closed, and passes its messages to `notify`. `read_delay` is the client's
+/// processing time per message.
+pub async fn serve(
+    store: Store,
+    mut requests: mpsc::Receiver<Request>,
+    read_delay: Duration,
+    notify: impl Fn(u64, Notification),
+) {
     let mut cursor = Cursor::new(store.watch(), Arc::new(store.clone()));
     // Maps the cursor's watch IDs to the client-side IDs.
     let mut watches = BTreeMap::new();
@@ -75,7 +80,8 @@ pub async fn serve(store: Store, mut requests: mpsc::Receiver<Request>, read_del
             Ok(batches) => batches,
             Err(error) => {
                 let is_corrupt = store.corruption().reason().is_some();
-                let notification = || if is_corrupt { Notification::Corrupt } else { Notification::Failed(error.to_string()) };
+                let notification =
+                    || if is_corrupt { Notification::Corrupt } else { Notification::Failed(error.to_string()) };
                 return watches.values().for_each(|watch| notify(*watch, notification()));
             }
         };
@@ -89,7 +95,12 @@ pub async fn serve(store: Store, mut requests: mpsc::Receiver<Request>, read_del
     }
 }
 
-fn handle_request(cursor: &mut Cursor, watches: &mut BTreeMap<i64, u64>, request: Request, notify: &impl Fn(u64, Notification)) {
+fn handle_request(
+    cursor: &mut Cursor,
+    watches: &mut BTreeMap<i64, u64>,
+    request: Request,
+    notify: &impl Fn(u64, Notification),
+) {
     match request {
         Request::Create { watch, range, start_revision } => {
             let interest = WatchSpec {

@@ -11,9 +11,9 @@ use quorate_store::watch::Range;
 use tokio::sync::mpsc;
 
 use crate::Id;
-use crate::event_queue::Event;
 use crate::checks::history::{Change, History};
 use crate::cluster::Cluster;
+use crate::event_queue::Event;
 use crate::random::Random;
 use crate::trace::Actor;
 use crate::workload::operation::KEYS;
@@ -88,8 +88,9 @@ impl Watchers {
         let Watchers { random, watchers, .. } = self;
         let own = &mut watchers[watcher];
         own.cancel();
-        let from =
-            *own.next.get_or_insert_with(|| (newest + MAX_START_OFFSET as i64 - random.below(2 * MAX_START_OFFSET) as i64).max(2));
+        let from = *own.next.get_or_insert_with(|| {
+            (newest + MAX_START_OFFSET as i64 - random.below(2 * MAX_START_OFFSET) as i64).max(2)
+        });
         let watch = random.next_u64();
         let create = Request::Create { watch, range: own.range.clone(), start_revision: from };
         stream.try_send(create).ok()?;
@@ -106,7 +107,8 @@ impl Watchers {
         let running = cluster.running();
         let Watchers { random, watchers, received } = self;
         let subscriptions = watchers.iter().filter_map(|watcher| watcher.subscription.as_ref());
-        let open: Vec<&Subscription> = subscriptions.filter(|subscription| running.contains(&subscription.member)).collect();
+        let open: Vec<&Subscription> =
+            subscriptions.filter(|subscription| running.contains(&subscription.member)).collect();
         if let Some(subscription) = random.pick(&open)
             && random.chance(50)
         {
@@ -117,7 +119,9 @@ impl Watchers {
         let components = member.components()?;
         let (stream, requests) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
         let (received, read_delay) = (received.clone(), random.duration(Duration::ZERO, MAX_READ_DELAY));
-        member.spawn(watch_stream::serve(components.store, requests, read_delay, move |watch, notification| received.lock().push((watch, notification))));
+        member.spawn(watch_stream::serve(components.store, requests, read_delay, move |watch, notification| {
+            received.lock().push((watch, notification))
+        }));
         Some((id, stream))
     }
 
@@ -134,11 +138,15 @@ impl Watchers {
     pub fn check_notifications(&mut self, cluster: &mut Cluster, history: &History) -> Result<(), String> {
         let received = std::mem::take(&mut *self.received.lock());
         for (watch, notification) in received {
-            let owns_watch = |watcher: &Watcher| watcher.subscription.as_ref().is_some_and(|subscription| subscription.watch == watch);
+            let owns_watch = |watcher: &Watcher| {
+                watcher.subscription.as_ref().is_some_and(|subscription| subscription.watch == watch)
+            };
             // Ignore late notifications for a cancelled watch.
             let Some(number) = self.watchers.iter().position(owns_watch) else { continue };
             let watcher = &mut self.watchers[number];
-            let restarts = watcher.check_notification(notification, history).map_err(|reason| format!("watcher {number}: {reason}"))?;
+            let restarts = watcher
+                .check_notification(notification, history)
+                .map_err(|reason| format!("watcher {number}: {reason}"))?;
             if restarts {
                 watcher.cancel();
                 cluster.event_queue.schedule(cluster.now + RECONNECT_DELAY, Event::Watch(number));
@@ -237,7 +245,11 @@ mod tests {
         for (revisions, is_valid) in [(vec![3, 4, 5], true), (vec![4], false), (vec![3, 3], false), (vec![2], false)] {
             let range = Range::Key(Bytes::from_static(b"a"));
             let mut watcher = Watcher { range, next: Some(3), subscription: None };
-            assert_eq!(watcher.check_notification(notification(&revisions), &history()).is_ok(), is_valid, "{revisions:?}");
+            assert_eq!(
+                watcher.check_notification(notification(&revisions), &history()).is_ok(),
+                is_valid,
+                "{revisions:?}"
+            );
         }
     }
 
@@ -259,7 +271,11 @@ mod tests {
         history.record_compaction(4);
         for (compacted, is_valid) in [(4, true), (3, false), (5, false)] {
             let mut watcher = Watcher { range: Range::Key(Bytes::new()), next: Some(3), subscription: None };
-            assert_eq!(watcher.check_notification(Notification::Compacted(compacted), &history).is_ok(), is_valid, "{compacted}");
+            assert_eq!(
+                watcher.check_notification(Notification::Compacted(compacted), &history).is_ok(),
+                is_valid,
+                "{compacted}"
+            );
         }
     }
 }

@@ -5,13 +5,13 @@ mod scripts;
 
 use std::time::Duration;
 
-use crate::event_queue::Event;
 use crate::checks::{Checks, bounds};
 use crate::cluster::Cluster;
 use crate::environment::kernel;
 use crate::environment::network::Network;
+use crate::event_queue::Event;
+use crate::faults::disk_rollback::{DiskRollback, ROLLBACK_DELAY};
 use crate::faults::nemesis::Nemesis;
-use crate::faults::disk_rollback::{ROLLBACK_DELAY, DiskRollback};
 use crate::faults::snapshots::{self, SnapshotFaults};
 use crate::member::flags::Flags;
 use crate::member::process::ProcessExit;
@@ -116,7 +116,10 @@ impl World {
         self.notify_exits();
         while self.cluster.now < end {
             let members = self.cluster.members.values_mut().filter_map(Member::due).min();
-            let next = [members, self.cluster.network.next_arrival(), self.cluster.event_queue.next_time()].into_iter().flatten().min();
+            let next = [members, self.cluster.network.next_arrival(), self.cluster.event_queue.next_time()]
+                .into_iter()
+                .flatten()
+                .min();
             // If no event is pending, jump to `end`.
             self.cluster.now = next.unwrap_or(end).clamp(self.cluster.now, end);
             kernel::set_time(self.cluster.now);
@@ -259,8 +262,12 @@ impl World {
         let must_not_fail = self.cluster.members.get(&id).is_some_and(Member::must_not_fail);
         self.cluster.crash(id, Crash::Killed);
         match exit {
-            ProcessExit::Failed(reason) if must_not_fail => return Err(format!("it has failed on a working disk: {reason}")),
-            ProcessExit::Failed(_) => self.cluster.event_queue.schedule(self.cluster.now + RESTART_DELAY, Event::Restart(id)),
+            ProcessExit::Failed(reason) if must_not_fail => {
+                return Err(format!("it has failed on a working disk: {reason}"));
+            }
+            ProcessExit::Failed(_) => {
+                self.cluster.event_queue.schedule(self.cluster.now + RESTART_DELAY, Event::Restart(id))
+            }
             ProcessExit::DataLost(_) => self.cluster.restart(id)?,
             ProcessExit::OthersLost(reason) => return Err(reason),
             ProcessExit::Removed => {

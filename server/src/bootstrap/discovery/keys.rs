@@ -1,7 +1,8 @@
-//! v3 discovery (`--discovery-endpoints`): the initial members find each other through keys in another, running cluster.
+//! v3 discovery (`--discovery-endpoints`): the initial members find each other through keys in another, running
+//! cluster.
 //!
-//! All keys begin with `/_etcd/registry/TOKEN`. The user has stored the number of members at `_config/size`. Each member stores
-//! `name=url` at `members/ID`. The members that registered first form the cluster.
+//! All keys begin with `/_etcd/registry/TOKEN`. The user has stored the number of members at `_config/size`. Each
+//! member stores `name=url` at `members/ID`. The members that registered first form the cluster.
 
 use quorate_config::DiscoveryV3;
 use quorate_format::secret;
@@ -45,8 +46,8 @@ impl From<Status> for Error {
     }
 }
 
-/// Registers this member and waits for the others. Returns the members in `--initial-cluster` format. `own` is `name=url`
-/// of this member.
+/// Registers this member and waits for the others. Returns the members in `--initial-cluster` format. `own` is
+/// `name=url` of this member.
 pub async fn join(discovery: &DiscoveryV3, member_id: u64, own: &str) -> Result<String, Error> {
     let channels = connect(discovery)?;
     let mut backoff = DiscoveryBackoff::default();
@@ -118,7 +119,10 @@ impl<'a> Registry<'a> {
         let members: Vec<Registration> = reply
             .kvs
             .into_iter()
-            .map(|pair| Registration { key: pair.key.to_vec(), value: String::from_utf8_lossy(&pair.value).into_owned() })
+            .map(|pair| Registration {
+                key: pair.key.to_vec(),
+                value: String::from_utf8_lossy(&pair.value).into_owned(),
+            })
             .collect();
         let is_own = |member: &Registration| member.key == self.own_key.as_bytes();
         match members.len() >= size && !members.iter().take(size).any(is_own) {

@@ -16,7 +16,7 @@ use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
 
 use super::DiscoveryBackoff;
-use super::protocol::{EXISTS, Failure, NOT_FOUND, Node, Reply, RegistrationState, evaluate};
+use super::protocol::{EXISTS, Failure, NOT_FOUND, Node, RegistrationState, Reply, evaluate};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
@@ -31,8 +31,8 @@ const INDEX_HEADER: &str = "x-etcd-index";
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(
-        "discovery: size key not found: {0}/_config/size doesn't exist; create a new URL with the discovery service, and use it \
-         unchanged as --discovery of all members"
+        "discovery: size key not found: {0}/_config/size doesn't exist; create a new URL with the discovery service, \
+         and use it unchanged as --discovery of all members"
     )]
     SizeNotFound(String),
     #[error("discovery: size key is bad: {url}/_config/size is {value:?}, but must be a number above 0")]
@@ -56,8 +56,8 @@ pub enum Error {
     Unavailable { url: String, reason: String },
 }
 
-/// Registers this member and waits for the others. Returns the members in `--initial-cluster` format. `own` is `name=url` of
-/// this member.
+/// Registers this member and waits for the others. Returns the members in `--initial-cluster` format. `own` is
+/// `name=url` of this member.
 pub async fn join(discovery: &DiscoveryV2, member_id: u64, own: &str) -> Result<String, Error> {
     let service = Service::new(discovery)?;
     let id = format!("{member_id:x}");
@@ -119,8 +119,8 @@ impl<'a> Service<'a> {
         }
     }
 
-    /// Returns the list of members if it is complete, and `None` if more are needed. Returns an error if it is complete without this
-    /// member.
+    /// Returns the list of members if it is complete, and `None` if more are needed. Returns an error if it is complete
+    /// without this member.
     fn initial_cluster(&self, nodes: Vec<Node>, size: usize, id: &str) -> Result<Option<String>, Error> {
         match evaluate(nodes, size, id) {
             RegistrationState::Complete(list) => Ok(Some(list)),
@@ -172,7 +172,9 @@ impl<'a> Service<'a> {
         let path = format!("?wait=true&waitIndex={index}&recursive=true");
         // Whatever the result, the caller reads the list again, which also detects an outage. Errors are ignored here,
         // because proxies may interrupt long polls.
-        if let Ok(Err(Error::Unavailable { .. })) = tokio::time::timeout(LONG_POLL_TIMEOUT, self.call(Method::GET, &path, None)).await {
+        if let Ok(Err(Error::Unavailable { .. })) =
+            tokio::time::timeout(LONG_POLL_TIMEOUT, self.call(Method::GET, &path, None)).await
+        {
             tokio::time::sleep(LONG_POLL_RETRY_DELAY).await;
         }
     }
@@ -199,8 +201,11 @@ impl<'a> Service<'a> {
     ) -> Result<(Result<Reply, Failure>, u64), Error> {
         let response = self.send(method, path, form).await?;
         let status = response.status();
-        let index =
-            response.headers().get(INDEX_HEADER).and_then(|index| index.to_str().ok()?.parse().ok()).unwrap_or_default();
+        let index = response
+            .headers()
+            .get(INDEX_HEADER)
+            .and_then(|index| index.to_str().ok()?.parse().ok())
+            .unwrap_or_default();
         let is_long_poll = path.contains("wait=true");
         let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect();
         let body = if is_long_poll { Ok(body.await) } else { tokio::time::timeout(RESPONSE_TIMEOUT, body).await };

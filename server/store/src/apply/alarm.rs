@@ -8,8 +8,8 @@ use quorate_proto::served::etcdserverpb::{self as pb, alarm_request::AlarmAction
 use super::{execution::Execution, header};
 use crate::{alarm::row_key, backend::Family};
 
-/// Raises, clears or lists alarms. As in etcd, the response to raising an alarm contains it even if it was already raised.
-/// The response to clearing an alarm is empty if it wasn't raised.
+/// Raises, clears or lists alarms. As in etcd, the response to raising an alarm contains it even if it was already
+/// raised. The response to clearing an alarm is empty if it wasn't raised.
 pub(super) fn alarm(exec: &mut Execution<'_>, request: &pb::AlarmRequest) -> pb::AlarmResponse {
     let member = pb::AlarmMember { member_id: request.member_id, alarm: request.alarm };
     let alarms = match request.action() {

@@ -11,7 +11,7 @@ use quorate_proto::served::etcdserverpb as pb;
 
 use super::execution::Execution;
 use crate::{
-    auth::{ROOT, AuthError, AuthStore, is_grantable, row},
+    auth::{AuthError, AuthStore, ROOT, is_grantable, row},
     backend::Family,
 };
 
@@ -42,7 +42,10 @@ pub(super) fn disable(exec: &mut Execution<'_>) {
 }
 
 /// Returns a new token for the user. The password was already checked before the request was proposed.
-pub(super) fn authenticate(exec: &Execution<'_>, request: &pb::InternalAuthenticateRequest) -> Result<String, AuthError> {
+pub(super) fn authenticate(
+    exec: &Execution<'_>,
+    request: &pb::InternalAuthenticateRequest,
+) -> Result<String, AuthError> {
     if !exec.state.auth.enabled {
         return Err(AuthError::NotEnabled);
     }
@@ -253,7 +256,12 @@ fn put_role(exec: &mut Execution<'_>, role: Role) {
 
 fn set_enabled(exec: &mut Execution<'_>, enabled: bool) {
     auth_mut(exec).enabled = enabled;
-    exec.write_row(Family::Auth, Bytes::from_static(row::ENABLED.as_bytes()), Some(vec![u8::from(enabled)].into()), None);
+    exec.write_row(
+        Family::Auth,
+        Bytes::from_static(row::ENABLED.as_bytes()),
+        Some(vec![u8::from(enabled)].into()),
+        None,
+    );
 }
 
 /// Increments the auth revision and rebuilds the permission cache. Requests authenticated at an older auth revision are

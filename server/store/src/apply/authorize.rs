@@ -4,11 +4,15 @@ use bytes::Bytes;
 use quorate_proto::served::etcdserverpb as pb;
 
 use super::execution::Execution;
-use crate::auth::{Caller, AuthError};
+use crate::auth::{AuthError, Caller};
 
 /// Returns an error if `caller` may not make this request. Requests that members propose by themselves (versions,
 /// attributes, lease checkpoints, alarms) have no caller and are always allowed.
-pub(super) fn authorize(exec: &Execution<'_>, caller: &Caller, request: &pb::InternalRaftRequest) -> Result<(), AuthError> {
+pub(super) fn authorize(
+    exec: &Execution<'_>,
+    caller: &Caller,
+    request: &pb::InternalRaftRequest,
+) -> Result<(), AuthError> {
     let auth_store = &*exec.state.auth;
     if !auth_store.enabled() {
         return Ok(());

@@ -2,7 +2,7 @@
 
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::{Response, alarm, auth, cluster, compaction, execution::Execution, kv, lease, authorize::authorize, txn};
+use super::{Response, alarm, auth, authorize::authorize, cluster, compaction, execution::Execution, kv, lease, txn};
 use crate::{
     auth::Caller,
     error::{Error, RequestError},
@@ -144,7 +144,8 @@ fn check_alarms(exec: &Execution<'_>, request: &pb::InternalRaftRequest) -> Resu
     if uses_keys && alarms.has(pb::AlarmType::Corrupt) {
         return Err(RequestError::Corrupt);
     }
-    let grows = request.put.is_some() || request.lease_grant.is_some() || request.txn.as_ref().is_some_and(txn::contains_put);
+    let grows =
+        request.put.is_some() || request.lease_grant.is_some() || request.txn.as_ref().is_some_and(txn::contains_put);
     if grows && alarms.has(pb::AlarmType::Nospace) {
         return Err(RequestError::NoSpace);
     }

@@ -11,7 +11,7 @@ use crate::integrity::checksums;
 use crate::kv::index::Version;
 use crate::kv::revision::Revision;
 use crate::kv::row::{KeyValueRef, RowKey, key_range};
-use crate::kv::{Selection, ReadSource};
+use crate::kv::{ReadSource, Selection};
 use crate::observer::OpCounts;
 use crate::size::row_bytes;
 use crate::state::State;
@@ -45,7 +45,8 @@ impl<'a> Execution<'a> {
         }
     }
 
-    /// Returns the revision for the header of a response. If the current entry has written something, this is the new revision.
+    /// Returns the revision for the header of a response. If the current entry has written something, this is the new
+    /// revision.
     pub(super) fn revision(&self) -> i64 {
         self.state.revision + i64::from(!self.events.is_empty())
     }
@@ -117,8 +118,8 @@ impl<'a> Execution<'a> {
         self.state.index.get(key, last).map(|version| version.modified)
     }
 
-    /// Writes a row of a column family other than [`Family::Key`], or deletes it if `value` is `None`. `old_bytes` is the
-    /// length of the row's previous value, if it had one.
+    /// Writes a row of a column family other than [`Family::Key`], or deletes it if `value` is `None`. `old_bytes` is
+    /// the length of the row's previous value, if it had one.
     pub(super) fn write_row(&mut self, family: Family, key: Bytes, value: Option<Bytes>, old_bytes: Option<usize>) {
         let old = old_bytes.map_or(0, |old| row_bytes(family, key.len(), old));
         let new = value.as_ref().map_or(0, |value| row_bytes(family, key.len(), value.len()));

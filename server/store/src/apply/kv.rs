@@ -6,7 +6,7 @@ use quorate_proto::served::etcdserverpb as pb;
 use super::{execution::Execution, header};
 use crate::{
     error::{Error, RequestError},
-    kv::{Selection, ReadSource, row::KeyValueRef},
+    kv::{ReadSource, Selection, row::KeyValueRef},
 };
 
 pub(super) fn put(exec: &mut Execution<'_>, request: &pb::PutRequest) -> Result<pb::PutResponse, Error> {
@@ -63,8 +63,11 @@ pub(super) fn delete_range(
     let prev_kvs;
     let deleted;
     if request.range_end.is_empty() {
-        prev_kvs =
-            if request.prev_kv { exec.current(&request.key)?.map(Into::into).into_iter().collect() } else { Vec::new() };
+        prev_kvs = if request.prev_kv {
+            exec.current(&request.key)?.map(Into::into).into_iter().collect()
+        } else {
+            Vec::new()
+        };
         deleted = i64::from(exec.delete_key(&request.key));
     } else {
         let range = pb::RangeRequest {

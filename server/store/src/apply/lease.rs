@@ -10,7 +10,10 @@ use crate::{
 };
 
 /// Grants a lease. The member that proposed the request has already chosen the ID and raised a TTL below the minimum.
-pub(super) fn grant(exec: &mut Execution<'_>, request: &pb::LeaseGrantRequest) -> Result<pb::LeaseGrantResponse, Error> {
+pub(super) fn grant(
+    exec: &mut Execution<'_>,
+    request: &pb::LeaseGrantRequest,
+) -> Result<pb::LeaseGrantResponse, Error> {
     let &pb::LeaseGrantRequest { id, ttl } = request;
     if id == 0 {
         return Err(RequestError::LeaseNotFound.into());
@@ -48,7 +51,10 @@ pub(super) fn revoke(
 }
 
 /// Records the remaining TTLs of leases. Ignores leases that were revoked after the request was proposed.
-pub(super) fn checkpoint(exec: &mut Execution<'_>, request: &pb::LeaseCheckpointRequest) -> pb::LeaseCheckpointResponse {
+pub(super) fn checkpoint(
+    exec: &mut Execution<'_>,
+    request: &pb::LeaseCheckpointRequest,
+) -> pb::LeaseCheckpointResponse {
     for &pb::LeaseCheckpoint { id, remaining_ttl } in &request.checkpoints {
         let old = exec.state.leases.row(id).map(|(_, row)| row.len());
         if exec.state.leases.checkpoint(id, remaining_ttl).is_some() {

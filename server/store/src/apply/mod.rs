@@ -1,17 +1,18 @@
-//! Applies committed log entries: turns them into rows, watch events and responses. Every write to keys passes through this module.
+//! Applies committed log entries: turns them into rows, watch events and responses. Every write to keys passes through
+//! this module.
 //!
 //! The results depend only on the entries. Each request is checked before it changes anything, so a rejected request
 //! leaves the data unchanged. Later errors can only come from the storage, and the process must then stop.
 
 mod alarm;
 mod auth;
+mod authorize;
 mod cluster;
 mod compaction;
 mod dispatch;
 mod execution;
 mod kv;
 mod lease;
-mod authorize;
 mod txn;
 mod writer;
 

@@ -68,7 +68,7 @@ impl Writer {
             outcomes.push(match payload {
                 Payload::Blank => Ok(Response::Empty),
                 Payload::Request(request) => {
-                    let (operation, started) = (Operation::of(&request), Instant::now());
+                    let (operation, started) = (Operation::from_request(&request), Instant::now());
                     let outcome = execute(&mut execution, operation, *request)?;
                     let (success, took) = (is_success(&outcome), started.elapsed());
                     self.shared.notify(|observer| observer.on_request(operation, success, took));

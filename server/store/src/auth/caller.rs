@@ -4,8 +4,8 @@ use bytes::Bytes;
 use quorate_proto::served::etcdserverpb::{self as pb, request_op::Request as Op};
 
 use super::error::AuthError;
-use super::store::AuthStore;
 use super::permissions::Permissions;
+use super::store::AuthStore;
 
 /// The user that makes a request. The name is empty if the request has no credentials.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -21,7 +21,8 @@ impl Caller {
         Self { name: username, revision: auth_revision }
     }
 
-    /// Checks that the request has credentials. As in etcd, the name in a client certificate needn't be that of an existing user.
+    /// Checks that the request has credentials. As in etcd, the name in a client certificate needn't be that of an
+    /// existing user.
     pub fn check_authenticated(&self, auth_store: &AuthStore) -> Result<(), AuthError> {
         if auth_store.enabled() && self.revision == 0 { Err(AuthError::UserEmpty) } else { Ok(()) }
     }

@@ -3,14 +3,14 @@
 
 mod caller;
 mod error;
-mod store;
 mod permissions;
+mod store;
 mod tokens;
 
 pub use caller::Caller;
 pub use error::AuthError;
-pub use store::{ROOT, AuthStore};
+pub use store::{AuthStore, ROOT};
 pub use tokens::Tokens;
 
-pub(crate) use store::row;
 pub(crate) use permissions::is_grantable;
+pub(crate) use store::row;

@@ -9,13 +9,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{Backend, Batch, Error, Family, RowKey, View, RowVisitor};
+use super::{Backend, Batch, Error, Family, RowKey, RowVisitor, View};
 use crate::integrity::corruption::CorruptionTracker;
 
 /// A value of `None` simulates a corrupt row.
 type Rows = BTreeMap<(Family, Bytes), Option<Bytes>>;
 
-/// A backend without files. All clones share the same rows. [`MemoryBackend::crash`] returns the rows that a crash would leave.
+/// A backend without files. All clones share the same rows. [`MemoryBackend::crash`] returns the rows that a crash
+/// would leave.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryBackend {
     state: Arc<Mutex<State>>,

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::{Bytes, BytesMut};
 use quorate_machine::background::YieldTimer;
 use quorate_machine::disk::{Disk, RealDisk};
-use quorate_machine::full_disk::{DiskFullGate, SST_COMPACTION_BYTES, DiskSpace};
+use quorate_machine::full_disk::{DiskFullGate, DiskSpace, SST_COMPACTION_BYTES};
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::properties::PropName;
 use rocksdb::{
@@ -22,20 +22,20 @@ use rocksdb::{
     WriteOptions,
 };
 
-use super::{Backend, Batch, Engine, Error, Family, RowKey, View, RowVisitor};
+use super::{Backend, Batch, Engine, Error, Family, RowKey, RowVisitor, View};
 use crate::integrity::corruption::CorruptionTracker;
 use crate::options::Options;
 use crate::state::meta;
 
-/// Size of a memtable of the column families other than [`Family::Key`]. They contain little data, but the applied position is
-/// written with every batch, and a full memtable causes a flush of all column families. This size is enough for about 80,000
-/// batches. The memory is allocated only as the memtable fills.
+/// Size of a memtable of the column families other than [`Family::Key`]. They contain little data, but the applied
+/// position is written with every batch, and a full memtable causes a flush of all column families. This size is enough
+/// for about 80,000 batches. The memory is allocated only as the memtable fills.
 const SMALL_WRITE_BUFFER_BYTES: usize = 16 << 20;
 /// Arena block size of the memtables. RocksDB rarely makes other allocations this large, so the allocator can
 /// special-case them.
 pub const MEMTABLE_BLOCK_BYTES: usize = 2 << 20;
-/// Uncompressed size of a block in an SST file. The rows of a key range are scattered over the history, so a read usually
-/// needs only one row of a block. Larger blocks would take more time to decompress and more space in the cache.
+/// Uncompressed size of a block in an SST file. The rows of a key range are scattered over the history, so a read
+/// usually needs only one row of a block. Larger blocks would take more time to decompress and more space in the cache.
 const BLOCK_BYTES: usize = 4 << 10;
 /// An estimated entry charge of 0 makes HyperClockCache grow its hash table on demand, instead of allocating 2 MiB up
 /// front.
@@ -50,7 +50,8 @@ const ROWS_PER_YIELD_CHECK: usize = 64;
 const MAX_ARENA_CHUNK_BYTES: usize = 64 << 10;
 /// Buffer space per row in a read of few rows.
 const ESTIMATED_ROW_BYTES: usize = 512;
-/// Maximum number of rows in a read that adds blocks to the cache. Larger reads would evict the blocks that other reads need.
+/// Maximum number of rows in a read that adds blocks to the cache. Larger reads would evict the blocks that other reads
+/// need.
 const MAX_CACHED_READ_ROWS: usize = 8192;
 /// Number of L0 files at which writes stall.
 const LEVEL_ZERO_FILES_MAX: i32 = 36;
@@ -81,12 +82,13 @@ impl Engine for RocksEngine {
 
 /// A RocksDB database.
 pub struct RocksBackend {
-    // Must be declared before `discard`, so that the database is closed before its directory is deleted. Rust drops fields
-    // in this order.
+    // Must be declared before `discard`, so that the database is closed before its directory is deleted. Rust drops
+    // fields in this order.
     db: DB,
     write: WriteOptions,
     discard: DeleteOnDrop,
-    /// A random ID, chosen each time that the database is opened. While it is open, RocksDB never reuses the name of an SST file.
+    /// A random ID, chosen each time that the database is opened. While it is open, RocksDB never reuses the name of an
+    /// SST file.
     source: u64,
     corruption: CorruptionTracker,
     disk_full_gate: DiskFullGate,
@@ -163,8 +165,8 @@ impl RocksBackend {
         })
     }
 
-    /// Ingests SST files from [`write_sst_file`] by moving them, so they must be on the database's file system. Their key
-    /// ranges must not overlap, and must come after all stored rows.
+    /// Ingests SST files from [`write_sst_file`] by moving them, so they must be on the database's file system. Their
+    /// key ranges must not overlap, and must come after all stored rows.
     pub(crate) fn ingest_sst_files(&self, sst_files: Vec<PathBuf>) -> Result<(), Error> {
         if sst_files.is_empty() {
             return Ok(());
@@ -353,7 +355,10 @@ struct RowArena {
 
 impl RowArena {
     fn for_rows(rows: usize) -> Self {
-        Self { chunk: BytesMut::new(), chunk_bytes: rows.saturating_mul(ESTIMATED_ROW_BYTES).min(MAX_ARENA_CHUNK_BYTES) }
+        Self {
+            chunk: BytesMut::new(),
+            chunk_bytes: rows.saturating_mul(ESTIMATED_ROW_BYTES).min(MAX_ARENA_CHUNK_BYTES),
+        }
     }
 
     fn copy(&mut self, row: &[u8]) -> Bytes {
@@ -531,8 +536,8 @@ fn family_settings(family: Family, options: &Options, cache: &Cache) -> rocksdb:
     // One memtable receives writes while two others are flushed. With a higher limit, RocksDB would slow writers down
     // before it stops them.
     settings.set_max_write_buffer_number(3);
-    // Disable write slowdowns and keep only full stalls. `wait_writable` absorbs a stall outside the state lock, whereas a
-    // slowed write would block readers.
+    // Disable write slowdowns and keep only full stalls. `wait_writable` absorbs a stall outside the state lock,
+    // whereas a slowed write would block readers.
     settings.set_level_zero_slowdown_writes_trigger(LEVEL_ZERO_FILES_MAX);
     settings.set_level_zero_stop_writes_trigger(LEVEL_ZERO_FILES_MAX);
     settings.set_soft_pending_compaction_bytes_limit(0);

@@ -49,7 +49,8 @@ pub(crate) fn hash_rows(rows: &[(RowKey, Bytes)]) -> u64 {
 impl Checksums {
     /// Reads the stored checksum. Ignores a checksum that doesn't belong to the last applied entry.
     pub(crate) fn restore(view: &(impl View + ?Sized), applied: u64) -> Result<Self, Error> {
-        let stored = view.get(Family::Meta, meta::CHECKSUM.as_bytes())?.map(|row| meta::decode_checksum(&row)).transpose()?;
+        let stored =
+            view.get(Family::Meta, meta::CHECKSUM.as_bytes())?.map(|row| meta::decode_checksum(&row)).transpose()?;
         let known = stored.filter(|stored| stored.index == applied);
         let Checksum { index, lineage, value } = known.unwrap_or(Checksum {
             index: applied,
@@ -74,7 +75,8 @@ impl Checksums {
         Checksum { index: self.index, lineage: self.lineage, value: self.recent.back().copied().unwrap_or_default() }
     }
 
-    /// Returns the checksum after the entry at `index`. `None` if the entry isn't applied yet, or if its checksum was dropped.
+    /// Returns the checksum after the entry at `index`. `None` if the entry isn't applied yet, or if its checksum was
+    /// dropped.
     fn at(&self, index: u64) -> Option<Checksum> {
         let back = usize::try_from(self.index.checked_sub(index)?).ok()?;
         let offset = self.recent.len().checked_sub(back + 1)?;
@@ -98,7 +100,8 @@ impl Checksums {
         self.lineage != NO_LINEAGE
     }
 
-    /// Starts a new lineage, so that the other members adopt this member's checksum. No other member may use the same `lineage`.
+    /// Starts a new lineage, so that the other members adopt this member's checksum. No other member may use the same
+    /// `lineage`.
     pub fn start_lineage(&mut self, lineage: u64) {
         self.lineage = lineage.max(FIRST_LINEAGE + 1);
     }

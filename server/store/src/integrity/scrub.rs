@@ -45,8 +45,8 @@ impl Store {
         Ok(Scrub { store: self.clone(), checkpoint, dir: dir.to_owned(), families_done: 0, from: Vec::new() })
     }
 
-    /// Checks that all rows can be read from disk, in the same way as a member that receives a snapshot. Records corruption
-    /// that it finds. `dir` must not exist. It holds a temporary copy of the store.
+    /// Checks that all rows can be read from disk, in the same way as a member that receives a snapshot. Records
+    /// corruption that it finds. `dir` must not exist. It holds a temporary copy of the store.
     pub fn verify(&self, dir: &Path) -> Result<(), Error> {
         let read = self.checkpoint(dir).and_then(|_| self.prepare(dir)).map(drop);
         self.disk().remove_dir_all(dir).map_err(Error::file(dir))?;

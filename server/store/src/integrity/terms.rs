@@ -16,7 +16,8 @@ const MAX_RETAINED: usize = 4096;
 pub struct TermHistory(Vec<Position>);
 
 impl TermHistory {
-    /// Reads the stored terms. Ignores them if an older release, which doesn't update them, has applied entries of a later term.
+    /// Reads the stored terms. Ignores them if an older release, which doesn't update them, has applied entries of a
+    /// later term.
     pub(crate) fn restore(view: &(impl View + ?Sized), applied: Position) -> Result<Self, Error> {
         let stored = view.get(Family::Meta, meta::TERMS.as_bytes())?.map(|row| Self::decode(&row)).transpose()?;
         let is_current = |terms: &Self| terms.0.last().is_some_and(|last| last.term == applied.term);

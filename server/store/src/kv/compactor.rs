@@ -28,7 +28,8 @@ use crate::{
 /// Maximum number of rows in one step. Clients' reads and writes wait while a step changes the index or the backend.
 const STEP_ROWS: usize = 64;
 
-/// The thread that removes rows. Dropping this waits for the current step. The remaining rows are removed after the next startup.
+/// The thread that removes rows. Dropping this waits for the current step. The remaining rows are removed after the
+/// next startup.
 pub struct Compactor(Worker);
 
 impl Compactor {
@@ -79,7 +80,9 @@ impl CompactionLoop {
             // Spread the batch's pause over its steps. Without a pause after each step, this thread would reacquire the
             // locks and starve clients.
             let steps = self.shared.options.compaction_batch_rows.div_ceil(STEP_ROWS).max(1);
-            return Ok(NextStep::Pause(self.shared.options.compaction_pause / u32::try_from(steps).unwrap_or(u32::MAX)));
+            return Ok(NextStep::Pause(
+                self.shared.options.compaction_pause / u32::try_from(steps).unwrap_or(u32::MAX),
+            ));
         }
         self.shared.notify(|observer| observer.on_compaction_done(started.elapsed()));
         let size = self.shared.size();
@@ -161,9 +164,9 @@ impl CompactionJob {
         let backend = state.backend.clone();
         let target = next.unwrap_or(state.compacted);
         let span = match state.compacted_before.filter(|_| target == state.compacted) {
-            Some(previous) => {
-                Some(SpanChecksum::find(&*backend, target, previous)?.unwrap_or_else(|| SpanChecksum::new(target, previous)))
-            }
+            Some(previous) => Some(
+                SpanChecksum::find(&*backend, target, previous)?.unwrap_or_else(|| SpanChecksum::new(target, previous)),
+            ),
             None => None,
         };
         Ok(Some(Self {
@@ -180,7 +183,8 @@ impl CompactionJob {
         }))
     }
 
-    /// Returns the rows for the next step, and whether they are the last ones. Scans a batch of `limit` rows if no rows are pending.
+    /// Returns the rows for the next step, and whether they are the last ones. Scans a batch of `limit` rows if no rows
+    /// are pending.
     fn next_rows(&mut self, limit: usize) -> Result<(Vec<ScannedRow>, bool), Error> {
         if self.pending.is_empty() {
             self.pending = self.scan(limit)?.into();
@@ -246,7 +250,8 @@ impl CompactionJob {
                     superseded.push(RowKey::put(dropped));
                 }
             });
-            // As in etcd, a tombstone at the compact revision stays, so that a watcher that starts there gets the deletion.
+            // As in etcd, a tombstone at the compact revision stays, so that a watcher that starts there gets the
+            // deletion.
             let tombstone_at_target = row.is_tombstone() && revision.main == self.target;
             if !tombstone_at_target && !state.index.keeps(key, revision, self.target) {
                 rows.push(*row);
@@ -273,7 +278,8 @@ impl CompactionJob {
         })
     }
 
-    /// Publishes the store's new size, and whether the job is finished. Returns false if a snapshot has replaced the store.
+    /// Publishes the store's new size, and whether the job is finished. Returns false if a snapshot has replaced the
+    /// store.
     fn publish(&self, shared: &Shared, removed_bytes: i64, last: bool) -> bool {
         let mut state = shared.write();
         if state.generation != self.generation {

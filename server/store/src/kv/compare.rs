@@ -7,7 +7,7 @@ use quorate_proto::served::etcdserverpb::{
     compare::{CompareResult, CompareTarget, TargetUnion},
 };
 
-use super::{Selection, ReadSource, index::Version, row::KeyValueRef};
+use super::{ReadSource, Selection, index::Version, row::KeyValueRef};
 use crate::error::Error;
 
 /// Number of rows that are read at a time.
@@ -49,7 +49,8 @@ fn evaluate_on_rows(source: &impl ReadSource, compare: &pb::Compare, versions: &
     for versions in versions.chunks(CHUNK_ROWS) {
         let revisions: Vec<_> = versions.iter().map(|version| version.modified).collect();
         for row in source.rows(&revisions)? {
-            let pair = KeyValueRef::parse(&row).ok_or_else(|| Error::Corrupt("a key's row cannot be read".to_owned()))?;
+            let pair =
+                KeyValueRef::parse(&row).ok_or_else(|| Error::Corrupt("a key's row cannot be read".to_owned()))?;
             let ordering = match (target, &compare.target_union) {
                 (Some(CompareTarget::Value), Some(TargetUnion::Value(value))) => pair.value.cmp(value),
                 (Some(CompareTarget::Value), _) => pair.value.cmp(&[]),

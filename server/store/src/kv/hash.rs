@@ -54,8 +54,8 @@ pub(crate) fn hash_kv(shared: &Shared, revision: i64) -> Result<HashKv, Error> {
     }
 }
 
-/// Calculates the hash once. Fails if a compaction passes `revision` in the meantime. `hold_lock` prevents this: it locks
-/// the state, so that writers have to wait.
+/// Calculates the hash once. Fails if a compaction passes `revision` in the meantime. `hold_lock` prevents this: it
+/// locks the state, so that writers have to wait.
 fn try_hash_kv(shared: &Shared, revision: i64, hold_lock: bool) -> Result<HashKv, Error> {
     let state = shared.read();
     let (now, compacted, generation) = (state.revision, state.compacted, state.generation);

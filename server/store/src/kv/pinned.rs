@@ -7,7 +7,7 @@ use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::{Selection, ReadSource, index::Version, range_response, revision::Revision, row::RowKey};
+use super::{ReadSource, Selection, index::Version, range_response, revision::Revision, row::RowKey};
 use crate::{
     backend::View,
     error::{Error, RequestError},
@@ -49,7 +49,8 @@ pub(crate) fn read<T>(shared: &Shared, work: impl Fn(&PinnedRead<'_>) -> Result<
     loop {
         let state = shared.read();
         let backend = state.backend.clone();
-        // Take the snapshot before the state is unlocked. It then has every row to which the index refers at this revision.
+        // Take the snapshot before the state is unlocked. It then has every row to which the index refers at this
+        // revision.
         let _held = OpenReadGuard::new(shared);
         let snapshot = backend.snapshot();
         let (revision, compacted, generation) = (state.revision, state.compacted, state.generation);
@@ -96,13 +97,14 @@ pub(crate) struct PinnedRead<'a> {
     revision: i64,
     compacted: i64,
     generation: u64,
-    /// Whether the read must be retried, because a compaction has passed its revision or a snapshot has replaced the store.
+    /// Whether the read must be retried, because a compaction has passed its revision or a snapshot has replaced the
+    /// store.
     is_stale: Cell<bool>,
 }
 
 impl PinnedRead<'_> {
-    /// Calls `lookup` with the locked state and the revision to read, which is `at` or else the pinned one. `lookup` gets
-    /// `None` if this is the newest revision.
+    /// Calls `lookup` with the locked state and the revision to read, which is `at` or else the pinned one. `lookup`
+    /// gets `None` if this is the newest revision.
     fn search<T>(&self, at: Option<i64>, lookup: impl FnOnce(&State, Option<i64>) -> T) -> Result<T, Error> {
         let guard;
         let state = match self.held {

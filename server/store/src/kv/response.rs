@@ -11,7 +11,7 @@ use quorate_proto::{
     },
 };
 
-use super::{Selection, ReadSource, row::KeyValueRef, selection::SelectedVersion};
+use super::{ReadSource, Selection, row::KeyValueRef, selection::SelectedVersion};
 use crate::{
     apply::header,
     error::{Error, RequestError},
@@ -51,7 +51,8 @@ pub(crate) fn range_response(source: &impl ReadSource, request: &pb::RangeReques
         response.more = true;
     }
     response.kvs = match (request.keys_only, by_value) {
-        // As in etcd since release 3.7, this response comes from the index alone. The lease isn't in the index and stays 0.
+        // As in etcd since release 3.7, this response comes from the index alone. The lease isn't in the index and
+        // stays 0.
         (true, false) => found.iter().map(key_only).collect(),
         (true, true) => rows.iter().map(without_value).collect::<Result<_, _>>()?,
         (false, true) => rows.into_iter().map(EncodedKeyValue::from).collect(),
@@ -65,7 +66,8 @@ pub(crate) fn range_response(source: &impl ReadSource, request: &pb::RangeReques
 
 /// Sorts by the requested field. Keys with equal fields stay in key order.
 fn sort(found: &mut [SelectedVersion], request: &pb::RangeRequest) {
-    let by = |field: fn(&SelectedVersion) -> i64| move |a: &SelectedVersion, b: &SelectedVersion| field(a).cmp(&field(b));
+    let by =
+        |field: fn(&SelectedVersion) -> i64| move |a: &SelectedVersion, b: &SelectedVersion| field(a).cmp(&field(b));
     match request.sort_target() {
         SortTarget::Key | SortTarget::Value => {}
         SortTarget::Version => sort_by(found, request.sort_order(), by(|found| found.version.version)),
@@ -82,7 +84,11 @@ fn sort_by<T>(items: &mut [T], order: SortOrder, by: impl Fn(&T, &T) -> Ordering
     }
 }
 
-fn rows_sorted_by_value(source: &impl ReadSource, found: &[SelectedVersion], order: SortOrder) -> Result<Vec<Bytes>, Error> {
+fn rows_sorted_by_value(
+    source: &impl ReadSource,
+    found: &[SelectedVersion],
+    order: SortOrder,
+) -> Result<Vec<Bytes>, Error> {
     let revisions: Vec<_> = found.iter().map(|found| found.version.modified).collect();
     let mut rows = Vec::with_capacity(found.len());
     for row in source.rows(&revisions)? {

@@ -42,7 +42,8 @@ impl RowKey {
         &self.bytes[..usize::from(self.length)]
     }
 
-    /// Returns a key that is sorted before all rows of the main revision `main`, and after all rows of earlier revisions.
+    /// Returns a key that is sorted before all rows of the main revision `main`, and after all rows of earlier
+    /// revisions.
     pub fn bound(main: i64) -> [u8; 8] {
         main.to_be_bytes()
     }

@@ -1,4 +1,5 @@
-//! The data that ranges and transactions read: the unfinished batch of the writer, the locked state, or a pinned revision.
+//! The data that ranges and transactions read: the unfinished batch of the writer, the locked state, or a pinned
+//! revision.
 
 use bytes::Bytes;
 
@@ -27,7 +28,8 @@ pub(crate) fn check_revision(source: &impl ReadSource, revision: i64) -> Result<
     match revision {
         0 => Ok(()),
         _ if revision > source.revision() => Err(RequestError::FutureRevision),
-        // As in etcd, a negative revision doesn't mean the current one here, unlike in a range request outside of a transaction.
+        // As in etcd, a negative revision doesn't mean the current one here, unlike in a range request outside of a
+        // transaction.
         _ if revision < source.compacted() => Err(RequestError::Compacted),
         _ => Ok(()),
     }

@@ -12,7 +12,8 @@ use crate::{
 /// The checksum of all rows between two compactions, as far as the compactor has scanned them.
 ///
 /// With it, the hash at the revision of a compaction stays the same as before the compaction. The checksum is written
-/// together with each removal of rows. So it covers all rows that are gone, even after a crash or for a concurrent reader.
+/// together with each removal of rows. So it covers all rows that are gone, even after a crash or for a concurrent
+/// reader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpanChecksum {
     /// The revision of the compaction that removes the rows.

@@ -30,7 +30,8 @@ impl TxnPathIter<'_> {
     }
 }
 
-/// Evaluates all compares before any operation is executed, including those of nested transactions in the taken branches.
+/// Evaluates all compares before any operation is executed, including those of nested transactions in the taken
+/// branches.
 pub(crate) fn txn_path(source: &impl ReadSource, request: &pb::TxnRequest) -> Result<TxnPath, Error> {
     let mut path = TxnPath(Vec::new());
     extend_path(source, request, &mut path)?;

@@ -19,7 +19,9 @@ pub(super) fn find(rows: &Path, error: &Error) -> Result<Option<BitFlip>, Error>
         Error::Corrupt(message) => message,
         _ => return Ok(None),
     };
-    let Some(ChecksumMismatch { sst_file, offset, bytes, stored }) = ChecksumMismatch::parse(message) else { return Ok(None) };
+    let Some(ChecksumMismatch { sst_file, offset, bytes, stored }) = ChecksumMismatch::parse(message) else {
+        return Ok(None);
+    };
     let Some(path) = sst_file.file_name().map(|name| rows.join(name)) else { return Ok(None) };
     let mut block = vec![0; bytes + TRAILER_BYTES];
     File::open(&path).and_then(|file| file.read_exact_at(&mut block, offset)).map_err(Error::file(&path))?;
@@ -102,7 +104,8 @@ mod tests {
     fn parses_block_location_from_rocksdb_error() {
         let message = "Corruption: block checksum mismatch: stored(context removed) = 7, computed = 8, type = 4  in /data directory/000035.sst \
                     offset 4096 size 812, block_type = Data";
-        let expected = ChecksumMismatch { sst_file: "/data directory/000035.sst".into(), offset: 4096, bytes: 812, stored: 7 };
+        let expected =
+            ChecksumMismatch { sst_file: "/data directory/000035.sst".into(), offset: 4096, bytes: 812, stored: 7 };
         assert_eq!(ChecksumMismatch::parse(message), Some(expected));
         assert_eq!(ChecksumMismatch::parse(&message.replace("type = 4", "type = 1")), None);
         assert_eq!(ChecksumMismatch::parse("IO error: No such file or directory"), None);

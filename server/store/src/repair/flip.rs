@@ -35,7 +35,9 @@ pub fn find(block: &mut [u8], is_valid: impl Fn(u64) -> bool) -> Option<usize> {
     // The last stripe overlaps the one before it. For its bits, the whole block is hashed.
     let last = (block.len() - STRIPE_BYTES) / 8 * 8;
     let accumulators = Accumulators::new(block);
-    (0..last / 8).find_map(|word| accumulators.flip(block, word, &is_valid)).or_else(|| brute_force(block, last, &is_valid))
+    (0..last / 8)
+        .find_map(|word| accumulators.flip(block, word, &is_valid))
+        .or_else(|| brute_force(block, last, &is_valid))
 }
 
 fn brute_force(block: &mut [u8], from: usize, is_valid: &impl Fn(u64) -> bool) -> Option<usize> {
@@ -97,7 +99,8 @@ impl Accumulators {
         Self { secret, added, after }
     }
 
-    /// Tries to flip each bit of the 64-bit word at position `number`. Returns the position in `block` of the bit that was found.
+    /// Tries to flip each bit of the 64-bit word at position `number`. Returns the position in `block` of the bit that
+    /// was found.
     fn flip(&self, block: &[u8], number: usize, is_valid: &impl Fn(u64) -> bool) -> Option<usize> {
         let (at, chunk, lane) = (8 * number, 8 * number / CHUNK_BYTES, number % LANES);
         let (value, key) = (word(block, at), word(&self.secret, at % CHUNK_BYTES / STRIPE_BYTES * 8 + 8 * lane));

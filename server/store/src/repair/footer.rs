@@ -44,7 +44,8 @@ pub(super) fn is_valid(footer: &[u8; BYTES], offset: u64) -> bool {
     let mut covered = *footer;
     covered[CHECKSUM_OFFSET..CHECKSUM_OFFSET + 4].fill(0);
     let [data @ .., last] = &covered;
-    let checksum = (XxHash3_64::oneshot(data) as u32 ^ last_byte_modifier(*last)).wrapping_add(checksum_modifier(footer, offset));
+    let checksum =
+        (XxHash3_64::oneshot(data) as u32 ^ last_byte_modifier(*last)).wrapping_add(checksum_modifier(footer, offset));
     footer.starts_with(&PREFIX) && read_u32(footer, CHECKSUM_OFFSET) == checksum
 }
 

@@ -1,5 +1,5 @@
-//! Finds single flipped bits in RocksDB's `CURRENT` and `MANIFEST` files. `CURRENT` names the newest `MANIFEST-*`, which lists the
-//! SST files.
+//! Finds single flipped bits in RocksDB's `CURRENT` and `MANIFEST` files. `CURRENT` names the newest `MANIFEST-*`,
+//! which lists the SST files.
 //!
 //! A manifest consists of records in blocks of 32 KiB. A record's checksum covers its type and its payload.
 
@@ -19,7 +19,8 @@ const TYPE_OFFSET: usize = 6;
 /// The polynomial of CRC-32C, with reversed bits.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
-/// Returns a flipped bit in `CURRENT` or the `MANIFEST` of the database in `rows`. Returns an error if they can't be read.
+/// Returns a flipped bit in `CURRENT` or the `MANIFEST` of the database in `rows`. Returns an error if they can't be
+/// read.
 pub(super) fn find(rows: &Path) -> Result<Option<BitFlip>, Error> {
     let read = |path: &Path| fs::read(path).map_err(Error::file(path));
     let current = rows.join("CURRENT");
@@ -98,8 +99,8 @@ fn wrong_bit_of_record(rest: &[u8]) -> Option<usize> {
     })
 }
 
-/// Returns the bit whose flip changes the CRC-32C of this many bytes by `difference`. The effect of a bit depends only on its distance from
-/// the end.
+/// Returns the bit whose flip changes the CRC-32C of this many bytes by `difference`. The effect of a bit depends only
+/// on its distance from the end.
 fn bit_with_effect(bytes: usize, difference: u32) -> Option<usize> {
     let mut effect = POLYNOMIAL;
     (0..8 * bytes).rev().find(|_| {

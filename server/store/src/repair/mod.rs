@@ -1,7 +1,9 @@
 //! Corrects single flipped bits in the files of a closed store. Only `etcdutl repair` does this, and only to a copy.
 //!
-//! If a single bit has flipped, flipping it back makes the checksum match again. In a block with other corruption, flipping some bit may also match the checksum by chance, and the block then contains wrong data. The probability is the block's number of bits divided by 2^32: one in
-//! 130,000 for 4 KiB. So this is an administrator's decision, for data that no other member has.
+//! If a single bit has flipped, flipping it back makes the checksum match again. In a block with other corruption,
+//! flipping some bit may also match the checksum by chance, and the block then contains wrong data. The probability is
+//! the block's number of bits divided by 2^32: one in 130,000 for 4 KiB. So this is an administrator's decision, for
+//! data that no other member has.
 //!
 //! [`manifest`], [`sst`] and [`block`] find the bits, and change nothing.
 
@@ -42,8 +44,9 @@ pub struct VerifiedStore {
     pub revision: i64,
 }
 
-/// Corrects flipped bits of the store in `dir` until all its rows can be read, and calls `corrected` for each of them. Returns an error if the
-/// store has other corruption. Writes to the files in place, so they must not be links to those of another store.
+/// Corrects flipped bits of the store in `dir` until all its rows can be read, and calls `corrected` for each of them.
+/// Returns an error if the store has other corruption. Writes to the files in place, so they must not be links to those
+/// of another store.
 pub fn repair(dir: &Path, corrected: &mut dyn FnMut(&BitFlip)) -> Result<VerifiedStore, Error> {
     let options = Options::default();
     let rows = StoreDir::open(options.engine.disk(), dir)?.db_path();

@@ -59,7 +59,8 @@ fn find_in(path: &Path) -> io::Result<Option<(u64, usize)>> {
     Ok(None)
 }
 
-/// Returns the offset and size of each block in a metaindex. Its entries are followed by the 32-bit restart points and their count.
+/// Returns the offset and size of each block in a metaindex. Its entries are followed by the 32-bit restart points and
+/// their count.
 fn block_handles(metaindex: &[u8]) -> Option<Vec<(u64, u64)>> {
     let (rest, restart_count) = metaindex.split_last_chunk()?;
     let mut entries = rest.get(..rest.len().checked_sub(4 * u32::from_le_bytes(*restart_count) as usize)?)?;

@@ -16,7 +16,8 @@ use crate::{
     state::meta,
 };
 
-/// The storage version of an export if the cluster hasn't agreed on a version yet. etcd 3.6 has the same buckets as 3.7.
+/// The storage version of an export if the cluster hasn't agreed on a version yet. etcd 3.6 has the same buckets as
+/// 3.7.
 pub const STORAGE_VERSION: &str = "3.7.0";
 
 /// A bucket of etcd's database. The variants are sorted by the bucket's name.

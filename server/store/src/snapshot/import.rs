@@ -7,7 +7,7 @@ use quorate_format::position::Position;
 use quorate_proto::membershippb::Attributes;
 use serde::Deserialize;
 
-use super::{export::Bucket, store_dir::StoreDir, sst_writer::SstWriter};
+use super::{export::Bucket, sst_writer::SstWriter, store_dir::StoreDir};
 
 use crate::{
     backend::{Backend, Batch, Engine, Family, RocksBackend, RocksEngine},
@@ -174,9 +174,8 @@ impl Import {
 
     fn meta(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         let number = || value.try_into().map(u64::from_be_bytes).map_err(|_| corrupt_row(key));
-        let revision = || {
-            RowKey::parse(value).map(|row| meta::encode_number(row.revision().main)).ok_or_else(|| corrupt_row(key))
-        };
+        let revision =
+            || RowKey::parse(value).map(|row| meta::encode_number(row.revision().main)).ok_or_else(|| corrupt_row(key));
         match key {
             b"consistent_index" => self.metadata.applied.index = number()?,
             b"term" => self.metadata.applied.term = number()?.max(1),

@@ -2,7 +2,7 @@
 
 pub mod checkpoint;
 pub mod export;
-pub mod store_dir;
 pub mod import;
 pub mod replace;
 mod sst_writer;
+pub mod store_dir;

@@ -56,7 +56,8 @@ fn extends_history(new: &State, shared: &Shared) -> Result<bool, Error> {
     if new.terms.at(applied.index).is_some_and(|term| term != applied.term) {
         return Ok(false);
     }
-    // Compare the rows too. If members have lost their persisted votes, two leaders can write different entries in the same term.
+    // Compare the rows too. If members have lost their persisted votes, two leaders can write different entries in the
+    // same term.
     let first = (revision - COMPARED_REVISIONS).max(new.compacted).max(compacted).min(revision) + 1;
     let (from, to) = (RowKey::bound(first), RowKey::bound(revision + 1));
     let mut same = Ok(true);
@@ -70,7 +71,10 @@ fn extends_history(new: &State, shared: &Shared) -> Result<bool, Error> {
 
 /// Installs a prepared snapshot. Reads in progress continue on the old database, which is deleted when the last one
 /// finishes.
-pub(crate) fn replace(shared: &Shared, PreparedSnapshot { dir: from, mut state }: PreparedSnapshot) -> Result<(), Error> {
+pub(crate) fn replace(
+    shared: &Shared,
+    PreparedSnapshot { dir: from, mut state }: PreparedSnapshot,
+) -> Result<(), Error> {
     let Some(dir) = &shared.dir else {
         return Err(Error::Dir("a store in memory has no directory to replace; open it in a directory".to_owned()));
     };

@@ -28,7 +28,8 @@ impl SstWriter {
         Self { dir, options, paths: Vec::new(), threads: VecDeque::new() }
     }
 
-    /// Starts writing an SST file. Waits while too many others are being written. Returns an error if one of them has failed.
+    /// Starts writing an SST file. Waits while too many others are being written. Returns an error if one of them has
+    /// failed.
     pub(super) fn write(&mut self, rows: Vec<(RowKey, Bytes)>) -> Result<(), Error> {
         if rows.is_empty() {
             return Ok(());

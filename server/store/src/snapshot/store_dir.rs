@@ -1,7 +1,7 @@
 //! Manages the store's directory on disk.
 //!
-//! The rows are in the subdirectory `rows-<number>` with the highest number, so one rename replaces all of them. A directory
-//! that contains a RocksDB database itself, such as a checkpoint, is opened in place.
+//! The rows are in the subdirectory `rows-<number>` with the highest number, so one rename replaces all of them. A
+//! directory that contains a RocksDB database itself, such as a checkpoint, is opened in place.
 
 use std::{
     io,

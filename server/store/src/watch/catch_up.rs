@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::cursor::{Cursor, STEP_FRAMES};
 use super::ring::Slot;
-use super::{WatchBatch, Error};
+use super::{Error, WatchBatch};
 
 /// Maximum number of watchers in one step that skip revisions without events. Each takes up to 0.1 ms.
 const MAX_SKIPS_PER_STEP: usize = 16;
@@ -84,10 +84,11 @@ impl Cursor {
         None
     }
 
-    /// Fast-forwards a lagging watcher past revisions without events for it. Returns false if its next revision, `from`, may have events.
+    /// Fast-forwards a lagging watcher past revisions without events for it. Returns false if its next revision,
+    /// `from`, may have events.
     ///
-    /// After a restart of the member, all watchers lag, but most have missed nothing. Each stream would otherwise read the whole
-    /// history since its last event.
+    /// After a restart of the member, all watchers lag, but most have missed nothing. Each stream would otherwise read
+    /// the whole history since its last event.
     fn fast_forward(&mut self, id: i64, from: i64) -> bool {
         if self.chunk.as_ref().is_some_and(|chunk| chunk.from == from) {
             return false;

@@ -8,7 +8,7 @@ use super::catch_up::HistoryChunk;
 use super::inbox::{Inbox, RevisionSpan};
 use super::matcher::Matcher;
 use super::watcher::Watcher;
-use super::{WatchBatch, Error, History, Hub, WatchSpec};
+use super::{Error, History, Hub, WatchBatch, WatchSpec};
 
 /// The position of one client's watch stream in the published frames. It belongs to the task that serves the stream.
 /// Only the `async` methods can take long.
@@ -28,7 +28,8 @@ pub struct Cursor {
     pub(super) position: i64,
     /// Revisions after `position` that may have events for this stream.
     unread: Option<RevisionSpan>,
-    /// The newest revision that was checked for events for this stream. `position` moves here as soon as `unread` is empty.
+    /// The newest revision that was checked for events for this stream. `position` moves here as soon as `unread` is
+    /// empty.
     head: i64,
     /// IDs of the lagging watchers, in the order in which they are served. May also contain IDs of watchers that were
     /// cancelled or have reached the cursor.

@@ -60,11 +60,10 @@ impl Cursor {
                 if watcher.pending.is_empty() {
                     dirty.push(id);
                 }
-                // etcd reads the previous version at the revision before the event. That revision must not be compacted.
-                let with_previous = watcher.spec.prev_kv
-                    && !event.create
-                    && event.prev.is_some()
-                    && slot.revision() > compact_revision;
+                // etcd reads the previous version at the revision before the event. That revision must not be
+                // compacted.
+                let with_previous =
+                    watcher.spec.prev_kv && !event.create && event.prev.is_some() && slot.revision() > compact_revision;
                 watcher.pending.push(Delivery { slot: Arc::clone(slot), event: at as u32, with_previous });
                 *pending_bytes += DELIVERY_OVERHEAD_BYTES + event.kv.len();
             });

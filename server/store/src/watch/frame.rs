@@ -32,7 +32,8 @@ pub enum Kind {
 }
 
 impl Frame {
-    /// Returns the memory that this frame takes, in bytes: its content and a fixed estimate for the structures around it.
+    /// Returns the memory that this frame takes, in bytes: its content and a fixed estimate for the structures around
+    /// it.
     pub fn cost(&self) -> usize {
         const FRAME_OVERHEAD_BYTES: usize = 96;
         FRAME_OVERHEAD_BYTES + self.events.iter().map(Event::cost).sum::<usize>()

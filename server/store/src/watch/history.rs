@@ -19,7 +19,8 @@ pub trait History: Send + Sync + 'static {
     /// Returns the encoded `mvccpb.KeyValue` that was written at this revision, if it still exists.
     fn kv_at(&self, revision: Revision) -> Result<Option<Bytes>, Error>;
 
-    /// Like [`History::kv_at`], but looks only in memory and never blocks. `None` means that the caller must fall back to `kv_at`.
+    /// Like [`History::kv_at`], but looks only in memory and never blocks. `None` means that the caller must fall back
+    /// to `kv_at`.
     fn kv_in_memory(&self, _revision: Revision) -> Option<Bytes> {
         None
     }

@@ -21,8 +21,8 @@ pub struct Hub {
 /// Limits on the memory and the number of watchers.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Maximum size in bytes of the frames that are kept for slow streams, including the previous versions that were read
-    /// for them. The hub keeps no frames while there are no streams. Default 64 MiB.
+    /// Maximum size in bytes of the frames that are kept for slow streams, including the previous versions that were
+    /// read for them. The hub keeps no frames while there are no streams. Default 64 MiB.
     pub ring_bytes: usize,
     /// Maximum number of watchers on this member. Each takes about 400 bytes. Default 1,000,000.
     pub max_watchers: usize,
@@ -118,8 +118,8 @@ impl Hub {
         Self { shared: Arc::new(shared) }
     }
 
-    /// Publishes frames to all streams. Must be called after their revisions are readable in the store, and before the writes are acknowledged. The frames must be in ascending order. Frames that were already
-    /// published are ignored.
+    /// Publishes frames to all streams. Must be called after their revisions are readable in the store, and before the
+    /// writes are acknowledged. The frames must be in ascending order. Frames that were already published are ignored.
     pub fn publish(&self, frames: Vec<Arc<Frame>>) {
         let shared = &*self.shared;
         let mut index = shared.index.lock();
@@ -234,7 +234,8 @@ impl Hub {
         index.free.push(slot);
     }
 
-    /// Adds `range` to the ranges that a stream watches. Returns the newest revision that was published before this call.
+    /// Adds `range` to the ranges that a stream watches. Returns the newest revision that was published before this
+    /// call.
     pub(super) fn subscribe(&self, slot: u32, range: &Range) -> i64 {
         let mut index = self.shared.index.lock();
         index.matcher.insert(range, slot);

@@ -11,7 +11,8 @@ use tokio::sync::Notify;
 pub(super) struct Inbox {
     span: Mutex<Option<RevisionSpan>>,
     notify: Notify,
-    /// Number of the last publication with an event for the stream. It is used to wake the stream only once per publication.
+    /// Number of the last publication with an event for the stream. It is used to wake the stream only once per
+    /// publication.
     publication: AtomicU64,
     /// Whether to wake the stream at the next publication, even without an event for it.
     pub(super) waiting: AtomicBool,

@@ -1,9 +1,10 @@
 //! Watch: delivers events to watchers in revision order.
 //!
-//! For each revision, the writer publishes one immutable [`Frame`] to the [`Hub`]. The hub consists of a bounded ring buffer of the newest frames and an index of the watched ranges. Each client's stream is a [`Cursor`], a
-//! position in the ring, and has no queue of its own. The stream sleeps until a frame has an event for one of its
-//! watchers. If a slow client needs frames that the ring has dropped, its cursor reads them from [`History`] (the
-//! store). The writer never waits for this.
+//! For each revision, the writer publishes one immutable [`Frame`] to the [`Hub`]. The hub consists of a bounded ring
+//! buffer of the newest frames and an index of the watched ranges. Each client's stream is a [`Cursor`], a position in
+//! the ring, and has no queue of its own. The stream sleeps until a frame has an event for one of its watchers. If a
+//! slow client needs frames that the ring has dropped, its cursor reads them from [`History`] (the store). The writer
+//! never waits for this.
 
 mod catch_up;
 mod cursor;
@@ -11,16 +12,16 @@ mod delivery;
 mod frame;
 mod history;
 mod hub;
-mod intervals;
 mod inbox;
+mod intervals;
 mod matcher;
 mod memory;
 mod range;
 mod ring;
 mod watcher;
 
-pub use cursor::{CreatedWatcher, Cursor, CreateError};
-pub use delivery::{WatchBatch, Delivery};
+pub use cursor::{CreateError, CreatedWatcher, Cursor};
+pub use delivery::{Delivery, WatchBatch};
 pub use frame::{Event, Frame, Kind};
 pub use history::{Error, History};
 pub use hub::{Counters, Hub, Options};
@@ -87,8 +88,8 @@ mod tests {
         Bytes::from(vec![b'k', b'0' + number])
     }
 
-    /// Returns a range that starts at key `from`. `to` selects the kind: 0 is a single key, 1 a range without an end, and a
-    /// higher number a range with an end.
+    /// Returns a range that starts at key `from`. `to` selects the kind: 0 is a single key, 1 a range without an end,
+    /// and a higher number a range with an end.
     fn range((from, to): (u8, u8)) -> Range {
         match to {
             0 => Range::Key(key(from)),
@@ -221,7 +222,11 @@ mod tests {
             let due = cursor.progress_notify_ids();
             let revision = cursor.position();
             for id in due {
-                assert_eq!(received[&id].events, received[&id].expected(&log, revision), "a progress notification was ahead of events");
+                assert_eq!(
+                    received[&id].events,
+                    received[&id].expected(&log, revision),
+                    "a progress notification was ahead of events"
+                );
             }
         }
 
@@ -299,9 +304,7 @@ mod tests {
             log.iter()
                 .filter(|frame| frame.revision >= self.from && frame.revision <= to)
                 .flat_map(|frame| frame.events.iter().map(|event| (frame.revision, event.clone())))
-                .filter(|(_, event)| {
-                    self.spec.range.contains(&event.key) && !self.spec.filters.excludes(event.kind)
-                })
+                .filter(|(_, event)| self.spec.range.contains(&event.key) && !self.spec.filters.excludes(event.kind))
                 .collect()
         }
     }

@@ -76,7 +76,8 @@ impl Ring {
         }
     }
 
-    /// Records that the frames up to `revision` were published without being added. Earlier frames can't be read from then on.
+    /// Records that the frames up to `revision` were published without being added. Earlier frames can't be read from
+    /// then on.
     pub(super) fn skip_to(&mut self, revision: i64) {
         self.complete_from = revision + 1;
     }

@@ -36,7 +36,8 @@ impl Filters {
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub(super) spec: WatchSpec,
-    /// Events before this revision aren't delivered: the watcher has already received them, or they are before its start.
+    /// Events before this revision aren't delivered: the watcher has already received them, or they are before its
+    /// start.
     pub(super) next_revision: i64,
     /// Whether the watcher lags and reads history. Otherwise, it gets its events from the ring.
     pub(super) unsynced: bool,

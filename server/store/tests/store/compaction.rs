@@ -7,7 +7,7 @@ use super::{
     *,
 };
 use quorate_store::{
-    backend::{Backend, Batch, Engine, Family, RocksEngine, View, RowVisitor},
+    backend::{Backend, Batch, Engine, Family, RocksEngine, RowVisitor, View},
     kv::{
         hash::HashKv,
         row::{KeyValueRef, RowKey},
@@ -188,7 +188,8 @@ fn expected_hash(history: &[(Vec<u8>, Bytes)], compacted: i64, revision: i64) ->
         if row.revision().main <= compacted {
             let name = KeyValueRef::parse(value).unwrap().key;
             let newest = history.iter().rev().find(|(key, value)| {
-                RowKey::parse(key).unwrap().revision().main <= revision && KeyValueRef::parse(value).unwrap().key == name
+                RowKey::parse(key).unwrap().revision().main <= revision
+                    && KeyValueRef::parse(value).unwrap().key == name
             });
             if row.is_tombstone() || newest.unwrap().0 != *key {
                 continue;

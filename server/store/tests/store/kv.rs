@@ -95,7 +95,10 @@ fn limit_truncates_kvs_but_not_count() {
             subject.put(key, key);
         }
         let response = subject.range(pb::RangeRequest { limit: 2, ..range("a", "z") });
-        assert_eq!((keys(&response.kvs), response.more, response.count), (vec!["a".to_owned(), "b".to_owned()], true, 4));
+        assert_eq!(
+            (keys(&response.kvs), response.more, response.count),
+            (vec!["a".to_owned(), "b".to_owned()], true, 4)
+        );
         let response = subject.range(pb::RangeRequest { limit: 4, ..range("a", "z") });
         assert_eq!((response.kvs.len(), response.more, response.count), (4, false, 4));
         let response = subject.range(pb::RangeRequest { limit: 2, revision: 4, ..range("a", "z") });
@@ -104,7 +107,10 @@ fn limit_truncates_kvs_but_not_count() {
         assert_eq!((response.kvs.len(), response.more, response.count), (0, false, 4));
         let descending = pb::RangeRequest { limit: 2, sort_order: SortOrder::Descend as i32, ..range("a", "z") };
         let response = subject.range(descending);
-        assert_eq!((keys(&response.kvs), response.more, response.count), (vec!["d".to_owned(), "c".to_owned()], true, 4));
+        assert_eq!(
+            (keys(&response.kvs), response.more, response.count),
+            (vec!["d".to_owned(), "c".to_owned()], true, 4)
+        );
     });
 }
 
@@ -191,7 +197,10 @@ fn keys_only_omits_value_and_keeps_lease_only_if_sorted_by_value() {
         subject.apply(put_leased("a", "1", 7)).unwrap();
         let bare = pb::RangeRequest { keys_only: true, ..range("a", "z") };
         let pair = pairs(&subject.range(bare.clone()).kvs).remove(0);
-        assert_eq!((string(&pair.key), pair.version, pair.mod_revision, pair.create_revision), ("a".to_owned(), 1, 2, 2));
+        assert_eq!(
+            (string(&pair.key), pair.version, pair.mod_revision, pair.create_revision),
+            ("a".to_owned(), 1, 2, 2)
+        );
         assert!(pair.value.is_empty() && pair.lease == 0);
         let pair =
             pairs(&subject.range(pb::RangeRequest { sort_target: SortTarget::Value as i32, ..bare }).kvs).remove(0);

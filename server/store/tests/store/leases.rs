@@ -111,8 +111,11 @@ fn subscriber_receives_lease_changes_in_order() {
     };
     subject.apply_all(vec![grant(8), record, revoke(7)]);
     let received = std::iter::from_fn(|| changes.try_recv().ok()).collect::<Vec<_>>();
-    let expected =
-        [LeaseChange::Granted { id: 8, ttl: 60 }, LeaseChange::Checkpointed { id: 7, remaining_ttl: 33 }, LeaseChange::Revoked { id: 7 }];
+    let expected = [
+        LeaseChange::Granted { id: 8, ttl: 60 },
+        LeaseChange::Checkpointed { id: 7, remaining_ttl: 33 },
+        LeaseChange::Revoked { id: 7 },
+    ];
     assert_eq!(received, expected);
     assert!(replaced.try_recv().is_err() && replaced.is_closed());
 }

@@ -7,8 +7,8 @@ use super::{
     *,
 };
 
-/// Applies the entries in batches of the sizes in `batch_sizes`, which repeat. 0 means a crash: changes that weren't flushed
-/// are lost, and their entries are applied again. Returns the last outcome of each entry, and the store.
+/// Applies the entries in batches of the sizes in `batch_sizes`, which repeat. 0 means a crash: changes that weren't
+/// flushed are lost, and their entries are applied again. Returns the last outcome of each entry, and the store.
 fn run(requests: &[pb::InternalRaftRequest], batch_sizes: &[usize]) -> (Vec<Option<Outcome>>, TestStore) {
     let mut memory = MemoryBackend::default();
     let mut subject = TestStore::on(&memory);

@@ -58,7 +58,8 @@ fn verify_detects_flipped_bit_without_repairing_it() {
         subject.put(&format!("key {key}"), &format!("value {key}").repeat(10));
     }
     subject.store.flush().unwrap();
-    let (sst_file, manifest) = (files(&store_dir, ".sst").pop().unwrap(), files(&store_dir, "MANIFEST-").pop().unwrap());
+    let (sst_file, manifest) =
+        (files(&store_dir, ".sst").pop().unwrap(), files(&store_dir, "MANIFEST-").pop().unwrap());
     let bytes = sst_file.metadata().unwrap().len();
     for (path, at) in [(&sst_file, bytes / 3), (&sst_file, bytes - 20), (&manifest, 9)] {
         let file = std::fs::File::options().read(true).write(true).open(path).unwrap();

@@ -71,8 +71,10 @@ fn txn_uses_one_revision_and_reads_its_own_writes() {
 #[test]
 fn nested_compares_see_state_before_txn() {
     on_each_backend(|mut subject| {
-        let nested = txn_request(vec![version_is("a", 0)], vec![put_op("b", "was missing")], vec![put_op("b", "was there")]);
-        let response = subject.txn(txn_request(vec![], vec![put_op("a", "1"), op(Request::RequestTxn(nested))], vec![]));
+        let nested =
+            txn_request(vec![version_is("a", 0)], vec![put_op("b", "was missing")], vec![put_op("b", "was there")]);
+        let response =
+            subject.txn(txn_request(vec![], vec![put_op("a", "1"), op(Request::RequestTxn(nested))], vec![]));
         assert_eq!(subject.value("b").unwrap(), "was missing");
         let Some(OpResponse::ResponseTxn(nested)) = &response.responses[1].response else { panic!() };
         assert!(nested.succeeded);
@@ -125,10 +127,7 @@ fn rejected_txn_changes_nothing() {
         for (bad, error) in bad_ops {
             let nested = op(Request::RequestTxn(txn_request(vec![], vec![put_op("c", "1"), bad], vec![])));
             let request = txn_request(vec![], vec![put_op("a", "2"), nested], vec![]);
-            assert_eq!(
-                subject.apply(pb::InternalRaftRequest { txn: Some(request), ..Default::default() }),
-                Err(error)
-            );
+            assert_eq!(subject.apply(pb::InternalRaftRequest { txn: Some(request), ..Default::default() }), Err(error));
             assert_eq!((subject.value("a").unwrap().as_str(), subject.store.revision()), ("1", 2));
         }
         // Operations in the branch that isn't taken aren't checked.
@@ -144,7 +143,8 @@ fn txn_rejects_read_at_compacted_or_future_revision() {
             subject.put("a", value);
         }
         subject.compact(3);
-        let at = |revision| txn_request(vec![], vec![range_op(pb::RangeRequest { revision, ..range("a", "") })], vec![]);
+        let at =
+            |revision| txn_request(vec![], vec![range_op(pb::RangeRequest { revision, ..range("a", "") })], vec![]);
         assert_eq!(request_error(subject.store.read_txn(&at(2))), RequestError::Compacted);
         assert_eq!(request_error(subject.store.read_txn(&at(-1))), RequestError::Compacted);
         assert_eq!(request_error(subject.store.read_txn(&at(5))), RequestError::FutureRevision);

@@ -3,7 +3,7 @@
 use super::*;
 use quorate_store::{
     kv::revision::Revision,
-    watch::{WatchBatch, Cursor, Filters, History, WatchSpec, Kind, Range},
+    watch::{Cursor, Filters, History, Kind, Range, WatchBatch, WatchSpec},
 };
 
 #[test]

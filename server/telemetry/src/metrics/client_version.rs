@@ -46,13 +46,15 @@ impl ClientVersions {
 
     fn add(&self, version: &str) -> RequestCounters {
         let mut by_version = self.by_version.write();
-        let is_other = version.len() > MAX_VERSION_BYTES || (by_version.len() >= MAX_VERSIONS && !by_version.contains_key(version));
+        let is_other = version.len() > MAX_VERSION_BYTES
+            || (by_version.len() >= MAX_VERSIONS && !by_version.contains_key(version));
         let version = if is_other { OTHER } else { version };
         let counter = |kind: &str| {
             let labels = [("type", kind.to_owned()), ("client_api_version", version.to_owned())];
             self.family.get_or_create(&labels).clone()
         };
-        by_version.entry(version.to_owned())
+        by_version
+            .entry(version.to_owned())
             .or_insert_with(|| RequestCounters { unary: counter("unary"), stream: counter("stream") })
             .clone()
     }

@@ -147,7 +147,8 @@ pub struct Rpcs {
 impl Rpcs {
     pub(super) fn new(b: &mut Builder, extensive: bool) -> Self {
         let started: Family<Labels<3>, Counter> = b.counters("grpc_server_started_total", "RPCs started");
-        let handled: Family<Labels<4>, Counter> = b.counters("grpc_server_handled_total", "RPCs completed, by status code");
+        let handled: Family<Labels<4>, Counter> =
+            b.counters("grpc_server_handled_total", "RPCs completed, by status code");
         let received: Family<Labels<3>, Counter> =
             b.counters("grpc_server_msg_received_total", "Messages received from clients");
         let sent: Family<Labels<3>, Counter> = b.counters("grpc_server_msg_sent_total", "Messages sent to clients");

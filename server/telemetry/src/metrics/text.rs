@@ -1,7 +1,8 @@
 //! Metrics in Prometheus' text format, version 0.0.4.
 //!
-//! The library writes OpenMetrics. There, counters have `_total` only in their samples, and whole numbers have a fraction (`1.0`).
-//! `render` adapts each line, because the names must be exactly etcd's. Help strings keep the dot that the library appends.
+//! The library writes OpenMetrics. There, counters have `_total` only in their samples, and whole numbers have a
+//! fraction (`1.0`). `render` adapts each line, because the names must be exactly etcd's. Help strings keep the dot
+//! that the library appends.
 
 use prometheus_client::registry::Registry;
 

@@ -7,7 +7,7 @@ use quorate_machine::background;
 use tokio::sync::SemaphorePermit;
 
 use super::message::{self, Stack};
-use super::{Error, PROFILE_PERMIT, nanos, encode_gzipped};
+use super::{Error, PROFILE_PERMIT, encode_gzipped, nanos};
 
 /// Sampling frequency, the same as Go's.
 const FREQUENCY_HZ: i32 = 100;
@@ -16,7 +16,8 @@ const PERIOD_NANOS: i64 = 1_000_000_000 / FREQUENCY_HZ as i64;
 const HANDLER_FRAMES: usize = 2;
 
 struct ActiveProfile {
-    // Must be before `_permit`. Fields are dropped in order, and this profiler must have stopped before another one starts.
+    // Must be before `_permit`. Fields are dropped in order, and this profiler must have stopped before another one
+    // starts.
     profiler: ProfilerGuard<'static>,
     _permit: SemaphorePermit<'static>,
 }

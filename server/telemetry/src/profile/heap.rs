@@ -15,7 +15,7 @@ use quorate_machine::background;
 use tokio::sync::SemaphorePermit;
 
 use super::message::{self, Stack};
-use super::{Error, PROFILE_PERMIT, nanos, encode_gzipped};
+use super::{Error, PROFILE_PERMIT, encode_gzipped, nanos};
 
 /// Number of bytes that a thread allocates between two samples. Go's interval is eight times as long, because Go
 /// samples all the time.
@@ -162,7 +162,8 @@ fn count(address: usize, bytes: usize) {
         if IS_RUNNING.load(Ordering::Relaxed) && samples.insert(address, stack).is_none() {
             // A count that has reached its maximum never changes again. This costs some needless lookups, but the
             // profile stays correct.
-            let _ = filter_slot(address).fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_add(1));
+            let _ =
+                filter_slot(address).fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_add(1));
         }
         0
     });

@@ -12,22 +12,22 @@
 //! match its type. [`Replay`] rejects what Raft never writes: a gap between entries, a decreasing term or commit index,
 //! an overwritten committed entry, and a commit index beyond the last entry.
 
-pub(crate) mod trailing;
 pub(crate) mod replay;
 pub(crate) mod rewrite;
 pub(crate) mod salvage;
+pub(crate) mod trailing;
 
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use trailing::TrailingBytes;
 use parking_lot::{Condvar, Mutex};
 use quorate_format::position::Position;
 use quorate_format::wal::{self as format, Decoder, Encoder, Record, SegmentName};
 use replay::{Replay, Replayed};
 use rewrite::RecoveryMarker;
 use tokio::sync::{Notify, watch};
+use trailing::TrailingBytes;
 
 use super::catalog::{Catalog, SeekPointSampler, Segment};
 use super::disk::{Disk, File};
@@ -36,9 +36,9 @@ use super::error::Error;
 use super::options::Options;
 use super::read::FileReader;
 use super::shared::{Shared, State};
-use super::writer::segment::TEMPORARY_SUFFIX;
 use super::writer::pipeline::SegmentPipeline;
-use super::writer::synced::{self, WalOffset, SyncWatermark};
+use super::writer::segment::TEMPORARY_SUFFIX;
+use super::writer::synced::{self, SyncWatermark, WalOffset};
 use super::writer::{ActiveSegment, Writer, create};
 
 /// The state recovered by opening a WAL.
@@ -47,7 +47,8 @@ pub struct Recovered {
     pub metadata: Metadata,
     /// The last saved hard state, with the highest commit index written.
     pub state: Option<HardState>,
-    /// Position directly before the first entry. It is that of the oldest snapshot marker after which all entries exist.
+    /// Position directly before the first entry. It is that of the oldest snapshot marker after which all entries
+    /// exist.
     pub purged: Position,
     /// Position of the last entry; `purged` if the WAL is empty.
     pub last: Position,
@@ -109,11 +110,23 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<(Recovered, Arc<Shar
     let mut writer = Writer {
         _lock: lock,
         shared: shared.clone(),
-        pipeline: SegmentPipeline::new(options.disk.clone(), options.disk_full_gate.clone(), dir.to_owned(), options.segment_bytes),
+        pipeline: SegmentPipeline::new(
+            options.disk.clone(),
+            options.disk_full_gate.clone(),
+            dir.to_owned(),
+            options.segment_bytes,
+        ),
         options: options.clone(),
         dir: dir.to_owned(),
         metadata,
-        active: ActiveSegment { name, path, file, offset: scanned.end, has_records: true, highest_index: scanned.highest_index },
+        active: ActiveSegment {
+            name,
+            path,
+            file,
+            offset: scanned.end,
+            has_records: true,
+            highest_index: scanned.highest_index,
+        },
         encoder: Encoder::new(scanned.crc),
         buffer: Vec::new(),
         sampler,
@@ -148,7 +161,8 @@ fn scan_segments(
         if last_segment {
             marker.rewrite(&file, prev_crc).map_err(Error::io("rewrite the end of", &path))?;
         }
-        let mut scan = SegmentScan { path, file, name: *name, last_segment, catalog: &mut *catalog, sampler: &mut *sampler };
+        let mut scan =
+            SegmentScan { path, file, name: *name, last_segment, catalog: &mut *catalog, sampler: &mut *sampler };
         let scanned = scan.run(replay, prev_crc)?;
         prev_crc = Some(scanned.crc);
         newest = Some(LastSegment { name: *name, path: scan.path, file: scan.file, scanned });
@@ -227,7 +241,8 @@ impl LastSegment {
     }
 }
 
-/// Returns the names of the segments in order, and checks that they have no gap. Removes temporary files and ignores other files.
+/// Returns the names of the segments in order, and checks that they have no gap. Removes temporary files and ignores
+/// other files.
 fn segment_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error> {
     let listed = match disk.list(dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Err(Error::Missing(dir.to_owned())),

@@ -63,7 +63,8 @@ impl Replay {
         self.last_index
     }
 
-    /// Applies the next record. Returns true if it deletes all earlier entries. The error explains why the record can't be valid here.
+    /// Applies the next record. Returns true if it deletes all earlier entries. The error explains why the record can't
+    /// be valid here.
     pub(crate) fn record(&mut self, record: Record) -> Result<bool, String> {
         match record {
             Record::Metadata { node_id, cluster_id } => {
@@ -92,7 +93,8 @@ impl Replay {
     fn apply_metadata(&mut self, metadata: Metadata) -> Result<(), String> {
         match self.metadata {
             Some(first) if first != metadata => Err(format!(
-                "it belongs to member {:x} in cluster {:x}, but the earlier segments belong to member {:x} in cluster {:x}",
+                "it belongs to member {:x} in cluster {:x}, but the earlier segments belong to member {:x} in cluster \
+                 {:x}",
                 metadata.node_id, metadata.cluster_id, first.node_id, first.cluster_id
             )),
             _ => {

@@ -7,8 +7,8 @@
 //! created.
 //!
 //! Recovery's own fsync can fail too. A torn write that it zeroed then reads as zeros, but may still be on disk. The
-//! marker file [`MARKER_FILE`] makes the next recovery rewrite those zeros. It needs no fsync, because a reboot drops the page
-//! cache anyway.
+//! marker file [`MARKER_FILE`] makes the next recovery rewrite those zeros. It needs no fsync, because a reboot drops
+//! the page cache anyway.
 
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
@@ -41,8 +41,8 @@ impl RecoveryMarker {
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
             Err(error) => return Err(Error::io("open", &path)(error)),
         };
-        // Creating the file also changes the directory, so the next fsync writes the directory again. A failed fsync may have marked the
-        // directory's pages clean as well.
+        // Creating the file also changes the directory, so the next fsync writes the directory again. A failed fsync
+        // may have marked the directory's pages clean as well.
         match disk.create(&path) {
             Ok(_) => {}
             // A WAL must open on a full disk. The file matters only if a second fsync in a row fails.
@@ -54,8 +54,8 @@ impl RecoveryMarker {
         Ok(Self { path, was_interrupted })
     }
 
-    /// Writes the last segment again, beginning with its last sync marker. The caller fsyncs it. Later reads return the rewritten
-    /// bytes, so the caller must read the segment only afterwards.
+    /// Writes the last segment again, beginning with its last sync marker. The caller fsyncs it. Later reads return the
+    /// rewritten bytes, so the caller must read the segment only afterwards.
     ///
     /// `prev_crc` is the CRC at the end of the previous segment.
     pub(crate) fn rewrite(&self, file: &Arc<dyn File>, prev_crc: Option<u32>) -> io::Result<()> {
@@ -73,11 +73,7 @@ impl RecoveryMarker {
             file.write_all_at(&chunk[..filled], at)?;
             at += filled as u64;
         }
-        tracing::debug!(
-            from = start,
-            through = end,
-            "rewrote the end of the WAL, which may not have been fsynced"
-        );
+        tracing::debug!(from = start, through = end, "rewrote the end of the WAL, which may not have been fsynced");
         Ok(())
     }
 

@@ -1,8 +1,8 @@
 //! Salvage: rebuilds a corrupt, truncated or missing WAL from its readable entries, at an administrator's request.
 //!
 //! The new WAL starts after the store's applied position. It is a single segment, numbered after the old ones and
-//! renamed into place when complete. The old segments are then moved to [`QUARANTINE_DIR`]. Until that is done, the WAL fails
-//! to open, and a retry gives the same result.
+//! renamed into place when complete. The old segments are then moved to [`QUARANTINE_DIR`]. Until that is done, the WAL
+//! fails to open, and a retry gives the same result.
 
 use std::io::BufReader;
 use std::path::Path;
@@ -60,13 +60,19 @@ pub(crate) fn salvage(dir: &Path, owner: Metadata, start: Position, options: &Op
         path = %dir.display(),
         store_ends_at = %start,
         log_ends_at = %last,
-        "rebuilt the WAL from its readable entries; later writes are lost. The old segments are in the directory \"damaged\""
+        "rebuilt the WAL from its readable entries; later writes are lost. The old segments are in the directory \
+         \"damaged\""
     );
     Ok(true)
 }
 
 /// Returns what [`salvage`] would recover, as a dry run.
-pub(crate) fn preview(dir: &Path, owner: Metadata, start: Position, options: &Options) -> Result<SalvagePreview, Error> {
+pub(crate) fn preview(
+    dir: &Path,
+    owner: Metadata,
+    start: Position,
+    options: &Options,
+) -> Result<SalvagePreview, Error> {
     let disk = &*options.disk;
     let salvaged = SalvagedEntries::from_segments(disk, dir, &names(disk, dir)?, owner, start)?;
     let last = salvaged.last();
@@ -101,7 +107,8 @@ fn open(disk: &dyn Disk, path: &Path) -> Result<SegmentDecoder, Error> {
     Ok(Decoder::new(reader, size, None, false))
 }
 
-/// Moves segments to the directory [`QUARANTINE_DIR`]. Begins with the newest, so that the WAL has a gap until all are moved.
+/// Moves segments to the directory [`QUARANTINE_DIR`]. Begins with the newest, so that the WAL has a gap until all are
+/// moved.
 fn quarantine(disk: &dyn Disk, dir: &Path, segments: &[SegmentName]) -> Result<(), Error> {
     if segments.is_empty() {
         return Ok(());
@@ -144,7 +151,13 @@ impl SalvagedEntries {
     }
 
     /// Reads the segments with these names.
-    fn from_segments(disk: &dyn Disk, dir: &Path, names: &[SegmentName], owner: Metadata, start: Position) -> Result<Self, Error> {
+    fn from_segments(
+        disk: &dyn Disk,
+        dir: &Path,
+        names: &[SegmentName],
+        owner: Metadata,
+        start: Position,
+    ) -> Result<Self, Error> {
         let first_index = names.iter().map(|name| name.first_index).min();
         if let Some(first_index) = first_index.filter(|first_index| *first_index > start.index + 1) {
             return Err(Error::Purged { index: start.index + 1, first_index });
@@ -176,7 +189,9 @@ impl SalvagedEntries {
             };
             match record {
                 // A segment begins with the checksum of everything before it.
-                Record::Crc(crc) if self.prev_crc != Some(crc) => (self.is_contiguous, self.term_at_start) = (false, None),
+                Record::Crc(crc) if self.prev_crc != Some(crc) => {
+                    (self.is_contiguous, self.term_at_start) = (false, None)
+                }
                 Record::Metadata { node_id, cluster_id } if (Metadata { node_id, cluster_id }) != owner => {
                     tracing::warn!(path = %path.display(), "the segment belongs to another member");
                     self.prev_crc = None;
@@ -184,7 +199,9 @@ impl SalvagedEntries {
                 }
                 Record::Entry(entry) => self.push(Entry::from_record(entry)),
                 Record::State(state) => self.state = Some(state),
-                Record::Snapshot(Snapshot { index, conf_state: Some(members), .. }) if members == reset_conf_state() => {
+                Record::Snapshot(Snapshot { index, conf_state: Some(members), .. })
+                    if members == reset_conf_state() =>
+                {
                     // The WAL was reset to a snapshot that the store doesn't have.
                     if index > self.start.index {
                         return Err(Error::Purged { index: self.start.index + 1, first_index: index + 1 });
@@ -209,7 +226,8 @@ impl SalvagedEntries {
         if offset == 0 {
             // The store may have applied an entry that never reached this WAL. The WAL's conflicting entries from that
             // index on were never committed.
-            self.is_contiguous = self.term_at_start.unwrap_or(self.start.term) == self.start.term && term >= self.start.term;
+            self.is_contiguous =
+                self.term_at_start.unwrap_or(self.start.term) == self.start.term && term >= self.start.term;
         }
         self.is_contiguous &= offset <= self.entries.len() as u64;
         if self.is_contiguous {

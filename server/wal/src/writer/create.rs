@@ -45,7 +45,8 @@ pub(crate) fn create_with(dir: &Path, metadata: Metadata, first: &[Entry], optio
     write(dir, &content, options)
 }
 
-/// Creates a WAL that begins after `start`, the last entry of a store. The member votes for itself in the term of that entry.
+/// Creates a WAL that begins after `start`, the last entry of a store. The member votes for itself in the term of that
+/// entry.
 pub(crate) fn create_after(dir: &Path, metadata: Metadata, start: Position, options: &Options) -> Result<(), Error> {
     let Position { term, index } = start;
     let (mut encoder, mut content) = initial_records(metadata);

@@ -1,9 +1,9 @@
 //! The WAL writer thread: group commit, segment rotation and purging.
 
-pub(crate) mod create;
 pub(crate) mod completion;
-pub(crate) mod segment;
+pub(crate) mod create;
 pub(crate) mod pipeline;
+pub(crate) mod segment;
 pub(crate) mod synced;
 
 use std::collections::VecDeque;
@@ -11,10 +11,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use pipeline::SegmentPipeline;
 use quorate_format::wal::{Encoder, FRAME_OVERHEAD_BYTES_MAX, Record, SegmentName, Snapshot};
 use segment::TempSegment;
-use pipeline::SegmentPipeline;
-use synced::{WalOffset, SyncWatermark};
+use synced::{SyncWatermark, WalOffset};
 
 use super::catalog::{SeekPoint, SeekPointSampler, Segment};
 use super::disk::File;
@@ -169,9 +169,9 @@ impl Writer {
                 return if state.closed { Step::Stopped } else { Step::Idle };
             }
             state.queued_bytes = 0;
-            // Takes the queue and the commit index under one lock, so that the commit index refers to an entry in this batch or an
-            // earlier one. A later commit index could refer to an entry that isn't written yet, while the disk still has a truncated
-            // one at that index.
+            // Takes the queue and the commit index under one lock, so that the commit index refers to an entry in this
+            // batch or an earlier one. A later commit index could refer to an entry that isn't written yet, while the
+            // disk still has a truncated one at that index.
             (std::mem::take(&mut state.queue), state.hard_state.map_or(0, |state| state.commit))
         };
         self.shared.not_full.notify_waiters();
@@ -313,8 +313,8 @@ impl Writer {
         self.sealed = true;
     }
 
-    /// Rotates to a new segment if the record doesn't fit into this one. A record that is larger than a whole segment gets its own segment,
-    /// which grows.
+    /// Rotates to a new segment if the record doesn't fit into this one. A record that is larger than a whole segment
+    /// gets its own segment, which grows.
     fn cut_if_full(&mut self, data_bytes: usize) -> Result<(), WriteFailure> {
         let end =
             self.active.offset + (self.buffer.len() + data_bytes + FRAME_OVERHEAD_BYTES_MAX + SYNC_MARKER_BYTES) as u64;
@@ -339,8 +339,14 @@ impl Writer {
 
         let mut state = self.shared.state.lock();
         state.catalog.raise_highest_index(self.active.name.sequence, self.active.highest_index);
-        self.active =
-            ActiveSegment { name, path, file, offset: header.len() as u64, has_records: false, highest_index: self.last_index };
+        self.active = ActiveSegment {
+            name,
+            path,
+            file,
+            offset: header.len() as u64,
+            has_records: false,
+            highest_index: self.last_index,
+        };
         let ActiveSegment { name, path, file, highest_index, .. } = &self.active;
         state.catalog.push_segment(Segment {
             name: *name,
@@ -406,8 +412,9 @@ impl Writer {
         Ok(())
     }
 
-    /// Removes the segments before the one with the last purge marker, if they have no entry after `index`. That marker is durable, so
-    /// the WAL begins after `index`. If a segment can't be removed, the next purge tries again: it only takes space.
+    /// Removes the segments before the one with the last purge marker, if they have no entry after `index`. That marker
+    /// is durable, so the WAL begins after `index`. If a segment can't be removed, the next purge tries again: it only
+    /// takes space.
     fn remove_segments(&mut self, index: u64) {
         loop {
             let oldest = self

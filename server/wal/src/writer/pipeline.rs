@@ -46,7 +46,8 @@ impl SegmentPipeline {
         let (segment_tx, segments) = sync_channel(1);
         let allocator = self.allocator.clone();
         let thread = thread::Builder::new().name("wal-spare".to_owned()).spawn(move || {
-            // Alternates between two names, as etcd does, because the previous segment may still have its temporary one.
+            // Alternates between two names, as etcd does, because the previous segment may still have its temporary
+            // one.
             let mut stems = ["0", "1"].into_iter().cycle();
             while let (Ok(()), Some(stem)) = (request_rx.recv(), stems.next()) {
                 let Some(temp) = allocator.allocate_ahead(stem, &request_rx) else { return };
@@ -101,13 +102,15 @@ impl SegmentAllocator {
         TempSegment::preallocate(&*self.disk, &self.dir, stem, self.segment_bytes)
     }
 
-    /// Like [`SegmentAllocator::allocate`], but waits until the segment would leave enough space for the store, because it isn't
-    /// needed yet. Returns `None` if the WAL is closed first.
+    /// Like [`SegmentAllocator::allocate`], but waits until the segment would leave enough space for the store, because
+    /// it isn't needed yet. Returns `None` if the WAL is closed first.
     fn allocate_ahead(&self, stem: &str, request_rx: &Receiver<()>) -> Option<Result<TempSegment, WriteFailure>> {
         loop {
             let result = match self.disk.has_free_space(&self.dir, self.segment_bytes) {
                 true => self.allocate(stem),
-                false => Err(WriteFailure::new("prepare a WAL segment in", &self.dir, io::ErrorKind::StorageFull.into())),
+                false => {
+                    Err(WriteFailure::new("prepare a WAL segment in", &self.dir, io::ErrorKind::StorageFull.into()))
+                }
             };
             let no_space = result.as_ref().err().filter(|failure| failure.is_out_of_space());
             if let Some(failure) = no_space

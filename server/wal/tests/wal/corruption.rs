@@ -15,7 +15,8 @@ enum OpenOutcome {
 const SEGMENT_BYTES: u64 = 2048;
 const SYNC_MARKER_BYTES: usize = 16;
 
-/// Returns a WAL with two segments, several batches, votes and markers. `sealed`: whether a sync marker follows the last batch.
+/// Returns a WAL with two segments, several batches, votes and markers. `sealed`: whether a sync marker follows the
+/// last batch.
 fn sample(sealed: bool) -> (MemoryDisk, Vec<Entry>) {
     let mut log = TestWal::new(SEGMENT_BYTES, 0);
     let mut entries: Vec<Entry> = (1..=9).map(|index| entry(1, index, &"v".repeat(7 * index as usize))).collect();
@@ -127,7 +128,10 @@ fn corruption_of_last_batch_is_detected_after_recovery() {
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     let check = |bytes: Vec<u8>, what: &str, at: usize| {
         let outcome = open_and_check(&with_file(&disk, &path, bytes), &entries);
-        assert!(matches!(outcome, OpenOutcome::Rejected | OpenOutcome::Prefix(9)), "{what} {at} of {used}: {outcome:?}");
+        assert!(
+            matches!(outcome, OpenOutcome::Rejected | OpenOutcome::Prefix(9)),
+            "{what} {at} of {used}: {outcome:?}"
+        );
     };
     for bit in 0..used * 8 {
         let mut flipped = bytes.clone();
@@ -146,7 +150,11 @@ fn open_rejects_truncated_last_segment() {
     let (disk, entries) = sample(true);
     let (path, bytes) = files(&disk).pop().unwrap();
     for cut in 0..bytes.len() {
-        assert_eq!(open_and_check(&with_file(&disk, &path, bytes[..cut].to_vec()), &entries), OpenOutcome::Rejected, "cut at {cut}");
+        assert_eq!(
+            open_and_check(&with_file(&disk, &path, bytes[..cut].to_vec()), &entries),
+            OpenOutcome::Rejected,
+            "cut at {cut}"
+        );
     }
     assert_eq!(open_and_check(&with_file(&disk, &path, bytes), &entries), OpenOutcome::Prefix(9));
 }

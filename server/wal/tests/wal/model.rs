@@ -146,7 +146,8 @@ impl Model {
         };
         prop_assert!(self.replays.iter().any(fits), "found {:?}\nof {:?}", found, self.replays);
         prop_assert!(found.start.index <= self.visible.start.index);
-        // Entries up to the recovered commit index must be those that were committed, even if truncated entries have come back.
+        // Entries up to the recovered commit index must be those that were committed, even if truncated entries have
+        // come back.
         let commit = found.state.map_or(0, |state| state.commit);
         prop_assert!(commit <= self.visible.state.map_or(0, |state| state.commit));
         let committed_entries = |log_state: &ModelLog| -> Vec<Entry> {
@@ -341,8 +342,8 @@ proptest! {
     }
 }
 
-/// Replay must not keep old entries after a received snapshot. It can't recognise the snapshot by the entry at its index, because
-/// that was purged with its segment.
+/// Replay must not keep old entries after a received snapshot. It can't recognise the snapshot by the entry at its
+/// index, because that was purged with its segment.
 #[test]
 fn stale_entries_stay_discarded_after_snapshot_and_purge() {
     let append = |count, bytes| Action::Append { count, bytes, new_term: false };

@@ -98,8 +98,8 @@ fn dropping_last_handle_flushes_queued_commands() {
     block_on(wal.append(vec![entry(1, 1, "a")], move |result| sender.send(result.is_ok()).unwrap())).unwrap();
     drop(wal);
     assert!(acks.recv().unwrap());
-    // Waits until the writer threads have removed their preallocated segment. A server needn't wait, because it opens a WAL
-    // only after the previous process has exited.
+    // Waits until the writer threads have removed their preallocated segment. A server needn't wait, because it opens a
+    // WAL only after the previous process has exited.
     while Arc::strong_count(&counts) > 2 {
         std::thread::yield_now();
     }
@@ -154,9 +154,7 @@ fn reads_are_consistent_during_append_truncate_and_purge() {
                     .collect();
                 let acked = acked.clone();
                 // Callbacks come in the order of the commands.
-                wal.append(chunk, move |_| assert_eq!(acked.fetch_add(1, Ordering::Relaxed) + 1, round))
-                    .await
-                    .unwrap();
+                wal.append(chunk, move |_| assert_eq!(acked.fetch_add(1, Ordering::Relaxed) + 1, round)).await.unwrap();
                 if round % 10 == 0 {
                     let index = wal.last().index - 100;
                     wal.purge_through(at(wal.term_of(index).unwrap(), index), drop).await.unwrap();

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use quorate_format::revision::{Revision, RevisionKey};
 
 use super::chunk::follows;
-use super::{Chunk, Lease, RowDigest, Watermark, ChunkName, Row};
+use super::{Chunk, ChunkName, Lease, Row, RowDigest, Watermark};
 
 /// Stitches chunks into a gapless sequence of MVCC rows after a backup. Chunks must be fed in name order.
 ///
@@ -72,7 +72,15 @@ impl ChunkChain {
         };
         // The backup has all rows of this revision.
         let position = Revision::new(revision, i64::MAX - 1);
-        Self { cluster_id, target, position, last_complete: revision, links: [link.clone(), link], last_watermark: None, until }
+        Self {
+            cluster_id,
+            target,
+            position,
+            last_complete: revision,
+            links: [link.clone(), link],
+            last_watermark: None,
+            until,
+        }
     }
 
     /// Returns whether the recovery target has been reached.
@@ -166,7 +174,9 @@ impl ChunkChain {
                 RecoveryTarget::UnixMs(target_ms) => {
                     // Consecutive empty chunks share a revision range, so their names don't sort chronologically.
                     let order = |watermark: Watermark| (watermark.revision, watermark.unix_ms);
-                    if watermark.unix_ms <= target_ms && self.last_watermark.is_none_or(|last| order(last) < order(*watermark)) {
+                    if watermark.unix_ms <= target_ms
+                        && self.last_watermark.is_none_or(|last| order(last) < order(*watermark))
+                    {
                         self.last_watermark = Some(*watermark);
                     }
                     if watermark.unix_ms >= target_ms {
@@ -251,7 +261,12 @@ mod tests {
 
     #[test]
     fn overlapping_chunks_yield_each_row_once() {
-        check(vec![chunk(2, 6), chunk(3, 8), chunk(4, 7), chunk(7, 12)], RecoveryTarget::Revision(11), true, rows(5..=11));
+        check(
+            vec![chunk(2, 6), chunk(3, 8), chunk(4, 7), chunk(7, 12)],
+            RecoveryTarget::Revision(11),
+            true,
+            rows(5..=11),
+        );
     }
 
     #[test]
@@ -282,8 +297,10 @@ mod tests {
     fn split_revision_chunks() -> Vec<Chunk> {
         let piece = |rows: Vec<Row>, link: Row, unfinished, watermarks: &[(i64, i64)]| {
             let last = rows.last().unwrap().revision().unwrap().main;
-            let watermarks =
-                watermarks.iter().map(|(revision, unix_ms)| Watermark { revision: *revision, unix_ms: *unix_ms }).collect();
+            let watermarks = watermarks
+                .iter()
+                .map(|(revision, unix_ms)| Watermark { revision: *revision, unix_ms: *unix_ms })
+                .collect();
             Chunk { after: 5, last, unfinished, link: Some(link.digest()), watermarks, rows, ..chunk(5, 6) }
         };
         vec![

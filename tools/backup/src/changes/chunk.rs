@@ -102,7 +102,8 @@ impl Chunk {
         }
         chunk.check_rows()?;
         let in_order = chunk.watermarks.is_sorted_by(|a, b| a.revision <= b.revision && a.unix_ms <= b.unix_ms);
-        let in_range = chunk.watermarks.iter().all(|watermark| (chunk.after..=chunk.last).contains(&watermark.revision));
+        let in_range =
+            chunk.watermarks.iter().all(|watermark| (chunk.after..=chunk.last).contains(&watermark.revision));
         if in_order && in_range { Ok(chunk) } else { Err(ChunkError::Watermarks) }
     }
 

@@ -11,7 +11,7 @@ use quorate_proto::mvccpb::event::EventType;
 use quorate_proto::mvccpb::{Event, KeyValue};
 
 use super::chunk::{FORMAT, follows};
-use super::{CHUNK_BYTES, Chunk, Lease, RowDigest, Watermark, Row};
+use super::{CHUNK_BYTES, Chunk, Lease, Row, RowDigest, Watermark};
 
 /// Capacity of the set of recorded lease IDs (8 bytes each). The set is cleared when full; recording a lease twice is
 /// harmless.
@@ -115,11 +115,15 @@ impl ChunkBuilder {
         revision
     }
 
-    /// Checks that the cluster hasn't been rolled back. `cluster_revision` is its revision, from a linearizable read before the
-    /// watch starts.
+    /// Checks that the cluster hasn't been rolled back. `cluster_revision` is its revision, from a linearizable read
+    /// before the watch starts.
     pub fn check_no_rollback(&self, cluster_revision: i64) -> Result<(), WatchError> {
         let recorded = self.last_complete();
-        if cluster_revision < recorded { Err(WatchError::RolledBack { recorded, now: cluster_revision }) } else { Ok(()) }
+        if cluster_revision < recorded {
+            Err(WatchError::RolledBack { recorded, now: cluster_revision })
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns the last revision that was received completely.
@@ -399,7 +403,8 @@ mod tests {
             builder.push(response(revision, vec![put(revision, "a", 0)]), now_ms).unwrap();
         }
         let watermarks = round_trip(builder.cut(Vec::new())).watermarks;
-        let watermarks: Vec<(i64, i64)> = watermarks.iter().map(|watermark| (watermark.revision, watermark.unix_ms)).collect();
+        let watermarks: Vec<(i64, i64)> =
+            watermarks.iter().map(|watermark| (watermark.revision, watermark.unix_ms)).collect();
         assert_eq!(watermarks, [(5, HOUR_MS), (6, HOUR_MS + 1), (7, HOUR_MS + 5000)]);
     }
 
@@ -443,7 +448,10 @@ mod tests {
         assert_eq!(builder.last_complete(), 4);
         let first = round_trip(builder.cut(Vec::new()));
         assert_eq!(first.watermarks, [Watermark { revision: 5, unix_ms: 200 }]);
-        assert_eq!((first.after, first.last, first.unfinished, row_revisions(&first)), (4, 5, true, vec![(5, 0), (5, 1)]));
+        assert_eq!(
+            (first.after, first.last, first.unfinished, row_revisions(&first)),
+            (4, 5, true, vec![(5, 0), (5, 1)])
+        );
         builder.push(response(5, vec![put(5, "c", 0)]), 300).unwrap();
         let second = round_trip(builder.cut(Vec::new()));
         assert_eq!((second.after, second.last, second.unfinished, row_revisions(&second)), (4, 5, false, vec![(5, 2)]));
@@ -480,7 +488,10 @@ mod tests {
         assert_eq!(builder.resume(), 5);
         builder.push(fragment(5, vec![put(5, "a", 0)]), 300).unwrap();
         let first = round_trip(builder.cut(Vec::new()));
-        assert_eq!((first.after, first.last, first.unfinished, row_revisions(&first)), (4, 5, false, vec![(5, 0), (5, 1)]));
+        assert_eq!(
+            (first.after, first.last, first.unfinished, row_revisions(&first)),
+            (4, 5, false, vec![(5, 0), (5, 1)])
+        );
         builder.push(response(6, vec![put(5, "b", 0), put(6, "a", 0)]), 400).unwrap();
         let second = round_trip(builder.cut(Vec::new()));
         assert_eq!((second.after, second.last, row_revisions(&second)), (5, 6, vec![(6, 0)]));

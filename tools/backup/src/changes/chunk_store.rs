@@ -8,11 +8,11 @@ use object_store::{ObjectStore, ObjectStoreExt, path::Path};
 use prost::Message;
 use sha2::{Digest, Sha256};
 
-use super::{Chunk, RecoveryTarget, ChunkError, ChunkName};
+use super::{Chunk, ChunkError, ChunkName, RecoveryTarget};
+use crate::codec::{self, DecryptionKeys, Encoding};
 use crate::layout;
 use crate::manifest::{BYTES_MAX, Compression, Encryption, Manifest};
 use crate::report::Reason;
-use crate::codec::{self, DecryptionKeys, Encoding};
 use crate::store;
 
 /// Maximum size of a chunk's object. One revision can have more rows than a chunk normally holds.
@@ -108,7 +108,11 @@ impl ChunkStore {
 
     /// Returns the names and sizes of the chunks that may be needed to reach `target` from a backup at `revision`, in
     /// replay order.
-    pub async fn objects(&self, revision: i64, target: RecoveryTarget) -> Result<Vec<(ChunkName, u64)>, ChunkStoreError> {
+    pub async fn objects(
+        &self,
+        revision: i64,
+        target: RecoveryTarget,
+    ) -> Result<Vec<(ChunkName, u64)>, ChunkStoreError> {
         self.objects_up_to(NAMES_MAX, revision, target).await
     }
 
@@ -148,7 +152,8 @@ impl ChunkStore {
             let text = self.store.get(&object.location).await?.bytes().await?;
             // [`crate::catalogue::list`] reports unreadable manifests.
             let Ok(manifest) = Manifest::from_json(&text) else { continue };
-            if manifest.history() == (cluster_id.as_str(), self.branch.as_deref()) && manifest.revision <= max_revision {
+            if manifest.history() == (cluster_id.as_str(), self.branch.as_deref()) && manifest.revision <= max_revision
+            {
                 newest = newest.max(Some(manifest.revision));
             }
         }
@@ -197,7 +202,9 @@ impl ChunkStore {
             Ok(chunk) => Ok(Some(chunk)),
             Err(error @ (ChunkStoreError::Store(_) | ChunkStoreError::TooMany)) => Err(error),
             Err(
-                error @ (ChunkStoreError::Chunk { .. } | ChunkStoreError::ChecksumMismatch(_) | ChunkStoreError::Codec { .. }),
+                error @ (ChunkStoreError::Chunk { .. }
+                | ChunkStoreError::ChecksumMismatch(_)
+                | ChunkStoreError::Codec { .. }),
             ) => {
                 tracing::warn!(%name, %error, "can't read the newest recorded changes to compare them");
                 Ok(None)

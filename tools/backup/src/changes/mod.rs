@@ -8,12 +8,12 @@
 
 mod chain;
 mod chunk;
-mod chunk_store;
 mod chunk_builder;
+mod chunk_store;
 mod name;
 
-pub use chain::{ChunkChain, RecoveryTarget, RecoveryPoint, ChunkRelevance};
-pub use chunk::{CHUNK_BYTES, Chunk, Lease, RowDigest, ChunkError, Watermark, Row};
+pub use chain::{ChunkChain, ChunkRelevance, RecoveryPoint, RecoveryTarget};
+pub use chunk::{CHUNK_BYTES, Chunk, ChunkError, Lease, Row, RowDigest, Watermark};
+pub use chunk_builder::{ChunkBuilder, WatchError, WatchStart};
 pub use chunk_store::{ChunkStore, ChunkStoreError};
-pub use chunk_builder::{ChunkBuilder, WatchStart, WatchError};
 pub use name::ChunkName;

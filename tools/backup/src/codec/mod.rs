@@ -184,7 +184,8 @@ mod tests {
                 assert!(compression == Compression::None || bytes.len() < text.len() / 10);
                 let keys = DecryptionKeys { identities: vec![Identity::generate(), identity.clone()] };
                 let mut decoded = Vec::new();
-                let (size, sha256) = keys.decode(compression, encoding.encryption(), bytes.as_slice(), &mut decoded).unwrap();
+                let (size, sha256) =
+                    keys.decode(compression, encoding.encryption(), bytes.as_slice(), &mut decoded).unwrap();
                 assert_eq!((size, sha256), (text.len() as u64, <[u8; 32]>::from(Sha256::digest(&text))));
                 assert_eq!(decoded, text);
             }
@@ -204,7 +205,8 @@ mod tests {
     fn decryption_requires_matching_private_key() {
         let encoding = Encoding { compression: Compression::Zstd, recipients: vec![Identity::generate().to_public()] };
         let bytes = encoded(&encoding, b"secret");
-        let open = |keys: DecryptionKeys| keys.decode(Compression::Zstd, Encryption::Age, bytes.as_slice(), &mut Vec::new());
+        let open =
+            |keys: DecryptionKeys| keys.decode(Compression::Zstd, Encryption::Age, bytes.as_slice(), &mut Vec::new());
         assert!(matches!(open(DecryptionKeys::default()), Err(Error::KeyMissing)));
         assert!(matches!(open(DecryptionKeys { identities: vec![Identity::generate()] }), Err(Error::KeyWrong(_))));
         assert!(!bytes.windows(6).any(|window| window == b"secret"));
@@ -217,7 +219,8 @@ mod tests {
             let encoding = Encoding { compression: Compression::Zstd, recipients };
             let bytes = encoded(&encoding, &[7; 10_000]);
             let keys = DecryptionKeys { identities: vec![Identity::generate(), identity.clone()] };
-            let decodes = |bytes: &[u8]| keys.decode(Compression::Zstd, encoding.encryption(), bytes, &mut Vec::new()).is_ok();
+            let decodes =
+                |bytes: &[u8]| keys.decode(Compression::Zstd, encoding.encryption(), bytes, &mut Vec::new()).is_ok();
             assert!(decodes(&bytes));
             assert!(!decodes(&bytes[..bytes.len() - 1]));
             let mut altered = bytes.clone();

@@ -5,7 +5,7 @@ use quorate_format::bbolt::Reader;
 use serde::Serialize;
 
 use crate::etcd::ClusterAccess;
-use crate::restore::{Error, NewMember, RestoreOutcome, LockedDataDir, refuse_authentication, snapshot};
+use crate::restore::{Error, LockedDataDir, NewMember, RestoreOutcome, refuse_authentication, snapshot};
 
 /// Remaining TTL of all leases in the copy: one day. No lease may expire before the clients have migrated to the copy
 /// and renew it there.
@@ -63,7 +63,11 @@ impl Copy {
     }
 }
 
-async fn fetch(source: &ClusterAccess, endpoint: &str, prepared: &LockedDataDir) -> Result<(Reader, u64, Timestamp), Error> {
+async fn fetch(
+    source: &ClusterAccess,
+    endpoint: &str,
+    prepared: &LockedDataDir,
+) -> Result<(Reader, u64, Timestamp), Error> {
     let member = source.session(endpoint).await?;
     let info = snapshot::member_info(&member).await?;
     prepared.check_space(info.database_bytes, 0)?;

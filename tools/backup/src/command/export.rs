@@ -10,10 +10,10 @@ use quorate_format::snapshot_file::Appender;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
-use crate::transfer;
+use crate::codec::DecryptionKeys;
 use crate::manifest::Manifest;
 use crate::report::Reason;
-use crate::codec::DecryptionKeys;
+use crate::transfer;
 
 /// Writes a backup to a snapshot file for `etcdutl snapshot restore`
 #[derive(Clone, Debug, clap::Args)]
@@ -108,9 +108,9 @@ mod tests {
     use quorate_format::snapshot_file;
 
     use super::*;
+    use crate::codec::Encoding;
     use crate::layout;
     use crate::manifest::Compression;
-    use crate::codec::Encoding;
 
     async fn backup(store: &InMemory) -> Manifest {
         let file = tempfile::NamedTempFile::new().unwrap();

@@ -7,11 +7,11 @@ use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use object_store::ObjectStore;
 
+use crate::codec::{DecryptionKeys, Encoding};
 use crate::etcd::{self, ClusterAccess, User};
 use crate::layout;
 use crate::manifest::Compression;
 use crate::report::{Failure, Reason};
-use crate::codec::{DecryptionKeys, Encoding};
 use crate::store::{self, IfMissing, StoreArguments};
 
 /// etcdctl's default endpoint.

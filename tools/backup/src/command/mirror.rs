@@ -59,7 +59,8 @@ impl Mirror {
         let Self { from, from_cacert, from_cert, from_key, to, to_cacert, to_cert, to_key, listen, token_file } = self;
         let to_error = |source| Error::Listen { address: listen, source };
         let listener = quorate_tls::net::listen::bind(listen, false).map_err(to_error)?;
-        let source = ClusterAccess { endpoints: from, ca_file: from_cacert, key_pair: from_cert.zip(from_key), user: None };
+        let source =
+            ClusterAccess { endpoints: from, ca_file: from_cacert, key_pair: from_cert.zip(from_key), user: None };
         let target = ClusterAccess { endpoints: to, ca_file: to_cacert, key_pair: to_cert.zip(to_key), user: None };
         Err(mirror::run(source, target, listener, token_file).await.map_err(to_error)?.into())
     }

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::flags::BackupArguments;
 use crate::changes::ChunkStore;
 use crate::manifest::Compression;
-use crate::record::{self, RecorderMonitor, Recorder, Settings, serve};
+use crate::record::{self, Recorder, RecorderMonitor, Settings, serve};
 use crate::report::{Failure, Reason};
 
 /// Longest interval between writes: one hour, as in the operator's `spec.recorder.intervalMs`.
@@ -61,7 +61,8 @@ impl Record {
                 .ok_or_else(Failure::stopped)?
                 .map_err(to_error)?,
         };
-        let chunk_store = ChunkStore::new(store, cluster_id).with_branch(target.branch).with_encryption(encoding.recipients, keys);
+        let chunk_store =
+            ChunkStore::new(store, cluster_id).with_branch(target.branch).with_encryption(encoding.recipients, keys);
         let settings = Settings { members, cluster_id, interval: Duration::from_millis(interval_ms) };
         Recorder::new(settings, chunk_store, monitor.clone(), stop).run().await.map_err(to_error)?;
         Ok(json!({"recorded": {"clusterId": format!("{cluster_id:x}"), "recordedTo": monitor.status().recorded_to}}))

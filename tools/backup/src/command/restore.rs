@@ -10,7 +10,8 @@ use serde::Serialize;
 
 use crate::changes::ChunkStore;
 use crate::restore::{
-    ReplayBase, BackupSelector, SelectedBackup, Error, NewMember, RestoreOutcome, Replay, await_recorder, refuse_authentication, snapshot,
+    BackupSelector, Error, NewMember, Replay, ReplayBase, RestoreOutcome, SelectedBackup, await_recorder,
+    refuse_authentication, snapshot,
 };
 use crate::store::ClientError;
 

@@ -13,7 +13,7 @@ use crate::layout;
 use crate::manifest::Compression;
 use crate::report::Failure;
 use crate::retention::Retention;
-use crate::take::{self, BackupSpec, Origin, CompletedBackup};
+use crate::take::{self, BackupSpec, CompletedBackup, Origin};
 
 /// Unlike /tmp, /var/tmp is rarely a tmpfs.
 const DEFAULT_SPOOL: &str = "/var/tmp";

@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 
 use super::flags::StoreAccess;
-use crate::transfer;
 use crate::changes::ChunkStore;
 use crate::manifest::Encryption;
 use crate::report::Failure;
-use crate::restore::{self, ReplayBase, BackupSelector, SelectedBackup};
+use crate::restore::{self, BackupSelector, ReplayBase, SelectedBackup};
+use crate::transfer;
 
 /// Verifies a backup by reading all of it; writes nothing
 #[derive(clap::Args)]
@@ -35,7 +35,8 @@ impl Verify {
         if let Some(target) = target {
             let chunk_store = ChunkStore::for_backup(&manifest, store, keys);
             restore::await_recorder(&chunk_store, manifest.revision, target).await;
-            let reached = restore::verify_replay(chunk_store, &ReplayBase::from_revision(manifest.revision), target).await;
+            let reached =
+                restore::verify_replay(chunk_store, &ReplayBase::from_revision(manifest.revision), target).await;
             let reached = reached.map_err(|error| Failure::new(error.reason(), &error))?;
             report["reached"] = json!(reached.revision);
             report["reachedTime"] = json!(reached.time().unwrap_or(manifest.taken));

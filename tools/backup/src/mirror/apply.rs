@@ -10,12 +10,12 @@ use futures::stream::FuturesUnordered;
 use quorate_proto::etcdserverpb::TxnResponse;
 use tokio::sync::mpsc;
 
+use super::coalesce::{CoalesceError, Coalescer, Deletion};
 use super::divergence::Divergence;
 use super::error::{Error, Side};
-use super::coalesce::{Deletion, Coalescer, CoalesceError};
-use super::lease::{Leases, FALLBACK_TTL_S};
+use super::lease::{FALLBACK_TTL_S, Leases};
 use super::member::{Member, has_too_many_operations, is_too_large};
-use super::request::{self, PRECONDITIONS_MAX, AppliedGuard, Step};
+use super::request::{self, AppliedGuard, PRECONDITIONS_MAX, Step};
 use super::revision::SourceRevision;
 use super::status::MirrorMonitor;
 
@@ -296,7 +296,8 @@ impl Applier {
     /// Drains the pipeline and rewinds to the last applied revision, so that later ones are resent.
     async fn drain_and_rewind(&mut self) -> Result<(), Error> {
         while let Some(sent) = self.in_flight.next().await {
-            let is_refused = matches!(&sent.response, Err(Error::Rpc { status, .. }) if has_too_many_operations(status));
+            let is_refused =
+                matches!(&sent.response, Err(Error::Rpc { status, .. }) if has_too_many_operations(status));
             if !is_refused {
                 Box::pin(self.on_response(sent)).await?;
             }

@@ -118,8 +118,14 @@ mod tests {
         assert_eq!(numbers(&assembler.push(response(false, &[(6, "a")])).unwrap()), [(6, 1)]);
         let skipped = assembler.push(response(false, &[(8, "a")])).unwrap_err();
         assert_eq!(skipped, Divergence::Skipped { before: 6, got: 8 }.into());
-        assert!(matches!(RevisionAssembler::new(5).push(response(false, &[(7, "a")])), Err(AssemblyError::Diverged(_))));
-        assert!(matches!(RevisionAssembler::new(5).push(response(false, &[(4, "a")])), Err(AssemblyError::OutOfOrder { .. })));
+        assert!(matches!(
+            RevisionAssembler::new(5).push(response(false, &[(7, "a")])),
+            Err(AssemblyError::Diverged(_))
+        ));
+        assert!(matches!(
+            RevisionAssembler::new(5).push(response(false, &[(4, "a")])),
+            Err(AssemblyError::OutOfOrder { .. })
+        ));
     }
 
     #[test]

@@ -120,7 +120,11 @@ mod tests {
     }
 
     /// Coalesces `run` against a cluster that holds the keys `target`.
-    fn coalescer(run: &DeleteRun, target: &[&str], written: &[&'static str]) -> Result<Vec<(String, usize)>, CoalesceError> {
+    fn coalescer(
+        run: &DeleteRun,
+        target: &[&str],
+        written: &[&'static str],
+    ) -> Result<Vec<(String, usize)>, CoalesceError> {
         let written = written.iter().map(|key| Bytes::from_static(key.as_bytes())).collect();
         let mut coalescer = Coalescer::new(run, &written);
         while let Some(candidate) = coalescer.next_range() {

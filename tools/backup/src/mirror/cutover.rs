@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::apply::Applier;
 use super::divergence::Divergence;
 use super::error::Error;
-use super::lease::{marker_id, marker_ttl_s, marked_revision};
+use super::lease::{marked_revision, marker_id, marker_ttl_s};
 use super::lease_keepalive::LeaseRenewer;
 use super::member::{LeaseTtl, Member};
 

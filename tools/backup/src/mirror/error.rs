@@ -4,8 +4,8 @@ use std::fmt;
 
 use quorate_format::etcd_error::EtcdError;
 
-use super::divergence::Divergence;
 use super::assembler::AssemblyError;
+use super::divergence::Divergence;
 use crate::etcd;
 use crate::report::Reason;
 
@@ -94,7 +94,9 @@ impl Error {
     pub(super) fn side(&self) -> Option<Side> {
         match self {
             Self::Connect { side, .. } | Self::Rpc { side, .. } => Some(*side),
-            Self::Timeout(side) | Self::StreamClosed(side) | Self::ClusterIdChanged(side) | Self::NoEndpoint(side) => Some(*side),
+            Self::Timeout(side) | Self::StreamClosed(side) | Self::ClusterIdChanged(side) | Self::NoEndpoint(side) => {
+                Some(*side)
+            }
             Self::Watch(_) => Some(Side::Source),
             Self::DelayedWrites => Some(Side::Target),
             Self::SameCluster | Self::Diverged(_) => None,

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use quorate_backoff::Backoff;
+use quorate_format::short_error_chain;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, sleep};
 
@@ -17,7 +18,6 @@ use super::member::Member;
 use super::status::MirrorMonitor;
 use super::watch::RevisionFeed;
 use crate::etcd::ClusterAccess;
-use crate::report::sentence;
 
 /// Exponential backoff between connection attempts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
@@ -49,7 +49,12 @@ pub struct Mirror {
 }
 
 impl Mirror {
-    pub(super) fn new(source: ClusterAccess, target: ClusterAccess, monitor: MirrorMonitor, requests: mpsc::Receiver<CutoverRequest>) -> Self {
+    pub(super) fn new(
+        source: ClusterAccess,
+        target: ClusterAccess,
+        monitor: MirrorMonitor,
+        requests: mpsc::Receiver<CutoverRequest>,
+    ) -> Self {
         Self {
             source,
             target,
@@ -70,7 +75,7 @@ impl Mirror {
             let started = Instant::now();
             let Err(error) = self.run_with_target().await;
             if error.is_fatal() {
-                tracing::error!(error = sentence(&error), "the mirror has stopped, and won't try again");
+                tracing::error!(error = short_error_chain(&error), "the mirror has stopped, and won't try again");
                 return error;
             }
             self.target_index += 1;
@@ -79,7 +84,7 @@ impl Mirror {
     }
 
     async fn back_off(&self, error: &Error, started: Instant, backoff: &mut Backoff) {
-        let message = sentence(error);
+        let message = short_error_chain(error);
         tracing::warn!(error = message, "the mirror is interrupted, and will connect again");
         self.monitor.on_interrupted(message);
         if started.elapsed() > BACKOFF_RESET_AFTER {

@@ -97,8 +97,13 @@ impl Leases {
 
     /// Returns up to `max` leases that are due for renewal, earliest expiry first.
     pub(super) fn due(&self, now: Instant, max: usize) -> Vec<i64> {
-        let mut due: Vec<(Instant, i64)> =
-            self.0.lock().iter().filter(|(_, lease)| lease.renew_at <= now).map(|(id, lease)| (lease.expires_at, *id)).collect();
+        let mut due: Vec<(Instant, i64)> = self
+            .0
+            .lock()
+            .iter()
+            .filter(|(_, lease)| lease.renew_at <= now)
+            .map(|(id, lease)| (lease.expires_at, *id))
+            .collect();
         due.sort_unstable();
         due.truncate(max);
         due.into_iter().map(|(_, id)| id).collect()

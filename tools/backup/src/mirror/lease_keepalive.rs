@@ -38,7 +38,8 @@ impl LeaseRenewer {
         // The channel is empty, so it has space for the request.
         let _ = requests.try_send(LeaseKeepAliveRequest { id: first });
         let mut client = target.lease();
-        let responses = target.with_timeout(RPC_TIMEOUT, client.lease_keep_alive(ReceiverStream::new(receiver))).await?;
+        let responses =
+            target.with_timeout(RPC_TIMEOUT, client.lease_keep_alive(ReceiverStream::new(receiver))).await?;
         Ok(Self { target, leases, requests, responses, first_in_flight: true })
     }
 

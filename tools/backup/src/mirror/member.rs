@@ -14,8 +14,8 @@ use quorate_proto::mvccpb::KeyValue;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use super::error::{Error, Side};
 use super::coalesce::Deletion;
+use super::error::{Error, Side};
 use crate::etcd::ClusterAccess;
 
 /// RPC timeout. etcd's own request timeout is 7 s.
@@ -99,7 +99,8 @@ impl Member {
             let found = LeaseTtl { id, granted_s: response.granted_ttl, remaining_s: response.ttl };
             Ok((response.ttl >= 0).then_some(found))
         });
-        let found = stream::iter(requests).buffered(CONCURRENT_RPCS_MAX).try_filter_map(|found| async move { Ok(found) });
+        let found =
+            stream::iter(requests).buffered(CONCURRENT_RPCS_MAX).try_filter_map(|found| async move { Ok(found) });
         found.try_collect().await
     }
 
@@ -121,7 +122,8 @@ impl Member {
 
     /// Grants a lease. Succeeds if it already exists.
     pub(super) async fn grant(&self, id: i64, ttl_s: i64) -> Result<(), Error> {
-        let granted = self.with_timeout(RPC_TIMEOUT, self.lease().lease_grant(LeaseGrantRequest { ttl: ttl_s, id })).await;
+        let granted =
+            self.with_timeout(RPC_TIMEOUT, self.lease().lease_grant(LeaseGrantRequest { ttl: ttl_s, id })).await;
         ignore_error(EtcdError::LeaseExist, granted)
     }
 

@@ -10,12 +10,12 @@
 //! - [`serve`] exposes the [`Status`] over HTTP.
 
 mod apply;
+mod assembler;
+mod coalesce;
 mod cutover;
 mod divergence;
 mod error;
-mod coalesce;
 mod follow;
-mod assembler;
 mod lease;
 mod lease_keepalive;
 mod member;

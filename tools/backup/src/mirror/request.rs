@@ -136,7 +136,8 @@ pub(super) fn single_key_deletes(revision: &SourceRevision) -> Vec<Vec<Deletion>
 fn preconditions(revision: &SourceRevision) -> impl Iterator<Item = Compare> {
     let puts =
         revision.puts().map(|pair| compare(&pair.key, CompareResult::Equal, TargetUnion::Version(pair.version - 1)));
-    let deletions = revision.delete_runs().map(|run| compare(&run.first, CompareResult::Greater, TargetUnion::Version(0)));
+    let deletions =
+        revision.delete_runs().map(|run| compare(&run.first, CompareResult::Greater, TargetUnion::Version(0)));
     puts.take(COMPARES_MAX).chain(deletions.take(COMPARES_MAX))
 }
 
@@ -212,7 +213,8 @@ mod tests {
 
     #[test]
     fn guard_for_delete_includes_guard_of_previous_revision() {
-        let (mut first, mut second, mut third) = (SourceRevision::new(7), SourceRevision::new(8), SourceRevision::new(9));
+        let (mut first, mut second, mut third) =
+            (SourceRevision::new(7), SourceRevision::new(8), SourceRevision::new(9));
         put(&mut first, "b", 3, 0);
         second.delete("a".into());
         third.delete("b".into());
@@ -233,11 +235,11 @@ mod tests {
                 revision
             })
             .collect();
-        let proofs: Vec<AppliedGuard> = revisions.iter().map(|one| AppliedGuard::new(one, &AppliedGuard::default()).unwrap()).collect();
+        let proofs: Vec<AppliedGuard> =
+            revisions.iter().map(|one| AppliedGuard::new(one, &AppliedGuard::default()).unwrap()).collect();
         let none = AppliedGuard::default();
         let guards = [&none, &proofs[0], &proofs[1]];
-        let steps =
-            revisions.iter().zip(guards).map(|(revision, before)| Step { before, revision, deletions: vec![] });
+        let steps = revisions.iter().zip(guards).map(|(revision, before)| Step { before, revision, deletions: vec![] });
         let outermost = txn(steps.collect()).unwrap();
         assert_eq!(outermost.compare, proofs[1].0);
         // If 8 is applied, 9 is next, at depth 0. If only 7 is applied, 8 is next, at depth 1. Otherwise 7 is next.

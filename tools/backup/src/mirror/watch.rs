@@ -13,8 +13,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Request;
 use tonic::metadata::MetadataValue;
 
-use super::error::{Error, Side};
 use super::assembler::RevisionAssembler;
+use super::error::{Error, Side};
 use super::member::{Member, RESPONSE_BYTES_MAX};
 use super::revision::SourceRevision;
 use super::status::MirrorMonitor;

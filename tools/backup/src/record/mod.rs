@@ -5,12 +5,12 @@
 //! - [`resume`] finds the revision at which to resume after a restart.
 //! - [`serve`] exposes the [`Status`] over HTTP.
 
-mod resume;
 mod error;
-mod upload_queue;
 mod recorder;
+mod resume;
 pub mod serve;
 mod status;
+mod upload_queue;
 mod watch;
 
 use std::time::Duration;
@@ -18,7 +18,7 @@ use std::time::Duration;
 pub use error::Error;
 use quorate_backoff::Backoff;
 pub use recorder::{Recorder, Settings};
-pub use status::{RecorderMonitor, Gap, RecordedTo, Status};
+pub use status::{Gap, RecordedTo, RecorderMonitor, Status};
 pub use watch::cluster_id;
 
 /// Exponential backoff after a cluster or object store error.

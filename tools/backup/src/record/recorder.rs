@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use quorate_format::short_error_chain;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 use super::BACKOFF;
 use super::Error;
 use super::resume::{self, ResumePoint, StoreScan};
-use super::upload_queue::{BYTES_MAX, SHUTDOWN_TIMEOUT, PendingChunk, UploadQueue};
-use super::status::{RecorderMonitor, Gap, RecordedTo, Component};
+use super::status::{Component, Gap, RecordedTo, RecorderMonitor};
+use super::upload_queue::{BYTES_MAX, PendingChunk, SHUTDOWN_TIMEOUT, UploadQueue};
 use super::watch::{Member, Watch};
-use crate::changes::{Chunk, ChunkStore, ChunkStoreError, ChunkBuilder, WatchStart, WatchError};
+use crate::changes::{Chunk, ChunkBuilder, ChunkStore, ChunkStoreError, WatchError, WatchStart};
 use crate::etcd::ClusterAccess;
-use crate::report::sentence;
 
 /// After this long or this many intervals without writes, the recorder stores an empty chunk as a heartbeat.
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
@@ -89,7 +89,7 @@ impl Recorder {
                 }
                 Err(error @ Error::WrongCluster { .. }) => return self.finish(SHUTDOWN_TIMEOUT).await.and(Err(error)),
                 Err(error) => {
-                    let message = sentence(&error);
+                    let message = short_error_chain(&error);
                     tracing::warn!(error = message, "recording is interrupted, retrying");
                     self.monitor.watch_failed();
                     self.monitor.set_error(Component::Cluster, Some(message));
@@ -126,7 +126,7 @@ impl Recorder {
                 () = stop.cancelled() => {
                     // If querying the leases fails, `finish` writes the chunk without their TTLs.
                     if let Err(error) = self.cut(&mut watch).await {
-                        tracing::warn!(error = sentence(&error), "storing the last changes without TTLs of leases");
+                        tracing::warn!(error = short_error_chain(&error), "storing the last changes without TTLs of leases");
                     }
                     return Ok(WatchExit::Stopped);
                 }
@@ -171,8 +171,11 @@ impl Recorder {
     /// Starts a watch at the end of the change log.
     async fn start_watch(&mut self) -> Result<Watch, Error> {
         let Settings { members, cluster_id, .. } = &self.settings;
-        let endpoint =
-            members.endpoints.get(self.endpoint_index % members.endpoints.len().max(1)).ok_or(Error::StreamClosed)?.clone();
+        let endpoint = members
+            .endpoints
+            .get(self.endpoint_index % members.endpoints.len().max(1))
+            .ok_or(Error::StreamClosed)?
+            .clone();
         let member = Member::connect(members, &endpoint).await?;
         if member.cluster_id != *cluster_id {
             return Err(Error::WrongCluster { wanted: *cluster_id, found: member.cluster_id });
@@ -280,7 +283,7 @@ impl Recorder {
                 self.monitor.set_error(Component::Store, None);
             }
             Err(error) => {
-                let message = sentence(error);
+                let message = short_error_chain(error);
                 tracing::warn!(error = message, "can't store changes, and will try again");
                 self.monitor.store_failed();
                 self.monitor.set_error(Component::Store, Some(message));

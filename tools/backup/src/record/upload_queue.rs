@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::BACKOFF;
 use super::status::RecordedTo;
-use crate::changes::{ChunkStore, ChunkStoreError, ChunkName};
+use crate::changes::{ChunkName, ChunkStore, ChunkStoreError};
 
 /// Backpressure limit: the recorder pauses its watch while more bytes than this await upload.
 pub(super) const BYTES_MAX: usize = 16 << 20;

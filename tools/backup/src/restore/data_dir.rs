@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_format::bbolt::Reader;
 use quorate_restore::database::{Contents, RestoreStats};
-use quorate_restore::{Cluster, TargetDirs, Format, Staging};
+use quorate_restore::{Cluster, Format, Staging, TargetDirs};
 
 use super::{Error, Replay, space};
 use crate::changes::RecoveryPoint;
@@ -129,7 +129,8 @@ impl LockedDataDir {
         replay: Option<Replay>,
     ) -> Result<RestoreOutcome, Error> {
         tracing::info!(path = %self.data_dir.display(), "writing the data directory");
-        let outcome = tokio::task::spawn_blocking(move || self.write(&snapshot, bump_revision, remaining_ttl_s, replay));
+        let outcome =
+            tokio::task::spawn_blocking(move || self.write(&snapshot, bump_revision, remaining_ttl_s, replay));
         outcome.await.unwrap_or(Err(Error::TaskFailed))
     }
 
@@ -195,7 +196,7 @@ mod tests {
 
     use super::super::ReplayBase;
     use super::*;
-    use crate::changes::{Chunk, ChunkStore, RecoveryTarget, Watermark, Row};
+    use crate::changes::{Chunk, ChunkStore, RecoveryTarget, Row, Watermark};
 
     fn new_member(data_dir: PathBuf) -> NewMember {
         let [name, initial_cluster_token] = ["a", "t"].map(str::to_owned);
@@ -248,7 +249,11 @@ mod tests {
         chunk_store.write(&name, bytes).await.unwrap();
     }
 
-    async fn restore(new_member: &NewMember, chunk_store: &ChunkStore, target: RecoveryTarget) -> Result<RestoreOutcome, Error> {
+    async fn restore(
+        new_member: &NewMember,
+        chunk_store: &ChunkStore,
+        target: RecoveryTarget,
+    ) -> Result<RestoreOutcome, Error> {
         let prepared = new_member.prepare().unwrap().unwrap();
         let snapshot = snapshot(4);
         let base = ReplayBase::from_snapshot(&snapshot).unwrap();
@@ -278,7 +283,9 @@ mod tests {
             store_chunk(&chunk_store, after, last).await;
         }
         for (number, (target, last)) in
-            [(RecoveryTarget::Revision(8), 8), (RecoveryTarget::UnixMs(9000), 9), (RecoveryTarget::Revision(4), 4)].into_iter().enumerate()
+            [(RecoveryTarget::Revision(8), 8), (RecoveryTarget::UnixMs(9000), 9), (RecoveryTarget::Revision(4), 4)]
+                .into_iter()
+                .enumerate()
         {
             let new_member = new_member(root.path().join(number.to_string()));
             let outcome = restore(&new_member, &chunk_store, target).await.unwrap();
@@ -339,7 +346,8 @@ mod tests {
     #[test]
     fn existing_member_with_empty_data_dir_is_not_restored() {
         let root = tempfile::tempdir().unwrap();
-        let state = |state: &str| NewMember { member_state: Some(state.to_owned()), ..new_member(root.path().join("data")) };
+        let state =
+            |state: &str| NewMember { member_state: Some(state.to_owned()), ..new_member(root.path().join("data")) };
         assert!(state("existing").prepare().unwrap().is_none());
         assert_eq!(names(root.path()), [""; 0]);
         for first in ["new", ""] {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use crate::changes::{ChunkStoreError, RecoveryPoint};
 use crate::report::{Failure, Reason};
 use crate::store::{self, ClientError};
-use crate::{transfer, etcd};
+use crate::{etcd, transfer};
 
 /// An error from restoring a data directory.
 #[derive(Debug, thiserror::Error)]
@@ -23,7 +23,8 @@ pub enum Error {
     )]
     MemberExists(PathBuf),
     #[error(
-        "--at now would restore different data on each member: run `quorate-backup verify --at now`, and pass the revision that it reports to all members with --at-revision"
+        "--at now would restore different data on each member: run `quorate-backup verify --at now`, and pass the \
+         revision that it reports to all members with --at-revision"
     )]
     AmbiguousNow,
     #[error("the snapshot can't be read")]

@@ -4,14 +4,14 @@
 //! - [`NewMember`] holds the new member's flags and writes its data directory.
 //! - [`snapshot`] downloads a snapshot.
 
-mod select;
-mod error;
 mod data_dir;
+mod error;
 mod replay;
+mod select;
 pub mod snapshot;
 mod space;
 
-pub use select::{BackupSelector, SelectedBackup, TargetTime, choose};
+pub use data_dir::{LockedDataDir, NewMember, RestoreOutcome, refuse_authentication};
 pub use error::Error;
-pub use data_dir::{NewMember, RestoreOutcome, LockedDataDir, refuse_authentication};
-pub use replay::{ReplayBase, Replay, await_recorder, verify_replay};
+pub use replay::{Replay, ReplayBase, await_recorder, verify_replay};
+pub use select::{BackupSelector, SelectedBackup, TargetTime, choose};

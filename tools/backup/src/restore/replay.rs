@@ -12,7 +12,10 @@ use quorate_restore::database::{Change, Changes};
 use tokio::sync::mpsc;
 
 use super::Error;
-use crate::changes::{ChunkChain, Chunk, ChunkStore, ChunkStoreError, RecoveryTarget, Lease, RowDigest, ChunkName, RecoveryPoint, ChunkRelevance};
+use crate::changes::{
+    Chunk, ChunkChain, ChunkName, ChunkRelevance, ChunkStore, ChunkStoreError, Lease, RecoveryPoint, RecoveryTarget,
+    RowDigest,
+};
 
 /// Maximum numbers of concurrent chunk downloads and of chunks queued for replay. A chunk holds at most 4 MiB, unless a
 /// single watch response was larger.
@@ -78,7 +81,13 @@ pub struct Replay {
 
 impl Replay {
     /// Starts a task that fetches chunks until all are read or the `Replay` is dropped. `names` must be sorted.
-    pub fn start(chunk_store: ChunkStore, names: Vec<ChunkName>, cluster_id: u64, base: &ReplayBase, target: RecoveryTarget) -> Self {
+    pub fn start(
+        chunk_store: ChunkStore,
+        names: Vec<ChunkName>,
+        cluster_id: u64,
+        base: &ReplayBase,
+        target: RecoveryTarget,
+    ) -> Self {
         let ReplayBase { revision, link } = base.clone();
         let (sender, chunks) = mpsc::channel(QUEUED_MAX);
         let wanted = names.into_iter().filter(move |name| target.may_need(name, revision));
@@ -94,7 +103,12 @@ impl Replay {
                 }
             }
         });
-        Self { chain: ChunkChain::new(cluster_id, revision, link, target), chunks, ready: VecDeque::new(), has_ended: false }
+        Self {
+            chain: ChunkChain::new(cluster_id, revision, link, target),
+            chunks,
+            ready: VecDeque::new(),
+            has_ended: false,
+        }
     }
 
     /// Returns the point reached, as an error if it falls short of the target. Must be called after the last change.
@@ -105,7 +119,11 @@ impl Replay {
 }
 
 /// Dry-runs the replay from a backup to `target`, to verify that the change log has no gap.
-pub async fn verify_replay(chunk_store: ChunkStore, base: &ReplayBase, target: RecoveryTarget) -> Result<RecoveryPoint, Error> {
+pub async fn verify_replay(
+    chunk_store: ChunkStore,
+    base: &ReplayBase,
+    target: RecoveryTarget,
+) -> Result<RecoveryPoint, Error> {
     let objects = chunk_store.objects(base.revision, target).await?;
     let (names, cluster_id) = (objects.into_iter().map(|(name, _)| name).collect(), chunk_store.cluster_id());
     let mut replay = Replay::start(chunk_store, names, cluster_id, base, target);
@@ -116,14 +134,18 @@ pub async fn verify_replay(chunk_store: ChunkStore, base: &ReplayBase, target: R
     read.await.unwrap_or(Err(Error::TaskFailed))
 }
 
-/// If `target` is a very recent time, waits until a running recorder has flushed the changes up to it. `revision` is the
-/// backup's revision. Errors are ignored, because the caller reads the same chunks and reports them.
+/// If `target` is a very recent time, waits until a running recorder has flushed the changes up to it. `revision` is
+/// the backup's revision. Errors are ignored, because the caller reads the same chunks and reports them.
 pub async fn await_recorder(chunk_store: &ChunkStore, mut revision: i64, target: RecoveryTarget) {
     let RecoveryTarget::UnixMs(target_ms) = target else { return };
     let age_ms = |unix_ms: i64| Timestamp::now().as_millisecond().saturating_sub(unix_ms);
     let mut is_logged = false;
     while (0..RECORDER_TIMEOUT_MS).contains(&age_ms(target_ms)) {
-        let Err(Error::ChangesMissing(reached)) = verify_replay(chunk_store.clone(), &ReplayBase::from_revision(revision), target).await else { return };
+        let Err(Error::ChangesMissing(reached)) =
+            verify_replay(chunk_store.clone(), &ReplayBase::from_revision(revision), target).await
+        else {
+            return;
+        };
         if reached.unix_ms.is_none_or(|unix_ms| age_ms(unix_ms) > RECORDER_TIMEOUT_MS) {
             return;
         }

@@ -81,7 +81,8 @@ pub async fn choose(store: &dyn ObjectStore, choice: &BackupSelector) -> Result<
         }
         let Manifest { taken, revision, .. } = manifest;
         let message = format!(
-            "backup {id} can't be used: it was taken at {taken} at revision {revision}, which is after the requested time or revision, or it belongs to another cluster"
+            "backup {id} can't be used: it was taken at {taken} at revision {revision}, which is after the requested \
+             time or revision, or it belongs to another cluster"
         );
         return Err(Failure { error: Reason::BackupMissing, message });
     }
@@ -154,9 +155,9 @@ fn ambiguous_error(candidates: &[&Entry]) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transfer::{self, Uploaded};
-    use crate::manifest::Compression;
     use crate::codec::Encoding;
+    use crate::manifest::Compression;
+    use crate::transfer::{self, Uploaded};
 
     fn entry(second: i64, revision: i64, cluster_id: &str) -> Entry {
         let taken = Timestamp::from_second(second).unwrap();

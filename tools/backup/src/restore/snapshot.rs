@@ -15,9 +15,9 @@ use tokio::io::AsyncWriteExt;
 use tokio_stream::StreamExt as _;
 
 use super::Error;
+use crate::codec::PART_BYTES;
 use crate::etcd::Session;
 use crate::progress::Progress;
-use crate::codec::PART_BYTES;
 use crate::store::ClientError;
 
 const CHECKSUM_BYTES: usize = 32;
@@ -50,8 +50,9 @@ pub async fn member_info(member: &Session) -> Result<MemberInfo, Error> {
 /// file is temporary, so it isn't fsynced.
 pub async fn fetch(member: &Session, path: &Path) -> Result<(), Error> {
     let mut client = MaintenanceClient::new(member.transport());
-    let pieces =
-        tokio::time::timeout(STALL_TIMEOUT, client.snapshot(SnapshotRequest {})).await.map_err(|_| Error::Incomplete)?;
+    let pieces = tokio::time::timeout(STALL_TIMEOUT, client.snapshot(SnapshotRequest {}))
+        .await
+        .map_err(|_| Error::Incomplete)?;
     let pieces = pieces.map_err(Error::Rpc)?.into_inner();
     let pieces = pieces.map(|piece| piece.map(|piece| piece.blob).map_err(Error::Rpc));
     write(pieces.timeout(STALL_TIMEOUT).map(|piece| piece.map_err(|_| Error::Incomplete)?), None, path).await

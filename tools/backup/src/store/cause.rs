@@ -33,7 +33,8 @@ impl fmt::Display for ClientError {
             return f.write_str("the store's endpoint doesn't use TLS: begin its URL with http://");
         }
         let message = innermost.strip_prefix("Server returned non-2xx status code: ").unwrap_or(&innermost);
-        let (status, body) = message.split_once("<?xml").or_else(|| message.split_once("<Error>")).unwrap_or((message, ""));
+        let (status, body) =
+            message.split_once("<?xml").or_else(|| message.split_once("<Error>")).unwrap_or((message, ""));
         write!(f, "{}", one_line(status.trim_end_matches([' ', ':'])))?;
         let code = xml_element(body, "Code");
         if let Some(code) = code {

@@ -17,8 +17,9 @@ use object_store::{
     BackoffConfig, Certificate, ClientOptions, ObjectStore, ObjectStoreExt, ObjectStoreScheme, PutMode, RetryConfig,
 };
 use quorate_backoff::Backoff;
+use quorate_format::short_error_chain;
 
-use crate::report::{Reason, sentence};
+use crate::report::Reason;
 
 pub use cause::ClientError;
 
@@ -64,7 +65,8 @@ pub enum Error {
     #[error("{url} can't be used")]
     Options { url: String, source: ClientError },
     #[error(
-        "the directory {} doesn't exist: mount its volume or correct --store; `take --create-store` creates a new store",
+        "the directory {} doesn't exist: mount its volume or correct --store; `take --create-store` creates a new \
+         store",
         .0.display()
     )]
     Missing(PathBuf),
@@ -78,7 +80,9 @@ pub enum Error {
     NoConditionalPut { name: String, source: ClientError },
     #[error("{name} can't be deleted, because an object lock or a retention rule of the store protects it")]
     Retained { name: String, source: ClientError },
-    #[error("{name} was modified or corrupted in the store: it has {bytes} bytes, and at most {bytes_max} are possible")]
+    #[error(
+        "{name} was modified or corrupted in the store: it has {bytes} bytes, and at most {bytes_max} are possible"
+    )]
     TooLarge { name: String, bytes: u64, bytes_max: u64 },
     #[error("can't access {name} in the store")]
     Object { name: String, source: ClientError },
@@ -102,7 +106,7 @@ impl Error {
 /// Maps an `object_store` error to the failure reason in the report.
 pub fn reason(error: &object_store::Error) -> Reason {
     use object_store::Error as Client;
-    let message = sentence(error);
+    let message = short_error_chain(error);
     let contains_any = |parts: &[&str]| parts.iter().any(|part| message.contains(part));
     match error {
         Client::AlreadyExists { .. } => Reason::BackupExists,
@@ -149,7 +153,8 @@ pub fn open(arguments: &StoreArguments, if_missing: IfMissing) -> Result<Arc<dyn
     let (scheme, path) = ObjectStoreScheme::parse(&parsed).map_err(|error| bad(error.to_string()))?;
     let to_error = |error| Error::Options { url: url.clone(), source: ClientError(error) };
     let client = client_options(store_ca_file.as_ref())?;
-    let retry = RetryConfig { backoff: BackoffConfig::default(), max_retries: RETRIES_MAX, retry_timeout: RETRY_TIMEOUT };
+    let retry =
+        RetryConfig { backoff: BackoffConfig::default(), max_retries: RETRIES_MAX, retry_timeout: RETRY_TIMEOUT };
     macro_rules! configured {
         ($builder:path, $key:ident, $prefix:literal, $finish:expr) => {{
             let builder = <$builder>::from_env().with_url(parsed.as_str()).with_retry(retry);
@@ -327,14 +332,14 @@ async fn ok_if_identical(
 
 /// Returns whether the store doesn't support conditional writes (`If-None-Match`).
 fn lacks_conditional_put(error: &object_store::Error) -> bool {
-    let message = sentence(error);
+    let message = short_error_chain(error);
     ["501 Not Implemented", "<Code>NotImplemented</Code>"].iter().any(|pattern| message.contains(pattern))
 }
 
 /// Returns whether a lock or retention rule protects the object. Services have no common error code for this: S3
 /// returns AccessDenied.
 fn is_retained(error: &object_store::Error) -> bool {
-    let message = sentence(error).to_ascii_lowercase();
+    let message = short_error_chain(error).to_ascii_lowercase();
     let pattern = ["object lock", "objectlock", "worm protected", "retention", "immutab", "legal hold", "legalhold"];
     pattern.iter().any(|pattern| message.contains(pattern))
 }
@@ -353,7 +358,9 @@ pub async fn get(store: &dyn ObjectStore, name: &str, bytes_max: u64) -> Result<
 pub async fn delete(store: &dyn ObjectStore, name: &Path) -> Result<(), Error> {
     match store.delete(name).await {
         Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-        Err(error) if is_retained(&error) => Err(Error::Retained { name: name.to_string(), source: ClientError(error) }),
+        Err(error) if is_retained(&error) => {
+            Err(Error::Retained { name: name.to_string(), source: ClientError(error) })
+        }
         Err(error) => Err(Error::Object { name: name.to_string(), source: ClientError(error) }),
     }
 }

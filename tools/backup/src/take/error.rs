@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use crate::report::Reason;
-use crate::{transfer, catalogue, contents, etcd, restore, store};
+use crate::{catalogue, contents, etcd, restore, store, transfer};
 
 /// An error from taking a backup.
 #[derive(Debug, thiserror::Error)]
@@ -21,7 +21,8 @@ pub enum Error {
     #[error("the endpoints belong to cluster {found:x}, not to {wanted:x}")]
     WrongCluster { wanted: u64, found: u64 },
     #[error(
-        "the snapshot of {endpoint} has hash {computed} at revision {revision}, but the member reports {reported}: one of them is corrupt"
+        "the snapshot of {endpoint} has hash {computed} at revision {revision}, but the member reports {reported}: one \
+         of them is corrupt"
     )]
     HashMismatch { endpoint: String, revision: i64, computed: u32, reported: u32 },
     #[error(

@@ -15,11 +15,11 @@ use object_store::ObjectStore;
 use rand::distr::{Alphanumeric, SampleString};
 use tokio_util::sync::CancellationToken;
 
+use crate::codec::{DecryptionKeys, Encoding};
 use crate::etcd::ClusterAccess;
 use crate::manifest::{self, Manifest};
 use crate::report::Reason;
-use crate::codec::{DecryptionKeys, Encoding};
-use crate::{transfer, catalogue, layout, store};
+use crate::{catalogue, layout, store, transfer};
 
 pub use error::Error;
 
@@ -61,7 +61,11 @@ pub enum Origin {
 /// Takes a backup. On failure or cancellation, deletes the uploaded parts, unless the manifest may have been written.
 ///
 /// Concurrent runs with the same ID upload to separate prefixes, and the first manifest wins.
-pub async fn take(store: &dyn ObjectStore, spec: &BackupSpec<'_>, stop: &CancellationToken) -> Result<CompletedBackup, Error> {
+pub async fn take(
+    store: &dyn ObjectStore,
+    spec: &BackupSpec<'_>,
+    stop: &CancellationToken,
+) -> Result<CompletedBackup, Error> {
     match catalogue::read(store, spec.id).await {
         Ok(manifest) => return accept_existing(manifest, spec, spec.cluster_id),
         Err(catalogue::Error::Missing(_)) => {}
@@ -93,12 +97,18 @@ pub async fn take(store: &dyn ObjectStore, spec: &BackupSpec<'_>, stop: &Cancell
 
 /// Handles an existing backup with the requested ID: succeeds for an idempotent retry on the same cluster and branch,
 /// and fails otherwise.
-fn accept_existing(manifest: Manifest, spec: &BackupSpec<'_>, cluster_id: Option<u64>) -> Result<CompletedBackup, Error> {
+fn accept_existing(
+    manifest: Manifest,
+    spec: &BackupSpec<'_>,
+    cluster_id: Option<u64>,
+) -> Result<CompletedBackup, Error> {
     let is_same = cluster_id.is_none_or(|id| format!("{id:x}") == manifest.cluster_id)
         && manifest.branch.as_deref() == spec.branch;
     match spec.is_idempotent && is_same {
         true => Ok(CompletedBackup { manifest, origin: Origin::OtherRun }),
-        false => Err(Error::AlreadyExists { id: manifest.id, cluster_id: manifest.cluster_id, revision: manifest.revision }),
+        false => {
+            Err(Error::AlreadyExists { id: manifest.id, cluster_id: manifest.cluster_id, revision: manifest.revision })
+        }
     }
 }
 
@@ -241,8 +251,10 @@ mod tests {
         assert_eq!(take(&store, &spec, &stop).await.unwrap_err().reason(), Reason::ClusterUnavailable);
         stop.cancel();
         let unreachable = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let stuck =
-            ClusterAccess { endpoints: vec![format!("http://{}", unreachable.local_addr().unwrap())], ..ClusterAccess::default() };
+        let stuck = ClusterAccess {
+            endpoints: vec![format!("http://{}", unreachable.local_addr().unwrap())],
+            ..ClusterAccess::default()
+        };
         let spec = BackupSpec { members: &stuck, ..spec };
         assert_eq!(take(&store, &spec, &stop).await.unwrap_err().reason(), Reason::Stopped);
         assert!(store.head(&object_store::path::Path::from("backups/id/another/00000")).await.is_ok());

@@ -8,14 +8,15 @@ use jiff::Timestamp;
 use quorate_backoff::Backoff;
 use quorate_format::bbolt::Reader;
 use quorate_format::etcd_error::EtcdError;
+use quorate_format::short_error_chain;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{HashKvRequest, ResponseHeader, StatusRequest, StatusResponse};
 
-use super::{Error, BackupSpec, remove_spool_file};
+use super::{BackupSpec, Error, remove_spool_file};
 use crate::contents;
 use crate::etcd::{self, ClusterAccess, Session};
 use crate::manifest::KvHash;
-use crate::report::{Reason, sentence};
+use crate::report::Reason;
 use crate::restore::{self, snapshot};
 
 /// Maximum number of attempts with each member. A member can stop, or compact the revision that it has just sent.
@@ -89,7 +90,9 @@ async fn candidates(spec: &BackupSpec<'_>) -> Result<Vec<Candidate>, Error> {
     for endpoint in &spec.members.endpoints {
         match tokio::time::timeout(RPC_TIMEOUT, query_status(spec.members, endpoint)).await {
             Ok(Ok(candidate)) => found.push(candidate),
-            Ok(Err(error)) if error.reason() == Reason::ClusterUnavailable => unreachable.push(sentence(&error)),
+            Ok(Err(error)) if error.reason() == Reason::ClusterUnavailable => {
+                unreachable.push(short_error_chain(&error))
+            }
             Ok(Err(error)) => refusal = Some(error),
             Err(_) => unreachable.push(format!("{endpoint} doesn't respond")),
         }

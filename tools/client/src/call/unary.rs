@@ -5,18 +5,18 @@ use quorate_proto::etcdserverpb as pb;
 
 /// The request type of a unary RPC. Streaming RPCs use the generated clients instead.
 pub trait Call: Message + Clone + Default + 'static {
-    type Reply: Message + Default + 'static;
+    type Response: Message + Default + 'static;
     const PATH: &'static str;
     /// Whether the RPC is idempotent, and therefore safe to retry.
-    const REPEATABLE: bool;
+    const IDEMPOTENT: bool;
 }
 
 macro_rules! calls {
-    ($($path:literal $request:ident -> $reply:ident $(, $repeatable:ident)?;)*) => {
+    ($($path:literal $request:ident -> $response:ident $(, $repeatable:ident)?;)*) => {
         $(impl Call for pb::$request {
-            type Reply = pb::$reply;
+            type Response = pb::$response;
             const PATH: &'static str = concat!("/etcdserverpb.", $path);
-            const REPEATABLE: bool = calls!(@ $($repeatable)?);
+            const IDEMPOTENT: bool = calls!(@ $($repeatable)?);
         })*
     };
     (@ repeatable) => { true };

@@ -45,7 +45,7 @@ impl Endpoint {
         };
         Ok(Self {
             name: name.to_owned(),
-            address
+            address: address
                 .map_err(|error| format!("invalid endpoint \"{}\": {}", secret::address(name), chain(&error))),
             dial,
             dial_timeout: globals.connect_timeout(),

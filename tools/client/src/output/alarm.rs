@@ -3,7 +3,7 @@
 use prost::Message;
 use quorate_proto::etcdserverpb::{AlarmMember, AlarmResponse};
 
-use super::{Json, Object, Printable, Style, OutputLines, header};
+use super::{Json, Object, OutputLines, Printable, Style, header};
 
 impl Printable for AlarmResponse {
     /// Uses protobuf's text format, which omits zero fields.

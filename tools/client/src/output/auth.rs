@@ -10,7 +10,7 @@ use quorate_proto::{
     },
 };
 
-use super::{Json, Object, Printable, Style, OutputLines, header};
+use super::{Json, Object, OutputLines, Printable, Style, header};
 use crate::go;
 
 /// Role that has every permission, even if nothing is granted to it.

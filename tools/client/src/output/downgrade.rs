@@ -3,7 +3,7 @@
 use prost::Message;
 use quorate_proto::etcdserverpb::DowngradeResponse;
 
-use super::{Json, Printable, Style, OutputLines, header};
+use super::{Json, OutputLines, Printable, Style, header};
 
 /// The response to a subcommand of `downgrade`.
 #[derive(Clone, Debug)]
@@ -21,7 +21,8 @@ impl Printable for DowngradeOutput {
     }
 
     fn json(&self, _style: Style) -> Option<Json> {
-        let object = header::object_with(self.response.header.as_ref()).nonzero("version", self.response.version.as_str());
+        let object =
+            header::object_with(self.response.header.as_ref()).nonzero("version", self.response.version.as_str());
         Some(object.into())
     }
 

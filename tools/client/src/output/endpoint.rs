@@ -2,7 +2,7 @@
 
 use quorate_proto::etcdserverpb::{HashKvResponse, MoveLeaderResponse, StatusResponse};
 
-use super::{Json, Object, Printable, Style, Table, OutputLines, header};
+use super::{Json, Object, OutputLines, Printable, Style, Table, header};
 use crate::go::format_size;
 
 /// The result of one endpoint's health check.

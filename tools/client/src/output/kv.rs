@@ -6,7 +6,7 @@ use quorate_proto::{
     mvccpb::KeyValue,
 };
 
-use super::{Json, Object, Printable, Style, OutputLines, header};
+use super::{Json, Object, OutputLines, Printable, Style, header};
 
 /// Adds the key and the value, each on its own line.
 pub(super) fn pair_lines(pair: &KeyValue, style: Style, out: &mut OutputLines) {

@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb::{
     ResponseHeader,
 };
 
-use super::{Json, Object, Printable, Style, OutputLines, header};
+use super::{Json, Object, OutputLines, Printable, Style, header};
 
 #[derive(Clone, Debug)]
 pub struct LeaseGrantOutput(pub LeaseGrantResponse);
@@ -125,9 +125,11 @@ impl Printable for TimeToLive {
             out.line(format_args!("lease {:016x} already expired", response.id));
             return out;
         }
-        let mut line =
-            format!("lease {:016x} granted with TTL({}s), remaining({}s)", response.id, response.granted_ttl, response.ttl)
-                .into_bytes();
+        let mut line = format!(
+            "lease {:016x} granted with TTL({}s), remaining({}s)",
+            response.id, response.granted_ttl, response.ttl
+        )
+        .into_bytes();
         if self.keys {
             line.extend_from_slice(b", attached keys([");
             line.extend(response.keys.join(&b' '));

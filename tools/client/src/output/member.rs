@@ -3,7 +3,7 @@
 use prost::Message;
 use quorate_proto::etcdserverpb::{Member, MemberListResponse, ResponseHeader};
 
-use super::{Json, Object, Printable, Style, Table, OutputLines, header};
+use super::{Json, Object, OutputLines, Printable, Style, Table, header};
 
 fn object(member: &Member, hex: bool) -> Object {
     let id = if hex {

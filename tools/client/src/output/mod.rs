@@ -20,7 +20,7 @@ pub use auth::{AuthChange, Role, User};
 pub use downgrade::DowngradeOutput;
 pub use endpoint::{EndpointHashes, EndpointHealth, EndpointStatuses, Health, MoveLeaderOutput};
 pub use json::{Json, Object};
-pub use lease::{LeaseGrantOutput, KeepAliveOutput, LeaseList, LeaseRevokeOutput, TimeToLive};
+pub use lease::{KeepAliveOutput, LeaseGrantOutput, LeaseList, LeaseRevokeOutput, TimeToLive};
 pub use member::{MemberChange, MemberChangeOutput};
 pub use table::Table;
 pub use text::OutputLines;

@@ -3,7 +3,7 @@
 use prost::Message;
 use quorate_proto::etcdserverpb::{ResponseOp, TxnResponse, response_op::Response};
 
-use super::{Json, Object, Printable, Style, OutputLines, header};
+use super::{Json, Object, OutputLines, Printable, Style, header};
 
 impl Printable for TxnResponse {
     fn simple(&self, style: Style) -> OutputLines {

@@ -6,7 +6,7 @@ use quorate_proto::mvccpb::Event;
 use quorate_proto::mvccpb::event::EventType;
 
 use super::kv::{pair_fields, pair_lines, pair_object};
-use super::{Json, Object, Printable, Style, OutputLines, header};
+use super::{Json, Object, OutputLines, Printable, Style, header};
 
 /// A printable watch response.
 #[derive(Clone, Debug)]

@@ -8,7 +8,7 @@ use super::components::{command, note};
 use crate::html::{Html, html};
 use crate::link::Link;
 use crate::read::accounts::{Accounts, NamePage};
-use crate::read::permissions::{Grant, ROOT, Operation, Permissions, covering};
+use crate::read::permissions::{Grant, Operation, Permissions, ROOT, covering};
 use crate::text;
 
 /// Maximum number of user names offered for autocompletion.
@@ -162,7 +162,12 @@ mod tests {
     #[test]
     fn permission_check_names_granting_role() {
         let grants = vec![Grant::new("reader", &allowed(Type::Read, "/a/", "/a0"))];
-        let check = PermissionCheck { user: "alice", key: b"/a/", is_prefix: true, permissions: Ok(Permissions::Granted(grants)) };
+        let check = PermissionCheck {
+            user: "alice",
+            key: b"/a/",
+            is_prefix: true,
+            permissions: Ok(Permissions::Granted(grants)),
+        };
         let page = access(&Err("permission denied".to_owned()), Some(&check)).into_string();
         assert!(page.contains("may read</b> via role reader") && page.contains("may not write"), "{page}");
         assert!(page.contains("permission denied") && page.contains(" checked>"));

@@ -131,8 +131,9 @@ mod tests {
         let points = vec![(at(0), 0.0), (at(50), 100.0), (at(100), 1204.0)];
         let lines = vec![Series { name: "m0".to_owned(), points }];
         let leader_changes = [at(0), at(50), at(200)];
-        let chart =
-            Chart { title: "Writes", unit: "a second", min_top: 1.0, lines, leader_changes: &leader_changes }.draw().into_string();
+        let chart = Chart { title: "Writes", unit: "a second", min_top: 1.0, lines, leader_changes: &leader_changes }
+            .draw()
+            .into_string();
         assert!(chart.contains("points=\"0.0,76.0 150.0,70.3 300.0,6.9\""), "{chart}");
         assert_eq!(chart.matches("class=\"change\"").count(), 1);
         assert!(chart.contains("y=\"29.6\">1,000</text>") && chart.contains("<polygon"), "{chart}");
@@ -143,7 +144,10 @@ mod tests {
 
     #[test]
     fn grid_line_is_at_round_value_below_top() {
-        assert_eq!([1.1, 4.9, 5.0, 19.0, 660.0, 0.3].map(round_below).map(format_compact), ["1", "2", "5", "10", "500", "0.2"]);
+        assert_eq!(
+            [1.1, 4.9, 5.0, 19.0, 660.0, 0.3].map(round_below).map(format_compact),
+            ["1", "2", "5", "10", "500", "0.2"]
+        );
         assert_eq!([0.0, 0.84, 12.6, 1204.0].map(format_compact), ["0", "0.8", "13", "1,204"]);
     }
 }

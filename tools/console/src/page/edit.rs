@@ -89,7 +89,8 @@ pub(crate) fn not_editable(key: &Bytes) -> Html {
 fn explain(save_error: &SaveError<'_>, draft: &Draft<'_>) -> Html {
     let other = |title: &str, current: &KeyValue| {
         html!(
-            "<section class=\"note bad\" role=\"status\"><h2>{}</h2><p>Revision {} has a different value. Merge it into yours, then save again to overwrite it.</p><p><a href=\"{}\" target=\"_blank\">Show the other \
+            "<section class=\"note bad\" role=\"status\"><h2>{}</h2><p>Revision {} has a different value. Merge it \
+             into yours, then save again to overwrite it.</p><p><a href=\"{}\" target=\"_blank\">Show the other \
              value</a></p></section>",
             title,
             text::grouped(current.mod_revision),

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use quorate_client::go::format_size;
 use quorate_proto::mvccpb::KeyValue;
 
-use super::components::{command, breadcrumbs, note};
+use super::components::{breadcrumbs, command, note};
 use crate::command::for_key;
 use crate::html::{Html, html};
 use crate::link::Link;
-use crate::read::versions::{HistoryEnd, History};
+use crate::read::versions::{History, HistoryEnd};
 use crate::text;
-use crate::value::{Content, Format, DiffLine, SHOWN_BYTES, diff, highlight, summary};
+use crate::value::{Content, DiffLine, Format, SHOWN_BYTES, diff, highlight, summary};
 
 /// The data for a key's page.
 pub(crate) struct KeyView<'a> {
@@ -184,7 +184,9 @@ fn missing(view: &KeyView<'_>) -> Html {
     };
     let (title, next) = match view.history.end {
         HistoryEnd::Compacted => ("This version has been compacted", Some(button("key", "Show the current version"))),
-        HistoryEnd::Created | HistoryEnd::More(_) => ("This key doesn't exist", view.may_write.then(|| button("edit", "Create it"))),
+        HistoryEnd::Created | HistoryEnd::More(_) => {
+            ("This key doesn't exist", view.may_write.then(|| button("edit", "Create it")))
+        }
     };
     html!(
         "<div class=\"head\"><div>{}</div></div><section class=\"note\"><h2>{}</h2>{}{}</section>",

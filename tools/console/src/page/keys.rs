@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_client::key_range::KeyRange;
 
-use super::components::{command, breadcrumbs, note, number};
+use super::components::{breadcrumbs, command, note, number};
 use crate::command::for_key;
 use crate::html::{Html, html};
 use crate::link::Link;
@@ -59,7 +59,9 @@ fn permitted(range: &KeyRange) -> Html {
         _ if *range == KeyRange::with_prefix(range.key.clone()) => {
             html!("<li>the prefix {}</li>", link(Link::to("keys").with("prefix", &range.key)))
         }
-        Some(end) => html!("<li>keys from <code>{}</code> to before <code>{}</code></li>", first, text::printable(&end)),
+        Some(end) => {
+            html!("<li>keys from <code>{}</code> to before <code>{}</code></li>", first, text::printable(&end))
+        }
         None => html!("<li>keys from <code>{}</code> on</li>", first),
     }
 }

@@ -11,12 +11,13 @@ use crate::text;
 
 /// Renders the page. `name` is the search term.
 pub(crate) fn locks(locks: &Locks, name: &[u8]) -> Html {
-    let truncated = locks.is_truncated.then(|| {
-        html!("<p class=\"muted\">There are too many leases to scan. Search for the name of a lock.</p>")
-    });
+    let truncated = locks
+        .is_truncated
+        .then(|| html!("<p class=\"muted\">There are too many leases to scan. Search for the name of a lock.</p>"));
     let empty = locks.locks.is_empty().then(|| {
         html!(
-            "<section class=\"card\"><p class=\"empty\">No client holds a lock or leads an election here.</p></section>"
+            "<section class=\"card\"><p class=\"empty\">No client holds a lock or leads an election \
+             here.</p></section>"
         )
     });
     with_search(html!("{}{}{}", truncated, locks.locks.iter().map(lock).collect::<Html>(), empty), name)
@@ -32,9 +33,11 @@ pub(crate) fn denied(name: &[u8]) -> Html {
 fn with_search(content: Html, name: &[u8]) -> Html {
     let example = if name.is_empty() { &b"NAME"[..] } else { name };
     html!(
-        "<div class=\"head\"><div><h1>Locks and elections</h1><p class=\"muted\">The key with the lowest create revision holds the lock or leads the election.</p></div></div><form class=\"search\" role=\"search\" action=\"locks\"><input type=\"search\" \
-         name=\"name\" value=\"{}\" placeholder=\"name of a lock or an election\" aria-label=\"Name of a lock or an \
-         election\" autocomplete=\"off\" spellcheck=\"false\" data-search><button>Show</button></form>{}{}",
+        "<div class=\"head\"><div><h1>Locks and elections</h1><p class=\"muted\">The key with the lowest create \
+         revision holds the lock or leads the election.</p></div></div><form class=\"search\" role=\"search\" \
+         action=\"locks\"><input type=\"search\" name=\"name\" value=\"{}\" placeholder=\"name of a lock or an \
+         election\" aria-label=\"Name of a lock or an election\" autocomplete=\"off\" spellcheck=\"false\" \
+         data-search><button>Show</button></form>{}{}",
         text::as_input(name),
         content,
         for_key("lock", example).as_deref().map(command)
@@ -43,8 +46,7 @@ fn with_search(content: Html, name: &[u8]) -> Html {
 
 fn lock(lock: &Lock) -> Html {
     let waiting = lock.count - 1;
-    let waiting =
-        if waiting > 0 { format!("{} waiting", text::grouped(waiting)) } else { "no waiters".to_owned() };
+    let waiting = if waiting > 0 { format!("{} waiting", text::grouped(waiting)) } else { "no waiters".to_owned() };
     html!(
         "<section class=\"card\"><header><h2 class=\"mono\"><a href=\"{}\">{}</a></h2><span class=\"muted\">{}</span>\
          </header><div class=\"scroll\"><table><tbody>{}</tbody></table></div></section>",

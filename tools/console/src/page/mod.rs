@@ -3,14 +3,14 @@
 pub(crate) mod access;
 pub(crate) mod action;
 mod chart;
+mod components;
 pub(crate) mod edit;
-pub(crate) mod layout;
 pub(crate) mod key;
 pub(crate) mod keys;
+pub(crate) mod layout;
 pub(crate) mod leases;
 pub(crate) mod locks;
 pub(crate) mod overview;
-mod components;
 mod problems;
 pub(crate) mod transfer;
 pub(crate) mod watch;

@@ -9,8 +9,8 @@ use super::components::command;
 use super::problems::{Problem, problems, quota_bytes};
 use crate::html::{Html, html};
 use crate::link::Link;
+use crate::read::members::{ClusterState, Member, MemberSample, Probe, Sample};
 use crate::read::metrics::Metrics;
-use crate::read::members::{Probe, Member, ClusterState, MemberSample, Sample};
 use crate::text;
 
 const MEGABYTE: f64 = 1e6;
@@ -48,7 +48,8 @@ fn tiles(state: &ClusterState, problems: &[Problem], may_manage: bool) -> Html {
     };
     let (leader, term) = state.leader();
     let since = state.leader_terms.last().map(|leader_term| text::local_time(leader_term.since)).unwrap_or_default();
-    let since = if state.leader_terms.len() > 1 { format!("since {since}, term {term}") } else { format!("term {term}") };
+    let since =
+        if state.leader_terms.len() > 1 { format!("since {since}, term {term}") } else { format!("term {term}") };
     let leader = if leader == 0 { "none".to_owned() } else { state.name(leader) };
     let writes = write_rates(state).last().map(|(_, rate)| format_compact(*rate)).unwrap_or_else(|| "0".to_owned());
     let health = html!("<span class=\"{}\"><span class=\"dot\"></span>{}</span>", class, health);
@@ -155,7 +156,9 @@ fn members(state: &ClusterState, may_manage: bool) -> Html {
     let rows = state.members.iter().enumerate().map(|(index, member)| {
         let cells = match &member.probe {
             Ok(probe) => status_cells(state, member, probe, may_manage),
-            Err(reason) => html!("<td><span class=\"badge bad\">unreachable</span></td><td colspan=\"7\">{}</td>", reason),
+            Err(reason) => {
+                html!("<td><span class=\"badge bad\">unreachable</span></td><td colspan=\"7\">{}</td>", reason)
+            }
         };
         html!(
             "<tr><td class=\"nowrap\"><span class=\"dot {}\"></span><b>{}</b> <span class=\"muted mono wide\">{}</span>\
@@ -188,8 +191,7 @@ fn status_cells(state: &ClusterState, member: &Member, probe: &Probe, may_manage
     };
     let alarms = state.alarms().into_iter().filter(|alarm| alarm.member_id == member.id);
     let alarms = alarms.map(|alarm| html!(" <span class=\"badge bad\">{}</span>", alarm_label(alarm.alarm())));
-    let quota =
-        quota_bytes(probe).map(|quota| html!(" <span class=\"muted\">of {}</span>", format_size(quota as u64)));
+    let quota = quota_bytes(probe).map(|quota| html!(" <span class=\"muted\">of {}</span>", format_size(quota as u64)));
     let lead = (role == "follower").then(|| action("lead", "Make leader…"));
     let actions = may_manage.then(|| html!("{}{}", lead, action("defragment", "Defragment…")));
     html!(
@@ -258,8 +260,13 @@ mod tests {
             errors: vec!["memberID:2 alarm:NOSPACE".to_owned()],
             ..Default::default()
         };
-        let probe =
-            |status| Probe { address: String::new(), status, latency_ms: 0.8, metrics: Default::default(), fsync_ms: None };
+        let probe = |status| Probe {
+            address: String::new(),
+            status,
+            latency_ms: 0.8,
+            metrics: Default::default(),
+            fsync_ms: None,
+        };
         let member = |id, name: &str, probe| Member { id, name: name.to_owned(), is_learner: false, probe };
         let members = vec![
             member(1, "<m1>", Ok(probe(status.clone()))),

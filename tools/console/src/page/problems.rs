@@ -4,7 +4,7 @@ use quorate_client::go::format_size;
 use quorate_proto::etcdserverpb::AlarmType;
 
 use crate::link::Link;
-use crate::read::members::{Probe, Member, ClusterState, parse_alarm};
+use crate::read::members::{ClusterState, Member, Probe, parse_alarm};
 use crate::text;
 
 /// Fraction of the quota at which the database size is reported.
@@ -49,7 +49,8 @@ pub(super) fn problems(state: &ClusterState) -> Vec<Problem> {
     let mut found = Vec::new();
     if let Some(error) = &state.error {
         let any_reachable = state.reachable().next().is_some();
-        let title = if any_reachable { "This console's endpoints are unreachable" } else { "The cluster is unreachable" };
+        let title =
+            if any_reachable { "This console's endpoints are unreachable" } else { "The cluster is unreachable" };
         found.push(Problem::new(true, title, error));
     }
     found.extend(unreachable_members(state));

@@ -12,8 +12,8 @@ use quorate_proto::etcdserverpb::{
 };
 
 use super::Cluster;
-use super::permissions::{Grant, ROOT, Permissions};
 use super::concurrent::map_concurrent;
+use super::permissions::{Grant, Permissions, ROOT};
 
 /// Number of users, and of roles, on a page.
 const PAGE_SIZE: usize = 50;

@@ -34,13 +34,13 @@ impl Cluster {
     }
 
     /// Sends an RPC with the deadline from `--command-timeout`.
-    pub(crate) async fn call<C: Call>(&self, request: C) -> Result<C::Reply, Error> {
+    pub(crate) async fn call<C: Call>(&self, request: C) -> Result<C::Response, Error> {
         let deadline = self.client.borrow().deadline();
         self.call_until(request, deadline).await
     }
 
     /// Sends an RPC. If it times out, later RPCs fail over to the next endpoint.
-    pub(super) async fn call_until<C: Call>(&self, request: C, deadline: Instant) -> Result<C::Reply, Error> {
+    pub(super) async fn call_until<C: Call>(&self, request: C, deadline: Instant) -> Result<C::Response, Error> {
         let mut client = self.client();
         let response = client.call_until(request, deadline).await;
         match &response {

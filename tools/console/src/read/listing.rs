@@ -2,8 +2,8 @@
 //!
 //! etcd has no such RPC, and a Range counts every key in its range regardless of the limit, so its cost is proportional
 //! to the range. [`Listing`] keeps ranges small: after a directory, it searches for the next entry in progressively
-//! wider ranges. It does no I/O: [`Listing::next_request`] returns the next request, and [`Listing::on_response`] handles the
-//! response.
+//! wider ranges. It does no I/O: [`Listing::next_request`] returns the next request, and [`Listing::on_response`]
+//! handles the response.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -78,7 +78,17 @@ impl Listing {
         let KeyRange { key, range_end } = KeyRange::with_prefix(prefix.clone());
         let start = if start < key { key } else { start };
         let stage = Stage::Search { from: start.clone(), range_ends: VecDeque::new() };
-        Self { prefix, start, revision: 0, current_revision: 0, keys: 0, children: Vec::new(), end: range_end, remaining: 0, stage }
+        Self {
+            prefix,
+            start,
+            revision: 0,
+            current_revision: 0,
+            keys: 0,
+            children: Vec::new(),
+            end: range_end,
+            remaining: 0,
+            stage,
+        }
     }
 
     /// Returns the first key of the next page, if there is one. The page may be incomplete, if reading takes too long.
@@ -417,7 +427,8 @@ mod tests {
         let keys =
             names.iter().enumerate().flat_map(|(at, name)| (0..size(at)).map(move |key| format!("r/{name}/{key}")));
         let mut member = FakeMember::new(keys);
-        let mut expected: Vec<_> = names.iter().enumerate().map(|(at, name)| (format!("r/{name}/"), size(at))).collect();
+        let mut expected: Vec<_> =
+            names.iter().enumerate().map(|(at, name)| (format!("r/{name}/"), size(at))).collect();
         expected.sort();
         assert_eq!(member.all("r/"), expected);
     }

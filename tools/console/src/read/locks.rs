@@ -11,8 +11,8 @@ use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::mvccpb::KeyValue;
 
 use super::Cluster;
-use super::leases::{ids, lease};
 use super::concurrent::map_concurrent;
+use super::leases::{ids, lease};
 use crate::text;
 
 /// Maximum number of leases to scan for contenders.

@@ -102,7 +102,8 @@ impl ClusterState {
     /// Raft.
     pub(crate) fn alarms(&self) -> Vec<AlarmMember> {
         let mut alarms = Vec::new();
-        for alarm in self.reachable().flat_map(|(_, probe)| &probe.status.errors).filter_map(|error| parse_alarm(error)) {
+        for alarm in self.reachable().flat_map(|(_, probe)| &probe.status.errors).filter_map(|error| parse_alarm(error))
+        {
             if !alarms.contains(&alarm) {
                 alarms.push(alarm);
             }
@@ -220,12 +221,14 @@ impl Poller {
         }
         self.polls += 1;
         let member = |listed: Listed| {
-            let error_at = |address: &String| Some(format!("{} (at {address})", results.errors.get(host_port(address))?));
+            let error_at =
+                |address: &String| Some(format!("{} (at {address})", results.errors.get(host_port(address))?));
             let reason = listed.client_ur_ls.iter().find_map(error_at);
             let reason = reason.unwrap_or_else(|| "it has no client URL".to_owned());
             let (metrics, fsync_ms) = self.metrics.get(&listed.id).copied().unwrap_or_default();
             let probe = results.responses.remove(&listed.id).ok_or(reason);
-            let probe = probe.map(|(address, status, latency_ms)| Probe { address, status, latency_ms, metrics, fsync_ms });
+            let probe =
+                probe.map(|(address, status, latency_ms)| Probe { address, status, latency_ms, metrics, fsync_ms });
             Member { id: listed.id, name: listed.name, is_learner: listed.is_learner, probe }
         };
         self.state.members = members.into_iter().map(member).collect();
@@ -334,7 +337,8 @@ mod tests {
 
     #[test]
     fn each_leader_change_is_recorded_once() {
-        let mut state = ClusterState { members: vec![member(1, 1, 2, 100), member(2, 1, 2, 97)], ..ClusterState::default() };
+        let mut state =
+            ClusterState { members: vec![member(1, 1, 2, 100), member(2, 1, 2, 97)], ..ClusterState::default() };
         state.record_sample(Timestamp::UNIX_EPOCH);
         state.record_sample(Timestamp::UNIX_EPOCH);
         // One member hasn't heard yet of the new leader.
@@ -343,7 +347,8 @@ mod tests {
         state.members[0].probe = Err("gone".to_owned());
         state.members[1].probe = Err("gone".to_owned());
         state.record_sample(Timestamp::UNIX_EPOCH);
-        let leader_terms: Vec<_> = state.leader_terms.iter().map(|leader_term| (leader_term.leader, leader_term.term)).collect();
+        let leader_terms: Vec<_> =
+            state.leader_terms.iter().map(|leader_term| (leader_term.leader, leader_term.term)).collect();
         assert_eq!(leader_terms, [(1, 2), (2, 3)]);
         assert_eq!(state.samples[0].members[&2].lag, 3);
         assert_eq!((state.samples.len(), state.revision(), state.name(2)), (4, 7, "m2".to_owned()));

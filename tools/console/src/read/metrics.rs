@@ -46,7 +46,10 @@ mod tests {
                     2.5e+07\netcd_disk_wal_fsync_duration_seconds_bucket{le=\"1\"} \
                     3\netcd_disk_wal_fsync_duration_seconds_sum 0.5\netcd_disk_wal_fsync_duration_seconds_count 100\n";
         let metrics = Metrics::parse(text);
-        assert_eq!((metrics.memory_bytes, metrics.quota_bytes, metrics.fsyncs), (Some(2.5e7), None, Some((0.5, 100.0))));
+        assert_eq!(
+            (metrics.memory_bytes, metrics.quota_bytes, metrics.fsyncs),
+            (Some(2.5e7), None, Some((0.5, 100.0)))
+        );
         let later = Metrics { fsyncs: Some((0.75, 200.0)), ..metrics };
         assert_eq!((later.fsync_ms(&metrics), metrics.fsync_ms(&metrics)), (Some(2.5), None));
     }

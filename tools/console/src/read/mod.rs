@@ -8,13 +8,13 @@
 
 pub(crate) mod accounts;
 mod cluster;
-pub(crate) mod metrics;
+mod concurrent;
 pub(crate) mod leases;
 pub(crate) mod listing;
 pub(crate) mod locks;
 pub(crate) mod members;
+pub(crate) mod metrics;
 pub(crate) mod permissions;
-mod concurrent;
 pub(crate) mod versions;
 
 pub(crate) use cluster::Cluster;

@@ -97,7 +97,8 @@ pub(crate) fn covering<'a>(grants: &'a [Grant], operation: Operation, range: &Ke
     let mut used = Vec::new();
     let (mut next, end) = (range.key.clone(), range.end());
     loop {
-        let has_next = |grant: &&Grant| grant.allows(operation) && grant.range.includes(&KeyRange::single(next.clone()));
+        let has_next =
+            |grant: &&Grant| grant.allows(operation) && grant.range.includes(&KeyRange::single(next.clone()));
         // Pick the grant that extends furthest. An end of `None` is unbounded.
         let best = grants.iter().filter(has_next).max_by_key(|grant| {
             let end = grant.range.end();

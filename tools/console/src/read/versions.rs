@@ -46,7 +46,9 @@ pub(crate) async fn history(cluster: &Cluster, key: &Bytes, revision: i64, limit
                 at = written - 1;
             }
             Ok((None, _)) => return Ok(History { versions, end: HistoryEnd::Created }),
-            Err(error) if error.message() == Some(COMPACTED) => return Ok(History { versions, end: HistoryEnd::Compacted }),
+            Err(error) if error.message() == Some(COMPACTED) => {
+                return Ok(History { versions, end: HistoryEnd::Compacted });
+            }
             Err(error) => return Err(error),
         }
     }

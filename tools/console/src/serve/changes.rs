@@ -4,8 +4,8 @@ use bytes::Bytes;
 use hyper::{Response, StatusCode};
 use quorate_client::Error;
 
-use super::response::{self, Body, JSON};
 use super::pages::{NOT_FOUND_TITLE, error_page, page};
+use super::response::{self, Body, JSON};
 use super::site::Site;
 use crate::link::{Fields, Link};
 use crate::page::action::outcome;
@@ -71,8 +71,12 @@ impl Site {
             }
             Err(error) => {
                 let text = error.explanation();
-                let save_error = if error.is_uncertain() { SaveError::Uncertain(&text) } else { SaveError::Error(&text) };
-                self.render_draft(&Draft { key: &key, is_new, value: &value, expected, save_error: Some(save_error) }, theme)
+                let save_error =
+                    if error.is_uncertain() { SaveError::Uncertain(&text) } else { SaveError::Error(&text) };
+                self.render_draft(
+                    &Draft { key: &key, is_new, value: &value, expected, save_error: Some(save_error) },
+                    theme,
+                )
             }
         })
     }

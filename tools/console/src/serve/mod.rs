@@ -6,12 +6,12 @@
 //! - [`live`]: live updates of open pages. [`watches`]: the shared watches that drive them.
 //! - [`response`]: builds responses with security headers.
 
-mod response;
 mod changes;
 mod guard;
 mod listener;
 mod live;
 mod pages;
+mod response;
 mod route;
 mod site;
 mod watches;
@@ -60,8 +60,7 @@ mod tests {
 
     impl FakeMember {
         fn with(keys: &[(&'static str, &'static str)]) -> Self {
-            let kv =
-                |(at, (key, value)): (i64, &(&'static str, &'static str))| ((*key).into(), (at, (*value).into()));
+            let kv = |(at, (key, value)): (i64, &(&'static str, &'static str))| ((*key).into(), (at, (*value).into()));
             Self { keys: Mutex::new((1..).zip(keys).map(kv).collect()), ..Self::default() }
         }
 
@@ -191,7 +190,13 @@ mod tests {
         }
     }
 
-    async fn send_request(host: &str, method: &str, path: &str, headers: &[(&str, &str)], content: &str) -> HttpResponse {
+    async fn send_request(
+        host: &str,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        content: &str,
+    ) -> HttpResponse {
         let stream = TcpStream::connect(host).await.unwrap();
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
         tokio::spawn(connection);
@@ -383,7 +388,9 @@ mod tests {
             let browser = Browser::open(&address).await;
             let saved = browser.post("edit?expected=0", "key=/a&value=mine").await.content;
             assert!(saved.contains("may not have been saved") && saved.contains("\nmine</textarea>"), "{saved}");
-            assert!(browser.post("act?do=delete&key=/a&revision=1", "").await.content.contains("may not have taken effect"));
+            assert!(
+                browser.post("act?do=delete&key=/a&revision=1", "").await.content.contains("may not have taken effect")
+            );
             assert_eq!(browser.get("export?prefix=/a", "*/*").await.code, 502, "a download would end without a reason");
         })
         .await;

@@ -92,11 +92,14 @@ pub(super) fn start_session(cookie: &str, base_path: &str) -> Response<Body> {
 
 pub(super) fn reject(rejection: Rejection) -> Response<Body> {
     let (status, text) = match rejection {
-        Rejection::Host => (StatusCode::MISDIRECTED_REQUEST, "The Host header doesn't match the etcd console's address."),
-        Rejection::Origin => (StatusCode::FORBIDDEN, "The etcd console rejects cross-origin requests."),
-        Rejection::Token => {
-            (StatusCode::FORBIDDEN, "This URL's token is invalid or already used. Open the latest URL from the terminal.")
+        Rejection::Host => {
+            (StatusCode::MISDIRECTED_REQUEST, "The Host header doesn't match the etcd console's address.")
         }
+        Rejection::Origin => (StatusCode::FORBIDDEN, "The etcd console rejects cross-origin requests."),
+        Rejection::Token => (
+            StatusCode::FORBIDDEN,
+            "This URL's token is invalid or already used. Open the latest URL from the terminal.",
+        ),
         Rejection::Cookie => (StatusCode::UNAUTHORIZED, "Open the URL that the terminal shows."),
     };
     content(status, "text/plain; charset=utf-8", text)

@@ -9,10 +9,10 @@ use hyper::{HeaderMap, Method, Request, Response, StatusCode, header};
 use quorate_client::Error;
 use quorate_client::output::write_line;
 
-use super::response::{self, Body, EVENTS};
 use super::guard::Access;
 use super::live;
 use super::pages::{NOT_FOUND_TITLE, error_page};
+use super::response::{self, Body, EVENTS};
 use super::site::{Site, theme};
 use crate::link::Fields;
 

@@ -21,7 +21,7 @@ use crate::command::ConnectionFlags;
 use crate::page::layout::Connection;
 use crate::read::Cluster;
 use crate::read::accounts::{own_permissions, user_name};
-use crate::read::members::{ClusterState, SAMPLE_RETENTION, Poller};
+use crate::read::members::{ClusterState, Poller, SAMPLE_RETENTION};
 use crate::read::permissions::{Operation, Permissions};
 
 /// Interval between status polls while an Overview page is visible.
@@ -201,7 +201,10 @@ mod tests {
     #[test]
     fn idle_console_stops_polling() {
         let hour = Duration::from_secs(3600);
-        assert_eq!([poll_interval(true, hour), poll_interval(false, POLL_INTERVAL), poll_interval(false, hour)], [Some(POLL_INTERVAL), Some(IDLE_POLL_INTERVAL), None]);
+        assert_eq!(
+            [poll_interval(true, hour), poll_interval(false, POLL_INTERVAL), poll_interval(false, hour)],
+            [Some(POLL_INTERVAL), Some(IDLE_POLL_INTERVAL), None]
+        );
     }
 
     #[test]

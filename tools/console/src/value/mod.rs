@@ -5,9 +5,9 @@
 
 mod diff;
 mod hex;
+mod highlight;
 mod json;
 mod kubernetes;
-mod highlight;
 mod schema;
 
 pub(crate) use diff::{DiffLine, diff};

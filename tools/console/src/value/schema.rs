@@ -65,7 +65,10 @@ mod tests {
     #[test]
     fn field_names_match_kubectl() {
         let name = |message, number| field(message, number).unwrap();
-        assert_eq!(name("core/v1.Pod", 2), Field { name: "spec", cardinality: Cardinality::Once, kind: "core/v1.PodSpec" });
+        assert_eq!(
+            name("core/v1.Pod", 2),
+            Field { name: "spec", cardinality: Cardinality::Once, kind: "core/v1.PodSpec" }
+        );
         assert_eq!(name("core/v1.Volume", 2).cardinality, Cardinality::Inline);
         assert_eq!(name("core/v1.Secret", 2), Field { name: "data", cardinality: Cardinality::Map, kind: "y" });
         assert_eq!(name("core/v1.PodSpec", 2).cardinality, Cardinality::List);

@@ -18,7 +18,7 @@ use crate::link::{Fields, Link};
 use crate::page::action::{Outcome, Plan};
 use crate::read::Cluster;
 use crate::read::leases::lease;
-use crate::read::members::{Probe, ClusterState};
+use crate::read::members::{ClusterState, Probe};
 use crate::read::versions::COMPACTED;
 use crate::text;
 
@@ -132,8 +132,9 @@ fn find_probe(state: &ClusterState, id: u64) -> Option<&Probe> {
 
 fn plan_defragmentation(state: &ClusterState, id: u64) -> Plan {
     let name = state.name(id);
-    let mut effects =
-        vec![format!("{name} copies its database without the unused space, and serves no requests until that is done.")];
+    let mut effects = vec![format!(
+        "{name} copies its database without the unused space, and serves no requests until that is done."
+    )];
     let mut command = "etcdctl defrag".to_owned();
     if let Some(probe) = find_probe(state, id) {
         let [all, used] =
@@ -143,7 +144,8 @@ fn plan_defragmentation(state: &ClusterState, id: u64) -> Plan {
     }
     if state.leader().0 == id {
         effects.push(
-            "It is the leader, so all writes will block. Transfer leadership first, if there is another member.".to_owned(),
+            "It is the leader, so all writes will block. Transfer leadership first, if there is another member."
+                .to_owned(),
         );
     }
     let plan = maintenance_plan("defragment", format!("Defragment {name}"), effects, command, "Defragment");
@@ -154,13 +156,9 @@ fn plan_move_leader(state: &ClusterState, id: u64) -> Plan {
     let (name, leader) = (state.name(id), state.leader().0);
     let mut effects = vec![format!("{name} becomes the leader, and {} follows it.", state.name(leader))];
     effects.push("Writes wait for a moment. Clients needn't do anything.".to_owned());
-    if let Some(lag) =
-        find_probe(state, id).map(|probe| state.lag(&probe.status)).filter(|lag| *lag > 1000)
-    {
-        effects.push(format!(
-            "{name} lags by {} Raft entries: writes wait until it has caught up.",
-            text::grouped(lag)
-        ));
+    if let Some(lag) = find_probe(state, id).map(|probe| state.lag(&probe.status)).filter(|lag| *lag > 1000) {
+        effects
+            .push(format!("{name} lags by {} Raft entries: writes wait until it has caught up.", text::grouped(lag)));
     }
     let command = format!("etcdctl move-leader {id:x}");
     let plan = maintenance_plan("lead", format!("Make {name} the leader"), effects, command, "Make leader");
@@ -189,8 +187,13 @@ fn plan_disarming(state: &ClusterState) -> Plan {
     if !is_possible {
         effects.push("Nothing: there are no alarms.".to_owned());
     }
-    let plan =
-        maintenance_plan("disarm", "Disarm all alarms".to_owned(), effects, "etcdctl alarm disarm".to_owned(), "Disarm");
+    let plan = maintenance_plan(
+        "disarm",
+        "Disarm all alarms".to_owned(),
+        effects,
+        "etcdctl alarm disarm".to_owned(),
+        "Disarm",
+    );
     Plan { button: plan.button.filter(|_| is_possible), ..plan }
 }
 
@@ -357,7 +360,8 @@ fn deletion_outcome(key: &Bytes, written: WriteOutcome) -> Outcome {
             Outcome { is_success: true, title: format!("{name} is deleted"), explanation, next }
         }
         WriteOutcome::Conflict(_) => {
-            let explanation = "Another client has modified it since the preview. Review the new value first.".to_owned();
+            let explanation =
+                "Another client has modified it since the preview. Review the new value first.".to_owned();
             let next = (Link::to("key").with("key", key), "Show the key");
             Outcome { is_success: false, title: format!("{name} wasn't deleted"), explanation, next }
         }
@@ -424,7 +428,10 @@ mod tests {
         assert!(outcome.title == "Deleted 1 key" && outcome.explanation.contains("3 keys,"), "{outcome:?}");
         assert_eq!((outcome.is_success, outcome.next.0.to_string().as_str()), (false, "act?do=remove&prefix=/a/"));
         assert!(prefix_deletion_outcome(&"/a/".into(), PrefixDeletion { remaining: 0, ..removal.clone() }).is_success);
-        let broken = prefix_deletion_outcome(&"/a/".into(), PrefixDeletion { remaining: 0, error: Some("no leader".to_owned()), ..removal });
+        let broken = prefix_deletion_outcome(
+            &"/a/".into(),
+            PrefixDeletion { remaining: 0, error: Some("no leader".to_owned()), ..removal },
+        );
         assert!(!broken.is_success && broken.explanation.contains("no leader"), "{broken:?}");
     }
 

@@ -30,7 +30,12 @@ pub(crate) async fn delete(cluster: &Cluster, key: Bytes, expected: i64) -> Resu
     compare_and_swap(cluster, key, expected, Request::RequestDeleteRange(delete)).await
 }
 
-async fn compare_and_swap(cluster: &Cluster, key: Bytes, expected: i64, request: Request) -> Result<WriteOutcome, Error> {
+async fn compare_and_swap(
+    cluster: &Cluster,
+    key: Bytes,
+    expected: i64,
+    request: Request,
+) -> Result<WriteOutcome, Error> {
     let response = cluster.call(conditional(key, expected, request)).await?;
     if response.succeeded {
         return Ok(WriteOutcome::Done);

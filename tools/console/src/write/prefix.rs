@@ -42,7 +42,12 @@ pub(super) async fn remove(cluster: &Cluster, prefix: &Bytes, revision: i64) -> 
     Ok(removal)
 }
 
-async fn remove_batches(cluster: &Cluster, prefix: &Bytes, revision: i64, removal: &mut PrefixDeletion) -> Result<(), Error> {
+async fn remove_batches(
+    cluster: &Cluster,
+    prefix: &Bytes,
+    revision: i64,
+    removal: &mut PrefixDeletion,
+) -> Result<(), Error> {
     let started = Instant::now();
     let KeyRange { mut key, range_end } = KeyRange::with_prefix(prefix.clone());
     while started.elapsed() < DELETE_TIME_BUDGET {

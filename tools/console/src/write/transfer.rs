@@ -218,7 +218,10 @@ mod tests {
         for written in [(Effect::New, 105), (Effect::Same, 103), (Effect::Different, 110)] {
             imported.add(written);
         }
-        assert_eq!(imported, ImportSummary { new: 1, same: 1, different: 1, revision: 103, ..ImportSummary::default() });
+        assert_eq!(
+            imported,
+            ImportSummary { new: 1, same: 1, different: 1, revision: 103, ..ImportSummary::default() }
+        );
     }
 
     #[test]

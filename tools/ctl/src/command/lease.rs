@@ -1,7 +1,9 @@
 //! `etcdctl lease`
 
 use quorate_client::failure::{ExitKind, Failure};
-use quorate_client::output::{Format, LeaseGrantOutput, KeepAliveOutput, LeaseList, LeaseRevokeOutput, TimeToLive, write_line};
+use quorate_client::output::{
+    Format, KeepAliveOutput, LeaseGrantOutput, LeaseList, LeaseRevokeOutput, TimeToLive, write_line,
+};
 use quorate_client::{Error, KeepAliveStream, go, keep_alive};
 use quorate_proto::etcdserverpb::{LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest};
 

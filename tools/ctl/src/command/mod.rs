@@ -24,7 +24,7 @@ use quorate_client::globals::Globals;
 use quorate_client::output;
 
 use self::session::{Session, Setup};
-use crate::command_line::{self, Help, CommandLine, ParseOutcome};
+use crate::command_line::{self, CommandLine, Help, ParseOutcome};
 use crate::completion::Completion;
 use crate::{environment, utl};
 

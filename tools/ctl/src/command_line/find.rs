@@ -14,7 +14,9 @@ const EDIT_DISTANCE_MAX: usize = 2;
 pub(super) fn commands<'a>(root: &'a Command, words: &mut Vec<OsString>) -> Vec<&'a Command> {
     let mut path = Vec::new();
     let mut command = root;
-    while let Some((at, next)) = first_positional(command, words).and_then(|at| Some((at, subcommand(command, &words[at])?))) {
+    while let Some((at, next)) =
+        first_positional(command, words).and_then(|at| Some((at, subcommand(command, &words[at])?)))
+    {
         words.remove(at);
         path.push(next);
         command = next;
@@ -57,8 +59,9 @@ fn subcommand<'a>(command: &'a Command, name: &OsStr) -> Option<&'a Command> {
 pub(super) fn suggestions(root: &Command, typed: &str) -> String {
     let typed = typed.to_lowercase();
     let names = root.get_subcommands().map(Command::get_name).filter(|name| *name != "help");
-    let names: Vec<&str> =
-        names.filter(|name| name.starts_with(&typed) || strsim::levenshtein(name, &typed) <= EDIT_DISTANCE_MAX).collect();
+    let names: Vec<&str> = names
+        .filter(|name| name.starts_with(&typed) || strsim::levenshtein(name, &typed) <= EDIT_DISTANCE_MAX)
+        .collect();
     if names.is_empty() { String::new() } else { format!("\n\nDid you mean this?\n\t{}\n", names.join("\n\t")) }
 }
 

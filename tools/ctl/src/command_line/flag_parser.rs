@@ -25,7 +25,8 @@ impl<'a> FlagParser<'a> {
     /// Parses `words` up to the first error, and returns that error too.
     pub(super) fn read(command: &'a Command, words: Vec<OsString>) -> (Self, Option<String>) {
         let remaining = words.into_iter();
-        let mut read = Self { command, remaining, flags: Vec::new(), args: Vec::new(), separator: None, wants_help: false };
+        let mut read =
+            Self { command, remaining, flags: Vec::new(), args: Vec::new(), separator: None, wants_help: false };
         let error = read.parse_all().err();
         (read, error)
     }

@@ -5,9 +5,10 @@ use std::ffi::{OsStr, OsString};
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches, error::ErrorKind};
 
 use super::{
-    define, find, help,
-    usage_error::{UsageError, describe},
+    define, find,
     flag_parser::FlagParser,
+    help,
+    usage_error::{UsageError, describe},
 };
 
 /// Result of reading a command line.
@@ -34,7 +35,8 @@ impl CommandLine {
     /// Parses the arguments that follow the binary's name.
     pub fn read(root: &Command, mut words: Vec<OsString>) -> Result<ParseOutcome, UsageError> {
         let found = find::commands(root, &mut words);
-        if let (true, true, Some(at)) = (found.is_empty(), root.has_subcommands(), find::first_positional(root, &words)) {
+        if let (true, true, Some(at)) = (found.is_empty(), root.has_subcommands(), find::first_positional(root, &words))
+        {
             return Err(UsageError::unknown_command(root, &words[at]));
         }
         let command = found.last().copied().unwrap_or(root);
@@ -54,7 +56,8 @@ impl CommandLine {
             return refuse(format!("accepts {expected} arg(s), received {}", args.len()));
         }
         let required = command.get_opts().filter(|flag| flag.is_required_set()).filter_map(Arg::get_long);
-        let mut missing: Vec<_> = required.filter(|name| !line.has_flag(name)).map(|name| format!("\"{name}\"")).collect();
+        let mut missing: Vec<_> =
+            required.filter(|name| !line.has_flag(name)).map(|name| format!("\"{name}\"")).collect();
         if !missing.is_empty() {
             missing.sort();
             return refuse(format!("required flag(s) {} not set", missing.join(", ")));
@@ -71,7 +74,9 @@ impl CommandLine {
         let definition = define(C::command());
         match Self::read(&definition, words)? {
             ParseOutcome::Command(line) => line.parse(&definition),
-            ParseOutcome::Help(usage) => Err(UsageError { message: "pflag: help requested".to_owned(), usage: Some(usage) }),
+            ParseOutcome::Help(usage) => {
+                Err(UsageError { message: "pflag: help requested".to_owned(), usage: Some(usage) })
+            }
         }
     }
 

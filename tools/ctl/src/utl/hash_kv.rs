@@ -2,7 +2,7 @@
 
 use quorate_client::failure::Failure;
 use quorate_client::go;
-use quorate_client::output::{Json, Object, Printable, Style, Table, OutputLines};
+use quorate_client::output::{Json, Object, OutputLines, Printable, Style, Table};
 use quorate_format::bbolt::{Bucket, Error, Reader, Row};
 use quorate_format::contents::{self, Contents};
 use quorate_format::error_chain;

@@ -1,8 +1,8 @@
 //! The commands of etcdutl, one per module. They work on files while no server is running.
 
 mod defrag;
-pub(crate) mod legacy_etcdctl;
 mod hash_kv;
+pub(crate) mod legacy_etcdctl;
 mod migrate;
 mod progress;
 mod repair;
@@ -23,8 +23,8 @@ use quorate_client::go;
 use quorate_client::output::{self, Format, Output, Style};
 use quorate_restore::store;
 
-pub use self::repair::{Correction, RepairStore, RepairReport};
-use crate::command_line::{self, Help, CommandLine, ParseOutcome};
+pub use self::repair::{Correction, RepairReport, RepairStore};
+use crate::command_line::{self, CommandLine, Help, ParseOutcome};
 use crate::completion::Completion;
 
 /// The arguments of etcdutl.
@@ -92,7 +92,11 @@ pub fn run(args: Vec<OsString>, create_store: store::StoreFactory, repair_store:
     }
 }
 
-fn parse_and_run(args: Vec<OsString>, create_store: store::StoreFactory, repair_store: RepairStore) -> Result<(), Failure> {
+fn parse_and_run(
+    args: Vec<OsString>,
+    create_store: store::StoreFactory,
+    repair_store: RepairStore,
+) -> Result<(), Failure> {
     let root = command_line::define(Cli::command());
     let line = match CommandLine::read(&root, args.into_iter().skip(1).collect())? {
         ParseOutcome::Command(line) => line,

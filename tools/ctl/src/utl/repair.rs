@@ -96,16 +96,15 @@ impl Repair {
 
     /// Returns the corrections and the next steps. `store` is the directory in which the corrections were made.
     fn report(&self, repaired: &RepairReport, store: &Path, has_wal: bool) -> String {
-        let (Self { data_dir, output_dir, wal_dir }, RepairReport { corrections, applied: _, revision }) = (self, repaired);
+        let (Self { data_dir, output_dir, wal_dir }, RepairReport { corrections, applied: _, revision }) =
+            (self, repaired);
         let mut lines = Vec::new();
         for Correction { path, byte, bit } in corrections {
             let file = path.strip_prefix(store).unwrap_or(path).display();
             lines.push(format!("Corrected bit {bit} of byte {byte} in {MEMBER}/store/{file}"));
         }
         lines.push(match corrections.len() {
-            0 => format!(
-                "The store is not corrupt. It has revision {revision}, and {output_dir} is a plain copy."
-            ),
+            0 => format!("The store is not corrupt. It has revision {revision}, and {output_dir} is a plain copy."),
             _ => format!("The store in {output_dir} can be read completely. It has revision {revision}."),
         });
         lines.push(format!("{data_dir} is unchanged. Never run members on both directories."));

@@ -160,7 +160,11 @@ mod tests {
             expected.iter().map(|(key, value)| (key.as_bytes().to_vec(), value.as_bytes().to_vec())).collect();
         assert_eq!(found, expected);
         assert_eq!(database.reader.bucket(b"key").unwrap().unwrap().get(b"k").unwrap().unwrap(), "v");
-        assert_eq!(fs::read_dir(dir.path().join("member/snap")).unwrap().count(), 1, "a temporary file was left behind");
+        assert_eq!(
+            fs::read_dir(dir.path().join("member/snap")).unwrap().count(),
+            1,
+            "a temporary file was left behind"
+        );
     }
 
     #[test]

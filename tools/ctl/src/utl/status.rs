@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use quorate_client::failure::Failure;
 use quorate_client::go::format_size;
-use quorate_client::output::{Json, Object, Printable, Style, Table, OutputLines};
+use quorate_client::output::{Json, Object, OutputLines, Printable, Style, Table};
 use quorate_format::bbolt::{Error, Reader};
 use quorate_format::error_chain;
 use quorate_format::hash_kv::user_key;
@@ -45,7 +45,9 @@ impl Status {
 
 fn summarize(reader: &Reader) -> Result<Summary, String> {
     let to_message = |error: Error| error_chain(&error);
-    reader.check().map_err(|error| format!("snapshot file integrity check failed. 1 errors found.\n{}", to_message(error)))?;
+    reader
+        .check()
+        .map_err(|error| format!("snapshot file integrity check failed. 1 errors found.\n{}", to_message(error)))?;
     let version = match reader.bucket(b"meta").map_err(to_message)? {
         Some(meta) => meta.get(b"storageVersion").map_err(to_message)?,
         None => None,

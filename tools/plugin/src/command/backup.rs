@@ -10,8 +10,8 @@ use quorate_operator::plan::backup::schedule::new_backup;
 use super::follow::{self, Progress};
 use super::stdout;
 use crate::Error;
-use crate::kube_client::KubeClient;
 use crate::arguments::WaitFlags;
+use crate::kube_client::KubeClient;
 
 pub async fn run(access: &KubeClient, name: &str, schedule: Option<&str>, wait_flags: WaitFlags) -> Result<(), Error> {
     access.cluster(name).await?;
@@ -26,17 +26,25 @@ pub async fn run(access: &KubeClient, name: &str, schedule: Option<&str>, wait_f
 }
 
 /// Returns the schedule whose store gets the backup.
-fn choose_schedule(all: Vec<EtcdBackupSchedule>, cluster: &str, requested: Option<&str>) -> Result<EtcdBackupSchedule, Error> {
+fn choose_schedule(
+    all: Vec<EtcdBackupSchedule>,
+    cluster: &str,
+    requested: Option<&str>,
+) -> Result<EtcdBackupSchedule, Error> {
     let mut own: Vec<_> = all.into_iter().filter(|schedule| schedule.spec.cluster_name == cluster).collect();
     let names = own.iter().map(ResourceExt::name_any).collect::<Vec<_>>().join(", ");
     if own.is_empty() {
         let hint = "create one, or an EtcdBackup that names its store: docs/operator/backups.md has both";
-        return Err(Error::precondition(format!("{cluster} has no EtcdBackupSchedule, so its backup store is unknown"), hint));
+        return Err(Error::precondition(
+            format!("{cluster} has no EtcdBackupSchedule, so its backup store is unknown"),
+            hint,
+        ));
     }
     let hint = format!("choose one by --schedule: {names}");
     if let Some(requested) = requested {
         let found = own.into_iter().find(|schedule| schedule.name_any() == requested);
-        return found.ok_or_else(|| Error::precondition(format!("{cluster} has no EtcdBackupSchedule {requested}"), hint));
+        return found
+            .ok_or_else(|| Error::precondition(format!("{cluster} has no EtcdBackupSchedule {requested}"), hint));
     }
     match own.pop() {
         Some(only) if own.is_empty() => Ok(only),

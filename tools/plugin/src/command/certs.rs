@@ -15,9 +15,7 @@ pub async fn rotate(access: &KubeClient, name: &str) -> Result<(), Error> {
     let cluster = access.cluster(name).await?;
     let tls = &cluster.spec.tls;
     if tls.client.mode != Mode::Auto && tls.peer.mode != Mode::Auto {
-        let what = format!(
-            "{name} has no CA of its own: neither spec.tls.client.mode nor spec.tls.peer.mode is Auto"
-        );
+        let what = format!("{name} has no CA of its own: neither spec.tls.client.mode nor spec.tls.peer.mode is Auto");
         return Err(Error::precondition(
             what,
             "to rotate the CA, change the Secrets or the issuer that spec.tls names",

@@ -5,9 +5,9 @@ use quorate_client::globals::Globals;
 use quorate_console::{self as console, Options};
 
 use crate::Error;
-use crate::kube_client::KubeClient;
 use crate::arguments::ConsoleFlags;
 use crate::as_root::RootConnection;
+use crate::kube_client::KubeClient;
 use crate::observe::objects::is_running;
 
 pub async fn run(access: &KubeClient, cluster: &str, flags: ConsoleFlags) -> Result<(), Error> {

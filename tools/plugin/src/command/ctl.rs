@@ -1,4 +1,5 @@
-//! `ctl`: runs etcdctl in the pod of a member, with the endpoints of all members and the member's certificates. If authentication is enabled and `--user` isn't given, it runs locally as `root`.
+//! `ctl`: runs etcdctl in the pod of a member, with the endpoints of all members and the member's certificates. If
+//! authentication is enabled and `--user` isn't given, it runs locally as `root`.
 
 use std::process::Stdio;
 
@@ -6,8 +7,8 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use quorate_operator::observe::pod;
 
-use crate::kube_client::KubeClient;
 use crate::as_root::{self, RootConnection};
+use crate::kube_client::KubeClient;
 use crate::{Error, exec, member_url};
 
 /// Commands of etcdctl that can read values or passwords from the standard input.

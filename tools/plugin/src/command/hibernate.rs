@@ -6,10 +6,10 @@ use quorate_operator::crd::status::Phase;
 use serde_json::json;
 
 use super::restart::ensure_not_paused;
-use super::{prompt, follow, stdout};
+use super::{follow, prompt, stdout};
 use crate::Error;
-use crate::kube_client::KubeClient;
 use crate::arguments::WaitFlags;
+use crate::kube_client::KubeClient;
 
 /// Annotation with the number of members before the hibernation.
 const REPLICAS: &str = "quorate.io/replicas-before-hibernation";
@@ -39,7 +39,12 @@ pub async fn hibernate(access: &KubeClient, name: &str, yes: bool, wait_flags: W
     ))
 }
 
-pub async fn resume(access: &KubeClient, name: &str, replicas: Option<i32>, wait_flags: WaitFlags) -> Result<(), Error> {
+pub async fn resume(
+    access: &KubeClient,
+    name: &str,
+    replicas: Option<i32>,
+    wait_flags: WaitFlags,
+) -> Result<(), Error> {
     let cluster = access.cluster(name).await?;
     ensure_not_paused(&cluster, name)?;
     let replicas = replicas_to_resume(&cluster, name, replicas)?;
@@ -48,7 +53,8 @@ pub async fn resume(access: &KubeClient, name: &str, replicas: Option<i32>, wait
     if !wait_flags.wait {
         return stdout::line(&format!("{name} starts with {replicas} members"));
     }
-    follow::until(access, name, "the start", wait_flags.timeout, async |cluster| Ok(follow::is_settled(cluster))).await?;
+    follow::until(access, name, "the start", wait_flags.timeout, async |cluster| Ok(follow::is_settled(cluster)))
+        .await?;
     stdout::line(&format!("{name} serves with {replicas} members"))
 }
 
@@ -70,7 +76,8 @@ fn replicas_to_resume(cluster: &EtcdCluster, name: &str, requested: Option<i32>)
     // voters.
     let voters = || i32::try_from(status?.wanted()?).ok();
     let before = status.and_then(|status| status.replicas_before_hibernation).or_else(annotated).or_else(voters);
-    let unknown = || Error::precondition(format!("the number of members that {name} had is unknown"), "give --replicas");
+    let unknown =
+        || Error::precondition(format!("the number of members that {name} had is unknown"), "give --replicas");
     requested.or(before).filter(|replicas| (1..=9).contains(replicas)).ok_or_else(unknown)
 }
 
@@ -91,7 +98,11 @@ mod tests {
     fn resume_restores_previous_replica_count() {
         let mut scaled = cluster(0, Some("5"));
         scaled.status = serde_json::from_value(json!({"replicasBeforeHibernation": 3})).unwrap();
-        assert_eq!(replicas_to_resume(&scaled, "sample", None).unwrap(), 3, "the annotation may be from an earlier hibernation");
+        assert_eq!(
+            replicas_to_resume(&scaled, "sample", None).unwrap(),
+            3,
+            "the annotation may be from an earlier hibernation"
+        );
         let mut scaled = cluster(0, None);
         scaled.status = serde_json::from_value(json!({"ready": "0/0", "voters": 3})).unwrap();
         assert_eq!(replicas_to_resume(&scaled, "sample", None).unwrap(), 3);
@@ -104,7 +115,8 @@ mod tests {
             (0, Some("0"), None, Err("the number of members that sample had is unknown")),
             (3, Some("5"), None, Err("sample is not hibernated: its spec.replicas is 3")),
         ] {
-            let found = replicas_to_resume(&cluster(replicas, before), "sample", requested).map_err(|error| error.to_string());
+            let found =
+                replicas_to_resume(&cluster(replicas, before), "sample", requested).map_err(|error| error.to_string());
             assert_eq!(found, expected.map_err(str::to_owned), "{replicas} {before:?} {requested:?}");
         }
     }

@@ -13,8 +13,8 @@ use tokio::sync::mpsc::{self, Receiver, Sender};
 
 use super::stdout;
 use crate::Error;
-use crate::kube_client::KubeClient;
 use crate::arguments::LogFlags;
+use crate::kube_client::KubeClient;
 use crate::merge::{Line, Merge};
 
 /// Maximum number of buffered lines per member.
@@ -88,13 +88,20 @@ async fn follow_new_members(
     }
 }
 
-fn start(access: &KubeClient, member: &str, selection: &LogFlags, from: LogStart, invoked_at: Instant) -> Receiver<Line> {
+fn start(
+    access: &KubeClient,
+    member: &str,
+    selection: &LogFlags,
+    from: LogStart,
+    invoked_at: Instant,
+) -> Receiver<Line> {
     let (sender, lines) = mpsc::channel(BACKLOG);
     tokio::spawn(read(access.clone(), member.to_owned(), selection.clone(), from, invoked_at, sender));
     lines
 }
 
-/// Reads the log of one member. With `--follow`, continues with its next container, and with the next pod of the same name.
+/// Reads the log of one member. With `--follow`, continues with its next container, and with the next pod of the same
+/// name.
 async fn read(
     access: KubeClient,
     member: String,
@@ -150,7 +157,9 @@ fn parameters(selection: &LogFlags, from: LogStart) -> LogParams {
     let (since_time, since_seconds, tail_lines) = match from {
         LogStart::Selected => (None, selection.since.map(|since| since.as_secs().max(1)), selection.tail),
         // The API counts these seconds by the node's clock, so a wrong clock on this machine does no harm.
-        LogStart::Since(moment) => (None, i64::try_from(moment.elapsed().as_secs()).ok().map(|passed| passed + 1), None),
+        LogStart::Since(moment) => {
+            (None, i64::try_from(moment.elapsed().as_secs()).ok().map(|passed| passed + 1), None)
+        }
         LogStart::After(last) => (Some(last), None, None),
     };
     LogParams {

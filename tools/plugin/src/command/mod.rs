@@ -1,7 +1,7 @@
-//! The commands, one in each file. They use [`stdout`] for output, [`prompt`] for confirmations, and [`follow`] to wait for the operator.
+//! The commands, one in each file. They use [`stdout`] for output, [`prompt`] for confirmations, and [`follow`] to wait
+//! for the operator.
 
 mod approve;
-mod prompt;
 mod backup;
 mod certs;
 mod console;
@@ -11,16 +11,17 @@ mod hibernate;
 mod logs;
 mod pause;
 mod promote_leader;
+mod prompt;
 mod report;
 mod restart;
-mod stdout;
 mod status;
+mod stdout;
 
 use futures::future::LocalBoxFuture;
 
 use crate::Error;
-use crate::kube_client::KubeClient;
 use crate::arguments::{Arguments, Certs, Command};
+use crate::kube_client::KubeClient;
 
 /// Runs the command. The future is boxed so that the binary crate doesn't compile it again.
 pub fn run(arguments: Arguments) -> LocalBoxFuture<'static, Result<(), Error>> {
@@ -31,7 +32,9 @@ pub fn run(arguments: Arguments) -> LocalBoxFuture<'static, Result<(), Error>> {
             Command::PromoteLeader { name, member } => promote_leader::run(&access, &name, &member).await,
             Command::Restart { name, wait_flags } => restart::run(&access, &name, wait_flags).await,
             Command::Hibernate { name, yes, wait_flags } => hibernate::hibernate(&access, &name, yes, wait_flags).await,
-            Command::Resume { name, replicas, wait_flags } => hibernate::resume(&access, &name, replicas, wait_flags).await,
+            Command::Resume { name, replicas, wait_flags } => {
+                hibernate::resume(&access, &name, replicas, wait_flags).await
+            }
             Command::Logs { name, selection } => logs::run(&access, &name, &selection).await,
             Command::Console { name, flags } => console::run(&access, &name, flags).await,
             Command::Backup { name, schedule, wait_flags } => {

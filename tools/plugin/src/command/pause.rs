@@ -13,7 +13,8 @@ pub async fn run(access: &KubeClient, name: &str, paused: bool) -> Result<(), Er
         (false, false) => format!("{name} is not paused"),
         (false, true) => {
             format!(
-                "{name} is paused: it continues to serve, but nothing is repaired until `kubectl quorate unpause {name}`"
+                "{name} is paused: it continues to serve, but nothing is repaired until `kubectl quorate unpause \
+                 {name}`"
             )
         }
         (true, false) => format!("the operator changes and repairs {name} again"),

@@ -10,9 +10,9 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::stdout;
-use crate::kube_client::KubeClient;
 use crate::as_root::{self, RootConnection};
 use crate::exec::{self, CommandOutput};
+use crate::kube_client::KubeClient;
 use crate::{Error, member_url};
 
 const ETCDCTL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,10 +30,12 @@ impl Etcdctl<'_> {
     /// Returns the command's output.
     async fn run(&self, pod: &Pod, command: &[&str]) -> Result<String, Error> {
         let shown = format!("etcdctl {}", command.join(" "));
-        let failed = |message: &str| Error::Command { pod: pod.name_any(), command: shown.clone(), message: message.to_owned() };
+        let failed =
+            |message: &str| Error::Command { pod: pod.name_any(), command: shown.clone(), message: message.to_owned() };
         let running = self.collect(pod, command.iter().map(|word| (*word).to_owned()).collect());
         let timed_out = |_| failed(&format!("no response in {} s", ETCDCTL_TIMEOUT.as_secs()));
-        let CommandOutput { stdout, stderr, is_success } = tokio::time::timeout(ETCDCTL_TIMEOUT, running).await.map_err(timed_out)??;
+        let CommandOutput { stdout, stderr, is_success } =
+            tokio::time::timeout(ETCDCTL_TIMEOUT, running).await.map_err(timed_out)??;
         if is_success {
             return Ok(stdout);
         }
@@ -50,7 +52,11 @@ impl Etcdctl<'_> {
         let flags = connection.flags(&[connection.endpoint(&name).ok_or_else(|| no_pod(&name))?]);
         let result = connection.etcdctl(self.access, [flags, command].concat(), Stdio::piped).await?;
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        Ok(CommandOutput { stdout: text(&result.stdout), stderr: text(&result.stderr), is_success: result.status.success() })
+        Ok(CommandOutput {
+            stdout: text(&result.stdout),
+            stderr: text(&result.stderr),
+            is_success: result.status.success(),
+        })
     }
 }
 
@@ -136,7 +142,10 @@ async fn pod_by_member_id<'a>(etcdctl: &Etcdctl<'_>, pods: &'a [Pod], id: u64) -
             return Ok(pod);
         }
     }
-    Err(Error::precondition(format!("no pod responds as the leader, member {id:x}"), "see whether all members are ready"))
+    Err(Error::precondition(
+        format!("no pod responds as the leader, member {id:x}"),
+        "see whether all members are ready",
+    ))
 }
 
 #[cfg(test)]

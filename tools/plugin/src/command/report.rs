@@ -11,7 +11,7 @@ use quorate_operator::desired::pod::CONTAINER;
 use serde::Serialize;
 
 use super::stdout;
-use crate::kube_client::{KubeClient, Kind};
+use crate::kube_client::{Kind, KubeClient};
 use crate::observe::{ClusterObjects, objects};
 use crate::report::contents::{self, EventSummary};
 use crate::report::{report, text};
@@ -40,8 +40,8 @@ pub async fn run(access: &KubeClient, name: &str, file: Option<PathBuf>) -> Resu
     sections.extend(list::<EtcdRestore>(access, |one| one.spec.cluster_name == name).await);
     std::fs::write(&file, secret::urls(&write(&sections))).map_err(Error::Output)?;
     stdout::line(&format!(
-        "{} has the state of {name} and the last lines of all logs. Secrets are left out, but logs can name keys of your data: read the file \
-         before you publish it",
+        "{} has the state of {name} and the last lines of all logs. Secrets are left out, but logs can name keys of \
+         your data: read the file before you publish it",
         file.display()
     ))
 }
@@ -76,7 +76,8 @@ async fn list<K: Kind + Serialize>(access: &KubeClient, is_relevant: impl Fn(&K)
 
 /// Renders, in time order, the events of objects whose names contain the cluster's name.
 fn events(all: &[Event], cluster: &str) -> String {
-    let is_relevant = |event: &&Event| event.involved_object.name.as_ref().is_some_and(|object| object.contains(cluster));
+    let is_relevant =
+        |event: &&Event| event.involved_object.name.as_ref().is_some_and(|object| object.contains(cluster));
     let mut events: Vec<EventSummary> = all.iter().filter(is_relevant).map(contents::summarize_event).collect();
     events.sort_by_key(|event| event.time.as_ref().map(|time| time.0));
     let line = |event: &EventSummary| {
@@ -101,7 +102,8 @@ async fn logs_of_members(access: &KubeClient, found: &ClusterObjects) -> Vec<Sec
     sections
 }
 
-/// Returns the lines of the operator's logs that name the cluster. The operator runs in another namespace, which the user may not see.
+/// Returns the lines of the operator's logs that name the cluster. The operator runs in another namespace, which the
+/// user may not see.
 async fn logs_of_operator(access: &KubeClient, cluster: &str) -> Vec<Section> {
     let pods: Api<Pod> = Api::all(access.client.clone());
     let pods = match pods.list(&ListParams::default().labels(OPERATOR_SELECTOR)).await {

@@ -8,8 +8,8 @@ use serde_json::json;
 
 use super::{follow, stdout};
 use crate::Error;
-use crate::kube_client::KubeClient;
 use crate::arguments::WaitFlags;
+use crate::kube_client::KubeClient;
 
 /// Annotation on the pods. With each new value, the operator restarts all members.
 const RESTARTED_AT: &str = "quorate.io/restarted-at";
@@ -28,8 +28,9 @@ pub async fn run(access: &KubeClient, name: &str, wait_flags: WaitFlags) -> Resu
             "{name} restarts, one member at a time; `kubectl quorate status {name} --watch` shows it"
         ));
     }
-    let is_done =
-        async |cluster: &EtcdCluster| Ok(follow::is_settled(cluster) && all_pods_restarted(access, name, &value).await?);
+    let is_done = async |cluster: &EtcdCluster| {
+        Ok(follow::is_settled(cluster) && all_pods_restarted(access, name, &value).await?)
+    };
     let started = Timestamp::now();
     follow::until(access, name, "the restart", wait_flags.timeout, is_done).await?;
     let took: SignedDuration = Timestamp::now().duration_since(started);

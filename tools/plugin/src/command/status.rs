@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::stdout;
 use crate::Error;
-use crate::kube_client::KubeClient;
 use crate::arguments::Output;
+use crate::kube_client::KubeClient;
 use crate::observe::objects;
 use crate::report::{report, text};
 

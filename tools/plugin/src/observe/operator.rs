@@ -14,8 +14,8 @@ const STALE_AFTER: SignedDuration = SignedDuration::from_secs(15);
 /// A running operator renews its Lease at least once in this time.
 const RECHECK_DELAY: Duration = Duration::from_secs(3);
 
-/// Returns whether an operator holds a Lease. Returns `None` if the user may not list Leases, or if there is no Lease: an operator can run
-/// without one.
+/// Returns whether an operator holds a Lease. Returns `None` if the user may not list Leases, or if there is no Lease:
+/// an operator can run without one.
 pub async fn is_running(access: &KubeClient) -> Option<bool> {
     let before = renewals(access).await?;
     let Some(last) = before.iter().flatten().max() else { return Some(false) };

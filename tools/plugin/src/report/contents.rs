@@ -72,11 +72,12 @@ pub struct Member {
     pub role: Option<Role>,
     pub ready: bool,
     pub version: Option<String>,
-    /// Size of the database as the operator reports it, rounded. `database_bytes` has the exact size if the member responded.
+    /// Size of the database as the operator reports it, rounded. `database_bytes` has the exact size if the member
+    /// responded.
     pub database_size: Option<String>,
     pub database_bytes: Option<u64>,
-    /// Number of committed Raft entries that this member hasn't applied. If the member didn't respond, this is the operator's value, which is
-    /// rounded down to a power of ten.
+    /// Number of committed Raft entries that this member hasn't applied. If the member didn't respond, this is the
+    /// operator's value, which is rounded down to a power of ten.
     pub lag: Option<u64>,
     pub node: Option<String>,
     pub restarts: Option<i32>,
@@ -160,8 +161,8 @@ pub fn report(found: &ClusterObjects) -> Report {
     }
 }
 
-/// Returns true if the condition reports no problem. `Progressing` and `Ready` are fine whether they are true or false: while the operator
-/// changes a cluster, it isn't ready.
+/// Returns true if the condition reports no problem. `Progressing` and `Ready` are fine whether they are true or false:
+/// while the operator changes a cluster, it isn't ready.
 fn is_healthy(found: &Condition) -> bool {
     match found.type_.as_str() {
         condition::PROGRESSING | condition::READY => true,
@@ -174,7 +175,11 @@ fn is_healthy(found: &Condition) -> bool {
 fn members(found: &ClusterObjects, mut statuses: Vec<MemberStatus>) -> Vec<Member> {
     for etcd_member in &found.members {
         if statuses.iter().all(|status| status.name != etcd_member.name_any()) {
-            statuses.push(MemberStatus { name: etcd_member.name_any(), id: etcd_member.spec.id.clone(), ..MemberStatus::default() });
+            statuses.push(MemberStatus {
+                name: etcd_member.name_any(),
+                id: etcd_member.spec.id.clone(),
+                ..MemberStatus::default()
+            });
         }
     }
     let committed = found.gauges.values().filter_map(|gauges| gauges.committed).max();
@@ -236,9 +241,8 @@ fn unused_pvcs(found: &ClusterObjects) -> Vec<&PersistentVolumeClaim> {
     if hides_members {
         return Vec::new();
     }
-    let is_ours = |pvc: &&PersistentVolumeClaim| {
-        pvc.labels().contains_key(label::MEMBER) && !used.contains(&pvc.name_any())
-    };
+    let is_ours =
+        |pvc: &&PersistentVolumeClaim| pvc.labels().contains_key(label::MEMBER) && !used.contains(&pvc.name_any());
     found.pvcs.iter().filter(is_ours).collect()
 }
 
@@ -251,8 +255,8 @@ fn leftover_pvc_warning(found: &ClusterObjects, unused: &[&PersistentVolumeClaim
     let names: Vec<String> = unused.iter().copied().filter(is_earlier).map(ResourceExt::name_any).collect();
     (!names.is_empty()).then(|| {
         format!(
-            "{} have the data of another cluster of this name; docs/operator/restore.md#from-the-volumes-of-a-deleted-cluster says how to \
-             start from it",
+            "{} have the data of another cluster of this name; \
+             docs/operator/restore.md#from-the-volumes-of-a-deleted-cluster says how to start from it",
             names.join(", ")
         )
     })

@@ -1,11 +1,11 @@
 //! Builds the output of `status`, without I/O. [`contents`] turns the observed objects into a report, which [`text`]
-//! renders as tables and serde as JSON. [`certificate`] parses Secrets, [`backups`] summarizes backups, and [`humanize`]
-//! formats durations and sizes.
+//! renders as tables and serde as JSON. [`certificate`] parses Secrets, [`backups`] summarizes backups, and
+//! [`humanize`] formats durations and sizes.
 
-pub mod humanize;
 pub mod backups;
 pub mod certificate;
 pub mod contents;
+pub mod humanize;
 pub mod text;
 
 pub use contents::{Report, report};

@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::backups::Backups;
 use super::contents::{EventSummary, Member, Report, Volume};
-use super::{humanize, certificate::Certificate};
+use super::{certificate::Certificate, humanize};
 
 /// Limit on the length of an event's message, in characters.
 const MESSAGE_LIMIT: usize = 100;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorate_config::{AuthToken, Config};
 use quorate_consensus as consensus;
 use quorate_proto::served::etcdserverpb as pb;
-use quorate_store::auth::{Caller, AuthError, AuthStore, Tokens};
+use quorate_store::auth::{AuthError, AuthStore, Caller, Tokens};
 use quorate_store::{Store, apply};
 use tonic::Status;
 

@@ -21,11 +21,13 @@ pub enum Error {
     #[error("--auth-token=jwt: unknown option {0:?}; use sign-method, pub-key, priv-key and ttl")]
     Option(String),
     #[error(
-        "--auth-token=jwt: sign-method is missing: use RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, ES512, EdDSA, HS256, HS384 or HS512"
+        "--auth-token=jwt: sign-method is missing: use RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, ES512, \
+         EdDSA, HS256, HS384 or HS512"
     )]
     NoMethod,
     #[error(
-        "--auth-token=jwt: sign-method {0:?} is not supported: use RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, ES512, EdDSA, HS256, HS384 or HS512"
+        "--auth-token=jwt: sign-method {0:?} is not supported: use RS256, RS384, RS512, PS256, PS384, PS512, ES256, \
+         ES384, ES512, EdDSA, HS256, HS384 or HS512"
     )]
     Method(String),
     #[error("--auth-token=jwt: invalid ttl {0:?}: use a duration such as 5m")]
@@ -50,7 +52,8 @@ struct IssuedClaims<'a> {
     exp: u64,
 }
 
-/// Claims that are read from a token. The token may come from another issuer with the same key. Numbers are floats, as in etcd.
+/// Claims that are read from a token. The token may come from another issuer with the same key. Numbers are floats, as
+/// in etcd.
 #[derive(Debug, Deserialize)]
 struct Claims {
     username: String,
@@ -61,8 +64,8 @@ struct Claims {
 }
 
 impl Claims {
-    /// Returns true if the token is valid at `now`. `jsonwebtoken` would accept it for up to a second after its expiry. Like
-    /// Go, this ignores fractions of a second in the claims.
+    /// Returns true if the token is valid at `now`. `jsonwebtoken` would accept it for up to a second after its expiry.
+    /// Like Go, this ignores fractions of a second in the claims.
     fn is_valid_at(&self, now: Duration) -> bool {
         let now = now.as_secs_f64();
         self.exp.is_none_or(|end| now < end.floor()) && self.nbf.is_none_or(|start| now >= start.floor())

@@ -81,8 +81,8 @@ impl Passwords {
         Self { cost, semaphore: Arc::new(Semaphore::new(1)), queues: Arc::default(), failures: Arc::default() }
     }
 
-    /// Returns the bcrypt hash of a password, in the version that etcd writes. Errors have the messages of Go's bcrypt, which etcd
-    /// returns as well.
+    /// Returns the bcrypt hash of a password, in the version that etcd writes. Errors have the messages of Go's bcrypt,
+    /// which etcd returns as well.
     pub async fn hash(&self, password: String) -> Result<String, Status> {
         if password.len() > MAX_PASSWORD_BYTES {
             return Err(Status::unknown(format!("bcrypt: password length exceeds {MAX_PASSWORD_BYTES} bytes")));
@@ -117,7 +117,8 @@ impl Passwords {
             }
             return Err(status::raft(quorate_consensus::Error::Overloaded));
         }
-        let (user_permit, permit, cost, candidate) = (queue.semaphore.clone(), self.semaphore.clone(), self.cost, password.clone());
+        let (user_permit, permit, cost, candidate) =
+            (queue.semaphore.clone(), self.semaphore.clone(), self.cost, password.clone());
         let failures = self.failures.clone();
         let compared = async move {
             let _user_permit = user_permit.acquire().await.map_err(|_| status::stopped())?;

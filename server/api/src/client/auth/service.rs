@@ -7,7 +7,7 @@ use quorate_proto::authpb::Permission;
 use quorate_proto::authpb::permission::Type;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::auth_server::Auth;
-use quorate_store::auth::{Caller, ROOT, AuthError, AuthStore};
+use quorate_store::auth::{AuthError, AuthStore, Caller, ROOT};
 use tonic::{Request, Response, Status};
 
 use super::credentials::Credentials;
@@ -112,7 +112,8 @@ impl Auth for Service {
         self.check_name(&request.name)?;
         let has_password = !request.options.is_some_and(|options| options.no_password);
         let password = std::mem::take(&mut request.password);
-        request.hashed_password = if has_password { self.hash_password(&credentials, password).await? } else { String::new() };
+        request.hashed_password =
+            if has_password { self.hash_password(&credentials, password).await? } else { String::new() };
         let request = pb::InternalRaftRequest { auth_user_add: Some(request), ..Default::default() };
         let header = self.propose(&credentials, request).await?;
         Ok(Response::new(pb::AuthUserAddResponse { header }))
@@ -163,8 +164,8 @@ impl Auth for Service {
     ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
         let (credentials, mut request) = Credentials::split(request);
         let password = std::mem::take(&mut request.password);
-        // As in etcd, the given hash is kept if the password is empty. If the hash is empty as well, the user can't log in with
-        // a password.
+        // As in etcd, the given hash is kept if the password is empty. If the hash is empty as well, the user can't log
+        // in with a password.
         if !password.is_empty() {
             request.hashed_password = self.hash_password(&credentials, password).await?;
         }

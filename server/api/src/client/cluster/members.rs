@@ -65,8 +65,8 @@ pub async fn add(
     Ok((pb::Member { id, peer_ur_ls: peer_urls, is_learner, ..Default::default() }, all))
 }
 
-/// Returns an id for a new member. As in etcd, it depends on the current second. Ids of removed members must not be reused, so
-/// if the id is taken, the next second is tried.
+/// Returns an id for a new member. As in etcd, it depends on the current second. Ids of removed members must not be
+/// reused, so if the id is taken, the next second is tried.
 async fn new_id(member: &Member, urls: &[Url]) -> Result<u64, Error> {
     member.raft().read_barrier().await?;
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();

@@ -69,7 +69,8 @@ pub fn routes(member: Member) -> Router {
         .with_state(member)
 }
 
-/// Checks the caller's permission. As over gRPC, all users may list the members, but only administrators may change them.
+/// Checks the caller's permission. As over gRPC, all users may list the members, but only administrators may change
+/// them.
 async fn authorize(State(member): State<Member>, request: axum::extract::Request, next: Next) -> Response {
     let metadata = MetadataMap::from_headers(request.headers().clone());
     let credentials = Credentials::from_parts(&metadata, request.extensions());

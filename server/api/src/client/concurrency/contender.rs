@@ -1,4 +1,5 @@
-//! Contenders for a lock or an election. Each puts a key into the queue for a name, and waits until its key is the oldest.
+//! Contenders for a lock or an election. Each puts a key into the queue for a name, and waits until its key is the
+//! oldest.
 
 use std::time::Duration;
 
@@ -16,12 +17,13 @@ use super::request;
 /// TTL in seconds of the lease granted to a caller that supplies none. It is never renewed. Same as etcd's default
 /// session TTL.
 const LEASE_TTL_S: i64 = 60;
-/// Largest number of attempts to put the key, in case other calls with the same lease put and delete it at the same time.
+/// Largest number of attempts to put the key, in case other calls with the same lease put and delete it at the same
+/// time.
 const MAX_PUT_ATTEMPTS: usize = 3;
 /// Backoff between attempts to delete the contender's key.
 const DELETE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(1));
-/// Largest number of attempts to delete the key. Without a leader, each lasts until the request times out, so this is enough for two
-/// hours.
+/// Largest number of attempts to delete the key. Without a leader, each lasts until the request times out, so this is
+/// enough for two hours.
 const MAX_DELETE_ATTEMPTS: usize = 1000;
 
 /// The lease of a contender's key.
@@ -149,7 +151,13 @@ struct Enqueued {
 
 /// Puts the contender's key. An existing key is rewritten to bump its mod revision, which stops an earlier RPC with the
 /// same key from deleting it on failure.
-async fn enqueue(client: &LocalClient, prefix: &Bytes, key: &Bytes, lease: i64, params: &Params) -> Result<Enqueued, Status> {
+async fn enqueue(
+    client: &LocalClient,
+    prefix: &Bytes,
+    key: &Bytes,
+    lease: i64,
+    params: &Params,
+) -> Result<Enqueued, Status> {
     // The key may be deleted before the second transaction, and be put again before the next attempt.
     for _ in 0..MAX_PUT_ATTEMPTS {
         let mut txn = client.txn(request::enqueue(prefix, key, params.value.clone(), lease)).await?;
@@ -214,7 +222,8 @@ impl Contender {
         });
     }
 
-    /// Deletes the key with the permissions of `root`, because the caller's token may have expired while the caller waited.
+    /// Deletes the key with the permissions of `root`, because the caller's token may have expired while the caller
+    /// waited.
     async fn delete_key(&self) -> Result<(), Status> {
         self.client.txn_as_root(request::withdraw(&self.key, self.put_revision)).await
     }

@@ -7,8 +7,8 @@ use quorate_proto::served::v3electionpb as pb;
 use quorate_proto::served::v3electionpb::election_server::Election;
 use tonic::{Request, Response, Status};
 
-use super::local_client::{LocalClient, CoreServices};
-use super::contender::{Params, Lease, contend, first_kv};
+use super::contender::{Lease, Params, contend, first_kv};
+use super::local_client::{CoreServices, LocalClient};
 use super::observe::{self, LeaderStream};
 use super::request;
 use crate::status;

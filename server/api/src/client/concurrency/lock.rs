@@ -7,8 +7,8 @@ use quorate_proto::served::v3lockpb as pb;
 use quorate_proto::served::v3lockpb::lock_server::Lock;
 use tonic::{Request, Response, Status};
 
-use super::local_client::{LocalClient, CoreServices};
 use super::contender::{Params, contend};
+use super::local_client::{CoreServices, LocalClient};
 use crate::status;
 
 pub struct Service {

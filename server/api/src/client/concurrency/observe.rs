@@ -12,8 +12,8 @@ use quorate_proto::served::v3electionpb::LeaderResponse;
 use quorate_proto::{EncodedKeyValue, etcdserverpb as plain};
 use tonic::Status;
 
-use super::local_client::{LocalClient, WatchUpdate, WatchStream, watch_key};
 use super::contender::first_kv;
+use super::local_client::{LocalClient, WatchStream, WatchUpdate, watch_key};
 use super::request;
 use crate::status;
 
@@ -41,7 +41,8 @@ struct Observer {
     client: LocalClient,
     prefix: Bytes,
     state: LeaderState,
-    /// Key and mod revision of the last leader that was sent. After a compaction, the search may find the same one again.
+    /// Key and mod revision of the last leader that was sent. After a compaction, the search may find the same one
+    /// again.
     last: (Bytes, i64),
     /// Unsent leader updates from the last watch response.
     pending: VecDeque<LeaderResponse>,
@@ -82,7 +83,8 @@ impl Observer {
             Some(leader) => self.follow(found.header, leader, revision + 1).await,
             None => {
                 let range_end = quorate_format::prefix_end(&self.prefix);
-                let candidates = plain::WatchCreateRequest { range_end, ..watch_key(self.prefix.clone(), revision + 1) };
+                let candidates =
+                    plain::WatchCreateRequest { range_end, ..watch_key(self.prefix.clone(), revision + 1) };
                 self.state = LeaderState::Vacant(self.client.watch(vec![candidates]).await?);
                 Ok(())
             }

@@ -12,20 +12,22 @@ pub(super) fn prefix(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
 }
 
-/// Returns the key of the contender with this lease. It ends in the lease id as a signed hexadecimal number, as in etcd.
+/// Returns the key of the contender with this lease. It ends in the lease id as a signed hexadecimal number, as in
+/// etcd.
 pub(super) fn key(prefix: &[u8], lease: i64) -> Bytes {
     let sign = if lease < 0 { "-" } else { "" };
     [prefix, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into()
 }
 
-/// Returns a transaction that puts a new key, and reads the oldest key. If the key already exists, the transaction fails and
-/// reads the existing key.
+/// Returns a transaction that puts a new key, and reads the oldest key. If the key already exists, the transaction
+/// fails and reads the existing key.
 pub(super) fn enqueue(prefix: &Bytes, key: &Bytes, value: Bytes, lease: i64) -> pb::TxnRequest {
     let own = pb::RangeRequest { key: key.clone(), keys_only: true, ..Default::default() };
     pb::TxnRequest { failure: ops([Request::RequestRange(own)]), ..enqueue_existing(prefix, key, 0, value, lease) }
 }
 
-/// Returns the transaction of [`enqueue`] for an existing key with this create revision. The key keeps its position in the queue.
+/// Returns the transaction of [`enqueue`] for an existing key with this create revision. The key keeps its position in
+/// the queue.
 pub(super) fn enqueue_existing(
     prefix: &Bytes,
     key: &Bytes,
@@ -39,8 +41,8 @@ pub(super) fn enqueue_existing(
     txn
 }
 
-/// Returns a transaction that reads the newest of all keys that were created before `create_revision`. It fails if `key` has
-/// been deleted.
+/// Returns a transaction that reads the newest of all keys that were created before `create_revision`. It fails if
+/// `key` has been deleted.
 pub(super) fn find_older(prefix: &Bytes, key: &Bytes, create_revision: i64) -> pb::TxnRequest {
     let older = pb::RangeRequest {
         sort_order: SortOrder::Descend.into(),

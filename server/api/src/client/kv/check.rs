@@ -83,7 +83,8 @@ fn remaining_ops(request: &pb::TxnRequest, left: usize) -> Option<usize> {
 }
 
 /// Largest depth of nested transactions. The protobuf decoder accepts at most 100 nested messages, and each transaction
-/// consists of two. The transaction must also be decodable from the Raft log, where it is nested more deeply than in the request.
+/// consists of two. The transaction must also be decodable from the Raft log, where it is nested more deeply than in
+/// the request.
 const MAX_TXN_DEPTH: usize = 40;
 
 fn check_ops(request: &pb::TxnRequest, max_ops: usize, depth: usize) -> Result<(), Status> {
@@ -109,8 +110,8 @@ fn check_ops(request: &pb::TxnRequest, max_ops: usize, depth: usize) -> Result<(
     Ok(())
 }
 
-/// Keys that one execution path may put, and key ranges that it may delete. Nested transactions can contain very many of both, so
-/// comparing every key with every range would take too long.
+/// Keys that one execution path may put, and key ranges that it may delete. Nested transactions can contain very many
+/// of both, so comparing every key with every range would take too long.
 #[derive(Default)]
 struct WriteSet {
     puts: BTreeSet<Bytes>,
@@ -130,8 +131,8 @@ impl RangeSet {
                 next.push(0);
                 next.into()
             }
-            // etcd's check ignores deletions without an upper bound. A transaction can therefore delete all keys and write new
-            // ones.
+            // etcd's check ignores deletions without an upper bound. A transaction can therefore delete all keys and
+            // write new ones.
             [0] => return,
             _ => request.range_end.clone(),
         };
@@ -195,8 +196,8 @@ fn write_set(ops: &[pb::RequestOp]) -> Result<WriteSet, Status> {
                 // Only one of the two branches is executed, so both may write the same key.
                 let mut nested = write_set(&request.success)?;
                 nested.merge(write_set(&request.failure)?);
-                // As in etcd, a nested transaction may delete a key that an earlier one has put, but may not put a key that an
-                // earlier one has deleted.
+                // As in etcd, a nested transaction may delete a key that an earlier one has put, but may not put a key
+                // that an earlier one has deleted.
                 if nested.puts.iter().any(|key| all.puts.contains(key) || all.deletes.contains(key)) {
                     return Err(invalid(Invalid::DuplicateKey));
                 }
@@ -212,8 +213,8 @@ fn write_set(ops: &[pb::RequestOp]) -> Result<WriteSet, Status> {
     Ok(all)
 }
 
-/// Returns true if the transaction contains only ranges, and therefore needs no Raft log entry. As in etcd, a nested transaction
-/// counts as a write.
+/// Returns true if the transaction contains only ranges, and therefore needs no Raft log entry. As in etcd, a nested
+/// transaction counts as a write.
 pub fn is_read_only(request: &pb::TxnRequest) -> bool {
     request.success.iter().chain(&request.failure).all(|op| matches!(op.request, Some(Op::RequestRange(_))))
 }

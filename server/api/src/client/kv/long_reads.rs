@@ -22,8 +22,8 @@ impl Default for LongReadLimiter {
 }
 
 impl LongReadLimiter {
-    /// Waits for a permit, and runs the read on another thread. The read keeps the permit until it ends, even if the caller
-    /// disconnects.
+    /// Waits for a permit, and runs the read on another thread. The read keeps the permit until it ends, even if the
+    /// caller disconnects.
     pub async fn run<T: Send + 'static>(&self, read: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
         // The semaphore is never closed.
         let permit = self.0.clone().acquire_owned().await.ok();

@@ -15,7 +15,7 @@ use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::kv_server::Kv;
 use quorate_proto::served::etcdserverpb::request_op::Request as Op;
 use quorate_store::apply;
-use quorate_store::auth::{Caller, AuthStore};
+use quorate_store::auth::{AuthStore, Caller};
 use quorate_store::operation::Operation;
 use quorate_telemetry::traces;
 use read_timer::ReadTimer;
@@ -35,8 +35,8 @@ impl Service {
         Self { member, reads }
     }
 
-    /// Reads a range if the caller is permitted to. Unless the request is serializable, the result includes all acknowledged
-    /// writes.
+    /// Reads a range if the caller is permitted to. Unless the request is serializable, the result includes all
+    /// acknowledged writes.
     async fn authorized_range(
         &self,
         credentials: &Credentials,
@@ -45,7 +45,8 @@ impl Service {
         if !request.serializable {
             self.member.raft().read_barrier().await.map_err(status::raft)?;
         }
-        let authorize = |caller: &Caller, registry: &AuthStore| caller.check_read(registry, &request.key, &request.range_end);
+        let authorize =
+            |caller: &Caller, registry: &AuthStore| caller.check_read(registry, &request.key, &request.range_end);
         let permit = self.member.authorize(credentials, authorize).await?;
         let response = self.reads.time_store_read(pin!(self.read(request))).await?;
         permit.confirm(&self.member)?;
@@ -178,7 +179,8 @@ impl Kv for Service {
         }
         let ranged = pin!(self.authorized_range(&credentials, &request));
         let describe = || read_timer::describe_range(&request);
-        let mut response = self.reads.timed(Operation::Range, ranged, describe, read_timer::describe_range_response).await?;
+        let mut response =
+            self.reads.timed(Operation::Range, ranged, describe, read_timer::describe_range_response).await?;
         self.member.fill_header(&mut response.header);
         large::respond(response).await
     }
@@ -193,7 +195,8 @@ impl Kv for Service {
         if !request.serializable {
             self.member.raft().read_barrier().await.map_err(status::raft)?;
         }
-        let authorize = |caller: &Caller, registry: &AuthStore| caller.check_read(registry, &request.key, &request.range_end);
+        let authorize =
+            |caller: &Caller, registry: &AuthStore| caller.check_read(registry, &request.key, &request.range_end);
         let permit = self.member.authorize(&credentials, authorize).await?;
         Ok(Response::new(range_stream::start(self.member.clone(), permit, request)))
     }

@@ -60,7 +60,10 @@ impl ReadTimer {
     }
 
     /// Times only the store access of a range request.
-    pub async fn time_store_read<T>(&self, read: Pin<&mut impl Future<Output = Result<T, Status>>>) -> Result<T, Status> {
+    pub async fn time_store_read<T>(
+        &self,
+        read: Pin<&mut impl Future<Output = Result<T, Status>>>,
+    ) -> Result<T, Status> {
         let started = Instant::now();
         let outcome = read.await;
         self.metrics.server.range_duration.observe(Operation::Range, outcome.is_ok(), started.elapsed());
@@ -87,7 +90,8 @@ pub fn describe_range(request: &pb::RangeRequest) -> String {
     text
 }
 
-/// Returns a function that describes a transaction for a log line. The description contains the number of operations, but no values.
+/// Returns a function that describes a transaction for a log line. The description contains the number of operations,
+/// but no values.
 pub fn describe_txn(request: &pb::TxnRequest) -> impl FnOnce() -> String + use<> {
     let (compares, success, failure) = (request.compare.len(), request.success.len(), request.failure.len());
     move || format!("compare:{compares} success:{success} failure:{failure}")
@@ -140,7 +144,10 @@ mod tests {
         assert_eq!(describe_range_response(&range), "range_response_count:2 size:6");
         let responses = vec![pb::ResponseOp { response: Some(Response::ResponseRange(range)) }; 2];
         let response = pb::TxnResponse { responses, ..Default::default() };
-        assert_eq!(describe_txn_response(&response), "responses:<range_response_count:2 range_response_count:2> size:20");
+        assert_eq!(
+            describe_txn_response(&response),
+            "responses:<range_response_count:2 range_response_count:2> size:20"
+        );
     }
 
     #[tokio::test]

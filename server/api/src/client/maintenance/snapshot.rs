@@ -1,7 +1,8 @@
-//! `Maintenance.Snapshot`: sends the store as a bbolt file, which etcd's own tools can read, followed by its SHA-256 hash.
+//! `Maintenance.Snapshot`: sends the store as a bbolt file, which etcd's own tools can read, followed by its SHA-256
+//! hash.
 //!
-//! The file is first written to disk from one consistent view of the store. Its size must be known before the first chunk is
-//! sent, and a slow client must not keep the view open.
+//! The file is first written to disk from one consistent view of the store. Its size must be known before the first
+//! chunk is sent, and a slow client must not keep the view open.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek};

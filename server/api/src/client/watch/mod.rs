@@ -1,21 +1,21 @@
 //! The Watch service.
 //!
-//! - [`service`] opens a stream, and [`session`] serves it: it reads the client's requests, and returns the events for its
-//!   watchers.
+//! - [`service`] opens a stream, and [`session`] serves it: it reads the client's requests, and returns the events for
+//!   its watchers.
 //! - [`responses`] creates the messages.
 //! - [`termination`] ends the stream when the member stops or has no leader.
 //! - [`send_timer`] measures how long each message takes to send.
 //!
 //! [`quorate_store::watch`] decides which events a watcher receives.
 
-mod termination;
-mod send_timer;
 mod responses;
+mod send_timer;
 mod service;
 mod session;
+mod termination;
 
 #[cfg(test)]
 mod test_member;
 
 pub use responses::into_fragments;
-pub use service::{Authorizer, StreamContext, HeaderFn, Options, Service};
+pub use service::{Authorizer, HeaderFn, Options, Service, StreamContext};

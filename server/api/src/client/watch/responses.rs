@@ -5,7 +5,7 @@ use quorate_proto::EncodedKeyValue;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::mvccpb::Event;
 use quorate_proto::served::mvccpb::event::EventType;
-use quorate_store::watch::{WatchBatch, Delivery, Kind};
+use quorate_store::watch::{Delivery, Kind, WatchBatch};
 
 use super::HeaderFn;
 
@@ -59,8 +59,8 @@ fn event(delivery: &Delivery) -> Event {
     }
 }
 
-/// Splits a message into fragments of less than `limit_bytes`. Each fragment has at least one event, and all fragments except the last
-/// have `fragment` set.
+/// Splits a message into fragments of less than `limit_bytes`. Each fragment has at least one event, and all fragments
+/// except the last have `fragment` set.
 pub fn into_fragments(response: pb::WatchResponse, limit_bytes: usize) -> Vec<pb::WatchResponse> {
     if response.events.len() < 2 || response.encoded_len() < limit_bytes {
         return vec![response];

@@ -14,9 +14,9 @@ use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Response, Status, Streaming};
 
-use super::termination;
 use super::send_timer::SendTimer;
 use super::session::Session;
+use super::termination;
 
 /// Function that creates the header of a message for a revision. It adds the current cluster id, member id and term.
 pub type HeaderFn = Arc<dyn Fn(i64) -> pb::ResponseHeader + Send + Sync>;
@@ -31,8 +31,9 @@ pub struct StreamContext {
 /// Permission check for watchers. It is called once for each watcher that is created.
 #[tonic::async_trait]
 pub trait Authorizer: Send + Sync + 'static {
-    /// Checks whether the caller may watch a range. `key` and `range_end` come from the request, but an empty key is replaced
-    /// by a zero byte. The client receives the error as the watcher's cancel reason, and the stream stays open.
+    /// Checks whether the caller may watch a range. `key` and `range_end` come from the request, but an empty key is
+    /// replaced by a zero byte. The client receives the error as the watcher's cancel reason, and the stream stays
+    /// open.
     async fn check(&self, caller: &StreamContext, key: &[u8], range_end: &[u8]) -> Result<(), Status>;
 }
 
@@ -77,7 +78,8 @@ pub struct Service {
 }
 
 impl Service {
-    /// Creates the service. `has_leader` must always show whether the member knows a leader. `shutdown` ends all streams.
+    /// Creates the service. `has_leader` must always show whether the member knows a leader. `shutdown` ends all
+    /// streams.
     pub fn new(
         hub: Hub,
         history: Arc<dyn History>,
@@ -120,7 +122,8 @@ impl Watch for Service {
         );
         let cursor = Cursor::new(&shared.hub, Arc::clone(&shared.history));
         let send_timer = SendTimer::new(self.metrics.clone());
-        let session = Session::new(shared, StreamContext { metadata, extensions }, cursor, requests, Box::pin(end), send_timer);
+        let session =
+            Session::new(shared, StreamContext { metadata, extensions }, cursor, requests, Box::pin(end), send_timer);
         // The connection polls the session directly, without a queue, so a slow client exerts backpressure.
         let responses = stream::unfold(Box::new(session), |mut session| async move {
             session.next().await.map(|response| (response, session))
@@ -143,7 +146,7 @@ mod tests {
     use tonic::Code;
 
     use crate::client::watch::Options;
-    use crate::client::watch::test_member::{TestMember, all_keys, mod_revisions, single_key, revision};
+    use crate::client::watch::test_member::{TestMember, all_keys, mod_revisions, revision, single_key};
 
     #[tokio::test]
     async fn watch_without_start_revision_gets_only_new_events() {
@@ -233,8 +236,14 @@ mod tests {
                 client::WatchCreateRequest { start_revision: -1, ..single_key("a") },
                 "etcdserver: mvcc: required revision has been compacted",
             ),
-            (client::WatchCreateRequest { range_end: b"a"[..].into(), ..single_key("b") }, "mvcc: watcher range is empty"),
-            (client::WatchCreateRequest { range_end: b"b"[..].into(), ..single_key("b") }, "mvcc: watcher range is empty"),
+            (
+                client::WatchCreateRequest { range_end: b"a"[..].into(), ..single_key("b") },
+                "mvcc: watcher range is empty",
+            ),
+            (
+                client::WatchCreateRequest { range_end: b"b"[..].into(), ..single_key("b") },
+                "mvcc: watcher range is empty",
+            ),
             (single_key("secret/1"), "rpc error: code = PermissionDenied desc = etcdserver: permission denied"),
         ];
         for (create, reason) in cases {
@@ -290,7 +299,10 @@ mod tests {
         stream.cancel(7).await;
         stream.cancel(0).await;
         let response = stream.next().await;
-        assert_eq!((response.watch_id, response.canceled, response.created, &response.cancel_reason[..]), (0, true, false, ""));
+        assert_eq!(
+            (response.watch_id, response.canceled, response.created, &response.cancel_reason[..]),
+            (0, true, false, "")
+        );
         stream.cancel(0).await;
         member.put("a", "1");
         member.put("b", "1");
@@ -303,9 +315,7 @@ mod tests {
         let member = TestMember::with_defaults().await;
         let mut stream = member.watch().await;
         stream.create(client::WatchCreateRequest { filters: vec![FilterType::Noput.into()], ..all_keys() }).await;
-        stream
-            .create(client::WatchCreateRequest { filters: vec![FilterType::Nodelete.into()], ..all_keys() })
-            .await;
+        stream.create(client::WatchCreateRequest { filters: vec![FilterType::Nodelete.into()], ..all_keys() }).await;
         member.put("a", "1");
         member.write(&[("a", None)]);
         let mut seen = Vec::new();

@@ -11,7 +11,7 @@ use quorate_proto::go_status;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::served::etcdserverpb::watch_request::RequestUnion;
-use quorate_store::watch::{WatchBatch, Cursor, Filters, WatchSpec, Range, CreateError};
+use quorate_store::watch::{CreateError, Cursor, Filters, Range, WatchBatch, WatchSpec};
 use tokio::time::{Instant, Sleep};
 use tonic::{Status, Streaming};
 
@@ -174,7 +174,8 @@ impl Session {
                     self.responses.push_back(responses::canceled(&self.shared.header, cancel.watch_id, revision));
                 }
             }
-            // Use the newest revision that the store can return. A client may have read it, and wait for progress to reach it.
+            // Use the newest revision that the store can return. A client may have read it, and wait for progress to
+            // reach it.
             Some(RequestUnion::ProgressRequest(_)) => {
                 self.progress_target = Some(self.shared.history.revision().max(self.cursor.hub().revision()));
             }
@@ -228,8 +229,8 @@ impl Session {
         Ok((create.watch_id, interest))
     }
 
-    /// Responds to a progress request after all events up to its revision were sent. The request is dropped without a response if the
-    /// stream has no watchers, or if one of them lags or starts in the future.
+    /// Responds to a progress request after all events up to its revision were sent. The request is dropped without a
+    /// response if the stream has no watchers, or if one of them lags or starts in the future.
     fn send_requested_progress(&mut self) -> bool {
         let Some(target) = self.progress_target else { return false };
         if self.cursor.position() < target {

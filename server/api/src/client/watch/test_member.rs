@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Request, Status, Streaming};
 
-use super::{Authorizer, StreamContext, Options, Service};
+use super::{Authorizer, Options, Service, StreamContext};
 
 /// Access rule that refuses to watch keys that begin with `secret`.
 struct NoSecrets;

@@ -15,7 +15,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
 use super::hub::Hub;
-use super::subscriber::{Delivery, WatchSpec, Subscriber, Notification};
+use super::subscriber::{Delivery, Notification, Subscriber, WatchSpec};
 
 const PATH: &str = "/etcdserverpb.Watch/Watch";
 /// Bounds of the exponential backoff before a failed watch is resumed.
@@ -36,7 +36,8 @@ pub(super) struct Broadcast {
 
 #[derive(Debug)]
 pub(super) struct State {
-    /// All events before this revision were delivered. 0 means that the watch starts with the first event after its creation.
+    /// All events before this revision were delivered. 0 means that the watch starts with the first event after its
+    /// creation.
     pub next: i64,
     /// Header of the member's last message. `None` before the first message.
     pub header: Option<pb::ResponseHeader>,
@@ -46,8 +47,8 @@ pub(super) struct State {
 }
 
 impl State {
-    /// Returns whether the next revision to deliver is neither in the future nor more than [`MAX_LAG_REVISIONS`] revisions old. New
-    /// subscribers then miss nothing and get their events promptly.
+    /// Returns whether the next revision to deliver is neither in the future nor more than [`MAX_LAG_REVISIONS`]
+    /// revisions old. New subscribers then miss nothing and get their events promptly.
     pub fn is_caught_up(&self) -> bool {
         self.header.as_ref().is_some_and(|header| {
             let next_revision = header.revision + 1;
@@ -59,7 +60,8 @@ impl State {
 /// Reason why the watch on a member ended.
 enum WatchEnd {
     NoSubscribers,
-    /// The member cancelled the watch. The subscribers have received the cancellation, or have moved to other broadcasts.
+    /// The member cancelled the watch. The subscribers have received the cancellation, or have moved to other
+    /// broadcasts.
     Canceled,
     Failed(Status),
 }
@@ -123,7 +125,9 @@ impl Broadcast {
     async fn watch(self: &Arc<Self>, hub: &Hub) -> Result<std::convert::Infallible, WatchEnd> {
         let (requests, queue) = mpsc::channel(QUEUED_REQUESTS);
         let create = self.create_request();
-        requests.try_send(create).map_err(|_| WatchEnd::Failed(Status::internal("the queue of a new watch is full")))?;
+        requests
+            .try_send(create)
+            .map_err(|_| WatchEnd::Failed(Status::internal("the queue of a new watch is full")))?;
         let mut request = tonic::Request::new(ReceiverStream::new(queue));
         for (name, value) in &self.spec.headers {
             let value =
@@ -180,7 +184,9 @@ impl Broadcast {
         hub.strip_namespace(&mut message.events).map_err(WatchEnd::Failed)?;
         let revision = message.header.as_ref().map(|header| header.revision).unwrap_or_default();
         let next = match message.events.last().and_then(|event| event.kv.as_ref()) {
-            Some(pair) => pair.decode().map_err(|error| WatchEnd::Failed(crate::grpc::kv::decode_error(error)))?.mod_revision + 1,
+            Some(pair) => {
+                pair.decode().map_err(|error| WatchEnd::Failed(crate::grpc::kv::decode_error(error)))?.mod_revision + 1
+            }
             // A progress message means that all events up to its revision were delivered.
             None if !message.created => revision + 1,
             None => 0,
@@ -419,15 +425,20 @@ mod tests {
         let broadcast = Broadcast::new(spec, 7);
         let (deliveries, mut queue) = mpsc::channel(2);
         for created_sent in [true, false] {
-            let subscriber = Subscriber { handle: WatcherHandle::new(), from: 7, created_sent, deliveries: deliveries.clone() };
+            let subscriber =
+                Subscriber { handle: WatcherHandle::new(), from: 7, created_sent, deliveries: deliveries.clone() };
             broadcast.state().subscribers.push(subscriber);
         }
         let cancel_reason = "etcdserver: invalid auth token".to_owned();
         let refused =
             pb::WatchResponse { watch_id: -1, created: true, canceled: true, cancel_reason, ..Default::default() };
         broadcast.cancel(refused, &Hub::without_members());
-        let Notification::Failed(status) = queue.try_recv().unwrap().notification else { panic!("the client would wait forever") };
+        let Notification::Failed(status) = queue.try_recv().unwrap().notification else {
+            panic!("the client would wait forever")
+        };
         assert_eq!(status.code(), Code::Unavailable);
-        assert!(matches!(queue.try_recv().unwrap().notification, Notification::Message { message, .. } if message.created));
+        assert!(
+            matches!(queue.try_recv().unwrap().notification, Notification::Message { message, .. } if message.created)
+        );
     }
 }

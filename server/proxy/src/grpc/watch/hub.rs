@@ -11,7 +11,7 @@ use quorate_proto::served::mvccpb::Event;
 use tonic::Status;
 
 use super::broadcast::{Broadcast, State};
-use super::subscriber::{Delivery, WatchSpec, Subscriber, Notification};
+use super::subscriber::{Delivery, Notification, Subscriber, WatchSpec};
 use crate::grpc::kv;
 use crate::grpc::namespace::Namespace;
 use crate::grpc::upstream::Upstream;
@@ -231,7 +231,8 @@ fn may_join(state: &State, from: i64) -> bool {
 fn send_created(subscriber: &mut Subscriber, state: &State, newest: Option<pb::ResponseHeader>) -> bool {
     let Some(last) = state.header else { return true };
     let header = newest.filter(|newest| newest.revision > last.revision).unwrap_or(last);
-    let created = Delivery { watcher_number: subscriber.handle.number, notification: Notification::Created(Some(header)) };
+    let created =
+        Delivery { watcher_number: subscriber.handle.number, notification: Notification::Created(Some(header)) };
     if subscriber.deliveries.try_send(created).is_err() {
         return false;
     }
@@ -257,6 +258,8 @@ mod tests {
         let mut subscriber = Subscriber { handle: WatcherHandle::new(), from: 0, created_sent: false, deliveries };
         assert!(send_created(&mut subscriber, &state, Some(header(900))));
         assert_eq!(subscriber.from, 901);
-        assert!(matches!(queue.try_recv().unwrap().notification, Notification::Created(Some(header)) if header.revision == 900));
+        assert!(
+            matches!(queue.try_recv().unwrap().notification, Notification::Created(Some(header)) if header.revision == 900)
+        );
     }
 }

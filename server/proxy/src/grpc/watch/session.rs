@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::hub::Hub;
-use super::subscriber::{Delivery, WatchSpec, WatcherHandle, Subscriber, Notification};
+use super::subscriber::{Delivery, Notification, Subscriber, WatchSpec, WatcherHandle};
 
 /// Maximum number of messages queued for one client, for all its watchers together.
 const QUEUED_MESSAGES: usize = 64;
@@ -153,7 +153,8 @@ impl Session {
                 self.replies.push_back(self.message(NO_WATCHER));
             }
             Some(RequestUnion::ProgressRequest(_)) => {
-                self.progress = Some(PendingProgress { remaining: self.watchers.keys().copied().collect(), lowest: None });
+                self.progress =
+                    Some(PendingProgress { remaining: self.watchers.keys().copied().collect(), lowest: None });
                 self.watchers.values().for_each(|watcher| watcher.handle.request_progress());
             }
             None => tracing::debug!("ignoring a watch request of unknown kind"),
@@ -198,8 +199,12 @@ impl Session {
             progress.remaining.insert(handle.number);
             handle.request_progress();
         }
-        let subscriber =
-            Subscriber { handle, from: create.start_revision, created_sent: false, deliveries: self.deliveries.clone() };
+        let subscriber = Subscriber {
+            handle,
+            from: create.start_revision,
+            created_sent: false,
+            deliveries: self.deliveries.clone(),
+        };
         self.service.hub.subscribe(spec, subscriber).await;
     }
 
@@ -316,7 +321,12 @@ mod tests {
         watcher_numbers.sort_unstable();
         for (handle, revision, responses) in [(watcher_numbers[0], 9, 0), (watcher_numbers[1], 8, 1)] {
             let header = pb::ResponseHeader { revision, ..Default::default() };
-            session.handle_delivery(Delivery { watcher_number: handle, notification: Notification::Progress(Some(header)) }).unwrap();
+            session
+                .handle_delivery(Delivery {
+                    watcher_number: handle,
+                    notification: Notification::Progress(Some(header)),
+                })
+                .unwrap();
             assert_eq!(session.replies.len(), responses);
         }
         assert_eq!(session.replies[0].header.unwrap().revision, 8);

@@ -21,7 +21,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_tls::net::dial;
 pub use socket::Socket;
-use state::{ConnectReply, Payload, Arrival, State};
+use state::{Arrival, ConnectReply, Payload, State};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::random::Random;

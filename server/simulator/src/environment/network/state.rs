@@ -288,7 +288,8 @@ impl State {
     /// Adds a connection and returns its number.
     pub(super) fn open(&mut self, from: Id, to: Id) -> u64 {
         let number = self.next_number();
-        self.connections.insert(number, Connection { ends: [Endpoint::new(from), Endpoint::new(to)], was_reset: false });
+        self.connections
+            .insert(number, Connection { ends: [Endpoint::new(from), Endpoint::new(to)], was_reset: false });
         number
     }
 

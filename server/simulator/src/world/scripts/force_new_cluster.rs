@@ -27,7 +27,9 @@ pub fn recover_in_partition(world: &mut World) -> Result<(), String> {
     let member = world.machine(forced)?;
     (member.flags.forces_new_cluster, member.is_forked) = (true, true);
     world.cluster.restart(forced)?;
-    world.expect_eventually("the forced member doesn't start", |world| world.cluster.serving_components(forced).is_some())?;
+    world.expect_eventually("the forced member doesn't start", |world| {
+        world.cluster.serving_components(forced).is_some()
+    })?;
     // The partition may heal before the member has elected itself.
     if world.nemesis.random.chance(50) {
         world.expect_available(forced, "after --force-new-cluster")?;
@@ -47,7 +49,8 @@ pub fn recover_in_partition(world: &mut World) -> Result<(), String> {
 
 /// Returns the values of all keys in the store of a member.
 fn values(world: &mut World, host: Id) -> Result<Vec<(Bytes, Bytes)>, String> {
-    let get = async |components: Components| Operation::Get { key: None, is_serializable: true }.execute(&components).await;
+    let get =
+        async |components: Components| Operation::Get { key: None, is_serializable: true }.execute(&components).await;
     match world.call(host, world.election_timeouts(1), get)?.map(|response| response.map(|response| response.outcome)) {
         Some(Ok(Outcome::Found(pairs))) => Ok(pairs.into_iter().map(|pair| (pair.key, pair.value)).collect()),
         other => Err(format!("member {host} can't be read: {other:?}")),

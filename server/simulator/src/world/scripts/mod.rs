@@ -4,10 +4,10 @@
 //! ([`wan`]) and matching timing flags, so scripts measure time in election timeouts.
 
 mod duplicate_member;
-mod wan;
 mod force_new_cluster;
 mod membership;
 mod storage;
+mod wan;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,10 +87,15 @@ impl World {
 
     /// Runs until a condition holds. Fails with `failure` after [`RECOVERY_ELECTION_TIMEOUTS`] election timeouts.
     fn expect_eventually(&mut self, failure: &str, holds: impl Fn(&Self) -> bool) -> Result<(), String> {
-        if self.wait_for(self.election_timeouts(RECOVERY_ELECTION_TIMEOUTS), holds)? { Ok(()) } else { Err(failure.to_owned()) }
+        if self.wait_for(self.election_timeouts(RECOVERY_ELECTION_TIMEOUTS), holds)? {
+            Ok(())
+        } else {
+            Err(failure.to_owned())
+        }
     }
 
-    /// Runs `work` in the process on a machine, and returns its result. `None` if no member runs there, or if `timeout` passes first.
+    /// Runs `work` in the process on a machine, and returns its result. `None` if no member runs there, or if `timeout`
+    /// passes first.
     fn call<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
         &mut self,
         host: Id,
@@ -113,12 +118,14 @@ impl World {
     fn serves(&mut self, host: Id) -> Result<bool, String> {
         let put = Operation::Put { key: KEYS[0].clone(), value: Bytes::from(format!("{host}-{:?}", self.cluster.now)) };
         let get = Operation::Get { key: None, is_serializable: false };
-        let both = async move |components: Components| put.execute(&components).await.is_ok() && get.execute(&components).await.is_ok();
+        let both = async move |components: Components| {
+            put.execute(&components).await.is_ok() && get.execute(&components).await.is_ok()
+        };
         Ok(self.call(host, self.election_timeouts(3), both)? == Some(true))
     }
 
-    /// Checks that a member serves requests within [`RECOVERY_ELECTION_TIMEOUTS`] election timeouts. `when` completes the failure
-    /// message.
+    /// Checks that a member serves requests within [`RECOVERY_ELECTION_TIMEOUTS`] election timeouts. `when` completes
+    /// the failure message.
     fn expect_available(&mut self, host: Id, when: &str) -> Result<(), String> {
         let end = self.cluster.now + self.election_timeouts(RECOVERY_ELECTION_TIMEOUTS);
         while !self.serves(host)? {
@@ -132,7 +139,8 @@ impl World {
 
     /// Checks that every running member serves requests.
     fn expect_all_available(&mut self, when: &str) -> Result<(), String> {
-        let is_running = |host: &Id| self.cluster.members.get(host).is_some_and(|member| member.is_running() && !member.is_forked);
+        let is_running =
+            |host: &Id| self.cluster.members.get(host).is_some_and(|member| member.is_running() && !member.is_forked);
         let hosts: Vec<Id> = self.cluster.active_machines().into_iter().filter(is_running).collect();
         hosts.into_iter().try_for_each(|host| self.expect_available(host, when))
     }

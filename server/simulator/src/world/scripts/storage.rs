@@ -34,9 +34,14 @@ pub fn cluster_wide_outage(world: &mut World) -> Result<(), String> {
         .pick(&[Outage::WalUnreadable, Outage::AllUnreadable, Outage::WalUnmounted])
         .unwrap_or(Outage::WalUnreadable);
     let is_long = random.chance(40);
-    let length = if is_long { random.duration(GRACE_PERIOD, 2 * GRACE_PERIOD) } else { random.duration(Duration::from_secs(1), GRACE_PERIOD / 2) };
+    let length = if is_long {
+        random.duration(GRACE_PERIOD, 2 * GRACE_PERIOD)
+    } else {
+        random.duration(Duration::from_secs(1), GRACE_PERIOD / 2)
+    };
     // Stagger the end of a short outage, so that the first members back would have time to wrongly replace the others.
-    let pause = if is_long { Duration::ZERO } else { random.duration(Duration::ZERO, GRACE_PERIOD / 2 / hosts.len() as u32) };
+    let pause =
+        if is_long { Duration::ZERO } else { random.duration(Duration::ZERO, GRACE_PERIOD / 2 / hosts.len() as u32) };
     world.cluster.log_fault(format_args!("all members restart with {outage:?} for {length:?}"));
     for host in &hosts {
         world.cluster.crash(*host, Crash::Killed);

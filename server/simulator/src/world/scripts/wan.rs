@@ -55,7 +55,9 @@ pub fn survive_faults(world: &mut World) -> Result<(), String> {
     }
     let new = world.add_voter()?;
     world.cluster.add_member(new, &[])?;
-    world.expect_eventually("a new member was not promoted to voter", |world| world.cluster.voters().machines().contains(&new))?;
+    world.expect_eventually("a new member was not promoted to voter", |world| {
+        world.cluster.voters().machines().contains(&new)
+    })?;
     for _ in 0..FAULTS {
         let (leader, followers) = world.leader_and_followers()?;
         let host = if world.nemesis.random.chance(50) { leader } else { followers.first().copied().unwrap_or(leader) };

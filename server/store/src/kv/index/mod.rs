@@ -7,8 +7,8 @@
 //!          └─ older         earlier versions, only of keys that have changed since the last compaction
 //! ```
 //!
-//! The index has the same purpose as the key index in etcd's `mvcc` package. It doesn't contain values. To read a value,
-//! look it up in the backend at the revision that the index returns.
+//! The index has the same purpose as the key index in etcd's `mvcc` package. It doesn't contain values. To read a
+//! value, look it up in the backend at the revision that the index returns.
 
 mod growth;
 #[cfg(test)]
@@ -337,7 +337,8 @@ mod tests {
             }
         }
 
-        /// Compares all readable versions of the model with those of the index, and with an index that was restored from the rows.
+        /// Compares all readable versions of the model with those of the index, and with an index that was restored
+        /// from the rows.
         fn compare_all(&self) {
             let mut restored = Index::new();
             for (key, row) in &self.rows {
@@ -472,7 +473,8 @@ mod tests {
     #[test]
     fn tree_keeps_invariants_while_shrinking() {
         let count = 150_000;
-        // 7919 and `count` have no common factor. So this gives each key once, in an order that is spread over the whole tree.
+        // 7919 and `count` have no common factor. So this gives each key once, in an order that is spread over the
+        // whole tree.
         let name = |i: i64| format!("/registry/{:06}", i * 7919 % count).into_bytes();
         let mut index = Index::new();
         (0..count).for_each(|i| assert_eq!(index.put(&name(i), at(i + 2, 0)).1, None));

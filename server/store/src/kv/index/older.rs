@@ -35,7 +35,8 @@ impl OlderVersions {
         self.keys[i].1.push(row);
     }
 
-    /// Removes the rows up to the main revision `revision`. Keeps the newest of them if it is a put and `keep_live` is true.
+    /// Removes the rows up to the main revision `revision`. Keeps the newest of them if it is a put and `keep_live` is
+    /// true.
     pub fn compact(&mut self, slot: usize, revision: i64, keep_live: bool, dropped: impl FnMut(Revision)) {
         let Ok(i) = self.find(slot) else { return };
         let rows = &mut self.keys[i].1;

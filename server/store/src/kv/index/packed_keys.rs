@@ -65,7 +65,8 @@ impl PackedKeys {
         let Some(suffix) = key.strip_prefix(shared) else {
             return Err(if key < shared { 0 } else { self.len() });
         };
-        // This loop has no early exit, so that it compiles to conditional moves. A branch misprediction costs more than one more comparison.
+        // This loop has no early exit, so that it compiles to conditional moves. A branch misprediction costs more than
+        // one more comparison.
         let head = head(suffix);
         let (mut low, mut len) = (0, self.len());
         while len > 0 {
@@ -142,7 +143,8 @@ impl PackedKeys {
         *self = Self::gather(&[(self, 0..self.len()), (next, 0..next.len())], common);
     }
 
-    /// Returns the position at which a split gives two parts of about the same size in bytes. Both parts have at least one key.
+    /// Returns the position at which a split gives two parts of about the same size in bytes. Both parts have at least
+    /// one key.
     pub fn middle_by_bytes(&self) -> usize {
         let half = (self.bytes.len() + self.shared().len()) / 2;
         self.suffixes.partition_point(|suffix| suffix.end as usize <= half).clamp(1, self.len() - 1)
@@ -176,7 +178,8 @@ impl PackedKeys {
     }
 }
 
-/// Returns the shortest string that is greater than `left` and not greater than `right`. `left` must be less than `right`.
+/// Returns the shortest string that is greater than `left` and not greater than `right`. `left` must be less than
+/// `right`.
 pub fn separator(left: &[u8], right: &[u8]) -> Vec<u8> {
     right[..common_prefix(left, right) + 1].to_vec()
 }

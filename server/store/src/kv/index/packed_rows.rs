@@ -118,7 +118,9 @@ impl PackedRows {
     /// Returns the number of rows at or before the main revision `at`. The list must be in the order of revisions.
     pub fn up_to(&self, at: i64) -> usize {
         match self {
-            PackedRows::Narrow(rows) => rows.partition_point(|&[revision_bits, _]| (revision_bits >> SUB_BITS) as i64 <= at),
+            PackedRows::Narrow(rows) => {
+                rows.partition_point(|&[revision_bits, _]| (revision_bits >> SUB_BITS) as i64 <= at)
+            }
             PackedRows::Wide(rows) => rows.partition_point(|row| row.at().main <= at),
         }
     }
@@ -154,10 +156,13 @@ fn pack(row: Row) -> Option<[u64; 2]> {
 }
 
 fn unpack([revision_bits, version_bits]: [u64; 2]) -> Row {
-    let modified = Revision { main: (revision_bits >> SUB_BITS) as i64, sub: (revision_bits & ((1 << SUB_BITS) - 1)) as i64 };
+    let modified =
+        Revision { main: (revision_bits >> SUB_BITS) as i64, sub: (revision_bits & ((1 << SUB_BITS) - 1)) as i64 };
     match (version_bits & ((1 << VERSION_BITS) - 1)) as i64 {
         0 => Row::Tombstone(modified),
-        version => Row::Put(Version { modified, created: modified.main - (version_bits >> VERSION_BITS) as i64, version }),
+        version => {
+            Row::Put(Version { modified, created: modified.main - (version_bits >> VERSION_BITS) as i64, version })
+        }
     }
 }
 

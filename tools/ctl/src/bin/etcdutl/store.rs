@@ -67,7 +67,7 @@ mod tests {
     use quorate_proto::mvccpb::KeyValue;
     use quorate_proto::served::etcdserverpb::RangeRequest;
     use quorate_restore::database::Contents;
-    use quorate_restore::{Cluster, TargetDirs, Format, Staging};
+    use quorate_restore::{Cluster, Format, Staging, TargetDirs};
 
     use super::*;
 

@@ -103,13 +103,15 @@ impl User {
                 (session, "Password updated".to_owned(), client.call(request).await?.header)
             }
             User::GrantRole { args } => {
-                let [user, role] = user_and_role(args, "user grant command requires user name and role name as its argument")?;
+                let [user, role] =
+                    user_and_role(args, "user grant command requires user name and role name as its argument")?;
                 let done = format!("Role {role} is granted to user {user}");
                 let (session, mut client) = setup.open().await?;
                 (session, done, client.call(AuthUserGrantRoleRequest { user, role }).await?.header)
             }
             User::RevokeRole { args } => {
-                let [name, role] = user_and_role(args, "user revoke-role requires user name and role name as its argument")?;
+                let [name, role] =
+                    user_and_role(args, "user revoke-role requires user name and role name as its argument")?;
                 let done = format!("Role {role} is revoked from user {name}");
                 let (session, mut client) = setup.open().await?;
                 (session, done, client.call(AuthUserRevokeRoleRequest { name, role }).await?.header)

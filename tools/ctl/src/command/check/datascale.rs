@@ -59,8 +59,8 @@ impl Datascale {
         }
         let before = resident_bytes(&session.globals, "before").await?;
         write_line(&format!(
-            "Start data scale check for work load [{puts} key-value pairs, {} bytes per key-value, {client_count} concurrent \
-             clients].",
+            "Start data scale check for work load [{puts} key-value pairs, {} bytes per key-value, {client_count} \
+             concurrent clients].",
             KEY_BYTES + VALUE_BYTES
         ))?;
         let spec = PutSpec { prefix, key_bytes: KEY_BYTES, value_bytes: VALUE_BYTES };

@@ -10,7 +10,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::load::{self, LoadStats, PutSpec};
-use super::{Cleanup, CLEANUP_TIMEOUT, Setup, Workload, delete_all, has_keys};
+use super::{CLEANUP_TIMEOUT, Cleanup, Setup, Workload, delete_all, has_keys};
 
 const DURATION_S: u64 = 60;
 const KEY_BYTES: usize = 256;
@@ -150,7 +150,8 @@ mod tests {
     #[test]
     fn perf_check_reports_error_counts_by_message() {
         let errors = [("context deadline exceeded".to_owned(), 3)].into();
-        let (lines, passed) = verdict(&LoadStats { errors, elapsed: Duration::from_secs(1), ..LoadStats::default() }, 150);
+        let (lines, passed) =
+            verdict(&LoadStats { errors, elapsed: Duration::from_secs(1), ..LoadStats::default() }, 150);
         assert!(!passed);
         assert_eq!(lines[..2], ["FAIL: too many errors", "FAIL: ERROR(context deadline exceeded) -> 3"]);
     }

@@ -66,7 +66,13 @@ impl Member {
                 let response = client.call(MemberRemoveRequest { id }).await?;
                 let encoded = response.encode_to_vec();
                 let (header, members) = (response.header, response.members);
-                session.output.print(&MemberChangeOutput { id, change: MemberChange::Removed, header, members, encoded })
+                session.output.print(&MemberChangeOutput {
+                    id,
+                    change: MemberChange::Removed,
+                    header,
+                    members,
+                    encoded,
+                })
             }
             Member::Update { peer_urls, args } => {
                 let id = member_id(&args)?;
@@ -76,7 +82,13 @@ impl Member {
                 let response = client.call(MemberUpdateRequest { id, peer_ur_ls }).await?;
                 let encoded = response.encode_to_vec();
                 let (header, members) = (response.header, response.members);
-                session.output.print(&MemberChangeOutput { id, change: MemberChange::Updated, header, members, encoded })
+                session.output.print(&MemberChangeOutput {
+                    id,
+                    change: MemberChange::Updated,
+                    header,
+                    members,
+                    encoded,
+                })
             }
             Member::Promote { args } => {
                 let id = member_id(&args)?;
@@ -84,7 +96,13 @@ impl Member {
                 let response = client.call(MemberPromoteRequest { id }).await?;
                 let encoded = response.encode_to_vec();
                 let (header, members) = (response.header, response.members);
-                session.output.print(&MemberChangeOutput { id, change: MemberChange::Promoted, header, members, encoded })
+                session.output.print(&MemberChangeOutput {
+                    id,
+                    change: MemberChange::Promoted,
+                    header,
+                    members,
+                    encoded,
+                })
             }
         }
     }
@@ -119,7 +137,13 @@ async fn add(setup: Setup, args: &[String], peer_urls: &str, is_learner: bool) -
         })
         .collect();
     let change = MemberChange::Added(added);
-    session.output.print(&MemberChangeOutput { id, change, header: response.header, members: response.members, encoded })?;
+    session.output.print(&MemberChangeOutput {
+        id,
+        change,
+        header: response.header,
+        members: response.members,
+        encoded,
+    })?;
     if session.output.format == Format::Simple {
         write_line("")?;
         write_line(&format!("ETCD_NAME={}", go::quote(name.as_bytes())))?;

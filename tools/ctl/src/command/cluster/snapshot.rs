@@ -48,7 +48,8 @@ impl Snapshot {
         let given = session.globals.command_timeout_given;
         let timeout = if given { session.globals.command_timeout } else { NO_TIMEOUT };
         let deadline = Instant::now() + timeout;
-        let mut client = Client::open(&session.globals).await.map_err(|error| error.into_failure(ExitKind::Interrupted))?;
+        let mut client =
+            Client::open(&session.globals).await.map_err(|error| error.into_failure(ExitKind::Interrupted))?;
         let version = save(&mut client, endpoint, Path::new(path), deadline).await.map_err(interrupted)?;
         write_line(&format!("Snapshot saved at {path}"))?;
         if version.is_empty() { Ok(()) } else { write_line(&format!("Server version {version}")) }

@@ -13,7 +13,7 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::mvccpb::event::EventType;
 use tokio::time::Instant;
 
-use super::contender::{queue_range, first_by_creation};
+use super::contender::{first_by_creation, queue_range};
 
 /// Effectively no timeout: an observer waits until the cluster is available.
 const UNBOUNDED_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);

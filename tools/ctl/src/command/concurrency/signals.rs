@@ -12,7 +12,8 @@ pub(in crate::command) struct Signals {
 impl Signals {
     pub(in crate::command) fn listen() -> Result<Self, Failure> {
         let listen = |kind| {
-            signal(kind).map_err(|error| Failure::new(ExitKind::Error, format!("could not listen for signals: {error}")))
+            signal(kind)
+                .map_err(|error| Failure::new(ExitKind::Error, format!("could not listen for signals: {error}")))
         };
         Ok(Self { interrupt: listen(SignalKind::interrupt())?, terminate: listen(SignalKind::terminate())? })
     }

@@ -39,8 +39,8 @@ impl Del {
         let request = self.request()?;
         if let ([key, end], false) = (self.args.as_slice(), self.range) {
             eprintln!(
-                "Warning: Keys between {} and {} will be deleted. Please interrupt the command within next 2 seconds to \
-                 cancel. You can provide `--range` flag to avoid the delay.",
+                "Warning: Keys between {} and {} will be deleted. Please interrupt the command within next 2 seconds \
+                 to cancel. You can provide `--range` flag to avoid the delay.",
                 go::quote(key.as_bytes()),
                 go::quote(end.as_bytes()),
             );

@@ -221,7 +221,7 @@ impl PrefixRewrite {
     }
 }
 
-async fn call<C: Call>(client: &mut Client, request: C) -> Result<C::Reply, Error> {
+async fn call<C: Call>(client: &mut Client, request: C) -> Result<C::Response, Error> {
     client.call_until(request, Instant::now() + UNBOUNDED_TIMEOUT).await
 }
 

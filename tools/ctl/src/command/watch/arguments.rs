@@ -47,8 +47,10 @@ impl Environment {
 
 /// Returns the target from the arguments or the environment. Returns an error if both have one.
 pub(super) fn target(args: &[OsString], environment: &Environment) -> Result<WatchTarget, &'static str> {
-    let to_target =
-        |key: &OsStr, end: Option<&OsString>| WatchTarget { key: to_bytes(key), range_end: end.map(|end| to_bytes(end)) };
+    let to_target = |key: &OsStr, end: Option<&OsString>| WatchTarget {
+        key: to_bytes(key),
+        range_end: end.map(|end| to_bytes(end)),
+    };
     match (args, &environment.key) {
         ([], Some(key)) => Ok(to_target(key, environment.range_end.as_ref())),
         ([], None) => Err(BAD_ARG_COUNT),

@@ -10,7 +10,7 @@ use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::go;
 use quorate_client::key_range::KeyRange;
 use quorate_client::output::{Format, WatchOutput, event_type_name, write_line};
-use quorate_client::watch_stream::{WatchUpdate, WatchStream};
+use quorate_client::watch_stream::{WatchStream, WatchUpdate};
 use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use tokio::sync::mpsc;
 

@@ -14,7 +14,7 @@ use quorate_client::output::Json;
 use quorate_format::bbolt::Reader;
 use quorate_format::{error_chain, snapshot_file};
 use quorate_restore::database::{Contents, RestoreStats};
-use quorate_restore::{Cluster, Error, TargetDirs, Member, Staging, store};
+use quorate_restore::{Cluster, Error, Member, Staging, TargetDirs, store};
 
 use self::plan::RestorePlan;
 use super::progress::Progress;
@@ -140,7 +140,11 @@ fn describe(error: &Error) -> String {
 }
 
 /// Copies the snapshot's database while verifying its checksum in parallel. Removes the copy on a mismatch.
-fn copy_verified<'a>(plan: &RestorePlan, dirs: &'a TargetDirs, file: File) -> Result<(Staging<'a>, RestoreStats), Failure> {
+fn copy_verified<'a>(
+    plan: &RestorePlan,
+    dirs: &'a TargetDirs,
+    file: File,
+) -> Result<(Staging<'a>, RestoreStats), Failure> {
     let to_failure = |error: io::Error| failed(go::error_message(&error));
     if plan.skip_hash_check {
         return copy(plan, dirs, file);
@@ -154,7 +158,8 @@ fn copy_verified<'a>(plan: &RestorePlan, dirs: &'a TargetDirs, file: File) -> Re
     let mut input = file.try_clone().map_err(to_failure)?;
     thread::scope(|scope| {
         let verify = || snapshot_file::verify(&mut input, file_bytes);
-        let verifying = thread::Builder::new().name("checksum".to_owned()).spawn_scoped(scope, verify).map_err(to_failure)?;
+        let verifying =
+            thread::Builder::new().name("checksum".to_owned()).spawn_scoped(scope, verify).map_err(to_failure)?;
         let copied = copy(plan, dirs, file);
         match verifying.join() {
             Ok(Ok(_)) => copied,
@@ -371,7 +376,7 @@ mod tests {
         // The directory is also removed if the corruption is found only while copying.
         corrupt[3 * 4096 + 8] = 0x77;
         fs::write(&path, &corrupt).unwrap();
-        assert!(restore(dir.path(), &["--skip-hash-check"]).unwrap_err().message().starts_with("damaged database"));
+        assert!(restore(dir.path(), &["--skip-hash-check"]).unwrap_err().message().starts_with("corrupt database"));
         assert_eq!(names(dir.path()), ["snapshot.db"]);
 
         fs::write(&path, &good[..good.len() - 32]).unwrap();

@@ -9,7 +9,7 @@ use quorate_client::output::Json;
 use quorate_restore::{Cluster, Format, Leftovers, store};
 
 use super::super::failed;
-use super::{DEFAULT_CLUSTER, DEFAULT_NAME, DEFAULT_PEER_URLS, Restore, DEFAULT_TOKEN};
+use super::{DEFAULT_CLUSTER, DEFAULT_NAME, DEFAULT_PEER_URLS, DEFAULT_TOKEN, Restore};
 
 /// The checked flags of a restore.
 #[derive(Clone, Debug)]

@@ -1,8 +1,8 @@
 //! Incremental encoding of responses that are too large to be encoded into one buffer.
 //!
-//! While such a buffer grows, it needs up to twice the size of the response, in addition to the rows. Filling it would also block
-//! a thread that serves other clients. A large response is therefore encoded one frame at a time as the client reads it, and the
-//! rows are freed after they have been sent.
+//! While such a buffer grows, it needs up to twice the size of the response, in addition to the rows. Filling it would
+//! also block a thread that serves other clients. A large response is therefore encoded one frame at a time as the
+//! client reads it, and the rows are freed after they have been sent.
 
 mod reader;
 mod sections;
@@ -32,8 +32,8 @@ const MAX_MESSAGE_BYTES: usize = i32::MAX as usize;
 /// Responses with more key-value pairs than this are sized and dropped on a blocking thread, because both are slow.
 const MANY_PAIRS: usize = 10_000;
 
-/// Wraps a message in a tonic response. A large message is moved into the extensions for [`stream_body`], leaving an empty
-/// placeholder.
+/// Wraps a message in a tonic response. A large message is moved into the extensions for [`stream_body`], leaving an
+/// empty placeholder.
 pub async fn respond<R: KvResponse>(response: R) -> Result<Response<R>, Status> {
     if response.pairs() <= MANY_PAIRS {
         return prepare(response);

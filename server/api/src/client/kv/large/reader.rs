@@ -1,4 +1,5 @@
-//! Reads a large response within this process. The response is encoded as it is read, and the parts that were read are freed.
+//! Reads a large response within this process. The response is encoded as it is read, and the parts that were read are
+//! freed.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_machine::background::YieldTimer;
@@ -52,7 +53,8 @@ impl Buf for Reader {
         }
     }
 
-    /// Returns the bytes without a copy if they are in the current frame. This is the case for pairs, which are never split.
+    /// Returns the bytes without a copy if they are in the current frame. This is the case for pairs, which are never
+    /// split.
     fn copy_to_bytes(&mut self, bytes: usize) -> Bytes {
         if bytes <= self.frame.len() {
             let part = self.frame.split_to(bytes);

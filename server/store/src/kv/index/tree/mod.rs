@@ -1,6 +1,6 @@
-//! A counted (order-statistic) B+tree. For each child, an inner node knows how many keys exist and the newest revision at
-//! which one was created or deleted. So it takes only two searches to count the keys in a range. For an old revision,
-//! only the leaves that have changed since must be visited too.
+//! A counted (order-statistic) B+tree. For each child, an inner node knows how many keys exist and the newest revision
+//! at which one was created or deleted. So it takes only two searches to count the keys in a range. For an old
+//! revision, only the leaves that have changed since must be visited too.
 
 mod inner;
 mod leaf;
@@ -86,7 +86,8 @@ impl Node {
         }
     }
 
-    /// Calls `f` for each key within `bounds` that existed at the main revision `at`. `key` is a buffer for the complete key.
+    /// Calls `f` for each key within `bounds` that existed at the main revision `at`. `key` is a buffer for the
+    /// complete key.
     pub fn visit<F>(&self, bounds: Bounds<'_>, at: i64, order: Order, key: &mut Vec<u8>, f: &mut F) -> ControlFlow<()>
     where
         F: FnMut(&[u8], Version) -> ControlFlow<()>,
