@@ -1,21 +1,24 @@
-# Each target lists and installs the packages that it lacks. Then it calls cargo, xtask (dev/xtask) or a script.
+# Each target lists and installs any missing packages, then calls cargo, xtask (dev/xtask) or a script.
 #
 #   make run            builds etcd and etcdctl quickly, and starts one member on 127.0.0.1:2379
 #   make build          builds all binaries into bin/, optimised and static
 #   make demo           starts a Kubernetes cluster on this machine, with the operator and three members
 #   make test           runs the tests that any user can run; the last line is `N passed, M failed`
-#   make test-all       adds those that need root, a browser or Kubernetes; GROUPS="..." selects groups for both targets
+#   make test-all       adds the tests that need root, a browser or Kubernetes;
+#                       GROUPS="..." selects groups for both targets
 #   make verify         runs the checks that a commit must pass; changes nothing
 #   make fix            formats the code, applies clippy's suggestions, and writes crds/ and other generated files
 #   make compatibility  updates the tables of docs/compatibility.md
-#   make pictures       writes the pictures of the console in docs/images/
+#   make pictures       regenerates the console screenshots in docs/images/
 #   make cargo          runs cargo, for example with ARGS="test -p quorate-consensus"
 #   make fuzz           fuzzes each parser of untrusted input for a minute
-#   make simulate       simulates clusters whose machines, disks and links fail, until Ctrl-C or for example with ARGS="--seeds 1000"
-#   make mutants        puts deliberate mistakes into a copy of the server, and shows which of them the simulator finds
-#   make release        makes packages, archives, images and charts in bin/release/; TARGETS=x86_64 or TARGETS=aarch64 for one architecture
+#   make simulate       simulates clusters under fault injection until Ctrl-C; ARGS="--seeds 1000" sets a limit
+#   make mutants        injects bugs into a copy of the server, and reports which ones the simulator catches
+#   make release        builds packages, archives, images and charts in bin/release/;
+#                       TARGETS=x86_64 or TARGETS=aarch64 for one architecture
 #   make publish        uploads them: the images and charts to REGISTRY, all files to GitHub
-#   make bench          compares three of our members with three of upstream's under etcd's load generator; BENCH selects others
+#   make bench          compares three-member Quorate and etcd clusters under etcd's load generator;
+#                       BENCH selects another benchmark
 
 NEED = dev/scripts/install-packages
 XTASK = cargo xtask
@@ -24,8 +27,8 @@ DEBUG = $(or $(CARGO_TARGET_DIR),target)/debug
 test: override GROUPS := $(or $(GROUPS),in-process simulation processes-basic)
 test-all: override GROUPS := $(or $(GROUPS),in-process simulation processes kubernetes install)
 
-# One of side-by-side, fan-out, leases, growth, kubernetes, surface-marks, large-answers, large-store, console, failover, hardship, catch-up,
-# restore, operator-marks, operator-scale and backup-marks.
+# One of side-by-side, fan-out, leases, growth, kubernetes, surface-marks, large-answers, large-store, console,
+# failover, hardship, catch-up, restore, operator-marks, operator-scale and backup-marks.
 BENCH ?= side-by-side
 
 .PHONY: build run demo test test-all verify fix compatibility pictures cargo fuzz simulate mutants release publish bench
