@@ -25,6 +25,7 @@ pub mod runs;
 pub mod simulation;
 pub mod summary;
 mod trace;
+mod watchdog;
 mod workload;
 mod world;
 

@@ -4,9 +4,8 @@
 //! nondeterministic.
 
 use std::collections::BTreeMap;
-use std::sync::mpsc::{RecvTimeoutError, sync_channel};
+use std::io;
 use std::time::Duration;
-use std::{io, thread};
 
 use quorate_machine::threads;
 use serde::{Deserialize, Serialize};
@@ -14,10 +13,12 @@ use serde::{Deserialize, Serialize};
 use crate::environment::{hardware, kernel};
 use crate::log_capture;
 use crate::trace::Trace;
+use crate::watchdog::Watchdog;
 use crate::world::World;
 
-/// A simulation counts as hung once its real time exceeds its simulated time by this factor.
-const TIMEOUT_FACTOR: u32 = 5;
+/// A simulation counts as hung once its CPU time exceeds its simulated time by this factor.
+const CPU_LIMIT_FACTOR: u32 = 5;
+const WATCHDOG_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
@@ -44,21 +45,9 @@ pub struct Report {
 
 /// Simulates a cluster.
 pub fn simulate(options: Options) -> Report {
-    let failed = |finding: String| Report { finding: Some(finding), ..Report::new(options.seed) };
-    let (done, result) = sync_channel(1);
-    let simulated = thread::Builder::new().name("simulation".to_owned()).spawn(move || {
-        // The receiver is gone only if it has timed out.
-        let _ = done.send(run(options));
-    });
-    if let Err(error) = simulated {
-        return failed(format!("the thread can't be started: {error}"));
-    }
-    let timeout = TIMEOUT_FACTOR * options.length;
-    match result.recv_timeout(timeout) {
-        Ok(report) => report,
-        Err(RecvTimeoutError::Timeout) => failed(format!("the simulation timed out after {timeout:?}")),
-        Err(RecvTimeoutError::Disconnected) => failed("the simulation panicked".to_owned()),
-    }
+    let watchdog = Watchdog { cpu_limit: CPU_LIMIT_FACTOR * options.length, interval: WATCHDOG_INTERVAL };
+    let report = watchdog.run(move || run(options));
+    report.unwrap_or_else(|finding| Report { finding: Some(finding), ..Report::new(options.seed) })
 }
 
 fn run(Options { seed, length, is_traced }: Options) -> Report {

@@ -89,7 +89,11 @@ impl Group {
 
     /// Returns the group's profile in `.config/nextest.toml`.
     pub fn profile(self) -> &'static str {
-        if self == Group::Simulation { "simulation" } else { "default" }
+        if self.runs_in_background() { "simulation" } else { "default" }
+    }
+
+    pub fn runs_in_background(self) -> bool {
+        self == Group::Simulation
     }
 
     pub fn filter(self) -> &'static str {

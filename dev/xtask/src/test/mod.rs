@@ -25,10 +25,9 @@ use crate::run::{self, Failure};
 pub fn run(paths: &Paths, groups: &[Group]) -> Result<(), Failure> {
     let groups = if groups.is_empty() { &Group::FIRST_TIER } else { groups };
     let nextest = cargo_tool::nextest(paths)?;
-    // Tests on real processes often wait. Simulations never wait and have no time limit, so they use the CPUs
-    // meanwhile.
+    // Tests on real processes often wait. Simulations limit only their CPU time, so they can use the CPUs meanwhile.
     let (background, foreground): (Vec<_>, Vec<_>) =
-        groups.iter().flat_map(Group::parts).partition(|group| **group == Group::Simulation);
+        groups.iter().flat_map(Group::parts).partition(|group| group.runs_in_background());
     let (mut report, simulated) = thread::scope(|scope| {
         let simulated = scope.spawn(|| run_in_order(paths, &nextest, &background));
         (run_in_order(paths, &nextest, &foreground), simulated.join())
@@ -79,7 +78,7 @@ fn run_group(paths: &Paths, nextest: &Path, group: Group, report: &mut Report) -
 
 fn command(paths: &Paths, binary: &Path, group: Group) -> Command {
     // At the lowest priority, simulations don't delay tests that have time limits.
-    let niceness = if group == Group::Simulation { "19" } else { "0" };
+    let niceness = if group.runs_in_background() { "19" } else { "0" };
     let mut nextest = run::like_cargo(paths, "nice", &["-n", niceness]);
     nextest.arg(binary).args(["nextest", "run", "--workspace", "--profile", group.profile()]).args(group.arguments());
     if !matches!(group, Group::InProcess | Group::Simulation) {
