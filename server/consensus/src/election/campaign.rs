@@ -30,6 +30,8 @@ use crate::types::{self, LogId, Peer, TypeConfig, Vote};
 
 /// Backoff between queries for a voter's last log position.
 const QUERY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(50));
+/// Minimum time between two log lines about campaigns in the same term.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy)]
 pub struct CampaignOptions {
@@ -39,13 +41,14 @@ pub struct CampaignOptions {
 }
 
 /// Spawns the election loop, which runs until Raft shuts down.
-pub fn start(core: Weak<Core>, timing: CampaignOptions) {
-    let CampaignOptions { heartbeat, election, pre_vote } = timing;
+pub fn start(core: Weak<Core>, options: CampaignOptions) {
+    let CampaignOptions { heartbeat, election, pre_vote } = options;
     let mut policy = ElectionPolicy::new(heartbeat, election, rand::random());
+    let mut log = CampaignLog::default();
     tokio::spawn(async move {
         loop {
             let Some(core) = core.upgrade() else { return };
-            let Ok(pause) = core.tick_election(&mut policy, pre_vote).await else { return };
+            let Ok(pause) = core.tick_election(&mut policy, &mut log, pre_vote).await else { return };
             drop(core);
             tokio::time::sleep(pause).await;
         }
@@ -69,7 +72,12 @@ pub fn query_peer_logs(core: &Arc<Core>, others: BTreeMap<u64, Peer>, was_leader
 
 impl Core {
     /// Campaigns if an election is due. Returns the delay until the next tick.
-    async fn tick_election(&self, policy: &mut ElectionPolicy, pre_vote: bool) -> Result<Duration, Error> {
+    async fn tick_election(
+        &self,
+        policy: &mut ElectionPolicy,
+        log: &mut CampaignLog,
+        pre_vote: bool,
+    ) -> Result<Duration, Error> {
         let (vote, since_contact) = self.own_vote().await?;
         let transfer = self.leader_transfer.lock().filter(|transfer| transfer.vote == vote);
         let transfer_elapsed = transfer.map(|transfer| transfer.started.elapsed());
@@ -95,7 +103,8 @@ impl Core {
             self.forget_leader(vote).await;
         }
         if campaign && self.vote_delay(self.wal.last()).is_zero() {
-            self.campaign(&vote, pre_vote).await?;
+            log.on_campaign(self.identity.member_id, types::term(vote.leader_id.term), Instant::now());
+            self.raft.trigger().elect(pre_vote).await.map_err(|_| Error::Stopped)?;
         }
         Ok(pause)
     }
@@ -121,17 +130,12 @@ impl Core {
     /// Drops the leader lease, so that this member can vote for another candidate immediately.
     async fn forget_leader(&self, leader: Vote) {
         tracing::info!(leader = format!("{:x}", leader.leader_id.voted_for), "the leader's process has exited");
+        self.transport.activity_log().on_unreachable(leader.leader_id.voted_for, "connection refused");
         // A leadership transfer to a nonexistent member clears the lease and does nothing else.
         let request = TransferLeaderRequest::new(leader, NO_MEMBER, None);
         if let Err(error) = self.raft.handle_transfer_leader(request).await {
             tracing::debug!(%error, "raft has stopped");
         }
-    }
-
-    async fn campaign(&self, vote: &Vote, pre_vote: bool) -> Result<(), Error> {
-        let (own, term) = (self.identity.member_id, types::term(vote.leader_id.term));
-        tracing::info!("{own:x} is starting a new election at term {term}");
-        self.raft.trigger().elect(pre_vote).await.map_err(|_| Error::Stopped)
     }
 
     /// Queries a voter for its last log position until it responds or the startup wait is over.
@@ -211,11 +215,38 @@ async fn refuses_connections(dial: &Dialer, url: &str, timeout: Duration) -> boo
     }
 }
 
+/// Rate-limits the log line of a campaign. Without a quorum, pre-votes repeat in the same term, and their lines would
+/// hide the warning that names the unreachable members.
+#[derive(Default)]
+struct CampaignLog {
+    /// The term and time of the last line.
+    last: Option<(u64, Instant)>,
+}
+
+impl CampaignLog {
+    fn on_campaign(&mut self, own_id: u64, term: u64, now: Instant) {
+        if self.last.is_none_or(|(last_term, at)| last_term != term || now - at >= LOG_INTERVAL) {
+            self.last = Some((term, now));
+            tracing::info!("{own_id:x} is starting a new election at term {term}");
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use quorate_telemetry::capture;
     use tokio::net::{TcpListener, UnixListener};
 
     use super::*;
+
+    #[test]
+    fn campaign_is_logged_once_per_term_and_interval() {
+        let (mut log, start) = (CampaignLog::default(), Instant::now());
+        let lines = [(2, 0), (2, 1), (3, 2), (3, 31), (3, 32)].map(|(term, seconds)| {
+            capture::lines(|| log.on_campaign(1, term, start + Duration::from_secs(seconds))).len()
+        });
+        assert_eq!(lines, [1, 0, 1, 0, 1]);
+    }
 
     #[tokio::test]
     async fn closed_port_and_unix_socket_count_as_refusing_connections() {

@@ -131,9 +131,12 @@ impl Core {
         {
             return false;
         }
-        let named = unreachable.iter().map(|id| format!("{id:x} at {}", self.transport.urls(*id).join(", ")));
+        let addresses = unreachable.iter().map(|id| format!("{id:x} at {}", self.transport.urls(*id).join(", ")));
+        // A member that has never started has no name yet.
+        let names = self.store.member_attributes().into_iter().filter(|(id, _)| unreachable.contains(id));
         tracing::warn!(
-            members = named.collect::<Vec<_>>().join("; "),
+            member_names = names.map(|(_, attributes)| attributes.name).collect::<Vec<_>>().join(", "),
+            members = addresses.collect::<Vec<_>>().join("; "),
             "there is no leader, because too many members are unreachable; if they can't come back, restart the member \
              with the newest log with --force-new-cluster: see docs/recovery.md"
         );

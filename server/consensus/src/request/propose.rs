@@ -271,7 +271,7 @@ impl Proposals {
         tokio::select! {
             biased;
             outcome = &mut applied.outcome => outcome.map(Some).map_err(|_| Error::Stopped),
-            accepted = &mut taken => match accepted {
+            accepted = &mut accepted => match accepted {
                 Some(peer_outcome) => match peer_outcome {
                     quorate_proto::peer::ProposeOutcome::NotLeader => Ok(None),
                     quorate_proto::peer::ProposeOutcome::Unknown => Err(Error::LeaderFailed),

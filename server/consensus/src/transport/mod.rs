@@ -1,6 +1,7 @@
 //! The peer transport: connections, addresses and liveness. [`network`] sends openraft's messages, [`peer`] serves
 //! them, and [`wire`] converts them.
 
+mod activity_log;
 pub(crate) mod addresses;
 pub(crate) mod hash;
 pub(crate) mod network;
@@ -14,6 +15,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use activity_log::ActivityLog;
 use addresses::{Addresses, PeerConnector};
 use hyper_util::rt::TokioIo;
 use openraft::errors::{RPCError, Unreachable};
@@ -72,6 +74,7 @@ pub struct Transport {
     channels: Arc<Mutex<HashMap<(u64, Traffic), Channel>>>,
     /// Peers that respond to heartbeats. The others are offline or were never contacted.
     active: watch::Sender<HashMap<u64, ActivePeer>>,
+    activity_log: Arc<ActivityLog>,
     addresses: Addresses,
     /// Peers whose address is served by a member of another cluster, with that cluster's ID.
     cluster_id_mismatches: Arc<Mutex<HashMap<u64, u64>>>,
@@ -137,6 +140,7 @@ impl Transport {
             timing,
             channels: Arc::default(),
             active: watch::Sender::default(),
+            activity_log: Arc::new(ActivityLog::new(timing.inactivity)),
             addresses: Addresses::default(),
             cluster_id_mismatches: Arc::default(),
             sending: Arc::default(),
@@ -246,33 +250,22 @@ impl Transport {
         request
     }
 
-    /// Records the result of an RPC, and logs when the peer becomes active or inactive.
-    pub fn record_rpc_result(&self, target: u64, reason: Option<&RPCError<C>>) {
-        let peer_id = || format!("{target:x}");
-        match reason {
-            None => {
-                self.cluster_id_mismatches.lock().remove(&target);
-                if self.record_response(target) {
-                    tracing::info!(peer_id = peer_id(), "peer became active");
-                }
-            }
-            Some(error) => {
-                self.observer.send_failed(target);
-                if self.record_failure(target, error) {
-                    tracing::warn!(
-                        peer_id = peer_id(),
-                        %error,
-                        "peer became inactive (message send to peer failed)"
-                    );
-                }
-            }
-        }
+    pub fn activity_log(&self) -> &ActivityLog {
+        &self.activity_log
     }
 
-    /// Records a response. Returns true if the peer was inactive before.
-    fn record_response(&self, target: u64) -> bool {
+    /// Records the result of a heartbeat or a single append.
+    pub fn record_rpc_result(&self, target: u64, error: Option<&RPCError<C>>) {
+        match error {
+            None => self.record_response(target),
+            Some(error) => self.record_failure(target, error),
+        }
+        self.activity_log.on_rpc_result(target, error);
+    }
+
+    fn record_response(&self, target: u64) {
+        self.cluster_id_mismatches.lock().remove(&target);
         let now = Instant::now();
-        let mut was_inactive = false;
         // Notify waiters only when the peer becomes responsive, not on every heartbeat.
         self.active.send_if_modified(|active| match active.entry(target) {
             Entry::Occupied(mut entry) => {
@@ -281,15 +274,13 @@ impl Transport {
             Entry::Vacant(entry) => {
                 entry.insert(ActivePeer { since: now, last_response: now, round_trips: [Duration::ZERO; 2] });
                 self.observer.active(target, true);
-                was_inactive = true;
                 true
             }
         });
-        was_inactive
     }
 
-    /// Records a failed RPC. Returns true if it made the peer inactive.
-    fn record_failure(&self, target: u64, error: &RPCError<C>) -> bool {
+    fn record_failure(&self, target: u64, error: &RPCError<C>) {
+        self.observer.send_failed(target);
         let is_inactive = |member: &ActivePeer| {
             matches!(error, RPCError::Unreachable(_)) || member.last_response.elapsed() >= self.timing.inactivity
         };
@@ -300,7 +291,7 @@ impl Transport {
                 self.observer.active(target, false);
             }
             became_inactive
-        })
+        });
     }
 
     /// Completes when the set of active peers changes, or a peer becomes responsive again. Subscribes when called, not
@@ -342,6 +333,7 @@ impl Transport {
                     let peer_urls: HashMap<u64, &[String]> =
                         status.members.iter().map(|member| (member.id, &*member.peer_urls)).collect();
                     transport.active.send_modify(|active| active.retain(|id, _| peer_urls.contains_key(id)));
+                    transport.activity_log.retain(|id| peer_urls.contains_key(id));
                     transport.channels.lock().retain(|(id, _), _| peer_urls.contains_key(id));
                     transport.addresses.update(&peer_urls);
                     if let Some(heartbeats) = transport.integrity.heartbeats() {

@@ -189,7 +189,7 @@ async fn await_unless<T>(
 ) -> Option<T> {
     tokio::pin!(response);
     loop {
-        match tokio::time::timeout(poll_interval, &mut answer).await {
+        match tokio::time::timeout(poll_interval, &mut response).await {
             Ok(response) => return Some(response),
             Err(_) if should_abort() => return None,
             Err(_) => {}
@@ -317,16 +317,17 @@ impl RaftNetworkV2<C> for Network {
     async fn vote(&mut self, rpc: VoteRequest<C>, _: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
         let request = self.transport.vote_request(self.target, wire::vote_request(rpc));
         let mut client = self.client()?;
-        let response = with_timeout(self.transport.timing().rpc, self.inspect_rejection(client.vote(request))).await?;
-        wire::vote_response(response).map_err(|error| RPCError::Network(NetworkError::new(&error)))
+        let result = with_timeout(self.transport.timing().rpc, self.inspect_rejection(client.vote(request))).await;
+        self.transport.activity_log().on_rpc_result(self.target, result.as_ref().err());
+        wire::vote_response(result?).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 
     async fn pre_vote(&mut self, rpc: VoteRequest<C>, _: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
         let request = self.transport.vote_request(self.target, wire::vote_request(rpc));
         let mut client = self.client()?;
-        let response =
-            with_timeout(self.transport.timing().rpc, self.inspect_rejection(client.pre_vote(request))).await?;
-        wire::vote_response(response).map_err(|error| RPCError::Network(NetworkError::new(&error)))
+        let result = with_timeout(self.transport.timing().rpc, self.inspect_rejection(client.pre_vote(request))).await;
+        self.transport.activity_log().on_rpc_result(self.target, result.as_ref().err());
+        wire::vote_response(result?).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 
     async fn full_snapshot(

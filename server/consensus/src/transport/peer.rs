@@ -52,13 +52,16 @@ impl Core {
         *self.last_leader_contact.lock() = Instant::now();
         if let Some(peer::Vote { term, node_id: Some(leader), .. }) = request.vote {
             self.integrity.leader_terms.record(leader, term);
+            self.transport.activity_log().on_contact(leader);
         }
     }
 
     /// Decodes a vote or pre-vote request, and records the sender's last log position.
     fn read_vote_request(&self, request: peer::VoteRequest) -> Result<VoteRequest<TypeConfig>, wire::Error> {
         let request = wire::vote_request_from_wire(request)?;
-        self.record_last_log(request.vote.leader_id.voted_for, request.last_log_id.as_ref());
+        let candidate = request.vote.leader_id.voted_for;
+        self.record_last_log(candidate, request.last_log_id.as_ref());
+        self.transport.activity_log().on_contact(candidate);
         Ok(request)
     }
 }
@@ -137,10 +140,10 @@ impl Handle {
         tokio::pin!(appended, follows);
         let response = tokio::select! {
             biased;
-            response = &mut answered => response.map_err(stopped)?,
+            response = &mut appended => response.map_err(stopped)?,
             follows = &mut follows, if is_heartbeat => match follows? {
                 true => AppendEntriesResponse::Success,
-                false => answered.await.map_err(stopped)?,
+                false => appended.await.map_err(stopped)?,
             },
         };
         let is_follower = matches!(response, AppendEntriesResponse::Success);

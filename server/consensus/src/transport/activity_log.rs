@@ -1,0 +1,79 @@
+//! Logs `peer became active` and `peer became inactive`, on leaders and followers. Users alert on these etcd messages.
+//!
+//! Any contact with a peer counts here. Quorum decisions are stricter, and count only responses to a leader's appends.
+
+use std::collections::HashMap;
+use std::fmt::Display;
+use std::time::{Duration, Instant};
+
+use openraft::error::RPCError;
+use parking_lot::Mutex;
+
+use crate::types::TypeConfig;
+
+pub struct ActivityLog {
+    /// How long a peer's RPCs may time out before it counts as inactive.
+    timeout: Duration,
+    /// The last contact with each active peer. Never locked while logging, because log output can block.
+    last_contact: Mutex<HashMap<u64, Instant>>,
+}
+
+impl ActivityLog {
+    pub fn new(timeout: Duration) -> Self {
+        Self { timeout, last_contact: Mutex::default() }
+    }
+
+    /// Records a request or response from the peer.
+    pub fn on_contact(&self, peer: u64) {
+        let was_active = self.last_contact.lock().insert(peer, Instant::now()).is_some();
+        if !was_active {
+            tracing::info!(peer_id = format!("{peer:x}"), "peer became active");
+        }
+    }
+
+    pub fn on_unreachable(&self, peer: u64, error: impl Display) {
+        let was_active = self.last_contact.lock().remove(&peer).is_some();
+        if was_active {
+            tracing::warn!(peer_id = format!("{peer:x}"), %error, "peer became inactive (message send to peer failed)");
+        }
+    }
+
+    pub fn on_rpc_result(&self, peer: u64, error: Option<&RPCError<TypeConfig>>) {
+        let Some(error) = error else { return self.on_contact(peer) };
+        let has_timed_out = self.last_contact.lock().get(&peer).is_some_and(|at| at.elapsed() >= self.timeout);
+        if has_timed_out || matches!(error, RPCError::Unreachable(_)) {
+            self.on_unreachable(peer, error);
+        }
+    }
+
+    /// Forgets removed members.
+    pub fn retain(&self, is_member: impl Fn(&u64) -> bool) {
+        self.last_contact.lock().retain(|peer, _| is_member(peer));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::error::NetworkError;
+    use quorate_telemetry::capture;
+
+    use super::*;
+
+    #[test]
+    fn only_changes_of_peer_activity_are_logged() {
+        let log = ActivityLog::new(Duration::MAX);
+        assert!(capture::lines(|| log.on_unreachable(2, "never started")).is_empty());
+        assert_eq!(capture::lines(|| (0..2).for_each(|_| log.on_contact(2))).len(), 1);
+        assert_eq!(capture::lines(|| (0..2).for_each(|_| log.on_unreachable(2, "refused"))).len(), 1);
+    }
+
+    #[test]
+    fn slow_peer_becomes_inactive_only_after_timeout() {
+        let error = RPCError::Network(NetworkError::from_string("timed out"));
+        for (timeout, lines) in [(Duration::MAX, 0), (Duration::ZERO, 1)] {
+            let log = ActivityLog::new(timeout);
+            log.on_contact(2);
+            assert_eq!(capture::lines(|| log.on_rpc_result(2, Some(&error))).len(), lines);
+        }
+    }
+}
