@@ -59,6 +59,12 @@ fn disable_huge_pages() {
     }
 }
 
+/// Writes the first log line. The following ones are etcd's, and don't show which server this is.
+fn log_version() {
+    let (version, revision) = (config::VERSION, config::git_sha());
+    tracing::info!(target: LOG_TARGET, version, revision, etcd_version = config::API_VERSION, "starting Quorate");
+}
+
 fn print(output: &Output) -> ExitCode {
     // A write fails if the reader has closed the stream, which is no problem.
     let _ = std::io::stdout().write_all(output.stdout.as_bytes());
@@ -74,6 +80,7 @@ fn report_config_error(notices: &[Notice], error: &ConfigError) -> ExitCode {
     if let Err(failure) = telemetry::init(&Log::default()) {
         eprintln!("{failure}");
     }
+    log_version();
     notices.iter().for_each(Notice::log);
     command_line::log(std::env::args_os());
     match error {
@@ -101,6 +108,7 @@ fn run_subcommand(command: EtcdCommand, threads: usize) -> i32 {
         return FAILURE;
     }
     exit_on_panic();
+    log_version();
     let run = async {
         let (outcome, signal) = until_signal(|stop| subcommand::run(command, stop)).await?;
         outcome.map(|()| signal)
@@ -126,6 +134,7 @@ fn serve(config: Config, notices: &[Notice], threads: usize) -> i32 {
         }
     };
     exit_on_panic();
+    log_version();
     notices.iter().for_each(Notice::log);
     command_line::log(std::env::args_os());
     let runtime = match runtime(threads) {
@@ -204,6 +213,7 @@ type Failure = Box<dyn std::error::Error>;
 
 async fn run(config: Config, log: telemetry::Handle) -> Result<(node::ExitReason, SignalKind), Failure> {
     let metrics = Arc::new(Metrics::new(config.extensive_metrics));
+    metrics.server.set_build_info(config::VERSION, config::git_sha());
     for gate in Gate::ALL {
         metrics.server.set_feature(gate.name(), gate.stage().as_str(), config.feature_gates.enabled(gate));
     }

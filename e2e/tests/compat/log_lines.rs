@@ -2,10 +2,12 @@
 //! with the same fields.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
+use quorate_e2e::wait::{self, Check};
 use serde_json::{Map, Value};
 
 /// etcdctl commands for a single-member cluster. `SNAPSHOT` is a placeholder for an unused path, `MEMBER` for the ID of
@@ -111,7 +113,21 @@ async fn collect_log_lines(flavour: Flavour) -> Vec<Map<String, Value>> {
 
 async fn stop_and_read_log(cluster: &mut Cluster, at: usize) -> String {
     cluster.member(at).terminate().await.unwrap();
+    read_log(cluster, at)
+}
+
+fn read_log(cluster: &Cluster, at: usize) -> String {
     std::fs::read_to_string(cluster.dir().join(format!("m{at}.log"))).unwrap()
+}
+
+/// Waits until a member logs a line that contains all `parts`, after the first `offset` bytes of its log.
+async fn wait_for_line(cluster: &Cluster, at: usize, offset: usize, parts: &[&str]) {
+    let check = async || {
+        let log = read_log(cluster, at).split_off(offset);
+        let is_logged = log.lines().any(|line| parts.iter().all(|part| line.contains(part)));
+        Ok(if is_logged { Check::Ready(()) } else { Check::Pending(log) })
+    };
+    wait::until(&format!("a log line with {parts:?}"), Duration::from_secs(60), check).await.unwrap();
 }
 
 #[tokio::test]
@@ -125,4 +141,45 @@ async fn log_lines_used_by_alerts_match_etcd() {
         let missing: Vec<String> = fields(&theirs, message).difference(&fields(&ours, message)).cloned().collect();
         assert_eq!(missing, only_theirs, "{message}");
     }
+}
+
+#[tokio::test]
+async fn both_survivors_log_killed_leader_as_inactive() {
+    for flavour in [Flavour::Upstream, Flavour::Quorate] {
+        let mut cluster = Cluster::builder(flavour, 3).start().await.unwrap();
+        let leader = cluster.leader().await.unwrap();
+        let id = format!("{:x}", cluster.member(leader).id().await.unwrap());
+        let survivors = [1, 2].map(|n| (leader + n) % 3).map(|at| (at, read_log(&cluster, at).len()));
+        cluster.member(leader).kill().unwrap();
+        for (at, offset) in survivors {
+            wait_for_line(&cluster, at, offset, &["peer became inactive", &id]).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn quorum_loss_logs_member_names_and_few_campaigns() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+    let survivor = (cluster.leader().await.unwrap() + 1) % 3;
+    // After this write, the survivor has applied the names of all members.
+    cluster.member(survivor).client().await.unwrap().put("a", "1", None).await.unwrap();
+    let offset = read_log(&cluster, survivor).len();
+    let [one, other] = [1, 2].map(|n| {
+        let member = cluster.member((survivor + n) % 3);
+        member.kill().unwrap();
+        member.name().to_owned()
+    });
+    wait_for_line(&cluster, survivor, offset, &["there is no leader", &one, &other]).await;
+    let log = read_log(&cluster, survivor).split_off(offset);
+    assert!(log.matches("is starting a new election").count() <= 2, "{log}");
+}
+
+#[tokio::test]
+async fn first_log_line_and_build_info_name_quorate() {
+    let (mut cluster, version) = (Cluster::single(Flavour::Quorate).await.unwrap(), env!("CARGO_PKG_VERSION"));
+    let first: Value = serde_json::from_str(read_log(&cluster, 0).lines().next().unwrap()).unwrap();
+    assert_eq!([&first["msg"], &first["version"]], ["starting Quorate", version]);
+    let (_, metrics) = cluster.member(0).get("/metrics").await.unwrap();
+    let build_info = metrics.lines().find(|line| line.starts_with("quorate_build_info{")).unwrap();
+    assert!(build_info.contains(&format!("version=\"{version}\"")) && build_info.ends_with("} 1"), "{build_info}");
 }

@@ -18,7 +18,7 @@ mod source;
 mod threads;
 pub mod url;
 
-pub use command::{API_VERSION, Command, Output, Sources};
+pub use command::{API_VERSION, Command, Output, Sources, VERSION};
 pub use error::Error;
 pub use feature_gate::{FeatureGates, Gate, Stage};
 pub use flag::help::{COMMIT, git_sha, go_arch};

@@ -155,14 +155,12 @@ impl Notice {
                 tracing::warn!(flag, successor, "flag was ignored because its successor is set too")
             }
             Self::NoEffect { flag, reason } => log_without_effect(flag, reason),
-            Self::DefaultName { name } => {
-                tracing::warn!(
-                    name,
-                    note = "members should not share the default name; please set a value for --name",
-                    "it isn't recommended to use default name, please set a value for --name. Note that etcd might run \
-                     into issue when multiple members have the same default name"
-                )
-            }
+            Self::DefaultName { name } => tracing::warn!(
+                name,
+                note = "members should not share the default name; please set a value for --name",
+                "it isn't recommended to use default name, please set a value for --name. Note that etcd might run \
+                 into issue when multiple members have the same default name"
+            ),
             Self::DefaultDataDir { path } => {
                 tracing::warn!("data-dir" = path, "'data-dir' was empty; using default")
             }

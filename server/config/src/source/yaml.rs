@@ -151,7 +151,7 @@ struct ShapeVisitor;
 macro_rules! values {
     ($($visit:ident: $type:ty),*) => {
         $(fn $visit<E>(self, _: $type) -> Result<Shape, E> {
-            Ok(Shape::Value)
+            Ok(Shape::Scalar)
         })*
     };
 }

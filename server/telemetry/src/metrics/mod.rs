@@ -78,6 +78,7 @@ pub struct Server {
     healthcheck: Family<Labels<2>, Gauge>,
     healthchecks: Family<Labels<3>, Counter>,
     version: Family<Labels<1>, Gauge>,
+    build_info: Family<Labels<2>, Gauge>,
     id: Family<Labels<1>, Gauge>,
     cluster_version: Family<Labels<1>, Gauge>,
     feature_enabled: Family<Labels<2>, Gauge>,
@@ -206,6 +207,10 @@ impl Server {
     /// Sets `etcd_server_version` to 1 for the running version, and removes any other series.
     pub fn set_version(&self, version: &str) {
         set_info_gauge(&self.version, "server_version", version);
+    }
+
+    pub fn set_build_info(&self, version: &str, revision: &str) {
+        self.build_info.get_or_create(&[("version", version.to_owned()), ("revision", revision.to_owned())]).set(1);
     }
 
     pub fn set_id(&self, member_id: u64) {
