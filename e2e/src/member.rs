@@ -45,7 +45,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// Reserves the ports of a member. Starts nothing. The data directory will be `folder/NAME.etcd`.
+    /// Reserves the ports of a member. Starts nothing. The data directory will be `dir/NAME.etcd`.
     pub fn prepare(flavour: Flavour, name: &str, dir: &Path) -> Result<Member, Error> {
         Ok(Member {
             name: name.to_owned(),

@@ -86,10 +86,10 @@ impl Api {
         };
         tokio::pin!(round_trip);
         tokio::select! {
-            round_trip = &mut answer => round_trip,
+            response = &mut round_trip => response,
             // If the connection closed without an error, the response has arrived.
             ended = connection => match ended {
-                Ok(()) => answer.await,
+                Ok(()) => round_trip.await,
                 Err(error) => Err(failed(error)),
             },
         }

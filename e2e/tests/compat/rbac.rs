@@ -20,9 +20,9 @@ use quorate_proto::etcdserverpb::{self as pb, compare, watch_request::RequestUni
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
-/// `nobody` has no token, `forger` has a forged token, and `stranger` is a user without roles. `reader` and `writer`
+/// `nobody` has no token, `forger` has a forged token, and `outsider` is a user without roles. `reader` and `writer`
 /// have permissions on the prefix `k`. Only root may access the prefix `z`.
-const CALLERS: [&str; 6] = ["nobody", "forger", "stranger", "reader", "writer", "root"];
+const CALLERS: [&str; 6] = ["nobody", "forger", "outsider", "reader", "writer", "root"];
 /// ID of the lease that the key `z1` is attached to.
 const LEASE_OF_Z: i64 = 100;
 /// ID of the lease that the key `k9` is attached to.
@@ -272,7 +272,7 @@ async fn call_auth(name: &str, caller: &Caller, transcript: &mut Transcript) {
     transcript.add("auth enable", rpc!(caller, AuthClient.auth_enable, pb::AuthEnableRequest {}));
     let add = pb::AuthUserAddRequest { name: format!("made-by-{name}"), password: text("p"), ..Default::default() };
     transcript.add("user add", rpc!(caller, AuthClient.user_add, add));
-    for other in [name, "stranger", "root", "missing"] {
+    for other in [name, "outsider", "root", "missing"] {
         let get = pb::AuthUserGetRequest { name: text(other) };
         let summarize = |user: pb::AuthUserGetResponse| user.roles.join(" ");
         transcript.add(&format!("user get {other}"), rpc!(caller, AuthClient.user_get, get, summarize));
@@ -288,9 +288,9 @@ async fn call_auth(name: &str, caller: &Caller, transcript: &mut Transcript) {
     if name != "root" {
         transcript.add("user passwd of its own", rpc!(caller, AuthClient.user_change_password, own));
     }
-    let grant = pb::AuthUserGrantRoleRequest { user: text("stranger"), role: text("missing") };
+    let grant = pb::AuthUserGrantRoleRequest { user: text("outsider"), role: text("missing") };
     transcript.add("grant role", rpc!(caller, AuthClient.user_grant_role, grant));
-    let revoke = pb::AuthUserRevokeRoleRequest { name: text("stranger"), role: text("missing") };
+    let revoke = pb::AuthUserRevokeRoleRequest { name: text("outsider"), role: text("missing") };
     transcript.add("revoke role", rpc!(caller, AuthClient.user_revoke_role, revoke));
     transcript
         .add("role add", rpc!(caller, AuthClient.role_add, pb::AuthRoleAddRequest { name: format!("made-by-{name}") }));
@@ -308,7 +308,7 @@ async fn call_auth(name: &str, caller: &Caller, transcript: &mut Transcript) {
     transcript.add("grant permission", rpc!(caller, AuthClient.role_grant_permission, grant));
     let revoke = pb::AuthRoleRevokePermissionRequest { role: text("missing"), key: "a".into(), range_end: "b".into() };
     transcript.add("revoke permission", rpc!(caller, AuthClient.role_revoke_permission, revoke));
-    for (user, password) in [("stranger", "wrong"), ("missing", "p"), ("locked", "p"), ("", "")] {
+    for (user, password) in [("outsider", "wrong"), ("missing", "p"), ("locked", "p"), ("", "")] {
         let request = pb::AuthenticateRequest { name: text(user), password: text(password) };
         transcript.add(&format!("authenticate {user}"), rpc!(caller, AuthClient.authenticate, request));
     }
@@ -330,7 +330,7 @@ impl Transcript {
 async fn set_up_auth(root: &Caller) {
     let text = str::to_owned;
     let mut client = AuthClient::new(root.channel.clone());
-    for user in ["root", "stranger", "reader", "writer"] {
+    for user in ["root", "outsider", "reader", "writer"] {
         let add = pb::AuthUserAddRequest { name: text(user), password: format!("{user}!"), ..Default::default() };
         client.user_add(add).await.unwrap();
     }

@@ -136,16 +136,16 @@ async fn clients_get_exactly_their_declared_permissions() {
     let ready = until_auth(&mut env, "sample", "AuthAsDeclared").await;
 
     // Each user is authenticated and has only its own permissions.
-    assert_denied(&env, "sample", "stranger", &["get", "app/a"], "permission denied").await;
+    assert_denied(&env, "sample", "outsider", &["get", "app/a"], "permission denied").await;
     assert_denied(&env, "sample", "robot", &["put", "other", "1"], "permission denied").await;
     assert_denied(&env, "sample", "robot", &["put", "shared", "1"], "permission denied").await;
     assert_allowed(&env, "sample", "robot", &["get", "shared"]).await;
-    assert_allowed(&env, "sample", "stranger", &["--user=app:one", "put", "app/b", "2"]).await;
-    assert_denied(&env, "sample", "stranger", &["--user=app:two", "get", "app/b"], "authentication failed").await;
-    assert_allowed(&env, "sample", "stranger", &["--user=late:later", "get", "app/a"]).await;
+    assert_allowed(&env, "sample", "outsider", &["--user=app:one", "put", "app/b", "2"]).await;
+    assert_denied(&env, "sample", "outsider", &["--user=app:two", "get", "app/b"], "authentication failed").await;
+    assert_allowed(&env, "sample", "outsider", &["--user=late:later", "get", "app/a"]).await;
     assert_eq!(ready["status"]["auth"]["rootSecret"], "sample-root", "{ready:#}");
     let root = String::from_utf8(secret(&env, "sample-root", "password").await).unwrap();
-    assert_allowed(&env, "sample", "stranger", &[&format!("--user=root:{root}"), "put", "other", "1"]).await;
+    assert_allowed(&env, "sample", "outsider", &[&format!("--user=root:{root}"), "put", "other", "1"]).await;
 
     // Members can still be added and removed.
     env.patch_spec("sample", json!({"replicas": 3})).await.unwrap();
@@ -160,8 +160,8 @@ async fn clients_get_exactly_their_declared_permissions() {
 
     // Changes of passwords, roles and users take effect.
     set_password(&env, "app-password", "two").await;
-    until(&env, "sample", "stranger", &["--user=app:two", "get", "app/b"], |output| output.code == 0).await;
-    assert_denied(&env, "sample", "stranger", &["--user=app:one", "get", "app/b"], "authentication failed").await;
+    until(&env, "sample", "outsider", &["--user=app:two", "get", "app/b"], |output| output.code == 0).await;
+    assert_denied(&env, "sample", "outsider", &["--user=app:one", "get", "app/b"], "authentication failed").await;
     env.patch_spec("sample", json!({"auth": {"roles": role("app/a"), "users": [by_password, by_certificate]}}))
         .await
         .unwrap();
@@ -175,13 +175,13 @@ async fn clients_get_exactly_their_declared_permissions() {
     let by_hand = async |arguments: &[&str]| etcdctl::etcdctl(&env.kubernetes, "sample", "default", arguments).await;
     by_hand(&["user", "add", "mine", "--no-password"]).await;
     by_hand(&["auth", "disable"]).await;
-    until(&env, "sample", "stranger", &["get", "app/a"], |output| output.stderr.contains("permission denied")).await;
+    until(&env, "sample", "outsider", &["get", "app/a"], |output| output.stderr.contains("permission denied")).await;
     assert!(by_hand(&["user", "list"]).await.contains("mine"));
 
     // Authentication can be disabled through the spec.
     env.patch_spec("sample", json!({"auth": {"enabled": false}})).await.unwrap();
     until_auth(&mut env, "sample", "AuthOff").await;
-    assert_allowed(&env, "sample", "stranger", &["get", "app/b"]).await;
+    assert_allowed(&env, "sample", "outsider", &["get", "app/b"]).await;
 }
 
 #[tokio::test]
@@ -194,7 +194,7 @@ async fn restore_keeps_users_and_secrets_override_their_passwords() {
     apply(&env, &cluster("sample", json!({"auth": declared}))).await;
     env.wait_running("sample", 1).await.unwrap();
     until_auth(&mut env, "sample", "AuthAsDeclared").await;
-    assert_allowed(&env, "sample", "stranger", &["--user=app:one", "put", "app/a", "1"]).await;
+    assert_allowed(&env, "sample", "outsider", &["--user=app:one", "put", "app/a", "1"]).await;
     let backup = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdBackup", "metadata": {"name": "good"},
         "spec": {"clusterName": "sample", "store": bucket::store(), "retries": 0}});
     apply(&env, &backup).await;
@@ -208,17 +208,17 @@ async fn restore_keeps_users_and_secrets_override_their_passwords() {
     let restored = cluster("again", json!({"bootstrap": {"restore": {"backupName": "good"}}}));
     apply(&env, &restored).await;
     env.wait_running("again", 1).await.unwrap();
-    assert_denied(&env, "again", "stranger", &["get", "app/a"], "permission denied").await;
-    assert!(assert_allowed(&env, "again", "stranger", &["--user=app:one", "get", "app/a"]).await.contains('1'));
+    assert_denied(&env, "again", "outsider", &["get", "app/a"], "permission denied").await;
+    assert!(assert_allowed(&env, "again", "outsider", &["--user=app:one", "get", "app/a"]).await.contains('1'));
 
     // When users are declared, the passwords in the Secrets replace those from the backup.
     set_password(&env, "app-password", "two").await;
     env.patch_spec("again", json!({"auth": declared})).await.unwrap();
     until_auth(&mut env, "again", "AuthAsDeclared").await;
-    assert!(assert_allowed(&env, "again", "stranger", &["--user=app:two", "get", "app/a"]).await.contains('1'));
-    assert_denied(&env, "again", "stranger", &["--user=app:one", "get", "app/a"], "authentication failed").await;
+    assert!(assert_allowed(&env, "again", "outsider", &["--user=app:two", "get", "app/a"]).await.contains('1'));
+    assert_denied(&env, "again", "outsider", &["--user=app:one", "get", "app/a"], "authentication failed").await;
     let root = String::from_utf8(secret(&env, "again-root", "password").await).unwrap();
-    assert_allowed(&env, "again", "stranger", &[&format!("--user=root:{root}"), "user", "list"]).await;
+    assert_allowed(&env, "again", "outsider", &[&format!("--user=root:{root}"), "user", "list"]).await;
 }
 
 /// The Helm charts of several applications expect a `root` password and no TLS.

@@ -1,4 +1,4 @@
-//! Runs our programs with real disks, networks and failures.
+//! Runs our binaries with real disks, networks and failures.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
 
 mod api;

@@ -271,7 +271,7 @@ mod tests {
                     actual.roles.get_mut(&role).unwrap().insert(range, access);
                 }
                 Change::RevokePermission { role, range } => {
-                    drop(actual.roles.get_mut(&role).unwrap().remove(&range).unwrap())
+                    actual.roles.get_mut(&role).unwrap().remove(&range).unwrap();
                 }
                 Change::DeleteRole { role } => {
                     actual.roles.remove(&role).unwrap();

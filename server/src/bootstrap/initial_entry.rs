@@ -7,7 +7,7 @@ use quorate_format::position::Position;
 use quorate_tls::net::dial::Dialer;
 use quorate_wal::{Entry, EntryKind, Wal, completion};
 
-use super::{BootstrapInfo, Error, first_start};
+use super::{BootstrapInfo, Error, identify};
 
 /// Returns the first entry. Returns `None` for a member that joins a running cluster, because it gets its log from the
 /// others.

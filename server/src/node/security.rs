@@ -52,14 +52,14 @@ impl Security {
         let years = config.self_signed_cert_validity_years;
 
         let client_urls = [&config.listen_client_urls, &config.listen_client_http_urls, &config.listen_metrics_urls];
-        let clients = ListenerTls {
+        let clients = TlsFlags {
             prefix: "",
             tls: &config.client_tls,
             urls: client_urls.into_iter().flatten().collect(),
             fixtures: fixtures("client"),
         };
         let clients_pair = clients.pair(years)?;
-        let peers = ListenerTls {
+        let peers = TlsFlags {
             prefix: "peer-",
             tls: &config.peer_tls,
             urls: config.listen_peer_urls.iter().collect(),
@@ -77,14 +77,14 @@ impl Security {
 type KeyPair = (PathBuf, PathBuf);
 
 /// Flags and URLs of either the client or the peer listeners.
-struct ListenerTls<'a> {
+struct TlsFlags<'a> {
     prefix: &'static str,
     tls: &'a Tls,
     urls: Vec<&'a Url>,
     fixtures: PathBuf,
 }
 
-impl ListenerTls<'_> {
+impl TlsFlags<'_> {
     /// Returns the certificate and key files. Generates them if `--auto-tls` asks for it and no files are given.
     fn pair(&self, years: u32) -> Result<Option<KeyPair>, Error> {
         match (&self.tls.cert_file, &self.tls.key_file) {
@@ -214,7 +214,7 @@ mod tests {
     fn ignored_tls_settings_are_logged_like_etcd() {
         let url = Url::parse("http://localhost:2380").unwrap();
         let tls = Tls { client_cert_auth: true, ..Tls::default() };
-        let side = |prefix| ListenerTls { prefix, tls: &tls, urls: vec![&url], fixtures: PathBuf::new() };
+        let side = |prefix| TlsFlags { prefix, tls: &tls, urls: vec![&url], fixtures: PathBuf::new() };
         let protocol = Protocol::default();
         let lines = capture::lines(|| {
             for (prefix, endpoint) in [("", Endpoint::Client), ("peer-", Endpoint::Peer)] {

@@ -1,6 +1,7 @@
 //! Checks the layout rules of ARCHITECTURE.md for all files of the checkout.
 //!
 //! - [`text`]: forbidden text, and the length of files.
+//! - [`words`]: retired words.
 //! - [`name`]: forbidden file names, and the size of directories.
 //! - [`links`]: links to pages that don't exist.
 //! - [`layers`]: dependencies between the modules of the server, and of the operator.
@@ -12,6 +13,7 @@ mod layers;
 mod links;
 mod name;
 mod text;
+mod words;
 
 use std::path::Path;
 
@@ -34,6 +36,7 @@ pub fn check(checkout: &Path) -> Result<(), Failure> {
     let mut violations = Vec::new();
     for file in &files {
         text::check(file, &mut violations);
+        words::check(file, &mut violations);
         name::check(file, &mut violations);
         layers::check(file, &mut violations);
         crates::check(file, &mut violations);

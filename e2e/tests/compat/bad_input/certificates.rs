@@ -36,7 +36,7 @@ async fn run_commands(flavour: Flavour) -> Vec<String> {
         root.run(arguments).await.unwrap().success().unwrap();
     }
     let mut responses = Vec::new();
-    for name in ["", "stranger"] {
+    for name in ["", "outsider"] {
         let certificate = secured.ca.sign("caller", &CertSpec::local(name)).unwrap();
         let caller = secured.ctl(Flavour::Upstream, Some(&certificate)).unwrap();
         for arguments in COMMANDS {

@@ -66,7 +66,7 @@ async fn network_policy_admits_only_labelled_clients_and_operator_pods() {
     check_all_ip_families(&env, 2).await;
 
     let client = || json!({"quorate.io/client": "true"});
-    assert_eq!(read(&env, "stranger", json!({"app": "other"}), 10).await, "Failed");
+    assert_eq!(read(&env, "outsider", json!({"app": "other"}), 10).await, "Failed");
     assert_eq!(read(&env, "client", client(), 60).await, "Succeeded");
 
     let pvc = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",

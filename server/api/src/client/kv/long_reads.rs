@@ -16,8 +16,8 @@ pub struct LongReadLimiter(Arc<Semaphore>);
 
 impl Default for LongReadLimiter {
     fn default() -> Self {
-        let processors = thread::available_parallelism().map_or(1, usize::from);
-        Self(Arc::new(Semaphore::new(PERMITS_PER_CPU * processors)))
+        let cpus = thread::available_parallelism().map_or(1, usize::from);
+        Self(Arc::new(Semaphore::new(PERMITS_PER_CPU * cpus)))
     }
 }
 
