@@ -38,7 +38,7 @@ spec:
   keywords: [etcd, key-value store, database, consensus, backup]
   maintainers:
   - name: Quorate maintainers
-    email: quorate@users.noreply.github.com
+    email: maintainers@quorate.invalid
   maturity: alpha
   provider:
     name: Quorate

@@ -66,16 +66,14 @@ pub(super) fn package(
 /// Writes the copyright file and changelogs that Debian Policy requires.
 fn document(paths: &Paths, release: &Release, version: &str, dir: &Path, licences: &str) -> Result<(), Failure> {
     let licence = files::read(&paths.checkout.join("LICENSE"))?;
-    let copyright = format!(
-        "Quorate, from https://github.com/quorate/quorate\n\n{licence}\n\nThe binaries contain these components:\n\n{licences}"
-    );
+    let copyright = format!("Quorate\n\n{licence}\n\nThe binaries contain these components:\n\n{licences}");
     files::write(&dir.join("copyright"), copyright)?;
     files::copy(&paths.checkout.join("CHANGELOG.md"), &dir.join("changelog"))?;
     let date =
         run::output(run::command(paths, "date", &["--utc", "--rfc-email", &format!("--date=@{}", release.time)]))?;
     let entry = format!(
         "quorate ({version}) stable; urgency=medium\n\n  * The changes are in changelog.gz.\n\n \
-         -- Quorate maintainers <quorate@users.noreply.github.com>  {date}"
+         -- Quorate maintainers <maintainers@quorate.invalid>  {date}"
     );
     files::write(&dir.join("changelog.Debian"), entry)?;
     let mut gzip = run::command(paths, "gzip", &["--no-name", "--best"]);

@@ -5,7 +5,8 @@ use crate::files;
 use crate::paths::Paths;
 use crate::run::Failure;
 
-const REPOSITORY: &str = "https://github.com/quorate/quorate";
+/// The repository's URL, relative to a release page at `releases/tag/TAG`. It works wherever the release is published.
+const REPOSITORY: &str = "../..";
 
 pub(super) fn write(paths: &Paths, release: &Release) -> Result<(), Failure> {
     let changelog = files::read(&paths.checkout.join("CHANGELOG.md"))?;
@@ -20,7 +21,7 @@ fn notes(changelog: &str, version: &str) -> Result<String, Failure> {
     // The rest of the heading is the date.
     let part = part.split_once('\n').map_or("", |(_, part)| part);
     let part = part.split("\n## ").next().unwrap_or(part);
-    // The changelog's links are relative to the repository root; make them absolute.
+    // The changelog's links are relative to the repository root; point them at the tagged files.
     let mut pieces = part.split("](");
     let mut linked = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
@@ -38,7 +39,7 @@ mod tests {
         [TLS](docs/tls.md) and [packages](README.md#install-it) as [etcd](https://etcd.io) does.\n\n## [0.1.0] - 2026-12-24\n\n- First.\n";
 
     #[test]
-    fn notes_are_changelog_section_with_absolute_links() {
+    fn notes_are_changelog_section_with_links_to_tag() {
         let actual = notes(CHANGELOG, "0.2.0").unwrap();
         let root = format!("{REPOSITORY}/blob/v0.2.0");
         let line = format!(
