@@ -7,7 +7,7 @@ pub(crate) mod liveness;
 
 use std::collections::BTreeMap;
 
-use quorate_store::watch::History;
+use quorate_store::watch::History as _;
 use quorate_store::{Checksum, Store};
 
 use crate::Id;
