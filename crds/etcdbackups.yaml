@@ -24,7 +24,7 @@ spec:
     - jsonPath: .status.revision
       name: Revision
       type: integer
-    - description: In the store
+    - description: Size in the backup store
       jsonPath: .status.storedSize
       name: Size
       type: string
@@ -48,23 +48,23 @@ spec:
         description: One backup of an EtcdCluster.
         properties:
           spec:
-            description: One backup of a cluster, taken as soon as possible. Its cluster, store, compression and encryption can't be changed.
+            description: An on-demand backup of a cluster. `clusterName`, `store`, `compression` and `encryption` are immutable.
             properties:
               clusterName:
-                description: Name of an EtcdCluster in this namespace.
+                description: Name of the EtcdCluster to back up, in this namespace.
                 maxLength: 40
                 minLength: 1
                 type: string
               compression:
                 default: Zstd
-                description: Compression of the backup.
+                description: Compression algorithm.
                 enum:
                 - Zstd
                 - None
                 type: string
               deadlineSeconds:
                 default: 3600
-                description: Time limit for all attempts together, in seconds.
+                description: Timeout for the backup including retries, in seconds.
                 format: int64
                 maximum: 604800.0
                 minimum: 10.0
@@ -77,21 +77,19 @@ spec:
                 - Delete
                 type: string
               encryption:
-                description: Encryption of the backup before it leaves the pod.
+                description: Client-side encryption, applied before the backup leaves the pod.
                 nullable: true
                 properties:
                   identitySecret:
                     description: |-
-                      Secret with `identity`, a private key (`AGE-SECRET-KEY-…`). It is needed to restore encrypted backups. With it, new backups are
-                      verified by decrypting them; without it, by their checksums.
+                      Secret with `identity`, a private key (`AGE-SECRET-KEY-…`). It is needed to restore encrypted backups. With it,
+                      new backups are verified by decrypting them; without it, by their checksums.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                   recipients:
-                    description: |-
-                      Public keys (`age1…`). The private key of any one of them can decrypt the backups. Without public keys, the backups aren't
-                      encrypted.
+                    description: age public keys (`age1…`). Any matching private key decrypts the backups. If empty, backups aren't encrypted.
                     items:
                       maxLength: 128
                       pattern: ^age1[0-9a-z]+$
@@ -104,13 +102,13 @@ spec:
                   rule: self.recipients.size() > 0 || has(self.identitySecret)
               retries:
                 default: 5
-                description: Number of further attempts after the first one fails.
+                description: Number of retries after a failed attempt.
                 format: int32
                 maximum: 20.0
                 minimum: 0.0
                 type: integer
               store:
-                description: Store for the backup.
+                description: Where the backup is stored.
                 properties:
                   azure:
                     description: Azure Blob Storage.
@@ -127,13 +125,17 @@ spec:
                         minLength: 1
                         type: string
                       credentialsSecret:
-                        description: Secret with `accountKey`, or with `clientId`, `clientSecret` and `tenantId`. Defaults to the identity of the pod.
+                        description: |-
+                          Secret with `accountKey`, or with `clientId`, `clientSecret` and `tenantId`. Defaults to the pod's workload
+                          identity.
                         maxLength: 253
                         minLength: 1
                         nullable: true
                         type: string
                       endpoint:
-                        description: URL of the account's blobs, if the account isn't in Azure's public cloud, such as `https://ACCOUNT.blob.core.usgovcloudapi.net`.
+                        description: |-
+                          URL of the account's blobs, if the account isn't in Azure's public cloud, such as
+                          `https://ACCOUNT.blob.core.usgovcloudapi.net`.
                         maxLength: 255
                         nullable: true
                         pattern: ^https://
@@ -152,7 +154,7 @@ spec:
                         minLength: 1
                         type: string
                       credentialsSecret:
-                        description: Secret with `credentials.json`, the key of a service account. Defaults to the identity of the pod.
+                        description: Secret with `credentials.json`, the key of a service account. Defaults to the pod's workload identity.
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -162,12 +164,14 @@ spec:
                     type: object
                   prefix:
                     default: $(NAMESPACE)/$(CLUSTER)
-                    description: Prefix of all names in the bucket, container or volume. `$(NAMESPACE)` and `$(CLUSTER)` stand for the cluster's namespace and name.
+                    description: |-
+                      Key prefix in the bucket or container, or directory in the PVC. `$(NAMESPACE)` and `$(CLUSTER)` expand to the
+                      cluster's namespace and name.
                     maxLength: 512
                     pattern: ^/?([A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*(/[A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*)*/?)?$
                     type: string
                   s3:
-                    description: Amazon S3, or another service with the same protocol.
+                    description: Amazon S3 or an S3-compatible service.
                     nullable: true
                     properties:
                       bucket:
@@ -176,19 +180,21 @@ spec:
                         minLength: 1
                         type: string
                       caSecret:
-                        description: Secret with `ca.crt`, the certificate authority of the service.
+                        description: Secret with `ca.crt`, the CA that verifies the endpoint.
                         maxLength: 253
                         minLength: 1
                         nullable: true
                         type: string
                       credentialsSecret:
-                        description: Secret with `accessKeyId`, `secretAccessKey` and optionally `sessionToken`. Defaults to the identity of the pod.
+                        description: |-
+                          Secret with `accessKeyId`, `secretAccessKey` and optionally `sessionToken`. Defaults to the pod's workload
+                          identity.
                         maxLength: 253
                         minLength: 1
                         nullable: true
                         type: string
                       endpoint:
-                        description: URL of the service, if it isn't Amazon's. With `http://`, the connection isn't encrypted.
+                        description: Endpoint URL of an S3-compatible service. With `http://`, the connection isn't encrypted.
                         maxLength: 255
                         nullable: true
                         pattern: ^https?://
@@ -200,18 +206,18 @@ spec:
                         nullable: true
                         type: string
                       serverSideEncryption:
-                        description: Encryption by the service.
+                        description: Server-side encryption (SSE).
                         nullable: true
                         properties:
                           algorithm:
-                            description: Encryption algorithm. `AES256` uses the service's own key, the others a key of the key management service.
+                            description: '`AES256` uses S3-managed keys (SSE-S3). The others use the KMS key `keyId`.'
                             enum:
                             - AES256
                             - aws:kms
                             - aws:kms:dsse
                             type: string
                           keyId:
-                            description: Id of the key in the key management service.
+                            description: ID of the KMS key.
                             maxLength: 2048
                             minLength: 1
                             nullable: true
@@ -220,17 +226,19 @@ spec:
                         - algorithm
                         type: object
                         x-kubernetes-validations:
-                        - message: serverSideEncryption.keyId is required for the algorithms of the key service, and not allowed for AES256
+                        - message: serverSideEncryption.keyId is required for the KMS algorithms, and not allowed for AES256
                           rule: has(self.keyId) == (self.algorithm != 'AES256')
                       virtualHostedStyle:
                         default: false
-                        description: Whether the bucket's name is part of the host name in URLs. It is added to `endpoint`, unless `endpoint` contains it.
+                        description: |-
+                          Uses virtual-hosted-style instead of path-style URLs. The bucket name is prepended to the host of `endpoint`,
+                          unless `endpoint` contains it.
                         type: boolean
                     required:
                     - bucket
                     type: object
                   volume:
-                    description: A volume. Several pods mount it, one after another.
+                    description: A PVC, which several pods mount in turn.
                     nullable: true
                     properties:
                       claimName:
@@ -250,15 +258,17 @@ spec:
               worker:
                 default:
                   resources: {}
-                description: Pod that takes the backup.
+                description: Settings of the pod that takes the backup.
                 properties:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: More annotations.
+                    description: Additional annotations.
                     type: object
                   extraEnv:
-                    description: More environment variables, such as `HTTPS_PROXY` and `NO_PROXY`. Variables that the tools of Amazon, Google and Azure read work too.
+                    description: |-
+                      Additional environment variables, such as `HTTPS_PROXY` and `NO_PROXY`. The usual AWS, Google Cloud and Azure
+                      variables also work.
                     items:
                       properties:
                         name:
@@ -319,7 +329,9 @@ spec:
                     maxItems: 64
                     type: array
                   imagePullSecrets:
-                    description: Secrets with the credentials for pulling the operator's image. Defaults to `registry.pullSecrets` of the operator's chart.
+                    description: |-
+                      Secrets with the credentials for pulling the operator's image. Defaults to `registry.pullSecrets` of the
+                      operator's chart.
                     items:
                       description: LocalObjectReference contains enough information to let you locate the referenced object inside the same namespace.
                       properties:
@@ -334,7 +346,7 @@ spec:
                   labels:
                     additionalProperties:
                       type: string
-                    description: More labels. The operator's own labels take precedence.
+                    description: Additional labels. The operator's own labels take precedence.
                     type: object
                   nodeSelector:
                     additionalProperties:
@@ -348,7 +360,7 @@ spec:
                     type: string
                   resources:
                     default: {}
-                    description: Resources of the container. 64 MiB of memory are enough.
+                    description: CPU and memory requests and limits of the container. 64 MiB of memory is enough.
                     properties:
                       claims:
                         items:
@@ -389,19 +401,21 @@ spec:
                         type: object
                     type: object
                   serviceAccountName:
-                    description: Service account of the pod. It can give the pod an identity at the object store.
+                    description: ServiceAccount of the pod, for example for workload identity at the object store.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                   spoolClass:
-                    description: Storage class of a temporary volume for each snapshot. If not given, the snapshot is stored on the node's disk.
+                    description: StorageClass of an ephemeral PVC for the snapshot. If unset, an emptyDir is used.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                   spoolSize:
-                    description: Size limit of the temporary space for one snapshot, on the node's disk or on a volume of class `spoolClass`.
+                    description: |-
+                      Size limit of the scratch volume that holds one snapshot: an emptyDir, or an ephemeral PVC if `spoolClass` is
+                      set.
                     maxLength: 32
                     minLength: 1
                     nullable: true
@@ -431,7 +445,7 @@ spec:
             - store
             type: object
             x-kubernetes-validations:
-            - message: 'a backup''s cluster, store, compression and encryption can''t be changed: make another'
+            - message: 'a backup''s cluster, store, compression and encryption can''t be changed: create a new EtcdBackup'
               rule: self.clusterName == oldSelf.clusterName && self.store == oldSelf.store && self.compression == oldSelf.compression && has(self.encryption) == has(oldSelf.encryption) && (!has(self.encryption) || self.encryption == oldSelf.encryption)
           status:
             default:
@@ -440,7 +454,7 @@ spec:
             nullable: true
             properties:
               catalogue:
-                description: All backups in the store when this one finished.
+                description: Summary of the store's backups when this one finished.
                 nullable: true
                 properties:
                   count:
@@ -448,10 +462,10 @@ spec:
                     format: int64
                     type: integer
                   oldest:
-                    description: Id of the oldest backup.
+                    description: ID of the oldest backup.
                     type: string
                   storedSize:
-                    description: Size of all backups together.
+                    description: Total size of all backups.
                     type: string
                 required:
                 - count
@@ -459,7 +473,7 @@ spec:
                 - storedSize
                 type: object
               clusterId:
-                description: Id of the cluster, in hexadecimal.
+                description: ID of the cluster, in hexadecimal.
                 nullable: true
                 type: string
               conditions:
@@ -518,21 +532,21 @@ spec:
                 nullable: true
                 type: string
               hashCompactRevision:
-                description: Revision up to which the member was compacted when it computed the hash. The hash depends on it.
+                description: Compact revision at which `hashKv` was computed. The hash depends on it.
                 format: int64
                 nullable: true
                 type: integer
               hashKv:
-                description: etcd's hash of all keys at `revision`. The member and the snapshot have the same hash.
+                description: HashKV at `revision`, which is the same for the member and the snapshot.
                 format: int64
                 nullable: true
                 type: integer
               id:
-                description: Id of the backup in the store.
+                description: ID of the backup in the store.
                 nullable: true
                 type: string
               keys:
-                description: Number of stored versions of all keys, including deletions.
+                description: Number of stored key versions, including tombstones.
                 format: int64
                 nullable: true
                 type: integer
@@ -541,11 +555,11 @@ spec:
                 nullable: true
                 type: string
               message:
-                description: One sentence that says what is happening, or what prevents the backup and how to fix that.
+                description: Human-readable progress, or what blocks the backup and how to fix it.
                 nullable: true
                 type: string
               observedGeneration:
-                description: Generation of the resource that this status describes.
+                description: The `metadata.generation` that this status reflects.
                 format: int64
                 nullable: true
                 type: integer

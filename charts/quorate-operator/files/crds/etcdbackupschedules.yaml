@@ -27,7 +27,7 @@ spec:
     - jsonPath: .status.backups
       name: Backups
       type: integer
-    - description: The last good backup
+    - description: The last successful backup
       jsonPath: .status.lastSuccess.finished
       name: Last
       type: date
@@ -48,16 +48,16 @@ spec:
         description: Backups of an EtcdCluster on a schedule.
         properties:
           spec:
-            description: Regular backups of a cluster, and rules for deleting old ones.
+            description: Scheduled backups of a cluster, with their retention policy.
             properties:
               clusterName:
-                description: Name of an EtcdCluster in this namespace.
+                description: Name of the EtcdCluster to back up, in this namespace. Immutable.
                 maxLength: 40
                 minLength: 1
                 type: string
               compression:
                 default: Zstd
-                description: Compression of the backups.
+                description: Compression algorithm.
                 enum:
                 - Zstd
                 - None
@@ -71,27 +71,25 @@ spec:
                 type: string
               deadlineSeconds:
                 default: 3600
-                description: Time limit for all attempts at one backup together, in seconds.
+                description: Timeout for each backup including retries, in seconds.
                 format: int64
                 maximum: 604800.0
                 minimum: 10.0
                 type: integer
               encryption:
-                description: Encryption of the backups before they leave the pod.
+                description: Client-side encryption, applied before a backup leaves the pod.
                 nullable: true
                 properties:
                   identitySecret:
                     description: |-
-                      Secret with `identity`, a private key (`AGE-SECRET-KEY-…`). It is needed to restore encrypted backups. With it, new backups are
-                      verified by decrypting them; without it, by their checksums.
+                      Secret with `identity`, a private key (`AGE-SECRET-KEY-…`). It is needed to restore encrypted backups. With it,
+                      new backups are verified by decrypting them; without it, by their checksums.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                   recipients:
-                    description: |-
-                      Public keys (`age1…`). The private key of any one of them can decrypt the backups. Without public keys, the backups aren't
-                      encrypted.
+                    description: age public keys (`age1…`). Any matching private key decrypts the backups. If empty, backups aren't encrypted.
                     items:
                       maxLength: 128
                       pattern: ^age1[0-9a-z]+$
@@ -114,30 +112,34 @@ spec:
                 description: Whether to take a first backup as soon as the schedule is created.
                 type: boolean
               recorder:
-                description: Records the changes between backups, so that any revision and any time can be restored.
+                description: |-
+                  Continuous backup for point-in-time recovery (PITR): a recorder pod uploads every change between backups, so
+                  that any revision or time can be restored.
                 nullable: true
                 properties:
                   intervalMs:
                     default: 3000
-                    description: Milliseconds between two uploads while there are changes. A disaster can cost the changes of this time.
+                    description: |-
+                      Upload interval in milliseconds. This is the recovery point objective (RPO): a disaster can lose the changes of
+                      one interval.
                     format: int64
                     maximum: 3600000.0
                     minimum: 500.0
                     type: integer
                 type: object
               rehearsal:
-                description: Regular test restores of the newest backup.
+                description: 'Restore drills: scheduled test restores of the newest backup.'
                 nullable: true
                 properties:
                   deadlineSeconds:
                     default: 1800
-                    description: Time limit for a rehearsal, in seconds.
+                    description: Timeout for one restore drill, in seconds.
                     format: int64
                     maximum: 604800.0
                     minimum: 30.0
                     type: integer
                   schedule:
-                    description: 'Times of the rehearsals: five cron fields in the schedule''s time zone. `0 5 * * 0` is every Sunday at five.'
+                    description: Five-field cron expression, in the schedule's time zone. `0 5 * * 0` is every Sunday at 05:00.
                     maxLength: 128
                     minLength: 1
                     type: string
@@ -146,8 +148,8 @@ spec:
                 type: object
               retention:
                 description: |-
-                  Rules for keeping backups in the store. A backup is kept if any rule keeps it, and the newest one always is. Without rules, all
-                  backups are kept.
+                  Retention policy. A backup is kept if any rule matches it, and the newest is always kept. If unset, all backups
+                  are kept.
                 nullable: true
                 properties:
                   keepFor:
@@ -169,29 +171,29 @@ spec:
                   rule: has(self.keepLast) || has(self.keepFor)
               retries:
                 default: 5
-                description: Number of further attempts after the first one fails.
+                description: Number of retries after a failed attempt.
                 format: int32
                 maximum: 20.0
                 minimum: 0.0
                 type: integer
               schedule:
                 description: |-
-                  Times of the backups: five cron fields for minute, hour, day of the month, month and day of the week. `0 3 * * *` is every day at
-                  three. `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly` work too.
+                  Five-field cron expression: minute, hour, day of month, month, day of week. `0 3 * * *` is daily at 03:00.
+                  `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly` also work.
                 maxLength: 128
                 minLength: 1
                 type: string
               startingDeadlineSeconds:
                 default: 3600
                 description: |-
-                  Seconds after its due time within which a missed backup may still start, for example after an outage of the operator. Only the last
-                  missed backup is taken.
+                  Deadline in seconds for starting a backup that missed its scheduled time, for example during an operator outage.
+                  Only the latest missed backup runs.
                 format: int64
                 maximum: 604800.0
                 minimum: 10.0
                 type: integer
               store:
-                description: Store for the backups.
+                description: Where the backups are stored.
                 properties:
                   azure:
                     description: Azure Blob Storage.
@@ -208,13 +210,17 @@ spec:
                         minLength: 1
                         type: string
                       credentialsSecret:
-                        description: Secret with `accountKey`, or with `clientId`, `clientSecret` and `tenantId`. Defaults to the identity of the pod.
+                        description: |-
+                          Secret with `accountKey`, or with `clientId`, `clientSecret` and `tenantId`. Defaults to the pod's workload
+                          identity.
                         maxLength: 253
                         minLength: 1
                         nullable: true
                         type: string
                       endpoint:
-                        description: URL of the account's blobs, if the account isn't in Azure's public cloud, such as `https://ACCOUNT.blob.core.usgovcloudapi.net`.
+                        description: |-
+                          URL of the account's blobs, if the account isn't in Azure's public cloud, such as
+                          `https://ACCOUNT.blob.core.usgovcloudapi.net`.
                         maxLength: 255
                         nullable: true
                         pattern: ^https://
@@ -233,7 +239,7 @@ spec:
                         minLength: 1
                         type: string
                       credentialsSecret:
-                        description: Secret with `credentials.json`, the key of a service account. Defaults to the identity of the pod.
+                        description: Secret with `credentials.json`, the key of a service account. Defaults to the pod's workload identity.
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -243,12 +249,14 @@ spec:
                     type: object
                   prefix:
                     default: $(NAMESPACE)/$(CLUSTER)
-                    description: Prefix of all names in the bucket, container or volume. `$(NAMESPACE)` and `$(CLUSTER)` stand for the cluster's namespace and name.
+                    description: |-
+                      Key prefix in the bucket or container, or directory in the PVC. `$(NAMESPACE)` and `$(CLUSTER)` expand to the
+                      cluster's namespace and name.
                     maxLength: 512
                     pattern: ^/?([A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*(/[A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*)*/?)?$
                     type: string
                   s3:
-                    description: Amazon S3, or another service with the same protocol.
+                    description: Amazon S3 or an S3-compatible service.
                     nullable: true
                     properties:
                       bucket:
@@ -257,19 +265,21 @@ spec:
                         minLength: 1
                         type: string
                       caSecret:
-                        description: Secret with `ca.crt`, the certificate authority of the service.
+                        description: Secret with `ca.crt`, the CA that verifies the endpoint.
                         maxLength: 253
                         minLength: 1
                         nullable: true
                         type: string
                       credentialsSecret:
-                        description: Secret with `accessKeyId`, `secretAccessKey` and optionally `sessionToken`. Defaults to the identity of the pod.
+                        description: |-
+                          Secret with `accessKeyId`, `secretAccessKey` and optionally `sessionToken`. Defaults to the pod's workload
+                          identity.
                         maxLength: 253
                         minLength: 1
                         nullable: true
                         type: string
                       endpoint:
-                        description: URL of the service, if it isn't Amazon's. With `http://`, the connection isn't encrypted.
+                        description: Endpoint URL of an S3-compatible service. With `http://`, the connection isn't encrypted.
                         maxLength: 255
                         nullable: true
                         pattern: ^https?://
@@ -281,18 +291,18 @@ spec:
                         nullable: true
                         type: string
                       serverSideEncryption:
-                        description: Encryption by the service.
+                        description: Server-side encryption (SSE).
                         nullable: true
                         properties:
                           algorithm:
-                            description: Encryption algorithm. `AES256` uses the service's own key, the others a key of the key management service.
+                            description: '`AES256` uses S3-managed keys (SSE-S3). The others use the KMS key `keyId`.'
                             enum:
                             - AES256
                             - aws:kms
                             - aws:kms:dsse
                             type: string
                           keyId:
-                            description: Id of the key in the key management service.
+                            description: ID of the KMS key.
                             maxLength: 2048
                             minLength: 1
                             nullable: true
@@ -301,17 +311,19 @@ spec:
                         - algorithm
                         type: object
                         x-kubernetes-validations:
-                        - message: serverSideEncryption.keyId is required for the algorithms of the key service, and not allowed for AES256
+                        - message: serverSideEncryption.keyId is required for the KMS algorithms, and not allowed for AES256
                           rule: has(self.keyId) == (self.algorithm != 'AES256')
                       virtualHostedStyle:
                         default: false
-                        description: Whether the bucket's name is part of the host name in URLs. It is added to `endpoint`, unless `endpoint` contains it.
+                        description: |-
+                          Uses virtual-hosted-style instead of path-style URLs. The bucket name is prepended to the host of `endpoint`,
+                          unless `endpoint` contains it.
                         type: boolean
                     required:
                     - bucket
                     type: object
                   volume:
-                    description: A volume. Several pods mount it, one after another.
+                    description: A PVC, which several pods mount in turn.
                     nullable: true
                     properties:
                       claimName:
@@ -330,7 +342,7 @@ spec:
                   rule: '!self.prefix.replace(''$(NAMESPACE)'', '''').replace(''$(CLUSTER)'', '''').matches(''[$()]'')'
               suspend:
                 default: false
-                description: Stops taking backups and recording changes until this is false again.
+                description: Suspends both scheduled and continuous backups.
                 type: boolean
               timeZone:
                 default: Etc/UTC
@@ -341,15 +353,17 @@ spec:
               worker:
                 default:
                   resources: {}
-                description: Pods that take the backups.
+                description: Settings of the pods that take the backups.
                 properties:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: More annotations.
+                    description: Additional annotations.
                     type: object
                   extraEnv:
-                    description: More environment variables, such as `HTTPS_PROXY` and `NO_PROXY`. Variables that the tools of Amazon, Google and Azure read work too.
+                    description: |-
+                      Additional environment variables, such as `HTTPS_PROXY` and `NO_PROXY`. The usual AWS, Google Cloud and Azure
+                      variables also work.
                     items:
                       properties:
                         name:
@@ -410,7 +424,9 @@ spec:
                     maxItems: 64
                     type: array
                   imagePullSecrets:
-                    description: Secrets with the credentials for pulling the operator's image. Defaults to `registry.pullSecrets` of the operator's chart.
+                    description: |-
+                      Secrets with the credentials for pulling the operator's image. Defaults to `registry.pullSecrets` of the
+                      operator's chart.
                     items:
                       description: LocalObjectReference contains enough information to let you locate the referenced object inside the same namespace.
                       properties:
@@ -425,7 +441,7 @@ spec:
                   labels:
                     additionalProperties:
                       type: string
-                    description: More labels. The operator's own labels take precedence.
+                    description: Additional labels. The operator's own labels take precedence.
                     type: object
                   nodeSelector:
                     additionalProperties:
@@ -439,7 +455,7 @@ spec:
                     type: string
                   resources:
                     default: {}
-                    description: Resources of the container. 64 MiB of memory are enough.
+                    description: CPU and memory requests and limits of the container. 64 MiB of memory is enough.
                     properties:
                       claims:
                         items:
@@ -480,19 +496,21 @@ spec:
                         type: object
                     type: object
                   serviceAccountName:
-                    description: Service account of the pod. It can give the pod an identity at the object store.
+                    description: ServiceAccount of the pod, for example for workload identity at the object store.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                   spoolClass:
-                    description: Storage class of a temporary volume for each snapshot. If not given, the snapshot is stored on the node's disk.
+                    description: StorageClass of an ephemeral PVC for the snapshot. If unset, an emptyDir is used.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                   spoolSize:
-                    description: Size limit of the temporary space for one snapshot, on the node's disk or on a volume of class `spoolClass`.
+                    description: |-
+                      Size limit of the scratch volume that holds one snapshot: an emptyDir, or an ephemeral PVC if `spoolClass` is
+                      set.
                     maxLength: 32
                     minLength: 1
                     nullable: true
@@ -523,7 +541,7 @@ spec:
             - store
             type: object
             x-kubernetes-validations:
-            - message: 'clusterName can''t be changed: make another schedule'
+            - message: 'clusterName can''t be changed: create a new schedule'
               rule: self.clusterName == oldSelf.clusterName
           status:
             default:
@@ -582,7 +600,7 @@ spec:
                 nullable: true
                 properties:
                   message:
-                    description: Reason of the failure.
+                    description: Reason for the failure.
                     type: string
                   name:
                     description: Name of the EtcdBackup.
@@ -609,7 +627,7 @@ spec:
                     format: date-time
                     type: string
                   id:
-                    description: Id of the backup in the store.
+                    description: ID of the backup in the store.
                     type: string
                   name:
                     description: Name of the EtcdBackup.
@@ -635,7 +653,7 @@ spec:
                 nullable: true
                 type: string
               message:
-                description: One sentence that says what is happening, or what prevents backups and how to fix that.
+                description: Human-readable progress, or what blocks backups and how to fix it.
                 nullable: true
                 type: string
               nextTime:
@@ -643,7 +661,7 @@ spec:
                 nullable: true
                 type: string
               observedGeneration:
-                description: Generation of the resource that this status describes.
+                description: The `metadata.generation` that this status reflects.
                 format: int64
                 nullable: true
                 type: integer
@@ -658,11 +676,13 @@ spec:
                 nullable: true
                 type: string
               recorder:
-                description: State of the recorder.
+                description: State of continuous backup.
                 nullable: true
                 properties:
                   gap:
-                    description: Revisions that were not recorded and can't be restored. The operator takes a backup at once to end the gap.
+                    description: |-
+                      Revisions that were not recorded and can't be restored. The operator takes a backup immediately to close the
+                      gap.
                     nullable: true
                     properties:
                       after:
@@ -670,11 +690,11 @@ spec:
                         format: int64
                         type: integer
                       resumedAt:
-                        description: Revision from which recording continued.
+                        description: Revision at which recording resumed.
                         format: int64
                         type: integer
                       why:
-                        description: Reason of the gap.
+                        description: Reason for the gap.
                         type: string
                     required:
                     - after
@@ -697,39 +717,39 @@ spec:
                 - phase
                 type: object
               rehearsal:
-                description: The last rehearsal.
+                description: The last restore drill.
                 nullable: true
                 properties:
                   backup:
                     description: Name of the EtcdBackup that is restored.
                     type: string
                   due:
-                    description: Time at which the rehearsal was due.
+                    description: Time at which the restore drill was due.
                     format: date-time
                     type: string
                   finished:
-                    description: Time at which the rehearsal ended.
+                    description: Time at which the restore drill ended.
                     format: date-time
                     nullable: true
                     type: string
                   lastPassed:
-                    description: Time at which the last successful rehearsal ended.
+                    description: Time at which the last successful restore drill ended.
                     format: date-time
                     nullable: true
                     type: string
                   message:
-                    description: Result of the rehearsal.
+                    description: Result of the restore drill.
                     nullable: true
                     type: string
                   phase:
-                    description: Phase of the rehearsal.
+                    description: Phase of the restore drill.
                     enum:
                     - Running
                     - Passed
                     - Failed
                     type: string
                   started:
-                    description: Time at which the rehearsal started.
+                    description: Time at which the restore drill started.
                     format: date-time
                     type: string
                 required:
@@ -739,7 +759,7 @@ spec:
                 - started
                 type: object
               storedSize:
-                description: Size of all backups in the store together.
+                description: Total size of all backups in the store.
                 nullable: true
                 type: string
               successes:

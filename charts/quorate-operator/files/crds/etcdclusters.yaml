@@ -15,7 +15,7 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - description: Voting members that serve, of those wanted
+    - description: Ready voting members / desired replicas
       jsonPath: .status.ready
       name: Ready
       type: string
@@ -28,7 +28,7 @@ spec:
     - jsonPath: .status.version
       name: Version
       type: string
-    - description: The largest member's database
+    - description: Largest database size among the members
       jsonPath: .status.databaseSize
       name: DB
       type: string
@@ -39,7 +39,7 @@ spec:
       name: Cluster-Id
       priority: 1
       type: string
-    - description: Of the operator's defaults
+    - description: State of the update to the operator's defaults
       jsonPath: .status.update.phase
       name: Update
       priority: 1
@@ -54,16 +54,18 @@ spec:
         description: A cluster of etcd members.
         properties:
           spec:
-            description: A cluster of etcd members. The operator forms it from one member, then adds and removes members one at a time.
+            description: |-
+              Desired state of an etcd cluster. The operator bootstraps it with one member, then adds and removes members one at a
+              time.
             properties:
               auth:
                 default:
                   enabled: false
-                description: Users and roles, and whether clients must authenticate.
+                description: Authentication, and etcd's RBAC users and roles.
                 properties:
                   enabled:
                     default: false
-                    description: Whether clients must authenticate, either by the common name of their certificate or by user name and password.
+                    description: Whether clients must authenticate, by the common name (CN) of their certificate or by user name and password.
                     type: boolean
                   roles:
                     description: Roles, each with its permissions.
@@ -76,12 +78,12 @@ spec:
                           minLength: 1
                           type: string
                         permissions:
-                          description: Permissions on keys. Several permissions on the same keys add up.
+                          description: Permissions on keys. Overlapping permissions are additive.
                           items:
                             description: A permission on one key, on all keys with a prefix, or on a range of keys.
                             properties:
                               access:
-                                description: Allowed kind of access.
+                                description: Type of access granted.
                                 enum:
                                 - Read
                                 - Write
@@ -99,7 +101,7 @@ spec:
                                 nullable: true
                                 type: string
                               rangeEnd:
-                                description: End of the range. The range doesn't include this key.
+                                description: End of the key range, exclusive.
                                 maxLength: 1024
                                 minLength: 1
                                 nullable: true
@@ -129,7 +131,7 @@ spec:
                     x-kubernetes-list-type: map
                   rootSecret:
                     description: |-
-                      Secret with the password of the user `root` under the key `password`. If not given, the operator creates one. If
+                      Secret with the password of the user `root` under the key `password`. If unset, the operator creates one. If
                       `enabled` is false and you have enabled authentication by hand, the operator and its backups log in with it.
                     maxLength: 253
                     minLength: 1
@@ -151,7 +153,7 @@ spec:
                           properties:
                             key:
                               default: password
-                              description: Key in the Secret. A line break at the end of the value isn't part of the password.
+                              description: Key in the Secret. A trailing newline in the value is ignored.
                               maxLength: 253
                               minLength: 1
                               type: string
@@ -188,15 +190,17 @@ spec:
                 - message: 'auth.users: a role that a user has must be declared in auth.roles, or be root'
                   rule: '!has(self.users) || self.users.all(user, !has(user.roles) || user.roles.all(role, role == ''root'' || (has(self.roles) && self.roles.exists(declared, declared.name == role))))'
               bootstrap:
-                description: Settings for a cluster that starts with existing data or spans several Kubernetes clusters. They can't be changed.
+                description: Starts the cluster from existing data, or spans it across several Kubernetes clusters. Immutable.
                 nullable: true
                 properties:
                   migrate:
-                    description: Another etcd to migrate from. All its data and later writes are copied to this cluster until `cutOver` is set.
+                    description: |-
+                      Migrates from a running etcd. Its data and all later writes are replicated to this cluster until `cutOver` is
+                      set.
                     nullable: true
                     properties:
                       endpoints:
-                        description: Client URLs of the other etcd's members, such as `https://10.0.0.1:2379`.
+                        description: Client URLs of the source etcd's members, such as `https://10.0.0.1:2379`.
                         items:
                           maxLength: 255
                           pattern: ^https?://[^/]+:[0-9]{1,5}$
@@ -205,7 +209,7 @@ spec:
                         minItems: 1
                         type: array
                       tlsSecret:
-                        description: Secret with `ca.crt`, `tls.crt` and `tls.key` for connections to the other etcd.
+                        description: Secret with `ca.crt`, `tls.crt` and `tls.key` for connections to the source etcd.
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -213,15 +217,17 @@ spec:
                       worker:
                         default:
                           resources: {}
-                        description: Containers that copy the data and later writes.
+                        description: Settings of the containers that copy the data and replicate later writes.
                         properties:
                           annotations:
                             additionalProperties:
                               type: string
-                            description: More annotations.
+                            description: Additional annotations.
                             type: object
                           extraEnv:
-                            description: More environment variables, such as `HTTPS_PROXY` and `NO_PROXY`. Variables that the tools of Amazon, Google and Azure read work too.
+                            description: |-
+                              Additional environment variables, such as `HTTPS_PROXY` and `NO_PROXY`. The usual AWS, Google Cloud and Azure
+                              variables also work.
                             items:
                               properties:
                                 name:
@@ -282,7 +288,9 @@ spec:
                             maxItems: 64
                             type: array
                           imagePullSecrets:
-                            description: Secrets with the credentials for pulling the operator's image. Defaults to `registry.pullSecrets` of the operator's chart.
+                            description: |-
+                              Secrets with the credentials for pulling the operator's image. Defaults to `registry.pullSecrets` of the
+                              operator's chart.
                             items:
                               description: LocalObjectReference contains enough information to let you locate the referenced object inside the same namespace.
                               properties:
@@ -297,7 +305,7 @@ spec:
                           labels:
                             additionalProperties:
                               type: string
-                            description: More labels. The operator's own labels take precedence.
+                            description: Additional labels. The operator's own labels take precedence.
                             type: object
                           nodeSelector:
                             additionalProperties:
@@ -311,7 +319,7 @@ spec:
                             type: string
                           resources:
                             default: {}
-                            description: Resources of the container. 64 MiB of memory are enough.
+                            description: CPU and memory requests and limits of the container. 64 MiB of memory is enough.
                             properties:
                               claims:
                                 items:
@@ -352,19 +360,21 @@ spec:
                                 type: object
                             type: object
                           serviceAccountName:
-                            description: Service account of the pod. It can give the pod an identity at the object store.
+                            description: ServiceAccount of the pod, for example for workload identity at the object store.
                             maxLength: 253
                             minLength: 1
                             nullable: true
                             type: string
                           spoolClass:
-                            description: Storage class of a temporary volume for each snapshot. If not given, the snapshot is stored on the node's disk.
+                            description: StorageClass of an ephemeral PVC for the snapshot. If unset, an emptyDir is used.
                             maxLength: 253
                             minLength: 1
                             nullable: true
                             type: string
                           spoolSize:
-                            description: Size limit of the temporary space for one snapshot, on the node's disk or on a volume of class `spoolClass`.
+                            description: |-
+                              Size limit of the scratch volume that holds one snapshot: an emptyDir, or an ephemeral PVC if `spoolClass` is
+                              set.
                             maxLength: 32
                             minLength: 1
                             nullable: true
@@ -393,7 +403,7 @@ spec:
                     - endpoints
                     type: object
                   restore:
-                    description: Backup to start from.
+                    description: Restores the initial data from a backup.
                     nullable: true
                     properties:
                       backupName:
@@ -405,8 +415,8 @@ spec:
                       bumpRevision:
                         default: 1000000000
                         description: |-
-                          Number added to the backup's revision, so that it exceeds every revision that clients have seen. All lower revisions count as
-                          compacted, which makes watchers and caches start again. 0 keeps the backup's revision.
+                          Number added to the backup's revision, so that it exceeds every revision that clients have seen. All lower
+                          revisions are marked compacted, which forces watchers and caches to resync. 0 keeps the backup's revision.
                         format: int64
                         maximum: 1000000000000.0
                         minimum: 0.0
@@ -417,16 +427,14 @@ spec:
                         properties:
                           identitySecret:
                             description: |-
-                              Secret with `identity`, a private key (`AGE-SECRET-KEY-…`). It is needed to restore encrypted backups. With it, new backups are
-                              verified by decrypting them; without it, by their checksums.
+                              Secret with `identity`, a private key (`AGE-SECRET-KEY-…`). It is needed to restore encrypted backups. With it,
+                              new backups are verified by decrypting them; without it, by their checksums.
                             maxLength: 253
                             minLength: 1
                             nullable: true
                             type: string
                           recipients:
-                            description: |-
-                              Public keys (`age1…`). The private key of any one of them can decrypt the backups. Without public keys, the backups aren't
-                              encrypted.
+                            description: age public keys (`age1…`). Any matching private key decrypts the backups. If empty, backups aren't encrypted.
                             items:
                               maxLength: 128
                               pattern: ^age1[0-9a-z]+$
@@ -438,23 +446,23 @@ spec:
                         - message: 'encryption: give recipients to encrypt, or identitySecret to decrypt'
                           rule: self.recipients.size() > 0 || has(self.identitySecret)
                       select:
-                        description: Backup to restore, and the point up to which it is restored. Defaults to the newest backup.
+                        description: Selects the backup, and the target for point-in-time recovery (PITR). Defaults to the newest backup.
                         nullable: true
                         properties:
                           id:
-                            description: Id of the backup in the store, such as `20261128T050000Z-4f3a9c1e`.
+                            description: ID of the backup in the store, such as `20261128T050000Z-4f3a9c1e`.
                             maxLength: 64
                             minLength: 1
                             nullable: true
                             type: string
                           revision:
-                            description: Last revision to restore. A revision between two backups can be restored only if a recorder was running.
+                            description: Last revision to restore. A revision between two backups requires continuous backup to have been running.
                             format: int64
                             minimum: 1.0
                             nullable: true
                             type: integer
                           time:
-                            description: Time up to which changes are restored, by the clock of the recorder.
+                            description: Target time for point-in-time recovery (PITR), by the clock of the continuous backup's recorder pod.
                             format: date-time
                             nullable: true
                             pattern: ([Zz]|[+-]([01][0-9]|2[0-3]):[0-5][0-9])$
@@ -467,16 +475,16 @@ spec:
                           rule: '!has(self.time) || self.time < timestamp(''9999-01-01T00:00:00Z'')'
                       snapshot:
                         description: |-
-                          File below the prefix of `store` that `etcdctl snapshot save` of any etcd has written, to restore in place of a backup. An
-                          EtcdRestore can't use it.
+                          Restores a file written by `etcdctl snapshot save` instead of a backup. The path is relative to the prefix of
+                          `store`. Not supported in an EtcdRestore.
                         maxLength: 512
                         minLength: 1
                         nullable: true
                         type: string
                       store:
                         description: |-
-                          Store of the backup, for use without an EtcdBackup. `$(CLUSTER)` in `prefix` stands for this cluster: write the name of the
-                          backed-up cluster in its place.
+                          Backup store, for restoring without an EtcdBackup. `$(CLUSTER)` in `prefix` expands to this cluster's name, so
+                          spell out the name of the backed-up cluster instead.
                         nullable: true
                         properties:
                           azure:
@@ -494,13 +502,17 @@ spec:
                                 minLength: 1
                                 type: string
                               credentialsSecret:
-                                description: Secret with `accountKey`, or with `clientId`, `clientSecret` and `tenantId`. Defaults to the identity of the pod.
+                                description: |-
+                                  Secret with `accountKey`, or with `clientId`, `clientSecret` and `tenantId`. Defaults to the pod's workload
+                                  identity.
                                 maxLength: 253
                                 minLength: 1
                                 nullable: true
                                 type: string
                               endpoint:
-                                description: URL of the account's blobs, if the account isn't in Azure's public cloud, such as `https://ACCOUNT.blob.core.usgovcloudapi.net`.
+                                description: |-
+                                  URL of the account's blobs, if the account isn't in Azure's public cloud, such as
+                                  `https://ACCOUNT.blob.core.usgovcloudapi.net`.
                                 maxLength: 255
                                 nullable: true
                                 pattern: ^https://
@@ -519,7 +531,7 @@ spec:
                                 minLength: 1
                                 type: string
                               credentialsSecret:
-                                description: Secret with `credentials.json`, the key of a service account. Defaults to the identity of the pod.
+                                description: Secret with `credentials.json`, the key of a service account. Defaults to the pod's workload identity.
                                 maxLength: 253
                                 minLength: 1
                                 nullable: true
@@ -529,12 +541,14 @@ spec:
                             type: object
                           prefix:
                             default: $(NAMESPACE)/$(CLUSTER)
-                            description: Prefix of all names in the bucket, container or volume. `$(NAMESPACE)` and `$(CLUSTER)` stand for the cluster's namespace and name.
+                            description: |-
+                              Key prefix in the bucket or container, or directory in the PVC. `$(NAMESPACE)` and `$(CLUSTER)` expand to the
+                              cluster's namespace and name.
                             maxLength: 512
                             pattern: ^/?([A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*(/[A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*)*/?)?$
                             type: string
                           s3:
-                            description: Amazon S3, or another service with the same protocol.
+                            description: Amazon S3 or an S3-compatible service.
                             nullable: true
                             properties:
                               bucket:
@@ -543,19 +557,21 @@ spec:
                                 minLength: 1
                                 type: string
                               caSecret:
-                                description: Secret with `ca.crt`, the certificate authority of the service.
+                                description: Secret with `ca.crt`, the CA that verifies the endpoint.
                                 maxLength: 253
                                 minLength: 1
                                 nullable: true
                                 type: string
                               credentialsSecret:
-                                description: Secret with `accessKeyId`, `secretAccessKey` and optionally `sessionToken`. Defaults to the identity of the pod.
+                                description: |-
+                                  Secret with `accessKeyId`, `secretAccessKey` and optionally `sessionToken`. Defaults to the pod's workload
+                                  identity.
                                 maxLength: 253
                                 minLength: 1
                                 nullable: true
                                 type: string
                               endpoint:
-                                description: URL of the service, if it isn't Amazon's. With `http://`, the connection isn't encrypted.
+                                description: Endpoint URL of an S3-compatible service. With `http://`, the connection isn't encrypted.
                                 maxLength: 255
                                 nullable: true
                                 pattern: ^https?://
@@ -567,18 +583,18 @@ spec:
                                 nullable: true
                                 type: string
                               serverSideEncryption:
-                                description: Encryption by the service.
+                                description: Server-side encryption (SSE).
                                 nullable: true
                                 properties:
                                   algorithm:
-                                    description: Encryption algorithm. `AES256` uses the service's own key, the others a key of the key management service.
+                                    description: '`AES256` uses S3-managed keys (SSE-S3). The others use the KMS key `keyId`.'
                                     enum:
                                     - AES256
                                     - aws:kms
                                     - aws:kms:dsse
                                     type: string
                                   keyId:
-                                    description: Id of the key in the key management service.
+                                    description: ID of the KMS key.
                                     maxLength: 2048
                                     minLength: 1
                                     nullable: true
@@ -587,17 +603,19 @@ spec:
                                 - algorithm
                                 type: object
                                 x-kubernetes-validations:
-                                - message: serverSideEncryption.keyId is required for the algorithms of the key service, and not allowed for AES256
+                                - message: serverSideEncryption.keyId is required for the KMS algorithms, and not allowed for AES256
                                   rule: has(self.keyId) == (self.algorithm != 'AES256')
                               virtualHostedStyle:
                                 default: false
-                                description: Whether the bucket's name is part of the host name in URLs. It is added to `endpoint`, unless `endpoint` contains it.
+                                description: |-
+                                  Uses virtual-hosted-style instead of path-style URLs. The bucket name is prepended to the host of `endpoint`,
+                                  unless `endpoint` contains it.
                                 type: boolean
                             required:
                             - bucket
                             type: object
                           volume:
-                            description: A volume. Several pods mount it, one after another.
+                            description: A PVC, which several pods mount in turn.
                             nullable: true
                             properties:
                               claimName:
@@ -617,15 +635,17 @@ spec:
                       worker:
                         default:
                           resources: {}
-                        description: Container that fetches the data.
+                        description: Settings of the container that downloads the data.
                         properties:
                           annotations:
                             additionalProperties:
                               type: string
-                            description: More annotations.
+                            description: Additional annotations.
                             type: object
                           extraEnv:
-                            description: More environment variables, such as `HTTPS_PROXY` and `NO_PROXY`. Variables that the tools of Amazon, Google and Azure read work too.
+                            description: |-
+                              Additional environment variables, such as `HTTPS_PROXY` and `NO_PROXY`. The usual AWS, Google Cloud and Azure
+                              variables also work.
                             items:
                               properties:
                                 name:
@@ -686,7 +706,9 @@ spec:
                             maxItems: 64
                             type: array
                           imagePullSecrets:
-                            description: Secrets with the credentials for pulling the operator's image. Defaults to `registry.pullSecrets` of the operator's chart.
+                            description: |-
+                              Secrets with the credentials for pulling the operator's image. Defaults to `registry.pullSecrets` of the
+                              operator's chart.
                             items:
                               description: LocalObjectReference contains enough information to let you locate the referenced object inside the same namespace.
                               properties:
@@ -701,7 +723,7 @@ spec:
                           labels:
                             additionalProperties:
                               type: string
-                            description: More labels. The operator's own labels take precedence.
+                            description: Additional labels. The operator's own labels take precedence.
                             type: object
                           nodeSelector:
                             additionalProperties:
@@ -715,7 +737,7 @@ spec:
                             type: string
                           resources:
                             default: {}
-                            description: Resources of the container. 64 MiB of memory are enough.
+                            description: CPU and memory requests and limits of the container. 64 MiB of memory is enough.
                             properties:
                               claims:
                                 items:
@@ -756,19 +778,21 @@ spec:
                                 type: object
                             type: object
                           serviceAccountName:
-                            description: Service account of the pod. It can give the pod an identity at the object store.
+                            description: ServiceAccount of the pod, for example for workload identity at the object store.
                             maxLength: 253
                             minLength: 1
                             nullable: true
                             type: string
                           spoolClass:
-                            description: Storage class of a temporary volume for each snapshot. If not given, the snapshot is stored on the node's disk.
+                            description: StorageClass of an ephemeral PVC for the snapshot. If unset, an emptyDir is used.
                             maxLength: 253
                             minLength: 1
                             nullable: true
                             type: string
                           spoolSize:
-                            description: Size limit of the temporary space for one snapshot, on the node's disk or on a volume of class `spoolClass`.
+                            description: |-
+                              Size limit of the scratch volume that holds one snapshot: an emptyDir, or an ephemeral PVC if `spoolClass` is
+                              set.
                             maxLength: 32
                             minLength: 1
                             nullable: true
@@ -802,18 +826,18 @@ spec:
                     - message: 'select.id needs store: an EtcdBackup has its own id'
                       rule: '!has(self.backupName) || !has(self.select) || !has(self.select.id)'
                   spanning:
-                    description: Lets the first members find each other, for a cluster with members in several Kubernetes clusters.
+                    description: Bootstraps one etcd cluster across several Kubernetes clusters.
                     nullable: true
                     properties:
                       clientUrl:
                         description: |-
-                          URL at which clients, and operators in other Kubernetes clusters, reach a member of this resource. `$(MEMBER)` stands for the
-                          member's name.
+                          Template of the advertised client URL, used by clients and by operators in the other Kubernetes clusters.
+                          `$(MEMBER)` expands to the member's name.
                         maxLength: 255
                         pattern: ^https?://.*\$\(MEMBER\).*:[0-9]{1,5}$
                         type: string
                       discovery:
-                        description: Discovery service through which the first members find each other.
+                        description: Discovery service through which the initial members find each other.
                         nullable: true
                         properties:
                           endpoints:
@@ -841,7 +865,7 @@ spec:
                         - message: 'bootstrap.spanning.discovery: give url, or token and endpoints'
                           rule: has(self.url) != (has(self.token) && has(self.endpoints) && self.endpoints.size() > 0)
                       dns:
-                        description: DNS service records through which the first members find each other.
+                        description: DNS SRV records through which the initial members find each other.
                         nullable: true
                         properties:
                           domain:
@@ -856,7 +880,7 @@ spec:
                             nullable: true
                             type: string
                           token:
-                            description: Token of the cluster, the same in all its EtcdClusters. No other cluster may have it.
+                            description: Value of `--initial-cluster-token`. It must be the same in all EtcdClusters of this cluster, and unique to it.
                             maxLength: 128
                             minLength: 1
                             type: string
@@ -866,8 +890,8 @@ spec:
                         type: object
                       members:
                         description: |-
-                          Names of this resource's first members, as many as the first value of `replicas`. Each name is used once. Members that join later
-                          get generated names.
+                          Unique names of this EtcdCluster's initial members, one per initial replica. Members that join later get
+                          generated names.
                         items:
                           maxLength: 52
                           pattern: ^[a-z]([-a-z0-9]{0,50}[a-z0-9])?$
@@ -876,13 +900,13 @@ spec:
                         type: array
                       peerUrl:
                         description: |-
-                          URL at which all other members reach a member of this resource. `$(MEMBER)` stands for the member's name. The certificate of
-                          `tls.peer` must be valid for the URL's host, see `extraNames`.
+                          Template of the advertised peer URL. `$(MEMBER)` expands to the member's name. The peer certificate must be
+                          valid for its host; see `tls.peer.extraNames`.
                         maxLength: 255
                         pattern: ^https?://.*\$\(MEMBER\).*:[0-9]{1,5}$
                         type: string
                       static:
-                        description: List of the first members in all Kubernetes clusters.
+                        description: List of the initial members in all Kubernetes clusters.
                         nullable: true
                         properties:
                           initialCluster:
@@ -891,7 +915,9 @@ spec:
                             minLength: 1
                             type: string
                           token:
-                            description: 'Token of the cluster, the same in all its EtcdClusters. No other cluster may have it: it keeps out members of other clusters.'
+                            description: |-
+                              Value of `--initial-cluster-token`. It must be the same in all EtcdClusters of this cluster, and unique to it,
+                              to keep out members of other clusters.
                             maxLength: 128
                             minLength: 1
                             type: string
@@ -912,12 +938,12 @@ spec:
                       rule: '!has(self.members) || self.members.all(m, self.members.exists_one(n, n == m))'
                   volumes:
                     description: |-
-                      Volumes that a deleted EtcdCluster of the same name has left. Its members come back with their data, and no write is lost if a quorum
-                      of them has volumes. `tls.peer` must be as it was.
+                      Adopts the retained PVCs of a deleted EtcdCluster of the same name. No write is lost if a quorum of its members
+                      still has PVCs. `tls.peer` must match the deleted cluster's.
                     nullable: true
                     properties:
                       claims:
-                        description: Names of the PersistentVolumeClaims. Not needed if all of them are of one cluster.
+                        description: Names of the PVCs to adopt. Optional if all retained PVCs belong to the same cluster.
                         items:
                           maxLength: 253
                           pattern: ^data-
@@ -932,27 +958,27 @@ spec:
               cutOver:
                 default: false
                 description: |-
-                  Ends a migration: with `bootstrap.migrate`, set this to true when all clients have stopped writing to the other etcd. This cluster
-                  takes over once it has all the data.
+                  Completes a migration started by `bootstrap.migrate`. Set it to true after all clients have stopped writing to
+                  the source etcd; this cluster takes over once it has caught up. It can't be unset.
                 type: boolean
               disruption:
                 default:
                   budget: Auto
                   unhealthyPodEvictionPolicy: IfHealthyBudget
-                description: Protection of the members against evictions, such as during the drain of a node.
+                description: PodDisruptionBudget (PDB) that limits evictions, such as during a node drain.
                 properties:
                   budget:
                     default: Auto
                     description: |-
-                      `Auto` creates a PodDisruptionBudget that keeps a quorum, counted from the current or the wanted number of members, whichever is
-                      larger.
+                      `Auto` creates a PodDisruptionBudget (PDB) that preserves quorum, based on the current or desired member count,
+                      whichever is larger.
                     enum:
                     - Auto
                     - Disabled
                     type: string
                   unhealthyPodEvictionPolicy:
                     default: IfHealthyBudget
-                    description: Policy for the eviction of members that aren't ready.
+                    description: When members that aren't ready may be evicted.
                     enum:
                     - IfHealthyBudget
                     - AlwaysAllow
@@ -963,7 +989,7 @@ spec:
                 description: Settings of the etcd server in each member.
                 properties:
                   autoCompaction:
-                    description: Automatic compaction of old revisions.
+                    description: Automatic compaction of old revisions. Off by default.
                     nullable: true
                     properties:
                       mode:
@@ -974,7 +1000,9 @@ spec:
                         - Revision
                         type: string
                       retention:
-                        description: 'Amount of history to keep: for `Periodic` a time such as `5m` or `1h`, or a number of hours; for `Revision` a number of revisions.'
+                        description: |-
+                          Amount of history to keep: for `Periodic` a duration such as `5m` or `1h`, or a number of hours; for `Revision`
+                          a number of revisions.
                         maxLength: 16
                         pattern: ^([0-9]+|([0-9]+(ms|s|m|h))+)$
                         type: string
@@ -985,14 +1013,14 @@ spec:
                     - message: 'etcd.autoCompaction.retention: with mode Revision it is a number of revisions'
                       rule: self.mode != 'Revision' || self.retention.matches('^[0-9]+$')
                   electionTimeoutMs:
-                    description: Milliseconds without a heartbeat after which a member starts an election. Defaults to 1000.
+                    description: Raft election timeout in milliseconds. Defaults to 1000.
                     format: int32
                     maximum: 50000.0
                     minimum: 5.0
                     nullable: true
                     type: integer
                   extraArgs:
-                    description: More flags, each as `--flag=value`. Flags that the operator sets itself are refused.
+                    description: Additional flags, each as `--flag=value`. Flags that the operator manages are rejected.
                     items:
                       maxLength: 512
                       pattern: ^--[a-z0-9-]+(=.*)?$
@@ -1000,10 +1028,10 @@ spec:
                     maxItems: 32
                     type: array
                     x-kubernetes-validations:
-                    - message: 'etcd.extraArgs: the operator sets names, directories, URLs, certificates, and how members find each other (use the typed fields), and refuses flags that keep a member from serving or its data from the disk'
+                    - message: 'etcd.extraArgs: the operator sets names, directories, URLs, certificates, and how members find each other (use the typed fields), and rejects flags that keep a member from serving or from persisting its data'
                       rule: '!self.exists(a, a.matches(''^--(name|data-dir|wal-dir|listen-.*|advertise-.*|initial-.*|discovery.*|force-new-cluster|cert-file|key-file|trusted-ca-file|client-.*|auto-tls|peer-.*|config-file|quota-backend-bytes|auto-compaction-.*|heartbeat-interval|election-timeout|snapshot-count|max-request-bytes|log-level|version|help|unsafe-no-fsync|proxy|gateway|v2-.*)(=|$)''))'
                   extraEnv:
-                    description: More environment variables. Names that begin with `ETCD_` are refused, because etcd reads them as flags.
+                    description: Additional environment variables. Names that begin with `ETCD_` are rejected, because etcd reads them as flags.
                     items:
                       properties:
                         name:
@@ -1067,14 +1095,14 @@ spec:
                     - message: 'etcd.extraEnv: a variable that begins with ETCD_ is a flag; use the typed fields or etcd.extraArgs'
                       rule: self.all(e, !e.name.startsWith('ETCD_'))
                   heartbeatIntervalMs:
-                    description: Milliseconds between two heartbeats of the leader. Defaults to 100.
+                    description: Raft heartbeat interval in milliseconds. Defaults to 100.
                     format: int32
                     maximum: 10000.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   logLevel:
-                    description: Lowest level of the messages that are logged. Defaults to `info`.
+                    description: Log level. Defaults to `info`.
                     enum:
                     - debug
                     - info
@@ -1092,16 +1120,16 @@ spec:
                     type: integer
                   quotaBackendBytes:
                     description: |-
-                      Size limit of the database in bytes; above it, writes are refused. Defaults to half of `storage.size`, but at most to etcd's default
-                      of 2 GiB. If `storage.size` is below 4 GiB, a larger size therefore restarts the members. With `storage.maxSize`, the default grows
-                      when the data needs it.
+                      Backend quota in bytes. A larger database raises the NOSPACE alarm, which rejects writes. Defaults to half of
+                      `storage.size`, capped at etcd's default of 2 GiB, so increasing a `storage.size` below 4 GiB restarts the
+                      members. With `storage.maxSize`, the default grows with the data.
                     format: int64
                     maximum: 107374182400.0
                     minimum: 16777216.0
                     nullable: true
                     type: integer
                   snapshotCount:
-                    description: Number of log entries between two snapshots. Defaults to etcd's 10,000.
+                    description: Number of Raft log entries between snapshots. Defaults to etcd's 10,000.
                     format: int64
                     maximum: 100000000.0
                     minimum: 1.0
@@ -1124,7 +1152,7 @@ spec:
                     pattern: ^sha256:[0-9a-f]{64}$
                     type: string
                   pullPolicy:
-                    description: Policy for pulling the image.
+                    description: Image pull policy.
                     enum:
                     - Always
                     - IfNotPresent
@@ -1134,15 +1162,15 @@ spec:
                     type: string
                   repository:
                     description: |-
-                      Repository without tag or digest. Defaults to that of the operator's default image. etcd's own images of release 3.5 or newer work
-                      too.
+                      Repository without tag or digest. Defaults to that of the operator's default image. etcd's own images of version
+                      3.5 or newer work too.
                     maxLength: 255
                     minLength: 1
                     nullable: true
                     pattern: ^([A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?(:[0-9]{1,5})?/)?[a-z0-9]+([._-]+[a-z0-9]+)*(/[a-z0-9]+([._-]+[a-z0-9]+)*)*$
                     type: string
                   tag:
-                    description: Tag of the image. Defaults to `v` and the value of `version`.
+                    description: Image tag. Defaults to `version` with the prefix `v`.
                     maxLength: 128
                     minLength: 1
                     nullable: true
@@ -1169,17 +1197,17 @@ spec:
                 default:
                   auto: Defragment
                   updates: Automatic
-                description: Work that the operator does by itself, and the times for it.
+                description: Automatic maintenance and maintenance windows.
                 properties:
                   approvedUpdate:
-                    description: Id of the update that you approve. `status.update.id` has the id of the one that waits.
+                    description: Approves the update with this ID. The pending update's ID is in `status.update.id`.
                     maxLength: 64
                     minLength: 1
                     nullable: true
                     type: string
                   auto:
                     default: Defragment
-                    description: Work that the operator does by itself when a database has much free space, or has reached its quota.
+                    description: What the operator does when a database is fragmented or reaches its quota.
                     enum:
                     - Disabled
                     - Defragment
@@ -1194,29 +1222,29 @@ spec:
                   updates:
                     default: Automatic
                     description: |-
-                      Whether updates wait for your approval. An update restarts the members because the operator has another default image, or makes
-                      their pods differently.
+                      Whether updates need approval. An update is a rolling restart caused by the operator itself: its default image
+                      or the pod spec it generates has changed.
                     enum:
                     - Automatic
                     - Approved
                     type: string
                   windows:
                     description: |-
-                      Times at which updates and regular defragmentations may begin. Without windows, they can begin at any time. The operator
-                      finishes work that has begun.
+                      Maintenance windows in which updates and routine defragmentation may start. If empty, they start at any time.
+                      Work in progress continues after a window closes.
                     items:
-                      description: A regular time for maintenance.
+                      description: A recurring maintenance window.
                       properties:
                         minutes:
-                          description: Minutes until the window closes.
+                          description: Length of the window in minutes.
                           format: int32
                           maximum: 10080.0
                           minimum: 10.0
                           type: integer
                         schedule:
                           description: |-
-                            Times at which the window opens: five cron fields for minute, hour, day of the month, month and day of the week. `0 3 * * 6` is every
-                            Saturday at three.
+                            When the window opens, as a five-field cron expression: minute, hour, day of month, month, day of week. `0 3 * *
+                            6` is every Saturday at 03:00.
                           maxLength: 128
                           minLength: 1
                           type: string
@@ -1229,20 +1257,22 @@ spec:
                 type: object
               monitoring:
                 default: {}
-                description: Collection of the members' metrics.
+                description: Prometheus scraping of the members.
                 properties:
                   podMonitor:
                     description: PodMonitor for the Prometheus operator. It is created only if that operator is installed.
                     nullable: true
                     properties:
                       interval:
-                        description: Time between two scrapes, such as `30s`. Defaults to the setting of Prometheus.
+                        description: Scrape interval, such as `30s`. Defaults to Prometheus's global interval.
                         maxLength: 16
                         nullable: true
                         pattern: ^([0-9]+(ms|s|m|h))+$
                         type: string
                       job:
-                        description: Name of the job. Defaults to `NAMESPACE/CLUSTER`. etcd's own alerting rules and dashboard find only jobs whose names contain `etcd`.
+                        description: |-
+                          Value of the `job` label. Defaults to `NAMESPACE/CLUSTER`. etcd's own alerting rules and dashboard find only
+                          jobs whose names contain `etcd`.
                         maxLength: 255
                         minLength: 1
                         nullable: true
@@ -1250,19 +1280,19 @@ spec:
                       labels:
                         additionalProperties:
                           type: string
-                        description: Labels by which a Prometheus selects the PodMonitor.
+                        description: Labels of the PodMonitor, to match Prometheus's `podMonitorSelector`.
                         type: object
                     type: object
                 type: object
               paused:
                 default: false
-                description: Stops the operator from changing or repairing the cluster. The cluster can still be deleted.
+                description: 'Pauses reconciliation: the operator neither changes nor repairs the cluster. Deletion still works.'
                 type: boolean
               podTemplate:
                 default:
                   antiAffinity: Preferred
                   terminationGracePeriodSeconds: 30
-                description: Pods of the members.
+                description: Customizes the members' pods.
                 properties:
                   affinity:
                     description: Affinity of the pods. It replaces the rules of `antiAffinity`.
@@ -1661,20 +1691,20 @@ spec:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: More annotations. A new value of `quorate.io/restarted-at` restarts the members one by one.
+                    description: Additional annotations. A new value of `quorate.io/restarted-at` triggers a rolling restart.
                     type: object
                   antiAffinity:
                     default: Preferred
                     description: |-
-                      Whether two members may run on the same node: `Preferred` avoids it if possible, `Required` forbids it, `Disabled` leaves it to the
-                      scheduler.
+                      Whether two members may run on the same node: `Preferred` avoids it if possible, `Required` forbids it,
+                      `Disabled` leaves it to the scheduler.
                     enum:
                     - Preferred
                     - Required
                     - Disabled
                     type: string
                   containers:
-                    description: Containers that run beside the member.
+                    description: Sidecar containers.
                     items:
                       properties:
                         args:
@@ -2355,10 +2385,10 @@ spec:
                     maxItems: 8
                     type: array
                     x-kubernetes-validations:
-                    - message: 'podTemplate.containers: the name etcd is the member''s'
+                    - message: 'podTemplate.containers: the name etcd is reserved'
                       rule: self.all(c, c.name != 'etcd')
                   initContainers:
-                    description: Containers that run to completion before the member starts, for example to prepare its volume. The member's volume is named `data`.
+                    description: Init containers, for example to prepare the data volume, which is named `data`.
                     items:
                       properties:
                         args:
@@ -3039,12 +3069,14 @@ spec:
                     maxItems: 8
                     type: array
                     x-kubernetes-validations:
-                    - message: 'podTemplate.initContainers: the name etcd is the member''s'
+                    - message: 'podTemplate.initContainers: the name etcd is reserved'
                       rule: self.all(c, c.name != 'etcd')
                   labels:
                     additionalProperties:
                       type: string
-                    description: More labels. The operator's own labels take precedence. A change of `labels` or `annotations` restarts the members.
+                    description: |-
+                      Additional labels. The operator's own labels take precedence. A change of `labels` or `annotations` triggers a
+                      rolling restart.
                     type: object
                   nodeSelector:
                     additionalProperties:
@@ -3057,7 +3089,9 @@ spec:
                     nullable: true
                     type: string
                   securityContext:
-                    description: Security context of the pods. It replaces the operator's default, which meets the Pod Security level `restricted`.
+                    description: |-
+                      Security context of the pods. It replaces the operator's default, which meets the Pod Security level
+                      `restricted`.
                     nullable: true
                     properties:
                       appArmorProfile:
@@ -3137,7 +3171,7 @@ spec:
                     type: object
                   terminationGracePeriodSeconds:
                     default: 30
-                    description: Seconds that a member has to transfer leadership and stop.
+                    description: Grace period in seconds for a member to transfer leadership and shut down.
                     format: int64
                     maximum: 3600.0
                     minimum: 1.0
@@ -3161,7 +3195,7 @@ spec:
                     maxItems: 32
                     type: array
                   topologySpreadConstraints:
-                    description: Rules for spreading the members over zones and nodes.
+                    description: Topology spread constraints, to distribute members across zones and nodes.
                     items:
                       properties:
                         labelSelector:
@@ -4079,20 +4113,26 @@ spec:
                     maxItems: 16
                     type: array
                     x-kubernetes-validations:
-                    - message: 'podTemplate.volumes: the names data, server-tls and peer-tls are the member''s'
+                    - message: 'podTemplate.volumes: the names data, server-tls and peer-tls are reserved'
                       rule: self.all(v, !(v.name in ['data', 'server-tls', 'peer-tls']))
                 type: object
               recovery:
-                description: Consent to start a new cluster from one surviving member after a permanent loss of the quorum. Each consent works once.
+                description: |-
+                  Disaster recovery after permanent quorum loss: approves starting a new cluster from one surviving member. Each
+                  approval applies once.
                 nullable: true
                 properties:
                   consent:
-                    description: 'Text that `status.message` asks for: the cluster''s id and a number. The number makes each consent valid for one recovery.'
+                    description: |-
+                      The confirmation string shown in `status.message`: the cluster ID and a counter, which makes it valid for one
+                      recovery only.
                     maxLength: 64
                     minLength: 1
                     type: string
                   survivor:
-                    description: Name of the member to start from. Needed only if no member answers, because the operator can't compare their logs then.
+                    description: |-
+                      Name of the member to recover from. Required only if no member responds, because the operator then can't compare
+                      their Raft logs.
                     maxLength: 63
                     minLength: 1
                     nullable: true
@@ -4105,13 +4145,13 @@ spec:
                   auto: All
                   learnerTimeoutSeconds: 600
                   memberUnreachableAfterSeconds: 300
-                description: Rules for the replacement of failed members.
+                description: Automatic replacement of failed members.
                 properties:
                   auto:
                     default: All
                     description: |-
-                      Members that the operator replaces. `DataLoss`: members whose volume is lost or damaged. `All`: also members that were unreachable
-                      for too long.
+                      Which failed members are replaced. `DataLoss`: members whose data is lost or corrupt. `All`: also members
+                      unreachable for `memberUnreachableAfterSeconds`. `Disabled`: none.
                     enum:
                     - Disabled
                     - DataLoss
@@ -4119,7 +4159,7 @@ spec:
                     type: string
                   learnerTimeoutSeconds:
                     default: 600
-                    description: Seconds that a new member has to catch up before another one replaces it. It gets one more second for every 10 MiB of the database.
+                    description: Seconds that a learner has to catch up before it is replaced, plus one second per 10 MiB of database.
                     format: int64
                     maximum: 86400.0
                     minimum: 30.0
@@ -4135,15 +4175,15 @@ spec:
               replicas:
                 default: 3
                 description: |-
-                  Number of voting members. 0 stops all members and keeps their volumes. An even number tolerates no more failures than the odd number
-                  below it.
+                  Number of voting members. 0 hibernates the cluster: all pods stop and the PVCs are kept. Use an odd number; an
+                  even one adds no fault tolerance.
                 format: int32
                 maximum: 9.0
                 minimum: 0.0
                 type: integer
               resources:
                 default: {}
-                description: Resources of each member's container. Set the memory limit equal to the memory request.
+                description: CPU and memory requests and limits of each member's container. Set the memory limit equal to the request.
                 properties:
                   claims:
                     items:
@@ -4187,7 +4227,7 @@ spec:
                 default:
                   client:
                     type: ClusterIP
-                description: Services through which the cluster is reached.
+                description: Services that expose the cluster.
                 properties:
                   client:
                     default:
@@ -4200,7 +4240,9 @@ spec:
                         description: Annotations, for example for a load balancer or for external-dns.
                         type: object
                       ipFamilyPolicy:
-                        description: IP versions of the Service, if this Kubernetes has IPv4 and IPv6. Defaults to the first version of this Kubernetes alone.
+                        description: |-
+                          IP family policy of the Service in a dual-stack Kubernetes cluster. Defaults to `SingleStack`, with the primary
+                          IP family.
                         enum:
                         - SingleStack
                         - PreferDualStack
@@ -4211,7 +4253,7 @@ spec:
                       labels:
                         additionalProperties:
                           type: string
-                        description: More labels. The operator's own labels take precedence.
+                        description: Additional labels. The operator's own labels take precedence.
                         type: object
                       loadBalancerClass:
                         description: Class of the load balancer, which selects its implementation.
@@ -4220,7 +4262,7 @@ spec:
                         nullable: true
                         type: string
                       loadBalancerSourceRanges:
-                        description: Networks that may reach the load balancer, such as `10.0.0.0/8`.
+                        description: CIDR ranges that may reach the load balancer, such as `10.0.0.0/8`.
                         items:
                           maxLength: 49
                           minLength: 1
@@ -4240,9 +4282,7 @@ spec:
                     - message: loadBalancerClass and loadBalancerSourceRanges need type LoadBalancer
                       rule: self.type == 'LoadBalancer' || (!has(self.loadBalancerClass) && !has(self.loadBalancerSourceRanges))
                   perMember:
-                    description: |-
-                      One more Service for each member, for clients and members outside of this Kubernetes cluster. If not given, members have no Services
-                      of their own.
+                    description: Creates one Service per member, for clients and peers outside this Kubernetes cluster. Off if unset.
                     nullable: true
                     properties:
                       annotations:
@@ -4251,7 +4291,9 @@ spec:
                         description: Annotations, for example for a load balancer or for external-dns.
                         type: object
                       ipFamilyPolicy:
-                        description: IP versions of the Service, if this Kubernetes has IPv4 and IPv6. Defaults to the first version of this Kubernetes alone.
+                        description: |-
+                          IP family policy of the Service in a dual-stack Kubernetes cluster. Defaults to `SingleStack`, with the primary
+                          IP family.
                         enum:
                         - SingleStack
                         - PreferDualStack
@@ -4262,7 +4304,7 @@ spec:
                       labels:
                         additionalProperties:
                           type: string
-                        description: More labels. The operator's own labels take precedence.
+                        description: Additional labels. The operator's own labels take precedence.
                         type: object
                       loadBalancerClass:
                         description: Class of the load balancer, which selects its implementation.
@@ -4271,7 +4313,7 @@ spec:
                         nullable: true
                         type: string
                       loadBalancerSourceRanges:
-                        description: Networks that may reach the load balancer, such as `10.0.0.0/8`.
+                        description: CIDR ranges that may reach the load balancer, such as `10.0.0.0/8`.
                         items:
                           maxLength: 49
                           minLength: 1
@@ -4303,8 +4345,8 @@ spec:
                 properties:
                   maxSize:
                     description: |-
-                      Size up to which the volumes grow by themselves, when a disk is full or the database needs a larger quota. The quota grows up to half
-                      of it, unless `etcd.quotaBackendBytes` is given. If not given, neither grows.
+                      Enables automatic PVC expansion up to this size, when a volume fills up or the database needs a larger quota.
+                      The quota grows to at most half of it, unless `etcd.quotaBackendBytes` is set.
                     maxLength: 32
                     minLength: 1
                     nullable: true
@@ -4313,8 +4355,8 @@ spec:
                   medium:
                     default: Disk
                     description: |-
-                      Medium that stores the data. With `Memory`, a member loses its data when its pod ends, and the cluster loses everything when all
-                      pods end.
+                      `Disk` stores data in PVCs. With `Memory`, a member loses its data when its pod is deleted, and losing all pods
+                      loses everything. Immutable.
                     enum:
                     - Disk
                     - Memory
@@ -4324,25 +4366,25 @@ spec:
                       onDelete: Retain
                       onReplace: Retain
                       onScaleDown: Delete
-                    description: 'Policies for volumes that aren''t needed any more: keep or delete them.'
+                    description: Whether PVCs that are no longer needed are retained or deleted.
                     properties:
                       onDelete:
                         default: Retain
-                        description: Whether the members' volumes are kept or deleted when the cluster is deleted.
+                        description: What happens to the members' PVCs when the EtcdCluster is deleted.
                         enum:
                         - Retain
                         - Delete
                         type: string
                       onReplace:
                         default: Retain
-                        description: Whether a member's volume is kept or deleted when the member is replaced after a failure.
+                        description: What happens to the PVC of a failed member when it is replaced.
                         enum:
                         - Retain
                         - Delete
                         type: string
                       onScaleDown:
                         default: Delete
-                        description: Whether a member's volume is kept or deleted when the member is removed because `replicas` was lowered.
+                        description: What happens to the PVC of a member removed by lowering `replicas`.
                         enum:
                         - Retain
                         - Delete
@@ -4350,13 +4392,15 @@ spec:
                     type: object
                   size:
                     default: 8Gi
-                    description: Size of each volume, from 64Mi to 64Ti. It must hold the database, the log and a snapshot. It can grow while the members run.
+                    description: |-
+                      Size of each member's volume, from 64Mi to 64Ti. It must hold the database, the WAL and a snapshot. Increasing
+                      it expands the PVCs while the cluster runs.
                     maxLength: 32
                     minLength: 1
                     pattern: ^[0-9]+(\.[0-9]+)?([KMGTP]i?|k)?$
                     type: string
                   storageClassName:
-                    description: Storage class of the volumes. If not given, Kubernetes uses its default class; an empty name means no class.
+                    description: StorageClass of the PVCs. If unset, the default class applies; an empty string means no class. Immutable.
                     maxLength: 253
                     nullable: true
                     type: string
@@ -4374,28 +4418,32 @@ spec:
                   clientGraceSeconds: 300
                   peer:
                     mode: Auto
-                description: TLS between clients and members, and among members.
+                description: TLS and mTLS for client and peer connections.
                 properties:
                   client:
                     default:
                       allowPlaintext: false
                       mode: Auto
-                    description: TLS between clients and members. Both sides show a certificate.
+                    description: mTLS between clients and members.
                     properties:
                       allowPlaintext:
                         default: false
                         description: |-
-                          Whether members also serve plain text on the same port, so that clients can switch to TLS one by one. Not allowed with mode
-                          `Disabled`, which is always plain text.
+                          Also serves plaintext on the client port, so that clients can move to TLS one at a time. Not allowed with mode
+                          `Disabled`.
                         type: boolean
                       clientSecret:
-                        description: Secret with `tls.crt` and `tls.key`, which the operator uses as a client, and `ca.crt`, the authority of the members' certificates.
+                        description: |-
+                          For mode `Secret`: Secret with the operator's client certificate (`tls.crt`, `tls.key`) and the CA that verifies
+                          the server certificate (`ca.crt`).
                         maxLength: 253
                         minLength: 1
                         nullable: true
                         type: string
                       extraNames:
-                        description: More host names and addresses for the members' certificate. Write names with non-ASCII letters as `xn--…`.
+                        description: |-
+                          Additional DNS names and IP addresses (SANs) for the server certificate. Write non-ASCII names in Punycode
+                          (`xn--…`).
                         items:
                           maxLength: 253
                           minLength: 1
@@ -4404,7 +4452,7 @@ spec:
                         maxItems: 32
                         type: array
                       issuerRef:
-                        description: Issuer of cert-manager, for mode `CertManager`.
+                        description: 'For mode `CertManager`: the cert-manager issuer.'
                         nullable: true
                         properties:
                           group:
@@ -4438,8 +4486,8 @@ spec:
                         type: string
                       serverSecret:
                         description: |-
-                          Secret with `tls.crt` and `tls.key`, which members show to clients, and `ca.crt`, the authority of the client certificates that they
-                          accept.
+                          For mode `Secret`: Secret with the server certificate (`tls.crt`, `tls.key`) and the CA that verifies client
+                          certificates (`ca.crt`).
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -4457,8 +4505,8 @@ spec:
                   clientGraceSeconds:
                     default: 300
                     description: |-
-                      Seconds that clients have to read their Secret again when the certificate authority changes. The operator waits this long before
-                      members show certificates of the new authority, and again before members refuse the old one.
+                      Seconds that clients get to reload their Secret during a CA rotation. The operator waits this long before
+                      members present certificates from the new CA, and again before it removes the old CA.
                     format: int64
                     maximum: 604800.0
                     minimum: 0.0
@@ -4466,10 +4514,12 @@ spec:
                   peer:
                     default:
                       mode: Auto
-                    description: TLS among members. Both sides show a certificate.
+                    description: mTLS between members.
                     properties:
                       extraNames:
-                        description: More host names and addresses for the certificate. Write names with non-ASCII letters as `xn--…`.
+                        description: |-
+                          Additional DNS names and IP addresses (SANs) for the peer certificate. Write non-ASCII names in Punycode
+                          (`xn--…`).
                         items:
                           maxLength: 253
                           minLength: 1
@@ -4478,7 +4528,7 @@ spec:
                         maxItems: 32
                         type: array
                       issuerRef:
-                        description: Issuer of cert-manager, for mode `CertManager`.
+                        description: 'For mode `CertManager`: the cert-manager issuer.'
                         nullable: true
                         properties:
                           group:
@@ -4511,7 +4561,7 @@ spec:
                         - Disabled
                         type: string
                       secret:
-                        description: Secret with `tls.crt` and `tls.key`, which members show to each other, and `ca.crt`, the authority of these certificates.
+                        description: 'For mode `Secret`: Secret with the peer certificate (`tls.crt`, `tls.key`) and its CA (`ca.crt`).'
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -4525,8 +4575,8 @@ spec:
                 type: object
               version:
                 description: |-
-                  Release of etcd whose API the members serve, such as `3.7.3`. Defaults to the release of the operator's default image. It may rise
-                  by one minor release at a time, and can't fall below the cluster's current minor release.
+                  etcd version whose API the members serve, such as `3.7.3`. Defaults to that of the operator's default image.
+                  Upgrade one minor version at a time. Downgrades below the cluster's current minor version are rejected.
                 maxLength: 16
                 nullable: true
                 pattern: ^v?3\.[0-9]{1,3}\.[0-9]{1,3}$
@@ -4539,13 +4589,13 @@ spec:
               rule: has(self.storage.storageClassName) == has(oldSelf.storage.storageClassName) && (!has(self.storage.storageClassName) || self.storage.storageClassName == oldSelf.storage.storageClassName)
             - message: bootstrap can't be changed
               rule: has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)
-            - message: 'cutOver can''t be taken back: clients may have written'
+            - message: 'cutOver can''t be unset: clients may have written'
               rule: '!oldSelf.cutOver || self.cutOver'
             - message: 'cutOver needs bootstrap.migrate: there is nothing to take over from'
               rule: '!self.cutOver || (has(self.bootstrap) && has(self.bootstrap.migrate))'
-            - message: 'etcd.autoCompaction has to wait until cutOver is set: what was compacted here can''t be compared with the other etcd'
+            - message: 'etcd.autoCompaction has to wait until cutOver is set: what was compacted here can''t be compared with the source etcd'
               rule: self.cutOver || !has(self.bootstrap) || !has(self.bootstrap.migrate) || !has(self.etcd.autoCompaction)
-            - message: replicas can't be 0 while another etcd is followed
+            - message: replicas can't be 0 during a migration
               rule: '!has(self.bootstrap) || !has(self.bootstrap.migrate) || self.replicas > 0 || self.cutOver'
             - message: 'auth.enabled needs tls.client with a mode other than Disabled and without allowPlaintext: the operator authenticates by its certificate, and passwords must not be sent in plain text'
               rule: '!self.auth.enabled || (self.tls.client.mode != ''Disabled'' && !self.tls.client.allowPlaintext)'
@@ -4555,12 +4605,12 @@ spec:
               rule: self.replicas > 0 || self.storage.medium == 'Disk'
             - message: image.tag names another release than version; give one of them
               rule: '!has(self.version) || !has(self.image.tag) || !self.image.tag.matches(''^v?[0-9]+[.][0-9]+[.][0-9]+'') || self.image.tag.matches(''^v?'' + self.version.replace(''v'', '''').replace(''.'', ''[.]'') + ''([^0-9]|$)'')'
-            - message: etcd.quotaBackendBytes must be less than storage.size, which holds the log too
+            - message: etcd.quotaBackendBytes must be less than storage.size, which also holds the WAL
               rule: '!has(self.etcd.quotaBackendBytes) || double(self.etcd.quotaBackendBytes) < quantity(self.storage.size).asApproximateFloat()'
           status:
             default:
               observedGeneration: -1
-            description: State of the cluster when the operator last checked it. Programs should read the conditions; the phase is a summary for people.
+            description: Observed state of the cluster. Automation should read `conditions`; `phase` is a summary for humans.
             nullable: true
             properties:
               auth:
@@ -4569,8 +4619,8 @@ spec:
                 properties:
                   clusterId:
                     description: |-
-                      Id of the cluster in which the passwords were set, in hexadecimal. Restored data contains other passwords, so the operator sets them
-                      again when the id changes.
+                      ID of the cluster in which the passwords were set, in hexadecimal. Restored data contains other passwords, so
+                      the operator sets them again when the ID changes.
                     nullable: true
                     type: string
                   enabled:
@@ -4578,7 +4628,7 @@ spec:
                     description: Whether the operator has enabled authentication.
                     type: boolean
                   roles:
-                    description: Roles that the operator deletes when they aren't declared any more.
+                    description: Managed roles, which the operator deletes when they are removed from the spec.
                     items:
                       type: string
                     type: array
@@ -4588,7 +4638,7 @@ spec:
                     nullable: true
                     type: string
                   users:
-                    description: Users that the operator deletes when they aren't declared any more, and `root`.
+                    description: '`root` and the managed users, which the operator deletes when they are removed from the spec.'
                     items:
                       description: A user that the operator has created.
                       properties:
@@ -4596,7 +4646,7 @@ spec:
                           description: Name of the user.
                           type: string
                         password:
-                          description: 'Source of the password: uid, resource version and key of the Secret. `none` means that the user has no password.'
+                          description: 'Source of the password: UID, resource version and key of the Secret. `none` means that the user has no password.'
                           nullable: true
                           type: string
                       required:
@@ -4608,15 +4658,15 @@ spec:
                     x-kubernetes-list-type: map
                 type: object
               certificates:
-                description: Certificates of members and clients, with the authorities that they trust.
+                description: Expiry and trusted CAs of each TLS Secret.
                 items:
                   description: A Secret with certificates.
                   properties:
                     authorities:
                       default: []
                       description: |-
-                        Authorities that the users of this Secret trust: the first eight bytes of each SHA-256. There are several only while one authority
-                        replaces another.
+                        Fingerprints of the CAs in this Secret's `ca.crt`: the first eight bytes of each SHA-256. During a CA rotation,
+                        both the old and the new CA are listed.
                       items:
                         type: string
                       type: array
@@ -4635,15 +4685,15 @@ spec:
                 - secret
                 x-kubernetes-list-type: map
               clientEndpoint:
-                description: URL of the cluster for clients inside of Kubernetes.
+                description: Client URL inside the Kubernetes cluster.
                 nullable: true
                 type: string
               clientSecret:
-                description: Secret with a client certificate, its key, and the authorities to trust.
+                description: Secret with a client certificate, its key and the CA bundle.
                 nullable: true
                 type: string
               clusterId:
-                description: Id of the cluster, in hexadecimal. It is set when the cluster has formed, and changes only after an EtcdRestore.
+                description: Cluster ID in hexadecimal. It is set at bootstrap, and only an EtcdRestore changes it.
                 nullable: true
                 type: string
               conditions:
@@ -4687,7 +4737,7 @@ spec:
                 nullable: true
                 type: string
               image:
-                description: Image of new members. This is the image of the resource, or the previous one if the upgrade isn't allowed.
+                description: 'Image for new members: the one in the spec, or the previous one if the version change was rejected.'
                 nullable: true
                 type: string
               leader:
@@ -4695,21 +4745,21 @@ spec:
                 nullable: true
                 type: string
               maintenance:
-                description: Changes that the operator has made by itself because the database or a disk was full.
+                description: Automatic changes made because the database or a volume was full.
                 nullable: true
                 properties:
                   compactedRevision:
-                    description: Revision up to which the operator has removed all old revisions.
+                    description: Revision of the operator's last compaction.
                     format: int64
                     nullable: true
                     type: integer
                   quotaBackendBytes:
-                    description: Quota of the database in bytes, if it has grown by itself.
+                    description: Backend quota in bytes, if the operator has raised it.
                     format: int64
                     nullable: true
                     type: integer
                   volumesGrown:
-                    description: Time at which the operator last asked for larger volumes.
+                    description: Time of the last automatic PVC expansion request.
                     format: date-time
                     nullable: true
                     type: string
@@ -4729,13 +4779,13 @@ spec:
                       nullable: true
                       type: string
                     id:
-                      description: Id of the member, in hexadecimal. Empty until the cluster lists the member.
+                      description: Member ID in hexadecimal. Unset until the member is in the member list.
                       nullable: true
                       type: string
                     lag:
                       description: |-
-                        Number of log entries that the leader has applied and this member hasn't, rounded down to a power of ten. 0 if there are fewer than
-                        1000.
+                        Lag of the member's applied index relative to the leader's, in Raft entries, rounded down to a power of ten. 0
+                        if below 1000.
                       format: int64
                       nullable: true
                       type: integer
@@ -4752,10 +4802,10 @@ spec:
                       type: string
                     ready:
                       default: false
-                      description: Whether the member answers and follows a leader.
+                      description: Whether the member responds and has a leader.
                       type: boolean
                     role:
-                      description: Role of the member. Empty until the cluster lists the member.
+                      description: Raft role. Unset until the member is in the member list.
                       enum:
                       - Leader
                       - Follower
@@ -4764,7 +4814,7 @@ spec:
                       nullable: true
                       type: string
                     version:
-                      description: Release of etcd whose API the member serves.
+                      description: etcd version whose API the member serves.
                       nullable: true
                       type: string
                   required:
@@ -4775,7 +4825,7 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               message:
-                description: One sentence that says what is happening, or what is wrong and how to fix it.
+                description: Human-readable progress, or what is wrong and how to fix it.
                 nullable: true
                 type: string
               migration:
@@ -4783,7 +4833,7 @@ spec:
                 nullable: true
                 properties:
                   hashKv:
-                    description: etcd's hash of all keys at that revision, which was the same in both clusters.
+                    description: HashKV at `revision`, which matched in both clusters.
                     format: int64
                     nullable: true
                     type: integer
@@ -4805,7 +4855,7 @@ spec:
                     - Diverged
                     type: string
                   revision:
-                    description: Revision at which this cluster took over.
+                    description: Revision at the cutover.
                     format: int64
                     nullable: true
                     type: integer
@@ -4813,7 +4863,7 @@ spec:
                 - phase
                 type: object
               observedGeneration:
-                description: Generation of the resource that this status describes.
+                description: The `metadata.generation` that this status reflects.
                 format: int64
                 nullable: true
                 type: integer
@@ -4832,16 +4882,16 @@ spec:
                 nullable: true
                 type: string
               ready:
-                description: Serving and wanted numbers of voting members, such as `2/3`.
+                description: Ready and desired voting members, such as `2/3`.
                 nullable: true
                 type: string
               readyReplicas:
                 default: 0
-                description: Number of voting members that serve.
+                description: Number of ready voting members.
                 format: int32
                 type: integer
               recovery:
-                description: The last recovery from a lost quorum.
+                description: The last disaster recovery after quorum loss.
                 nullable: true
                 properties:
                   isDone:
@@ -4870,12 +4920,12 @@ spec:
                 format: int32
                 type: integer
               replicasBeforeHibernation:
-                description: Value of `spec.replicas` before it became 0. Empty if it isn't 0.
+                description: Value of `spec.replicas` before hibernation. Set only while `spec.replicas` is 0.
                 format: int32
                 nullable: true
                 type: integer
               restored:
-                description: Data of a backup or of another etcd with which the cluster started.
+                description: Origin of the cluster's data, if it was restored or migrated.
                 nullable: true
                 properties:
                   bumpedTo:
@@ -4884,11 +4934,13 @@ spec:
                     nullable: true
                     type: integer
                   clusterId:
-                    description: Id of the cluster that the data is from, in hexadecimal. Empty for a snapshot file, which doesn't contain the id.
+                    description: |-
+                      ID of the cluster that the data is from, in hexadecimal. Empty for a snapshot file, which doesn't contain the
+                      ID.
                     nullable: true
                     type: string
                   id:
-                    description: Id of the backup in its store. Empty if the data isn't from a backup.
+                    description: ID of the backup in its store. Empty if the data isn't from a backup.
                     nullable: true
                     type: string
                   revision:
@@ -4907,21 +4959,21 @@ spec:
                 nullable: true
                 type: string
               step:
-                description: The change that the operator is making.
+                description: The reconcile step in progress.
                 nullable: true
                 properties:
                   kind:
-                    description: Kind of the change.
+                    description: Name of the step.
                     type: string
                   member:
-                    description: Name of the member that changes.
+                    description: Name of the affected member.
                     nullable: true
                     type: string
                   reason:
-                    description: Reason of the change.
+                    description: Why the step is needed.
                     type: string
                   since:
-                    description: Time at which the change started.
+                    description: Start time of the step.
                     format: date-time
                     type: string
                 required:
@@ -4930,17 +4982,17 @@ spec:
                 - since
                 type: object
               update:
-                description: The last update of the members to new defaults of the operator, or the one that waits.
+                description: The pending or last rolling update to the operator's defaults.
                 nullable: true
                 properties:
                   defaultImage:
-                    description: Default image of the members. It changes when an update begins.
+                    description: Default image of the members. It changes when an update starts.
                     type: string
                   id:
-                    description: Id of the update. It is the same for all clusters, and stands for the operator's release and default image.
+                    description: ID of the update, derived from the operator's release and default image. It is the same for all clusters.
                     type: string
                   message:
-                    description: Reason why the update waits or has failed.
+                    description: Why the update is pending or failed.
                     nullable: true
                     type: string
                   phase:
@@ -4953,11 +5005,13 @@ spec:
                     nullable: true
                     type: string
                   pods:
-                    description: Hash of the pods that the operator would make. Members keep their pods while only the operator's own changes are in it.
+                    description: |-
+                      Hash of the desired pods. Pods aren't restarted for differences caused only by the operator's new defaults until
+                      the update starts.
                     nullable: true
                     type: string
                   started:
-                    description: Time at which the update began. Empty when it has ended.
+                    description: Start time of the update in progress. Unset after it ends.
                     format: date-time
                     nullable: true
                     type: string
@@ -4966,11 +5020,11 @@ spec:
                 - id
                 type: object
               version:
-                description: Oldest etcd release among the members.
+                description: Lowest etcd version among the members.
                 nullable: true
                 type: string
               volumeSize:
-                description: Size that each member's volume has at least. `spec.storage.size` can't be set below it.
+                description: Size of the smallest member volume. `spec.storage.size` can't be set below it.
                 maxLength: 32
                 nullable: true
                 type: string
@@ -4987,7 +5041,7 @@ spec:
         x-kubernetes-validations:
         - message: a cluster's name may have 40 characters at most, because members' names begin with it
           rule: size(self.metadata.name) <= 40
-        - message: 'a cluster''s name is a part of hosts'' names: use lower-case letters, digits and hyphens, and begin with a letter'
+        - message: 'a cluster''s name is used in host names: use lower-case letters, digits and hyphens, and begin with a letter'
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - fieldPath: .spec.storage.size
           message: storage.size may grow but not shrink below status.volumeSize, the size that all volumes have

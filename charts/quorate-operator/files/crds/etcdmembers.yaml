@@ -28,13 +28,13 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: The operator's record of one member of an EtcdCluster. Not for users to write.
+        description: The operator's record of one member of an EtcdCluster. Managed by the operator; do not edit.
         properties:
           spec:
-            description: One member of a cluster. The operator creates and deletes these resources; users shouldn't write them.
+            description: One member of a cluster. The operator creates and deletes these resources; users shouldn't edit them.
             properties:
               begins:
-                description: 'Start mode of the member: whether it may form or join a cluster on an empty volume.'
+                description: 'Start mode: whether the member may bootstrap or join a cluster with an empty data directory.'
                 enum:
                 - Forming
                 - Joining
@@ -45,19 +45,19 @@ spec:
                 description: Name of the cluster.
                 type: string
               id:
-                description: Id of the member, in hexadecimal. Set once the cluster lists the member.
+                description: Member ID in hexadecimal. Set once the member is in the member list.
                 nullable: true
                 type: string
               incarnation:
-                description: Uid of the EtcdRestore that created the member's cluster. Empty before the first restore.
+                description: UID of the EtcdRestore that created the member's cluster. Empty before the first restore.
                 nullable: true
                 type: string
               initialCluster:
-                description: Value of `--initial-cluster`. The member's pod is created only after this is set, which happens once the cluster lists the member.
+                description: Value of `--initial-cluster`. Set once the member is in the member list; its pod is created only then.
                 nullable: true
                 type: string
               leaves:
-                description: Reason why a member leaves. It decides whether the member's volume is kept.
+                description: Why a member is removed. It determines whether the PVC is retained.
                 enum:
                 - ScaleDown
                 - Replaced
@@ -65,10 +65,12 @@ spec:
                 nullable: true
                 type: string
               peerUrl:
-                description: URL at which the other members reach this member.
+                description: Advertised peer URL.
                 type: string
               token:
-                description: Initial cluster token. Member ids depend on it, so that a volume from an earlier cluster of the same name can't join.
+                description: |-
+                  Initial cluster token. Member IDs depend on it, so that a volume from an earlier cluster of the same name can't
+                  join.
                 type: string
             required:
             - begins

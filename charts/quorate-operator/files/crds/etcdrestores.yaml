@@ -30,33 +30,35 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: Replaces the data of an EtcdCluster by that of a backup.
+        description: Restores an EtcdCluster in place from a backup.
         properties:
           spec:
             description: |-
-              Replaces all members of a cluster by new ones with the data of a backup. Later writes are lost, except for the copies in the old
-              members' volumes.
+              Restores a cluster in place: new members with the backup's data replace all current members. Writes after the backup
+              survive only in the old members' PVCs.
             properties:
               clusterName:
-                description: Name of an EtcdCluster in this namespace.
+                description: Name of the EtcdCluster to restore, in this namespace.
                 maxLength: 40
                 minLength: 1
                 type: string
               confirm:
-                description: The cluster's `status.clusterId`. It confirms that the data of this cluster may be replaced; without it nothing happens.
+                description: |-
+                  Set this to the cluster's `status.clusterId` to confirm that its data may be replaced. The restore waits until
+                  then.
                 maxLength: 16
                 minLength: 1
                 nullable: true
                 type: string
               oldVolumes:
                 default: Retain
-                description: Whether the old members' volumes are kept or deleted once all new members serve.
+                description: Whether the old members' PVCs are retained or deleted once all new members are ready.
                 enum:
                 - Retain
                 - Delete
                 type: string
               origin:
-                description: Source of the data.
+                description: The backup to restore.
                 properties:
                   backupName:
                     description: Name of an EtcdBackup in this namespace.
@@ -67,8 +69,8 @@ spec:
                   bumpRevision:
                     default: 1000000000
                     description: |-
-                      Number added to the backup's revision, so that it exceeds every revision that clients have seen. All lower revisions count as
-                      compacted, which makes watchers and caches start again. 0 keeps the backup's revision.
+                      Number added to the backup's revision, so that it exceeds every revision that clients have seen. All lower
+                      revisions are marked compacted, which forces watchers and caches to resync. 0 keeps the backup's revision.
                     format: int64
                     maximum: 1000000000000.0
                     minimum: 0.0
@@ -79,16 +81,14 @@ spec:
                     properties:
                       identitySecret:
                         description: |-
-                          Secret with `identity`, a private key (`AGE-SECRET-KEY-…`). It is needed to restore encrypted backups. With it, new backups are
-                          verified by decrypting them; without it, by their checksums.
+                          Secret with `identity`, a private key (`AGE-SECRET-KEY-…`). It is needed to restore encrypted backups. With it,
+                          new backups are verified by decrypting them; without it, by their checksums.
                         maxLength: 253
                         minLength: 1
                         nullable: true
                         type: string
                       recipients:
-                        description: |-
-                          Public keys (`age1…`). The private key of any one of them can decrypt the backups. Without public keys, the backups aren't
-                          encrypted.
+                        description: age public keys (`age1…`). Any matching private key decrypts the backups. If empty, backups aren't encrypted.
                         items:
                           maxLength: 128
                           pattern: ^age1[0-9a-z]+$
@@ -100,23 +100,23 @@ spec:
                     - message: 'encryption: give recipients to encrypt, or identitySecret to decrypt'
                       rule: self.recipients.size() > 0 || has(self.identitySecret)
                   select:
-                    description: Backup to restore, and the point up to which it is restored. Defaults to the newest backup.
+                    description: Selects the backup, and the target for point-in-time recovery (PITR). Defaults to the newest backup.
                     nullable: true
                     properties:
                       id:
-                        description: Id of the backup in the store, such as `20261128T050000Z-4f3a9c1e`.
+                        description: ID of the backup in the store, such as `20261128T050000Z-4f3a9c1e`.
                         maxLength: 64
                         minLength: 1
                         nullable: true
                         type: string
                       revision:
-                        description: Last revision to restore. A revision between two backups can be restored only if a recorder was running.
+                        description: Last revision to restore. A revision between two backups requires continuous backup to have been running.
                         format: int64
                         minimum: 1.0
                         nullable: true
                         type: integer
                       time:
-                        description: Time up to which changes are restored, by the clock of the recorder.
+                        description: Target time for point-in-time recovery (PITR), by the clock of the continuous backup's recorder pod.
                         format: date-time
                         nullable: true
                         pattern: ([Zz]|[+-]([01][0-9]|2[0-3]):[0-5][0-9])$
@@ -129,16 +129,16 @@ spec:
                       rule: '!has(self.time) || self.time < timestamp(''9999-01-01T00:00:00Z'')'
                   snapshot:
                     description: |-
-                      File below the prefix of `store` that `etcdctl snapshot save` of any etcd has written, to restore in place of a backup. An
-                      EtcdRestore can't use it.
+                      Restores a file written by `etcdctl snapshot save` instead of a backup. The path is relative to the prefix of
+                      `store`. Not supported in an EtcdRestore.
                     maxLength: 512
                     minLength: 1
                     nullable: true
                     type: string
                   store:
                     description: |-
-                      Store of the backup, for use without an EtcdBackup. `$(CLUSTER)` in `prefix` stands for this cluster: write the name of the
-                      backed-up cluster in its place.
+                      Backup store, for restoring without an EtcdBackup. `$(CLUSTER)` in `prefix` expands to this cluster's name, so
+                      spell out the name of the backed-up cluster instead.
                     nullable: true
                     properties:
                       azure:
@@ -156,13 +156,17 @@ spec:
                             minLength: 1
                             type: string
                           credentialsSecret:
-                            description: Secret with `accountKey`, or with `clientId`, `clientSecret` and `tenantId`. Defaults to the identity of the pod.
+                            description: |-
+                              Secret with `accountKey`, or with `clientId`, `clientSecret` and `tenantId`. Defaults to the pod's workload
+                              identity.
                             maxLength: 253
                             minLength: 1
                             nullable: true
                             type: string
                           endpoint:
-                            description: URL of the account's blobs, if the account isn't in Azure's public cloud, such as `https://ACCOUNT.blob.core.usgovcloudapi.net`.
+                            description: |-
+                              URL of the account's blobs, if the account isn't in Azure's public cloud, such as
+                              `https://ACCOUNT.blob.core.usgovcloudapi.net`.
                             maxLength: 255
                             nullable: true
                             pattern: ^https://
@@ -181,7 +185,7 @@ spec:
                             minLength: 1
                             type: string
                           credentialsSecret:
-                            description: Secret with `credentials.json`, the key of a service account. Defaults to the identity of the pod.
+                            description: Secret with `credentials.json`, the key of a service account. Defaults to the pod's workload identity.
                             maxLength: 253
                             minLength: 1
                             nullable: true
@@ -191,12 +195,14 @@ spec:
                         type: object
                       prefix:
                         default: $(NAMESPACE)/$(CLUSTER)
-                        description: Prefix of all names in the bucket, container or volume. `$(NAMESPACE)` and `$(CLUSTER)` stand for the cluster's namespace and name.
+                        description: |-
+                          Key prefix in the bucket or container, or directory in the PVC. `$(NAMESPACE)` and `$(CLUSTER)` expand to the
+                          cluster's namespace and name.
                         maxLength: 512
                         pattern: ^/?([A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*(/[A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*)*/?)?$
                         type: string
                       s3:
-                        description: Amazon S3, or another service with the same protocol.
+                        description: Amazon S3 or an S3-compatible service.
                         nullable: true
                         properties:
                           bucket:
@@ -205,19 +211,21 @@ spec:
                             minLength: 1
                             type: string
                           caSecret:
-                            description: Secret with `ca.crt`, the certificate authority of the service.
+                            description: Secret with `ca.crt`, the CA that verifies the endpoint.
                             maxLength: 253
                             minLength: 1
                             nullable: true
                             type: string
                           credentialsSecret:
-                            description: Secret with `accessKeyId`, `secretAccessKey` and optionally `sessionToken`. Defaults to the identity of the pod.
+                            description: |-
+                              Secret with `accessKeyId`, `secretAccessKey` and optionally `sessionToken`. Defaults to the pod's workload
+                              identity.
                             maxLength: 253
                             minLength: 1
                             nullable: true
                             type: string
                           endpoint:
-                            description: URL of the service, if it isn't Amazon's. With `http://`, the connection isn't encrypted.
+                            description: Endpoint URL of an S3-compatible service. With `http://`, the connection isn't encrypted.
                             maxLength: 255
                             nullable: true
                             pattern: ^https?://
@@ -229,18 +237,18 @@ spec:
                             nullable: true
                             type: string
                           serverSideEncryption:
-                            description: Encryption by the service.
+                            description: Server-side encryption (SSE).
                             nullable: true
                             properties:
                               algorithm:
-                                description: Encryption algorithm. `AES256` uses the service's own key, the others a key of the key management service.
+                                description: '`AES256` uses S3-managed keys (SSE-S3). The others use the KMS key `keyId`.'
                                 enum:
                                 - AES256
                                 - aws:kms
                                 - aws:kms:dsse
                                 type: string
                               keyId:
-                                description: Id of the key in the key management service.
+                                description: ID of the KMS key.
                                 maxLength: 2048
                                 minLength: 1
                                 nullable: true
@@ -249,17 +257,19 @@ spec:
                             - algorithm
                             type: object
                             x-kubernetes-validations:
-                            - message: serverSideEncryption.keyId is required for the algorithms of the key service, and not allowed for AES256
+                            - message: serverSideEncryption.keyId is required for the KMS algorithms, and not allowed for AES256
                               rule: has(self.keyId) == (self.algorithm != 'AES256')
                           virtualHostedStyle:
                             default: false
-                            description: Whether the bucket's name is part of the host name in URLs. It is added to `endpoint`, unless `endpoint` contains it.
+                            description: |-
+                              Uses virtual-hosted-style instead of path-style URLs. The bucket name is prepended to the host of `endpoint`,
+                              unless `endpoint` contains it.
                             type: boolean
                         required:
                         - bucket
                         type: object
                       volume:
-                        description: A volume. Several pods mount it, one after another.
+                        description: A PVC, which several pods mount in turn.
                         nullable: true
                         properties:
                           claimName:
@@ -279,15 +289,17 @@ spec:
                   worker:
                     default:
                       resources: {}
-                    description: Container that fetches the data.
+                    description: Settings of the container that downloads the data.
                     properties:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: More annotations.
+                        description: Additional annotations.
                         type: object
                       extraEnv:
-                        description: More environment variables, such as `HTTPS_PROXY` and `NO_PROXY`. Variables that the tools of Amazon, Google and Azure read work too.
+                        description: |-
+                          Additional environment variables, such as `HTTPS_PROXY` and `NO_PROXY`. The usual AWS, Google Cloud and Azure
+                          variables also work.
                         items:
                           properties:
                             name:
@@ -348,7 +360,9 @@ spec:
                         maxItems: 64
                         type: array
                       imagePullSecrets:
-                        description: Secrets with the credentials for pulling the operator's image. Defaults to `registry.pullSecrets` of the operator's chart.
+                        description: |-
+                          Secrets with the credentials for pulling the operator's image. Defaults to `registry.pullSecrets` of the
+                          operator's chart.
                         items:
                           description: LocalObjectReference contains enough information to let you locate the referenced object inside the same namespace.
                           properties:
@@ -363,7 +377,7 @@ spec:
                       labels:
                         additionalProperties:
                           type: string
-                        description: More labels. The operator's own labels take precedence.
+                        description: Additional labels. The operator's own labels take precedence.
                         type: object
                       nodeSelector:
                         additionalProperties:
@@ -377,7 +391,7 @@ spec:
                         type: string
                       resources:
                         default: {}
-                        description: Resources of the container. 64 MiB of memory are enough.
+                        description: CPU and memory requests and limits of the container. 64 MiB of memory is enough.
                         properties:
                           claims:
                             items:
@@ -418,19 +432,21 @@ spec:
                             type: object
                         type: object
                       serviceAccountName:
-                        description: Service account of the pod. It can give the pod an identity at the object store.
+                        description: ServiceAccount of the pod, for example for workload identity at the object store.
                         maxLength: 253
                         minLength: 1
                         nullable: true
                         type: string
                       spoolClass:
-                        description: Storage class of a temporary volume for each snapshot. If not given, the snapshot is stored on the node's disk.
+                        description: StorageClass of an ephemeral PVC for the snapshot. If unset, an emptyDir is used.
                         maxLength: 253
                         minLength: 1
                         nullable: true
                         type: string
                       spoolSize:
-                        description: Size limit of the temporary space for one snapshot, on the node's disk or on a volume of class `spoolClass`.
+                        description: |-
+                          Size limit of the scratch volume that holds one snapshot: an emptyDir, or an ephemeral PVC if `spoolClass` is
+                          set.
                         maxLength: 32
                         minLength: 1
                         nullable: true
@@ -470,7 +486,7 @@ spec:
             x-kubernetes-validations:
             - message: 'origin.snapshot: a snapshot file can''t be checked beforehand; create another cluster from it, and take a backup of that'
               rule: '!has(self.origin.snapshot)'
-            - message: 'an EtcdRestore''s cluster and origin can''t be changed: delete it and make another'
+            - message: 'an EtcdRestore''s cluster and origin can''t be changed: delete it and create a new one'
               rule: self.clusterName == oldSelf.clusterName && self.origin == oldSelf.origin
           status:
             default:
@@ -515,16 +531,16 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               finished:
-                description: Time at which all new members served.
+                description: Time at which all new members were ready.
                 format: date-time
                 nullable: true
                 type: string
               message:
-                description: One sentence that says what is happening, or what prevents the restore and how to fix that.
+                description: Human-readable progress, or what blocks the restore and how to fix it.
                 nullable: true
                 type: string
               observedGeneration:
-                description: Generation of the resource that this status describes.
+                description: The `metadata.generation` that this status reflects.
                 format: int64
                 nullable: true
                 type: integer
@@ -548,11 +564,13 @@ spec:
                     nullable: true
                     type: integer
                   clusterId:
-                    description: Id of the cluster that the data is from, in hexadecimal. Empty for a snapshot file, which doesn't contain the id.
+                    description: |-
+                      ID of the cluster that the data is from, in hexadecimal. Empty for a snapshot file, which doesn't contain the
+                      ID.
                     nullable: true
                     type: string
                   id:
-                    description: Id of the backup in its store. Empty if the data isn't from a backup.
+                    description: ID of the backup in its store. Empty if the data isn't from a backup.
                     nullable: true
                     type: string
                   revision:
@@ -567,13 +585,11 @@ spec:
                 - revision
                 type: object
               source:
-                description: |-
-                  The EtcdBackup, as JSON, at the time when the operator began to fetch its data. The restore still works if the EtcdBackup is deleted
-                  later.
+                description: JSON copy of the EtcdBackup, saved when the download started, so that the restore survives its deletion.
                 nullable: true
                 type: string
               started:
-                description: Time at which the old members began to stop.
+                description: Time at which the shutdown of the old members started.
                 format: date-time
                 nullable: true
                 type: string

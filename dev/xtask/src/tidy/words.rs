@@ -4,12 +4,11 @@
 use super::File;
 
 /// Each retired word or phrase, and its replacement.
-const RETIRED: [(&str, &str); 11] = [
+const RETIRED: [(&str, &str); 10] = [
     ("answer", "response, or respond"),
     ("answered", "responded"),
     ("folder", "directory"),
     ("give way", "the name of the action"),
-    ("hand over", "transfer"),
     ("patience", "timeout"),
     ("processor", "CPU, or architecture"),
     ("rights", "permissions, or RBAC"),
