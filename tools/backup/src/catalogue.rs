@@ -227,9 +227,9 @@ impl PruneOutcome {
 #[derive(Clone, Copy, Debug)]
 pub enum Scope<'a> {
     All,
-    /// All branches of a cluster.
+    /// All backups of a cluster ID, including those of clones (`--branch`).
     Cluster(&'a str),
-    /// One branch of a cluster, or its backups without a branch.
+    /// The backups of one clone (`--branch`) of a cluster, or with `None` those of the original.
     Branch(&'a str, Option<&'a str>),
 }
 
@@ -492,7 +492,7 @@ mod tests {
             store.put(&Path::from(name), "x".into()).await.unwrap();
         }
         let before = names(&store, "").await.len();
-        // The unreadable backup may need any of the changes, so all are kept.
+        // An unreadable backup may need any change log chunk, so all are kept.
         write(&store, "broken", "{".to_owned()).await;
         assert_eq!(
             prune(&store, Scope::Cluster("c1"), Retention::default(), now()).await.unwrap().remaining.unreadable,

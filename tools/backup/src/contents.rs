@@ -34,7 +34,7 @@ impl From<quorate_format::contents::Error> for Error {
 pub fn hash(reader: &Reader, revision: i64, compact_revision: i64) -> Result<(u32, u64), Error> {
     let mut hasher = Hasher::new(compact_revision, revision);
     let Some(keys) = reader.bucket(b"key")? else { return Ok((hasher.finish(), 0)) };
-    // `LiveRows` matters only for rows up to the last compaction, so it stays empty without one.
+    // `LiveRows` is consulted only for rows up to the compact revision, so skip the scan if there was no compaction.
     let kept = if compact_revision > 0 { LiveRows::find(&keys, revision, KEYS_MAX)? } else { LiveRows::default() };
     let mut rows = keys.rows();
     let mut count: u32 = 0;

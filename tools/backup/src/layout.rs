@@ -40,7 +40,7 @@ pub fn is_generated(id: &str) -> bool {
     })
 }
 
-/// Parses the name of a branch, which becomes part of a directory's name.
+/// Parses `--branch`, which becomes part of the change log's prefix.
 pub fn parse_branch(text: &str) -> Result<String, String> {
     let is_plain = |letter: u8| letter.is_ascii_alphanumeric() || matches!(letter, b'-' | b'_');
     let is_name = (1..=BRANCH_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_plain);

@@ -10,8 +10,8 @@ use sha2::{Digest, Sha256};
 /// Newest version of the manifest's format. Readers reject a higher number.
 pub const FORMAT: u32 = 2;
 
-/// Returns the format version for a new manifest. Only a branch uses version 2, so that releases without branch support
-/// can't read its backups and therefore never prune them.
+/// Returns the format version for a new manifest. Only backups taken with `--branch` use version 2, so that releases
+/// without that flag can't read them and therefore never prune them.
 pub fn format(branch: Option<&str>) -> u32 {
     if branch.is_some() { 2 } else { 1 }
 }
@@ -85,7 +85,7 @@ pub enum Encryption {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Part {
-    /// Name relative to the backup's directory.
+    /// Name relative to the backup's prefix.
     pub name: String,
     pub bytes: u64,
     /// SHA-256 of the object, in hexadecimal.

@@ -48,7 +48,7 @@ pub fn prompt_password(prompt: &str) -> io::Result<String> {
         let _echo_guard = if stdin.is_terminal() { Some(EchoGuard::disable_echo()?) } else { None };
         stdin.lock().read_line(&mut line)?;
     }
-    // The terminal hasn't shown the line break that the user typed.
+    // With echo disabled, the terminal didn't show the newline that the user typed.
     writeln!(out)?;
     Ok(trim_password(&line))
 }

@@ -17,12 +17,11 @@ pub struct KeyRange {
 
 const ZERO: Bytes = Bytes::from_static(b"\0");
 
-/// Returns the bytes of an argument.
 pub fn to_bytes(arg: &OsStr) -> Bytes {
     Bytes::copy_from_slice(arg.as_bytes())
 }
 
-/// Returns the first key after this one.
+/// Returns the smallest key greater than `key`.
 pub fn next_key(key: &[u8]) -> Bytes {
     [key, b"\0"].concat().into()
 }

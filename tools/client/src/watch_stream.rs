@@ -173,8 +173,8 @@ impl WatchStream {
             self.pending.extend(updates);
             return;
         }
-        // The server rejects a watch with ID -1. Responses arrive in request order, so this one is for the lowest
-        // unconfirmed ID.
+        // A rejected create request gets watch ID -1. Responses arrive in request order, so the rejection is for the
+        // oldest unconfirmed watch.
         let id = match response.watch_id {
             -1 => self.watchers.iter().find(|(_, watcher)| !watcher.created).map(|(id, _)| *id),
             id => Some(id),
@@ -293,7 +293,7 @@ mod tests {
         endpoint
     }
 
-    /// Otherwise a lock waiter would miss the release of the lock and block all waiters behind it.
+    /// Without failover, a lock waiter would miss the release of the lock and block all later waiters.
     #[tokio::test]
     async fn watch_fails_over_from_member_without_leader() {
         let endpoints =

@@ -12,8 +12,8 @@ use crate::command_line::CommandLine;
 
 const PREFIX: &str = "ETCDCTL_";
 
-/// Variables with the prefix that aren't flags and cause no warning. The first selected an API version in old releases
-/// of etcd, and is still set on many systems. The others belong to `watch`.
+/// `ETCDCTL_*` variables that match no flag but cause no warning. `ETCDCTL_API` is obsolete but still widely set;
+/// `watch` reads the other two.
 const NON_FLAG_VARIABLES: [&str; 3] = ["ETCDCTL_API", "ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"];
 
 /// Warnings and conflicts from environment variables. They are reported once the command has validated its arguments.

@@ -29,7 +29,7 @@ pub fn is_needed(cluster: &EtcdCluster) -> bool {
     cluster.spec.auth.enabled || status.is_some_and(|auth| auth.enabled)
 }
 
-/// Tunnels to members, and the files that a client needs.
+/// Port-forwards to the members, and the certificate files for connecting as `root`.
 pub struct RootConnection {
     tunnels: Vec<Tunnel>,
     /// Paths of the client certificate, its key and the CA. `None` without client TLS.

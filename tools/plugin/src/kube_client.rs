@@ -170,7 +170,7 @@ mod tests {
             for _ in 0..2 {
                 let (mut connection, _) = server.accept().await.unwrap();
                 let mut request = String::new();
-                // Only the body has braces.
+                // Read until the JSON body arrives. The headers contain no braces.
                 while !request.contains('}') {
                     let mut part = vec![0; 4096];
                     let length = connection.read(&mut part).await.unwrap();

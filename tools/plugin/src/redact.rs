@@ -6,8 +6,8 @@ use serde_json::Value;
 
 /// Annotation with a copy of the whole object.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-/// etcd's variables are redacted by name. All others are always redacted, because their names don't reveal whether they
-/// are sensitive.
+/// Variables with this prefix are redacted only if their name marks them as sensitive. All others are always redacted,
+/// because their meaning is unknown.
 const ETCD_ENV_PREFIX: &str = "ETCD_";
 
 /// Redacts an object in place, and drops `managedFields` and the last-applied annotation.

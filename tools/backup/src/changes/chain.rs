@@ -136,8 +136,8 @@ impl ChunkChain {
         (chunk.leases, added)
     }
 
-    /// Returns false if the chunk contradicts a digest in `links`. A chunk that covers neither row can't be checked and
-    /// is accepted.
+    /// Returns false if the chunk's version of an already accepted row differs from its digest in `links`. A chunk that
+    /// covers none of those rows can't be checked and is accepted.
     fn is_same_history(&self, chunk: &Chunk) -> bool {
         self.links.iter().flatten().all(|link| {
             let main = main_revision(link);

@@ -77,7 +77,7 @@ impl WatchError {
 }
 
 impl ChunkBuilder {
-    /// `last_watermark_ms` is the time of the last stored watermark. New watermarks are later.
+    /// Creates a builder whose timestamps continue after `last_watermark_ms`, the last timestamp in the change log.
     pub fn new(cluster_id: u64, start: WatchStart, last_watermark_ms: i64) -> Self {
         let revision = start.revision;
         let chunk = Chunk { format: FORMAT, cluster_id, after: revision, last: revision, ..Chunk::default() };
@@ -105,7 +105,7 @@ impl ChunkBuilder {
         self.chunk.last = revision;
         let link = self.chunk.rows.last().map(Row::digest).or_else(|| self.chunk.link.clone());
         let link = link.filter(|link| RevisionKey::parse(&link.key).is_ok_and(|key| key.revision.main == revision));
-        // Keep a pending start revision: it hasn't been verified yet.
+        // If the previous watch broke before its start revision was checked for divergence, keep that check pending.
         if self.start.is_none() {
             self.start = Some(WatchStart { revision, link });
         }
@@ -137,7 +137,6 @@ impl ChunkBuilder {
         self.expects_fragment && self.start.is_none()
     }
 
-    /// Returns whether the chunk has reached its maximum size.
     pub fn is_full(&self) -> bool {
         self.chunk_bytes >= CHUNK_BYTES
     }

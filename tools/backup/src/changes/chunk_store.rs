@@ -95,7 +95,7 @@ impl ChunkStore {
         self.cluster_id
     }
 
-    /// Calls `for_each` with the name and size of every chunk, in any order. A cluster can have millions of them.
+    /// Calls `each` with the name and size of every chunk, in any order. A cluster can have millions of them.
     pub async fn for_each(&self, mut each: impl FnMut(ChunkName, u64)) -> Result<(), ChunkStoreError> {
         let mut listed = self.store.list(Some(&Path::from(self.prefix())));
         while let Some(object) = listed.try_next().await? {

@@ -14,7 +14,7 @@ use crate::manifest::{Compression, Encryption};
 
 pub use parts::{PART_BYTES, PartReader, PartWriter, parts};
 
-/// zstd's compression level. It is fast, and saves half of what the highest level saves.
+/// zstd's default compression level, which favors speed over compression ratio.
 const ZSTD_LEVEL: i32 = 3;
 /// Maximum window of the decoder: 8 MiB, four times what [`ZSTD_LEVEL`] needs. It limits the memory that a manipulated
 /// backup can make the decoder allocate.

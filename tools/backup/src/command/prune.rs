@@ -51,7 +51,7 @@ impl Prune {
 impl Delete {
     pub async fn run(self, is_operator: bool) -> Result<Value, Failure> {
         let Self { access, id, idempotent } = self;
-        // The operator also deletes backups that have failed before they created the directory.
+        // The store's directory may be missing: the operator also deletes backups that failed before creating it.
         let store = access.open_or_create(is_operator)?;
         if !idempotent && !is_operator && !catalogue::exists(&*store, &id).await? {
             return Err(catalogue::Error::Missing(id).into());

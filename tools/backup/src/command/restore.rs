@@ -17,7 +17,7 @@ use crate::store::ClientError;
 
 /// Name of the snapshot's file in the spool directory.
 const SNAPSHOT_FILE: &str = "snapshot.db";
-/// The change log comes from a watch, which reports key changes but no auth changes.
+/// Warning for a point-in-time recovery. The change log comes from a watch, so it lacks auth changes.
 const USERS_WARNING: &str = "users, roles and passwords are those of the backup, because their changes are not \
     recorded: repeat later changes, such as the deletion of a user";
 

@@ -15,7 +15,7 @@ use crate::report::Failure;
 use crate::retention::Retention;
 use crate::take::{self, BackupSpec, CompletedBackup, Origin};
 
-/// Unlike /tmp, /var/tmp is rarely a tmpfs.
+/// Default directory for the temporary snapshot file. Unlike /tmp, /var/tmp is rarely a tmpfs.
 const DEFAULT_SPOOL: &str = "/var/tmp";
 
 /// Takes a backup, then deletes old backups that --keep-last and --keep-for don't keep

@@ -23,7 +23,7 @@ use super::status::MirrorMonitor;
 const OPERATIONS_MAX: usize = 128;
 /// Maximum number of queued revisions. Their leases are looked up in one batch.
 const QUEUED_MAX: usize = 128;
-/// Maximum number of puts, and of delete runs, that are spot-checked in the revision at which mirroring resumes.
+/// Maximum number of puts, and of deletes, that are checked against the target when mirroring resumes.
 const SPOT_CHECKS_MAX: usize = 16;
 
 /// Maximum number of transactions in flight, and of revisions in one transaction.
@@ -64,7 +64,7 @@ struct QueuedRevision {
     is_acked: bool,
 }
 
-/// A transaction with one step for each revision from `first` to `last`, and its response.
+/// The response to a transaction that could apply any one of the revisions `first` to `last`.
 pub(super) struct TxnOutcome {
     first: i64,
     last: i64,

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn deletes_without_key_list_must_cover_whole_range() {
+    fn delete_without_key_list_fails_if_range_has_surviving_keys() {
         let keyless_run = DeleteRun { keys: Vec::new(), ..run(&["a", "b", "c"]) };
         assert_eq!(coalescer(&keyless_run, &["a", "b", "c", "d"], &[]), Ok(named(&[("a", 3)])));
         assert_eq!(coalescer(&keyless_run, &["a", "b", "c", "bb"], &[]), Err(CoalesceError::KeysDropped));

@@ -25,12 +25,12 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(30);
 /// Time to wait for transactions that an earlier connection has sent.
 const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between comparisons of the leases.
+/// Interval at which the target's leases are synced with the source's.
 const LEASE_SYNC_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval between reads of the source's revision after the cut-over.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A request for the cut-over. The result is sent back through it.
+/// A cut-over request: the channel on which its result is returned.
 pub(super) type CutoverRequest = oneshot::Sender<Result<Cutover, CutoverRejection>>;
 
 /// Replicates every source revision to the target. It is stateless: it resumes from the target's revision.

@@ -1,5 +1,5 @@
 //! Tracks the target's leases and schedules their keepalives. No lease may expire in the target: that would delete keys
-//! behind the mirror's back, and the clusters would diverge.
+//! only there, and the clusters would diverge.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const EXTENDED_RENEWAL_WINDOW: Duration = Duration::from_secs(3600);
 /// Minimum remaining TTL for a lease to be attached to a put.
 const REMAINING_TTL_MIN: Duration = Duration::from_millis(500);
 
-/// Minimum TTL of the marker lease: 115 days.
+/// Minimum TTL (115 days) of the marker lease, which records in the target that the cut-over is done.
 const MARKER_TTL_S: i64 = 10_000_000;
 /// Longest TTL that etcd grants.
 const TTL_MAX_S: i64 = 9_000_000_000;

@@ -19,10 +19,10 @@ use quorate_proto::etcdserverpb::{
 use super::coalesce::{Deletion, single};
 use super::revision::{Operation, SourceRevision};
 
-/// Maximum number of puts, and of delete runs, whose keys are compared before a revision is applied. More compares
-/// would only add latency.
+/// Maximum number of puts, and of deletes, that get a txn compare against being applied twice. More compares would only
+/// add latency.
 const COMPARES_MAX: usize = 8;
-/// Maximum number of comparisons of a revision's own keys, for puts and deletions together.
+/// Maximum number of txn compares that [`preconditions`] returns for one revision.
 pub(super) const PRECONDITIONS_MAX: usize = 2 * COMPARES_MAX;
 /// Maximum number of compares in the guard on the previous revision.
 const GUARD_COMPARES_MAX: usize = 8;
@@ -36,8 +36,8 @@ impl AppliedGuard {
         self.0.len()
     }
 
-    /// Builds the guard for `revision`, or returns `None` if no short one exists. `before` is the previous revision's
-    /// guard.
+    /// Builds the compares that prove that `revision` is applied, or returns `None` if that is impossible within
+    /// [`GUARD_COMPARES_MAX`]. `before` proves the same for the previous revision.
     pub(super) fn new(revision: &SourceRevision, before: &Self) -> Option<Self> {
         if let Some(pair) = revision.puts().next_back() {
             let is_there = compare(&pair.key, CompareResult::Equal, TargetUnion::ModRevision(revision.number));

@@ -6,11 +6,9 @@ use crate::changes::{Chunk, ChunkName, WatchStart};
 /// A running summary of the stored chunks and backups. It keeps no list of chunks, because there can be millions.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StoreScan {
-    /// The cluster's revision.
     cluster_revision: i64,
     /// Revision of the cluster's newest backup at or before `cluster_revision`.
     pub(super) backup: Option<i64>,
-    /// Number of chunks.
     pub(super) chunks: usize,
     /// The newest chunk that ends at or before `cluster_revision`.
     newest: Option<ChunkName>,
@@ -31,7 +29,6 @@ pub(super) struct ResumePoint {
 }
 
 impl StoreScan {
-    /// Creates an empty summary for a cluster at revision `cluster_revision`.
     pub(super) fn new(cluster_revision: i64) -> Self {
         Self { cluster_revision, ..Self::default() }
     }

@@ -18,7 +18,7 @@ pub struct Status {
     pub revision: i64,
     pub recorded_to: Option<RecordedTo>,
     pub lag_revisions: i64,
-    /// The last gap since the start. It doesn't affect restores from backups at `resumed_at` or later.
+    /// The latest gap in the change log since startup. Restores from backups at `resumed_at` or later are unaffected.
     pub gap: Option<Gap>,
     pub trouble: Option<String>,
 }

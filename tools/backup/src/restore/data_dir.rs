@@ -151,7 +151,7 @@ impl LockedDataDir {
         let reached = replay.map(Replay::finish).transpose().map_err(Error::ChangesMissing)?;
         staging.write_wal(&self.cluster)?;
         let to_error = |source| Error::Dir { path: self.data_dir.clone(), source };
-        // Remove the spool before publishing. Once the member directory exists, later runs skip the restore and would
+        // Remove the temporary files first. Once the member directory exists, later runs skip the restore and would
         // never clean up.
         remove_spool(&self.spool).map_err(to_error)?;
         staging.publish()?;

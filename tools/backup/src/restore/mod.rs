@@ -1,6 +1,6 @@
 //! Restores data directories for new members, from a backup and its change log or from a running cluster.
 //!
-//! - [`select()`] selects the backup, and [`Replay`] streams the changes after it.
+//! - [`choose`] selects the backup, and [`Replay`] streams the changes after it.
 //! - [`NewMember`] holds the new member's flags and writes its data directory.
 //! - [`snapshot`] downloads a snapshot.
 

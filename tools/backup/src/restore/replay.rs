@@ -25,8 +25,8 @@ const QUEUED_MAX: usize = 1;
 /// Fallback TTL for a lease that was gone before the recorder could query it. Its keys are deleted when it expires.
 const LOST_LEASE_TTL_S: i64 = 60;
 
-/// The recorder is considered stopped if its last watermark is older than this. Even for an idle cluster, it stores a
-/// chunk at least once a minute.
+/// The recorder is considered stopped if the change log's last timestamp is older than this. Even for an idle cluster,
+/// it stores a chunk at least once a minute.
 const RECORDER_TIMEOUT_MS: i64 = 75_000;
 const RECORDER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -157,7 +157,7 @@ pub async fn await_recorder(chunk_store: &ChunkStore, mut revision: i64, target:
     }
 }
 
-/// Blocks, so it must not be called on an async worker thread.
+/// `next` blocks, so it must not be called on an async worker thread.
 impl Changes for Replay {
     fn next(&mut self) -> Result<Option<Change>, Box<dyn StdError + Send + Sync>> {
         while self.ready.is_empty() && !self.has_ended && !self.chain.is_complete() {

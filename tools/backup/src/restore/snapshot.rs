@@ -58,8 +58,8 @@ pub async fn fetch(member: &Session, path: &Path) -> Result<(), Error> {
     write(pieces.timeout(STALL_TIMEOUT).map(|piece| piece.map_err(|_| Error::Incomplete)?), None, path).await
 }
 
-/// Downloads a snapshot file from the object store and writes its database to `path`. Uses range requests, because the
-/// request timeout includes the body.
+/// Downloads a snapshot file from the object store and writes its database to `path`. Uses range requests, because a
+/// single request for a large file would exceed the request timeout.
 pub async fn download(store: &dyn ObjectStore, name: &str, path: &Path) -> Result<(), Error> {
     let to_error = |error| Error::File { name: name.to_owned(), source: ClientError(error) };
     let location = &Location::from(name);
@@ -85,7 +85,7 @@ async fn write<P: AsRef<[u8]>>(
     let file = private_file::create(path).map_err(|source| Error::Dir { path: path.to_owned(), source })?;
     let written = write_to(File::from_std(file), pieces, path).await;
     if written.is_err() {
-        // Free the path and the disk space for the next attempt, which reports the problem if this fails.
+        // Delete the partial file to free its path and disk space. If that fails, the next attempt reports an error.
         let _ = tokio::fs::remove_file(path).await;
     }
     written

@@ -189,7 +189,7 @@ async fn member_hash(endpoint: &str, session: &Session, revision: i64) -> Result
     match MaintenanceClient::new(session.transport()).hash_kv(request).await {
         Ok(response) => {
             let response = response.into_inner();
-            // etcd returns 0 if the store has only its first revision.
+            // Normalize "never compacted" to -1. etcd reports 0 if the store has only its first revision.
             let compact_revision = if response.compact_revision > 0 { response.compact_revision } else { -1 };
             let newest = response.header.map_or(0, |header| header.revision);
             let revision = match (revision, response.hash_revision) {

@@ -20,7 +20,7 @@ pub(crate) type PrefaceResult = Result<(), String>;
 /// A stream wrapper that reports on a channel whether the server's preface has arrived.
 pub(crate) struct PrefaceStream<S> {
     stream: S,
-    /// Taken once the result has been sent.
+    /// `None` once the result has been sent.
     notify: Option<mpsc::Sender<PrefaceResult>>,
     /// Number of bytes received from the first frame, until its type is known.
     seen_bytes: usize,

@@ -58,8 +58,8 @@ impl Printable for AuthChange {
         Some(header::object_with(self.header.as_ref()).into())
     }
 
-    /// All these responses consist of a header with the same field number, so any of their types encodes the same
-    /// bytes.
+    /// Every auth change response consists of only a header, so `AuthEnableResponse` encodes the same bytes as any of
+    /// them.
     fn protobuf(&self) -> Option<Vec<u8>> {
         Some(AuthEnableResponse { header: self.header }.encode_to_vec())
     }

@@ -39,7 +39,6 @@ pub enum Format {
 }
 
 impl Format {
-    /// Parses the flag's value.
     pub fn parse(name: &str) -> Result<Self, Failure> {
         match name {
             "simple" => Ok(Self::Simple),

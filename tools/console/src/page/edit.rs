@@ -49,7 +49,7 @@ pub(crate) fn edit(draft: &Draft<'_>) -> Html {
     if !draft.is_new {
         target = target.with("key", draft.key);
     }
-    // The browser ignores the first line break in the text area.
+    // Browsers drop a newline directly after `<textarea>`, so add one to preserve the value's own leading newline.
     html!(
         "<div class=\"head\"><div>{}</div></div>{}<form class=\"form\" method=\"post\" action=\"{}\">{}<label>\
          Value<textarea name=\"value\" spellcheck=\"false\" data-first>\n{}</textarea></label><p class=\"muted\">{}</p>\
@@ -135,7 +135,7 @@ mod tests {
         assert!(conflict.contains("Revision 1,234 has a different value") && conflict.contains("\nmine</textarea>"));
         let taken = page(false, "mine", 1234, Some(SaveError::Exists(&current)));
         assert!(taken.contains("this key already exists") && !taken.contains("concurrently"));
-        // The key can be corrected.
+        // After an error, the form still has the key field, so the user can correct the key.
         let refused = page(true, "mine", 0, Some(SaveError::Error("permission denied")));
         assert!(refused.contains("permission denied") && refused.contains("name=\"key\""));
     }

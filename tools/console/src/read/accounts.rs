@@ -18,7 +18,7 @@ use super::permissions::{Grant, Permissions, ROOT};
 /// Number of users, and of roles, on a page.
 const PAGE_SIZE: usize = 50;
 
-/// A page of the users with their roles, and one of the roles with their permissions.
+/// One page of users with their roles, and one page of roles with their permissions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Accounts {
     pub is_enabled: bool,

@@ -21,7 +21,7 @@ const PAGE_SIZE: usize = 100;
 const ROWS_MAX: usize = 4 * PAGE_SIZE;
 /// The `limit` of each Range. Smaller directories need no separate count request.
 const RANGE_LIMIT: i64 = 256;
-/// Number of keys that a read may count without a noticeable cost.
+/// A Range over at most this many keys is cheap, although the server counts all of them.
 const CHEAP_KEYS: i64 = 20_000;
 
 /// A row of the page.
@@ -61,7 +61,7 @@ pub(crate) struct Listing {
 
 #[derive(Clone, Debug)]
 enum Stage {
-    /// Search from `from` up to the first of the candidate range ends in `range_ends`.
+    /// Look for the next rows between `from` and the first of `range_ends`, which are progressively wider.
     Search { from: Bytes, range_ends: VecDeque<Bytes> },
     /// Count the keys of the last row, a directory.
     Count,
@@ -178,7 +178,8 @@ impl Listing {
         }
         match self.children.last() {
             Some(last) if !is_whole_range => match last.kind {
-                // A prefix often has a single directory, or few keys.
+                // Skip the separate count request if reading the rest of the prefix is probably cheap: this may be the
+                // only directory, or few keys remain.
                 ChildKind::Directory { .. } if self.children.len() == 1 || self.remaining <= CHEAP_KEYS => {
                     self.stage = if self.children.len() < PAGE_SIZE { Stage::Rest } else { Stage::Count };
                 }
@@ -399,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_split_at_slashes() {
+    fn listing_groups_keys_into_directories_at_slashes() {
         let keys = ["/a/1", "/a/2", "/b", "/b/c/d", "x", "y/", "y/z"];
         let mut member = FakeMember::new(keys.map(str::to_owned));
         assert_eq!(member.all(""), rows(&[("/a/", 2), ("/b", 0), ("/b/", 1), ("x", 0), ("y/", 2)]));
@@ -416,7 +417,7 @@ mod tests {
         assert_eq!((page.keys, page.children.len()), (200_000, PAGE_SIZE));
         assert!(page.children.iter().all(|child| child.kind == ChildKind::Directory { keys: 1000 }));
         assert_eq!(page.next_page(), Some("/t/tenant-00990".into()), "directly after the last directory");
-        // The first read counts all keys. If each one did that, it would be 40 million.
+        // Only the first Range spans all 200,000 keys. If every Range did, the server would count 40 million.
         assert!(member.counted < 1_200_000 && member.calls < 3 * PAGE_SIZE, "{} {}", member.counted, member.calls);
     }
 
@@ -434,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn unfinished_directory_moves_to_next_page() {
+    fn partly_counted_directory_moves_to_next_page() {
         let keys = (0..2).flat_map(|dir| (0..500).map(move |key| format!("{dir}/{key}")));
         let mut member = FakeMember::new(keys);
         let mut page = Listing::new(Bytes::new(), Bytes::new());

@@ -21,7 +21,7 @@ pub(crate) enum DiffLine<'a> {
 /// Returns the diff from `old` to `new`, with context lines.
 pub(crate) fn diff<'a>(old: &'a str, new: &'a str) -> Vec<DiffLine<'a>> {
     let (old, new): (Vec<&str>, Vec<&str>) = match old != new && old.lines().eq(new.lines()) {
-        // Only the line breaks differ, so they must count.
+        // The values differ only in line endings, which `lines` would hide.
         true => (old.split('\n').collect(), new.split('\n').collect()),
         false => (old.lines().collect(), new.lines().collect()),
     };

@@ -1,6 +1,6 @@
 //! Formats values as text, JSON, YAML or hex. Kubernetes objects are decoded first.
 //!
-//! [`Content`] detects a value's type and its display formats. [`mod@diff`] compares two versions, and [`mod@mark`]
+//! [`Content`] detects a value's type and its display formats. [`mod@diff`] compares two versions, and [`mod@highlight`]
 //! adds syntax highlighting.
 
 mod diff;
@@ -99,7 +99,7 @@ impl Content {
         let plain = || String::from_utf8_lossy(value).into_owned();
         match (self, format) {
             (Self::Json(_), Format::Json) => json::pretty(&plain()),
-            // JSON is valid YAML, and showing it as is avoids rounding.
+            // Conversion to YAML would round large numbers. Show the JSON instead, which is also valid YAML.
             (Self::Json(tree), Format::Yaml) if has_rounded_number(tree) => json::pretty(&plain()),
             (Self::Kubernetes(tree), Format::Json) => serde_json::to_string_pretty(tree).unwrap_or_else(|_| plain()),
             (Self::Kubernetes(tree) | Self::Json(tree), Format::Yaml) => {

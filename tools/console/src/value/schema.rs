@@ -29,7 +29,7 @@ pub(super) enum Cardinality {
     List,
     /// `%`: a map with an entry for each occurrence, from a string to the type.
     Map,
-    /// `!`: the fields of the message belong to the outer one.
+    /// `!`: the nested message's fields are inlined into the parent, as with Go's `json:",inline"`.
     Inline,
 }
 
@@ -44,8 +44,8 @@ pub(super) fn field(message: &str, number: u32) -> Option<Field> {
     Some(Field { name, cardinality, kind })
 }
 
-/// Returns the message of a kind, such as `apps/v1.Deployment` for the API version `apps/v1`. Earlier versions and
-/// former groups have the same fields.
+/// Returns the protobuf message name of a kind, such as `apps/v1.Deployment`. Falls back to the same kind in another
+/// API version or group, assuming that it has the same fields.
 pub(super) fn message(api_version: &str, kind: &str) -> Option<&'static str> {
     let (group, version) = api_version.split_once('/').unwrap_or(("core", api_version));
     let group = group.split('.').next().unwrap_or(group);

@@ -25,13 +25,14 @@ const DELETE_TIME_BUDGET: Duration = Duration::from_secs(20);
 pub(super) struct PrefixDeletion {
     pub removed: i64,
     pub remaining: i64,
-    /// Whether the whole prefix was scanned, so that all remaining keys are newer than the preview.
+    /// Whether the whole prefix was scanned. Any remaining keys were then written after the user saw the preview.
     pub is_complete: bool,
     /// The error that stopped the deletion.
     pub error: Option<String>,
 }
 
-/// Deletes the keys that weren't written after `revision`. An error is part of the result if keys were deleted before.
+/// Deletes the keys under `prefix` that weren't written after `revision`. An error after a partial deletion is returned
+/// in [`PrefixDeletion::error`].
 pub(super) async fn remove(cluster: &Cluster, prefix: &Bytes, revision: i64) -> Result<PrefixDeletion, Error> {
     let mut removal = PrefixDeletion::default();
     let result = remove_batches(cluster, prefix, revision, &mut removal).await;

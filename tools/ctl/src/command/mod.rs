@@ -46,7 +46,7 @@ struct Cli {
     command: Command,
 }
 
-/// The commands, in the order in which etcdctl suggests them.
+/// The subcommands, in the order of "Did you mean this?" suggestions.
 #[derive(Subcommand)]
 enum Command {
     Get(kv::get::Get),

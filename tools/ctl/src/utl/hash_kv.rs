@@ -59,7 +59,7 @@ fn hash(reader: &Reader, revision: i64) -> Result<KvHash, String> {
     let mut hasher = Hasher::new(compact_revision, hash_revision);
     if let Some(keys) = keys {
         let mut keep = KeepSet::new(hash_revision);
-        // The set matters only for rows up to the last compaction, so it stays empty without one.
+        // `keep` is consulted only for rows up to the compact revision, so skip this pass if there was no compaction.
         if compact_revision > 0 {
             let mut progress = Progress::new("indexing", reader.size_bytes());
             each_row(&keys, &mut progress, |key, row| keep.row(key, &row.value).map_err(|error| error.to_string()))?;

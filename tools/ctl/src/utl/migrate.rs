@@ -115,7 +115,7 @@ fn storage_version(database: &Database) -> Result<Version, String> {
         let text = || go::quote(&stored);
         return Version::parse_stored(&stored).ok_or_else(|| format!("the storage version {} can't be read", text()));
     }
-    // etcd 3.5 writes the term with its first snapshot.
+    // A database without a storage version is from etcd 3.5 if it has a term, which 3.5 writes at its first snapshot.
     match database.meta(TERM)? {
         Some(term) if term.iter().any(|byte| *byte > 0) => Ok(OLDEST),
         _ => Err("missing term information".to_owned()),

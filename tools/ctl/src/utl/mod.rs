@@ -50,7 +50,7 @@ struct Cli {
     command: Command,
 }
 
-/// The commands, in the order in which etcdutl suggests them.
+/// The subcommands, in the order of "Did you mean this?" suggestions.
 #[derive(Subcommand)]
 enum Command {
     Defrag(defrag::Defrag),

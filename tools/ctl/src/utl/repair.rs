@@ -94,7 +94,7 @@ impl Repair {
         ))
     }
 
-    /// Returns the corrections and the next steps. `store` is the directory in which the corrections were made.
+    /// Formats the corrections and the next steps for the user. `store` is the repaired store's directory.
     fn report(&self, repaired: &RepairReport, store: &Path, has_wal: bool) -> String {
         let (Self { data_dir, output_dir, wal_dir }, RepairReport { corrections, applied: _, revision }) =
             (self, repaired);

@@ -72,8 +72,7 @@ fn replicas_to_resume(cluster: &EtcdCluster, name: &str, requested: Option<i32>)
     }
     let status = cluster.status.as_ref();
     let annotated = || cluster.annotations().get(REPLICAS).and_then(|text| text.parse().ok());
-    // Operators that predate `replicasBeforeHibernation` don't record the count, but the status still has the number of
-    // voters.
+    // Older operators don't set `replicasBeforeHibernation`, so fall back to the number of voters in the status.
     let voters = || i32::try_from(status?.wanted()?).ok();
     let before = status.and_then(|status| status.replicas_before_hibernation).or_else(annotated).or_else(voters);
     let unknown =

@@ -141,7 +141,7 @@ async fn read_container(
     let mut stream = access.api::<Pod>().log_stream(member, &parameters).await.map_err(failed)?.lines();
     while let Ok(Some(text)) = stream.try_next().await {
         let Some(line) = Line::parse(member, &text) else { continue };
-        // The API accepts only whole seconds, so it returns some lines again.
+        // `sinceTime` has a resolution of one second, so skip the lines that are repeated after a reconnect.
         if matches!(from, LogStart::After(last) if line.time <= *last) {
             continue;
         }
@@ -156,7 +156,7 @@ async fn read_container(
 fn parameters(selection: &LogFlags, from: LogStart) -> LogParams {
     let (since_time, since_seconds, tail_lines) = match from {
         LogStart::Selected => (None, selection.since.map(|since| since.as_secs().max(1)), selection.tail),
-        // The API counts these seconds by the node's clock, so a wrong clock on this machine does no harm.
+        // Use `sinceSeconds`, which is relative to the node's clock and therefore immune to local clock skew.
         LogStart::Since(moment) => {
             (None, i64::try_from(moment.elapsed().as_secs()).ok().map(|passed| passed + 1), None)
         }

@@ -23,7 +23,7 @@ pub struct Backups {
     pub oldest: Option<Time>,
     /// Start of the PITR window, if continuous backup is running.
     pub recorded_from: Option<Time>,
-    /// What the schedule is doing, unless it only waits for the next backup.
+    /// The schedule's status message. `None` while the schedule is ready and idle.
     pub message: Option<String>,
 }
 

@@ -46,7 +46,7 @@ pub struct Report {
     pub quota_bytes: Option<u64>,
     /// The last recovery from a lost quorum.
     pub recovery: Option<RecoveryStatus>,
-    /// The last update of the operator's defaults.
+    /// Status of the latest rolling update caused by a change in the operator's defaults, such as the image.
     pub update: Option<UpdateStatus>,
     /// The reconcile step in progress.
     pub step: Option<Step>,

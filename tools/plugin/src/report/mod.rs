@@ -221,7 +221,6 @@ Note: certificates are not shown: you may not list secrets in namespace db
         );
     }
 
-    /// Without permission to list the members, all PVCs would be reported as unused.
     #[test]
     fn no_pvc_is_reported_unused_when_members_cannot_be_listed() {
         let mut found = sample_objects();

@@ -98,7 +98,7 @@ async fn check_health(globals: &Globals, name: &str) -> Health {
     Health { endpoint, healthy: error.is_empty(), took, error }
 }
 
-/// Returns the active alarms, or else the member's disk-full error, which is no alarm because it clears by itself.
+/// Returns the active alarms, or else the disk-full error from the member's status (a full disk raises no alarm).
 /// Returns an empty string if the member is healthy.
 async fn health_error(client: &mut Client) -> String {
     let alarms = describe_alarms(client).await;

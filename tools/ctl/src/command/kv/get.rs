@@ -110,8 +110,7 @@ impl Get {
         };
         let order = match self.order.to_uppercase().as_str() {
             "" => SortOrder::None,
-            // Keys are in this order anyway. Without sorting, the server needs to read only as many keys as the limit
-            // allows.
+            // Ascending key order is the default. Requesting no sort lets the server stop reading at the limit.
             "ASCEND" if target == SortTarget::Key => SortOrder::None,
             "ASCEND" => SortOrder::Ascend,
             "DESCEND" => SortOrder::Descend,
