@@ -1,7 +1,7 @@
 //! Formats values as text, JSON, YAML or hex. Kubernetes objects are decoded first.
 //!
-//! [`Content`] detects a value's type and its display formats. [`mod@diff`] compares two versions, and [`mod@highlight`]
-//! adds syntax highlighting.
+//! [`Content`] detects a value's type and its display formats. [`mod@diff`] compares two versions, and
+//! [`mod@highlight`] adds syntax highlighting.
 
 mod diff;
 mod hex;
