@@ -17,7 +17,8 @@ use crate::observe::World;
 use crate::observe::world::AuthOutcome;
 use crate::plan::{Decision, Step, warnings};
 
-/// Returns the events for a decision. Compares the status before and after it, so that a problem is reported only once.
+/// Returns the Kubernetes events for a reconcile. Compares the old and new status, so that each problem is reported
+/// only once.
 pub fn find_condition(cluster: &EtcdCluster, decision: &Decision, after: &EtcdClusterStatus) -> Vec<Event> {
     let before = cluster.status.clone().unwrap_or_default();
     let summary = &decision.summary;
@@ -82,7 +83,7 @@ pub fn for_auth(auth: &AuthOutcome) -> Option<Event> {
 }
 
 pub fn event(type_: EventType, reason: &str, action: &str, note: &str, secondary: Option<ObjectReference>) -> Event {
-    // The API allows 1024 bytes.
+    // The Events API limits a note to 1024 bytes.
     let note = note[..note.floor_char_boundary(1024)].to_owned();
     Event { type_, reason: reason.to_owned(), note: Some(note), action: action.to_owned(), secondary }
 }

@@ -48,8 +48,8 @@ pub struct Leadership {
     task: JoinHandle<Result<Elector, Error>>,
 }
 
-/// Returns the Lease name. It includes the watched namespace, because operators for different namespaces may keep their
-/// Leases in the same one.
+/// Returns the Lease name. It includes the watched namespace, because several namespace-scoped operators may keep their
+/// Leases in one namespace.
 pub fn lease_name(watched: Option<&str>) -> String {
     watched.map_or_else(|| LEASE_NAME.to_owned(), |watched| format!("{LEASE_NAME}-{watched}"))
 }
@@ -317,7 +317,7 @@ mod tests {
         assert_eq!((lease.holder_identity.as_deref(), lease.lease_transitions), (Some("second"), Some(2)));
     }
 
-    /// This happens if the first replica was suspended for longer than the Lease lasts.
+    /// Simulates a leader that was suspended for longer than the lease duration.
     #[tokio::test]
     async fn renewal_fails_after_another_replica_takes_over() {
         let client = api();

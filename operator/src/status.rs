@@ -92,8 +92,8 @@ fn oldest_version(view: &ClusterView) -> Option<String> {
     view.statuses.values().map(|endpoint| endpoint.version.clone()).min_by_key(|version| numbers(version))
 }
 
-/// Rounds a size down to a multiple of a sixteenth of its power of two, and of 16 MiB at least. Otherwise every write
-/// to the database would change the status.
+/// Rounds a size down to a granularity of 3 to 6%, and at least 16 MiB. Otherwise every write to the database would
+/// change the status.
 fn rounded(bytes: i64) -> String {
     const MIB: i64 = 1 << 20;
     let mib = (bytes / MIB).max(0);
@@ -161,7 +161,8 @@ fn restored(world: &World) -> Option<RestoredStatus> {
     serde_json::from_value(report.get("restored")?.clone()).ok()
 }
 
-/// Increments the recovery counter before the survivor serves again, so that the consent can't be reused.
+/// Computes `status.recovery`. The counter increases when a disaster recovery starts, so that `spec.recovery.consent`
+/// can't be reused.
 fn recovery(world: &World, before: Option<&RecoveryStatus>) -> Option<RecoveryStatus> {
     match (quorum_loss::survivor(world), before) {
         (Some(survivor), before) if before.is_none_or(|before| before.is_done) => Some(RecoveryStatus {
@@ -247,7 +248,7 @@ fn conditions(
         readiness::condition(&before.conditions, type_, what, world.cluster.metadata.generation, world.now)
     })
     .collect();
-    // The condition stays as it was if this reconcile didn't check users and roles.
+    // Keep the previous `AuthReady` condition if this reconcile didn't check users and roles.
     let has_auth_condition = conditions.iter().any(|condition| condition.type_ == condition::AUTH_READY);
     let kept =
         before.conditions.iter().filter(|condition| !has_auth_condition && condition.type_ == condition::AUTH_READY);
@@ -349,7 +350,7 @@ pub fn waiting(cluster: &EtcdCluster, reason: Reason, message: &str, now: Timest
 /// conditions count as unknown.
 pub fn with_error(cluster: &EtcdCluster, message: &str, unknown: bool, now: Timestamp) -> EtcdClusterStatus {
     let mut status = cluster.status.clone().unwrap_or_default();
-    // A cluster that was ready for an earlier generation isn't ready for this one.
+    // `Ready` from an earlier generation doesn't carry over to the current spec.
     let is_current = status.observed_generation == cluster.metadata.generation
         && status.conditions.iter().any(|condition| condition.type_ == condition::READY);
     let is_ready = if unknown { Some("Unknown") } else { (!is_current).then_some("False") };

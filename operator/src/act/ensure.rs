@@ -149,7 +149,7 @@ pub async fn sync_pod_monitor(client: &Client, namespace: &str, world: &World) -
 }
 
 /// Sets the PVC's owner reference, which decides whether it is deleted with the cluster, and annotates which cluster's
-/// data it holds. Also removes a label that release 82d7c89 added by mistake.
+/// data it holds. Also removes the instance label, which release 82d7c89 added and which makes Argo CD prune the PVC.
 async fn sync_pvc_metadata(client: &Client, namespace: &str, world: &World, member: &Member) -> kube::Result<()> {
     let Some(volume) = &member.pvc else { return Ok(()) };
     // Leave the retained PVCs of an earlier cluster unchanged until this cluster has bootstrapped from them: the user

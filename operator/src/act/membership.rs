@@ -65,7 +65,7 @@ pub async fn execute(
         Step::AddLearner { peer_url, .. } => leader_client(view, connections)?.add_learner(peer_url).await?,
         Step::PromoteLearner { id, .. } => leader_client(view, connections)?.promote(*id).await?,
         Step::RemoveMember { id, .. } => leader_client(view, connections)?.remove(*id).await?,
-        // `reconcile::migration` does this step, because it calls the mirror and not a member.
+        // `reconcile::migration` executes this step, because it calls the migration mirror and not a member.
         Step::CutOver => {}
         // The new quota or defaults are already in the status, from which the pods are built.
         Step::RaiseQuota { .. } | Step::AdoptDefaults => {}
@@ -88,8 +88,8 @@ pub async fn execute(
     Ok(())
 }
 
-/// Sets or clears `spec.leaves` and the EtcdRestore's uid atomically. An EtcdMember with only one of them would be
-/// misinterpreted.
+/// Marks the member as replaced by the EtcdRestore with the uid `restore`, or clears that mark for `None`. A single
+/// patch changes `spec.leaves` and the annotation, because the planner would misread one without the other.
 async fn retire(members: &Api<EtcdMember>, member: &str, restore: Option<&String>) -> kube::Result<()> {
     let why = restore.map(|_| Leaves::Restored);
     let patch = json!({"metadata": {"annotations": {label::SUCCESSOR: restore}}, "spec": {"leaves": why}});

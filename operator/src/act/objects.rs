@@ -50,7 +50,6 @@ fn check_dry_run<T>(result: kube::Result<T>) -> kube::Result<()> {
     }
 }
 
-/// Returns a patch that changes the size of a PVC.
 pub fn resize_patch(size: &Quantity) -> Value {
     json!({"spec": {"resources": {"requests": {"storage": size}}}})
 }

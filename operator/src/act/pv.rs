@@ -104,8 +104,8 @@ pub async fn release(client: &Client, namespace: &str, member: &Member) -> kube:
     record_retained_pv(client, namespace, &member.name(), Value::Null).await
 }
 
-/// Returns the PV, or `None` if it is missing or RBAC forbids reading it. A namespace-scoped operator therefore can't
-/// rely on PVs that another operator has retained.
+/// Returns the PV, or `None` if it is missing or RBAC forbids reading it. A namespace-scoped operator therefore treats
+/// even a retained PV as missing.
 async fn get_pv(pvs: &Api<PersistentVolume>, name: &str) -> kube::Result<Option<PersistentVolume>> {
     match pvs.get_opt(name).await {
         Err(error) if is_rejection(&error) => Ok(None),
@@ -113,7 +113,6 @@ async fn get_pv(pvs: &Api<PersistentVolume>, name: &str) -> kube::Result<Option<
     }
 }
 
-/// Builds a PVC that is pre-bound to this PV.
 fn prebound_pvc(cluster: &EtcdCluster, member: &EtcdMember, pv: &PersistentVolume) -> PersistentVolumeClaim {
     let mut pvc = desired::volume::pvc(cluster, member);
     let (spec, pv_spec) = (pvc.spec.get_or_insert_default(), pv.spec.clone().unwrap_or_default());

@@ -92,7 +92,6 @@ pub async fn apply(client: &Client, cluster: &EtcdCluster) -> kube::Result<bool>
     Ok(true)
 }
 
-/// Returns the reason why a Certificate hasn't been issued.
 pub async fn not_issued_reason(client: &Client, cluster: &EtcdCluster, which: CertKind) -> kube::Result<String> {
     let api: Api<DynamicObject> =
         Api::namespaced_with(client.clone(), &cluster.namespace().unwrap_or_default(), &api_resource());

@@ -78,8 +78,8 @@ pub fn source(cluster: &EtcdCluster, kind: CertKind) -> Option<String> {
     }
 }
 
-/// Returns the name of a Secret that has one of the operator's names but another owner. Such a Secret is neither
-/// trusted nor changed.
+/// Returns the name of a TLS or CA Secret that the cluster needs, but that already exists and isn't owned by the
+/// cluster. Such a Secret is neither trusted nor changed.
 pub fn unowned_secret(cluster: &EtcdCluster, secrets: &[Secret]) -> Option<String> {
     let kinds = kinds(cluster).into_iter().map(|(kind, _)| secret(cluster, kind));
     let names: Vec<String> = kinds.chain([name::ca_secret(&cluster.name_any())]).collect();

@@ -84,7 +84,7 @@ enum HandshakeError {
 }
 
 /// Connects and returns the member's certificate. In TLS 1.3, a rejection arrives only after the handshake, so this
-/// also reads a response. `Dial` isn't used because it exposes neither the certificate nor the alert.
+/// also reads a response. `Dialer` isn't used because it exposes neither the certificate nor the alert.
 async fn handshake(
     config: ClientConfig,
     port: u16,

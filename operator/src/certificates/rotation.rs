@@ -28,8 +28,8 @@ pub const ROTATE_CA: &str = "quorate.io/rotate-ca";
 pub(super) const TRUST_CHANGED_AT: &str = "quorate.io/trust-changed-at";
 /// Annotation on a Secret: the members load CAs only at startup, so a CA change needs a rolling restart.
 pub(super) const RESTART_TO_TRUST: &str = "quorate.io/restart-to-trust";
-/// Upper bound for the kubelet to refresh a mounted Secret, given that the operator also changes a pod annotation. A
-/// member that still rejects the new CA afterwards is assumed to load CAs only at startup.
+/// Maximum time for the kubelet to refresh a mounted Secret, which the operator speeds up by changing a pod annotation.
+/// A member that still rejects the new CA afterwards is assumed to load CAs only at startup.
 const SECRET_SYNC_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
 /// Requeue interval during a rotation.
 const PROBE_INTERVAL: SignedDuration = SignedDuration::from_secs(2);
@@ -42,8 +42,8 @@ pub enum Error {
     Kubernetes(#[from] kube::Error),
     #[error(transparent)]
     Issue(#[from] issue::Error),
-    /// A CA must be created, which is unsafe based on a possibly stale cache. The operator first rereads from the API
-    /// server.
+    /// A new CA seems to be needed, but the cache may be stale. The reconcile must reread the Secrets from the API
+    /// server before it creates the CA.
     #[error("the cluster's CA doesn't exist yet")]
     CaPending,
     #[error("there are no certificates to start members with: {0}")]

@@ -62,7 +62,6 @@ impl CaBundle {
         Self(self.0.union(&other.0).cloned().collect())
     }
 
-    /// Builds a trust store from the bundle.
     pub fn trust_store(&self) -> Result<TrustStore, String> {
         let certificates = self.0.iter().map(|der| CertificateDer::from(der.clone())).collect();
         TrustStore::new(certificates, "ca.crt".to_owned()).map_err(|reason| format!("ca.crt: {reason}"))

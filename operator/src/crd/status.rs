@@ -126,7 +126,8 @@ pub struct EtcdClusterStatus {
 }
 
 impl EtcdClusterStatus {
-    /// Returns the desired member count when this status was written, or the number of voters if that was 0.
+    /// Returns the desired member count at the time of this status. Falls back to the number of voters if the desired
+    /// count was 0.
     pub fn wanted(&self) -> Option<usize> {
         let reported = self.ready.as_ref().and_then(|ready| ready.split_once('/')?.1.parse().ok());
         let voters = usize::try_from(self.voters).ok();

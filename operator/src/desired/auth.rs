@@ -17,7 +17,7 @@ pub fn login_secret(cluster: &EtcdCluster) -> Option<&str> {
     cluster.spec.auth.root_secret.as_deref().filter(|_| !cluster.spec.auth.enabled)
 }
 
-/// Returns the Secret with this password. The cluster owns it, so it is deleted with the cluster.
+/// Builds the Secret with root's password. The cluster owns the Secret, so it is deleted with the cluster.
 pub fn root_secret(cluster: &EtcdCluster, password: &str) -> Secret {
     let owner = cluster.name_any();
     Secret {

@@ -115,7 +115,7 @@ mod tests {
                 {"name": "ETCD_INITIAL_CLUSTER_TOKEN", "value": "a-uid"},
             ])
         );
-        // The operator changes the annotation when the member has served.
+        // The operator changes this annotation to `existing` once the member has bootstrapped the cluster.
         assert_eq!(pod["metadata"]["annotations"][label::STATE], "new");
     }
 
@@ -245,7 +245,7 @@ mod tests {
     fn pod_hash_changes_only_when_restart_is_needed() {
         let same = pod_hash(&pod_json(json!({})));
         assert_eq!(pod_hash(&pod_json(json!({"replicas": 5}))), same);
-        // These need a new pod, because tools such as sidecar injectors read labels and annotations only at pod
+        // Label and annotation changes need a new pod, because tools such as sidecar injectors read them only at pod
         // creation.
         assert_ne!(pod_hash(&pod_json(json!({"podTemplate": {"labels": {"team": "x"}}}))), same);
         assert_ne!(
@@ -456,7 +456,7 @@ mod tests {
             assert_eq!(variables[1..], *expected.as_array().unwrap());
             let advertised = "--initial-advertise-peer-urls=https://east-1.east.example.test:2380";
             assert!(flags(&first).iter().any(|flag| flag == advertised), "{first:#}");
-            // After its first start, the member is like any other.
+            // Once joined, the member restarts with the cluster state `existing` and an unchanged pod hash.
             member.spec.begins = Begins::Joined;
             let later = serde_json::to_value(pod::pod(&cluster, &member, &PARAMS)).unwrap();
             assert_eq!(later["spec"]["containers"][0]["env"][2]["value"], "existing");

@@ -9,7 +9,7 @@ pub const CLIENT_PORT: i32 = 2379;
 pub const PEER_PORT: i32 = 2380;
 pub const METRICS_PORT: i32 = 2381;
 
-/// Stands for the member's name in the URLs of a cluster that spans several Kubernetes clusters.
+/// Placeholder for the member's name in the URLs of a cluster that spans several Kubernetes clusters.
 const PLACEHOLDER: &str = "$(MEMBER)";
 
 /// Returns the name of the headless Service, which gives each member a DNS name.

@@ -23,7 +23,7 @@ pub enum AssignsIds {
 }
 
 impl AssignsIds {
-    /// Returns `None` for autodetection.
+    /// Returns the configured value, or `None` if it must be autodetected.
     pub fn explicit(self) -> Option<bool> {
         match self {
             Self::Auto => None,

@@ -48,13 +48,13 @@ pub struct PodParams<'a> {
     pub has_peer_certificates: bool,
     /// Data that the first member starts from.
     pub bootstrap_source: &'a BootstrapSource,
-    /// Image of the container that fetches this data.
+    /// Image of the init container that fetches `bootstrap_source`.
     pub worker_image: &'a str,
     /// Size of the smallest PVC, if any. It is below `storage.size` if the StorageClass can't expand it.
     pub volume_bytes: Option<f64>,
 }
 
-/// Returns the pod of a member that may start.
+/// Builds a member's pod.
 pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -> Pod {
     let template = &cluster.spec.pod_template;
     let mut labels = template.labels.clone();

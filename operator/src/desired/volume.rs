@@ -11,8 +11,8 @@ use super::{member, name, quantity};
 use crate::crd::storage::{Medium, Policy};
 use crate::crd::{EtcdCluster, EtcdMember, EtcdRestore, label};
 
-/// Returns the owners of a PVC. This is the cluster, if volumes are to be deleted with it. Otherwise a PVC has no
-/// owner, so that it outlives its member and the cluster.
+/// Returns a PVC's owner references: the EtcdCluster if `reclaim.onDelete` is `Delete`. Otherwise there are none, so
+/// the PVC outlives its member and the cluster.
 pub fn owners(cluster: &EtcdCluster) -> Vec<OwnerReference> {
     let owner = || cluster.owner_ref(&());
     (cluster.spec.storage.reclaim.on_delete == Policy::Delete).then(owner).flatten().into_iter().collect()

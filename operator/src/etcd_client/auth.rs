@@ -22,7 +22,7 @@ impl Client {
         response.map(Response::into_inner).map_err(|status| self.rpc_error(status))
     }
 
-    /// Logs in. Returns `None` if the token isn't valid in a header.
+    /// Calls Authenticate and returns the auth token, or `None` if the token isn't a valid gRPC metadata value.
     pub async fn authenticate(&self, user: &str, password: &str) -> Result<Option<Token>, Error> {
         let request = AuthenticateRequest { name: user.to_owned(), password: password.to_owned() };
         let response = self.decode(self.auth().authenticate(self.request(RPC_TIMEOUT, request)).await)?;

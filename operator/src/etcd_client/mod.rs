@@ -100,7 +100,7 @@ impl Client {
         Self::open(&target.member, address.map(|address| address.with_ip(target.address)), tls).await
     }
 
-    /// Connects to a member at one of its listed URLs.
+    /// Connects to a member at one of its advertised client URLs.
     pub async fn connect_to_url(member: &str, url: &str, tls: Option<Arc<ClientConfig>>) -> Result<Self, Error> {
         Self::open(member, Address::parse(url, false), tls).await
     }

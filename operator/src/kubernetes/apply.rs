@@ -20,7 +20,8 @@ impl<K> NamespacedObject for K where
 {
 }
 
-/// Applies the object, forcing conflicts. Fields that it doesn't set keep their other managers' values.
+/// Applies the object with server-side apply, taking ownership of conflicting fields. Fields that it doesn't set keep
+/// their values.
 pub async fn apply<K: NamespacedObject>(client: &Client, namespace: &str, object: &K) -> kube::Result<K> {
     let api: Api<K> = Api::namespaced(client.clone(), namespace);
     api.patch(&object.name_any(), &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(object)).await

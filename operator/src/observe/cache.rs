@@ -84,7 +84,7 @@ impl<K> Watched for K where
 {
 }
 
-/// Starts watches.
+/// Factory for Kubernetes watch streams and their caches.
 pub struct Watches<'a> {
     pub client: &'a Client,
     /// Namespace to watch. `None` means all namespaces.

@@ -15,8 +15,8 @@ use super::decode::{Decoded, Undecodable};
 /// Number of consecutive errors after which a watch counts as failing. Single errors are normal, such as an expired
 /// resource version.
 const FAILURE_THRESHOLD: u32 = 3;
-/// Longest time between two errors of a failing watch: kube's backoff of 30 s, doubled by its jitter. A watch that
-/// works again reports nothing until an object changes.
+/// Longest time between two errors of a failing watch: kube's backoff of 30 s, doubled by its jitter. After this long
+/// without an error the watch counts as healthy, because its recovery produces no event.
 const MAX_BACKOFF: Duration = Duration::from_secs(65);
 
 /// Kind, namespace and name.

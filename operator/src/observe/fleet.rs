@@ -8,7 +8,7 @@ use crate::crd::EtcdCluster;
 
 #[derive(Clone, Debug, Default)]
 pub struct Fleet {
-    /// Id of the operator's defaults. It also identifies the update that rolls them out.
+    /// Hash of the operator's version, default image and default pod spec. It also identifies their rollout.
     pub defaults_id: String,
     /// Maximum number of clusters that update concurrently.
     pub max_concurrent: usize,

@@ -43,7 +43,7 @@ pub struct RecordedPoint {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MirrorReport {
-    /// One of `Waiting`, `Copying`, `Following`, `CutOverResult` and `Diverged`.
+    /// One of `Waiting`, `Copying`, `Following`, `Cut` and `Diverged`.
     pub phase: String,
     pub lag_revisions: i64,
     pub cut: Option<CutOverResult>,
@@ -64,7 +64,7 @@ struct ErrorResponse {
     message: String,
 }
 
-/// Returns the running pod of a Deployment that has this label.
+/// Returns the newest live Deployment pod whose label `key` has the value `name`.
 pub fn find_pod(store: &Store<Pod>, namespace: &str, key: &str, name: &str) -> Option<Pod> {
     let is_match = |pod: &&std::sync::Arc<Pod>| {
         pod.namespace().as_deref() == Some(namespace)

@@ -21,7 +21,7 @@ pub enum JobOutcome {
         /// Why the pod can't run, or why the previous pod failed.
         problem: Option<String>,
     },
-    /// The Job's report. `None` if its pod doesn't exist any more.
+    /// The Job succeeded, with this JSON report. The report is `None` if the pod is gone.
     Succeeded(Option<Value>),
     Failed(Failure),
 }
@@ -72,7 +72,7 @@ pub fn outcome(job: Option<&Job>, pods: &[Pod]) -> JobOutcome {
         });
     }
     let blocker = pods.iter().filter(|pod| !pod::has_terminated(pod)).find_map(pod::blocked_reason);
-    // Kubernetes sets the start time and the number of pods together.
+    // Kubernetes sets `startTime` and `active` together, so a started Job without an active pod couldn't create it.
     let lacks_pod = pods.is_empty() && status.start_time.is_some() && status.active.unwrap_or_default() == 0;
     let output = output.as_deref().and_then(parse_failure).map(|failure| failure.message);
     let problem = blocker.or(output).or_else(|| lacks_pod.then(|| no_pod_message(job)));

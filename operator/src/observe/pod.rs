@@ -35,7 +35,7 @@ pub fn has_terminated(pod: &Pod) -> bool {
 /// Returns whether the pod is still terminating long after its grace period, which indicates a dead node.
 pub fn is_on_dead_node(pod: &Pod, now: Timestamp) -> bool {
     let Some(deleted) = &pod.metadata.deletion_timestamp else { return false };
-    // Kubernetes sets this time to the end of the grace period.
+    // Kubernetes sets `deletionTimestamp` to the end of the grace period.
     now.duration_since(deleted.0) > DEAD_NODE_TIMEOUT
 }
 
@@ -138,15 +138,14 @@ pub fn blocked_reason(pod: &Pod) -> Option<String> {
     Some(failure_cause(pod).map_or_else(|| why.clone(), |output| format!("{why}; termination message: {output}")))
 }
 
-/// Returns the termination message within the pod's [`blocked_reason`]. Pods with the same problem have the same
-/// message.
+/// Returns only the termination message part of [`blocked_reason`], for grouping pods that fail for the same cause.
 pub fn failure_cause(pod: &Pod) -> Option<String> {
     not_started_reason(pod)?;
     let fetched = fetch_message(pod).and_then(|output| job::parse_failure(&output)).map(|failure| failure.message);
     fetched.or_else(|| last_exit_message(pod).map(|output| last_line(&output))).filter(|output| !output.is_empty())
 }
 
-/// Returns the last line of a log, shortened. It contains the reason if the server wrote no termination message.
+/// Returns the last line of a container log, truncated. It usually names the cause of a crash.
 pub fn last_line(text: &str) -> String {
     text.lines().next_back().unwrap_or_default().chars().take(MAX_LINE_CHARS).collect()
 }
@@ -208,7 +207,7 @@ fn remedy(status: &ContainerStatus, reason: &str) -> Option<&'static str> {
 fn init_failure(status: &ContainerStatus) -> Option<String> {
     let terminated = status.state.as_ref()?.terminated.as_ref().filter(|terminated| terminated.exit_code != 0)?;
     let reason = terminated.reason.as_deref().unwrap_or("Error");
-    // Omit a JSON error report here. `obstacle` adds its message.
+    // Omit a JSON error report here. `blocked_reason` adds its message.
     let message = terminated.message.as_deref().filter(|output| job::parse_failure(output).is_none());
     Some(format_reason(&format!("{} exited with {reason}", status.name), message))
 }

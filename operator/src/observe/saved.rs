@@ -21,7 +21,7 @@ pub struct SavedState {
     /// it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<String>,
-    /// Distinguishes a restored copy from an original that may still exist. Retention treats the backups of each branch
+    /// Set if this resource is a restored copy whose original may still exist. Backup retention treats each branch
     /// separately, and an EtcdBackup with a branch never deletes its data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub branch: Option<String>,
@@ -32,8 +32,8 @@ pub struct SavedState {
 }
 
 impl SavedState {
-    /// Parses the annotation. Ignores it if the name differs, because the original was then only a template for a new
-    /// resource.
+    /// Parses the saved-state annotation. Ignores it if it names another resource, which means that the user copied
+    /// that resource's manifest as a template.
     pub fn from_annotation(resource: &impl Resource) -> Option<Self> {
         let saved: Self = serde_json::from_str(resource.annotations().get(label::SAVED)?).ok()?;
         (saved.name == resource.name_any()).then_some(saved)
@@ -62,8 +62,8 @@ impl SavedState {
     }
 }
 
-/// Returns the resource's [`SavedState::branch`] in the Kubernetes cluster `site`. A restored resource gets a new
-/// branch, unless it provably replaces its original.
+/// Returns the [`SavedState::branch`], which tells a restored copy from its original. A resource restored from a
+/// Kubernetes backup gets a new branch, unless it is in the original's namespace and Kubernetes cluster (`site`).
 pub fn branch(resource: &impl Resource, site: Option<&str>) -> Option<String> {
     let saved = SavedState::from_annotation(resource)?;
     let is_in_place =

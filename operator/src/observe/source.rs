@@ -49,7 +49,7 @@ pub async fn resolve(
     })
 }
 
-/// Returns the EtcdBackup that `origin` names. For an EtcdRestore that has started, returns its stored copy, because
+/// Returns the EtcdBackup that `origin` names. Once an EtcdRestore has started, returns the copy in its status, because
 /// schedules and users may delete the EtcdBackup.
 pub async fn find_backup(
     client: &Client,

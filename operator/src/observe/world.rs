@@ -122,7 +122,7 @@ impl World {
     /// Returns the id that the cluster reported when it formed.
     pub fn cluster_id(&self) -> Option<u64> {
         let id = self.cluster.formed_id()?;
-        // A cluster that is being replaced has no id any more.
+        // While an EtcdRestore replaces the cluster, the old cluster id no longer applies.
         self.restore.as_ref().is_none_or(|restore| restore.replaces != id).then_some(id)
     }
 

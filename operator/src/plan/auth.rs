@@ -10,7 +10,7 @@ use quorate_format::prefix_end;
 use crate::crd::auth::{Access, Auth, AuthPermission, AuthStatus, AuthUserStatus, ROOT};
 use crate::observe::members::auth::{Accounts, KeyRange, Password, Permissions, Plaintext};
 
-/// Entry in the status for a user without a password.
+/// Value of `status.auth.users[].password` for a user without a password.
 pub const NO_PASSWORD: &str = "none";
 
 /// Roles and users that the spec declares, with the passwords.
@@ -42,8 +42,8 @@ pub enum Change {
     Disable,
 }
 
-/// Returns the changes that are needed. `fallback` is a random password for `root` if its Secret has no password: etcd
-/// requires that `root` exists, but no client should be able to log in as `root` then.
+/// Returns the Auth API calls that make etcd match the spec. `fallback` is a random password for `root` if its Secret
+/// has none: etcd requires that `root` exists, but nobody should be able to log in with a password then.
 pub fn changes(wanted: &DeclaredAccounts, actual: &Accounts, known: &AuthStatus, fallback: &Plaintext) -> Vec<Change> {
     let mut changes = Vec::new();
     if !actual.roles.contains_key(ROOT) {
@@ -168,7 +168,7 @@ pub fn write_ahead_status(
     }
 }
 
-/// Updates the status after a change.
+/// Records an applied Auth change in the status.
 pub fn record_change(status: &mut AuthStatus, change: &Change) {
     let (name, source) = match change {
         Change::AddUser { user, source, .. } => (user, source.clone()),
@@ -252,7 +252,7 @@ mod tests {
 
     use super::*;
 
-    /// Simulated users and roles of the members.
+    /// An in-memory fake of etcd's auth store.
     #[derive(Clone, Debug, Default)]
     struct FakeAuthStore {
         actual: Accounts,

@@ -94,7 +94,7 @@ pub(crate) mod tests {
         match (status_of("Stalled"), status_of("Ready")) {
             (Some(true), _) => "Failed",
             (_, Some(false)) => "InProgress",
-            // kstatus also returns this for a resource without a status.
+            // kstatus treats a resource without a `Ready` condition as current.
             (_, Some(true) | None) => "Current",
         }
     }

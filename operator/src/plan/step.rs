@@ -7,7 +7,7 @@ use crate::crd::condition::Reason;
 use crate::crd::member::{EtcdMember, Leaves};
 use crate::crd::status::Phase;
 
-/// A single change. After each one, the operator observes everything again.
+/// A single change to a cluster. Each reconcile executes at most one step.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
     /// Creates the EtcdMember. This precedes every other step for that member, so that an interrupted join can resume.

@@ -22,7 +22,8 @@ use crate::observe::saved::{self, SavedState};
 use crate::plan::recovery::adopt::{self, RestoredObjects, ResumeDecision};
 use crate::{events, status};
 
-/// Returns a requeue delay if the reconcile must stop here, because objects were adopted or are still missing.
+/// Adopts the cluster's orphaned objects. Returns a requeue delay if the reconcile must stop here, because objects were
+/// adopted or are still missing.
 pub(super) async fn run(cluster: &EtcdCluster, context: &Context) -> kube::Result<Option<Duration>> {
     let etcd_members = cache::for_cluster(&context.caches.members, cluster);
     // The cached cluster may lack the status that the last reconcile has written.
@@ -40,7 +41,7 @@ pub(super) async fn run(cluster: &EtcdCluster, context: &Context) -> kube::Resul
         adopt_members(cluster, &orphans, context).await?;
         return Ok(Some(STEP_DELAY));
     }
-    // A new cluster must not adopt an earlier cluster's CA, whose key that cluster's users may have.
+    // A new cluster must not adopt the CA of an earlier cluster, because the earlier users may still have its key.
     if !etcd_members.iter().any(|etcd_member| member::belongs_to(cluster, etcd_member))
         && cluster.spec.kept_volumes().is_none()
     {
@@ -87,7 +88,7 @@ async fn adopt_members(cluster: &EtcdCluster, orphans: &[&EtcdMember], context: 
         return Ok(());
     }
     if SavedState::from_annotation(cluster).is_none() {
-        // The members' origin is unknown, so treat the cluster as a possible copy.
+        // Without saved state, the members may be clones of a running cluster, so keep this cluster's backups separate.
         let saved =
             SavedState::new(cluster, &cluster.status.clone().unwrap_or_default(), context.kubernetes_id().await?);
         save(context, cluster, &SavedState { branch: Some(saved::new_branch(cluster)), ..saved }).await?;
@@ -101,7 +102,7 @@ async fn adopt_members(cluster: &EtcdCluster, orphans: &[&EtcdMember], context: 
     Ok(())
 }
 
-/// Returns whether any object was adopted.
+/// Adopts the orphans among `objects`. Returns whether there were any.
 async fn adopt_all<K: NamespacedObject>(
     cluster: &EtcdCluster,
     etcd_members: &[EtcdMember],

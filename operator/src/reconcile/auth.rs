@@ -31,7 +31,7 @@ const PASSWORD_LENGTH: usize = 32;
 /// Minimum interval between checks of an unchanged spec. Each Auth RPC adds a Raft log entry.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Result of the last check for each cluster, by uid.
+/// Result of each cluster's last check of users and roles, by uid.
 #[derive(Default)]
 pub struct AuthChecks {
     last: Mutex<HashMap<String, AuthCheck>>,
@@ -250,7 +250,8 @@ impl AuthSync<'_> {
         Ok(applied)
     }
 
-    /// Writes the planned status before anything is changed.
+    /// Writes `status.auth` before any Auth RPC, so that after a crash the operator knows which users and roles it
+    /// owns.
     async fn write_auth_status(&self, auth: &AuthStatus) -> kube::Result<()> {
         let cluster = &self.world.cluster;
         if cluster.status.as_ref().and_then(|status| status.auth.as_ref()) == Some(auth) {

@@ -45,7 +45,7 @@ pub async fn reconcile(backup: Arc<EtcdBackup>, context: Arc<Context>) -> Result
     let BackupDecision { mut action, mut status } = backup::next(&observed);
     let mut is_blocked = false;
     match execute(action, &backup, &namespace, &context).await {
-        // Without a status, other backups and the schedule would wait for this one.
+        // Report the rejected Job in the status, or other backups and the schedule would keep waiting for this backup.
         Err(Error::Kubernetes(error)) if action == BackupAction::StartBackup && act::is_rejection(&error) => {
             action = BackupAction::Nothing;
             status = backup::refused(&observed, act::is_invalid(&error), &act::format_error(&error));
@@ -191,7 +191,7 @@ async fn blocked_reason(
     if cluster.spec.replicas == 0 {
         return Ok(Some(("ClusterHibernated", format!("EtcdCluster {} is hibernated", spec.cluster_name))));
     }
-    // A cluster gets its id before its first member does, and a Job keeps the endpoints with which it was created.
+    // The cluster id is recorded before any member id. A Job created in between would have no endpoints.
     if job::candidates(cache::for_cluster(&context.caches.members, &cluster), &cluster).is_empty() {
         return Ok(Some(("ClusterNotFormed", format!("EtcdCluster {} has no member yet", spec.cluster_name))));
     }

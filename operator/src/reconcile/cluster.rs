@@ -399,13 +399,13 @@ async fn report(world: &World, decision: &Decision, context: &Context) -> Result
     saved.members =
         world.members.iter().chain(&world.retired).map(|member| (member.name(), member.object.spec.clone())).collect();
     if cluster.spec.kept_volumes().is_some() && cluster.formed_id().is_none() {
-        // The PVCs may be clones from a cluster that still runs.
+        // The PVCs may be clones from a cluster that still runs, so keep this cluster's backups separate.
         saved.branch = Some(new_branch(cluster));
     }
     Ok(saved::save(context, cluster, &saved).await?)
 }
 
-/// Reports an error in the status, and which conditions are unknown because of it.
+/// Reports a reconcile error in the status. If observing the cluster keeps failing, its conditions become `Unknown`.
 async fn report_error(cluster: &EtcdCluster, context: &Context, error: &Error, is_observed: bool) {
     let message = act::format_error(error);
     let failures = context.backoff.failures(&cluster.uid().unwrap_or_default());
@@ -418,7 +418,7 @@ async fn report_error(cluster: &EtcdCluster, context: &Context, error: &Error, i
     // A single failed request doesn't change what is known about the cluster.
     let unknown = !is_observed && is_persistent;
     let update = async {
-        // The rest of the status doesn't change.
+        // Refetch the cluster, so that stale fields don't overwrite the rest of the status.
         let Some(cluster) = refetch(&context.client, cluster).await? else { return Ok(()) };
         let status = status::with_error(&cluster, &message, unknown, Timestamp::now());
         write_status(&context.client, &cluster, cluster.status.as_ref(), &status).await
@@ -452,8 +452,8 @@ mod tests {
         let world = Sim::new(3).world();
         let decision = plan::next(&world);
         let write = || log_step(&world.cluster, decision.step.as_ref().unwrap(), &decision.summary.message);
-        // With only one subscriber in the process, a thread of another test could switch the logging statement off for
-        // all threads.
+        // tracing caches callsite interest globally. With only one subscriber, another test's thread could disable the
+        // callsite for all threads.
         let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
         tracing::subscriber::with_default(lines, write);
         let mut text = String::new();
@@ -472,7 +472,7 @@ mod tests {
         assert_ne!(another(), another());
     }
 
-    /// etcd refuses the next member until all others have been connected for some seconds.
+    /// etcd rejects MemberAdd until all members have been connected for 5 s.
     #[tokio::test]
     async fn transient_etcd_rejection_is_not_reported() {
         let (client, requests) = fixture::api(|_, _| (404, json!({"status": "Failure", "code": 404})));

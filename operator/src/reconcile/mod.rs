@@ -76,7 +76,7 @@ pub struct Context {
     /// Image for pods that run `quorate-backup`.
     pub worker_image: String,
     pub platform: Platform,
-    /// Id of the defaults of this operator.
+    /// Hash of this operator's version, default image and default pod spec.
     pub defaults_id: String,
     /// Maximum number of clusters that update concurrently.
     pub max_concurrent_updates: usize,

@@ -43,7 +43,7 @@ async fn advance(restore: EtcdRestore, namespace: &str, context: &Context) -> Re
     let (name, uid) = (restore.name_any(), restore.uid().unwrap_or_default());
     let cluster_name = &restore.spec.cluster_name;
     if context.caches.faults.is_undecodable::<EtcdCluster>(namespace, cluster_name) {
-        // The cluster would count as deleted, and the restore would fail.
+        // An undecodable EtcdCluster is missing from the cache. Wait, or the restore would fail as if it were deleted.
         return Ok(Action::requeue(RETRY_INTERVAL));
     }
     let cluster = context.cluster(namespace, cluster_name);
@@ -80,7 +80,7 @@ async fn advance(restore: EtcdRestore, namespace: &str, context: &Context) -> Re
     }
     if fetch == FetchAction::Discard {
         let jobs: Api<Job> = Api::namespaced(context.client.clone(), namespace);
-        // With foreground deletion, the Job exists until its pods are gone, which may hold the volume.
+        // Foreground deletion keeps the Job until its pods, which may still mount the PVC, are gone.
         act::ignore_gone(jobs.delete(&job::fetch_job_name(&name), &DeleteParams::foreground()).await)?;
     }
     if status.phase == Some(Phase::Failed) {
@@ -100,7 +100,7 @@ async fn advance(restore: EtcdRestore, namespace: &str, context: &Context) -> Re
     })
 }
 
-/// Returns the source of the data, and what is missing to fetch it.
+/// Resolves the backup to restore, and reports any missing EtcdBackup, Secret or PVC.
 async fn find_source(
     restore: &EtcdRestore,
     cluster: Option<&EtcdCluster>,

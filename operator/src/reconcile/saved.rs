@@ -27,7 +27,7 @@ impl Context {
     }
 }
 
-/// Writes a status, and saves its durable fields.
+/// Writes the status, and copies the fields that must survive a Kubernetes backup into the saved-state annotation.
 pub(super) async fn write_and_save<K, S>(
     context: &Context,
     resource: &K,
@@ -42,7 +42,7 @@ where
     save(context, resource, &SavedState::new(resource, status, context.kubernetes_id().await?)).await
 }
 
-/// Writes the annotation, if it has changed.
+/// Writes the saved-state annotation, if it has changed.
 pub(super) async fn save<K: NamespacedObject>(context: &Context, resource: &K, saved: &SavedState) -> kube::Result<()> {
     let (uid, value) = (resource.uid().unwrap_or_default(), json!(saved).to_string());
     if resource.annotations().get(label::SAVED) == Some(&value) {

@@ -91,7 +91,7 @@ fn log_error(schedule: &EtcdBackupSchedule, error: &Error) -> String {
     message
 }
 
-/// Keeps the recorder running, and returns its status.
+/// Keeps the PITR recorder running, and returns its status.
 async fn sync_recorder(
     schedule: &EtcdBackupSchedule,
     cluster: Option<&EtcdCluster>,

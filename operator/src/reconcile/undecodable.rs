@@ -17,7 +17,7 @@ use crate::{act, events};
 pub async fn report(context: &Context) {
     let all = context.caches.faults.undecodable();
     context.metrics.set_undecodable(all.len());
-    // Other kinds have no status that the operator may write.
+    // Skip built-in kinds, whose status isn't the operator's to write, and EtcdMembers, which have no status.
     for (kind, object) in all.iter().filter(|(kind, _)| kind.group == GROUP && kind.kind != "EtcdMember") {
         let Some(status) = status(&kind.kind, object, Timestamp::now()) else { continue };
         let (name, namespace) = (object.metadata.name.as_deref(), object.metadata.namespace.as_deref());
@@ -28,7 +28,7 @@ pub async fn report(context: &Context) {
     }
 }
 
-/// Returns the fields of the status that have to change, or `None` if it reports the problem already.
+/// Returns a status patch that reports the decode error, or `None` if the status already reports it.
 fn status(kind: &str, object: &Undecodable, now: Timestamp) -> Option<Value> {
     let (message, generation) = (object.message(), object.metadata.generation);
     let before: Vec<Condition> = serde_json::from_value(object.status["conditions"].clone()).unwrap_or_default();

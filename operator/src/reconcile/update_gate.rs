@@ -26,8 +26,8 @@ pub struct UpdateGate {
 }
 
 impl UpdateGate {
-    /// Plans for a cluster, counting the updates that earlier plans have started. `is_final` is true if the plan will
-    /// be executed.
+    /// Plans a cluster's next step within the limit on concurrent updates. If `is_final` is true, the plan will be
+    /// executed, so an update that it starts reserves a slot.
     pub fn plan(&self, world: &mut World, is_final: bool) -> Decision {
         let decision = self.plan_with(plan::next, world, is_final);
         let uid = world.cluster.uid().unwrap_or_default();
@@ -72,7 +72,7 @@ impl UpdateGate {
     }
 }
 
-/// Expires the updates that cached statuses must show by now, and returns the rest.
+/// Returns the uids of clusters whose update started within [`MAX_STATUS_LAG`], and drops older entries.
 fn recent(started: &mut HashMap<String, Instant>) -> HashSet<String> {
     started.retain(|_, since| since.elapsed() < MAX_STATUS_LAG);
     started.keys().cloned().collect()

@@ -20,7 +20,7 @@ etcdcluster.spec` shows the same. Fields without a default may be left out unles
 link to the Kubernetes API reference.
 ";
 
-/// Returns the whole page.
+/// Renders the CRD reference as one Markdown page.
 pub fn markdown() -> String {
     let infos = all_field_infos();
     let kinds = definitions().into_iter().zip(&infos).map(|((_, crd), infos)| kind(&crd, infos));
@@ -126,7 +126,7 @@ pub(crate) fn page(crd: &CustomResourceDefinition, infos: &BTreeMap<String, Fiel
 fn rules(path: &str, schema: &Value, page: &mut Page) {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     page.rules.extend(schema["x-kubernetes-validations"].as_array().into_iter().flatten().map(|rule| Rule {
-        // A rule for the whole resource names the field that it is about.
+        // Prefer `fieldPath`: a CEL rule on the whole resource uses it to name the field that it validates.
         path: rule["fieldPath"].as_str().map_or(path, |field| field.trim_start_matches('.')).to_owned(),
         message: text(&rule["message"]),
         expression: text(&rule["rule"]),
@@ -313,7 +313,8 @@ mod tests {
         names
     }
 
-    /// Condition, reason and step names are read from the source of one file each. The phases come from the schema.
+    /// Compares the docs with the names in the source of `condition.rs` and `step.rs`, and with the phases in the
+    /// schema.
     #[test]
     fn every_condition_reason_phase_and_step_is_documented() {
         let page = std::fs::read_to_string("../docs/operator/conditions.md").unwrap();

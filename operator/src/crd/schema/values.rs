@@ -5,7 +5,8 @@ use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-/// Keywords copied from the CRD. They don't apply to null, which means unset. The API server validates everything else.
+/// JSON Schema keywords copied from the CRD. They all accept null, which unsets a Helm value. The API server validates
+/// everything else.
 const BOUND_KEYWORDS: [&str; 5] = ["minimum", "maximum", "minLength", "maxLength", "pattern"];
 
 pub fn schema() -> Value {

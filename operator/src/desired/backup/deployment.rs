@@ -17,11 +17,11 @@ use crate::crd::{EtcdCluster, EtcdMember, label};
 use crate::desired::name;
 use crate::desired::pod::probe;
 
-/// Port on which a recorder or a mirror serves its status.
+/// Port on which the PITR recorder and the migration mirror serve their status.
 pub const STATUS_PORT: u16 = 8081;
 const TOKEN_DIR: &str = "/etc/quorate/token";
 
-/// Key of the token in its Secret. The operator sends the token to the mirror to request a cut-over.
+/// Secret key of the bearer token with which the operator requests the cut-over from the migration mirror.
 pub const TOKEN_KEY: &str = "token";
 
 pub fn recorder_name(schedule: &str) -> String {
@@ -32,7 +32,7 @@ pub fn mirror_name(cluster: &str) -> String {
     format!("{cluster}-mirror")
 }
 
-/// Returns the Deployment that records the changes in a cluster.
+/// Returns the Deployment of the PITR recorder, which continuously uploads a cluster's changes.
 pub fn recorder(
     schedule: &EtcdBackupSchedule,
     recorder: &Recorder,

@@ -14,7 +14,7 @@ use crate::crd::{EtcdCluster, label};
 use crate::desired::volume;
 use crate::digest;
 
-/// Prefix of the cluster's name. Alerts ignore clusters with this prefix, so users shouldn't choose such names.
+/// Name prefix of a restore drill's temporary cluster. Alerts ignore such clusters, so users should avoid the prefix.
 const PREFIX: &str = "rehearsal-";
 
 pub fn name(schedule: &EtcdBackupSchedule) -> String {

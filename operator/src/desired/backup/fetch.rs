@@ -15,8 +15,8 @@ use crate::desired::member;
 /// Prefix of the operator's own annotations.
 const ANNOTATION_PREFIX: &str = "quorate.io/";
 
-/// Adds the container to the member's pod, with the labels, identity and scheduling rules that it needs. Settings that
-/// the pod already has take precedence.
+/// Adds the init container that fetches the initial data to the member's pod, with the labels, service account and
+/// scheduling rules that it needs. Settings that the pod already has take precedence.
 pub fn add_init_container(pod: &mut Pod, command: BackupCommand, worker: Worker, image: &str) {
     let container = command.container(image, &worker);
     insert_missing(pod.labels_mut(), worker.labels);

@@ -67,7 +67,8 @@ pub fn add_credentials(command: &mut BackupCommand, cluster: &EtcdCluster) {
     }
 }
 
-/// A cluster ID, and a branch name that tells this cluster's backups apart if it may be a clone with the same ID.
+/// Identifies the source of a backup: the cluster ID and, if the cluster may be a clone with the same ID, a branch name
+/// that keeps its backups apart from the original's.
 pub type Lineage<'a> = (u64, Option<&'a str>);
 
 pub fn add_lineage(command: &mut BackupCommand, (cluster_id, branch): Lineage<'_>) {
@@ -99,7 +100,7 @@ pub fn take(
     let namespace = backup.namespace().unwrap_or_default();
     let mut command = BackupCommand::new("take");
     command.flag("id", id(backup));
-    // Several schedules of a cluster can have the same store, and each has its own retention.
+    // Tag the backup with its schedule: schedules can share a store, and each has its own retention policy.
     if let Some(schedule) = backup.labels().get(label::SCHEDULE) {
         command.flag("series", schedule);
     }

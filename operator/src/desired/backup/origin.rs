@@ -53,7 +53,7 @@ pub struct MissingSource {
     timeout: Option<SignedDuration>,
 }
 
-/// Time within which all resources of one `kubectl apply` should exist.
+/// Grace period for a referenced resource to appear, because it may come later in the same `kubectl apply`.
 const APPLY_GRACE: SignedDuration = SignedDuration::from_mins(1);
 
 impl MissingSource {

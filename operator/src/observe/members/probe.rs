@@ -78,7 +78,7 @@ pub async fn probe_cluster(
     (EtcdState::Available(view), connections)
 }
 
-/// Probes the members that other EtcdClusters manage, at their advertised client URLs.
+/// Probes the members that run in other Kubernetes clusters, at their advertised client URLs.
 pub async fn probe_remote_members(view: &mut ClusterView, own: &[u64], tls: Option<Arc<ClientConfig>>) {
     let entries: Vec<&MemberEntry> = view.entries.iter().filter(|entry| !own.contains(&entry.id)).collect();
     let responses = join_all(entries.iter().map(|entry| probe_entry(entry, tls.clone()))).await;
@@ -161,7 +161,7 @@ mod tests {
     /// A refused connection proves that the host is reachable.
     #[tokio::test]
     async fn connection_refused_is_not_treated_as_partition() {
-        // The port belongs to this socket, which doesn't listen.
+        // Bind without listening, so that the port is reserved and refuses connections.
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let local = socket.local_addr().unwrap();

@@ -204,7 +204,7 @@ mod tests {
         assert!(created.spec.pod_template.labels.is_empty());
         let origin = created.spec.origin().unwrap();
         assert_eq!((origin.backup_name.as_deref(), origin.bump_revision), (Some("s-1"), 0));
-        // Without the worker's identity, the member couldn't fetch the backup.
+        // The restoring pod needs the backup pods' workload identity label to read from the store.
         assert_eq!(origin.worker.labels["azure.workload.identity/use"], "true");
         let status = started.status.unwrap();
         assert_eq!((status.phase, status.backup.as_str()), (RehearsalPhase::Running, "s-1"));

@@ -150,8 +150,8 @@ pub fn restored(
     Some(set_phase(&observed, saved, Phase::Failed, "ResultUnknown", message.to_owned()).status)
 }
 
-/// Returns whether the backup was due before it and its schedule were created. The name of a scheduled backup ends with
-/// its due time.
+/// Returns whether the backup was due before it and its schedule were created, which means that both were restored from
+/// a Kubernetes backup. The name of a scheduled backup ends with its due time.
 fn predates_resources(backup: &EtcdBackup, schedule: &EtcdBackupSchedule) -> bool {
     let due = backup.name_any().rsplit('-').next().and_then(|due| parse_utc("%Y%m%d%H%M%S", due));
     let created = backup.creation_timestamp().min(schedule.creation_timestamp());
@@ -267,7 +267,7 @@ fn finalize(observed: &ObservedBackup<'_>, status: EtcdBackupStatus, is_protecte
         return BackupDecision { action: BackupAction::RemoveFinalizer, status };
     }
     if is_protected && status.id.is_none() && observed.backup_job != JobOutcome::Absent {
-        // The id is stored before the Job can disappear. Without it, the data couldn't be deleted later.
+        // Record the backup id in the status while the Job still exists. Deleting the data requires that id.
         let status = EtcdBackupStatus { id: Some(job::id(observed.backup)), ..status };
         return BackupDecision { action: BackupAction::Nothing, status };
     }

@@ -24,8 +24,8 @@ const RECORDER_POLL_INTERVAL: Duration = Duration::from_secs(15);
 const IDLE_INTERVAL: Duration = Duration::from_secs(600);
 /// Poll interval for a missing cluster or Secret, whose creation triggers no reconcile.
 const BLOCKED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// Number of revisions by which the recorder may lag before the status reports it. Revisions that wait for the next
-/// upload count too.
+/// Number of revisions by which the PITR recorder may lag before the status reports it. Includes revisions buffered for
+/// the next upload.
 const MAX_RECORDER_LAG: i64 = 100_000;
 
 /// Observed state of a schedule, its backups and its PITR recorder.
@@ -37,7 +37,7 @@ pub struct ObservedSchedule<'a> {
     pub cluster_id: Option<String>,
     /// Existing EtcdBackups that this schedule has created.
     pub backups: Vec<EtcdBackup>,
-    /// Status of the recorder, or why it isn't available.
+    /// Status of the PITR recorder, or why it isn't available.
     pub recorder: Option<Result<RecorderReport, String>>,
     /// Status of the last restore drill.
     pub drill: Option<RehearsalStatus>,
@@ -105,7 +105,6 @@ pub fn restored(mut saved: EtcdBackupScheduleStatus) -> EtcdBackupScheduleStatus
     EtcdBackupScheduleStatus { phase: Some(Phase::Waiting), ..saved }
 }
 
-/// Due times of backups.
 struct DueTimes {
     /// The last due time, if it hasn't been handled yet.
     due: Option<Timestamp>,
@@ -127,7 +126,8 @@ pub fn drill_due(schedule: &EtcdBackupSchedule, now: Timestamp) -> Option<Timest
     due_times_of(schedule, "spec.rehearsal.schedule", expression, None, now).ok()?.due
 }
 
-/// Returns the due times of the cron expression `text` in this field. `handled` is the last due time that was handled.
+/// Returns the last unhandled and the next due time of the cron expression `text`. `field` is its path, for error
+/// messages. `handled` is the last due time that was handled.
 fn due_times_of(
     schedule: &EtcdBackupSchedule,
     field: &str,
@@ -181,14 +181,13 @@ fn start_if_due(observed: &ObservedSchedule<'_>, times: &DueTimes, decision: &mu
     });
     let unscheduled = gap.or_else(|| {
         let why = "the last backup is of an earlier cluster with another id".to_owned();
-        // With the whole id, the names of the backup's Jobs could be longer than the 63 characters that Kubernetes
-        // allows.
+        // Truncate the cluster id, so that the backup's Job names fit Kubernetes' limit of 63 characters.
         changed_cluster_id(observed, decision).map(|id| (format!("{name}-of-{}", id.get(..12).unwrap_or(id)), why))
     });
     if let Some((name, why)) = unscheduled
         && unfinished.is_empty()
         && decision.status.consecutive_failures == 0
-        // If this extra backup already exists and didn't help, fall back to the regular schedule.
+        // Take each unscheduled backup only once. After that, fall back to the regular schedule.
         && observed.backups.iter().all(|backup| backup.name_any() != name)
     {
         decision.create = Some(new_backup(observed.schedule, name));
@@ -221,7 +220,7 @@ fn start_if_due(observed: &ObservedSchedule<'_>, times: &DueTimes, decision: &mu
     None
 }
 
-/// Returns the range of revisions that were neither recorded nor backed up.
+/// Returns the revisions that the PITR recorder missed, unless a later backup covers them.
 fn uncovered_gap(decision: &ScheduleDecision) -> Option<&Gap> {
     let gap = decision.status.recorder.as_ref()?.gap.as_ref()?;
     let covered = decision.status.last_success.as_ref().map_or(0, |success| success.revision);
@@ -296,9 +295,9 @@ fn update_history(observed: &ObservedSchedule<'_>, decision: &mut ScheduleDecisi
         if let Some(catalogue) = &reported.catalogue {
             status.backups = catalogue.count;
             status.stored_size = Some(catalogue.stored_size.clone());
-            // The catalogue lists the backups of one cluster in one store. A restore changes the cluster's id, so older
-            // backups aren't in this list. An id has the time at which its resource was created, and a backup can be
-            // taken much later.
+            // EtcdBackups that predate the oldest backup in the store were pruned. The catalogue covers only one
+            // cluster id and one store, so skip all others. Compare finish times, because the time in a backup id is
+            // the resource's creation, which can be much earlier.
             let oldest = time_of(&catalogue.oldest);
             let is_gone = |backup: &&EtcdBackup| {
                 let is_listed = |status: &&EtcdBackupStatus| status.cluster_id == reported.cluster_id;
@@ -364,7 +363,7 @@ fn update_recorder_status(observed: &ObservedSchedule<'_>, decision: &mut Schedu
             }
         }
     };
-    // A gap ends when a backup covers it.
+    // Clear a gap in the PITR recording once a full backup covers it.
     let covered = status.last_success.as_ref().map_or(0, |success| success.revision);
     if let Some(recorder) = &mut status.recorder {
         recorder.gap.take_if(|gap| gap.resumed_at <= covered);
@@ -703,7 +702,7 @@ mod tests {
         assert_eq!((created(&closed), closed.status.recorder.unwrap().gap), (None, None));
     }
 
-    /// The revisions of a restored cluster can be lower than those of the gap.
+    /// A restored cluster's revision can be below the gap in the PITR recording, so no backup closes the gap.
     #[test]
     fn uncovered_recording_gap_does_not_block_scheduled_backups() {
         let schedule = schedule(json!({"recorder": {}}), json!({"lastTime": "2026-11-28T05:00:00Z"}));

@@ -25,7 +25,7 @@ use crate::quorum_size::quorum_size;
 /// Returns the next step for a cluster that isn't being deleted.
 pub fn next(world: &World) -> Decision {
     let mut decision = deleted_pvc::report(world, deleted_pvc::guard(world, next_unguarded(world)));
-    // A refused version is reported whatever else happens.
+    // Always append a rejected version change to the status message.
     if let Some(refusal) = version::choose(world).refusal
         && decision.summary.reason != Reason::VersionRefused
     {
@@ -243,8 +243,8 @@ fn blocked_reasons(world: &World) -> String {
     shared.iter().map(|(names, why, _)| format!("; {} can't run: {why}", names.join(", "))).chain([deleted]).collect()
 }
 
-/// Returns the voters that the operator can't reach, if they keep it from seeing the quorum that has just served the
-/// member list. Ignores starting members, which may not have been listening yet when they were probed.
+/// Returns the voters that the operator can't reach, if a quorum served MemberList but too few voters responded to the
+/// probe. Ignores starting members, which may not have been listening yet.
 pub fn unreachable_voters<'a>(world: &World, view: &'a ClusterView) -> Vec<&'a MemberEntry> {
     let stays = |entry: &&MemberEntry| !view.terminating.contains(&entry.id);
     if quorum_rules::can_reconfigure(view) || view.voters().filter(stays).count() < quorum_size(view.voters().count()) {
@@ -302,8 +302,8 @@ fn mark_joined(world: &World, view: &ClusterView) -> Option<Decision> {
             && member.entry(&view.entries).is_some_and(|entry| !entry.name.is_empty() && view.is_ready(entry.id))
             && member.id().is_some()
     })?;
-    // Prevent split brain: members that a disaster recovery has removed don't know it, and could form a quorum with
-    // their old data. They have no pods while the survivor is recovering, so delete their EtcdMembers first.
+    // Prevent split brain: members removed by `--force-new-cluster` could still form a quorum with their old data. They
+    // would get pods again once the survivor is marked as joined, so delete their EtcdMembers first.
     if unmarked.object.spec.begins == Begins::Recovering
         && let Some(decision) = scale_down::clean_up_removed(world, view)
     {
@@ -318,7 +318,8 @@ fn mark_joined(world: &World, view: &ClusterView) -> Option<Decision> {
     Some(summary.with_step(Step::MarkJoined { member: unmarked.name() }))
 }
 
-/// Handles an alarm that the member `id` has raised. The operator doesn't choose between members whose data differs.
+/// Handles an alarm raised by member `id`. A CORRUPT alarm is only reported, because the user must decide which data to
+/// discard.
 fn handle_alarm(world: &World, view: &ClusterView, alarm: Alarm, id: u64) -> Decision {
     let name = view.entry(id).map_or_else(|| format!("{id:x}"), |entry| entry.name.clone());
     let (reason, message) = match alarm {
@@ -517,7 +518,7 @@ mod tests {
         sim.scale(2);
         sim.converge();
         assert!(!sim.etcd_members.contains_key(&newest));
-        // The leader is the newer of the two members here, and still leaves last.
+        // Make the newer member the leader. Scale-down must still keep it.
         sim.leader = sim.entries[1].id;
         let leader = sim.name_of(sim.leader);
         sim.scale(1);

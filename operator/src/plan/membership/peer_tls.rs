@@ -49,7 +49,7 @@ pub fn update_peer_url(world: &World, view: &ClusterView) -> Option<Decision> {
     Some(changing(message).with_step(Step::UpdatePeerUrl { member: member.name(), id: entry.id, peer_url }))
 }
 
-/// Returns the next step that changes a member's scheme. When this is called, no restart is in progress.
+/// Returns the next step in switching peer URLs between `http` and `https`. Called only while no restart is pending.
 pub fn next(world: &World, view: &ClusterView) -> Option<Decision> {
     // In a cluster that spans several Kubernetes clusters, the user defines the peer URLs.
     if world.is_spanning() {
@@ -156,8 +156,7 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
-        /// In the simulation, members reach each other only with the listed scheme, and by TLS only if they have
-        /// certificates.
+        /// In the simulation, peers connect only with the scheme in the member list, and TLS requires certificates.
         #[test]
         fn peer_tls_switch_keeps_quorum_despite_crashes_and_reversals(
             reconciles in prop::collection::vec((0usize..3, 0u8..20), 1..80)

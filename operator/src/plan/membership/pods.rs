@@ -144,8 +144,8 @@ pub fn serves_clients(world: &World, view: &ClusterView, member: &Member) -> boo
         && member.entry(&view.entries).is_some_and(|entry| !entry.is_learner && !entry.name.is_empty())
 }
 
-/// Returns whether the member served clients when the member list was last available. Its new pod must join the Service
-/// even while the operator can't read the list.
+/// Returns whether the client Service should select the member while the operator can't read the member list. A
+/// restarted pod must rejoin the Service even then.
 pub fn has_served_clients(world: &World, member: &Member) -> bool {
     may_serve_clients(world, member) && member.object.spec.begins == Begins::Joined
 }

@@ -28,7 +28,7 @@ pub fn clean_up_removed(world: &World, _: &ClusterView) -> Option<Decision> {
         member.pod.as_ref().is_some_and(|pod| pod::is_terminating(pod) && !pod::is_on_dead_node(pod, world.now))
     };
     let has_left = |member: &&Member| pods::is_removed(world, member) && !is_terminating(member);
-    // The member may have the only copy of some data until others have joined.
+    // Keep a removed member while it may hold the last copy of the data, that is, until replacements have joined.
     let is_deletable =
         |member: &&Member| !deleted_pvc::must_run(world, member) && !deleted_pvc::is_last_copy(world, member);
     let member = world.members.iter().filter(has_left).find(is_deletable)?;
@@ -49,7 +49,7 @@ fn reclaim_policy(world: &World, member: &Member, why: Leaves) -> Policy {
         Leaves::Replaced if member.object.spec.begins == Begins::Joining => Policy::Delete,
         Leaves::ScaleDown => reclaim.on_scale_down,
         Leaves::Replaced => reclaim.on_replace,
-        // `restore::delete_retired` deletes retired members, with the policy of the EtcdRestore.
+        // `restore::delete_retired` deletes pre-restore members, using the EtcdRestore's policy.
         Leaves::Restored => Policy::Retain,
     }
 }

@@ -121,7 +121,8 @@ pub fn add_learner(world: &World, view: &ClusterView) -> Option<Decision> {
         // Failed voters are repaired or replaced first.
         return None;
     }
-    // `advance_learner` handles the learners of this EtcdCluster first, so this learner belongs to another EtcdCluster.
+    // etcd allows one learner at a time. `advance_learner` has already handled local learners, so this learner runs in
+    // another Kubernetes cluster.
     if let Some(learner) = view.learners().next() {
         let message = format!("{name} joins after member {:x}, which is still a learner", learner.id);
         return Some(scaling_up(message).waiting());
@@ -191,8 +192,8 @@ pub fn create_member(world: &World, view: &ClusterView) -> Option<Decision> {
     }
     let mut member =
         desired::member::joining(&world.cluster, &world.new_member_name, peer_tls::mode_for_new_members(world));
-    // The new member belongs to the same restore as the others. A later restore uses this to tell the members of this
-    // cluster from its own new ones.
+    // Inherit the uid of the EtcdRestore that created this cluster. A later restore uses it to tell old members from
+    // new ones.
     let inherited = || world.members.iter().find_map(|member| member.object.spec.incarnation.clone());
     member.spec.incarnation = world.restore.as_ref().map(|restore| restore.uid.clone()).or_else(inherited);
     Some(scaling_up(format!("{} joins the cluster", member.name_any())).with_step(Step::CreateMember(Box::new(member))))

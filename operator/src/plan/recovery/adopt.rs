@@ -79,8 +79,8 @@ pub fn is_orphan(cluster: &EtcdCluster, object: &impl Resource) -> bool {
         && has(label::CLUSTER, &cluster.name_any())
 }
 
-/// Returns the EtcdMembers that the cluster adopts. A cluster that has formed with members of its own doesn't adopt
-/// those of an earlier one: they have other data.
+/// Returns the orphaned EtcdMembers to adopt. A cluster that has bootstrapped its own members doesn't adopt an earlier
+/// cluster's members, whose data differs.
 pub fn adoptable_members<'a>(cluster: &EtcdCluster, etcd_members: &'a [EtcdMember]) -> Vec<&'a EtcdMember> {
     let own_token = member::first(cluster, "").spec.token;
     let own: Vec<&EtcdMember> = etcd_members.iter().filter(|etcd_member| belongs_to(cluster, etcd_member)).collect();

@@ -7,7 +7,7 @@ use crate::plan::membership::pods;
 use crate::plan::storage::pv;
 use crate::quorum_size::quorum_size;
 
-/// Returns the first advice that applies.
+/// Returns the least destructive advice that applies to a cluster without quorum.
 pub fn without_quorum(world: &World) -> String {
     let starting: Vec<String> = pods::starting(world).map(Member::name).collect();
     if !starting.is_empty() {

@@ -131,8 +131,8 @@ fn cluster_ids(world: &World) -> BTreeSet<u64> {
     }
 }
 
-/// Returns the cluster id if the recreated members have started but have no quorum. Once the id is in the status, this
-/// is handled as quorum loss.
+/// Returns the cluster id if the members recreated from PVCs have started but have no quorum. Recording the id in the
+/// status enables disaster recovery.
 pub fn cluster_id(world: &World) -> Option<u64> {
     let (_, ids) = (pending_spec(world)?, cluster_ids(world));
     let is_final = ids.len() == 1 && !is_creating_members(world) && pods::starting(world).next().is_none();
@@ -200,7 +200,7 @@ mod tests {
         sim.converge();
         assert_eq!(names(&sim), members);
 
-        // If the user lists that PVC explicitly, etcd's member list still decides.
+        // Even if the user lists that PVC, its member doesn't rejoin, because it isn't in etcd's member list.
         let pvcs: Vec<String> = sim.pvcs.keys().cloned().collect();
         assert_eq!(pvcs.len(), 4);
         recreate_cluster(&mut sim, json!({"volumes": {"claims": pvcs}}));
@@ -249,7 +249,7 @@ mod tests {
         }
     }
 
-    /// This happens if a new cluster was created before the user noticed that the old one was gone.
+    /// PVCs of two clusters exist if the EtcdCluster was deleted and then recreated empty.
     #[test]
     fn pvcs_of_two_clusters_are_never_mixed() {
         let mut sim = Sim::converged(3);
@@ -267,7 +267,6 @@ mod tests {
         assert_eq!(sim.etcd_members.len(), 3);
     }
 
-    /// The PVCs that the user has named are of different clusters.
     #[test]
     fn cluster_id_mismatch_between_pvcs_is_reported() {
         let mut sim = Sim::converged(3);

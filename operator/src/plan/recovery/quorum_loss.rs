@@ -48,8 +48,8 @@ pub fn consent_instructions(world: &World) -> String {
     )
 }
 
-/// Returns the member that forces a new cluster from its data. While the user switches survivors, two are marked, and
-/// `spec.recovery.survivor` decides.
+/// Returns the member that restarts with `--force-new-cluster`. If two are marked because the user has changed the
+/// choice, `spec.recovery.survivor` decides.
 pub fn survivor(world: &World) -> Option<&Member> {
     selected(world).find(|member| is_named(world, member)).or_else(|| selected(world).next())
 }
@@ -135,7 +135,7 @@ pub fn is_outage_sustained(world: &World) -> bool {
         let found = conditions.find(|condition| condition.type_ == type_ && condition.status == "False");
         found.is_some_and(|found| world.now.duration_since(found.last_transition_time.0) >= QUORUM_GRACE_PERIOD)
     };
-    // The time in which the operator itself had stopped the members doesn't count.
+    // `Progressing` must be false too, so that planned downtime doesn't count towards the outage.
     is_sustained(condition::AVAILABLE) && is_sustained(condition::PROGRESSING)
 }
 
@@ -254,7 +254,7 @@ mod tests {
                 sim.tick();
                 let decision = sim.reconcile(Fault::None);
                 assert_eq!((decision.step, decision.summary.reason), (None, Reason::QuorumLost));
-                // In the first seconds, all members may only be restarting.
+                // Recovery isn't offered in the first 30 s, because the members may only be restarting.
                 let is_sustained = sim.now >= lost_at + SignedDuration::from_secs(31);
                 let message = decision.summary.message;
                 assert_eq!(message.contains("spec.recovery.consent to \"c1-1\""), is_sustained, "{message}");
@@ -302,7 +302,7 @@ mod tests {
         assert_eq!(next(&world).step, Some(Step::SelectSurvivor { member: sim.name_of(ids[0]) }));
     }
 
-    /// The removed members would form a quorum with their old data while the survivor restarts.
+    /// If restarted, the removed members could form a second quorum with their old data (split brain).
     #[test]
     fn members_removed_by_recovery_never_restart() {
         let (mut sim, ids) = with_lost_quorum();

@@ -34,19 +34,19 @@ pub fn next(world: &World) -> Option<Decision> {
     }
 }
 
-/// Returns the uid of the latest EtcdRestore that has retired members. Earlier restores are recognized by their own
-/// members being retired.
+/// Returns the uid of the latest EtcdRestore that has replaced members. It is the only restore whose own members
+/// haven't been replaced in turn.
 fn last_restore(world: &World) -> Option<&str> {
     let is_latest = |uid: &&str| world.retired.iter().all(|old| old.object.spec.incarnation.as_deref() != Some(*uid));
     world.retired.iter().filter_map(Member::retired_by).find(is_latest)
 }
 
-/// Returns the members of the restored cluster. `world.members` can also contain old members that aren't retired yet or
-/// were already reinstated.
+/// Returns the members that the latest restore has created. `world.members` can also contain pre-restore members, at
+/// the start of a restore or during its rollback.
 fn new_members(world: &World) -> impl Iterator<Item = &Member> {
     let restore = last_restore(world);
-    // Release 82d7c89 didn't record for which EtcdRestore a member was retired. New members start only after all old
-    // ones have stopped.
+    // Release 82d7c89 didn't record which EtcdRestore replaced a member. In that case, wait until all old pods are
+    // gone, and treat members with a different `spec.incarnation` as new.
     let unannotated = world.retired.first().filter(|_| world.retired.iter().all(|old| old.pod.is_none()));
     world.members.iter().filter(move |member| match (restore, &member.object.spec.incarnation) {
         (Some(restore), incarnation) => incarnation.as_deref() == Some(restore),
@@ -111,7 +111,7 @@ fn roll_back(world: &World) -> Decision {
 /// Deletes the pre-restore members when no other step is pending.
 pub fn delete_retired(world: &World) -> Option<Decision> {
     let old = world.retired.first()?;
-    // The policy of this EtcdRestore doesn't apply to members that were retired for an earlier one.
+    // This EtcdRestore's PVC policy doesn't apply to members that an earlier restore has replaced.
     let restore = world.restore.as_ref().filter(|restore| old.retired_by().is_none_or(|uid| uid == restore.uid));
     let policy = restore.map_or(Policy::Retain, |restore| restore.old_volumes);
     if policy == Policy::Retain && old.retained_pv().is_some() && !old.has_live_pvc() {
@@ -245,8 +245,8 @@ mod tests {
         }
     }
 
-    /// The cluster of the first EtcdRestore has served, but its old members still exist when the second EtcdRestore
-    /// starts.
+    /// The second EtcdRestore starts after the first has restored the cluster, but before the original members are
+    /// deleted.
     #[test]
     fn cancelled_second_restore_rolls_back_to_first_restore() {
         for rounds in 0..12 {
@@ -280,8 +280,8 @@ mod tests {
         }
     }
 
-    /// Returns a cluster in which the first member of an EtcdRestore has just formed the new cluster. The status
-    /// doesn't say that yet.
+    /// Returns a simulation in which an EtcdRestore has just bootstrapped the new cluster. The status still has the old
+    /// cluster id.
     fn just_restored(mut sim: Sim) -> Sim {
         sim.restore = request(Policy::Retain);
         while sim.cluster_id == CLUSTER_ID {

@@ -29,7 +29,7 @@ pub struct ObservedRestore<'a> {
     pub fetch: JobOutcome,
     /// State of the first new member's PVC.
     pub target_pvc: TargetPvc,
-    /// Number of old members that are retired but not deleted yet.
+    /// Number of pre-restore members that have been replaced but not deleted yet.
     pub retired: usize,
     /// Deleted PVCs of old members. Kubernetes keeps them until their pods terminate.
     pub terminating: Vec<String>,
@@ -49,8 +49,8 @@ pub enum TargetPvc {
 }
 
 impl TargetPvc {
-    /// `member` is the first new member, if its EtcdMember exists. `has_started` is true once the restore may create
-    /// that member.
+    /// Classifies the PVC that receives the backup. `member` is the first new member, if its EtcdMember exists.
+    /// `has_started` is true in the phase `Restoring`.
     pub fn new(pvc: Option<&PersistentVolumeClaim>, member: Option<&Member>, has_started: bool) -> Self {
         // A running pod keeps its volume even if the PVC was deleted.
         let is_mounted = member.and_then(|member| member.pod.as_ref()).is_some_and(pod::has_run);
@@ -90,8 +90,8 @@ pub fn next(observed: &ObservedRestore<'_>) -> RestoreDecision {
     }
 }
 
-/// Returns the final status if the restore has nothing left to do. An EtcdRestore that comes from a Kubernetes backup
-/// runs only if its original, whose status is `saved`, never started.
+/// Returns the final status if the restore has nothing left to do. `saved` is the original's status if the EtcdRestore
+/// was recreated from a Kubernetes backup; such a copy runs only if the original never started.
 pub fn final_status(
     restore: &EtcdRestore,
     saved: Option<EtcdRestoreStatus>,
@@ -192,7 +192,7 @@ fn check_supported(observed: &ObservedRestore<'_>, cluster: &EtcdCluster) -> Res
     Ok(())
 }
 
-/// Checks that the user has named the cluster whose data will be lost.
+/// Checks that `spec.confirm` matches the id of the cluster whose data will be replaced.
 fn check_confirmation(observed: &ObservedRestore<'_>, id: &str) -> Result<(), Blocker> {
     let spec = &observed.restore.spec;
     if spec.confirm.as_deref() == Some(id) {
@@ -207,7 +207,7 @@ fn check_confirmation(observed: &ObservedRestore<'_>, id: &str) -> Result<(), Bl
     Err(Blocker::pending("ConfirmationMissing", message))
 }
 
-/// Checks that nothing else changes the cluster.
+/// Checks that the cluster isn't paused, hibernated, migrating or being restored by another EtcdRestore.
 fn check_idle(observed: &ObservedRestore<'_>, cluster: &EtcdCluster) -> Result<(), Blocker> {
     if let Some(other) = &observed.other {
         let message = format!("EtcdRestore {other} is in progress for this cluster");
@@ -226,7 +226,7 @@ fn check_idle(observed: &ObservedRestore<'_>, cluster: &EtcdCluster) -> Result<(
 }
 
 fn check_backup(observed: &ObservedRestore<'_>) -> Result<(), Blocker> {
-    // Once the Job exists, it needs neither the EtcdBackup nor the Secrets.
+    // Check the EtcdBackup and the Secrets only until the fetch Job exists.
     let Some(unavailable) = observed.missing.as_ref().filter(|_| observed.fetch == JobOutcome::Absent) else {
         return Ok(());
     };
@@ -338,8 +338,7 @@ fn track_progress(observed: &ObservedRestore<'_>, mut before: EtcdRestoreStatus)
         let message = format!("the cluster has the backup's data{kept}{}", pitr_auth_warning(&spec.origin));
         return RestoreDecision { fetch, ..set_phase(observed, before, Phase::Completed, "Completed", message) };
     }
-    // Roll back to the old members, as if the EtcdRestore had been deleted. They are retired again after the next
-    // fetch.
+    // The PVC with the fetched backup was deleted: roll back to the old members, and fetch the backup again.
     if !is_new && observed.target_pvc != TargetPvc::Present {
         let message =
             "the PVC with the backup's data was deleted: the old members serve again, and the data is fetched again";

@@ -163,7 +163,7 @@ mod tests {
         assert!(may_start(&fleet, 2).is_ok());
     }
 
-    /// The operator may have lost access to the cluster, so that its status stays as it was.
+    /// A cluster that the operator can't reconcile keeps a stale status, so it never reports the failure itself.
     #[test]
     fn update_counts_as_failed_after_timeout() {
         let mut fleet = fleet(3, 10);
@@ -178,7 +178,7 @@ mod tests {
         let mut fleet = fleet(5, 2);
         set_phase(&mut fleet, 0, UpdatePhase::Running);
         (1..5).for_each(|number| set_phase(&mut fleet, number, UpdatePhase::Waiting));
-        // Cluster 1 waits for a reason of its own, such as an approval.
+        // Cluster 1 isn't blocked by the rollout. It waits for something else, such as the user's approval.
         let blocked = (2..5).map(|number| (number.to_string(), BlockedReason::Busy)).collect();
         let woken =
             |fleet: &Fleet| to_wake(fleet, &blocked, noon()).iter().filter_map(|one| one.uid()).collect::<Vec<_>>();

@@ -114,8 +114,8 @@ pub fn stop_reason(before: &EtcdClusterStatus) -> Option<Reason> {
     reasons.into_iter().find(|reason| reason.text() == progress.reason)
 }
 
-/// Returns the reason of an operation that only waits for its last members to start. `unready` lists the unready
-/// members.
+/// Returns the `Progressing` reason of a rolling update, recovery, restore or resume, if all `unready` members are
+/// merely starting after it.
 pub fn pending_operation(world: &World, unready: &[&MemberEntry]) -> Option<Reason> {
     let before = world.cluster.status.as_ref().filter(|before| before.phase == Some(Phase::Changing))?;
     let starts = |entry: &&MemberEntry| world.member_of(entry).is_some_and(|member| pods::is_starting(world, member));
@@ -243,7 +243,7 @@ mod tests {
         }
     }
 
-    /// The restarted member is part of the quorum for MemberList just before the operator can reach it.
+    /// A restarted member can join the quorum shortly before it responds to the operator's probe.
     #[test]
     fn starting_member_is_not_reported_as_unreachable() {
         let mut sim = Sim::converged(2);
@@ -264,13 +264,13 @@ mod tests {
         sim.cluster.spec.etcd.snapshot_count = Some(5000);
         let first = sim.reconcile(Fault::None);
         assert!(matches!(first.step, Some(Step::DeletePod { .. })));
-        // The pod is deleted, and the next one doesn't exist yet.
+        // The old pod is terminating, and its replacement doesn't exist yet.
         for _ in 0..3 {
             let decision = sim.reconcile(Fault::None);
             assert_eq!((decision.step, decision.summary.reason), (None, Reason::RollingOut));
         }
         sim.tick();
-        // The next pod exists, but isn't ready.
+        // The replacement pod exists, but isn't ready.
         let id = sim.entries.iter().map(|entry| entry.id).find(|id| *id != sim.leader).unwrap();
         sim.fail_node(id);
         let decision = sim.reconcile(Fault::None);
@@ -373,7 +373,7 @@ mod tests {
         sim.converge();
         assert_eq!(deleted_pods(&sim.steps[before..]).len(), 3);
 
-        // The next pod crashes too, so the other members keep their pods.
+        // If the sidecar also crashes in the replacement pod, the rolling update halts.
         sim.cluster.spec.etcd.snapshot_count = Some(6000);
         let Some(Step::DeletePod { pod, .. }) = sim.reconcile(Fault::None).step else { panic!("nothing is restarted") };
         sim.tick();

@@ -52,7 +52,7 @@ fn is_operator_change(world: &World) -> bool {
     let cluster = &world.cluster;
     let Some(status) = cluster.status.as_ref().filter(|_| cluster.formed_id().is_some()) else { return false };
     match status.update.as_ref().filter(|update| update.id == world.fleet.defaults_id) {
-        // A later spec change would have changed the hash.
+        // The recorded pod hash still matches, unless the user has changed the spec since the operator upgrade.
         Some(update) => update.pods.as_ref().is_some_and(|pods| *pods == sample_spec_hash(world)),
         // The previous operator had fully reconciled this generation, so the upgrade causes the difference. In any
         // other phase, a spec change may have been pending.
@@ -70,7 +70,7 @@ fn has_deferred_restart(world: &World) -> bool {
     is_operator_change(world) && world.members.iter().any(|member| rolling_update::has_stale_spec(world, member))
 }
 
-/// Returns whether members have to restart for an update that hasn't started.
+/// Returns whether the cluster needs a rolling update to new operator defaults that hasn't started yet.
 fn is_due(world: &World) -> bool {
     !is_updating(&world.cluster)
         && (effective_default_image(world) != world.default_image || has_deferred_restart(world))
@@ -126,7 +126,8 @@ fn cluster_blocker(world: &World, is_urgent: bool) -> Option<String> {
     {
         return Some(refusal);
     }
-    // These members can't restart, so the update would never finish and would block other clusters.
+    // Fewer than three in-memory members can't be restarted without data loss, so the update would never finish and
+    // would block other clusters.
     if !world.has_volumes() && world.desired_replicas() < 3 {
         return Some("its data is in memory, and a restart would lose it; scale to 3 members first".to_owned());
     }
@@ -147,7 +148,7 @@ fn is_ready(member: &Member) -> bool {
     member.pod.as_ref().is_some_and(pod::is_ready)
 }
 
-/// Returns the state of the update after a decision.
+/// Computes `status.update`, the progress of the rolling update to the operator's defaults.
 pub fn status(world: &World, decision: &Decision) -> Option<UpdateStatus> {
     let before = world.cluster.status.as_ref().and_then(|status| status.update.as_ref());
     if world.cluster.spec.paused {
@@ -205,7 +206,7 @@ fn failure_reason(world: &World, decision: &Decision) -> Option<String> {
     let is_unready = |member: &&Member| {
         let since = member.pod.as_ref().and_then(pod::unready_since);
         let is_long = since.is_none_or(|since| world.now.duration_since(since) > UNREADY_TIMEOUT);
-        // Members that join or leave are replaced if they fail.
+        // Ignore joining and leaving members: their failures don't fail the update.
         let stays = !pods::may_start_empty(member) && member.object.spec.leaves.is_none();
         stays && is_long && !is_ready(member) && !pods::is_starting(world, member)
     };
@@ -413,13 +414,13 @@ mod tests {
         while images(&sim).len() < 2 {
             reconcile_times(&mut sim, 1);
         }
-        // The status holds all state, so even an operator that may start no updates finishes this update.
+        // An update in progress resumes from the status, even if the restarted operator may start no new updates.
         sim.fleet.max_concurrent = 0;
         sim.converge();
         assert_eq!((images(&sim).len(), update(&sim).phase), (1, Some(UpdatePhase::Done)));
     }
 
-    /// A restart would lose the data. So the update would never end, and all other clusters would wait for it.
+    /// Restarting the member would lose its data, so the update could never finish and would block other clusters.
     #[test]
     fn update_does_not_start_for_single_in_memory_member() {
         let mut sim = Sim::new(1);
@@ -436,7 +437,7 @@ mod tests {
         assert_eq!((sim.steps.len(), update(&sim).phase), (before, Some(UpdatePhase::Waiting)));
     }
 
-    /// Otherwise the update would block other clusters without any alert.
+    /// Without the timeout, a stuck update would block other clusters and raise no alert.
     #[test]
     fn timed_out_update_is_reported_and_continues() {
         let mut sim = Sim::converged(3);

@@ -66,7 +66,7 @@ pub fn handle_nospace(world: &World, view: &ClusterView, id: u64, name: &str) ->
     }
 }
 
-/// Returns the next step for a NOSPACE alarm and its description, or else advice for the user.
+/// Returns the next step for resolving a NOSPACE alarm, with a status message. The error is advice for the user.
 fn next_nospace_step(world: &World, view: &ClusterView, id: u64) -> Result<(Step, String), String> {
     if !is_enabled(world) {
         return Err(MANUAL_ADVICE.to_owned());
@@ -100,7 +100,8 @@ fn defrag_risk(world: &World, status: &EndpointStatus) -> Option<String> {
             "with {shown} of data, a defragmentation takes too long for the operator; {MANUAL_ADVICE}"
         ));
     }
-    // etcd copies the data. If the disk fills up, the member exits, and the partial copy can prevent its restart.
+    // Defragmentation writes a copy of the database. If the disk fills up, the member exits, and the partial copy can
+    // prevent its restart.
     let disk = quantity::bytes(&volume::min_size(world)?)?;
     let needed = status.database_bytes.saturating_add(data) as f64;
     (needed > MAX_DISK_FRACTION * disk).then(|| {
@@ -144,7 +145,8 @@ fn full_database_advice(world: &World, data: i64) -> String {
     format!("its data takes {}; delete keys, or raise {quota}{history}", quantity::format_bytes(data))
 }
 
-/// Returns the next step towards the defragmentation of the members that `need` it, and describes it.
+/// Returns the next defragmentation or leadership transfer, with a status message. `need` selects the members to
+/// defragment.
 fn defragment(
     world: &World,
     view: &ClusterView,
@@ -361,7 +363,7 @@ mod tests {
         });
         assert_eq!((sim.converge().summary.phase, pvc_sizes(&sim)), (Phase::Unavailable, vec!["8Gi".to_owned(); 3]));
         sim.cluster.spec.storage.max_size = Some(Quantity("15Gi".to_owned()));
-        // The servers need some minutes until they start again.
+        // Expansions are at least ten minutes apart, because crashed servers take minutes to restart.
         for size in ["12Gi", "15Gi", "15Gi"] {
             assert_eq!((sim.converge().summary.phase, pvc_sizes(&sim)), (Phase::Unavailable, vec![size.to_owned(); 3]));
             sim.now += SignedDuration::from_mins(11);

@@ -86,7 +86,7 @@ pub fn is_data_safe(world: &World) -> bool {
     matches!(&world.etcd, EtcdState::Available(view) if VoterCounts::new(world, view.voters()).is_safe())
 }
 
-/// Returns whether the member may leave the cluster now.
+/// Returns whether the member can be removed from the cluster without risking data loss.
 pub fn can_leave(world: &World, view: &ClusterView, entry: &MemberEntry) -> bool {
     entry.is_learner || Durability::for_voter(world, entry) == Durability::Lost || is_redundant(world, view, entry)
 }
@@ -132,7 +132,7 @@ pub fn replace(world: &World, view: &ClusterView) -> Option<Decision> {
     }
     let is_one_leaving = view.voters().any(|entry| world.is_marked_for_removal(entry));
     if is_one_leaving || !is_redundant(world, view, entry) {
-        // Another member has to join first.
+        // Wait until the previous removal has finished and a replacement has joined.
         return None;
     }
     let summary = |what: &str| {
@@ -161,7 +161,7 @@ pub fn must_run(world: &World, member: &Member) -> bool {
     } else {
         quorum_loss::survivor(world).is_some_and(|survivor| survivor.name() != member.name())
     };
-    // Either the user has accepted the loss, or the member holds only a copy of the backup.
+    // The pod may stop if the user has accepted the data loss, or if it belongs to a cancelled restore.
     if has_consent || restore::is_rolled_back(world, member) {
         return false;
     }
@@ -182,8 +182,8 @@ fn holds_data(member: &Member) -> bool {
     member.object.spec.begins != Begins::Joining && (member.has_live_pvc() || member.would_lose_data())
 }
 
-/// Returns whether this is the oldest of too many removed members that still hold data. They pile up if PVCs are
-/// deleted repeatedly. The oldest isn't needed, because the serving members have all its data.
+/// Returns whether this removed member's copy of the data can be dropped. Removed members are kept as spare copies, and
+/// pile up if PVCs are deleted repeatedly. Beyond half the replica count, the oldest is surplus.
 fn is_surplus_copy(world: &World, member: &Member) -> bool {
     let left = || world.members.iter().filter(|member| pods::is_removed(world, member) && holds_data(member));
     let age = |member: &&Member| (member.object.metadata.creation_timestamp.as_ref().map(|time| time.0), member.name());
@@ -515,7 +515,7 @@ mod tests {
         assert!(decision.summary.message.contains("the PVCs of 1 of 3 were deleted"), "{decision:?}");
     }
 
-    /// One member loses its pod, and its volume with it, after the PVCs of all members were deleted.
+    /// All PVCs are deleted. Then one pod is deleted too, which destroys that member's data.
     #[test]
     fn member_with_lost_pvc_is_replaced_while_other_pvcs_terminate() {
         for replicas in [3, 5] {

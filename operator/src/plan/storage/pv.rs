@@ -35,7 +35,7 @@ pub fn next_action(world: &World, member: &Member) -> PvAction {
         _ if member.retained_pv().is_none() => PvAction::Nothing,
         _ if !is_member_kept(world, member) => PvAction::Release,
         None => PvAction::RecreatePvc,
-        // The PV stays retained until the new members serve, see `released`.
+        // A pre-restore member's PV stays retained until the new members serve, see `to_release_before`.
         Some(_) if member.is_retired() => PvAction::Nothing,
         Some(pvc) if pvc.metadata.deletion_timestamp.is_none() && is_running => PvAction::Release,
         Some(_) => PvAction::Nothing,
@@ -89,7 +89,8 @@ pub fn depends_on_retention(member: &Member) -> bool {
     member.retained_pv().is_some() && member.would_lose_data()
 }
 
-/// Returns whether the EtcdMember will be kept. Only its annotation tells the operator that it has retained the PV.
+/// Returns whether the EtcdMember will be kept. A PV may stay retained only that long, because the EtcdMember's
+/// annotation is the operator's only record of the retention.
 fn is_member_kept(world: &World, member: &Member) -> bool {
     member.is_retired() || !pods::is_removed(world, member)
 }
@@ -101,8 +102,8 @@ pub fn to_retain_before<'a>(world: &'a World, step: &Step) -> Option<&'a Member>
     members.find(|member| member.name() == *pod && is_member_kept(world, member))
 }
 
-/// Returns the retired member whose PV and PVC must be released before this step, because the step deletes the member's
-/// objects.
+/// Returns the pre-restore member whose PVC or EtcdMember this step deletes. Its PV's reclaim policy must be restored
+/// and its PVC finalizer removed first.
 pub fn to_release_before<'a>(world: &'a World, step: &Step) -> Option<&'a Member> {
     let is_deleted = |member: &&Member| match step {
         Step::DeleteMember { member: name } => *name == member.name(),
@@ -158,7 +159,7 @@ mod tests {
         let is_retained = |sim: &Sim| sim.world().members.iter().all(|member| member.retained_pv().is_some());
         sim.scale(0);
         sim.converge();
-        // An earlier release of the operator may have released the PVs.
+        // Simulate PVs that an earlier operator release didn't retain during hibernation.
         let names: Vec<String> = sim.etcd_members.keys().cloned().collect();
         names.iter().for_each(|name| sim.set_pv_retained(name, false));
         sim.converge();
