@@ -3,9 +3,12 @@
 use clap::{Arg, ArgAction, Command};
 use quorate_config::flag::value::parse_bool;
 
-/// Returns the arguments with the subcommand first, such as `start`. Booleans may have a value. A flag with an empty
-/// value counts as not set, unless that value replaces a default. If a flag is repeated, the last value counts, but
-/// lists are joined. A list may end with a comma, and have spaces around its items.
+/// Rewrites the arguments for clap, moving the subcommand, such as `start`, to the front.
+///
+/// - A boolean flag may have a value, as in `--flag=false`.
+/// - An empty value counts as unset, unless it overrides a default.
+/// - For a repeated flag, the last value wins, but lists are concatenated.
+/// - A list may have a trailing comma, and spaces around its items.
 pub fn prepare(command: &Command, arguments: &[String]) -> Vec<String> {
     let (mut subcommand, mut flags) = (None, Vec::new());
     let mut words = arguments.iter();
@@ -48,7 +51,7 @@ fn trim_list(list: &str, comma: char) -> String {
     items.join(&comma.to_string())
 }
 
-/// Returns the flag that a word names, and the value after its equals sign.
+/// Looks up the flag in a `--name` or `--name=value` argument, and returns it with the value.
 fn find<'a, 'w>(command: &'a Command, word: &'w str) -> Option<(&'a Arg, Option<&'w str>)> {
     let text = word.strip_prefix("--")?;
     let (name, value) = text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));

@@ -59,7 +59,7 @@ fn disable_huge_pages() {
     }
 }
 
-/// Writes the first log line. The following ones are etcd's, and don't show which server this is.
+/// Logs the Quorate version first, because the following log lines look like etcd's.
 fn log_version() {
     let (version, revision) = (config::VERSION, config::git_sha());
     tracing::info!(target: LOG_TARGET, version, revision, etcd_version = config::API_VERSION, "starting Quorate");
@@ -91,8 +91,8 @@ fn report_config_error(notices: &[Notice], error: &ConfigError) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Exits without running exit handlers, which would destroy RocksDB's globals while tasks still use the store, and
-/// abort. All durable data is already on disk.
+/// Exits without running `atexit` handlers. They would destroy RocksDB's globals while tasks still use the store, which
+/// aborts the process. All durable data is already on disk.
 fn exit_now(status: i32) -> ! {
     // SAFETY: no code runs after this call, and the kernel frees everything that the process holds.
     unsafe { libc::_exit(status) }

@@ -6,8 +6,8 @@ use std::{io, thread};
 
 use quorate_machine::background;
 
-/// Shorter than the allocator's own delay of one second. After this delay, the next thread that frees memory would
-/// return all of it, which takes milliseconds after a large response and would delay other requests.
+/// Interval between background purges of freed memory. Shorter than mimalloc's one-second purge delay, after which a
+/// request thread would do the purge itself and stall for milliseconds.
 const PURGE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Sets glibc's mmap threshold, so that freed blocks of at least `bytes` go back to the OS. By default, the threshold

@@ -15,7 +15,8 @@ const RESERVED: u64 = 150;
 /// Bounds of RocksDB's `max_open_files`. The minimum is the lowest value it accepts.
 const STORE_MIN: u64 = 20;
 const STORE_MAX: u64 = 1024;
-/// Number of databases that may be open at once: the store, a snapshot that was received, and a copy that is checked.
+/// Number of RocksDB databases that may be open at once: the store, a received snapshot, and a checkpoint under
+/// verification.
 const DATABASES: u64 = 3;
 
 /// The split of the open file limit. If clients could use up the store's share, a flush would fail.
@@ -34,7 +35,7 @@ impl FdLimits {
 
     fn from_limit(limit: u64) -> Self {
         let store = (limit / 16).clamp(STORE_MIN, STORE_MAX);
-        // Even the lowest limit leaves clients a sixteenth.
+        // Clients always get at least a sixteenth of the limit.
         let connections = limit.saturating_sub(RESERVED + DATABASES * store).max(limit / 16);
         Self { store: store as i32, connections }
     }

@@ -27,8 +27,8 @@ pub async fn listens_at(url: &Url, listening: &[Url]) -> bool {
     addresses.peek().is_none() || addresses.any(is_ours)
 }
 
-/// Returns whether `ip` is an address of this machine. If so, the system also chooses it as the source of a connection
-/// to it. Connecting a UDP socket sends nothing.
+/// Returns whether `ip` is a local address, by checking that the OS picks it as the source address for reaching it.
+/// Connecting a UDP socket sends no packet.
 fn is_local_ip(ip: IpAddr) -> bool {
     let any: IpAddr = if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let source = UdpSocket::bind((any, 0)).and_then(|socket| {

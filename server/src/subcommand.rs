@@ -99,8 +99,8 @@ async fn discover(arguments: Serve, stop: CancellationToken) -> Result<(), Box<d
 /// Returns the configuration of the member that stores the registrations. It forms a cluster of its own, and listens
 /// only on Unix sockets in its data directory.
 fn embedded_member_config(data_dir: &Path, socket: &Path) -> Result<Config, Box<dyn Error>> {
-    // Refuses the data directory of a normal member, because the discovery service would give all its clients access to
-    // it.
+    // Reject a regular member's data directory, because the discovery service would expose that data to its own
+    // clients.
     let mark = data_dir.join("discovery");
     if data_dir.join("member").exists() && !mark.exists() {
         return Err(format!(

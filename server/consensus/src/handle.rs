@@ -78,7 +78,7 @@ pub struct FatalReason {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Remedy {
-    /// The other members have the lost data. A new member replaces this one.
+    /// Rejoin under a new member ID, and get the lost data from the other members.
     Replacement,
     /// The next start repairs the data.
     Restart,
@@ -190,9 +190,8 @@ impl Handle {
         self.0.core.status.borrow().clone()
     }
 
-    /// Returns the members as of the last applied entry. [`status`](Self::status) also has changes that aren't
-    /// committed, and a new leader may discard those. Before a new cluster has applied anything, returns its first
-    /// members.
+    /// Returns the members as of the last applied entry, or the initial members if nothing has been applied yet. Unlike
+    /// [`status`](Self::status), this excludes uncommitted changes, which a new leader may discard.
     pub fn applied_members(&self) -> Vec<Member> {
         let applied = self.0.core.store.membership().and_then(|(_, data)| convert::members(&data).ok());
         applied.unwrap_or_else(|| self.status().members)
@@ -279,7 +278,7 @@ impl Handle {
         self.0.proposals.counts.failed.load(Ordering::Relaxed)
     }
 
-    /// Returns how often this member has seen a new leader.
+    /// Returns the number of leader changes that this member has seen.
     pub fn leader_changes(&self) -> u64 {
         self.0.members.leader_changes.load(Ordering::Relaxed)
     }
@@ -345,7 +344,7 @@ impl Handle {
         let _ = removed.wait_for(|removed| *removed).await;
     }
 
-    /// Returns a counter that changes when another member couldn't read a snapshot from this one.
+    /// Returns a counter of this member's snapshots that their receivers rejected as corrupt.
     pub fn rejected_snapshots(&self) -> watch::Receiver<u64> {
         self.0.core.integrity.rejected_snapshots()
     }

@@ -48,8 +48,8 @@ pub struct Options {
     pub max_request_bytes: usize,
     /// Directory for snapshots to send. It must be on the store's file system.
     pub snapshot_dir: PathBuf,
-    /// Peer URLs of other members. A new member knows no others until it gets its first entries, and may be removed
-    /// before that.
+    /// Peer URLs for a joining member to probe before it has received a membership. They let it learn that it was
+    /// removed in the meantime.
     pub seed_urls: Vec<String>,
     /// Connector to the other members.
     pub dial: Dialer,
@@ -147,7 +147,7 @@ async fn other_voters(raft: &Raft<TypeConfig, StateMachine>, own_id: u64) -> Res
     raft.with_raft_state(read_state).await.map_err(|error| Error::Start(error.to_string()))
 }
 
-/// Returns the state machine after it has applied the entries that the log knows to be committed.
+/// Creates the state machine and replays the WAL into it, up to the persisted commit index.
 async fn replay(
     options: &Options,
     wal: &Wal,

@@ -63,7 +63,7 @@ async fn watch_space(
         let is_full = usage.is_full || gate.is_wal_almost_full();
         let space = SpaceLevel::new(is_full, raft.refuses_growth(), gate);
         let restarts = may_restart(usage, started) && gate.needs_restart();
-        // Before a restart, only its reason is logged, because the user doesn't need to free any space.
+        // Skip the disk space message if the member is about to restart, because the user needn't free any space.
         if space != std::mem::replace(&mut before, space) && !restarts {
             space.log();
         }

@@ -6,8 +6,8 @@ use quorate_consensus as consensus;
 use quorate_machine::threads;
 use quorate_store::Store;
 
-/// Events stay in memory for one to two of these intervals, unless newer ones need the space earlier. Watchers that lag
-/// more than that read the store.
+/// Watch events stay in memory for one to two of these intervals, unless newer events evict them sooner. Slower
+/// watchers read from the store.
 const EVICTION_INTERVAL: Duration = Duration::from_secs(30);
 /// Interval between checks of the memtable size.
 const FLUSH_CHECK_INTERVAL: Duration = Duration::from_secs(2);

@@ -99,8 +99,8 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Opens `<data_dir>/member`, or creates it so that only its owner can read it. Refuses the directory of a proxy,
-    /// of an unfinished restore or of a newer format.
+    /// Opens and locks `<data_dir>/member`, creating it with mode 0700 if needed. Fails if the directory belongs to a
+    /// proxy, holds an unfinished restore or has a newer format.
     pub fn open(data_dir: &Path) -> Result<Self, Error> {
         let proxy = data_dir.join("proxy");
         // Without the `cluster` file, the directory is a leftover of a process that exited before it became a proxy.
@@ -125,7 +125,7 @@ impl DataDir {
         Ok(Self { _lock: Some(Arc::new(lock)), ..opened })
     }
 
-    /// Opens the data directory on any disk, without a lock. Refuses a newer format, and changes nothing.
+    /// Opens the data directory on `disk` without locking or modifying it. Fails if it has a newer format.
     pub fn open_on(disk: Arc<dyn Disk>, data_dir: &Path) -> Result<Self, Error> {
         let opened = Self { disk, root: data_dir.to_owned(), member: data_dir.join(MEMBER), _lock: None };
         let format = opened.read(FORMAT).map_err(|error| match error {
@@ -231,8 +231,8 @@ impl DataDir {
         Ok(self.ids(IDENTITY_FILE)?.map(|(cluster_id, member_id)| Identity { cluster_id, member_id }))
     }
 
-    /// Records that the member was removed. The cluster may not report this again, and the data must never be used
-    /// again.
+    /// Records that the member was removed from the cluster, so that it doesn't restart with this data. Peers may not
+    /// report the removal a second time.
     pub fn mark_removed(&self) -> Result<(), Error> {
         self.write(REMOVED_FILE, b"")
     }
@@ -241,8 +241,7 @@ impl DataDir {
         self.has(REMOVED_FILE)
     }
 
-    /// Returns the ID chosen for the replacement of `former_id`. If there is one, the request may already have been
-    /// sent.
+    /// Returns the member ID chosen to replace `former_id`, if any. The replacement may already have been requested.
     pub fn successor(&self, former_id: u64) -> Result<Option<u64>, Error> {
         Ok(self.ids(SUCCESSOR_FILE)?.filter(|(former, _)| *former == former_id).map(|(_, id)| id))
     }
@@ -253,7 +252,8 @@ impl DataDir {
         self.write(SUCCESSOR_FILE, format!("{former_id:x} {id:x}\n").as_bytes())
     }
 
-    /// Records `proposed` as the ID of the new member, unless an ID is recorded already. Returns the recorded one.
+    /// Records `proposed` as the replacement for `former_id`, unless a replacement ID is already recorded. Returns the
+    /// recorded ID.
     pub fn choose_successor(&self, former_id: u64, proposed: u64) -> Result<u64, Error> {
         let id = self.successor(former_id)?.unwrap_or(proposed);
         self.record_successor(former_id, id).map(|()| id)
@@ -362,8 +362,8 @@ impl DataDir {
     fn write(&self, name: &str, content: &[u8]) -> Result<(), Error> {
         let (path, temp_path) = (self.member.join(name), self.member.join(format!("{name}.tmp")));
         let written = match self.disk.read(&path) {
-            // Skip the rewrite, which fails on a full disk. Still fsync: the previous writer may have been killed
-            // before it did.
+            // The content is unchanged, so skip the write, which would fail on a full disk. Still fsync, in case the
+            // previous writer was killed before its fsync.
             Ok(found) if found == content => self.disk.open(&path).and_then(|file| file.sync_all()),
             _ => self
                 .disk

@@ -10,8 +10,7 @@ use quorate_tls::net::dial::Dialer;
 
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// Returns the response from a peer URL, which may be that of a Unix socket. Returns `None` if there is no response
-/// within `timeout`.
+/// Sends `GET path` to a peer URL, over TCP or a Unix socket. Returns `None` on an error or after `timeout`.
 pub async fn get(dial: &Dialer, url: &str, path: &'static str, timeout: Duration) -> Option<Response<Bytes>> {
     tokio::time::timeout(timeout, send_get(dial, url, path)).await.ok().flatten()
 }

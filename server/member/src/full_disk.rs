@@ -14,8 +14,8 @@ use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::data_dir;
 
-/// A running member holds back the reserve size divided by this, so that it can restart even if another process uses up
-/// the rest.
+/// On a full disk, a running member keeps 1/N of the reserve file. That part is released only at startup, so that the
+/// member can restart even if another process has used the freed space.
 const STARTUP_RESERVE_DIVISOR: u64 = 5;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -160,10 +160,10 @@ enum ReserveAction {
     Free,
 }
 
-/// Decides whether the disk counts as full, and what happens to the reserve. Puts are accepted only with a full-size
-/// reserve. Otherwise, writes before the next check could use the space that deletes and compactions need.
+/// Decides whether the disk counts as full, and whether to create or release the reserve file. Puts are accepted only
+/// with a full-size reserve, or they could use up the space that deletes and compactions need.
 ///
-/// Temporary files count as free space, because the headroom for compactions already covers them.
+/// RocksDB's temporary files count as free space, because the headroom for compactions already covers them.
 fn decide(data: DiskSpace, temporary_bytes: u64, has_reserve: bool, was_full: bool) -> SpaceDecision {
     if data.free < data.reserved() {
         return SpaceDecision { is_full: true, reserve: ReserveAction::Free };

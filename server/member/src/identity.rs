@@ -3,8 +3,8 @@
 use quorate_config::Url;
 pub use quorate_format::id::cluster_id;
 
-/// Identity of a member towards its peers. The cluster ID prevents a member of another cluster, at a reused address,
-/// from acknowledging this cluster's entries.
+/// A member's cluster ID and member ID. Peers check both, so that a member of another cluster at a reused address can't
+/// acknowledge this cluster's entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
     pub cluster_id: u64,

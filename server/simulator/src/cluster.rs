@@ -30,7 +30,7 @@ pub struct Cluster {
     pub pending_removals: BTreeSet<Id>,
     /// Number of faults of each kind.
     pub faults: BTreeMap<&'static str, u64>,
-    /// Machines whose process has exited, until the clients and checks are notified.
+    /// Machines whose process exit hasn't been reported to the clients and checks yet.
     exited: Vec<Id>,
     /// The highest machine number allocated so far.
     last_id: Id,
@@ -126,7 +126,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the components of the member on `host`, even if it has forked from the cluster.
+    /// Returns the components of the member on `host`, even if it is a duplicate or has split off with
+    /// `--force-new-cluster`.
     pub fn serving_components(&self, host: Id) -> Option<Components> {
         self.members.get(&host)?.serving_components()
     }
@@ -177,8 +178,8 @@ impl Cluster {
             && self.have_intact_data(self.future_voters())
     }
 
-    /// Returns the machines of non-voters, whose promotion may be in flight. A leader can't react to a data loss during
-    /// a promotion.
+    /// Returns the machines of non-voters. They count for data loss tolerance, because a promotion in flight can't be
+    /// cancelled.
     fn future_voters(&self) -> Vec<Id> {
         let voters = self.voters().machines();
         let listed = self.known_members().into_iter().map(|member| machine_of(member.id));

@@ -10,9 +10,9 @@ pub enum Event {
     Request(usize),
     /// A request times out. The fields are the client's index and the request number.
     RequestTimeout(usize, u64),
-    /// A one-shot client puts a key through a random member.
+    /// A temporary client sends a single put to a random member.
     OneShotPut,
-    /// One-shot clients put a key through every running member.
+    /// Temporary clients send a single put to each running member.
     OneShotPutToAll,
     /// The watcher with this index connects or reconnects to a member.
     Watch(usize),

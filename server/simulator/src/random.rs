@@ -34,7 +34,7 @@ impl Random {
         self.next_u64() % limit.max(1)
     }
 
-    /// Returns true in this percentage of all calls.
+    /// Returns true with a probability of `percent` percent.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }

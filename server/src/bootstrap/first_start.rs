@@ -15,7 +15,7 @@ pub struct BootstrapInfo {
     pub cluster_id: u64,
     /// ID and peer URLs of each member of a new cluster. `None` when joining or restarting.
     pub initial_members: Option<Vec<(u64, Vec<String>)>>,
-    /// Peer URLs of the other members, if this one has just joined them.
+    /// The other members' peer URLs, if this member is joining an existing cluster.
     pub joined: Option<Vec<String>>,
 }
 

@@ -45,8 +45,8 @@ pub struct Import<'a> {
 }
 
 impl<'a> Import<'a> {
-    /// Copies `member/snap/db` to a new store, unless there is one already. Fails if a new database has appeared next
-    /// to a store in use: the administrator may have rolled back to etcd meanwhile.
+    /// Copies `member/snap/db` to a new store, unless a store already exists. Fails if a new etcd database has appeared
+    /// next to a store in use: the administrator may have rolled back to etcd meanwhile.
     pub fn prepare(data_dir: &'a DataDir, wal_dir: &Path, options: &wal::Options) -> Result<Option<Self>, Error> {
         let database = data_dir.etcd_database();
         if !database.exists() {
@@ -86,8 +86,9 @@ impl<'a> Import<'a> {
         Ok(Some(import))
     }
 
-    /// Returns whether to wait for a quorum, because etcd could still rejoin its cluster with this directory. False if
-    /// an import has already changed it, or if it was restored from a snapshot and has never run.
+    /// Returns whether the import must wait until a quorum runs Quorate, so that a rollback to etcd stays possible
+    /// until then. False for a single member, an import that has already started, and a restored snapshot that has
+    /// never run.
     pub fn needs_quorum(&self) -> bool {
         self.summary.last_request > 0 && self.marker.read().is_none() && self.cluster.members.len() > 1
     }
@@ -432,7 +433,7 @@ mod tests {
         assert_eq!(all(), before);
     }
 
-    /// Other etcd members may have stopped later, with a write at the next index.
+    /// The import must not append an entry: etcd peers that stopped later may have a different write at the next index.
     #[test]
     fn imported_wal_is_empty_and_starts_after_applied_index() {
         let dir = tempfile::tempdir().unwrap();
@@ -484,7 +485,7 @@ mod tests {
                 marker.write(summary).unwrap();
             }
             if step > 6 {
-                // The store of an earlier import was used, and then deleted.
+                // The member is already marked as initialized, from an earlier import whose store was deleted.
                 data_dir.mark_initialized(Identity { cluster_id: 7, member_id: 1 }).unwrap();
             }
             assert_eq!(imported(&data_dir, &wal_dir), 1, "{step}");

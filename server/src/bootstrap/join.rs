@@ -18,8 +18,8 @@ use super::{BootstrapInfo, Error};
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_millis(500));
 
-/// Finds this member's ID. The list on the command line must have the same members as the running cluster. Their names
-/// don't matter, except this member's own.
+/// Fetches this member's ID from the running cluster. `list` (`--initial-cluster`) must have the same peer URLs as the
+/// cluster. Only this member's name has to match.
 pub async fn join(config: &Config, list: &str, dial: &Dialer) -> Result<BootstrapInfo, Error> {
     let named = static_list::parse(list)?;
     let own_urls =
@@ -108,8 +108,8 @@ async fn own_id(
         }
     }
     match own {
-        // A member must not forget what it acknowledged. So if it returns without data, it must be added as a new
-        // member.
+        // Published client URLs show that this member has run before and lost its data. It must be removed and added
+        // again.
         Some(member) if !member.client_urls.is_empty() => Err(Error::AlreadyBootstrapped(member.id)),
         Some(member) => Ok(member.id),
         None => Err(Error::ListDiffers {

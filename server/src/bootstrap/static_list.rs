@@ -53,7 +53,7 @@ pub enum Error {
     DuplicateId { list: String, first: String, second: String },
 }
 
-/// Reads the list of a new cluster, and checks it against this member's own URLs.
+/// Parses `--initial-cluster` for a new cluster, and checks it against this member's advertised peer URLs.
 pub async fn new_cluster(config: &Config, list: &str, token: &str) -> Result<InitialCluster, Error> {
     let named = parse(list)?;
     let own_urls = named.get(&config.name).ok_or_else(|| Error::LocalNameMissing(config.name.clone()))?;
@@ -61,7 +61,7 @@ pub async fn new_cluster(config: &Config, list: &str, token: &str) -> Result<Ini
     assemble(token, &config.name, named)
 }
 
-/// Returns the peer URLs in the list that aren't this member's own.
+/// Returns the other members' peer URLs from `--initial-cluster`.
 pub fn other_peer_urls(config: &Config) -> Vec<Url> {
     let named = parse(&config.initial_cluster).unwrap_or_default();
     named.into_values().flatten().filter(|url| !config.advertise_peer_urls.contains(url)).collect()
@@ -79,7 +79,7 @@ pub fn parse(list: &str) -> Result<BTreeMap<String, Vec<Url>>, Error> {
     initial_cluster::parse(list, Url::parse).map_err(Error::List)
 }
 
-/// Computes the IDs. Returns an error if the list has a URL twice.
+/// Computes the member IDs and the cluster ID. Fails on duplicate peer URLs or IDs.
 pub fn assemble(token: &str, own_name: &str, named: BTreeMap<String, Vec<Url>>) -> Result<InitialCluster, Error> {
     let text = initial_cluster::print(&named);
     let mut seen = BTreeSet::new();
@@ -106,8 +106,8 @@ pub fn assemble(token: &str, own_name: &str, named: BTreeMap<String, Vec<Url>>) 
     })
 }
 
-/// Checks that the list has the URLs that this member advertises. They may differ if their host names have the same
-/// addresses.
+/// Checks that this member's URLs in `--initial-cluster` match its advertised peer URLs, either literally or after DNS
+/// resolution.
 pub async fn check_advertised(name: &str, listed: &[Url], advertised: &[Url]) -> Result<(), Error> {
     let Err(reason) = same_hosts(advertised, listed).await else { return Ok(()) };
     let missing =

@@ -141,7 +141,7 @@ mod tests {
         let rows = rows();
         let errors = ERRORS.iter().flat_map(|(_, source)| strings(source, "#[error("));
         for message in errors.chain(strings(MAIN, "fatal = true,")) {
-            // Some messages consist only of values.
+            // Skip messages that consist only of placeholders.
             let is_text = message.split(['{', '}']).step_by(2).any(|text| text.contains(char::is_alphabetic));
             let is_explained =
                 rows.iter().any(|row| explains(row, &message)) || UNDOCUMENTED.contains(&message.as_str());

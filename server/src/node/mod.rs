@@ -205,7 +205,7 @@ async fn transfer_leadership(raft: &consensus::Handle, timeout: Duration) {
     }
 }
 
-/// Returns the time to wait for a client's response to a ping.
+/// Returns the gRPC keepalive timeout for client connections.
 fn keepalive_timeout(config: &Config) -> Duration {
     config.grpc_keepalive_timeout.unwrap_or(Duration::from_secs(20))
 }

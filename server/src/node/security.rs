@@ -27,7 +27,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Returns the error for the flags with this prefix.
+    /// Returns a closure that wraps a TLS error. `prefix` is the flag prefix: `peer-`, or empty for clients.
     pub(super) fn tls(prefix: &'static str) -> impl FnOnce(quorate_tls::Error) -> Self {
         move |source| Self::Tls { prefix, source }
     }
@@ -161,7 +161,8 @@ fn peer_dialer(config: &Config, pair: Option<KeyPair>, protocol: Protocol) -> Re
         pair: pair.map(|(cert, key)| (own(&tls.client_cert_file, &cert), own(&tls.client_key_file, &key))),
         ca_file: tls.trusted_ca_file.clone(),
         skip_verification: is_generated,
-        // If the members were found by DNS, their certificates are for the domain. This is etcd's rule.
+        // With `--discovery-srv` and no trusted CA file, peer certificates must be valid for the discovery domain, as
+        // in etcd.
         server_name: config.discovery_srv.clone().filter(|_| tls.trusted_ca_file.is_none()),
         allowed: allowed(tls),
         protocol,

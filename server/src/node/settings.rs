@@ -1,7 +1,7 @@
-//! The effective settings of a member, for its log.
+//! The effective settings that a member logs at startup.
 //!
-//! They have the names from etcd's line `starting an etcd server`. Settings that this line lacks have the names of
-//! their flags.
+//! Field names match etcd's `starting an etcd server` log line. Settings that etcd doesn't log are named after their
+//! flags.
 
 use std::path::Path;
 use std::time::Duration;
@@ -190,7 +190,8 @@ fn security(config: &Config) -> Settings {
     ]
 }
 
-/// Returns the settings of one kind of listener. Two prefixes distinguish the flags of clients from those of peers.
+/// Returns the client or peer TLS settings. `prefix` starts most flag names, and `other_prefix` starts the CRL and
+/// allowed-name flags, whose client variants begin with `client-`.
 fn tls(prefix: &str, other_prefix: &str, tls: &Tls) -> Vec<(String, Value)> {
     let files = [
         ("cert-file", &tls.cert_file),

@@ -6,7 +6,7 @@ use quorate_config::OnDataLoss;
 
 /// How long a possibly transient fault must persist before the member is replaced, which is irreversible.
 pub const GRACE_BEFORE_REPLACEMENT: Duration = Duration::from_secs(60);
-/// How long an I/O error at startup must persist before any action that keeps the member ID.
+/// How long an I/O error at startup must persist before the member rebuilds its store, salvages its WAL or exits.
 pub const IO_ERROR_GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +25,8 @@ pub enum Fault {
     /// The store has a checksum mismatch, or lacks entries that were purged from the WAL.
     StoreCorrupt,
     StoreUnreadable,
-    /// An earlier run recorded a replacement, or data loss that inspection can't detect.
+    /// The data directory has a record from an earlier run: of a replacement, or of data loss that the files don't
+    /// show.
     Recorded,
 }
 
@@ -103,7 +104,7 @@ pub fn decide(state: FaultState) -> RecoveryAction {
     let grace = match (action, state.fault) {
         (RecoveryAction::Replace, Fault::WalEmpty) => GRACE_BEFORE_REPLACEMENT,
         (_, fault) if !fault.is_io_error() => Duration::ZERO,
-        // Waiting costs a running member nothing.
+        // A running member keeps serving while it waits, so it always gets the longer grace period.
         _ if action == RecoveryAction::Replace || state.is_running => GRACE_BEFORE_REPLACEMENT,
         _ => IO_ERROR_GRACE,
     };

@@ -52,8 +52,8 @@ impl<H: Host> Recovery<'_, H> {
         !PeerHttpClient::new(self.config, self.dial).member_lists_in(identity.cluster_id, &urls).await.is_empty()
     }
 
-    /// Fails if the peers have a quorum without this member and still connect to it. After `--force-new-cluster`, it
-    /// would tell them that they were removed, and they would exit. Peers that have removed this member don't count.
+    /// Rejects `--force-new-cluster` if the peers have a quorum and still connect to this member. It would report them
+    /// as removed, and they would exit. Peers that have already removed this member don't count.
     pub(super) async fn ensure_quorum_is_lost(
         &self,
         members: &[consensus::Member],

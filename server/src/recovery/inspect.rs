@@ -91,13 +91,13 @@ impl SurvivingState {
 }
 
 impl<H: Host> Recovery<'_, H> {
-    /// Returns the loss that an earlier process has recorded, if there is one.
+    /// Returns a fault report if an earlier run recorded data loss in the data directory.
     pub(super) fn recorded_loss(&self) -> Result<Option<FaultReport>, Error> {
         let Some(loss) = self.data_dir.loss()? else { return Ok(None) };
         let Loss { reason, cluster_id, former_id, id, is_readable, is_final, committed, last, peer_urls } = loss;
         self.data_dir.record_successor(former_id, id)?;
-        // Release 90d04af5 also recorded startup faults, which may be transient. Drop such a record and inspect again,
-        // unless a WAL salvage has hidden the fault.
+        // Release 90d04af5 also recorded possibly transient startup faults as data loss. Discard such a record and
+        // inspect the data again, unless the WAL has since been salvaged and no longer shows the fault.
         if !is_final && !is_readable && !Wal::was_salvaged(&self.config.wal_path(), &self.host.wal_options()) {
             self.data_dir.clear_loss()?;
             return Ok(None);

@@ -70,7 +70,8 @@ pub struct Supervisor<'a, H> {
     wal: Wal,
     store: Store,
     verify_wal: VerifyWal,
-    /// Whether this or an earlier run may have requested a replacement. If so, a removal may mean that it succeeded.
+    /// Whether this or an earlier run may have requested a replacement. If so, this member's removal from the cluster
+    /// is treated as that replacement.
     replacement_requested: Cell<bool>,
 }
 
@@ -131,7 +132,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
                 let identity = self.raft.identity();
                 let others = self.raft.status().members.into_iter().filter(|member| member.id != identity.member_id);
                 let mut peer_urls: Vec<String> = others.flat_map(|member| member.peer_urls).collect();
-                // A member that has lost all entries knows no members.
+                // With an empty Raft log, the membership is unknown, so fall back to the peers file.
                 if peer_urls.is_empty() {
                     peer_urls = self.recovery.data_dir.peers().unwrap_or_default();
                 }
@@ -184,7 +185,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
 
     /// Rechecks a fault and acts on it, until it clears, is tolerated, or stops the member.
     async fn handle(&self, source: &FaultSource, is_wal_corrupt: bool) -> FaultOutcome {
-        // The scrub has already retried the WAL for the whole grace period.
+        // A WAL fault needs no further grace period, because the scrub has already retried the read for that long.
         let before = if matches!(source, FaultSource::Wal(_)) { GRACE_BEFORE_REPLACEMENT } else { Duration::ZERO };
         let (started, mut last_error) = (Instant::now(), None);
         loop {

@@ -54,7 +54,8 @@ impl<H: Host> Recovery<'_, H> {
             if self.data_dir.is_removed() {
                 return Ok(StartOutcome::Removed);
             }
-            // Rearm `--force-new-cluster` now, so that it works next time even if this start fails.
+            // Clear the marker of an earlier `--force-new-cluster` now, so that the flag takes effect next time even if
+            // this start fails.
             self.data_dir.clear_forced()?;
         }
         self.data_dir.clean_up(consensus::tidy_snapshots)?;
@@ -146,7 +147,7 @@ impl<H: Host> Recovery<'_, H> {
                 on_data_loss: self.config.on_data_loss,
             });
             match action {
-                // A repair that hasn't helped isn't repeated.
+                // Give up if the same repair was just tried and didn't help.
                 _ if last_repair == Some(action) => return Err(report.error),
                 RecoveryAction::Wait | RecoveryAction::Replace => return Ok(RepairOutcome::Pending(report, action)),
                 RecoveryAction::RebuildStore => {

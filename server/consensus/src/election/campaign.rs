@@ -138,10 +138,10 @@ impl Core {
         }
     }
 
-    /// Queries a voter for its last log position until it responds or the startup wait is over.
+    /// Queries a voter for its last log position until it responds or the startup vote delay is over.
     ///
-    /// The query is a pre-vote request: it has no side effects, and reveals if either member has forgotten a term it
-    /// led.
+    /// The query is a pre-vote request, which has no side effects. It also detects data loss on either side: a member
+    /// that has forgotten a term in which it was leader.
     async fn query_last_log(&self, id: u64, peer: Peer) {
         let Ok((vote, _)) = self.own_vote().await else { return };
         let next = types::vote(types::term(vote.leader_id.term) + 1, self.identity.member_id, false).unwrap_or(vote);
@@ -165,7 +165,7 @@ impl Core {
         self.vote_gate.send_if_modified(|others| others.record(id, types::position_or_start(last)));
     }
 
-    /// Waits until this member may vote for a candidate whose log ends at `last`.
+    /// Waits until the startup vote delay is over for a candidate whose log ends at `last`.
     pub async fn wait_for_vote_gate(&self, last: Position) {
         let mut others = self.vote_gate.subscribe();
         loop {

@@ -45,7 +45,7 @@ impl ElectionState {
     }
 }
 
-/// This member's rank among the voters, which are ordered by ID.
+/// This member's position among the voters, ordered by ID. It determines the member's campaign slot in a failover.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoterRank {
     voters: u32,
@@ -65,7 +65,7 @@ impl VoterRank {
         Some(Self { voters: count, rank: u32::try_from(rank).ok()?, lower_ids: voters })
     }
 
-    /// Returns this member's rank, from 0, among the voters without `leader`.
+    /// Returns this member's zero-based rank among the voters, excluding `leader`.
     fn rank_without(&self, leader: u64) -> u32 {
         self.rank - u32::from(self.lower_ids.contains(&leader))
     }

@@ -20,7 +20,7 @@ pub struct Transferee {
     pub matched: Option<LogId>,
 }
 
-/// Chooses the reachable voter whose log has the most entries. Chooses one with a full disk only if all disks are full.
+/// Chooses the responsive voter with the most up-to-date log, preferring voters whose disk isn't full.
 pub fn choose_successor(transferees: impl IntoIterator<Item = Transferee>) -> Option<u64> {
     let eligible = transferees.into_iter().filter(|transferee| transferee.is_voter && transferee.is_responsive);
     eligible.max_by_key(|transferee| (!transferee.has_full_disk, transferee.matched)).map(|transferee| transferee.id)
@@ -29,7 +29,7 @@ pub fn choose_successor(transferees: impl IntoIterator<Item = Transferee>) -> Op
 /// A leadership transfer that this member has started.
 #[derive(Debug, Clone, Copy)]
 pub struct LeaderTransfer {
-    /// The leader's vote at the start. The transfer is over once the vote changes.
+    /// The leader's term and vote when the transfer started. The transfer is over once they change.
     pub vote: Vote,
     pub target: u64,
     pub started: Instant,
@@ -96,7 +96,7 @@ impl Handle {
         if target == leader {
             return Ok(());
         }
-        // A pending voter that hasn't been promoted yet can't win an election.
+        // A member added as a voter can't win an election until it has been promoted.
         if !self.0.core.membership().voter_ids().any(|voter| voter == target) {
             return Err(Error::BadTransferee(target));
         }

@@ -51,7 +51,8 @@ impl VoteGate {
     /// Returns how much longer to withhold the vote from a candidate whose log ends at `last`.
     pub fn delay(&self, last: Position, now: Instant) -> Duration {
         let wait = if last < self.newest {
-            // The voter with the newer log may have started an election timeout later than this one.
+            // Wait twice as long: the voter with the newer log may have started up to an election timeout later than
+            // this member.
             2 * self.election
         } else if self.pending.is_empty() {
             Duration::ZERO

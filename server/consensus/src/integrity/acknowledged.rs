@@ -1,8 +1,8 @@
 //! Detects lost Raft log entries by comparing a member's log with its earlier acknowledgements.
 //!
-//! Within a term, only the leader changes a follower's log, and it never deletes entries that the follower has
-//! acknowledged to it. And before a member leads a term, it has that term on its disk. So if a member's log or term is
-//! older than that, its data is lost: its data directory was replaced by an older copy, or its disk lost synced writes.
+//! Within a term, a leader never truncates entries that a follower has acknowledged to it. And a member persists a term
+//! before it becomes leader in that term. So a member whose log or term is older than its peers remember has lost data:
+//! its data directory was rolled back to an older copy, or its disk lost fsynced writes.
 
 use std::collections::HashMap;
 
@@ -54,7 +54,7 @@ impl Acknowledged {
     }
 }
 
-/// The last entry that each of the other members has acknowledged to this one, in an append or in a snapshot.
+/// The last entry that each peer has acknowledged to this member, through an append or a snapshot.
 #[derive(Debug, Default)]
 pub struct Acknowledgements(Mutex<HashMap<u64, Acknowledged>>);
 

@@ -39,8 +39,8 @@ pub async fn last_checksum(wal: &Wal) -> Option<peer::EntrySum> {
     if wal.is_cached(last.index) { checksum_at(wal, last).await } else { None }
 }
 
-/// Returns the append's term if this member has followed a different leader in that term. Raft would reject such
-/// appends forever, so there might never be an entry to compare.
+/// Detects two leaders in one term: returns the append's term if this member has followed a different leader in it.
+/// Checksums can't detect this case, because Raft would reject all entries from the second leader.
 pub fn second_leader(state: HardState, own_id: u64, request: &peer::AppendRequest) -> Option<u64> {
     let Some(peer::Vote { term, node_id: Some(leader), committed: true }) = request.vote else { return None };
     let has_followed_another = state.vote_committed && state.vote != leader && state.vote != own_id;
@@ -61,7 +61,7 @@ fn last_shared(
     last: u64,
     term_of: impl Fn(u64) -> Option<u64>,
 ) -> Option<peer::EntrySum> {
-    // Usually empty, because all entries are new.
+    // The entries at indexes that this log already has. Usually there are none.
     let known = &request.entries[..request.entries.partition_point(|entry| entry.index <= last)];
     let repeated = known.iter().rev().find_map(|entry| match &entry.payload {
         Some(Payload::Request(data)) if term_of(entry.index) == Some(entry.term) => {

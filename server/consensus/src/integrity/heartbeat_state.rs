@@ -44,7 +44,7 @@ pub struct HeartbeatReports {
 /// Divergence that the leader has newly detected in a heartbeat response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Divergence {
-    /// The member has applied entries that this leader lacks. So most members have lost committed entries.
+    /// The member has applied entries that this leader lacks, which means that a majority has lost committed entries.
     pub is_ahead: bool,
     /// The member's store checksum differs from the leader's.
     pub differs: bool,
@@ -65,7 +65,7 @@ impl HeartbeatReports {
 
     fn on_status(&mut self, status: &Status) {
         if self.leader != status.leader {
-            // Earlier results compare with the previous leader's log, so they don't apply to this one's.
+            // Reset the comparison results, because they are relative to the previous leader.
             let full = std::mem::take(&mut self.full);
             *self = Self { leader: status.leader, full, ..Self::new(self.own_id) };
         }
@@ -85,8 +85,8 @@ impl HeartbeatReports {
     /// Processes a follower's response. `last_index` is the last entry in this leader's log.
     pub fn on_response(&mut self, from: u64, response: &peer::BeatAnswer, last_index: u64) -> Divergence {
         self.set_disk_full(from, response.disk_is_full);
-        // The sender follows this leader. The entries that it has applied are committed, and a leader has all entries
-        // that were committed before its term.
+        // Applied entries are committed, and a leader has all committed entries. So a follower can only be ahead of its
+        // leader after data loss.
         let is_ahead = response.applied > last_index && self.ahead.insert(from);
         // Ignore checksums from an earlier comparison round.
         let differs = if let (Some(theirs), Some((_, own))) =

@@ -23,7 +23,8 @@ pub struct Integrity {
 }
 
 impl Integrity {
-    /// Seeds the last known leader from the WAL, so that it is denied votes if it has forgotten its term.
+    /// Creates the state with the last known leader and term from the WAL. If that leader has since lost its term to a
+    /// disk rollback, this member can then deny it a vote.
     pub fn new(own_id: u64, wal: Wal, heartbeats: Arc<HeartbeatState>) -> Self {
         let leader_terms = LeaderTerms::default();
         if let Some(state) = wal.state().filter(|state| state.vote_committed && state.vote != own_id) {

@@ -190,7 +190,7 @@ pub fn pending_voters(members: &Membership) -> impl Iterator<Item = u64> {
     members.nodes().filter(move |(id, node)| node.wants_vote && !is_voter(**id)).map(|(id, _)| *id)
 }
 
-/// Returns a pending voter that is ready for promotion. Pending voters that never started don't block it.
+/// Returns the first member that was added as a voter, still awaits promotion, and satisfies `is_ready`.
 pub fn next_voter(members: &Membership, is_ready: impl Fn(u64) -> bool) -> Option<u64> {
     pending_voters(members).find(|id| is_ready(*id))
 }

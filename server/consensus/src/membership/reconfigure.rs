@@ -39,10 +39,10 @@ pub enum Change {
     Replace(Replacement),
 }
 
-/// The replacement of a member that has lost a part of its state.
+/// Replaces a member that has lost data with a new member ID at the same peer URLs.
 ///
-/// The former member may have forgotten entries that it acknowledged and votes that it gave, so it must never return.
-/// The new member votes when it has caught up.
+/// The former member may have forgotten acknowledged entries and granted votes, so its ID must never return. A voter's
+/// replacement is promoted once it has caught up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Replacement {
     pub former_id: u64,
@@ -99,7 +99,7 @@ pub(crate) struct Reconfigurator {
     rules: ReconfigOptions,
     /// Locked while the membership changes.
     pub reconfiguring: tokio::sync::Mutex<()>,
-    /// Counts how often this member has seen a new leader.
+    /// Number of leader changes that this member has seen.
     pub leader_changes: Arc<AtomicU64>,
 }
 
@@ -118,16 +118,17 @@ pub enum ChangeStep {
 pub struct ChangeContext<'a> {
     pub rules: ReconfigOptions,
     pub membership: &'a StoredMembership,
-    /// Whether a member with the new member's ID was removed.
+    /// Whether the new member's ID belongs to a removed member.
     pub is_id_removed: bool,
-    /// Whether the learner to promote has nearly all of the Raft log. `--strict-reconfig-check` requires a fresh
-    /// confirmation.
+    /// Whether the learner to promote has nearly all of the Raft log. With `--strict-reconfig-check`, a fresh probe of
+    /// the learner must confirm this.
     pub has_caught_up: bool,
     /// Whether the member to replace responds to heartbeats, or is the leader itself.
     pub is_responsive: bool,
     /// Whether the process that requests a replacement is the one serving the member's peer URLs.
     pub is_own_request: bool,
-    /// Whether a quorum of the resulting voter set has just responded. Pending voters don't count.
+    /// Whether a quorum of the voter set after the change has just responded to a heartbeat. Members that still await
+    /// promotion don't count.
     pub keeps_quorum: bool,
     /// Whether this leader has the last entry that the member to replace knows to be committed.
     pub has_committed: bool,
@@ -190,8 +191,7 @@ impl Handle {
     async fn execute_change(&self, change: Change) -> Result<(), Error> {
         let Inner { core, members, health, .. } = &*self.0;
         let _guard = members.reconfiguring.lock().await;
-        // A leader may not know the current members if another one has replaced it, or if it hasn't committed an entry
-        // in its term yet.
+        // The membership may be stale if this leader has been deposed, or hasn't committed an entry in its term yet.
         core.catch_up_as_leader(health.is_stalled.subscribe()).await?;
         members.finish_joint_change().await?;
         let membership = core.membership();
@@ -239,7 +239,8 @@ impl Change {
         }
     }
 
-    /// Returns whether this is a replacement that has already been applied. Members retry one if the response is lost.
+    /// Returns whether this change is a member replacement that has already been applied. The requester retries if the
+    /// response is lost.
     fn is_done(&self, membership: &StoredMembership) -> bool {
         let has = |wanted: u64| membership.nodes().any(|(id, _)| *id == wanted);
         matches!(self, Change::Replace(Replacement { former_id, id, .. }) if has(*id) && !has(*former_id))
@@ -436,7 +437,7 @@ impl ChangeContext<'_> {
             return Err(Refusal::LastVoter);
         }
         if is_running {
-            // The other members must have a quorum without the former one.
+            // The remaining members must have a quorum without the replaced member.
             self.health.check_remove_voter(former_id)?;
         } else if self.is_responsive {
             return Err(Refusal::Running);
@@ -444,7 +445,7 @@ impl ChangeContext<'_> {
         if !self.is_own_request {
             return Err(Refusal::NotAtPeerUrls);
         }
-        // No administrator has asked for this change, so the check doesn't depend on `--strict-reconfig-check`.
+        // Replacements are automatic, so check the quorum even without `--strict-reconfig-check`.
         self.check_quorum()?;
         if self.has_committed { Ok(()) } else { Err(Refusal::CommittedMissing { last: self.last }) }
     }
@@ -462,7 +463,8 @@ impl ChangeContext<'_> {
         }
     }
 
-    /// Rejects a change that couldn't be committed. etcd's checks aren't enough, because they count pending voters.
+    /// Rejects a change that would leave no active quorum. etcd's checks aren't enough, because they count voters that
+    /// still await promotion.
     fn check_quorum(&self) -> Result<(), strict::Refusal> {
         if self.keeps_quorum { Ok(()) } else { Err(strict::Refusal::Unhealthy) }
     }
@@ -508,7 +510,7 @@ impl Reconfigurator {
     pub(crate) async fn keeps_quorum(&self, change: &Change, membership: &StoredMembership) -> bool {
         let Some(voters) = change.voters_after(membership) else { return true };
         let Ok((vote, _)) = self.core.own_vote().await else { return false };
-        // Only a leader may send its vote in a heartbeat.
+        // Check leadership first, because only a leader may send heartbeats.
         types::elected(&vote) == Some(self.core.identity.member_id)
             && self.core.is_followed_by_quorum(vote, &[voters]).await
     }

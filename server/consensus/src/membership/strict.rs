@@ -8,7 +8,7 @@ use crate::types::StoredMembership;
 /// How long a member must have been connected to count as healthy.
 pub const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The leader's view of cluster health. Pending voters count as voters.
+/// The leader's view of cluster health. Members added as voters count as voters even before their promotion.
 #[derive(Debug, Default)]
 pub struct ClusterHealth {
     pub voters: BTreeSet<u64>,
@@ -70,7 +70,8 @@ impl ClusterHealth {
 
     pub fn check_add_voter(&self) -> Result<(), Refusal> {
         let (voters, started) = (self.voters.len(), self.started_voters());
-        // With two voters, the quorum needs both. But without this exception, a cluster of one could never grow.
+        // Exception for single-member clusters, which could otherwise never grow: a quorum of two needs the unstarted
+        // member.
         if voters == 1 && started == 1 {
             return Ok(());
         }

@@ -93,8 +93,8 @@ async fn send_batch(
     let client = match transport.client(leader, Traffic::Forward) {
         Ok(client) => (!is_replaced).then_some(client),
         Err(error) => {
-            // The leader was removed, or this member doesn't know it yet. That is usual while a new member gets its
-            // snapshot.
+            // The leader was removed, or its address isn't known yet, as is normal while a new member receives its
+            // first snapshot.
             tracing::debug!(leader = format!("{leader:x}"), %error, "failed to reach the leader");
             None
         }

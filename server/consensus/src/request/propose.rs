@@ -1,5 +1,5 @@
-//! Proposes writes. If this member leads, it appends them to its log, otherwise it forwards them to the leader. In both
-//! cases, the result comes from applying the entry on this member.
+//! Write proposals. The leader appends them to its Raft log, and followers forward them to the leader. Either way, the
+//! result comes from applying the entry locally.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub(crate) enum AppendOutcome {
     Applied(Reply),
     /// The request never entered the log.
     NotLeader,
-    /// The request entered the log of a leader that was then replaced.
+    /// The request was appended, but the leader was then deposed. It may or may not be committed.
     Unknown,
 }
 
@@ -108,7 +108,7 @@ pub(crate) struct Proposals {
     max_request_bytes: usize,
 }
 
-/// Counters of requests, for the metrics.
+/// Proposal counters for metrics.
 #[derive(Default)]
 pub(crate) struct ProposalCounts {
     pub pending: AtomicU64,
@@ -195,8 +195,8 @@ impl Proposals {
         })
     }
 
-    /// Awaits a proposal under the request timeout, and records its latency. Borrows the future, because an async
-    /// function needs twice the space for one it owns.
+    /// Awaits a proposal under the request timeout, and records its latency. The future is borrowed, because an async
+    /// function stores an owned future argument twice.
     async fn timed(
         &self,
         operation: Operation,
@@ -279,8 +279,8 @@ impl Proposals {
                         (&mut applied.outcome).await.map(Some).map_err(|_| Error::Stopped)
                     }
                 },
-                // The RPC failed, and the leader may have appended the request. If so, this member will apply it. But
-                // once this member has applied entries of a later term, the outcome stays unknown.
+                // The RPC failed, but the leader may have appended the request. Wait for it to be applied locally, and
+                // give up once an entry of a later term is applied.
                 None => tokio::select! {
                     biased;
                     outcome = &mut applied.outcome => outcome.map(Some).map_err(|_| Error::Stopped),
@@ -309,7 +309,7 @@ impl Proposals {
     }
 }
 
-/// Registration of a forwarded request. Dropping it removes the registration.
+/// Guard that subscribes to a forwarded proposal's outcome, and unsubscribes on drop.
 struct Registration<'a> {
     forwarded: &'a ForwardedProposals,
     id: u64,

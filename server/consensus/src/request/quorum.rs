@@ -43,8 +43,8 @@ pub fn is_quorum(members: &BTreeSet<u64>, voters: &[BTreeSet<u64>]) -> bool {
 }
 
 impl Core {
-    /// Confirms with a quorum that this member leads. Returns a position that covers every write that was acknowledged
-    /// before this call. It has the term in which this member leads.
+    /// Confirms leadership with a quorum. Returns the leader's term and a read index that covers every write
+    /// acknowledged before this call.
     pub(crate) async fn confirm_leadership(&self) -> Result<Position, Error> {
         let read_state =
             |state: &openraft::RaftState<TypeConfig>| (*state.vote_ref(), state.membership_state.effective().clone());
@@ -54,7 +54,8 @@ impl Core {
         let (position, state) =
             tokio::join!(self.read_position(ReadPolicy::LeaseRead), self.raft.with_raft_state(read_state));
         let position = match position {
-            // Only the responses to openraft's own heartbeats renew the lease.
+            // The leader lease has expired. Fall back to openraft's read index, because only openraft's own heartbeats
+            // renew the lease.
             Err(Error::Timeout) => return self.read_position(ReadPolicy::ReadIndex).await,
             position => position?,
         };

@@ -13,7 +13,8 @@ use crate::transport::Traffic;
 
 /// Maximum number of reads queued for the next read index round.
 const QUEUE_CAPACITY: usize = 64 << 10;
-/// How long a round waits for a leader before it is retried, as in etcd. Slower failed rounds log a warning.
+/// How long a read index round waits for a leader before retrying, as in etcd. A round that fails after this long logs
+/// a warning.
 const READ_INDEX_RETRY_TIME: Duration = Duration::from_millis(500);
 
 type ReadResult = Result<(), Error>;
@@ -38,8 +39,8 @@ impl Reads {
     }
 }
 
-/// Runs rounds until the last handle is dropped. Reads that arrive during a round share the next one. A round must
-/// begin after the read arrives, otherwise it could miss a write that was acknowledged in between.
+/// Runs read index rounds until the last handle is dropped. Reads that arrive during a round are batched into the next
+/// one, because the current round could miss a write acknowledged just before they arrived.
 pub fn serve(core: &Arc<Core>, is_stalled: watch::Receiver<bool>, mut waiting: ReadQueue) {
     let core = Arc::downgrade(core);
     tokio::spawn(async move {
@@ -130,8 +131,8 @@ async fn request_read_index(core: &Core, leader: u64) -> Result<u64, Error> {
 
 /// Waits until this member has applied the read index returned by the leader of `term`.
 ///
-/// Fails if the term changes: a new leader returns the index of its first entry before it is committed, and the next
-/// leader may not have that entry. Also fails if the store is stalled on a full disk.
+/// Fails if the term changes, because the index may then never be reached: it can refer to the leader's uncommitted
+/// first entry. Also fails if the store is stalled on a full disk.
 async fn wait_applied(
     index: u64,
     term: u64,

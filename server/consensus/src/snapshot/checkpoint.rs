@@ -1,8 +1,7 @@
-//! Raft snapshots. They are RocksDB checkpoints, made when a follower needs one.
+//! Raft snapshots, built on store flushes and RocksDB checkpoints.
 //!
-//! Snapshots have two purposes. Before the log is purged, the store must be durable. For this, a flush of the store is
-//! enough, and no files are copied. To bring a follower up to date, a directory of files is needed. For this, a
-//! checkpoint (hard links) is made, and removed when it was sent.
+//! Purging the Raft log only requires a durable store, so that kind of snapshot is a flush and copies no files. A
+//! lagging follower needs the files, so a checkpoint (hard links) is created on demand and deleted after the transfer.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -61,7 +60,7 @@ impl SnapshotDir {
         self.0.as_ref()?.prepared.lock().take()
     }
 
-    /// Returns the disk and the directory with the files. `None` without files.
+    /// Returns the snapshot's disk and directory, or `None` if it has no files.
     pub fn location(&self) -> Option<(Arc<dyn Disk>, PathBuf)> {
         self.0.as_ref().map(|owned| (owned.disk.clone(), owned.path.clone()))
     }
@@ -136,8 +135,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let store = self.store.clone();
         let (flushed, membership) = blocking(move || {
             let flushed = store.flush().map_err(io::Error::other)?;
-            // Reads the membership after the flush, so it may be newer than the flushed position. openraft allows this.
-            // An older one would be wrong: after the log is purged, the newer one would be lost.
+            // Read the membership after the flush. openraft allows a membership newer than the snapshot, but an older
+            // one would lose a membership change when the Raft log is purged.
             Ok((flushed, store.membership()))
         })
         .await?;

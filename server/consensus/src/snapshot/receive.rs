@@ -151,7 +151,7 @@ where
         let vote = wire::vote_from_wire(self.head.vote.take())?;
         let mut syncs = PendingSyncs::default();
         let written = self.write_all(&mut syncs).await;
-        // Runs after an interruption too, to keep the complete files.
+        // Finish the fsyncs even if the transfer failed, so that a retry can reuse the complete files.
         syncs.join_all().await?;
         written?;
         let (disk, path) = (self.staging.disk.clone(), self.staging.complete()?);

@@ -68,7 +68,7 @@ pub fn start(core: &Arc<Core>, snapshot_count: u64) {
                 return;
             }
             drop(core);
-            // An idle member sleeps until its next entry. A busy one needs the interval to measure its load.
+            // Sleep until the next entry is applied, unless a postponed snapshot needs another check.
             let is_pending = progress.applied.saturating_sub(progress.snapshot) >= snapshot_count;
             if !is_pending && applied.wait_for(|at| at.index > progress.applied).await.is_err() {
                 return;

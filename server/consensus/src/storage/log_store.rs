@@ -67,7 +67,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(index) => index + 1,
             Bound::Unbounded => u64::MAX,
         };
-        // openraft may ask for a range that begins with purged entries. This isn't an error, so they are left out.
+        // openraft may request a range that starts with purged entries. Skip them instead of failing.
         self.read_async(first.max(self.wal.first_index()), end, usize::MAX).await
     }
 
@@ -189,12 +189,10 @@ pub(crate) fn from_wal(entry: wal::Entry) -> io::Result<Entry> {
     Ok(Entry { log_id, payload })
 }
 
-/// Runs openraft's own test suite for log and state machine on the real WAL and the real store.
+/// Runs openraft's storage test suite against the real WAL and store.
 ///
-/// The suite does two things that a real cluster doesn't do, so this file adapts them. First, it begins logs after
-/// index 0, but the WAL allows no gaps. Second, it installs the result of one store's `build_snapshot` on another. The
-/// real result has no files and only says that the store is durable, because files are made only when a follower needs
-/// them.
+/// The suite needs two adapters. It starts logs after index 0, but the WAL allows no gaps, so `PaddedLog` fills them.
+/// It also installs the result of `build_snapshot`, which normally has no files, so `CheckpointingMachine` adds them.
 #[cfg(test)]
 mod tests {
     use std::fmt::Debug;
@@ -324,7 +322,7 @@ mod tests {
                 entries.first().map_or((0, 0), |entry| (entry.log_id.leader_id.term, entry.log_id.index));
             if empty && first > 0 {
                 self.first.store(first, Ordering::Relaxed);
-                // The suite also purges the entries that it left out, and expects them to have the same term.
+                // Pad with the first entry's term, which the suite expects when it purges the skipped indexes.
                 let before = (0..first).map(|index| Entry::new_blank(LogId::new(CommittedLeaderId::new(term), index)));
                 self.log.append(before.collect::<Vec<_>>(), IOFlushed::noop()).await?;
             }

@@ -128,8 +128,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Applies entries. Returns the request ID and the outcome of each. The entries are decoded on the store's thread
-    /// too: thousands of them, or long transactions, would hold up heartbeats and clients.
+    /// Applies entries, and returns the request ID and outcome of each. Decoding also runs on the apply thread, because
+    /// a large batch would delay heartbeats and client requests.
     async fn write(&mut self, entries: Vec<Entry>) -> io::Result<Vec<(u64, apply::Outcome)>> {
         let mut members = std::mem::take(&mut self.members);
         let write = move |writer: &mut Writer| {
@@ -243,8 +243,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        // openraft asks for a snapshot at the start, before one was taken, and whenever a follower needs one. For a
-        // follower, this makes a new one, so that it has the fewest entries to catch up with afterwards.
+        // openraft calls this at startup, when there is no snapshot yet, and whenever a follower needs one. The
+        // follower gets a fresh checkpoint, to minimize the entries it must replay afterwards.
         let Some(newest) = self.snapshot.lock().clone() else { return Ok(None) };
         let copied = self.get_snapshot_builder().await.checkpoint().await;
         Ok(Some(copied.unwrap_or_else(|error| {

@@ -4,7 +4,7 @@
 //! comment. `make fix` regenerates the decisions. Each module here understands the commands of some transcripts, and
 //! passes them to the code that decides:
 //!
-//! - [`elections`] drives `election::reclaim_policy`
+//! - [`elections`] drives `election::policy`
 //! - [`changes`] drives `reconfigure`, `strict`, `promotion` and `removal`
 //! - [`transfers`] drives `transfer`
 //! - [`snapshots`] drives `snapshot::schedule`
@@ -23,7 +23,7 @@ use std::time::Duration;
 
 /// A model of one aspect of a cluster. Time advances and messages arrive only through transcript commands.
 trait Scenario {
-    /// Executes a command, and returns the decisions that follow.
+    /// Executes a transcript command, and returns the resulting decisions as output lines.
     fn execute(&mut self, command: &[&str]) -> Vec<String>;
 }
 
@@ -55,7 +55,7 @@ fn decisions_match_golden_transcripts() {
     }
 }
 
-/// Returns the transcript with the decisions that the code makes now.
+/// Runs a transcript's commands, and returns it with regenerated output.
 fn replay(transcript: &str, scenario: &mut dyn Scenario) -> String {
     let mut lines = Vec::new();
     for line in transcript.lines().filter(|line| !line.starts_with(' ')) {

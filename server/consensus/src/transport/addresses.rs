@@ -22,7 +22,7 @@ pub struct Addresses(Arc<Mutex<HashMap<u64, PeerUrls>>>);
 #[derive(Default)]
 struct PeerUrls {
     current: Vec<String>,
-    /// The URLs before the last change. The member may be started there again.
+    /// The peer URLs before the last update. The member listens there until it restarts with the new ones.
     former: Vec<String>,
     /// When the peer was last logged as unreachable.
     last_warning: Option<Instant>,
@@ -44,7 +44,7 @@ impl Addresses {
         self.0.lock().keys().copied().collect()
     }
 
-    /// Returns the member's URLs, the most likely first. Returns no URL if the ID isn't a member's.
+    /// Returns the member's current peer URLs, then its former ones. Empty for an unknown ID.
     pub fn urls(&self, member: u64) -> Vec<String> {
         let known = self.0.lock();
         let Some(known) = known.get(&member) else { return Vec::new() };
@@ -71,7 +71,7 @@ impl Addresses {
 #[derive(Clone)]
 pub struct PeerConnector {
     pub target: u64,
-    /// URLs to use until a membership contains the member.
+    /// Peer URLs to use until the member appears in the membership.
     pub fallback_urls: Vec<String>,
     pub addresses: Addresses,
     pub dial: Dialer,
@@ -89,7 +89,7 @@ impl PeerConnector {
     pub async fn connect(&self) -> io::Result<dial::Stream> {
         let urls = self.urls();
         let mut failure = io::Error::new(io::ErrorKind::AddrNotAvailable, "the member has no peer URL");
-        // Returns only the first address's error, because that address is the most likely one.
+        // Report only the first URL's error, because the others are fallbacks.
         for (at, url) in urls.iter().enumerate() {
             match self.connect_to(url).await {
                 Ok(stream) => {

@@ -185,7 +185,7 @@ impl Transport {
         self.client_at(target, &[], traffic)
     }
 
-    /// Returns a client for `target`. Uses `peer_urls` as long as no membership contains the member.
+    /// Returns a client for `target`. Uses `peer_urls` until the member appears in the membership.
     pub fn client_at(
         &self,
         target: u64,
@@ -370,14 +370,14 @@ impl Transport {
         self.request_with_acknowledged(target, message, self.integrity.leader_terms.newest(target))
     }
 
-    /// Creates the request that opens a stream of appends. It includes the last entry that the receiver has
-    /// acknowledged, so that the receiver can detect if it has lost that.
+    /// Creates the request that opens an append stream. It carries the receiver's last acknowledged entry, so that the
+    /// receiver can detect data loss.
     pub fn append_stream_request<T>(&self, target: u64, appends: T) -> tonic::Request<T> {
         self.request_with_acknowledged(target, appends, Some(self.integrity.acknowledged.get(target)))
     }
 
-    /// Creates the request for a membership change. It names this process, so that the leader can check that a
-    /// replacement is the member's own request.
+    /// Creates a membership change request. It carries this process's nonce, so that the leader can verify that a
+    /// replacement was requested by the member being replaced.
     pub fn change_request(&self, target: u64, change: Change) -> tonic::Request<MemberChange> {
         let mut request = self.request(target, wire::member_change(change));
         request.metadata_mut().insert(PROCESS_HEADER, self.process_id.nonce.into());
@@ -430,7 +430,7 @@ impl Transport {
         self.addresses.members().into_iter().filter(|id| *id != self.identity.member_id).collect()
     }
 
-    /// Returns the URLs where a member may be reached, the most likely first.
+    /// Returns a member's current peer URLs, then its former ones.
     pub fn urls(&self, target: u64) -> Vec<String> {
         self.addresses.urls(target)
     }

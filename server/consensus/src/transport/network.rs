@@ -36,7 +36,7 @@ const CHECKPOINT_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Pipelining window for a follower on a LAN. A larger window would only shrink the batches, since entries accumulate
 /// while the window is full.
 const APPENDS_IN_FLIGHT: usize = 4;
-/// Round-trip times up to this count as LAN latency. Busy members take this long on any network.
+/// Round-trip times up to this count as LAN latency, because load alone can cause such delays.
 const LAN_ROUND_TRIP: Duration = Duration::from_millis(10);
 /// Upper bound of the pipelining window at any latency.
 const APPENDS_IN_FLIGHT_MAX: usize = 512;
@@ -140,8 +140,8 @@ async fn with_timeout<T>(
 /// An append in flight: the leader's term, the previous log ID and the last log ID.
 type InFlight = (u64, Option<LogId>, Option<LogId>);
 
-/// Returns how many append requests may be in flight on a link. One more for each millisecond beyond
-/// [`LAN_ROUND_TRIP`], so that no write waits for the response to an earlier one.
+/// Returns the pipelining window: the maximum number of appends in flight. It grows by one per millisecond above
+/// [`LAN_ROUND_TRIP`], so that writes don't queue behind earlier round trips.
 fn window(round_trip: Duration) -> usize {
     APPENDS_IN_FLIGHT
         .saturating_add(round_trip.saturating_sub(LAN_ROUND_TRIP).as_millis() as usize)
@@ -172,7 +172,7 @@ where
         let prev = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(prev);
         permit.send((request.vote.leader_id.term, prev, last));
-        // Skip the split brain checksum if this same stream delivered the previous entry.
+        // Attach the previous entry's checksum for split brain detection, unless this stream sent that entry.
         let sum = match (transport.integrity().wal(), prev.filter(|_| prev != last_sent)) {
             (Some(log), Some(prev)) => fork::checksum_at(log, types::position(&prev)).await,
             _ => None,
@@ -259,7 +259,8 @@ impl RaftNetworkV2<C> for Network {
         let mut message = wire::append_request(rpc);
         let heartbeats = self.transport.integrity().heartbeats().filter(|_| self.traffic == Traffic::Heartbeat);
         message.beat = heartbeats.map(|heartbeats| heartbeats.request_for(self.target));
-        // A member that reconnects with a forked history must detect that before its response can depose this leader.
+        // Send a reconnecting peer the last entry's checksum. If its Raft log has forked, it must stop before its
+        // response can depose this leader.
         if let Some(log) = self.transport.integrity().wal().filter(|_| !self.transport.is_responsive(self.target)) {
             message.sum = fork::last_checksum(log).await;
         }
@@ -347,7 +348,8 @@ impl RaftNetworkV2<C> for Network {
             let transfer = self.transport.start_snapshot_transfer(self.target, Direction::Send);
             let last = types::position_or_start(snapshot.meta.last_log_id.as_ref());
             let sent = send::send(&self.transport, client, self.target, vote, snapshot).await;
-            // openraft never sends these entries again, so the member must notice if it loses them.
+            // Record the snapshot as acknowledged, so that the follower can detect its loss. openraft never resends
+            // these entries.
             if sent.as_ref().is_ok_and(|response| response.vote == vote) {
                 self.transport.integrity().acknowledged.record(
                     self.target,
@@ -379,8 +381,8 @@ impl RaftNetworkV2<C> for Network {
         match with_timeout(self.transport.timing().rpc, self.client()?.transfer_leader(request)).await {
             Ok(_) => Ok(Ok(())),
             Err(RPCError::Unreachable(reason)) => Err(RPCError::Unreachable(reason)),
-            // The target has refused, because it lags or follows another vote. The caller waits for the outcome in any
-            // case.
+            // The transferee rejected the request, because it lags or has voted in another election. The exact error
+            // doesn't matter: the caller watches for the leader change.
             Err(_) => Ok(Err(TransferLeaderError::VoteChanged { expected, actual: expected })),
         }
     }

@@ -155,8 +155,8 @@ impl Handle {
         Ok(peer::AppendResponse { beat, ..wire::append_response_to_wire(response) })
     }
 
-    /// Stops this member and keeps its data. It may be the only complete copy, so data from other members must not
-    /// replace it.
+    /// Stops this member because the others have lost committed entries. Its data may be the only complete copy, so it
+    /// is kept for manual recovery.
     fn declare_committed_lost(&self) {
         let reason = CommittedLost(self.0.core.store.applied().index).to_string();
         self.declare_fatal(FatalReason { reason, remedy: Remedy::Manual });
@@ -339,7 +339,7 @@ mod tests {
             format!("http://{}", self.hung_peer.local_addr().unwrap())
         }
 
-        /// Returns an address that was free a moment ago.
+        /// Returns the URL of a closed port, which refuses connections.
         fn refusing_url() -> String {
             Self::new().peer_url()
         }

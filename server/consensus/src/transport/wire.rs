@@ -104,7 +104,7 @@ pub fn append_response_to_wire(response: AppendEntriesResponse<C>) -> peer::Appe
         AppendEntriesResponse::PartialSuccess(last) => {
             Wire::Accepted(peer::AppendAccepted { last: last.as_ref().map(log_id_to_wire), partial: true })
         }
-        // The conflicting entry is the previous one in the request, which the sender knows.
+        // No log ID is needed: the conflict is always at the request's `prev_log_id`.
         AppendEntriesResponse::Conflict => Wire::Conflict(peer::LogId::default()),
         AppendEntriesResponse::HigherVote(vote) => Wire::HigherVote(vote_to_wire(&vote)),
     };

@@ -176,7 +176,7 @@ impl CorruptionChecker {
         Ok(Comparison { local, reported, skipped })
     }
 
-    /// Raises the alarms that a comparison requires. Returns false if one couldn't be raised.
+    /// Raises a CORRUPT alarm for each mismatch. Returns false if an alarm couldn't be raised.
     pub async fn raise_alarms(&self, comparison: &Comparison) -> bool {
         let blamed = match comparison.verdict() {
             Verdict::Consistent => return true,

@@ -6,7 +6,7 @@ use std::fmt;
 use quorate_proto::peer::HashKvResponse;
 use quorate_store::HashKv;
 
-/// What a member reports for a revision. Members with the same history report the same.
+/// A member's HashKV result at one revision. Members with the same MVCC history have equal reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HashReport {
     Hash(u32),

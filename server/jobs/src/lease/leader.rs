@@ -127,10 +127,10 @@ struct TermState<'a> {
 
 /// Result of a background operation.
 enum Completion {
-    /// Leadership confirmation for these requests and for any expired leases.
+    /// A leadership confirmation finished. Holds the requests that waited for it.
     Confirmed(Vec<Request>, Result<Position, consensus::Error>),
     Revoked(i64, Result<apply::Response, consensus::Error>),
-    /// Checkpoint entry, which also clears the checkpoints of these renewals.
+    /// A lease checkpoint proposal finished. Holds the renewals that waited for it to clear their checkpoints.
     Checkpointed(Vec<Request>, Result<apply::Response, consensus::Error>),
 }
 

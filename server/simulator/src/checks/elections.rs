@@ -1,5 +1,5 @@
-//! Checks Raft's election safety: each term has at most one leader (no split brain), and a quorum has persisted its
-//! votes.
+//! Checks Raft's election safety: each term has at most one leader (no split brain), and a quorum has durably voted for
+//! that leader.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +51,7 @@ fn check_votes(cluster: &Cluster, term: u64, leader: Id) -> Result<(), String> {
     let votes = votes.collect::<Result<Vec<bool>, String>>()?.into_iter().filter(|has_voted| *has_voted).count();
     // Opening crash images of the WALs logs warnings about crashes that never happened. Keep them out of the trace.
     drop(log_capture::take_lines());
-    // Allow for one voter less: the leader may have removed one, and no store has applied that yet.
+    // Allow for one voter fewer, in case a member removal is in the Raft log but not yet applied.
     let voters = cluster.voters().machines().len();
     let needed = voters.saturating_sub(1) / 2 + 1;
     if votes >= needed {

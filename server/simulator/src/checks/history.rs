@@ -176,7 +176,7 @@ impl History {
         Ok(())
     }
 
-    /// Returns the first revision from `from` on that has changes in a range, with these changes.
+    /// Returns the first revision at or after `from` that changes a key in `range`, along with those changes.
     pub fn next_in(&self, range: &Range, from: i64) -> Option<(i64, Vec<&Change>)> {
         self.revisions.range(from..).find_map(|(revision, changes)| {
             let changes: Vec<&Change> = changes.iter().filter(|change| range.contains(&change.key)).collect();
@@ -193,7 +193,7 @@ mod tests {
         Bytes::copy_from_slice(text.as_bytes())
     }
 
-    /// Returns the first version of a pair.
+    /// Returns version 1 of the key `k`, created at `revision`.
     fn pair(value: &str, revision: i64) -> KeyValue {
         let (create_revision, mod_revision) = (revision, revision);
         KeyValue { key: bytes("k"), value: bytes(value), create_revision, mod_revision, version: 1, lease: 0 }

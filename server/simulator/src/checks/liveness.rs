@@ -21,9 +21,9 @@ pub const RECOVERY_TIMEOUT: Duration =
     hardware::on_slowest_clock(Duration::from_secs(3 * ELECTION_TIMEOUT.as_secs() + 1));
 /// Time in which a member must serve a read once there is a leader.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time in which a write must succeed after a read-mostly period.
+/// Time within which a write must succeed once clients resume writing after a read-mostly period.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long before each write check the one-shot clients send their puts.
+/// Time allowed for the extra puts that are sent to every member just before the write liveness check.
 const ONE_SHOT_PUT_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
@@ -107,7 +107,7 @@ pub fn schedule_checks(cluster: &mut Cluster, recovery: Duration, has_slow_disks
         true => (recovered + read, recovered + read + WRITE_TIMEOUT),
         false => (cluster.now, recovered),
     };
-    // The regular clients may all be blocked on a partitioned member.
+    // Send puts from fresh clients too, because the regular clients may all be blocked on a partitioned member.
     cluster.event_queue.schedule(deadline - ONE_SHOT_PUT_TIMEOUT, Event::OneShotPutToAll);
     cluster.event_queue.schedule(deadline, Event::CheckWrites(since));
     deadline.max(recovered + read)

@@ -101,7 +101,7 @@ impl Checks {
             return Ok(());
         }
         for known in self.checksums.range(after + 1..=through).map(|(_, known)| *known) {
-            // `None` if the process has restarted since this entry.
+            // Skip entries applied before the last restart: the store has no checksums for them.
             if let Some(own) = store.compare_checksum(known)
                 && own != known
             {

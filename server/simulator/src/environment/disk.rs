@@ -22,7 +22,7 @@ use crate::random::Random;
 
 /// The data directory.
 pub const DATA_DIR: &str = "/";
-/// The member's directory. Snapshots are in it too.
+/// The member directory, which also holds snapshots in transit.
 pub const MEMBER_DIR: &str = "/member";
 const WAL_DIR: &str = "/member/wal";
 /// Where the WAL directory is moved while its volume is unmounted.
@@ -115,7 +115,6 @@ impl Disk {
         }
     }
 
-    /// Returns the data directory.
     pub fn data_dir(&self) -> Result<DataDir, data_dir::Error> {
         DataDir::open_on(Arc::new(self.files.clone()), Path::new(DATA_DIR))
     }
@@ -313,8 +312,8 @@ impl Disk {
         let newest = self.files.list(wal)?.into_iter().filter(|name| name.ends_with(SEGMENT_SUFFIX)).max();
         newest.map_or(Ok(()), |name| self.files.remove_file(&wal.join(name)))?;
         self.files.sync_dir(wal)?;
-        // An empty directory would look like an unmounted volume, for which a member waits longer than a recovery phase
-        // lasts.
+        // Delete the directory if it is now empty. Otherwise the member would take it for an unmounted volume, and wait
+        // past the liveness checks.
         if self.files.crash(|| false).list(wal)?.is_empty() { self.lose(LostFiles::Wal) } else { Ok(()) }
     }
 

@@ -21,7 +21,7 @@ pub struct Nemesis {
     pub random: Random,
     /// The leader that is partitioned from a quorum in this recovery phase, and the machines that it can't reach.
     pub minority_leader: Option<(Id, Vec<Id>)>,
-    /// Members that lose power as soon as they persist a term above the given one, to vote or to follow a new leader.
+    /// Members that lose power while persisting their next term, each with its term when the fault was armed.
     pub(super) vote_crashes: BTreeMap<Id, u64>,
     /// The scenario that this fault phase runs instead of random faults.
     pub(super) scenario: Option<Scenario>,
@@ -88,7 +88,7 @@ impl Nemesis {
         "armed vote crashes"
     }
 
-    /// Cuts a member's power if a vote crash is armed for it and it is persisting a newer term.
+    /// Cuts the power of a member in `vote_crashes` if it is writing a newer term to its WAL.
     pub fn trigger_vote_crash(&mut self, cluster: &mut Cluster, id: Id) {
         let Some(armed_term) = self.vote_crashes.get(&id) else { return };
         let Some(member) = cluster.members.get(&id) else { return };

@@ -12,7 +12,7 @@ use crate::member::{Crash, Member};
 use crate::trace::Actor;
 use crate::{Id, Time};
 
-/// Interval between one-shot puts while all disks are slow. The regular clients are mostly blocked then.
+/// Interval between puts from temporary clients while all disks are slow. The regular clients are mostly blocked then.
 const ONE_SHOT_PUT_INTERVAL: Duration = Duration::from_millis(150);
 
 impl Nemesis {

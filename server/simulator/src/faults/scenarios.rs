@@ -85,8 +85,8 @@ static SCENARIOS: [ScenarioSpec; 7] = [
 
 /// Downtime after which a member lags so far that it needs a snapshot.
 const SNAPSHOT_LAG: Duration = Duration::from_secs(4);
-/// Number of entries that an isolated leader appends. Enough to keep its successor's Raft log shorter until the read
-/// check.
+/// Number of uncommitted entries that a partitioned leader appends. Enough that the next leader's Raft log is still
+/// shorter at the read liveness check.
 const UNCOMMITTED_ENTRIES: usize = 40;
 
 struct ScenarioSpec {
@@ -246,15 +246,15 @@ fn write_at_isolated_leader(context: &mut StepContext, roles: &Roles) -> Result<
     Ok(())
 }
 
-/// The old leader has the longest Raft log, so it usually wins the election again.
+/// Heals the partition and restarts all voters. The old leader has the longest Raft log, so it is usually re-elected.
 fn restart_all(context: &mut StepContext, roles: &Roles) -> Result<(), String> {
     roles.voters.iter().for_each(|id| context.cluster.crash(*id, Crash::Killed));
     context.cluster.heal_partition(roles.old_leader, &roles.except(&[roles.old_leader]));
     roles.voters.iter().try_for_each(|id| context.cluster.restart(*id))
 }
 
-/// The followers respond to heartbeats but persist nothing yet, so the read waits for the new leader's first entry to
-/// commit.
+/// Slows down the followers' disks and sends a read to the new leader. The read must wait until the leader's first
+/// entry commits.
 fn read_with_slow_followers(context: &mut StepContext, roles: &Roles) -> Result<(), String> {
     for id in roles.except(&[roles.leader]) {
         if let Some(member) = context.cluster.members.get_mut(&id) {
@@ -265,7 +265,7 @@ fn read_with_slow_followers(context: &mut StepContext, roles: &Roles) -> Result<
     Ok(())
 }
 
-/// The followers lose the leader's unwritten entries, and elect a new leader among themselves.
+/// Partitions the leader and restarts its followers, which lose their unwritten entries and elect a new leader.
 fn restart_followers_without_leader(context: &mut StepContext, roles: &Roles) -> Result<(), String> {
     let followers = roles.except(&[roles.leader]);
     context.cluster.partition(&[roles.leader], &followers);
@@ -276,7 +276,7 @@ fn restart_followers_without_leader(context: &mut StepContext, roles: &Roles) ->
     })
 }
 
-/// The target follower forwards a write, whose entry reaches only itself and the leader.
+/// Partitions the leader and the target follower from the rest, and sends a put that only these two can append.
 fn write_in_minority(context: &mut StepContext, roles: &Roles) -> Result<(), String> {
     let minority = [roles.old_leader, roles.target];
     context.cluster.partition(&minority, &roles.except(&minority));
@@ -284,15 +284,15 @@ fn write_in_minority(context: &mut StepContext, roles: &Roles) -> Result<(), Str
     Ok(())
 }
 
-/// The new leader overwrites the uncommitted entry on the old leader only.
+/// Lets the new leader reach only the old leader, where it overwrites the uncommitted entry.
 fn connect_leaders_only(context: &mut StepContext, roles: &Roles) -> Result<(), String> {
     context.cluster.partition(&[roles.leader], &roles.except(&[roles.leader, roles.old_leader]));
     context.cluster.heal_partition(roles.leader, &[roles.old_leader]);
     Ok(())
 }
 
-/// Without the two leaders, the target follower has the longest Raft log. It wins, and commits the entry that the old
-/// leader has discarded.
+/// Connects the target follower to all voters except the two leaders. It has the longest Raft log among them, so it is
+/// elected and commits the entry that the old leader has discarded.
 fn connect_target(context: &mut StepContext, roles: &Roles) -> Result<(), String> {
     context.cluster.partition(&[roles.target], &[roles.old_leader]);
     context.cluster.heal_partition(roles.target, &roles.except(&[roles.target, roles.old_leader, roles.leader]));
@@ -329,8 +329,8 @@ fn delete_target_wal(context: &mut StepContext, roles: &Roles) -> Result<(), Str
     context.cluster.restart(roles.target)
 }
 
-/// Without its store, the target follower looks like a new member again. Only the leader knows that it has acknowledged
-/// a snapshot.
+/// Deletes the target follower's store, so that it looks like a new member again. Only the leader knows that it has
+/// acknowledged a snapshot.
 fn delete_target_store(context: &mut StepContext, roles: &Roles) -> Result<(), String> {
     match context.cluster.have_intact_data(roles.except(&[roles.target])) {
         true => data_loss::delete_files(context.cluster, roles.target, LostFiles::Store),
@@ -348,7 +348,8 @@ fn add_isolated_member(context: &mut StepContext, roles: &Roles) -> Result<(), S
     Ok(())
 }
 
-/// No leader contacts the new member any more, and it knows no member IDs. It must discover its removal by itself.
+/// Removes the new member before it has received any entry. No leader will contact it, so it must discover its removal
+/// by itself.
 fn remove_new_member(context: &mut StepContext, roles: &Roles) -> Result<(), String> {
     context.workload.administrator.request_change(context.cluster, Change::Remove(roles.new_member));
     Ok(())

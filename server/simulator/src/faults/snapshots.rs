@@ -73,8 +73,8 @@ impl SnapshotFaults {
         self.armed.insert(host);
     }
 
-    /// Injects a fault if `host` is armed and is sending or receiving a snapshot. In a recovery phase, only a member
-    /// whose disk was rolled back is interrupted.
+    /// Injects a fault if `host` was chosen for one and is sending or receiving a snapshot. In a recovery phase, only a
+    /// member whose disk was rolled back is interrupted.
     pub fn interrupt_snapshot(
         &mut self,
         cluster: &mut Cluster,

@@ -25,10 +25,10 @@ use crate::random::Random;
 use crate::{Id, Time};
 
 const CLUSTER_ID: u64 = 1;
-/// Difference between the IDs of a member and its successor. Larger than any machine number.
+/// Difference between a member's ID and the ID of its replacement. Larger than any machine number.
 const SUCCESSOR_ID_OFFSET: Id = 10_000;
 
-/// Returns the id of the member that replaces another one.
+/// Returns the member ID that replaces `previous` after data loss.
 pub fn successor(previous: Id) -> Id {
     previous + SUCCESSOR_ID_OFFSET
 }
@@ -46,7 +46,8 @@ pub struct Member {
     pub disk: Disk,
     pub hardware: Hardware,
     pub flags: Flags,
-    /// Whether the member has prepared its own replacement, and may have requested it.
+    /// Whether the member has detected data loss and chosen its replacement's ID. It may have requested the
+    /// replacement.
     has_successor: bool,
     /// Whether the member has forked from the cluster, as a copy or through `--force-new-cluster`. Clients and checks
     /// ignore it.
@@ -251,7 +252,7 @@ impl Member {
         self.wake();
     }
 
-    /// Returns the components if the member is serving, and is neither paused nor forked.
+    /// Returns the member's components, unless it is down, starting, stopping, paused or has forked from the cluster.
     pub fn components(&self) -> Option<Components> {
         self.serving_components().filter(|_| !self.is_forked)
     }

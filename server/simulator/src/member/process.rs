@@ -110,7 +110,7 @@ async fn run_opened(
     let (Recovery { config, data_dir, dial, host }, OpenedMember { identity, wal, store, writer, .. }) =
         (recovery, opened);
     let options = node::raft_options(config, identity, data_dir, (*dial).clone(), Arc::new(consensus::NoopObserver));
-    // Segments are small here, so even one purged entry may free one.
+    // Purge after every entry: simulated WAL segments are so small that a single entry may free a segment.
     let raft = consensus::start(consensus::Options { purge_batch: 1, ..options }, wal.clone(), store.clone(), writer);
     let raft = raft.await.map_err(failed)?;
     let supervisor = Supervisor::new(recovery, raft.clone(), wal.clone(), store.clone())?;

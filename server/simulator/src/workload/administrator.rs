@@ -90,7 +90,8 @@ impl Administrator {
     /// until the member list reflects it.
     pub fn replace(&mut self, cluster: &mut Cluster, old: Id, new: Id) {
         let known = cluster.known_members();
-        // A successor may have replaced the member on the same machine just before it was destroyed.
+        // Look the member up by machine, because an automatic replacement may have changed its ID just before the
+        // machine was destroyed.
         let listed = known.iter().map(|member| member.id).find(|id| machine_of(*id) == machine_of(old));
         if known.is_empty() || listed.is_some() {
             self.request_change(cluster, Change::Remove(listed.unwrap_or(old)));
@@ -137,7 +138,7 @@ impl Administrator {
     /// Starts each newly added member, once its machine is provisioned.
     pub fn start_new_members(&mut self, cluster: &mut Cluster) -> Result<(), String> {
         for Listed { id, .. } in cluster.known_members() {
-            // A successor reuses the machine of the member that it replaced.
+            // Skip members that already have a machine. An automatic replacement reuses that of the old member.
             if cluster.members.contains_key(&machine_of(id)) {
                 continue;
             }

@@ -84,7 +84,7 @@ impl Clients {
         self.send_request(cluster, history, client, number, id, operation);
     }
 
-    /// Sends a one-shot put to a random running member.
+    /// Sends a single put from a temporary client to a random running member.
     pub fn one_shot_put_to_any(&mut self, cluster: &mut Cluster, history: &History) {
         let running = cluster.running();
         if let Some(id) = self.random.pick(&running) {

@@ -10,8 +10,8 @@ use tokio::sync::mpsc;
 
 use crate::checks::history::Change;
 
-/// Before a watcher joins, the client stops reading for this many message delays, so that the stream usually has a
-/// backlog.
+/// Before creating a watch, the client stops reading for this many times its per-message delay, so that the stream
+/// builds up a backlog.
 const PAUSED_MESSAGES: u32 = 10;
 
 pub enum Request {
@@ -128,7 +128,7 @@ fn handle_request(
     }
 }
 
-/// Converts a batch to its watch ID in the cursor and a notification.
+/// Converts a watch batch to its server-side watch ID and a notification.
 fn to_notification(batch: WatchBatch) -> (i64, Notification) {
     match batch {
         WatchBatch::Events { watch_id, events, .. } => {

@@ -19,7 +19,7 @@ use crate::trace::Actor;
 use crate::workload::operation::KEYS;
 use crate::workload::watch_stream::{self, Notification, Request};
 
-/// Number of watchers. The first ones watch one key each, and the others everything.
+/// Number of watchers. The first `WATCHED_KEYS` watch one key each, and the rest watch the whole keyspace.
 const WATCHERS: usize = 6;
 const WATCHED_KEYS: usize = 4;
 /// Delay before a watcher reconnects.
@@ -81,7 +81,8 @@ impl Watchers {
         }
     }
 
-    /// Returns `None` if no member is running, the chosen one isn't serving yet, or its stream has closed.
+    /// Creates the watcher's watch on a random member. Returns `None` if no member is serving, or if the stream is
+    /// closed or full.
     fn create_watch(&mut self, cluster: &mut Cluster, history: &History, watcher: usize) -> Option<()> {
         let (id, stream) = self.choose_stream(cluster)?;
         let newest = history.latest_revision();

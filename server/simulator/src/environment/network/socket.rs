@@ -8,11 +8,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::Network;
 
-/// Dropping it closes the connection.
+/// One end of a simulated TCP connection. Dropping it closes the connection.
 pub struct Socket {
     network: Network,
     connection: u64,
-    /// 0 for the end that has opened the connection, 1 for the other one.
+    /// 0 for the client end, 1 for the server end.
     side: usize,
     is_shut_down: bool,
 }

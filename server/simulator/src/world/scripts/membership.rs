@@ -9,12 +9,12 @@ use crate::faults::nemesis::{MS, SECOND};
 use crate::member::Crash;
 use crate::world::World;
 
-/// The change may be rejected. Either way, once the new member has caught up, the cluster must be available without the
-/// stopped members.
+/// Removes a voter while a new member is catching up. Whether or not the removal is accepted, the cluster must be
+/// available without the stopped voters once the new member has caught up.
 pub fn remove_during_catch_up(world: &mut World) -> Result<(), String> {
     let new = world.add_voter()?;
     world.cluster.add_member(new, &[])?;
-    // The member has opened its store by then, and has no snapshot yet.
+    // Long enough for the new member to open its store, but not to receive a snapshot.
     world.run_for(6 * MS)?;
     // The member responds to heartbeats for long enough to count as healthy, but can't install its snapshot.
     let (steady, stalled) = (6 * SECOND + world.election_timeouts(2), 6 * SECOND + world.election_timeouts(8));

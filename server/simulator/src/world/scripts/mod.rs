@@ -64,7 +64,6 @@ impl World {
         self.check_final_state()
     }
 
-    /// Returns `count` election timeouts.
     fn election_timeouts(&self, count: u32) -> Duration {
         self.cluster.flags.election * count
     }

@@ -6,8 +6,8 @@ use crate::environment::disk::Outage;
 use crate::member::Crash;
 use crate::world::World;
 
-/// Grace period in which no member may discard its data over a possibly transient fault. Shorter than the server's own,
-/// whose clock may run fast.
+/// Time during which a storage outage must not make a member discard its data. Shorter than the server's grace period,
+/// to allow for clock drift.
 const GRACE_PERIOD: Duration = Duration::from_secs(50);
 
 /// Checks that a member is eventually replaced if its storage outage is permanent.
