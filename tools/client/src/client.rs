@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_proto::etcdserverpb::AuthenticateRequest;
+use quorate_proto::etcdserverpb::{AuthenticateRequest, MemberListRequest};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Request;
 use tonic::client::Grpc;
@@ -57,6 +57,10 @@ pub struct Client {
 struct Login {
     name: String,
     password: String,
+    /// Whether the next RPC must log in first. Without a token, it would run as the client certificate's user.
+    is_pending: bool,
+    /// Whether a member without a leader rejects the login instead of waiting for an election.
+    require_leader: bool,
 }
 
 impl Client {
@@ -67,6 +71,18 @@ impl Client {
 
     /// Creates a client for `endpoints`. Everything else comes from the flags.
     pub async fn open_endpoints(globals: &Globals, endpoints: &[String]) -> Result<Self, Error> {
+        let mut client = Self::new(globals, endpoints, false)?;
+        let deadline = Instant::now() + globals.connect_timeout();
+        client.log_in_until(deadline).await.map_err(|error| Error::Login(Box::new(error)))?;
+        Ok(client)
+    }
+
+    /// Creates a client that logs in with its first RPC. Its logins fail fast on a member without a leader.
+    pub fn lazy(globals: &Globals) -> Result<Self, Error> {
+        Self::new(globals, &globals.endpoint_list(), true)
+    }
+
+    fn new(globals: &Globals, endpoints: &[String], login_requires_leader: bool) -> Result<Self, Error> {
         let endpoints: Vec<Endpoint> =
             endpoints.iter().map(|endpoint| Endpoint::parse(endpoint, globals)).collect::<Result<_, _>>()?;
         if endpoints.is_empty() {
@@ -90,9 +106,7 @@ impl Client {
             None => {}
             Some(Credentials::Token(token)) => client.token = Some(metadata::token(&token)?),
             Some(Credentials::Password { name, password }) => {
-                client.login = Some(Login { name, password });
-                let deadline = Instant::now() + globals.connect_timeout();
-                client.log_in_until(deadline).await.map_err(|error| Error::Login(Box::new(error)))?;
+                client.login = Some(Login { name, password, is_pending: true, require_leader: login_requires_leader });
             }
         }
         Ok(client)
@@ -108,13 +122,30 @@ impl Client {
         Self { endpoints: vec![endpoint], current: 0, channel: None, ..self.clone() }
     }
 
+    /// Returns one client per endpoint. Each tries its own endpoint first, over a new connection.
+    pub fn per_endpoint(&self) -> impl Iterator<Item = Self> {
+        (0..self.endpoints.len()).map(|current| Self { current, channel: None, ..self.clone() })
+    }
+
+    /// Returns whether the connected member has a leader, or `None` if it doesn't respond. This needs no login or
+    /// permission, because servers check the `hasleader` header before the credentials.
+    pub async fn has_leader(&mut self, deadline: Instant) -> Option<bool> {
+        match self.attempt_until(&MemberListRequest { linearizable: false }, true, deadline).await {
+            Err(error) if error.is_no_leader() => Some(false),
+            Err(error) if error.is_transient() => None,
+            Ok(_) | Err(_) => Some(true),
+        }
+    }
+
     /// Fetches an auth token, if a user is configured.
-    async fn log_in_until(&mut self, deadline: Instant) -> Result<(), Error> {
-        let Some(Login { name, password }) = &self.login else { return Ok(()) };
+    pub async fn log_in_until(&mut self, deadline: Instant) -> Result<(), Error> {
+        let Some(Login { name, password, is_pending, require_leader }) = &mut self.login else { return Ok(()) };
+        *is_pending = true;
+        let require_leader = *require_leader;
         let request = AuthenticateRequest { name: name.clone(), password: password.clone() };
         // `Authenticate` must not carry a stale token.
         self.token = None;
-        match self.attempt_until(&request, deadline).await {
+        match self.attempt_until(&request, require_leader, deadline).await {
             Ok(response) => self.token = Some(metadata::token(&response.token)?),
             Err(error) => {
                 self.warn_of_failure(AuthenticateRequest::PATH, 0, &error);
@@ -123,6 +154,9 @@ impl Client {
                 }
                 // Authentication is disabled, so no token is needed.
             }
+        }
+        if let Some(login) = &mut self.login {
+            login.is_pending = false;
         }
         self.token_is_new = true;
         Ok(())
@@ -145,9 +179,12 @@ impl Client {
         if bytes > self.max_request_bytes {
             return Err(Error::TooLarge { bytes, limit: self.max_request_bytes });
         }
+        if self.login.as_ref().is_some_and(|login| login.is_pending) {
+            self.log_in_until(deadline).await?;
+        }
         let mut failures = RetryState::default();
         loop {
-            let error = match self.attempt_until(&request, deadline).await {
+            let error = match self.attempt_until(&request, false, deadline).await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
@@ -167,8 +204,13 @@ impl Client {
         }
     }
 
-    async fn attempt_until<C: Call>(&mut self, request: &C, deadline: Instant) -> Result<C::Response, Error> {
-        let metadata = CallMetadata { token: self.token.clone(), require_leader: false };
+    async fn attempt_until<C: Call>(
+        &mut self,
+        request: &C,
+        require_leader: bool,
+        deadline: Instant,
+    ) -> Result<C::Response, Error> {
+        let metadata = CallMetadata { token: self.token.clone(), require_leader };
         let channel = self.connection_until(metadata, deadline).await?;
         let call = self.unary(channel, request.clone());
         timeout_at(deadline, call).await.map_err(|_| Error::Deadline(None)).flatten()

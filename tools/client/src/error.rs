@@ -69,6 +69,16 @@ impl Error {
         self.is_unavailable() && self.message().is_some_and(|text| text.contains("this member"))
     }
 
+    /// Returns whether the member rejected the RPC because it has no leader.
+    pub fn is_no_leader(&self) -> bool {
+        self.message() == Some("etcdserver: no leader")
+    }
+
+    /// Returns whether the RPC timed out or the member was unavailable, so that a later attempt may succeed.
+    pub fn is_transient(&self) -> bool {
+        self.is_unavailable() || matches!(self, Self::Deadline(_))
+    }
+
     /// Returns the server's error message.
     pub fn message(&self) -> Option<&str> {
         match self {

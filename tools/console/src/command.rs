@@ -85,8 +85,8 @@ mod tests {
         assert_eq!(for_key("del", b"/a b").as_deref(), Some("etcdctl del '/a b'"));
         assert_eq!(for_key("del", b"a\0b"), None);
         assert_eq!(for_key("get", b"--endpoints=evil.example"), None);
-        assert_eq!(for_lease("revoke", 0x1f), "etcdctl lease revoke 1f");
-        assert_eq!(for_lease("revoke", -0x1f), "etcdctl lease revoke -- -1f");
+        assert_eq!(for_lease("revoke", 0x1f), "etcdctl lease revoke 000000000000001f");
+        assert_eq!(for_lease("revoke", -0x1f), "etcdctl lease revoke -- -00000000000001f");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::fmt::{self, Display, Formatter, Write};
 
 use super::html::ToHtml;
+use super::text::parse_key;
 
 /// A relative URL, such as `key?key=/a/b`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +66,20 @@ impl Fields {
             (percent_decode(name), percent_decode(value.get(1..).unwrap_or_default()))
         };
         Self(text.split(|byte| *byte == b'&').filter(|part| !part.is_empty()).map(field).collect())
+    }
+
+    /// Parses a query string. Search forms add `escaped`, because users type keys as pages display them, whereas links
+    /// carry the raw bytes.
+    pub(crate) fn parse_query(query: &str) -> Self {
+        let mut fields = Self::parse(query.as_bytes());
+        if fields.has("escaped") {
+            for (name, value) in &mut fields.0 {
+                if let (b"prefix" | b"key" | b"name", Ok(typed)) = (name.as_slice(), std::str::from_utf8(value)) {
+                    *value = parse_key(typed);
+                }
+            }
+        }
+        fields
     }
 
     /// Returns the bytes of a field, which are empty if it is missing.

@@ -82,6 +82,7 @@ function listen() {
     source = new EventSource(location.href);
     source.addEventListener('main', handler(update));
     source.addEventListener('rows', handler(addRows));
+    source.addEventListener('notice', handler(warn));
     source.addEventListener('trouble', (event) => { streamError = event.data; });
     // EventSource reconnects automatically. It also fires `error` when the user navigates away.
     source.addEventListener('error', () => {

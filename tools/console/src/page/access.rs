@@ -50,10 +50,11 @@ fn form(accounts: Option<&Accounts>, check: Option<&PermissionCheck<'_>>) -> Htm
          required data-search><datalist id=\"users\">{}</datalist><input class=\"mono wide-field\" name=\"key\" \
          value=\"{}\" placeholder=\"key\" aria-label=\"Key\" spellcheck=\"false\" autocomplete=\"off\"><label \
          class=\"check\"><input type=\"checkbox\" name=\"prefix\" value=\"1\"{}>as prefix</label>\
-         <button>Check</button></form></section>",
+         <button \
+         name=\"escaped\" value=\"1\">Check</button></form></section>",
         check.map(|check| check.user),
         users.collect::<Html>(),
-        check.and_then(|check| text::as_input(check.key)),
+        check.map(|check| text::key(check.key)),
         is_prefix
     )
 }
@@ -79,7 +80,7 @@ fn check_result(check: &PermissionCheck<'_>) -> Html {
     html!(
         "<section class=\"note\" role=\"status\"><h2>{} and {}{}</h2><ul>{}{}</ul></section>",
         check.user,
-        text::printable(check.key),
+        text::key(check.key),
         if check.is_prefix { "…" } else { "" },
         line(Operation::Read, "read"),
         line(Operation::Write, "write")
@@ -140,13 +141,13 @@ fn permission(permission: &Permission) -> Html {
         Type::Write => "write",
         Type::Readwrite => "read and write",
     };
-    let key = text::printable(&permission.key);
+    let key = text::key(&permission.key);
     let keys = match &permission.range_end[..] {
         b"" => key,
         b"\0" if *permission.key == *b"\0" || permission.key.is_empty() => "all keys".to_owned(),
         b"\0" => format!("{key} and all keys after it"),
         end if *end == *quorate_format::prefix_end(&permission.key) => format!("{key}…"),
-        end => format!("{key} up to {}", text::printable(end)),
+        end => format!("{key} up to {}", text::key(end)),
     };
     html!("<div>{} <span class=\"key\">{}</span></div>", kind, keys)
 }

@@ -39,7 +39,7 @@ pub(crate) fn plan(plan: &Plan) -> Html {
     let effects = plan.effects.iter().map(|effect| html!("<li>{}</li>", effect));
     let more = plan.key_count - i64::try_from(plan.keys.len()).unwrap_or(i64::MAX);
     let more = (more > 0).then(|| html!("<li class=\"muted\">and {} more</li>", text::grouped(more)));
-    let keys = plan.keys.iter().map(|key| html!("<li class=\"key\">{}</li>", text::printable(key)));
+    let keys = plan.keys.iter().map(|key| html!("<li class=\"key\">{}</li>", text::short_key(key)));
     let keys = (!plan.keys.is_empty()).then(|| {
         html!(
             "<section class=\"card\"><header><h2>Keys to delete</h2><span class=\"muted\">{}</span></header><ul>\

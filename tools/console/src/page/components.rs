@@ -21,11 +21,11 @@ pub(super) fn breadcrumbs(key: &[u8]) -> Html {
         // Leading slashes belong to the first segment.
         if key[..at].iter().any(|byte| *byte != b'/') && at + 1 < key.len() {
             let link = Link::to("keys").with("prefix", &key[..=at]);
-            links.push(html!("<a href=\"{}\">{}</a>", link, text::printable(&key[start..=at])));
+            links.push(html!("<a href=\"{}\">{}</a>", link, text::key(&key[start..=at])));
             start = at + 1;
         }
     }
-    html!("<h1 class=\"crumbs\">{}<b>{}</b></h1>", links.into_iter().collect::<Html>(), text::printable(&key[start..]))
+    html!("<h1 class=\"crumbs\">{}<b>{}</b></h1>", links.into_iter().collect::<Html>(), text::key(&key[start..]))
 }
 
 /// Renders a numeric table cell.

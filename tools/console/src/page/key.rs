@@ -227,7 +227,7 @@ mod tests {
             "<span class=\"q\">&quot;&lt;script&gt;&quot;</span>",
             "Changes from version 1 to 2",
             "<span class=\"minus\">-   &quot;a&quot;: 1</span>",
-            "href=\"leases?id=1f\"",
+            "href=\"leases?id=000000000000001f\"",
             "href=\"key?key=/a/b&amp;form=yaml\"",
             "Earlier versions have been compacted.",
             "data-edit",

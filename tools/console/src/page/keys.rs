@@ -52,7 +52,7 @@ pub(crate) fn denied(prefix: &Bytes, readable: &[KeyRange]) -> Html {
 
 /// Describes keys that the user may read. The tree can show only prefixes, so other ranges have no link.
 fn permitted(range: &KeyRange) -> Html {
-    let first = text::printable(&range.key);
+    let first = text::short_key(&range.key);
     let link = |link: Link| html!("<a class=\"key\" href=\"{}\" data-row>{}</a>", link, first);
     match range.end() {
         _ if range.range_end.is_empty() => html!("<li>the key {}</li>", link(Link::to("key").with("key", &range.key))),
@@ -60,7 +60,7 @@ fn permitted(range: &KeyRange) -> Html {
             html!("<li>the prefix {}</li>", link(Link::to("keys").with("prefix", &range.key)))
         }
         Some(end) => {
-            html!("<li>keys from <code>{}</code> to before <code>{}</code></li>", first, text::printable(&end))
+            html!("<li>keys from <code>{}</code> to before <code>{}</code></li>", first, text::short_key(&end))
         }
         None => html!("<li>keys from <code>{}</code> on</li>", first),
     }
@@ -89,8 +89,9 @@ fn search(prefix: &Bytes) -> Html {
     html!(
         "<form class=\"search\" role=\"search\" action=\"keys\"><input type=\"search\" name=\"prefix\" value=\"{}\" \
          placeholder=\"key prefix\" aria-label=\"Key prefix\" autocomplete=\"off\" \
-         spellcheck=\"false\" data-search><button>Show</button></form>",
-        text::as_input(prefix)
+         spellcheck=\"false\" data-search><button \
+         name=\"escaped\" value=\"1\">Show</button></form>",
+        text::key(prefix)
     )
 }
 
@@ -108,7 +109,7 @@ fn table(listing: &Listing) -> Html {
 }
 
 fn row(child: &Child, dir_len: usize) -> Html {
-    let name = text::printable(child.key.get(dir_len..).filter(|name| !name.is_empty()).unwrap_or(&child.key));
+    let name = text::short_key(child.key.get(dir_len..).filter(|name| !name.is_empty()).unwrap_or(&child.key));
     let class = if child.is_fresh { "fresh" } else { "" };
     let (link, cells) = match child.kind {
         ChildKind::Directory { keys } => {

@@ -73,7 +73,7 @@ fn row(lease: &Lease, max_keys: usize, may_write: bool) -> Html {
         html!("<span class=\"badge\">expired</span>")
     };
     let key = |key: &bytes::Bytes| {
-        html!("<a class=\"key\" href=\"{}\">{}</a><br>", Link::to("key").with("key", key), text::printable(key))
+        html!("<a class=\"key\" href=\"{}\">{}</a><br>", Link::to("key").with("key", key), text::short_key(key))
     };
     let more = lease.keys.len().saturating_sub(max_keys);
     let link = Link::to("leases").with("id", &id);
@@ -116,6 +116,6 @@ mod tests {
         assert!(page.contains("&lt;d&gt;") && !page.contains("Revoke…"));
         let many = Lease { id: -0x1f, keys: vec!["/k".into(); KEYS_MAX + 1], ..one };
         let page = lease(&many, false).into_string();
-        assert!(page.contains("and 1 more") && page.contains("href=\"leases?id=-1f\""), "{page}");
+        assert!(page.contains("and 1 more") && page.contains("href=\"leases?id=-00000000000001f\""), "{page}");
     }
 }

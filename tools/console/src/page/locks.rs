@@ -29,6 +29,11 @@ pub(crate) fn denied(name: &[u8]) -> Html {
     with_search(note("warn", heading, "Search for the name of a lock whose keys you may read."), name)
 }
 
+/// Renders only the search, because discovering locks reads leases, which needs a leader.
+pub(crate) fn search_only() -> Html {
+    with_search(note("", "Locks can't be listed without quorum", "Search for the name of a lock."), b"")
+}
+
 /// Adds the title, the search and the command to the content of the page.
 fn with_search(content: Html, name: &[u8]) -> Html {
     let example = if name.is_empty() { &b"NAME"[..] } else { name };
@@ -37,21 +42,26 @@ fn with_search(content: Html, name: &[u8]) -> Html {
          revision holds the lock or leads the election.</p></div></div><form class=\"search\" role=\"search\" \
          action=\"locks\"><input type=\"search\" name=\"name\" value=\"{}\" placeholder=\"name of a lock or an \
          election\" aria-label=\"Name of a lock or an election\" autocomplete=\"off\" spellcheck=\"false\" \
-         data-search><button>Show</button></form>{}{}",
-        text::as_input(name),
+         data-search><button \
+         name=\"escaped\" value=\"1\">Show</button></form>{}{}",
+        text::key(name),
         content,
         for_key("lock", example).as_deref().map(command)
     )
 }
 
 fn lock(lock: &Lock) -> Html {
+    if lock.is_too_large() {
+        let title = format!("{}/ has {}", text::short_key(&lock.name), text::counted(lock.count, "key"));
+        return note("warn", &title, "That is too many to sort safely. Search for the full name of a lock.");
+    }
     let waiting = lock.count - 1;
     let waiting = if waiting > 0 { format!("{} waiting", text::grouped(waiting)) } else { "no waiters".to_owned() };
     html!(
         "<section class=\"card\"><header><h2 class=\"mono\"><a href=\"{}\">{}</a></h2><span class=\"muted\">{}</span>\
          </header><div class=\"scroll\"><table><tbody>{}</tbody></table></div></section>",
         Link::to("locks").with("name", &lock.name),
-        text::printable(&lock.name),
+        text::short_key(&lock.name),
         waiting,
         lock.contenders.iter().enumerate().map(contender).collect::<Html>()
     )
@@ -66,7 +76,7 @@ fn contender((index, kv): (usize, &KeyValue)) -> Html {
         class,
         state,
         Link::to("key").with("key", &kv.key),
-        text::printable(&kv.key),
+        text::short_key(&kv.key),
         text::truncated(&kv.value, 60),
         text::grouped(kv.create_revision),
         Link::to("leases").with("id", text::lease_id(kv.lease))

@@ -6,10 +6,10 @@ use quorate_proto::etcdserverpb::AlarmType;
 
 use super::chart::{Chart, Series, colour, format_compact};
 use super::components::command;
-use super::problems::{Problem, problems, quota_bytes};
+use super::problems::{Problem, is_outage, problems, quota_bytes};
 use crate::html::{Html, html};
 use crate::link::Link;
-use crate::read::members::{ClusterState, Member, MemberSample, Probe, Sample};
+use crate::read::members::{ClusterState, Member, MemberSample, Probe, ProbeError, Sample};
 use crate::read::metrics::Metrics;
 use crate::text;
 
@@ -18,8 +18,11 @@ const MEGABYTE: f64 = 1e6;
 /// Renders the page, with links to maintenance actions if `may_manage`.
 pub(crate) fn overview(state: &ClusterState, may_manage: bool) -> Html {
     let problems = problems(state);
+    let id = format!("{:x}", state.cluster_id);
+    let id = (state.cluster_id != 0).then(|| html!("<p class=\"muted\">Cluster ID <code>{}</code></p>", id));
     html!(
-        "<div class=\"head\"><h1>Overview</h1></div>{}{}{}{}{}{}",
+        "<div class=\"head\"><h1>Overview</h1>{}</div>{}{}{}{}{}{}",
+        id,
         tiles(state, &problems, may_manage),
         problems.iter().map(|problem| problem_note(problem, may_manage)).collect::<Html>(),
         members(state, may_manage),
@@ -30,11 +33,14 @@ pub(crate) fn overview(state: &ClusterState, may_manage: bool) -> Html {
 }
 
 fn tiles(state: &ClusterState, problems: &[Problem], may_manage: bool) -> Html {
-    let reachable = state.reachable().count();
+    let reachable = state.responding().count();
+    let has_status = state.reachable().next().is_some();
     let (class, health) = match problems.first() {
         _ if state.members.is_empty() && state.error.is_none() => ("muted", "Connecting…"),
+        _ if is_outage(state) => ("bad", "Unavailable"),
         None => ("good", "Healthy"),
         Some(Problem { is_severe: true, .. }) => ("bad", "Unhealthy"),
+        Some(_) if problems.len() == 1 && state.reachable().count() < reachable.max(1) => ("muted", "Unknown"),
         Some(_) => ("warn", "Degraded"),
     };
     let tile = |name: &str, figure: Html, detail: Html| {
@@ -50,19 +56,22 @@ fn tiles(state: &ClusterState, problems: &[Problem], may_manage: bool) -> Html {
     let since = state.leader_terms.last().map(|leader_term| text::local_time(leader_term.since)).unwrap_or_default();
     let since =
         if state.leader_terms.len() > 1 { format!("since {since}, term {term}") } else { format!("term {term}") };
-    let leader = if leader == 0 { "none".to_owned() } else { state.name(leader) };
+    let since = has_status.then_some(since);
+    let leader = match leader {
+        0 if state.is_leaderless => "none".to_owned(),
+        0 => "–".to_owned(),
+        id => state.name(id),
+    };
+    let revision = if state.revision() > 0 { text::grouped(state.revision()) } else { "–".to_owned() };
     let writes = write_rates(state).last().map(|(_, rate)| format_compact(*rate)).unwrap_or_else(|| "0".to_owned());
     let health = html!("<span class=\"{}\"><span class=\"dot\"></span>{}</span>", class, health);
     let members = format!("{reachable} of {} reachable", text::counted(state.members.len(), "member"));
+    let members = if state.members.is_empty() { "members unknown".to_owned() } else { members };
     let compact = may_manage.then(|| html!(" · <a href=\"{}\">Compact…</a>", Link::to("act").with("do", "compact")));
     [
         tile("Status", health, html!("{}", members)),
         tile("Leader", html!("{}", leader), html!("{}", since)),
-        tile(
-            "Revision",
-            html!("{}", text::grouped(state.revision())),
-            html!("{} writes per second{}", writes, compact),
-        ),
+        tile("Revision", html!("{}", revision), html!("{} writes per second{}", writes, compact)),
         database(state, tile),
     ]
     .into_iter()
@@ -92,16 +101,17 @@ fn database(state: &ClusterState, tile: impl Fn(&str, Html, Html) -> Html) -> Ht
 }
 
 fn problem_note(problem: &Problem, may_manage: bool) -> Html {
-    let Problem { is_severe, title, explanation, command: line, actions } = problem;
+    let Problem { is_severe, title, explanation, commands, actions } = problem;
     let actions = actions.iter().filter(|_| may_manage);
-    let actions = actions.map(|(link, title)| html!("<a class=\"button\" href=\"{}\">{}</a>", link, title));
+    let actions: Html =
+        actions.map(|(link, title)| html!("<a class=\"button\" href=\"{}\">{}</a>", link, title)).collect();
     html!(
-        "<section class=\"note {}\"><h2>{}</h2><p>{}</p><div class=\"row\">{}{}</div></section>",
+        "<section class=\"note {}\"><h2>{}</h2><p>{}</p>{}{}</section>",
         if *is_severe { "bad" } else { "warn" },
         title,
         explanation,
-        line.as_deref().map(command),
-        actions.collect::<Html>()
+        commands.iter().map(|line| command(line)).collect::<Html>(),
+        (!actions.as_str().is_empty()).then(|| actions.wrap_in_div("row"))
     )
 }
 
@@ -156,9 +166,7 @@ fn members(state: &ClusterState, may_manage: bool) -> Html {
     let rows = state.members.iter().enumerate().map(|(index, member)| {
         let cells = match &member.probe {
             Ok(probe) => status_cells(state, member, probe, may_manage),
-            Err(reason) => {
-                html!("<td><span class=\"badge bad\">unreachable</span></td><td colspan=\"7\">{}</td>", reason)
-            }
+            Err(error) => error_cells(error),
         };
         html!(
             "<tr><td class=\"nowrap\"><span class=\"dot {}\"></span><b>{}</b> <span class=\"muted mono wide\">{}</span>\
@@ -169,6 +177,10 @@ fn members(state: &ClusterState, may_manage: bool) -> Html {
             cells
         )
     });
+    let endpoint = |(address, error): &(String, ProbeError)| {
+        html!("<tr><td class=\"nowrap mono\">{}</td>{}</tr>", address, error_cells(error))
+    };
+    let rows = rows.chain(state.endpoints.iter().map(endpoint));
     html!(
         "<section class=\"card\"><header><h2>Members</h2></header><div class=\"scroll\"><table><thead><tr><th>Name</th>\
          <th>Role</th><th>Version</th><th class=\"number\">DB size</th><th class=\"number\">In use</th><th \
@@ -176,6 +188,15 @@ fn members(state: &ClusterState, may_manage: bool) -> Html {
          class=\"hidden\">Actions</span></th></tr></thead><tbody>{}</tbody></table></div></section>",
         rows.collect::<Html>()
     )
+}
+
+fn error_cells(error: &ProbeError) -> Html {
+    let (class, label, reason) = match error {
+        ProbeError::Unreachable(reason) => ("badge bad", "unreachable", reason.as_str()),
+        ProbeError::PermissionDenied => ("badge", "reachable", "no permission to read its status"),
+        ProbeError::NotLoggedIn(reason) => ("badge", "reachable", reason.as_str()),
+    };
+    html!("<td><span class=\"{}\">{}</span></td><td colspan=\"7\">{}</td>", class, label, reason)
 }
 
 fn status_cells(state: &ClusterState, member: &Member, probe: &Probe, may_manage: bool) -> Html {
@@ -271,7 +292,7 @@ mod tests {
         let members = vec![
             member(1, "<m1>", Ok(probe(status.clone()))),
             member(2, "m2", Ok(probe(status))),
-            member(3, "m3", Err("refused".to_owned())),
+            member(3, "m3", Err(ProbeError::Unreachable("refused".to_owned()))),
         ];
         let at = |second| Timestamp::from_second(second).unwrap();
         let sample = |second, revision| Sample { at: at(second), revision, members: Default::default() };
@@ -306,5 +327,31 @@ mod tests {
         }
         assert!(!page.contains("<m1>"));
         assert!(!overview(&state(), false).into_string().contains("href=\"act"));
+    }
+
+    #[test]
+    fn degraded_cluster_looks_different_from_outage() {
+        let mut state = state();
+        for probe in state.members.iter_mut().flat_map(|member| &mut member.probe) {
+            probe.status.errors.clear();
+        }
+        let page = overview(&state, true).into_string();
+        assert!(page.contains("Degraded") && !page.contains("note bad"), "{page}");
+        let page = overview(&ClusterState { is_leaderless: true, ..state }, true).into_string();
+        assert!(page.contains("Unavailable") && page.contains("note bad\"><h2>No quorum"), "{page}");
+    }
+
+    #[test]
+    fn denied_status_is_shown_as_missing_permission() {
+        let mut state = state();
+        for member in &mut state.members {
+            let denied = tonic::Status::permission_denied("etcdserver: permission denied");
+            member.probe = Err(quorate_client::Error::from(denied).into());
+        }
+        let page = overview(&state, false).into_string();
+        for text in ["You lack the permission", "3 of 3 members reachable", "Unknown"] {
+            assert!(page.contains(text), "{text}: {page}");
+        }
+        assert!(!page.contains("unreachable") && !page.contains("note bad"), "{page}");
     }
 }

@@ -4,7 +4,7 @@ use quorate_client::go::format_size;
 use quorate_proto::etcdserverpb::AlarmType;
 
 use crate::link::Link;
-use crate::read::members::{ClusterState, Member, Probe, parse_alarm};
+use crate::read::members::{ClusterState, Member, Probe, ProbeError, parse_alarm};
 use crate::text;
 
 /// Fraction of the quota at which the database size is reported.
@@ -17,6 +17,7 @@ const LAG_WARNING_ENTRIES: u64 = 5_000;
 const SLOW_FSYNC_MS: f64 = 25.0;
 /// The status error of a Quorate member whose disk is full.
 const FULL_DISK: &str = "no space left on the disk";
+const DEFRAGMENT_ALL: &str = "etcdctl --command-timeout=5m defrag --cluster";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Problem {
@@ -24,18 +25,25 @@ pub(super) struct Problem {
     pub is_severe: bool,
     pub title: String,
     pub explanation: String,
-    /// The etcdctl command that fixes the problem. `actions` links to the console's equivalents.
-    pub command: Option<String>,
+    /// The etcdctl commands that fix the problem, in order. `actions` links to the console's equivalents.
+    pub commands: Vec<String>,
     pub actions: Vec<(Link, &'static str)>,
 }
 
 impl Problem {
     fn new(is_severe: bool, title: impl Into<String>, explanation: impl Into<String>) -> Self {
-        Self { is_severe, title: title.into(), explanation: explanation.into(), command: None, actions: Vec::new() }
+        Self {
+            is_severe,
+            title: title.into(),
+            explanation: explanation.into(),
+            commands: Vec::new(),
+            actions: Vec::new(),
+        }
     }
 
-    fn command(self, command: impl Into<String>) -> Self {
-        Self { command: Some(command.into()), ..self }
+    fn command(mut self, command: impl Into<String>) -> Self {
+        self.commands.push(command.into());
+        self
     }
 
     fn action(mut self, link: Link, title: &'static str) -> Self {
@@ -46,13 +54,14 @@ impl Problem {
 
 /// Returns the problems of a cluster, the severe ones first.
 pub(super) fn problems(state: &ClusterState) -> Vec<Problem> {
-    let mut found = Vec::new();
-    if let Some(error) = &state.error {
-        let any_reachable = state.reachable().next().is_some();
+    let mut found = Vec::from_iter(lost_quorum(state));
+    if let Some(ProbeError::Unreachable(error)) = &state.error {
+        let any_reachable = state.is_leaderless || state.responding().next().is_some();
         let title =
             if any_reachable { "This console's endpoints are unreachable" } else { "The cluster is unreachable" };
         found.push(Problem::new(true, title, error));
     }
+    found.extend(refusal(state));
     found.extend(unreachable_members(state));
     found.extend(state.alarms().iter().map(|alarm| alarm_problem(state, alarm.member_id, alarm.alarm())));
     for (member, probe) in state.reachable() {
@@ -63,26 +72,61 @@ pub(super) fn problems(state: &ClusterState) -> Vec<Problem> {
     found
 }
 
-fn unreachable_members(state: &ClusterState) -> Vec<Problem> {
+fn lost_quorum(state: &ClusterState) -> Option<Problem> {
     let voters = state.members.iter().filter(|member| !member.is_learner).count();
-    let reachable = state.reachable().filter(|(member, _)| !member.is_learner).count();
-    let mut found = Vec::new();
-    if state.reachable().next().is_some() && state.leader().0 == 0 {
-        let explanation = format!(
-            "{reachable} of {} reachable, and quorum is {}. Until there is a leader, nothing can be written. \
-             Start the missing members.",
+    let reachable = state.responding().filter(|member| !member.is_learner).count();
+    let count = match voters {
+        0 => String::new(),
+        _ => format!(
+            "{reachable} of {} reachable, and quorum is {}. ",
             text::counted(voters, "voting member"),
             voters / 2 + 1
-        );
-        found.push(Problem::new(true, "There is no leader", explanation));
-    }
+        ),
+    };
+    let explanation = format!(
+        "{count}Writes, linearizable reads and logins fail until a leader is elected. Start the missing members, and \
+         check the network between them."
+    );
+    state.is_leaderless.then(|| Problem::new(true, "No quorum: there is no leader", explanation))
+}
+
+/// Explains why members that respond don't report their status.
+fn refusal(state: &ClusterState) -> Option<Problem> {
+    let mut errors = state.error.iter().chain(state.members.iter().filter_map(|member| member.probe.as_ref().err()));
+    errors.find_map(|error| {
+        let (title, explanation) = match error {
+            ProbeError::Unreachable(_) => return None,
+            ProbeError::PermissionDenied => (
+                "You lack the permission to read the member status",
+                "Some releases of etcd require the root role for it.".to_owned(),
+            ),
+            ProbeError::NotLoggedIn(_) if state.is_leaderless => {
+                ("Not logged in", "With --user, the console logs in when quorum returns.".to_owned())
+            }
+            ProbeError::NotLoggedIn(reason) => {
+                ("Not logged in", format!("Cause: {reason}. Restart the console with valid credentials."))
+            }
+        };
+        Some(Problem::new(false, title, explanation))
+    })
+}
+
+/// Returns whether the cluster has no leader, or can't be reached at all.
+pub(super) fn is_outage(state: &ClusterState) -> bool {
+    state.is_leaderless
+        || (matches!(state.error, Some(ProbeError::Unreachable(_))) && state.responding().next().is_none())
+}
+
+fn unreachable_members(state: &ClusterState) -> Vec<Problem> {
+    let mut found = Vec::new();
     for member in &state.members {
-        if let Err(reason) = &member.probe {
+        if let Err(ProbeError::Unreachable(reason)) = &member.probe {
             let title = format!("{} is unreachable from this machine", state.name(member.id));
             let explanation =
                 format!("Cause: {reason}. Check that it is running and that this machine can connect to it.");
             found.push(
-                Problem::new(!member.is_learner, title, explanation).command("etcdctl endpoint health --cluster"),
+                Problem::new(!member.is_learner && is_outage(state), title, explanation)
+                    .command("etcdctl endpoint health --cluster"),
             );
         }
     }
@@ -94,9 +138,13 @@ fn alarm_problem(state: &ClusterState, member: u64, kind: AlarmType) -> Problem 
     match kind {
         AlarmType::Nospace => {
             let explanation = "Its database has reached the quota. Delete keys that aren't needed, compact the history, \
-                               defragment the members, and then disarm the alarm.";
+                               defragment the members, and then disarm the alarm. If the live data needs more space, \
+                               raise --quota-backend-bytes on all members.";
             Problem::new(true, format!("{name} has a NOSPACE alarm: the cluster rejects writes"), explanation)
+                .command(format!("etcdctl --command-timeout=5m compaction --physical {}", state.revision()))
+                .command(DEFRAGMENT_ALL)
                 .command("etcdctl alarm disarm")
+                .command("etcdctl endpoint health --cluster")
                 .action(Link::to("act").with("do", "compact"), "Compact…")
                 .action(Link::to("act").with("do", "disarm"), "Disarm…")
         }
@@ -105,6 +153,7 @@ fn alarm_problem(state: &ClusterState, member: u64, kind: AlarmType) -> Problem 
                                that is right, and then disarm the alarm.";
             Problem::new(true, "The members have different data, and no majority agrees", explanation)
                 .command("etcdctl endpoint hashkv --cluster")
+                .command("etcdctl alarm disarm")
                 .action(Link::to("act").with("do", "disarm"), "Disarm…")
         }
         AlarmType::Corrupt => {
@@ -135,7 +184,8 @@ fn member_problems(state: &ClusterState, member: &Member, probe: &Probe) -> Vec<
                 format!("The database of {name} has reached {:.0} % of its quota", share * 100.0),
                 explanation,
             )
-            .command(format!("etcdctl compaction {revision}"))
+            .command(format!("etcdctl --command-timeout=5m compaction --physical {revision}"))
+            .command(DEFRAGMENT_ALL)
             .action(Link::to("act").with("do", "compact"), "Compact…"),
         );
     }
@@ -223,7 +273,7 @@ mod tests {
     fn problems_are_reported_severe_first() {
         let full = StatusResponse { db_size: 900, db_size_quota: 1000, raft_index: 9000, ..Default::default() };
         let mut gone = member(3, StatusResponse::default());
-        gone.probe = Err("connection refused".to_owned());
+        gone.probe = Err(ProbeError::Unreachable("connection refused".to_owned()));
         let state = |status| ClusterState { members: vec![member(1, status), gone.clone()], ..ClusterState::default() };
         let expected = [
             "m3 is unreachable from this machine",
@@ -233,24 +283,30 @@ mod tests {
         assert_eq!(titles(&state(full.clone())), expected);
         let errors = vec!["memberID:1 alarm:NOSPACE ".to_owned(), format!("memberID:1 {FULL_DISK}")];
         let found = problems(&state(StatusResponse { errors, ..full }));
-        assert_eq!(found[1].title, "m1 has a NOSPACE alarm: the cluster rejects writes");
-        assert_eq!(found[1].command.as_deref(), Some("etcdctl alarm disarm"));
-        let actions: Vec<&str> = found[1].actions.iter().map(|(_, title)| *title).collect();
+        assert_eq!(found[0].title, "m1 has a NOSPACE alarm: the cluster rejects writes");
+        let commands = [
+            "etcdctl --command-timeout=5m compaction --physical 0",
+            DEFRAGMENT_ALL,
+            "etcdctl alarm disarm",
+            "etcdctl endpoint health --cluster",
+        ];
+        assert_eq!(found[0].commands, commands);
+        let actions: Vec<&str> = found[0].actions.iter().map(|(_, title)| *title).collect();
         assert_eq!(actions, ["Compact…", "Disarm…"], "the alarm returns if nothing was removed");
-        assert_eq!((found[2].title.as_str(), found.len()), ("The disk of m1 is full", 4));
+        assert_eq!((found[1].title.as_str(), found.len()), ("The disk of m1 is full", 4));
         for (error, command) in [
             ("alarm:CORRUPT", "etcdctl endpoint hashkv --cluster"),
             ("memberID:1 alarm:CORRUPT", "etcdctl member remove 1"),
         ] {
             let errors = vec![error.to_owned()];
             let found = problems(&state(StatusResponse { errors, ..Default::default() }));
-            assert!(found.iter().any(|problem| problem.command.as_deref() == Some(command)), "{found:?}");
+            assert!(found.iter().any(|problem| problem.commands.contains(&command.to_owned())), "{found:?}");
         }
     }
 
     #[test]
     fn unreachable_endpoints_differ_from_unreachable_cluster() {
-        let error = Some("refused".to_owned());
+        let error = Some(ProbeError::Unreachable("refused".to_owned()));
         let members = vec![member(1, StatusResponse::default())];
         assert_eq!(
             titles(&ClusterState { members, error: error.clone(), ..ClusterState::default() })[0],

@@ -18,12 +18,13 @@ pub(crate) fn watch(prefix: &Bytes) -> Html {
         "<div class=\"head\"><div><h1>Watch</h1><p class=\"muted\" id=\"counts\">Waiting for changes…</p></div><div \
          class=\"row\"><button type=\"button\" data-pause aria-pressed=\"false\">Pause</button><button type=\"button\" \
          data-clear>Clear</button></div></div><form class=\"search\" role=\"search\" action=\"watch\"><input \
-         type=\"search\" name=\"prefix\" value=\"{}\" placeholder=\"key prefix\" aria-label=\"Key prefix\" autocomplete=\"off\" spellcheck=\"false\" data-search><button>Watch</button><input \
+         type=\"search\" name=\"prefix\" value=\"{}\" placeholder=\"key prefix\" aria-label=\"Key prefix\" autocomplete=\"off\" spellcheck=\"false\" data-search><button \
+         name=\"escaped\" value=\"1\">Watch</button><input \
          type=\"search\" placeholder=\"filter these rows\" aria-label=\"Filter these rows\" data-filter></form>\
          <section class=\"card\"><div class=\"scroll\"><table><thead><tr><th class=\"wide\">Time</th><th class=\"number\">\
          Revision</th><th>Event</th><th>Key</th><th class=\"number wide\">Size</th></tr></thead><tbody id=\"events\">\
          </tbody></table></div></section>{}",
-        text::as_input(prefix),
+        text::key(prefix),
         for_key("watch --prefix", prefix).as_deref().map(command)
     )
 }
@@ -39,17 +40,21 @@ pub(crate) fn row(event: &Event, at: Timestamp) -> Html {
     let is_deleted = event.r#type() == EventType::Delete;
     // The version before a deletion still has the value.
     let revision = if is_deleted { kv.mod_revision - 1 } else { kv.mod_revision };
+    let (short, full) = (text::short_key(&kv.key), text::key(&kv.key));
+    // The filter also matches hidden text.
+    let full = (full != short).then(|| html!("<span hidden>{}</span>", full));
     let size = if is_deleted { String::new() } else { format_size(kv.value.len() as u64) };
     html!(
         "<tr class=\"fresh\"><td class=\"nowrap muted wide\">{}</td><td class=\"number\">{}</td><td><span class=\"{}\">\
-         {}</span></td><td class=\"key\"><a href=\"{}\" data-row>{}</a><span class=\"value\">{}</span></td><td \
+         {}</span></td><td class=\"key\"><a href=\"{}\" data-row>{}</a>{}<span class=\"value\">{}</span></td><td \
          class=\"number wide\">{}</td></tr>",
         text::local_time(at),
         text::grouped(kv.mod_revision),
         class,
         change,
         Link::to("key").with("key", &kv.key).with("revision", revision.to_string()),
-        text::printable(&kv.key),
+        short,
+        full,
         summary(&kv.value, 100),
         size
     )

@@ -13,7 +13,6 @@ use quorate_proto::mvccpb::KeyValue;
 use super::Cluster;
 use super::concurrent::map_concurrent;
 use super::leases::{ids, lease};
-use crate::text;
 
 /// Maximum number of leases to scan for contenders.
 const LEASES_MAX: usize = 1000;
@@ -25,6 +24,8 @@ const KEYS_MAX: usize = 20_000;
 const LOCKS_MAX: usize = 100;
 /// Maximum number of contenders shown per lock.
 const CONTENDERS_MAX: i64 = 50;
+/// Maximum number of keys in a sorted Range. To sort, etcd ignores the limit and loads every value into memory.
+const SORTED_KEYS_MAX: i64 = 2000;
 
 /// A lock or election. The first contender is the holder or leader.
 #[derive(Clone, Debug)]
@@ -36,8 +37,17 @@ pub(crate) struct Lock {
 }
 
 impl Lock {
+    /// Returns whether the prefix has too many keys to sort, in which case `contenders` is empty.
+    pub(crate) fn is_too_large(&self) -> bool {
+        self.count > SORTED_KEYS_MAX
+    }
+
+    pub(crate) fn is_shown(&self) -> bool {
+        self.is_held() || self.is_too_large()
+    }
+
     /// Returns whether any key is named `NAME/LEASE`, which distinguishes a lock from an ordinary prefix.
-    pub(crate) fn is_held(&self) -> bool {
+    fn is_held(&self) -> bool {
         self.contenders.iter().any(|kv| lock_name(&kv.key, kv.lease).as_ref() == Some(&self.name))
     }
 }
@@ -64,29 +74,36 @@ pub(crate) async fn locks(cluster: &Cluster) -> Result<Locks, Error> {
     }
     let is_truncated = ids.len() > leases || names.len() > LOCKS_MAX;
     let mut locks = map_concurrent(names.into_iter().take(LOCKS_MAX), |name| lock(cluster, name)).await?;
-    locks.retain(Lock::is_held);
+    locks.retain(Lock::is_shown);
     Ok(Locks { locks, is_truncated })
 }
 
 /// Reads a lock's contenders, ordered by create revision.
 pub(crate) async fn lock(cluster: &Cluster, name: Bytes) -> Result<Lock, Error> {
     let KeyRange { key, range_end } = KeyRange::with_prefix([&name[..], b"/"].concat().into());
+    let range = RangeRequest { key, range_end, ..Default::default() };
+    let counted = cluster.range(RangeRequest { count_only: true, ..range.clone() }).await?;
+    let lock = Lock { name, contenders: Vec::new(), count: counted.count };
+    if lock.count == 0 || lock.is_too_large() {
+        return Ok(lock);
+    }
     let response = cluster
-        .call(RangeRequest {
-            key,
-            range_end,
+        .range(RangeRequest {
+            revision: counted.header.unwrap_or_default().revision,
             limit: CONTENDERS_MAX,
             sort_order: SortOrder::Ascend.into(),
             sort_target: SortTarget::Create.into(),
-            ..Default::default()
+            ..range
         })
         .await?;
-    Ok(Lock { name, contenders: response.kvs, count: response.count })
+    Ok(Lock { contenders: response.kvs, ..lock })
 }
 
 /// Returns `NAME` if `key` is `NAME/LEASE`.
 fn lock_name(key: &Bytes, lease: i64) -> Option<Bytes> {
-    let name = key.strip_suffix(format!("/{}", text::lease_id(lease)).as_bytes())?;
+    // Clients don't pad the ID in a key.
+    let sign = if lease < 0 { "-" } else { "" };
+    let name = key.strip_suffix(format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes())?;
     (!name.is_empty()).then(|| key.slice(..name.len()))
 }
 

@@ -7,6 +7,7 @@ use futures::future::join_all;
 use jiff::Timestamp;
 use quorate_client::globals::Globals;
 use quorate_client::{Client, Endpoint, Error};
+use quorate_format::secret;
 use quorate_proto::etcdserverpb::{
     AlarmMember, AlarmType, Member as Listed, MemberListRequest, ResponseHeader, StatusRequest, StatusResponse,
 };
@@ -14,6 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use super::Cluster;
 use super::metrics::Metrics;
+use super::permissions::PERMISSION_DENIED;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long samples are retained.
@@ -24,6 +26,11 @@ const LEADER_TERMS_MAX: usize = 50;
 const POLLS_PER_SCRAPE: usize = 8;
 /// Number of initial polls that scrape metrics. Computing the fsync latency takes two scrapes.
 const INITIAL_SCRAPES: usize = 2;
+const LOGIN_ERRORS: [&str; 3] = [
+    "etcdserver: user name is empty",
+    "etcdserver: invalid auth token",
+    "etcdserver: authentication failed, invalid user ID or password",
+];
 
 /// A member and the result of its latest probe.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,7 +38,29 @@ pub(crate) struct Member {
     pub id: u64,
     pub name: String,
     pub is_learner: bool,
-    pub probe: Result<Probe, String>,
+    pub probe: Result<Probe, ProbeError>,
+}
+
+/// Why a Status or MemberList RPC failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ProbeError {
+    Unreachable(String),
+    /// The member responds, but the user lacks the permission. Some releases of etcd allow Status only for root.
+    PermissionDenied,
+    /// The member responds, but the credentials are missing or wrong, or the login needs a leader.
+    NotLoggedIn(String),
+}
+
+impl From<Error> for ProbeError {
+    fn from(error: Error) -> Self {
+        match error.message() {
+            Some(PERMISSION_DENIED) => Self::PermissionDenied,
+            Some(message) if error.is_no_leader() || LOGIN_ERRORS.contains(&message) => {
+                Self::NotLoggedIn(message.to_owned())
+            }
+            _ => Self::Unreachable(error.explanation()),
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -75,7 +104,13 @@ pub(crate) struct LeaderTerm {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ClusterState {
     /// The error of the last MemberList RPC. Previously listed members may still be reachable.
-    pub error: Option<String>,
+    pub error: Option<ProbeError>,
+    /// 0 until the members have been listed.
+    pub cluster_id: u64,
+    /// Whether some members respond, but none has a leader.
+    pub is_leaderless: bool,
+    /// The console's endpoints with their errors, until the members have been listed.
+    pub endpoints: Vec<(String, ProbeError)>,
     pub members: Vec<Member>,
     /// Ordered oldest first.
     pub samples: VecDeque<Sample>,
@@ -87,6 +122,11 @@ impl ClusterState {
     /// Returns the reachable members with their probe results.
     pub(crate) fn reachable(&self) -> impl Iterator<Item = (&Member, &Probe)> {
         self.members.iter().filter_map(|member| Some((member, member.probe.as_ref().ok()?)))
+    }
+
+    /// Returns the members that respond, even if they refuse to report their status.
+    pub(crate) fn responding(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| !matches!(member.probe, Err(ProbeError::Unreachable(_))))
     }
 
     /// Returns the leader's ID and term, from the highest term that has a leader. A partitioned member may have a
@@ -197,10 +237,14 @@ impl Poller {
                 self.listed = (list.header.map(|header| header.cluster_id).unwrap_or_default(), list.members);
                 None
             }
-            Err(error) => Some(error.explanation()),
+            Err(error) => Some(error.into()),
         };
         let (cluster_id, members) = self.listed.clone();
         self.probe_members(cluster_id, members).await;
+        self.state.cluster_id = cluster_id;
+        let has_status = self.state.reachable().next().is_some();
+        self.state.is_leaderless =
+            if has_status { self.state.leader().0 == 0 } else { self.cluster.is_leaderless().await };
         self.state.record_sample(Timestamp::now());
         self.state.clone()
     }
@@ -208,7 +252,7 @@ impl Poller {
     async fn probe_members(&mut self, cluster_id: u64, members: Vec<Listed>) {
         let is_known = |member: &Listed| self.endpoints.contains_key(&member.id);
         let mut addresses: BTreeSet<String> = self.endpoints.values().cloned().collect();
-        if !members.iter().all(is_known) {
+        if members.is_empty() || !members.iter().all(is_known) {
             addresses.extend(self.globals.endpoint_list());
         }
         let mut results = PollResults::default();
@@ -216,17 +260,23 @@ impl Poller {
         let untried_urls = results.untried_urls(&members);
         self.probe_endpoints(untried_urls, cluster_id, &mut results).await;
         self.endpoints.retain(|id, _| results.responses.contains_key(id));
+        let unlisted = results.errors.iter().filter(|_| cluster_id == 0);
+        self.state.endpoints = unlisted.map(|(address, error)| (secret::address(address), error.clone())).collect();
         if self.polls < INITIAL_SCRAPES || self.polls.is_multiple_of(POLLS_PER_SCRAPE) {
             self.scrape_metrics().await;
         }
         self.polls += 1;
         let member = |listed: Listed| {
-            let error_at =
-                |address: &String| Some(format!("{} (at {address})", results.errors.get(host_port(address))?));
+            let error_at = |address: &String| {
+                Some(match results.errors.get(host_port(address))? {
+                    ProbeError::Unreachable(reason) => ProbeError::Unreachable(format!("{reason} (at {address})")),
+                    refusal => refusal.clone(),
+                })
+            };
             let reason = listed.client_ur_ls.iter().find_map(error_at);
-            let reason = reason.unwrap_or_else(|| "it has no client URL".to_owned());
+            let reason = reason.unwrap_or_else(|| ProbeError::Unreachable("it has no client URL".to_owned()));
             let (metrics, fsync_ms) = self.metrics.get(&listed.id).copied().unwrap_or_default();
-            let probe = results.responses.remove(&listed.id).ok_or(reason);
+            let probe = results.responses.remove(&listed.id).unwrap_or(Err(reason));
             let probe =
                 probe.map(|(address, status, latency_ms)| Probe { address, status, latency_ms, metrics, fsync_ms });
             Member { id: listed.id, name: listed.name, is_learner: listed.is_learner, probe }
@@ -242,19 +292,23 @@ impl Poller {
             let known = self.clients.remove(&address).map_or_else(|| self.client_at(&address), Ok);
             match known {
                 Ok(client) => calls.push(fetch_status(address, client)),
-                Err(error) => results.record_error(&address, error.explanation()),
+                Err(error) => results.record_error(&address, error.into()),
             }
         }
         for (address, client, probe, latency) in join_all(calls).await {
             match probe {
+                // Without a member list, there is no member to assign the status to.
+                Ok(_) if cluster_id == 0 => {}
                 // An address such as `localhost` may be that of another cluster.
                 Ok((header, _)) if header.cluster_id != cluster_id => {
-                    results.record_error(&address, "its client URL belongs to another cluster".to_owned());
+                    let reason = "its client URL belongs to another cluster".to_owned();
+                    results.record_error(&address, ProbeError::Unreachable(reason));
                 }
                 Ok((header, status)) => {
                     self.endpoints.insert(header.member_id, address.clone());
                     self.clients.insert(address.clone(), client);
-                    results.responses.insert(header.member_id, (address, status, latency.as_secs_f64() * 1000.0));
+                    let response = status.map(|status| (address, status, latency.as_secs_f64() * 1000.0));
+                    results.responses.insert(header.member_id, response.ok_or(ProbeError::PermissionDenied));
                 }
                 Err(reason) => results.record_error(&address, reason),
             }
@@ -282,13 +336,13 @@ impl Poller {
 #[derive(Default)]
 struct PollResults {
     /// Endpoint, status and latency in milliseconds, by member ID.
-    responses: BTreeMap<u64, (String, StatusResponse, f64)>,
+    responses: BTreeMap<u64, Result<(String, StatusResponse, f64), ProbeError>>,
     /// Errors by [`host_port`].
-    errors: BTreeMap<String, String>,
+    errors: BTreeMap<String, ProbeError>,
 }
 
 impl PollResults {
-    fn record_error(&mut self, address: &str, reason: String) {
+    fn record_error(&mut self, address: &str, reason: ProbeError) {
         self.errors.insert(host_port(address).to_owned(), reason);
     }
 
@@ -305,13 +359,19 @@ fn host_port(address: &str) -> &str {
     address.split_once("://").map_or(address, |(_, host_port)| host_port)
 }
 
-type Status = Result<(ResponseHeader, StatusResponse), String>;
+/// The status is `None` if the user may not read it.
+type Status = Result<(ResponseHeader, Option<StatusResponse>), ProbeError>;
 
 async fn fetch_status(address: String, mut client: Client) -> (String, Client, Status, Duration) {
     let started = Instant::now();
     let status = match client.call_until(StatusRequest {}, started + PROBE_TIMEOUT).await {
-        Ok(status) => Ok((status.header.unwrap_or_default(), status)),
-        Err(error) => Err(error.explanation()),
+        Ok(status) => Ok((status.header.unwrap_or_default(), Some(status))),
+        // The header of another RPC identifies the member, whose client URL may differ from this address.
+        Err(error) if error.message() == Some(PERMISSION_DENIED) => {
+            let list = client.call_until(MemberListRequest { linearizable: false }, started + PROBE_TIMEOUT).await;
+            list.map(|list| (list.header.unwrap_or_default(), None)).map_err(|_| ProbeError::PermissionDenied)
+        }
+        Err(error) => Err(error.into()),
     };
     (address, client, status, started.elapsed())
 }
@@ -344,8 +404,8 @@ mod tests {
         // One member hasn't heard yet of the new leader.
         state.members = vec![member(1, 1, 2, 100), member(2, 2, 3, 100)];
         state.record_sample(Timestamp::UNIX_EPOCH);
-        state.members[0].probe = Err("gone".to_owned());
-        state.members[1].probe = Err("gone".to_owned());
+        state.members[0].probe = Err(ProbeError::Unreachable("gone".to_owned()));
+        state.members[1].probe = Err(ProbeError::Unreachable("gone".to_owned()));
         state.record_sample(Timestamp::UNIX_EPOCH);
         let leader_terms: Vec<_> =
             state.leader_terms.iter().map(|leader_term| (leader_term.leader, leader_term.term)).collect();
@@ -397,8 +457,8 @@ mod tests {
         };
         let members = [listed(1, &["http://a:1"]), listed(2, &["http://b:1", "http://c:1"])];
         let mut results = PollResults::default();
-        results.responses.insert(1, ("a:1".to_owned(), StatusResponse::default(), 1.0));
-        results.record_error("b:1", "refused".to_owned());
+        results.responses.insert(1, Ok(("a:1".to_owned(), StatusResponse::default(), 1.0)));
+        results.record_error("b:1", ProbeError::Unreachable("refused".to_owned()));
         assert_eq!(results.untried_urls(&members), BTreeSet::from(["http://c:1".to_owned()]));
     }
 }

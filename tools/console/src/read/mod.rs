@@ -4,7 +4,7 @@
 //! - [`members`]: polls member status and keeps recent samples. [`metrics`]: scrapes their metrics.
 //! - [`permissions`]: evaluates permissions. [`accounts`]: users and roles.
 //! - [`leases`], [`locks`]: leases with their keys, and the contenders for locks.
-//! - [`mod@several`]: runs RPCs with bounded concurrency.
+//! - [`concurrent`]: runs RPCs with bounded concurrency.
 
 pub(crate) mod accounts;
 mod cluster;

@@ -6,6 +6,7 @@ use quorate_proto::authpb::permission::Type;
 
 /// The role that may do everything.
 pub(crate) const ROOT: &str = "root";
+pub(crate) const PERMISSION_DENIED: &str = "etcdserver: permission denied";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {

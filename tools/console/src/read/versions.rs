@@ -61,7 +61,7 @@ pub(crate) async fn last_before(cluster: &Cluster, key: &Bytes, revision: i64) -
     let mut search = Search::new(revision);
     while let Some(at) = search.next() {
         let request = RangeRequest { key: key.clone(), revision: at, keys_only: true, ..Default::default() };
-        match cluster.call(request).await {
+        match cluster.range(request).await {
             Ok(response) => search.record(at, Some(response.kvs.into_iter().next())),
             Err(error) if error.message() == Some(COMPACTED) => search.record(at, None),
             Err(error) => return Err(error),

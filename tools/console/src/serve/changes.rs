@@ -4,6 +4,7 @@ use bytes::Bytes;
 use hyper::{Response, StatusCode};
 use quorate_client::Error;
 
+use super::outage::{NO_QUORUM, NO_QUORUM_TITLE, needs_quorum};
 use super::pages::{NOT_FOUND_TITLE, error_page, page};
 use super::response::{self, Body, JSON};
 use super::site::Site;
@@ -57,6 +58,10 @@ impl Site {
             let draft = Draft { key: &key, is_new: true, value: &value, expected: 0, save_error };
             return Ok(self.render_draft(&draft, theme));
         }
+        if self.cluster.is_leaderless().await {
+            let save_error = Some(SaveError::Error(NO_QUORUM));
+            return Ok(self.render_draft(&Draft { key: &key, is_new, value: &value, expected, save_error }, theme));
+        }
         let written = put(&self.cluster, key.clone(), Bytes::from(value.clone()), expected).await;
         Ok(match written {
             Ok(WriteOutcome::Done) => response::see_other(&Link::to("key").with("key", &key)),
@@ -82,13 +87,17 @@ impl Site {
     }
 
     fn render_draft(&self, draft: &Draft<'_>, theme: &str) -> Response<Body> {
-        self.render(StatusCode::CONFLICT, &page(text::printable(draft.key), "keys", edit(draft)), theme)
+        self.render(StatusCode::CONFLICT, &page(text::short_key(draft.key), "keys", edit(draft)), theme)
     }
 
     async fn act(&self, fields: &Fields, theme: &str) -> Result<Response<Body>, Error> {
         let Some(action) = Action::parse(fields) else {
             return Ok(self.render(StatusCode::NOT_FOUND, &error_page(NOT_FOUND_TITLE, ""), theme));
         };
+        if needs_quorum("act", fields) && self.cluster.is_leaderless().await {
+            let page = error_page(NO_QUORUM_TITLE, &format!("Nothing was changed, because {NO_QUORUM}."));
+            return Ok(self.render(StatusCode::SERVICE_UNAVAILABLE, &page, theme));
+        }
         let state = self.state().await;
         let context = Context { cluster: &self.cluster, globals: &self.globals, state: &state };
         let done = execute(context, &action, fields.number("revision")).await?;
@@ -98,6 +107,9 @@ impl Site {
 
     /// Imports one chunk of a file, and responds with the key counts as JSON.
     async fn import(&self, lines: &[u8], mode: ImportMode, revision: i64) -> Response<Body> {
+        if self.cluster.is_leaderless().await {
+            return response::content(StatusCode::OK, JSON, serde_json::json!({ "error": NO_QUORUM }).to_string());
+        }
         let imported = import(&self.cluster, &String::from_utf8_lossy(lines), mode, revision).await;
         response::content(StatusCode::OK, JSON, imported.to_json())
     }

@@ -1,7 +1,7 @@
 //! Live updates of open pages, as server-sent events (SSE).
 //!
 //! A `main` event carries the re-rendered page, `rows` carries new rows for the Watch page, and `trouble` carries the
-//! error that ended the stream, after which the browser reconnects.
+//! error that ended the stream, after which the browser reconnects. `notice` sets or clears a warning.
 
 use std::io;
 use std::rc::Rc;
@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
+use super::outage::{NO_QUORUM, needs_quorum};
 use super::response::{self, Body, EVENTS};
 use super::site::Site;
 use super::watches::WatchMessage;
@@ -45,6 +46,9 @@ const THROTTLE_FACTOR: u32 = 9;
 const LEASES_THROTTLE_FACTOR: u32 = 99;
 /// Minimum interval between polls of leases.
 const LEASES_POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval between leader checks for an open page, and between checks for the end of an outage.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const OUTAGE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The sending half of a browser's SSE stream.
 type SseSender = mpsc::Sender<io::Result<Bytes>>;
@@ -66,7 +70,7 @@ pub(super) fn stream(site: Rc<Site>, page: String, fields: Fields) -> Response<B
         let closed = browser.clone();
         let result = tokio::select! {
             () = closed.closed() => return,
-            result = follow(&site, &page, &fields, &browser) => result,
+            result = follow_across_outages(&site, &page, &fields, &browser) => result,
         };
         if let Err(StreamError(reason)) = result {
             send(&browser, "trouble", &reason).await;
@@ -75,19 +79,59 @@ pub(super) fn stream(site: Rc<Site>, page: String, fields: Fields) -> Response<B
     response::stream(EVENTS, events)
 }
 
+/// Shows the page's substitute while there is no quorum, and resumes live updates afterwards.
+async fn follow_across_outages(
+    site: &Site,
+    page: &str,
+    fields: &Fields,
+    browser: &SseSender,
+) -> Result<(), StreamError> {
+    if !needs_quorum(page, fields) {
+        return follow(site, page, fields, browser).await;
+    }
+    loop {
+        let updates = Box::pin(follow(site, page, fields, browser));
+        if let Some(result) = site.cluster.with_leader(LEADER_CHECK_INTERVAL, updates).await {
+            return result;
+        }
+        send_main(browser, &site.page_without_quorum(page, fields).await.1.main).await;
+        wait_for_leader(site).await;
+    }
+}
+
+async fn wait_for_leader(site: &Site) {
+    while site.cluster.is_leaderless().await {
+        sleep(OUTAGE_POLL_INTERVAL).await;
+    }
+}
+
+/// Shows a warning during each outage. The Watch page keeps its watch meanwhile, so that it misses no events.
+async fn report_outages(site: &Site, browser: &SseSender) -> Result<(), StreamError> {
+    loop {
+        site.cluster.wait_for_leader_loss(LEADER_CHECK_INTERVAL).await;
+        send(browser, "notice", &format!("No changes arrive, because {NO_QUORUM}.")).await;
+        wait_for_leader(site).await;
+        send(browser, "notice", "").await;
+    }
+}
+
 async fn follow(site: &Site, page: &str, fields: &Fields, browser: &SseSender) -> Result<(), StreamError> {
     let bytes = |name| Bytes::copy_from_slice(fields.bytes(name));
     match page {
         "" | "overview" => follow_members(site, browser).await,
         "keys" => follow_keys(site, bytes("prefix"), bytes("start"), browser).await,
-        "key" => follow_range(site, KeyRange::single(bytes("key")), browser, || site.key(fields)).await,
+        "key" => follow_range(site, KeyRange::single(bytes("key")), browser, || site.key(&site.cluster, fields)).await,
         "locks" => {
             let name = fields.bytes("name");
             let contenders = KeyRange::with_prefix([name, b"/"].concat().into());
-            follow_range(site, contenders, browser, || site.locks(name)).await
+            follow_range(site, contenders, browser, || site.locks(&site.cluster, name)).await
         }
         "leases" => follow_leases(site, fields, browser).await,
-        "watch" => follow_changes(site, bytes("prefix"), browser).await,
+        "watch" if site.cluster.is_leaderless().await => Err(StreamError(NO_QUORUM.to_owned())),
+        "watch" => tokio::select! {
+            result = follow_changes(site, bytes("prefix"), browser) => result,
+            result = report_outages(site, browser) => result,
+        },
         _ => Ok(()),
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! - [`listener`]: accepts connections. [`guard`]: authentication and CSRF protection.
 //! - [`route`]: dispatches requests. [`site`]: state shared by all requests.
-//! - [`pages`] and [`changes`]: GET and POST handlers.
+//! - [`pages`] and [`changes`]: GET and POST handlers. [`outage`]: their fallback without quorum.
 //! - [`live`]: live updates of open pages. [`watches`]: the shared watches that drive them.
 //! - [`response`]: builds responses with security headers.
 
@@ -10,6 +10,7 @@ mod changes;
 mod guard;
 mod listener;
 mod live;
+mod outage;
 mod pages;
 mod response;
 mod route;
@@ -88,6 +89,7 @@ mod tests {
             };
             let found: Vec<KeyValue> = keys.iter().filter(|(key, _)| is_in_range(key)).map(kv).collect();
             let count = found.len() as i64;
+            assert!(request.sort_target == 0 || count <= 2000, "etcd would load {count} values to sort them");
             let header = Some(pb::ResponseHeader { revision: 100, ..Default::default() });
             pb::RangeResponse { header, kvs: found.iter().map(Into::into).collect(), count, ..Default::default() }
         }
@@ -404,6 +406,42 @@ mod tests {
             let events = browser.get("watch?prefix=/app/", "text/event-stream").await.content;
             assert!(events.starts_with("event: rows\ndata: \n\n") && events.contains("Changes may be missing here"));
             assert!(events.contains("event: trouble\ndata: rpc error: code = Unimplemented"), "{events}");
+        })
+        .await;
+    }
+
+    async fn serve_keys(keys: impl Iterator<Item = Bytes>, test: impl AsyncFnOnce(String)) {
+        let keys = Mutex::new(keys.map(|key| (key, (1, Bytes::new()))).collect());
+        let endpoints = vec![start(FakeMember { keys, ..FakeMember::default() }).await];
+        serve_at(Globals { endpoints, ..Globals::default() }, Options::default(), test).await;
+    }
+
+    #[tokio::test]
+    async fn lock_search_neither_sorts_nor_watches_large_prefix() {
+        serve_keys((0..2001).map(|number| format!("/registry/{number}").into()), async |address| {
+            let page = Browser::open(&address).await.get("locks?name=/registry", "text/html").await.content;
+            assert!(page.contains("/registry/ has 2,001 keys") && !page.contains("data-live"), "{page}");
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn search_accepts_displayed_keys_and_links_stay_raw() {
+        let keys = [&b"/bad\xff"[..], br"/bad\xff", b"/space ", &[b'x'; 3000]];
+        serve_keys(keys.into_iter().map(Bytes::copy_from_slice), async |address| {
+            let browser = Browser::open(&address).await;
+            for (path, text) in [
+                ("keys?prefix=/bad%5Cxff&escaped=1", r#"key=/bad%FF" data-row"#),
+                ("keys?prefix=/bad%5Cxff", r#"key=/bad%5Cxff" data-row"#),
+                ("keys?prefix=/space", r"space\x20</a>"),
+                ("keys?prefix=x", "x…x"),
+                ("watch?prefix=%5Cxff&escaped=1", r#"value="\xff""#),
+                ("locks?name=%5Cxff&escaped=1", r#"value="\xff""#),
+                ("access?user=a&key=%5Cx3cb%5Cxff&escaped=1", r#"value="&lt;b\xff""#),
+            ] {
+                let page = browser.get(path, "text/html").await.content;
+                assert!(page.contains(text) && page.contains("name=\"escaped\""), "{path}: {page}");
+            }
         })
         .await;
     }

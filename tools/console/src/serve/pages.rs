@@ -24,8 +24,10 @@ use crate::page::locks::{self, locks};
 use crate::page::overview::overview;
 use crate::page::transfer::{file_name, import};
 use crate::page::watch::watch;
+use crate::read::Cluster;
 use crate::read::accounts::{accounts, user_permissions};
 use crate::read::locks::{Lock, Locks, lock};
+use crate::read::permissions::PERMISSION_DENIED;
 use crate::read::versions::{history, last_before};
 use crate::value::Content;
 use crate::write::action::{self, Action, Context};
@@ -36,7 +38,6 @@ use crate::{read, text};
 const VERSIONS_PER_PAGE: usize = 10;
 /// Title of the 404 page.
 pub(super) const NOT_FOUND_TITLE: &str = "Page not found";
-const PERMISSION_DENIED: &str = "etcdserver: permission denied";
 /// Number of export chunks buffered for the browser.
 const CHANNEL_CAPACITY: usize = 2;
 
@@ -55,18 +56,18 @@ fn or_denied(result: Result<Page, Error>, explain: impl FnOnce() -> Page) -> Res
 
 impl Site {
     /// Renders the page with this name. Returns `None` if there is no such page.
-    pub(super) async fn page(&self, name: &str, fields: &Fields) -> Option<Result<Page, Error>> {
+    pub(super) async fn page(&self, cluster: &Cluster, name: &str, fields: &Fields) -> Option<Result<Page, Error>> {
         let prefix = Bytes::copy_from_slice(fields.bytes("prefix"));
         Some(match name {
             "" | "overview" => Ok(self.overview().await),
-            "keys" => self.keys(prefix, Bytes::copy_from_slice(fields.bytes("start"))).await,
-            "key" => self.key(fields).await,
+            "keys" => self.keys(cluster, prefix, Bytes::copy_from_slice(fields.bytes("start"))).await,
+            "key" => self.key(cluster, fields).await,
             "edit" => self.edit(fields).await,
             "watch" => Ok(Page { is_live: true, ..page("Watch", "watch", watch(&prefix)) }),
             "leases" => or_denied(self.leases(fields).await, || page("Leases", "leases", leases::denied())),
             "locks" => {
                 let name = fields.bytes("name");
-                or_denied(self.locks(name).await, || page("Locks", "locks", locks::denied(name)))
+                or_denied(self.locks(cluster, name).await, || page("Locks", "locks", locks::denied(name)))
             }
             "access" => Ok(self.access(fields).await),
             "import" => Ok(page("Import", "keys", import(&prefix))),
@@ -80,25 +81,25 @@ impl Site {
         Page { is_live: true, ..page("Overview", "overview", overview(&state, self.may_manage())) }
     }
 
-    async fn keys(&self, prefix: Bytes, start: Bytes) -> Result<Page, Error> {
-        let title = if prefix.is_empty() { "Keys".to_owned() } else { text::printable(&prefix) };
-        let may_write = self.may_write(&KeyRange::with_prefix(prefix.clone()));
-        let listing = self.cluster.list(prefix.clone(), start).await;
+    async fn keys(&self, cluster: &Cluster, prefix: Bytes, start: Bytes) -> Result<Page, Error> {
+        let title = if prefix.is_empty() { "Keys".to_owned() } else { text::short_key(&prefix) };
+        let may_write = !cluster.is_serializable() && self.may_write(&KeyRange::with_prefix(prefix.clone()));
+        let listing = cluster.list(prefix.clone(), start).await;
         let result = listing.map(|listing| Page { is_live: true, ..page(&title, "keys", keys(&listing, may_write)) });
         or_denied(result, || page(&title, "keys", denied(&prefix, &self.readable())))
     }
 
-    pub(super) async fn key(&self, fields: &Fields) -> Result<Page, Error> {
+    pub(super) async fn key(&self, cluster: &Cluster, fields: &Fields) -> Result<Page, Error> {
         let name = Bytes::copy_from_slice(fields.bytes("key"));
         let revision = fields.number("revision");
-        let found = history(&self.cluster, &name, revision, VERSIONS_PER_PAGE).await?;
+        let found = history(cluster, &name, revision, VERSIONS_PER_PAGE).await?;
         let shown = found.versions.first().map(|kv| kv.mod_revision);
         let (mut is_current, mut last) = (revision == 0, None);
         if revision > 0 || shown.is_none() {
-            let (current, now) = self.cluster.get(&name, 0).await?;
+            let (current, now) = cluster.get(&name, 0).await?;
             is_current |= shown.is_some() && shown == current.map(|kv| kv.mod_revision);
             if shown.is_none() {
-                last = last_before(&self.cluster, &name, if revision > 0 { revision } else { now }).await?;
+                last = last_before(cluster, &name, if revision > 0 { revision } else { now }).await?;
             }
         }
         let main = key(&KeyView {
@@ -107,9 +108,9 @@ impl Site {
             last: last.as_ref(),
             is_current,
             format: fields.text("form"),
-            may_write: self.may_write(&KeyRange::single(name.clone())),
+            may_write: !cluster.is_serializable() && self.may_write(&KeyRange::single(name.clone())),
         });
-        Ok(Page { is_live: is_current, ..page(text::printable(&name), "keys", main) })
+        Ok(Page { is_live: is_current, ..page(text::short_key(&name), "keys", main) })
     }
 
     /// Shows the form for a new key, for a change, or for an earlier version to be restored.
@@ -130,11 +131,11 @@ impl Site {
         };
         let value = shown.map(|kv| kv.value).unwrap_or_default();
         if !Content::detect(&value).is_editable(&value) {
-            return Ok(page(text::printable(&name), "keys", not_editable(&name)));
+            return Ok(page(text::short_key(&name), "keys", not_editable(&name)));
         }
         let value = String::from_utf8_lossy(&value);
         let draft = Draft { key: &name, is_new: false, value: &value, expected, save_error: None };
-        Ok(page(text::printable(&name), "keys", edit(&draft)))
+        Ok(page(text::short_key(&name), "keys", edit(&draft)))
     }
 
     pub(super) async fn leases(&self, fields: &Fields) -> Result<Page, Error> {
@@ -149,15 +150,16 @@ impl Site {
         Ok(Page { is_live: true, ..page("Leases", "leases", main) })
     }
 
-    pub(super) async fn locks(&self, name: &[u8]) -> Result<Page, Error> {
+    pub(super) async fn locks(&self, cluster: &Cluster, name: &[u8]) -> Result<Page, Error> {
         let found = if name.is_empty() {
-            read::locks::locks(&self.cluster).await?
+            read::locks::locks(cluster).await?
         } else {
-            let found = lock(&self.cluster, Bytes::copy_from_slice(name)).await?;
-            Locks { locks: Some(found).filter(Lock::is_held).into_iter().collect(), is_truncated: false }
+            let found = lock(cluster, Bytes::copy_from_slice(name)).await?;
+            Locks { locks: Some(found).filter(Lock::is_shown).into_iter().collect(), is_truncated: false }
         };
         // There is no watch for all locks, because they share no prefix.
-        Ok(Page { is_live: !name.is_empty(), ..page("Locks", "locks", locks(&found, name)) })
+        let is_live = !name.is_empty() && !found.locks.iter().any(Lock::is_too_large);
+        Ok(Page { is_live, ..page("Locks", "locks", locks(&found, name)) })
     }
 
     async fn access(&self, fields: &Fields) -> Page {
@@ -187,21 +189,34 @@ impl Site {
         }))
     }
 
+    /// Returns the cluster handle for a download, and the suffix that marks its file name if there is no quorum.
+    async fn download_source(&self) -> (Cluster, &'static str) {
+        if self.cluster.is_leaderless().await {
+            (self.cluster.serializable(), ".possibly-stale")
+        } else {
+            (self.cluster.clone(), "")
+        }
+    }
+
     /// Serves a raw value as a download.
     pub(super) async fn value(&self, fields: &Fields) -> Result<Response<Body>, Error> {
         let name = Bytes::copy_from_slice(fields.bytes("key"));
-        let (found, _) = self.cluster.get(&name, fields.number("revision")).await?;
+        let (cluster, suffix) = self.download_source().await;
+        let (found, _) = cluster.get(&name, fields.number("revision")).await?;
         let last = name.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         Ok(match found {
-            Some(kv) => response::as_attachment(response::content(StatusCode::OK, BYTES, kv.value), &file_name(last)),
+            Some(kv) => {
+                response::as_attachment(response::content(StatusCode::OK, BYTES, kv.value), &(file_name(last) + suffix))
+            }
             None => response::content(StatusCode::NOT_FOUND, BYTES, ""),
         })
     }
 
     /// Streams all keys under `prefix` as a JSON Lines download.
     pub(super) async fn export(&self, prefix: &[u8]) -> Result<Response<Body>, Error> {
-        let name = file_name(prefix);
-        let (cluster, prefix) = (self.cluster.clone(), Bytes::copy_from_slice(prefix));
+        let (cluster, suffix) = self.download_source().await;
+        let name = file_name(prefix) + suffix;
+        let prefix = Bytes::copy_from_slice(prefix);
         // Browsers don't show why a download was aborted, so catch the common errors before it starts.
         cluster.first_keys(&prefix, 1).await?;
         let (out, content) = mpsc::channel(CHANNEL_CAPACITY);

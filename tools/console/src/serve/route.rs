@@ -1,6 +1,7 @@
 //! Routes HTTP requests.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
@@ -11,14 +12,18 @@ use quorate_client::output::write_line;
 
 use super::guard::Access;
 use super::live;
+use super::outage::needs_quorum;
 use super::pages::{NOT_FOUND_TITLE, error_page};
 use super::response::{self, Body, EVENTS};
 use super::site::{Site, theme};
 use crate::link::Fields;
+use crate::page::layout::Page;
 
 /// Maximum size of a request body. etcd accepts values of 1.5 MiB by default, and form encoding can expand one byte to
 /// six.
 const BODY_BYTES_MAX: usize = 10 << 20;
+/// Interval between leader checks while a page loads. Members notice a lost quorum only after an election timeout.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Static assets: name, content type and content.
 const ASSETS: [(&str, &str, &[u8]); 3] = [
@@ -41,7 +46,7 @@ impl Site {
             Err(rejection) => return response::reject(rejection),
         };
         self.wake().await;
-        let fields = Fields::parse(head.uri.query().unwrap_or_default().as_bytes());
+        let fields = Fields::parse_query(head.uri.query().unwrap_or_default());
         let theme = theme(&head.headers);
         match head.method {
             Method::GET if wants_events(&head.headers) => live::stream(self, name, fields),
@@ -66,12 +71,25 @@ impl Site {
         match name {
             "export" => self.export(fields.bytes("prefix")).await.unwrap_or_else(bad_gateway),
             "value" => self.value(fields).await.unwrap_or_else(bad_gateway),
-            _ => match self.page(name, fields).await {
-                Some(Ok(page)) => self.render(StatusCode::OK, &page, theme),
+            _ => match self.page_or_fallback(name, fields).await {
+                Some(Ok((status, page))) => self.render(status, &page, theme),
                 Some(Err(error)) => bad_gateway(error),
                 None => self.render(StatusCode::NOT_FOUND, &error_page(NOT_FOUND_TITLE, ""), theme),
             },
         }
+    }
+
+    async fn page_or_fallback(&self, name: &str, fields: &Fields) -> Option<Result<(StatusCode, Page), Error>> {
+        let read = Box::pin(self.page(&self.cluster, name, fields));
+        let read = if needs_quorum(name, fields) {
+            self.cluster.with_leader(LEADER_CHECK_INTERVAL, read).await
+        } else {
+            Some(read.await)
+        };
+        Some(match read {
+            Some(page) => page?.map(|page| (StatusCode::OK, page)),
+            None => Ok(self.page_without_quorum(name, fields).await),
+        })
     }
 }
 

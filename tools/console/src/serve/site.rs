@@ -8,7 +8,7 @@ use hyper::{HeaderMap, header};
 use jiff::Timestamp;
 use quorate_client::globals::Globals;
 use quorate_client::key_range::KeyRange;
-use quorate_client::{Client, Error};
+use quorate_client::{Client, Error, log};
 use quorate_format::secret;
 use tempfile::NamedTempFile;
 use tokio::sync::{Notify, watch};
@@ -59,11 +59,19 @@ pub(super) struct Site {
 }
 
 impl Site {
-    /// Creates the shared state. Contacts the cluster only for a password login; pages report all other errors.
+    /// Creates the shared state. Fails on invalid flags and rejected passwords; pages report all other errors.
     pub(super) async fn open(port: u16, globals: Globals, options: &Options) -> Result<Self, Error> {
+        let cluster = Cluster::new(Client::lazy(&globals)?.without_warnings());
+        match cluster.log_in(globals.connect_timeout()).await {
+            Ok(()) => {}
+            Err(error) if error.is_transient() => {
+                log::warn("could not log in; the console keeps trying", vec![("error", error.explanation().into())])
+            }
+            Err(error) => return Err(Error::Login(Box::new(error))),
+        }
         Ok(Self {
             guard: Guard::new(port),
-            cluster: Cluster::new(Client::open(&globals).await?.without_warnings()),
+            cluster,
             flags: ConnectionFlags::new(&globals),
             user: user_name(&globals),
             globals,
@@ -87,8 +95,7 @@ impl Site {
         let mut permissions_read_at: Option<Instant> = None;
         loop {
             if permissions_read_at.is_none_or(|read_at| read_at.elapsed() > PERMISSIONS_REFRESH_INTERVAL) {
-                self.refresh_permissions().await;
-                permissions_read_at = Some(Instant::now());
+                permissions_read_at = self.refresh_permissions().await.then(Instant::now);
             }
             let state = poller.poll().await;
             self.polled_at.set(Timestamp::now());
@@ -111,10 +118,15 @@ impl Site {
         }
     }
 
-    async fn refresh_permissions(&self) {
-        let permissions = timeout(PERMISSIONS_TIMEOUT, own_permissions(&self.cluster, self.user.as_deref())).await;
+    /// Returns false if the cluster is unavailable, so that the next poll tries again.
+    async fn refresh_permissions(&self) -> bool {
+        let read = Box::pin(own_permissions(&self.cluster, self.user.as_deref()));
+        let permissions =
+            timeout(PERMISSIONS_TIMEOUT, self.cluster.with_leader(PERMISSIONS_TIMEOUT, read)).await.ok().flatten();
+        let is_read = permissions.is_some();
         self.permissions.borrow_mut().update(permissions.unwrap_or(Permissions::Unknown));
         self.permissions_loaded.send_replace(true);
+        is_read
     }
 
     /// Records activity, resumes polling, and waits for the first read of the user's permissions.

@@ -214,7 +214,7 @@ async fn plan_deletion(cluster: &Cluster, key: &Bytes) -> Result<Plan, Error> {
         None => (vec!["Nothing: the key doesn't exist.".to_owned()], 0),
     };
     Ok(Plan {
-        title: format!("Delete {}", text::printable(key)),
+        title: format!("Delete {}", text::key(key)),
         effects,
         keys: Vec::new(),
         key_count: 0,
@@ -237,7 +237,7 @@ async fn plan_prefix_deletion(cluster: &Cluster, prefix: &Bytes) -> Result<Plan,
         "The only way back is a backup, or each key's history until the next compaction.".to_owned(),
     ];
     Ok(Plan {
-        title: format!("Delete all keys with the prefix {}", text::printable(prefix)),
+        title: format!("Delete all keys with the prefix {}", text::key(prefix)),
         effects,
         keys: found.kvs.into_iter().map(|kv| kv.key).collect(),
         key_count: found.count,
@@ -352,7 +352,7 @@ fn member_client(context: Context<'_>, id: u64) -> Result<Client, Error> {
 }
 
 fn deletion_outcome(key: &Bytes, written: WriteOutcome) -> Outcome {
-    let name = text::printable(key);
+    let name = text::key(key);
     match written {
         WriteOutcome::Done => {
             let explanation = "Its page offers to restore it until the next compaction.".to_owned();

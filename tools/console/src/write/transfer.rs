@@ -48,7 +48,7 @@ pub(crate) async fn export(cluster: Cluster, prefix: Bytes, out: mpsc::Sender<io
     let (mut revision, mut limit) = (0, FIRST_KEYS);
     loop {
         let request = RangeRequest { key, range_end: range_end.clone(), limit, revision, ..Default::default() };
-        let response = cluster.call(request).await?;
+        let response = cluster.range(request).await?;
         revision = response.header.map(|header| header.revision).filter(|_| revision == 0).unwrap_or(revision);
         let text: String = response.kvs.iter().map(line).collect();
         limit = next_limit(limit, text.len());
