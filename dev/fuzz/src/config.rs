@@ -31,7 +31,7 @@ pub fn sources(input: &[u8]) -> Verdict {
     Verdict::Accepted
 }
 
-/// Returns the configuration, or `None` if the process wouldn't serve.
+/// Returns the configuration, or `None` if the server would exit instead of starting.
 fn read(args: &[&str], variables: Vec<(&str, &str)>, file: &str) -> Option<Config> {
     let file = file.to_owned();
     let sources = Sources {

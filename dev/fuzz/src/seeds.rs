@@ -327,8 +327,8 @@ fn pack_pages(pages: &[u8]) -> Vec<u8> {
     pages.chunks(PAGE_BYTES).flat_map(page).collect()
 }
 
-/// Returns the same database with a branch page above the revisions. Normally, this page exists only with hundreds of
-/// revisions.
+/// Returns [`database`] with a branch page added to the `key` bucket. A real file needs hundreds of revisions to get
+/// one.
 fn deep_database() -> Vec<u8> {
     const LEAF: u64 = 3;
     let mut bytes = database();

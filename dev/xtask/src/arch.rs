@@ -63,8 +63,8 @@ impl Arch {
 
         let mut flags = vec!["-Ctarget-feature=+crt-static".to_owned(), format!("-Lnative={}", libraries.display())];
         if self == Arch::Arm {
-            // Here Rust uses GNU ld, which reads each library once. The C++ library comes after the C library and needs
-            // more of it.
+            // On arm64, Rust links with GNU ld, which scans each library once. libstdc++ comes after libc but needs its
+            // symbols, so link libc again.
             flags.push("-Clink-arg=-Wl,-Bstatic,--start-group,-lc,-lgcc,-lgcc_eh,--end-group".to_owned());
         }
         flags.extend(remapped(paths).map(|(from, to)| format!("--remap-path-prefix={}={to}", from.display())));
@@ -79,7 +79,7 @@ impl Arch {
 fn remapped(paths: &Paths) -> impl Iterator<Item = (PathBuf, &'static str)> {
     let home = || std::env::home_dir().unwrap_or_default().join(".cargo");
     let cargo = std::env::var_os("CARGO_HOME").map_or_else(home, PathBuf::from);
-    // With a mirror of crates.io, the directory of the crates has the mirror's name.
+    // The registry's directory is named after the crates.io mirror in use, so remap it too.
     let sources = cargo.join("registry/src");
     let registries = files::names(&sources).unwrap_or_default().into_iter().map(move |name| sources.join(name));
     let registries = registries.map(|path| (path, "cargo/registry/src/index.crates.io-1949cf8c6b5b557f"));

@@ -37,7 +37,7 @@ impl Build {
         }
     }
 
-    /// Returns the command `cargo build`, without a choice of packages.
+    /// Returns a `cargo build` command with no packages selected.
     pub fn command(self, paths: &Paths) -> Result<Command, Failure> {
         match self {
             Build::Development => Ok(run::cargo(paths, &["build"])),

@@ -180,7 +180,7 @@ fn change_refusal(refusal: ChangeRefusal) -> Status {
             return Status::unknown("etcdserver: re-configuration failed due to not enough started members");
         }
         ChangeRefusal::Strict(StrictRefusal::Unhealthy) => return Status::unavailable("etcdserver: unhealthy cluster"),
-        // Only a member that requests its own replacement gets these errors.
+        // Only returned to a member that has lost data and asks to rejoin under a new ID.
         ChangeRefusal::NotAtPeerUrls => return Status::unavailable(refusal.to_string()),
         ChangeRefusal::Running => return Status::already_exists("the member is running"),
         ChangeRefusal::CommittedMissing { .. } => return Status::data_loss(refusal.to_string()),

@@ -28,7 +28,7 @@ type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
 /// Why the member can't start yet. `/livez` succeeds, because a restart wouldn't help. `/readyz` reports the reason.
 pub enum Waiting {
-    /// The member is waiting for the cluster to replace it. `reason` describes the data loss.
+    /// The member has lost data, as `reason` describes, and is waiting to rejoin under a new ID.
     Replacement { reason: String },
     /// The member is replaying its whole Raft log into an empty store.
     Rebuild,

@@ -101,7 +101,7 @@ impl FlagReader<'_> {
         floor
     }
 
-    /// Returns the number. Replaces zero by the default and adds a notice.
+    /// Returns the flag's value, or `default` with a warning if it is zero.
     fn positive_or_default(&mut self, flag: &'static str, default: u64) -> Result<u64, Error> {
         match self.uint(flag)? {
             0 => {
@@ -256,7 +256,7 @@ impl Addresses {
         for url in advertise_client {
             url.check_host().map_err(|reason| Error::AdvertiseClient { urls: url::join(advertise_client), reason })?;
         }
-        // In a configuration file, the default is allowed: etcd checks this rule only for flags and variables.
+        // etcd doesn't require `advertise-client-urls` in a configuration file, only with flags and variables.
         if !r.given.from_file && r.given.contains("listen-client-urls") && !r.given.contains("advertise-client-urls") {
             return Err(Error::UnsetAdvertiseClient);
         }

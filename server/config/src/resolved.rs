@@ -49,8 +49,7 @@ pub struct Config {
     /// `--grpc-keepalive-interval`: idle time after which the server pings a client. Default 2 h. `None` (0) means
     /// never.
     pub grpc_keepalive_interval: Option<Duration>,
-    /// `--grpc-keepalive-timeout`: time to wait for a client's response to a ping. Default 20 s (also for `None`, which
-    /// is 0).
+    /// `--grpc-keepalive-timeout`: time to wait for a client's response to a ping. `None` (0) means the default, 20 s.
     pub grpc_keepalive_timeout: Option<Duration>,
 
     // --- listeners ---
@@ -125,7 +124,6 @@ pub struct Config {
     pub warning_apply_duration: Duration,
     /// `--warning-unary-request-duration`: time above which a request is logged as slow. Default 300 ms (also for 0).
     pub warning_unary_request_duration: Duration,
-    /// `--feature-gates`.
     pub feature_gates: FeatureGates,
 
     // --- security ---
@@ -169,7 +167,7 @@ pub enum InitialClusterState {
 /// What a member does if its data is lost or corrupt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnDataLoss {
-    /// Ask the cluster to replace it, and rejoin under a new member ID.
+    /// Ask the cluster to replace this member, and rejoin under a new member ID.
     Replace,
     /// Exit with an error, leaving the data and the member ID untouched.
     Stop,

@@ -197,7 +197,6 @@ impl fmt::Debug for Url {
     }
 }
 
-/// Joins the URLs with commas.
 pub fn join(urls: &[Url]) -> String {
     urls.iter().map(Url::as_str).collect::<Vec<_>>().join(",")
 }

@@ -22,7 +22,7 @@ use super::command::Gateway;
 
 /// Timeout for connecting to a member. It deactivates the endpoint, like a refused connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// File descriptors reserved for other uses. Each forwarded connection needs two of the rest.
+/// File descriptors kept in reserve when computing the connection limit. Each forwarded connection uses two.
 const RESERVED_FILES: u64 = 50;
 
 #[derive(Debug, thiserror::Error)]

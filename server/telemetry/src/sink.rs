@@ -100,7 +100,7 @@ impl RotatedFile {
             && self.bytes > 0
             && self.bytes + bytes > rotation.max_size_bytes
         {
-            // If this fails, for example for want of file descriptors, the file grows and the next line tries again.
+            // If rotation fails, for example with EMFILE, keep writing to this file and retry on the next line.
             let _ = self.rotate(rotation);
         }
         self.file.write_all(line)?;

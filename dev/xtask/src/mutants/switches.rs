@@ -81,13 +81,12 @@ impl MutatedSources {
     }
 }
 
-/// Returns the path of the file that is the root of a source file's crate.
 fn crate_root(source: &str) -> Result<PathBuf, Failure> {
     let (dir, _) = source.split_once("/src/").ok_or_else(|| Failure(format!("{source} isn't in a library crate")))?;
     Ok(Path::new(dir).join("src/lib.rs"))
 }
 
-/// Adds the function that the switches call to the root of a crate.
+/// Appends `mutated()`, which checks at run time whether a mutant is active, to a crate root.
 fn with_selector(root: &str) -> String {
     format!(
         "#![allow(warnings, unused_must_use)]\n{root}

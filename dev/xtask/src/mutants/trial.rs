@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::switches::MUTANT_ENV;
 use crate::run::Failure;
 
-/// Most characters of a finding to print.
+/// Maximum number of characters to print of a violation.
 const FINDING_LENGTH: usize = 160;
 
 /// A seed that detects a mutant, and the violation that it reports.
@@ -23,7 +23,7 @@ struct Detection {
     finding: String,
 }
 
-/// Tries each mutant for at most `timeout`, and prints a line about it. Fails unless all are found.
+/// Runs each mutant for at most `timeout`, and prints the result. Fails if any mutant survives.
 pub fn run(binary: &Path, names: &[String], timeout: Duration) -> Result<(), Failure> {
     let width = names.iter().map(String::len).max().unwrap_or_default();
     println!("{:width$}  {:>6}  {:>7}  finding", "mutant", "seed", "seconds");
@@ -44,7 +44,7 @@ pub fn run(binary: &Path, names: &[String], timeout: Duration) -> Result<(), Fai
     if found == names.len() { Ok(()) } else { Err(Failure("the simulator has missed a mutant".into())) }
 }
 
-/// Simulates seeds with a mutant on all CPUs until one of them finds it. `simulate` returns what a seed finds.
+/// Runs seeds on all CPUs until one detects the mutant. `simulate` returns the seed's violation, if any.
 fn search(
     simulate: impl Fn(&str, u64) -> io::Result<Option<String>> + Sync,
     mutant: &str,

@@ -60,7 +60,7 @@ pub fn build_once(dir: PathBuf, populate: impl FnOnce(&Path) -> Result<(), Failu
     if marker.is_file() {
         return Ok(dir);
     }
-    // Built at its final path, not in another directory that is renamed: a Python environment contains its own path.
+    // Build in place instead of renaming afterwards, because a Python venv isn't relocatable.
     let _ = std::fs::remove_dir_all(&dir);
     std::fs::create_dir_all(&dir).map_err(Failure::io(format!("creating {}", dir.display())))?;
     populate(&dir)?;
@@ -79,8 +79,7 @@ fn python(paths: &Paths, sources: &Path, dir: &Path) -> Result<(), Failure> {
     copy(sources, dir, &["client.py"])
 }
 
-/// Creates a Python environment in `environment/` of the directory, with the packages that `requirements.txt` of the
-/// sources pins.
+/// Creates a Python venv in `dir/environment`, and installs `sources/requirements.txt` into it.
 pub fn create_venv(paths: &Paths, sources: &Path, dir: &Path) -> Result<(), Failure> {
     let mut environment = run::command(paths, "python3", &["-m", "venv"]);
     environment.arg(dir.join("environment"));

@@ -9,7 +9,7 @@ use crate::paths::Paths;
 use crate::prerequisite::{clients, images};
 use crate::run::{self, Failure};
 
-/// A release, and the binaries of it that tests and samples need.
+/// An earlier release, and which of its binaries to build.
 struct Release {
     commit: &'static str,
     binaries: &'static [&'static str],
@@ -23,8 +23,7 @@ const FIRST: Release = Release {
     binaries: &["etcd", "etcdctl", "etcdutl", "quorate-backup", "quorate-operator"],
     link: "earlier",
 };
-/// The part of the first release that the operator's tests need. Its server takes longer to compile than both of these
-/// binaries.
+/// The first release without its server, which is slow to compile and which the operator's tests don't need.
 const FIRST_OPERATOR: Release =
     Release { commit: FIRST.commit, binaries: &["quorate-backup", "quorate-operator"], link: "earlier-operator" };
 /// The release before this one. Its members and ours form one cluster during a rolling upgrade.
@@ -105,7 +104,8 @@ impl Release {
     fn compile(&self, paths: &Paths, dir: &Path) -> Result<(), Failure> {
         let source = dir.join("source");
         files::create_dir(&source)?;
-        // Both releases share a target directory. With `--touch`, cargo sees that their crates differ.
+        // Both releases share a target directory. `--touch` gives the sources fresh mtimes, so that cargo rebuilds
+        // them.
         let script = r#"git archive "$1" | tar --extract --touch --directory "$2""#;
         let mut extract = run::command(paths, "sh", &["-c", script, "sh", self.commit]);
         extract.arg(&source);
@@ -116,7 +116,7 @@ impl Release {
             ["debug", "debug-assertions", "incremental"].map(|name| format!("--config=profile.dev.{name}=false"));
         let mut cargo = run::cargo(paths, &["build", "--locked", "--manifest-path"]);
         cargo.arg(source.join("Cargo.toml")).args(settings).env("LIBRARY_PATH", rocksdb(paths)?);
-        // In this checkout's own target directory, they would replace the binaries under test.
+        // Use a separate target directory, or the old binaries would overwrite those under test.
         cargo.env("CARGO_TARGET_DIR", paths.target.join("earlier"));
         for binary in build::executables(&build::messages(cargo, self.binaries)?) {
             let copy = dir.join(binary.file_name().unwrap_or_default());
@@ -127,7 +127,7 @@ impl Release {
     }
 }
 
-/// Returns the directory of the RocksDB library that this checkout has compiled. The releases expect to find one.
+/// Returns the directory of this checkout's `librocksdb.a`. Earlier releases link against a prebuilt RocksDB.
 fn rocksdb(paths: &Paths) -> Result<PathBuf, Failure> {
     let messages = build::messages(Build::Development.command(paths)?, &["etcdutl"])?;
     let mut directories = messages.split("\"native=").filter_map(|rest| rest.split('"').next()).map(PathBuf::from);

@@ -122,8 +122,7 @@ fn build_group(paths: &Paths, group: &Group) -> Result<PathBuf, Failure> {
 /// Returns the command `go build` without its package. All builds have the same settings, so that Go compiles a package
 /// only once.
 pub fn go_build(paths: &Paths, binary: &Path) -> Command {
-    // The compiler takes less time if it writes no debug information and collects its garbage less often. The code is
-    // the same.
+    // Disabling DWARF and raising GOGC speed up the Go compiler without changing the generated code.
     let options = ["build", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false"];
     let mut command = run::command(paths, "go", &options);
     command.arg(format!("-ldflags={LDFLAGS}")).arg("-o").arg(binary).env("CGO_ENABLED", "0").env("GOGC", "400");

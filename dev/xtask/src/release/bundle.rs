@@ -124,7 +124,7 @@ fn describe(crd: &Value, notes: &Value) -> Value {
     })
 }
 
-/// Describes the fields of a schema.
+/// Returns an OLM descriptor for each property of a schema.
 fn fields(schema: &Value) -> Vec<Value> {
     let fields = schema["properties"].as_object().into_iter().flatten();
     let described = fields.map(|(name, field)| {
@@ -271,7 +271,7 @@ spec:
         );
     }
 
-    /// These are the rules of operator-sdk's scorecard.
+    /// Mirrors the checks of operator-sdk's scorecard.
     #[test]
     fn every_crd_has_description_and_example() {
         let version = file("clusterserviceversion.yaml");

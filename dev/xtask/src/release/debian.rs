@@ -57,7 +57,7 @@ pub(super) fn package(
         .map_err(Failure::io("setting the mode of the settings"))?;
     let file = release.dir.join(format!("quorate_{version}_{}.deb", arch.debian_name()));
     let mut build = run::command(paths, "dpkg-deb", &["--root-owner-group", "-Zxz", "--build"]);
-    // All files are newer than the commit, and dpkg-deb writes this time instead.
+    // dpkg-deb clamps mtimes to SOURCE_DATE_EPOCH, which makes the package reproducible.
     build.arg(&root).arg(file).env("SOURCE_DATE_EPOCH", &release.time);
     run::run(build)?;
     files::remove_dir(&root)

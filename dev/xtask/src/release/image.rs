@@ -27,7 +27,7 @@ pub(super) fn images(release: &Release) -> [(&'static str, Vec<String>); 2] {
     ]
 }
 
-/// Writes an archive of the layout. `work` has a directory of binaries for each architecture.
+/// Builds all images into a tarred OCI layout. `work` has a directory of binaries for each architecture.
 pub(super) fn layout(paths: &Paths, release: &Release, archs: &[Arch], work: &Path) -> Result<(), Failure> {
     let layout = work.join("layout");
     for arch in archs {
@@ -56,7 +56,7 @@ pub(super) fn layout(paths: &Paths, release: &Release, archs: &[Arch], work: &Pa
     run::run(tar)
 }
 
-/// Returns buildah with a storage of its own, as for the images of the tests.
+/// Returns a buildah command with private storage under `work`.
 fn buildah(paths: &Paths, work: &Path) -> Command {
     let mut command = run::command(paths, "buildah", &["--storage-driver=vfs"]);
     command.arg("--root").arg(work.join("storage")).arg("--runroot").arg(work.join("run"));

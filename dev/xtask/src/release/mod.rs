@@ -100,7 +100,7 @@ fn compile(paths: &Paths, release: &Release, build: Build, work: &Path) -> Resul
     let dir = work.join(arch.name());
     files::create_dir(&dir)?;
     let mut cargo = build.command(paths)?;
-    // In a development build, a new value would make cargo compile the server again.
+    // Don't embed the commit in development builds, or every commit would recompile the server.
     if matches!(build, Build::Release(_)) {
         cargo.env("QUORATE_GIT_SHA", &release.commit[..release.commit.len().min(9)]);
     }

@@ -13,7 +13,7 @@ pub(super) fn write(paths: &Paths, release: &Release) -> Result<(), Failure> {
     files::write(&release.dir.join("release-notes.md"), notes(&changelog, &release.version)?)
 }
 
-/// Returns the changes of the version. Before the release has a heading of its own, these are the unreleased ones.
+/// Returns the version's section of the changelog, or `Unreleased` if it has none yet.
 fn notes(changelog: &str, version: &str) -> Result<String, Failure> {
     let headings = [format!("## [{version}]"), "## [Unreleased]".to_owned()];
     let part = headings.iter().find_map(|heading| changelog.split_once(heading.as_str()));

@@ -25,7 +25,7 @@ use crate::run::{self, Failure};
 pub fn run(paths: &Paths, groups: &[Group]) -> Result<(), Failure> {
     let groups = if groups.is_empty() { &Group::FIRST_TIER } else { groups };
     let nextest = cargo_tool::nextest(paths)?;
-    // Tests on real processes often wait. Simulations limit only their CPU time, so they can use the CPUs meanwhile.
+    // Run simulations alongside the e2e tests, which are often idle. Simulations have no wall-clock timeouts.
     let (background, foreground): (Vec<_>, Vec<_>) =
         groups.iter().flat_map(Group::parts).partition(|group| group.runs_in_background());
     let (mut report, simulated) = thread::scope(|scope| {
@@ -72,7 +72,7 @@ fn run_group(paths: &Paths, nextest: &Path, group: Group, report: &mut Report) -
     let _ = std::fs::remove_file(&junit);
     let (failed_before, outcome) = (report.failed.len(), run::run(nextest));
     report.add(&std::fs::read_to_string(junit).unwrap_or_default());
-    // Without a failed test, the failure is that of the build or of nextest.
+    // If no test failed, an error must come from the build or from nextest itself.
     if report.failed.len() == failed_before { outcome } else { Ok(()) }
 }
 
@@ -82,7 +82,7 @@ fn command(paths: &Paths, binary: &Path, group: Group) -> Command {
     let mut nextest = run::like_cargo(paths, "nice", &["-n", niceness]);
     nextest.arg(binary).args(["nextest", "run", "--workspace", "--profile", group.profile()]).args(group.arguments());
     if !matches!(group, Group::InProcess | Group::Simulation) {
-        // Each test starts up to three members, so three tests keep two CPUs busy. The basic ones wait more.
+        // Each test starts up to three members, so three tests keep two CPUs busy. Basic tests idle more.
         let at_once = if group == Group::ProcessesBasic { "4" } else { "3" };
         nextest.arg("--test-threads").arg(std::env::var("QUORATE_E2E_AT_ONCE").unwrap_or_else(|_| at_once.to_owned()));
         // A failed test reports its error and the logs of its processes. A backtrace would add a hundred stack frames

@@ -1,4 +1,4 @@
-//! The results of all groups. They come last, because CI systems show the end of a long log.
+//! The summary of all test groups. It is printed last, because CI systems show the end of a long log.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,12 +10,12 @@ pub struct Report {
     pub failed: Vec<String>,
     /// Tests that didn't run, each with the reason.
     pub skipped: Vec<String>,
-    /// Time of each group, with its builds.
+    /// Duration of each test group, including its builds.
     pub durations: Vec<(String, Duration)>,
 }
 
 impl Report {
-    /// Adds the tests of a JUnit report by nextest. In XML, the output of a test can't contain `<`.
+    /// Adds the results of nextest's JUnit report. Substring matching is safe, because XML escapes `<` in test output.
     pub fn add(&mut self, junit: &str) {
         for case in junit.split("<testcase name=\"").skip(1) {
             if case.contains("<failure") || case.contains("<error") {

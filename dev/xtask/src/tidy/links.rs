@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::File;
 
-/// Directory whose tests name pages that don't exist.
+/// Skipped, because xtask's own tests contain broken links on purpose.
 const EXEMPT_DIR: &str = "dev/xtask/";
 
 pub(super) fn check(files: &[File], violations: &mut Vec<String>) {
@@ -58,7 +58,7 @@ fn links(from: &str, line: &str) -> Vec<String> {
     found.collect()
 }
 
-/// Returns the path of a link below the checkout.
+/// Resolves a link in `dir` to a path relative to the checkout.
 fn resolve(dir: &str, target: &str) -> String {
     let mut parts: Vec<&str> = dir.split('/').filter(|part| !part.is_empty()).collect();
     for part in target.split('/') {

@@ -17,7 +17,8 @@ const RETIRED: [(&str, &str); 10] = [
     ("stranger", "unknown member, or untrusted client"),
 ];
 
-/// Names and messages that a release or another project has fixed. Lines that contain one aren't checked.
+/// Names and messages that can't change, because they are released or belong to another project. Lines that contain one
+/// aren't checked.
 const FIXED: [&str; 15] = [
     ".answers()",
     "Answer::",

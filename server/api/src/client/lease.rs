@@ -162,7 +162,8 @@ impl Lease for Service {
                     caller.check_write_all(registry, &keys)
                 };
                 member.authorize(&credentials, authorize).await?.confirm(&member)?;
-                // Create the header before the renewal, so that its revision isn't newer than the renewal.
+                // Read the revision first. The lease could be revoked right after the renewal, and the header must not
+                // suggest that it outlived that.
                 let header = Some(member.header(member.store().revision()));
                 let ttl = run_on_leader(&member, &lessor, LeaseOp::Renew(id)).await?;
                 Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
@@ -179,7 +180,7 @@ impl Lease for Service {
         let id = request.id;
         // Wait for the read index. A lagging member could otherwise report an already granted lease as missing.
         self.member.raft().read_barrier().await.map_err(status::raft)?;
-        // Create the header before the lease is read, so that its revision isn't newer than the lease.
+        // Read the revision first, so that the header is never newer than the lease state in the response.
         let header = Some(self.member.header(self.member.store().revision()));
         let lease = self.member.read_store(move |store| store.lease(id)).await?;
         let authorize = |caller: &Caller, registry: &AuthStore| {

@@ -167,7 +167,7 @@ impl Member {
             let mut request = request.clone();
             request.header = Some(pb::RequestHeader { id: 0, username, auth_revision });
             match self.0.raft.propose(request).await {
-                // The request had no effect, because users or roles have changed. Identify the caller again.
+                // The auth revision changed before apply, so the request had no effect. Re-authenticate and retry.
                 Err(consensus::Error::Refused(store::RequestError::Auth(AuthError::OldRevision)))
                     if attempt < MAX_ATTEMPTS =>
                 {

@@ -7,7 +7,7 @@ use quorate_telemetry::traffic::Totals;
 
 use super::member::Member;
 
-/// Returns the function for [`Metrics::on_scrape`].
+/// Returns the [`Metrics::on_scrape`] callback that samples Raft and store state.
 pub fn scrape(member: &Member, traffic: &Arc<Totals>) -> impl Fn(&Metrics) + Send + Sync + 'static {
     let (member, traffic) = (member.clone(), traffic.clone());
     move |metrics| {

@@ -13,7 +13,7 @@ const METADATA_PREFIX: &str = "grpc-metadata-";
 /// Prefix of metadata names that are reserved for gRPC.
 const RESERVED_PREFIX: &str = "grpc-";
 
-/// Returns the metadata of a request: `Authorization`, and the headers with the prefix. Other headers are ignored.
+/// Converts the `Authorization` and `Grpc-Metadata-*` headers to gRPC metadata. Other headers are ignored.
 pub fn metadata(headers: &HeaderMap) -> MetadataMap {
     let mut metadata = HeaderMap::new();
     for (name, value) in headers {

@@ -136,7 +136,7 @@ mod tests {
         assert_eq!(to_json("etcdserverpb.HashResponse", &hash), r#"{"hash":7}"#);
     }
 
-    /// Without the field, a client couldn't see which field of the `oneof` is set.
+    /// If the zero value were omitted, a client couldn't tell which `oneof` field is set.
     #[test]
     fn oneof_field_is_serialized_even_when_zero() {
         let compare = pb::Compare { target_union: Some(pb::compare::TargetUnion::Version(0)), ..Default::default() };

@@ -61,7 +61,7 @@ impl JsonBody {
     }
 }
 
-/// Converts a message of a stream to a line.
+/// Serializes one message of a streaming response as a JSON line.
 pub async fn line(message: Encoded) -> Line {
     let bytes = message.bytes();
     let write = move || message.decode().map_or_else(|status| Line::error(&status), |message| Line::result(&message));

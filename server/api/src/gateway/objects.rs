@@ -20,7 +20,7 @@ pub struct ObjectReader {
 }
 
 impl ObjectReader {
-    /// Creates the splitter. It refuses objects of more than `limit_bytes`.
+    /// Creates a reader that rejects objects larger than `limit_bytes`.
     pub fn new(chunks: Chunks, limit_bytes: usize) -> Self {
         Self { chunks, buffered: BytesMut::new(), scanner: Scanner::default(), limit_bytes }
     }

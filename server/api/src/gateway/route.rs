@@ -7,7 +7,7 @@ use std::sync::Arc;
 use http::uri::PathAndQuery;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, Value};
 
-/// Names of the option, and of the fields that are read from it.
+/// The protobuf option that maps a method to HTTP, and the fields that we read from it.
 const HTTP_OPTION: &str = "google.api.http";
 const POST: &str = "post";
 const ADDITIONAL_BINDINGS: &str = "additional_bindings";

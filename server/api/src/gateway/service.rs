@@ -108,8 +108,8 @@ async fn serve_openapi(State(gateway): State<Gateway>) -> Response {
 }
 
 async fn serve(State(gateway): State<Gateway>, request: Request) -> Response {
-    // The gateway can't identify a caller by its client certificate. Refuse the call, because the client may rely on
-    // that.
+    // The gateway doesn't support authentication by certificate CN. Reject the request instead of silently ignoring the
+    // CN.
     let has_common_name = request.extensions().get::<CommonName>().is_some_and(|name| !name.0.is_empty());
     if has_common_name && gateway.0.services.uses_cert_auth() {
         return admin::plain_error(StatusCode::BAD_REQUEST, COMMON_NAME_ERROR);

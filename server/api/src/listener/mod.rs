@@ -150,7 +150,7 @@ impl Listener {
         open.drain(options.drain_timeout).await;
     }
 
-    /// Serves as [`Listener::serve`] does, but keeps the socket for another service.
+    /// Like [`Listener::serve`], but leaves the socket open, so that the listener can be reused.
     pub async fn serve_temporarily<S, M>(
         &self,
         service: S,
@@ -185,8 +185,7 @@ impl Listener {
                 accepted = self.socket.accept() => match accepted {
                     Ok(accepted) => accepted,
                     Err(error) => {
-                        // The process has no free file descriptor, or the client has already disconnected. Pause and
-                        // continue.
+                        // Usually EMFILE, or a client that has already disconnected. Back off and retry.
                         tracing::warn!(%error, "failed to accept a connection");
                         tokio::time::sleep(Duration::from_millis(10)).await;
                         continue;

@@ -10,7 +10,7 @@ use super::identity;
 
 pub struct Connection {
     observer: Arc<dyn Observer>,
-    /// Traffic meter of the member. Bytes that arrive before the first call has been read are not counted.
+    /// The peer's traffic meter, set by the first RPC. Earlier bytes aren't counted.
     meter: OnceLock<Arc<dyn Meter>>,
 }
 

@@ -42,7 +42,8 @@ pub fn services(service: Service, member: Member, version: Router) -> Services {
     Services { raft, peer, presence, http: http.fallback(admin::not_found) }
 }
 
-/// Returns the route that reports this process's ID, which lets other members tell processes apart.
+/// Returns the route that serves this process's [`ProcessId`], so that peers can tell which process listens on a peer
+/// URL.
 pub fn process_route(process_id: ProcessId) -> Router {
     Router::new().route(process_id::PATH, get(move || std::future::ready(Json(process_id))))
 }

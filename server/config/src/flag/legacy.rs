@@ -13,7 +13,7 @@ pub struct RemovedFlag {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Replacement {
-    /// Renamed: this flag takes the value.
+    /// Renamed to the given flag.
     Flag(&'static str),
     /// Replaced by a gate of `--feature-gates`.
     Gate(Gate),

@@ -14,7 +14,7 @@ use crate::flag::table::{self, Kind};
 use crate::flag::value::Value;
 use crate::notice::Notice;
 
-/// Flags that aren't top-level keys of the file. They are set by the maps below, or can't be set in the file.
+/// Flags that aren't top-level keys of the file: they are nested in a section, or can't be set there at all.
 const NOT_TOP_LEVEL: &[&str] = &[
     "config-file",
     "version",
@@ -126,7 +126,8 @@ impl FileReader<'_> {
         }
     }
 
-    /// Reads a map of flags. `key` is its whole path, and `prefix` the part of it that `flag_of` expects.
+    /// Reads a nested section. `key` is its full dotted path, for errors. `prefix` is its path below the top-level key,
+    /// for `flag_of`.
     fn read_map(&mut self, key: &str, prefix: &str, entry: &Entry, flag_of: &FlagLookup) -> Result<(), Error> {
         let entries = match &entry.value {
             Node::Map(entries) => entries,

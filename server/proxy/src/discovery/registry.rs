@@ -95,7 +95,7 @@ fn member_range(token: &str) -> (String, String) {
 pub fn check_token(token: &str) -> Result<(), Error> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_');
     let is_name = (1..=MAX_TOKEN_BYTES).contains(&token.len()) && token.bytes().all(is_plain);
-    // Names that begin with an underscore are reserved for the protocol, and `new` is a command.
+    // Names that begin with an underscore are reserved for the protocol, and `new` is the `/new` endpoint.
     match is_name && !token.starts_with('_') && token != "new" {
         true => Ok(()),
         false => Err(Error::Token(token.to_owned())),

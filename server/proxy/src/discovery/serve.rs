@@ -30,7 +30,7 @@ use crate::grpc::{BadEndpoint, Settings, Upstream};
 /// Maximum number of client connections. Most are idle, waiting for other members to register.
 const MAX_CONNECTIONS: usize = 10_000;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for a member to accept a stream.
+/// Timeout for opening a gRPC stream to the backing cluster.
 const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
 /// Interval between readiness checks of the backing cluster at startup.

@@ -46,7 +46,7 @@ impl http_body::Body for UpstreamBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        // If the connection breaks, the body is shorter than the member has announced.
+        // Don't forward the upstream size hint: the body is cut short if the connection breaks.
         SizeHint::default()
     }
 }

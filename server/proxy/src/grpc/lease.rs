@@ -62,7 +62,7 @@ impl Service {
                 let queue = self.queue_for(token);
                 match queue.send(renewal).await {
                     Ok(()) => break,
-                    // The stream closed after `queue` returned its queue. The next iteration opens a new one.
+                    // The stream closed after `queue_for` returned its queue. The next iteration opens a new one.
                     Err(mpsc::error::SendError(unsent)) => renewal = unsent,
                 }
                 tokio::task::yield_now().await;

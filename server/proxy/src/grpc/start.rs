@@ -25,9 +25,8 @@ use super::upstream::{BadEndpoint, Settings, Upstream};
 use super::{Namespace, admin, kv, lease, watch};
 use crate::command::GrpcProxy;
 
-/// Timeout for connecting to a member.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for a member to accept a stream.
+/// Timeout for opening a gRPC stream to a member, and for the proxy's own RPCs.
 const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 /// Allowance for gRPC overhead on top of the request size limit, as in etcd.
 const OVERHEAD_BYTES: usize = 512 << 10;

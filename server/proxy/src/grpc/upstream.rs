@@ -38,7 +38,6 @@ const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Timeout for connecting to a member.
     pub connect_timeout: Duration,
     /// Timeout for opening a stream and for the proxy's own RPCs, so that a hung member can't block them.
     pub rpc_timeout: Duration,
@@ -130,7 +129,6 @@ impl Upstream {
         }
     }
 
-    /// Sends a unary RPC.
     pub async fn unary<Req, Resp>(
         &self,
         path: &'static str,
@@ -143,7 +141,6 @@ impl Upstream {
         self.grpc().unary(request, PathAndQuery::from_static(path), ProstCodec::<Req, Resp>::default()).await
     }
 
-    /// Starts a server-streaming RPC.
     pub async fn server_streaming<Req, Resp>(
         &self,
         path: &'static str,

@@ -142,7 +142,7 @@ pub struct Lease {
     pub revoked: Counter,
     pub renewed: Counter,
     pub expired: Counter,
-    /// Seconds.
+    /// TTLs of granted leases, in seconds.
     pub ttl: Histogram,
     pub auth_revision: Gauge,
 }

@@ -33,7 +33,7 @@ pub struct Peer {
     pub received_bytes: Counter,
     pub sent_failures: Counter,
     pub received_failures: Counter,
-    /// Seconds.
+    /// Round-trip time in seconds.
     pub round_trip: Histogram,
     /// 1 while a connection is open.
     pub active: Gauge,

@@ -31,7 +31,7 @@ pub async fn cpu(duration: Duration) -> Result<Vec<u8>, Error> {
 }
 
 fn start(permit: SemaphorePermit<'static>) -> Result<ActiveProfile, Error> {
-    // A sample taken in the unwinder would make the unwinder unwind itself.
+    // Don't sample inside libgcc, because its unwinder isn't reentrant.
     let profiler = ProfilerGuardBuilder::default().frequency(FREQUENCY_HZ).blocklist(&["libgcc"]).build();
     Ok(ActiveProfile { profiler: profiler.map_err(Error::Start)?, _permit: permit })
 }
@@ -43,7 +43,7 @@ fn finish(profiler: &ProfilerGuard<'_>, duration: Duration) -> Result<Vec<u8>, E
         let handled = sample.frames.iter().position(|frame| frame.symbol_address() as usize == handler);
         let interrupted = handled.map_or(0, |at| at + HANDLER_FRAMES);
         let instructions = sample.frames.iter().skip(interrupted).map(|frame| frame.ip() as usize).enumerate();
-        // All addresses except the first are return addresses. The call itself is before the return address.
+        // All but the first are return addresses. Subtract 1 to point into the call instruction.
         let addresses = instructions.map(|(at, address)| address.saturating_sub(usize::from(at > 0))).collect();
         Stack { addresses, value: *count as i64 * PERIOD_NANOS }
     });
@@ -79,7 +79,7 @@ mod tests {
         iterations
     }
 
-    /// One test checks both, because a process can have only one profiler.
+    /// Both behaviours share one test, because a process can run only one profiler at a time.
     #[tokio::test]
     async fn cpu_profile_names_busy_function_and_rejects_concurrent_run() {
         let _guard = crate::profile::TEST_LOCK.lock().await;

@@ -91,22 +91,22 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Profiled<A> {
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: as above.
+        // SAFETY: the caller guarantees what the inner allocator requires.
         let memory = unsafe { self.0.alloc_zeroed(layout) };
         on_alloc(memory, layout.size());
         memory
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
-        // Must happen before `dealloc`, because then another thread may get the same address.
+        // Drop the sample before freeing, because another thread may reuse the address right afterwards.
         on_free(memory);
-        // SAFETY: as above.
+        // SAFETY: the caller guarantees what the inner allocator requires.
         unsafe { self.0.dealloc(memory, layout) }
     }
 
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
         on_free(memory);
-        // SAFETY: as above.
+        // SAFETY: the caller guarantees what the inner allocator requires.
         let memory = unsafe { self.0.realloc(memory, layout, new_size) };
         on_alloc(memory, new_size);
         memory
@@ -160,8 +160,7 @@ fn count(address: usize, bytes: usize) {
         // The profile may have ended in the meantime. The sample would then appear in the next profile, even if its
         // memory was freed before that.
         if IS_RUNNING.load(Ordering::Relaxed) && samples.insert(address, stack).is_none() {
-            // A count that has reached its maximum never changes again. This costs some needless lookups, but the
-            // profile stays correct.
+            // Saturated counters stay saturated. That causes extra lookups, but never a missed free.
             let _ =
                 filter_slot(address).fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_add(1));
         }
@@ -190,7 +189,7 @@ fn callers() -> Vec<usize> {
     unsafe {
         backtrace::trace_unsynchronized(|frame| {
             match own_frames {
-                // The frame has the return address, which is after the call.
+                // Subtract 1 from the return address to point into the call instruction.
                 Some(0) => addresses.push((frame.ip() as usize).saturating_sub(1)),
                 Some(left) => own_frames = Some(left - 1),
                 None if frame.symbol_address() == count as *mut c_void => own_frames = Some(1),

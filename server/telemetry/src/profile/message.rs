@@ -12,7 +12,7 @@ pub struct Stack {
     pub value: i64,
 }
 
-/// Names are given as indices into `string_table`.
+/// pprof's `Profile` message. Strings are stored as indices into `string_table`.
 #[derive(Clone, PartialEq, Message)]
 pub struct Profile {
     #[prost(message, repeated, tag = "1")]

@@ -46,7 +46,7 @@ impl Settings {
 /// Authenticates callers by token, password or client certificate.
 pub struct Authenticator {
     passwords: Passwords,
-    /// Keys for JSON Web Tokens. `None` if simple tokens are used, which the store keeps.
+    /// Keys for JSON Web Tokens. `None` if simple tokens are used, which live in the store.
     jwt: Option<Jwt>,
     client_cert_auth: bool,
     token_ttl: Duration,

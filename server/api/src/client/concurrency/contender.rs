@@ -91,7 +91,7 @@ pub(super) struct Params {
     pub lost_error: fn() -> Status,
 }
 
-/// Waits until the caller has won. If the call fails or the caller disconnects, the key is deleted.
+/// Waits until the caller holds the lock or wins the election. Deletes its key if the RPC fails or is cancelled.
 pub(super) async fn contend(client: LocalClient, params: Params) -> Result<Acquired, Status> {
     let cancel = CancellationToken::new();
     let _cancel_on_drop = cancel.clone().drop_guard();
@@ -116,7 +116,7 @@ async fn run(client: LocalClient, params: Params, cancel: CancellationToken) -> 
     let (revision, is_new) = (created.unwrap_or(put_revision), created.is_none());
     let won = Acquired { key: key.clone(), revision, lease: lease.id, put_header: header, acquired_header: header };
     if is_first && !is_new {
-        // The key had already won before this call. Return here, so that a failure of this call doesn't delete it.
+        // An earlier RPC with this lease already won. Return now, so that cancelling this RPC can't delete the key.
         return Ok(won);
     }
     let contender = Contender { client, prefix, key, lease, revision, put_revision };

@@ -1,4 +1,4 @@
-//! Requests to the store for locks and elections.
+//! Builds the transactions behind locks and elections.
 
 use bytes::Bytes;
 use quorate_format::prefix_end;

@@ -164,7 +164,7 @@ impl RangeSet {
 }
 
 impl WriteSet {
-    /// Adds the smaller set to the larger one. Otherwise, a key would be moved once for each enclosing transaction.
+    /// Merges the smaller set into the larger, so that keys aren't moved again at every nesting level.
     fn merge(&mut self, mut other: Self) {
         if self.puts.len() < other.puts.len() {
             std::mem::swap(&mut self.puts, &mut other.puts);

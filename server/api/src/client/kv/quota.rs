@@ -4,7 +4,7 @@ use quorate_format::go_size::format_size;
 use quorate_proto::served::etcdserverpb as pb;
 use tonic::Status;
 
-/// Estimated size of the index entry and the header of a pair.
+/// Estimated storage overhead per key-value pair: its index entry and metadata.
 const PAIR_OVERHEAD_BYTES: usize = 256;
 pub const LEASE_BYTES: usize = 64;
 

@@ -21,7 +21,7 @@ struct Cursor {
     permit: Permit,
     /// Unread part of the range. The first chunk pins its revision.
     remaining: pb::RangeRequest,
-    /// Number of pairs that the caller's limit still allows; 0 without a limit.
+    /// Number of keys left until the request's `limit`; 0 if unlimited.
     limit: i64,
     chunk_keys: i64,
     /// Count and header for the whole range. They come from the first chunk, and are sent with the last.

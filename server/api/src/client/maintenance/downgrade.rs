@@ -16,7 +16,7 @@ pub async fn downgrade(member: &Member, request: &pb::DowngradeRequest) -> Resul
     let current = match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Validate) => {
             let target = parse_target(&request.version)?;
-            // As in etcd, this is the version from before the validation.
+            // Read the cluster version before validating, as etcd does.
             let current = cluster_version(member)?;
             validate(member, target).await?;
             current

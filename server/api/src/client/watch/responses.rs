@@ -21,7 +21,7 @@ pub(super) fn created(header: &HeaderFn, watch_id: i64, revision: i64) -> pb::Wa
     pb::WatchResponse { created: true, ..progress(header, watch_id, revision) }
 }
 
-/// Returns the message for a watcher that was refused.
+/// Returns the response to a rejected create request: `created` and `canceled` are both set.
 pub(super) fn refused(header: &HeaderFn, revision: i64, reason: String) -> pb::WatchResponse {
     pb::WatchResponse { canceled: true, cancel_reason: reason, ..created(header, NO_WATCHER, revision) }
 }

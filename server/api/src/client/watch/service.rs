@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn progress_waits_until_all_readable_revisions_are_published() {
+    async fn progress_response_waits_for_pending_events_of_applied_revision() {
         let member = TestMember::with_defaults().await;
         let mut stream = member.watch().await;
         stream.create(single_key("a")).await;

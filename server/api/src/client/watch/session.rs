@@ -130,7 +130,8 @@ impl Session {
 
     async fn wait(&mut self) -> Result<(), Status> {
         if let Some(target) = self.progress_target {
-            // The store has the target revision, but its events are not published. Wait for the writer to publish them.
+            // The target revision is applied, but its events may not have reached the watchers yet. Wake up when they
+            // do.
             self.cursor.wake_at_publication();
             if self.cursor.position() >= target {
                 return Ok(());

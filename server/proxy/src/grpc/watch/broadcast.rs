@@ -279,7 +279,7 @@ impl Broadcast {
                 }
             }
         }
-        // The wait may have consumed a notification that the caller has to handle too.
+        // Re-arm `changed`: the loop above may have consumed a wakeup that the caller also needs.
         self.wake();
     }
 

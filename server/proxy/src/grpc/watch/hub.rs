@@ -33,7 +33,7 @@ struct Shared {
 /// Values of the coalescing metrics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CoalescingStats {
-    /// Total number of events that were delivered without an upstream message of their own.
+    /// Total number of events that coalescing has saved the members from sending.
     pub events: u64,
     /// Current number of watchers that share another watcher's upstream watch.
     pub watchers: usize,
@@ -105,7 +105,7 @@ impl Hub {
         }
     }
 
-    /// Gives a subscriber a broadcast of its own. It returns to the shared one when it has caught up.
+    /// Gives a subscriber its own upstream watch. It rejoins the shared watch once it has caught up.
     pub(super) fn split_off(&self, spec: &WatchSpec, subscriber: Subscriber) {
         self.open(spec, subscriber);
     }
@@ -119,8 +119,9 @@ impl Hub {
         broadcast
     }
 
-    /// Merges a broadcast into the shared one with the same parameters, if it has caught up, or makes it the shared one
-    /// if that has closed or lags. Call this after each message. Returns false if its subscribers have moved.
+    /// Merges `broadcast` into the shared upstream watch with the same parameters, once it has caught up. If the shared
+    /// watch has closed or lags, `broadcast` replaces it instead. Call after each message. Returns false if `broadcast`
+    /// was merged and must stop.
     pub(super) fn coalesce(&self, broadcast: &Arc<Broadcast>) -> bool {
         let mut joinable = self.shared.joinable.lock();
         let Some(other) = joinable.get(&broadcast.spec).cloned() else {
@@ -160,7 +161,7 @@ impl Hub {
         }
     }
 
-    /// Returns a header from any member, for streams without watchers.
+    /// Fetches a response header from any member, to serve a progress request on a stream without watchers.
     pub(super) async fn header(
         &self,
         headers: &[(&'static str, String)],
@@ -168,7 +169,7 @@ impl Hub {
         Ok(self.count(&[], &[], headers).await?.header)
     }
 
-    /// Counts the keys of a range, which is the cheapest read. Fails if the user has no permission.
+    /// Sends a count-only range request, the cheapest way to check read permission and get the current revision.
     async fn count(
         &self,
         key: &[u8],

@@ -1,4 +1,4 @@
-//! State that connects a client's watcher with its broadcast.
+//! State shared between a client's watcher and its [`Broadcast`], the upstream watch that feeds it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -11,7 +11,7 @@ use tonic::Status;
 
 use super::broadcast::Broadcast;
 
-/// Parameters of a watch. Watchers with equal parameters and the same user can share a broadcast.
+/// Parameters of a watch. Watchers with equal parameters and the same user can share one upstream watch.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct WatchSpec {
     /// Key in the cluster, with the namespace.

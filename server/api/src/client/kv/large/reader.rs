@@ -53,8 +53,7 @@ impl Buf for Reader {
         }
     }
 
-    /// Returns the bytes without a copy if they are in the current frame. This is the case for pairs, which are never
-    /// split.
+    /// Zero-copy if the bytes are within the current frame, which always holds for a key-value pair.
     fn copy_to_bytes(&mut self, bytes: usize) -> Bytes {
         if bytes <= self.frame.len() {
             let part = self.frame.split_to(bytes);
