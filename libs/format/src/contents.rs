@@ -13,7 +13,7 @@ pub enum Error {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Contents {
-    /// The newest revision; at least 1, which is that of an empty store. A compaction may have removed the row of the
+    /// The newest revision; at least 1, the revision of an empty store. A compaction may have removed the row of the
     /// newest revision, so this is never lower than `compact_revision`.
     pub revision: i64,
     /// The revision of the last compaction that was requested; -1 before the first one.

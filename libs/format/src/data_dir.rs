@@ -7,7 +7,7 @@ pub const MEMBER: &str = "member";
 /// while this exists.
 pub const RESTORING: &str = "member.restoring";
 
-/// File in [`MEMBER`] that has the format version of the data directory, as a decimal number. A directory without it
+/// File in [`MEMBER`] that holds the format version of the data directory, as a decimal number. A directory without it
 /// has version 1.
 pub const FORMAT: &str = "format";
 

@@ -254,7 +254,7 @@ proptest! {
     #[test]
     fn random_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..600)) {
         let _ = decode(&bytes, true);
-        // Random bytes after a valid head.
+        // Random bytes after a valid segment header.
         let (mut segment, _) = encode(&head());
         segment.extend(bytes);
         let (read, _, _) = decode(&segment, true);

@@ -51,7 +51,7 @@ impl<W: Write + Seek> Rows for RowWriter<W> {
     }
 }
 
-/// Source of the changes after the snapshot, ordered by revision.
+/// Source of the changes recorded after the snapshot for point-in-time recovery, ordered by revision.
 pub trait Changes {
     fn next(&mut self) -> Result<Option<Change>, Box<dyn std::error::Error + Send + Sync>>;
 }
@@ -60,9 +60,9 @@ pub trait Changes {
 pub enum Change {
     /// A row of the bucket `key`. Its revision is later than the snapshot's last.
     Row { key: Bytes, value: Bytes },
-    /// A lease that rows refer to, with its granted TTL.
+    /// A lease that recorded writes refer to, with its granted TTL.
     Lease { id: i64, ttl_s: i64 },
-    /// A lease that rows refer to, but whose grant was not recorded. `ttl_s` applies only if no granted TTL is known.
+    /// A lease that recorded writes refer to, but whose grant was not recorded. `ttl_s` applies only if no granted TTL is known.
     LostLease { id: i64, ttl_s: i64 },
 }
 
@@ -71,7 +71,7 @@ pub enum Change {
 pub struct RestoreStats {
     /// Number of rows in the bucket `key`, excluding the placeholder row of a revision bump.
     pub rows: u64,
-    /// Number of these rows that came from the changes.
+    /// Number of `rows` that came from [`Changes`] and not from the snapshot.
     pub changes: u64,
     /// Revision of the last row; 0 if there are no rows.
     pub latest: i64,
@@ -267,7 +267,6 @@ mod tests {
 
     use super::*;
 
-    /// Rows of the bucket `key`.
     type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
     struct ChangeList(std::vec::IntoIter<Change>);

@@ -8,8 +8,8 @@ use crate::cluster::{Cluster, missing_local};
 use crate::{Error, peer_url};
 
 impl Cluster {
-    /// Builds the cluster from the values of the flags. `list` is that of `--initial-cluster`. `advertise` has the peer
-    /// URLs of the member `name`, which must match those in the list.
+    /// Builds the cluster from flag values. `list` is `--initial-cluster`. `advertise` holds the peer URLs of the
+    /// member `name`, which must match its URLs in `list`.
     pub fn from_flags(list: &str, token: &str, advertise: &str, name: &str) -> Result<Self, Error> {
         let advertised = advertise.split(',').filter(|url| !url.trim().is_empty());
         let advertised = peer_url::parse_list(advertised).map_err(Error::Members)?;
@@ -27,7 +27,7 @@ impl Cluster {
     }
 }
 
-/// Checks that a member's advertised peer URLs are those that `--initial-cluster` has for it.
+/// Checks that a member's advertised peer URLs match its URLs in `--initial-cluster`.
 fn match_advertised(name: &str, advertised: &[String], urls: &[String]) -> Result<(), String> {
     let Err(cause) = peer_url::same_addresses(advertised, urls) else { return Ok(()) };
     let missing = |from: &[String], of: &[String], prefix: &str| {

@@ -1,4 +1,4 @@
-//! Writes the bucket `lease`: the snapshot's leases, and those that the changes refer to.
+//! Writes the `lease` bucket: the snapshot's leases, plus the leases of writes replayed for point-in-time recovery.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,15 @@ use quorate_proto::leasepb::Lease;
 use crate::Error;
 use crate::database::Rows;
 
-/// Maximum number of leases in the changes, at about 40 bytes of memory each. Applications that take a lock per task
+/// Maximum number of leases in the replayed changes, at about 40 bytes of memory each. Applications that take a lock per task
 /// can grant a million a day.
 const LEASES_MAX: usize = 5_000_000;
 
 const BUCKET: &str = "lease";
 
-/// Leases that the changes refer to, by big-endian lease ID, as in the bucket.
+/// Leases that the replayed changes refer to, keyed by big-endian lease ID as in the bucket.
 ///
-/// The changes don't record expiry or revocation. Such a lease is restored without keys, and expires again.
+/// Expiry and revocation aren't recorded. An expired or revoked lease is restored without keys, and then expires.
 #[derive(Default)]
 pub(crate) struct Leases(BTreeMap<[u8; 8], Ttl>);
 

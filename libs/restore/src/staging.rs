@@ -29,7 +29,7 @@ pub enum Format {
 pub struct Staging<'a> {
     dirs: &'a TargetDirs,
     format: Format,
-    /// Temporary name of `member`.
+    /// The staging directory, which is renamed to `member` once complete.
     member: PathBuf,
     snap: PathBuf,
     wal: PathBuf,
@@ -50,7 +50,7 @@ enum PublishStep {
     Sync,
     /// Writes the marker file that ties the WAL to this restore.
     WriteMarker,
-    /// Moves the WAL into `--wal-dir`, if set. This precedes the store: a server that found `member` without a WAL
+    /// Moves the WAL into `--wal-dir`, if set. This must precede `RenameMember`: a server that found `member` without a WAL
     /// would start as a new member.
     RenameWal,
     RenameMember,

@@ -21,7 +21,7 @@ pub struct Pem<'a> {
     pub text: &'a [u8],
 }
 
-/// Errors in PEM input. Most messages start with Go's.
+/// Errors in PEM input. Most messages start with the wording of Go's `crypto/tls`.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidPem {
     #[error("it is saved as UTF-16; save it as ASCII or UTF-8")]
@@ -203,7 +203,7 @@ mod tests {
     fn parses_rsa_ecdsa_and_ed25519_keys() {
         let ed25519 = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap().serialize_pem();
         let p521 = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512).unwrap().serialize_pem();
-        // Go looks at the content and not at the label.
+        // Go detects the key type from the DER, not from the PEM label.
         let mislabelled = replaced(PKCS1, "RSA PRIVATE KEY", "PRIVATE KEY");
         for text in [SEC1, PKCS1, &mislabelled, ed25519.as_bytes(), p521.as_bytes()] {
             let key = pem(text).key().unwrap();

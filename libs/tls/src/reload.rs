@@ -112,7 +112,8 @@ mod tests {
         assert_eq!(*loaded.current(), 444);
     }
 
-    /// For example, a new file may belong to another user at first, or the process may have too many files open.
+    /// A load can fail transiently: a new file may have the wrong owner at first, or the process may be out of file
+    /// descriptors.
     #[test]
     fn failed_load_is_retried_without_file_change() {
         let dir = tempfile::tempdir().unwrap();

@@ -175,7 +175,8 @@ mod tests {
         assert_eq!(accepted.err().unwrap().server_name, "other.test");
     }
 
-    /// A single-threaded runtime would otherwise sign all pending handshakes before it handles a heartbeat.
+    /// Without the yield, a single-threaded runtime would sign all pending handshakes before it handles a Raft
+    /// heartbeat.
     #[tokio::test]
     async fn handshake_yields_while_holding_signing_permit() {
         let dir = tempfile::tempdir().unwrap();

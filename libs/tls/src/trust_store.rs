@@ -205,7 +205,7 @@ mod tests {
         extension
     }
 
-    /// Certificate policies with one policy, 1.2.`last`.
+    /// Returns a critical certificate policies extension with the single OID 1.2.`last`.
     fn policy(last: u8) -> CustomExtension {
         critical(&[2, 5, 29, 32], &[0x30, 6, 0x30, 4, 6, 2, 0x2a, last])
     }

@@ -46,7 +46,7 @@ struct GateState {
     /// Whether the current WAL segment is almost full.
     is_segment_almost_full: AtomicBool,
     needs_restart: AtomicBool,
-    /// Whether writers wait for a restart. Otherwise they fail.
+    /// Whether `wait_for_restart` blocks. If false, it returns at once and the write fails.
     awaits_restart: AtomicBool,
 }
 

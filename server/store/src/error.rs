@@ -115,7 +115,7 @@ pub enum RequestError {
     Corrupt,
     #[error(transparent)]
     Auth(#[from] auth::AuthError),
-    /// The store doesn't support this kind of request. The value is the request's name.
+    /// The store doesn't support this kind of request. The string describes the request.
     #[error("{0} is not supported")]
     NotSupported(&'static str),
 }

@@ -192,21 +192,19 @@ impl Store {
         state.terms.at(index).filter(|_| index <= state.applied.index)
     }
 
-    /// Returns the checksum of all key rows that this member has written, to compare it with other members. `None` if
-    /// it can't be compared yet.
+    /// Returns the checksum of all key rows that this member has written, to compare it with other members. `None` until the member has a lineage: a starting value shared with the other members.
     pub fn checksum(&self) -> Option<Checksum> {
         let checksums = self.shared.checksums.lock();
         checksums.has_lineage().then(|| checksums.last())
     }
 
-    /// Returns this member's checksum at the same index as the leader's checksum `leader`, or `None` if it isn't
-    /// known.
+    /// Returns this member's checksum at `leader.index`, or `None` if it isn't known.
     pub fn compare_checksum(&self, leader: Checksum) -> Option<Checksum> {
         self.shared.checksums.lock().compare(leader)
     }
 
-    /// Starts a new checksum lineage, so that followers adopt this member's checksum regardless of their data. Only the
-    /// leader may call this. `lineage` must be unique in the cluster.
+    /// Starts a new checksum lineage (a common baseline), so that followers adopt this member's checksum regardless of
+    /// their data. Only the leader may call this. `lineage` must be unique in the cluster.
     pub fn start_checksum_lineage(&self, lineage: u64) {
         self.shared.checksums.lock().start_lineage(lineage);
     }
@@ -274,7 +272,7 @@ impl Store {
     }
 
     /// Waits until the compactor has removed the rows of the compaction at `revision`. Returns an error if a file of
-    /// the store is corrupt, because the rows then stay.
+    /// the store is corrupt, because the compaction then can't finish.
     pub async fn wait_compaction(&self, revision: i64) -> Result<(), Error> {
         let mut finished = self.shared.finished.subscribe();
         tokio::select! {

@@ -31,7 +31,7 @@ macro_rules! operations {
     };
 }
 
-// Frequent kinds come first, because `of` checks them in this order.
+// Frequent kinds come first, because `from_request` checks them in this order.
 operations! {
     put => Put,
     txn => Txn,

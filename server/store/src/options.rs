@@ -20,7 +20,7 @@ pub struct Options {
     pub max_open_files: i32,
     /// Number of rows that a compaction reads at once. It removes them in smaller steps.
     pub compaction_batch_rows: usize,
-    /// Sum of the pauses between the steps of one batch.
+    /// Total pause per compaction batch. It is spread over the batch's steps.
     pub compaction_pause: Duration,
     /// Whether to keep a hash of every compaction. Each hash reads the whole history once. Pending compactions then run
     /// one by one instead of being coalesced.

@@ -1,4 +1,4 @@
-//! The store's in-memory state, and the metadata rows that store a part of it.
+//! The store's in-memory state, and the metadata rows that persist part of it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub(super) struct State {
     /// Revisions of the compactions whose rows are yet to be removed, oldest first. At most
     /// [`MAX_PENDING_COMPACTIONS`].
     pub compactions: VecDeque<i64>,
-    /// Whether some rows of the next compaction may already be removed.
+    /// Whether physical compaction has started but not finished, so some compacted rows may already be deleted.
     pub partly_compacted: bool,
     pub applied: Position,
     /// Terms of the applied entries.

@@ -24,8 +24,8 @@ pub(super) struct Segment {
     pub(super) name: SegmentName,
     pub(super) path: PathBuf,
     pub(super) file: Arc<dyn File>,
-    /// Highest index of an entry written to the segment, including replaced ones. If it has no entries, the index
-    /// before the first one that it can have.
+    /// Highest entry index written to the segment, including overwritten entries. Starts at the WAL's last index when
+    /// the segment is created.
     pub(super) highest_index: u64,
 }
 
@@ -36,7 +36,7 @@ pub(super) struct SeekPoint {
     pub(super) sequence: u64,
     /// Byte offset of the entry's frame.
     pub(super) offset: u64,
-    /// The rolling CRC before that frame, needed to verify the records from there on.
+    /// The rolling CRC at `offset`, needed to verify the records from there on.
     pub(super) prev_crc: u32,
 }
 
@@ -103,8 +103,8 @@ impl Catalog {
 /// Decides which entries get a seek point.
 #[derive(Default)]
 pub(super) struct SeekPointSampler {
-    /// The next index that the last seek point would cover, and that seek point. `None` if the next entry needs a new
-    /// one.
+    /// The expected index of the next entry, and the current seek point. `None` if the next entry needs a new seek
+    /// point.
     last: Option<(u64, SeekPoint)>,
 }
 

@@ -87,7 +87,7 @@ impl Error {
     /// Returns whether reading a WAL file failed with `EIO`. Unlike corruption, this may be transient.
     pub fn is_unreadable(&self) -> bool {
         let Self::Io { action, source, .. } = self else { return false };
-        // Rewriting the end of the WAL reads it too.
+        // Recovery reads the end of the WAL in order to rewrite it, so that action counts as a read.
         matches!(*action, "read" | "rewrite the end of") && disk::is_unreadable(source)
     }
 

@@ -82,7 +82,7 @@ impl Wal {
         Self::create_with(dir, metadata, &[], options)
     }
 
-    /// Creates a WAL as [`create`](Self::create) does, with the entries `first`.
+    /// Like [`create`](Self::create), but with `first` as the initial entries.
     pub fn create_with(dir: &Path, metadata: Metadata, first: &[Entry], options: Options) -> Result<Self, Error> {
         Self::write_new(dir, metadata, first, &options)?;
         Self::open(dir, options).map(|(wal, _)| wal)
@@ -155,8 +155,7 @@ impl Wal {
             .await
     }
 
-    /// Saves term and vote. The commit index never decreases: saves the higher of the given and the known one, but at
-    /// most the index of the last entry.
+    /// Saves the hard state. Its commit index is capped at the last entry, and never decreases.
     pub async fn save_state(
         &self,
         state: HardState,
@@ -178,7 +177,7 @@ impl Wal {
             .await
     }
 
-    /// Raises the commit index to `index`, or to the last entry if that comes first. The index is written with the next
+    /// Raises the commit index to `index`, capped at the last entry. The index is written with the next
     /// command and never causes an fsync. If it is lost, Raft recovers it.
     pub fn save_commit_lazily(&self, index: u64) {
         let mut state = self.shared().state.lock();
@@ -232,9 +231,9 @@ impl Wal {
     }
 
     /// Deletes the entries through `position`. Readers see this at once. Does nothing if they are purged already.
-    /// `done` is called when the new start of the WAL is durable. Then segments without other entries are removed.
+    /// `done` is called when the new start of the WAL is durable. Fully purged segments are then removed.
     ///
-    /// If the WAL doesn't contain `position`, because its end is lower or the term differs, the position belongs to a
+    /// If the WAL doesn't contain `position`, because it ends earlier or the term differs, the position belongs to a
     /// snapshot from another member. Then this deletes the whole WAL, and the next entry follows `position`.
     pub async fn purge_through(
         &self,
@@ -258,8 +257,8 @@ impl Wal {
         read::read(self.shared(), range, limit_bytes)
     }
 
-    /// Reads the next entries from disk, even if they are in memory, and verifies their checksums. Blocks the thread.
-    /// Returns the index at which to continue, or `None` at the end of the WAL.
+    /// Verifies the checksums of about `limit_bytes` of entries from index `start`, bypassing the cache. Blocks the
+    /// thread. Returns the index at which to continue, or `None` at the end of the WAL.
     pub fn verify(&self, start: u64, limit_bytes: usize) -> Result<Option<u64>, Error> {
         read::verify(self.shared(), start, limit_bytes)
     }
@@ -299,7 +298,7 @@ impl Wal {
     /// Returns the index of the last entry that is durable, or 0 if the disk has only purged entries.
     pub fn durable_index(&self) -> u64 {
         let state = self.shared().state.lock();
-        // A snapshot from another member may have replaced the entries on disk, and they may contradict it.
+        // After a snapshot is installed, the entries still on disk are stale and may conflict with it.
         if state.durable_index < state.purged.index { 0 } else { state.durable_index }
     }
 

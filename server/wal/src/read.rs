@@ -57,8 +57,8 @@ pub(super) fn read(shared: &Shared, range: Range<u64>, limit_bytes: usize) -> Re
     Ok(entries)
 }
 
-/// Reads the next entries from disk, even if they are in memory, and verifies their checksums. Returns the index after
-/// them, or `None` if the disk has no entry from `start` on.
+/// Verifies the checksums of about `limit_bytes` of entries from index `start`, bypassing the cache. Returns the next
+/// index, or `None` if no durable entries are left.
 pub(super) fn verify(shared: &Shared, start: u64, limit_bytes: usize) -> Result<Option<u64>, Error> {
     let (start, runs) = {
         let state = shared.state.lock();
@@ -78,7 +78,7 @@ pub(super) fn verify(shared: &Shared, start: u64, limit_bytes: usize) -> Result<
     Ok(entries.last().map(|entry| entry.position.index + 1))
 }
 
-/// Reads the entries of a run, beginning with index `start`.
+/// Reads consecutive entries from one segment, skipping those before index `start`.
 fn read_run(run: &EntryRun, start: u64, limit: &mut SizeLimit, entries: &mut Vec<Entry>) -> Result<(), Error> {
     let EntryRun { segment, seek_point, end_index } = run;
     let size = segment.file.size().map_err(Error::io("read", &segment.path))?;

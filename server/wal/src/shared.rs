@@ -103,7 +103,7 @@ impl State {
         self.hard_state.map_or(0, |state| state.commit).max(self.purged.index).max(self.snapshot_index)
     }
 
-    /// Returns whether the WAL has this position. The one directly before the first entry counts too.
+    /// Returns whether the WAL has an entry with this term and index. `purged` counts too.
     pub(super) fn contains(&self, position: Position) -> bool {
         position == self.purged
             || position.index > self.purged.index && self.terms.term_of(position.index) == Some(position.term)

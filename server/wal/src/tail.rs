@@ -31,18 +31,17 @@ impl TailCache {
         self.bytes
     }
 
-    /// Returns the index of the first entry held, if there is one.
     pub(super) fn first_index(&self) -> Option<u64> {
         self.slots.front().map(|slot| slot.entry.position.index)
     }
 
-    /// Adds `entry`, which must directly follow the last one held.
+    /// Adds `entry`, which must directly follow the last cached entry.
     pub(super) fn push(&mut self, entry: Entry, append_seq: u64) {
         self.bytes += entry.memory_bytes();
         self.slots.push_back(Slot { entry, append_seq });
     }
 
-    /// Returns the entries from `index` on. `index` must not be lower than that of the first entry held.
+    /// Returns the cached entries from `index` on. `index` must not precede the first cached entry.
     pub(super) fn entries_from(&self, index: u64) -> impl Iterator<Item = &Entry> {
         let first = self.first_index().unwrap_or(index);
         let skip = usize::try_from(index.saturating_sub(first)).unwrap_or(usize::MAX).min(self.slots.len());

@@ -12,12 +12,12 @@ pub(super) struct TermIndex {
 }
 
 impl TermIndex {
-    /// Creates a list that has only the term of `start`.
+    /// Creates an index that contains only `start`.
     pub(super) fn new(start: Position) -> Self {
         Self { runs: vec![start], last_index: start.index }
     }
 
-    /// Creates a list for a WAL whose first entry is still to be read. The term of the position before it is unknown.
+    /// Creates an empty index for replay. The terms before `first_index` are unknown.
     pub(super) fn unknown_before(first_index: u64) -> Self {
         Self { runs: Vec::new(), last_index: first_index.saturating_sub(1) }
     }

@@ -124,8 +124,8 @@ pub fn parse_duration(text: &str) -> Result<i64, Error> {
     i64::try_from(if text.starts_with('-') { -total } else { total }).map_err(|_| Error::duration(text, true))
 }
 
-/// Returns `number` times `unit` in nanoseconds. `number` has digits and points. `text` is the whole duration, for
-/// errors.
+/// Returns `number` times `unit` in nanoseconds. `number` consists of digits and dots. `text` is the whole duration
+/// string, for error messages.
 fn scaled(text: &str, number: &str, unit: &str) -> Result<i128, Error> {
     let invalid = |reason: String| Error {
         text: format!("time: {reason} in duration {}", quote(text.as_bytes())),

@@ -121,8 +121,8 @@ pub(super) fn put_state(out: &mut Vec<u8>, state: &State) {
     put_uint(out, 1, term);
     put_uint(out, 2, vote);
     put_uint(out, 3, commit);
-    // Written even if false. A record's type isn't covered by its crc, so this field distinguishes a state from an
-    // entry.
+    // Written even if false. The CRC doesn't cover a record's type, so this field keeps a hard state with a corrupt
+    // type from parsing as an entry.
     put_uint(out, VOTE_COMMITTED, u64::from(vote_committed));
 }
 
@@ -231,7 +231,8 @@ fn parse_state(mut bytes: &[u8]) -> Option<State> {
             _ => return None,
         }
     }
-    // A vote or a commit index without a term is an empty entry whose record type was corrupt.
+    // A valid hard state never has a vote or commit index without a term. Such a record is an empty entry with a
+    // corrupt record type.
     (state.term > 0 || state == State::default()).then_some(state)
 }
 

@@ -19,7 +19,7 @@ use crate::{Leftovers, TargetDirs};
 pub struct MemberCopy<'a> {
     original: &'a Original,
     dirs: TargetDirs,
-    /// Temporary name of `member`.
+    /// The staging directory, which is renamed to `member` once complete.
     member: PathBuf,
     on_cleanup_error: CleanupErrorHandler,
 }
@@ -93,7 +93,7 @@ impl<'a> MemberCopy<'a> {
         let member = data_dir.join(MEMBER);
         fs::rename(&self.member, &member).map_err(Error::write(&member))?;
         sync(data_dir).map_err(Error::write(data_dir)).inspect_err(|_| {
-            // A failed run must leave no member.
+            // Undo the rename: a failed repair must not leave a `member` directory.
             if let Err(error) = fs::rename(&member, &self.member) {
                 (self.on_cleanup_error)(&member, &error);
             }

@@ -8,7 +8,7 @@ use quorate_format::wal::SegmentName;
 use super::{Error, STORE, WAL};
 use crate::leftovers::{LOST_AND_FOUND, parent};
 
-/// A member's files are at most four levels deep. Symbolic links can form a loop.
+/// Guards against symlink loops. A member's files are at most four levels deep.
 const DEPTH_MAX: usize = 8;
 const ENTRIES_MAX: usize = 1_000_000;
 /// Name prefixes of the files in `member` that startup doesn't need: reserved space, and snapshots in transit.
@@ -84,7 +84,7 @@ impl Original {
         self.entries.iter().filter(|entry| entry.metadata.is_file()).map(|entry| entry.metadata.len()).sum()
     }
 
-    /// Returns whether the copy gets a WAL.
+    /// Returns whether the files to copy include a WAL segment.
     pub fn has_wal(&self) -> bool {
         let is_segment = |name: &Path| name.to_string_lossy().parse::<SegmentName>().is_ok();
         self.entries.iter().any(|entry| entry.to.strip_prefix(WAL).is_ok_and(is_segment))

@@ -25,7 +25,7 @@ pub type X509Handle = Owned<lc::X509>;
 pub struct VerifyError {
     /// One of the constants `X509_V_ERR_…`.
     pub code: c_int,
-    /// Index of the offending certificate in the list, if the error concerns one.
+    /// Index of the offending certificate in the list passed to [`verify`], if known.
     pub index: Option<usize>,
 }
 

@@ -48,7 +48,7 @@ impl From<Error> for io::Error {
 
 impl Address {
     /// Parses `HOST:PORT`, `http://HOST:PORT`, `https://HOST:PORT`, `unix:PATH` or `unixs:PATH`. `is_tls` selects
-    /// whether an address without a scheme uses TLS. The default port is that of HTTP.
+    /// whether an address without a scheme uses TLS. The default port is 80, or 443 with TLS.
     pub fn parse(text: &str, is_tls: bool) -> Result<Self, Error> {
         let text = text.trim();
         let is_socket = |scheme: &str| ["unix", "unixs"].iter().any(|socket| scheme.eq_ignore_ascii_case(socket));

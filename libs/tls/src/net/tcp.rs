@@ -108,7 +108,7 @@ mod tests {
         assert_eq!(sockopt::tcp_user_timeout(&stream).unwrap(), 30_000);
     }
 
-    /// For example, a headless Service may still resolve to a pod on a dead node.
+    /// A headless Service may still resolve to a pod on a dead node.
     #[tokio::test]
     async fn connect_skips_unresponsive_and_refusing_addresses() {
         let full = TcpSocket::new_v4().unwrap();

@@ -32,8 +32,8 @@ pub enum Operation {
     /// writing them.
     Sync,
     Allocate,
-    /// Directory fsync. A failure drops the directory's unsynced changes. A directory is a single block, so the fsync
-    /// after its next change writes them after all.
+    /// Directory fsync. A failure marks the directory clean without writing it. A directory is modelled as one block,
+    /// so the fsync after its next change also persists the earlier changes.
     SyncDir,
     Remove,
     Create,

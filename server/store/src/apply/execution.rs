@@ -17,7 +17,8 @@ use crate::size::row_bytes;
 use crate::state::State;
 use crate::watch::{Event, Frame, Kind};
 
-/// The locked state, and the writes of this batch. Reads see what the batch has written so far.
+/// Write transaction for one batch of Raft entries: the locked state and the pending writes. Reads see the pending
+/// writes.
 pub(super) struct Execution<'a> {
     pub(super) state: &'a mut State,
     /// Index of the entry that is being applied.
@@ -45,15 +46,15 @@ impl<'a> Execution<'a> {
         }
     }
 
-    /// Returns the revision for the header of a response. If the current entry has written something, this is the new
-    /// revision.
+    /// Returns the revision for a response header: the next revision if the current entry has written a key, otherwise
+    /// the current revision.
     pub(super) fn revision(&self) -> i64 {
         self.state.revision + i64::from(!self.events.is_empty())
     }
 
     /// Finishes the current entry. If it has changed keys, its changes become one revision.
     pub(super) fn finish_entry(&mut self) {
-        // Each event belongs to one new row, so the rows of this entry are the last ones.
+        // Each event adds exactly one row to the batch, so this entry's rows are the last `events.len()`.
         let earlier = self.batch.rows.len() - self.events.len();
         self.checksums.push((self.index, checksums::hash_rows(&self.batch.rows[earlier..])));
         if self.events.is_empty() {

@@ -9,7 +9,7 @@ use crate::{
     lease::{MAX_TTL_SECONDS, row_key},
 };
 
-/// Grants a lease. The member that proposed the request has already chosen the ID and raised a TTL below the minimum.
+/// Grants a lease. The member that proposed the request has already chosen the ID and enforced the minimum TTL.
 pub(super) fn grant(
     exec: &mut Execution<'_>,
     request: &pb::LeaseGrantRequest,

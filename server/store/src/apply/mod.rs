@@ -36,7 +36,7 @@ pub enum Payload {
     /// An entry without a request. Only its position is recorded.
     Blank,
     Request(Box<pb::InternalRaftRequest>),
-    /// The membership from this entry on.
+    /// A membership change. It carries the complete new membership.
     Membership {
         /// The membership in `raft`'s encoding. It is stored unchanged, together with its position.
         data: Bytes,

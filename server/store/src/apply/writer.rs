@@ -297,7 +297,7 @@ mod tests {
         apply(&mut opened, put("before"));
         let (store, applied) = (opened.0.clone(), opened.0.applied());
         assert_eq!(store.try_range(&get()).unwrap().unwrap(), store.range(&get()).unwrap());
-        // The writer holds this lock until its whole batch is written.
+        // Hold the state lock, as the writer does while it applies a batch.
         let _writing = opened.0.shared.write();
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         thread::spawn(move || {

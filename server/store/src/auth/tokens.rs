@@ -11,7 +11,7 @@ const MAX_TOKENS: usize = 100_000;
 /// Value of [`Token::used_ms`] before the first use of the token or the first call of [`Tokens::expire`].
 const UNUSED: u64 = 0;
 
-/// The valid tokens on this member. This type has no clock: callers pass times in milliseconds, which must be above 0.
+/// The valid tokens on this member. Callers supply the current time in milliseconds, which must be above 0.
 #[derive(Debug, Default)]
 pub struct Tokens(RwLock<BTreeMap<u64, Token>>);
 

@@ -110,7 +110,7 @@ pub trait Backend: View + Send + Sync {
     fn snapshot(&self) -> Box<dyn View + '_>;
 
     /// Blocks during a write stall (backpressure from flushes and compactions), so that the next [`Backend::write`]
-    /// doesn't.
+    /// doesn't block.
     fn wait_writable(&self) -> Result<(), Error>;
 
     /// Writes the batch atomically. It is durable only after [`Backend::flush`]; a crash before that rolls back to an

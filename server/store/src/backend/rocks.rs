@@ -48,7 +48,7 @@ const MULTI_GET_ROWS: usize = 512;
 const ROWS_PER_YIELD_CHECK: usize = 64;
 /// Maximum size of a buffer for copies of rows, unless a single row is larger.
 const MAX_ARENA_CHUNK_BYTES: usize = 64 << 10;
-/// Buffer space per row in a read of few rows.
+/// Assumed row size, used to size the buffer of a small read.
 const ESTIMATED_ROW_BYTES: usize = 512;
 /// Maximum number of rows in a read that adds blocks to the cache. Larger reads would evict the blocks that other reads
 /// need.
@@ -202,8 +202,8 @@ impl RocksBackend {
         if let [key] = keys {
             return Ok(vec![self.get_with(Family::Key, key.as_bytes(), &options)?]);
         }
-        // Read the rows in the order in which they are stored, whatever order the caller wants. Neighbouring rows share
-        // blocks, and often the next wanted row is only one step away.
+        // Read in storage order, regardless of the order of `keys`. Neighbouring rows share blocks, and the next wanted
+        // row is often one iterator step away.
         let mut order: Vec<u32> = (0..keys.len() as u32).collect();
         if !keys.is_sorted() {
             order.sort_unstable_by_key(|&at| &keys[at as usize]);
@@ -488,8 +488,8 @@ impl Backend for RocksBackend {
     }
 
     fn checkpoint(&self, dir: &Path) -> Result<u64, Error> {
-        // There is no write-ahead log that could be copied, so the rows must be flushed. `create_checkpoint` also
-        // flushes what is written after this call. RocksDB's default column family is unused.
+        // RocksDB's WAL is disabled, so a checkpoint contains only flushed rows. `create_checkpoint` also flushes what
+        // is written after this call. RocksDB's default column family is unused.
         self.flush()?;
         Checkpoint::new(&self.db)?.create_checkpoint(dir)?;
         Ok(self.source)

@@ -17,9 +17,9 @@ use crate::state::meta;
 /// Number of recent checksums that are retained, so that members at different applied indexes can compare a common one.
 const MAX_RETAINED: usize = 1 << 16;
 
-/// Lineage of stores that started empty.
+/// Lineage of stores that started empty. A lineage identifies a checksum's starting value.
 const FIRST_LINEAGE: u64 = 1;
-/// Lineage of a store whose checksums can't be compared yet.
+/// Marks a store that shares no starting value with other members yet, so its checksums aren't comparable.
 const NO_LINEAGE: u64 = 0;
 
 /// The checksum of a member after it applied the entry at `index`.
@@ -83,7 +83,7 @@ impl Checksums {
         Some(Checksum { index, lineage: self.lineage, value: self.recent[offset] })
     }
 
-    /// Returns this member's checksum at the same index as the leader's checksum `leader`, or `None` if it isn't known.
+    /// Returns this member's checksum at `leader.index`, or `None` if it isn't known.
     /// If the lineages differ, first adopts the leader's value and lineage.
     pub fn compare(&mut self, leader: Checksum) -> Option<Checksum> {
         let own = self.at(leader.index)?;
@@ -100,7 +100,7 @@ impl Checksums {
         self.lineage != NO_LINEAGE
     }
 
-    /// Starts a new lineage, so that the other members adopt this member's checksum. No other member may use the same
+    /// Starts a new lineage (a common baseline), so that the other members adopt this member's checksum. No other member may use the same
     /// `lineage`.
     pub fn start_lineage(&mut self, lineage: u64) {
         self.lineage = lineage.max(FIRST_LINEAGE + 1);
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn follower_adopts_leader_lineage_then_detects_divergence() {
+    fn follower_adopts_leader_checksum_then_detects_divergence() {
         let (mut leader, mut follower) = (checksums(7), checksums(NO_LINEAGE));
         leader.add(1, 100);
         follower.add(1, 3);

@@ -33,7 +33,7 @@ impl CorruptionTracker {
         }
     }
 
-    /// Returns whether the record has changed.
+    /// Records an error. Returns false if an earlier error takes precedence.
     fn record(&self, reason: String, may_be_transient: bool) -> bool {
         self.0.send_if_modified(|found| {
             let is_new = found.as_ref().is_none_or(|found| found.may_be_transient && !may_be_transient);

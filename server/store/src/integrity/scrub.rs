@@ -11,7 +11,7 @@ use crate::backend::{Backend, Family};
 use crate::error::Error;
 use crate::options::Options;
 
-/// Size of the cache for blocks. It is small, because each block is read once.
+/// Size of the scrub's block cache. It is small because each block is read only once.
 const CACHE_BYTES: usize = 1 << 20;
 /// Free space that a scrub requires, because its checkpoint keeps obsolete SST files on disk.
 const SPARE_BYTES: u64 = 128 << 20;
@@ -39,7 +39,7 @@ impl Store {
         let copied = self.checkpoint(dir).and_then(|_| options.engine.open_read_only(dir, &options));
         let checkpoint = copied.inspect_err(|error| {
             self.corruption().report(error);
-            // The next startup deletes what remains.
+            // If this fails, the next startup deletes the directory.
             let _ = self.disk().remove_dir_all(dir);
         })?;
         Ok(Scrub { store: self.clone(), checkpoint, dir: dir.to_owned(), families_done: 0, from: Vec::new() })

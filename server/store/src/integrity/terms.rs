@@ -11,7 +11,7 @@ use crate::state::meta;
 /// Maximum number of terms that are retained.
 const MAX_RETAINED: usize = 4096;
 
-/// The first entry of each term, oldest term first. For the oldest term, this may be a later entry.
+/// The first entry of each term, oldest term first. For the oldest term, it is only the earliest known entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TermHistory(Vec<Position>);
 
@@ -37,7 +37,7 @@ impl TermHistory {
         true
     }
 
-    /// Returns the term of the entry at `index`. `None` if the entry is older than all that are known.
+    /// Returns the term of the entry at `index`. `None` if the entry predates the retained history.
     pub fn at(&self, index: u64) -> Option<u64> {
         let after = self.0.partition_point(|first| first.index <= index);
         Some(self.0[after.checked_sub(1)?].term)

@@ -60,7 +60,7 @@ struct CompactionLoop {
 impl CompactionLoop {
     fn step(&mut self) -> NextStep {
         self.try_step().unwrap_or_else(|error| {
-            // The rows stay until the next compaction or start, which removes them too.
+            // The next compaction or restart retries the removal.
             tracing::error!(%error, source = ?std::error::Error::source(&error), "cannot remove compacted rows");
             self.shared.options.corruption.report(&error);
             NextStep::Wait
@@ -109,20 +109,19 @@ impl CompactionLoop {
     }
 }
 
-/// The removal of the rows of one compaction.
+/// Physically deletes the rows of one compaction.
 ///
-/// The job scans only rows from the last finished compaction on. An older row still exists only because it was the
-/// newest of its key. It becomes unreachable only if the scan finds another row of that key, and is then removed with
-/// the first such row.
+/// The scan starts at the last finished compaction. An older row survived that compaction only as the newest version of
+/// its key. It is deleted when the scan finds a newer row of the same key.
 struct CompactionJob {
     backend: Arc<dyn Backend>,
     finished: i64,
     target: i64,
     generation: u64,
-    /// Whether the hash of this compaction will be kept. This requires that all of its rows still exist.
+    /// Whether to record a HashKV for this compaction. This is possible only if none of its rows are deleted yet.
     is_hashed: bool,
-    /// The checksum of the scanned rows. It is needed only for the latest compaction, because no hash can be requested
-    /// at the revision of an earlier one.
+    /// Checksum of the scanned rows, which lets HashKV cover them after their deletion. Set only for the latest
+    /// compaction, because HashKV rejects earlier revisions.
     span: Option<SpanChecksum>,
     /// The key at which the next batch begins its scan.
     from: Vec<u8>,
@@ -144,7 +143,7 @@ struct UnindexedRows {
     rows: Vec<RowKey>,
     /// Size of `rows`.
     bytes: i64,
-    /// Older rows of the same keys. Their size isn't known yet.
+    /// Versions from before the previous compaction that are now obsolete. `bytes` doesn't include them.
     superseded: Vec<RowKey>,
     /// Time for which the index was locked.
     index_held: Duration,

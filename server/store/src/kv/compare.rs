@@ -43,7 +43,7 @@ pub(crate) fn evaluate_compare(source: &impl ReadSource, compare: &pb::Compare) 
     Ok(versions.iter().all(|version| matches(compare, compare_number(compare, target, field(version)))))
 }
 
-/// Evaluates a compare of the value or the lease. These are only in the rows and not in the index.
+/// Evaluates a value or lease compare. It reads the backend, because the index stores neither field.
 fn evaluate_on_rows(source: &impl ReadSource, compare: &pb::Compare, versions: &[Version]) -> Result<bool, Error> {
     let target = CompareTarget::try_from(compare.target).ok();
     for versions in versions.chunks(CHUNK_ROWS) {

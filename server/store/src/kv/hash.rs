@@ -42,7 +42,7 @@ pub struct HashKv {
 /// At the revision of the last compaction, this always returns the hash from before that compaction. etcd returns it
 /// only until it restarts. If `revision` is 0, the hash includes only rows that the compaction keeps, as in etcd.
 ///
-/// If no key exists, etcd includes rows that aren't removed yet. This function never does, because the hash would then
+/// If no key is live, etcd also hashes compacted rows that aren't physically deleted yet. This function never does, because the hash would then
 /// depend on the time of the call.
 pub(crate) fn hash_kv(shared: &Shared, revision: i64) -> Result<HashKv, Error> {
     let mut attempt = 1;
@@ -88,10 +88,10 @@ fn try_hash_kv(shared: &Shared, revision: i64, hold_lock: bool) -> Result<HashKv
     Ok(HashKv { hash, compact_revision: compacted, hash_revision: revision, revision: now })
 }
 
-/// Calculates and keeps the hash of the history up to `target`, before the compaction there removes rows.
+/// Computes and records the HashKV at `target`, before the compaction at `target` deletes any rows.
 ///
-/// Only the compactor may call this. No other thread removes revisions from the index, so the index has all rows that
-/// the compaction at `finished` has kept.
+/// Only the compactor may call this. No other thread removes revisions from the index, so it still has all rows that
+/// survived the compaction at `finished`.
 pub(super) fn store_compaction_hash(shared: &Shared, finished: i64, target: i64, generation: u64) -> Result<(), Error> {
     let (now, backend) = {
         let state = shared.read();

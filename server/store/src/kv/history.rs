@@ -88,7 +88,7 @@ fn frames(store: &Store, rows: &[(RowKey, Bytes)]) -> Result<Vec<Arc<Frame>>, Er
     for rows in rows.chunk_by(|a, b| a.0.revision().main == b.0.revision().main) {
         let mut events = Vec::with_capacity(rows.len());
         let mut revision = 0;
-        // The state is locked once per revision.
+        // Lock per revision, so that the writer isn't blocked for the whole read.
         let state = store.shared.read();
         for (row, kv) in rows {
             revision = row.revision().main;

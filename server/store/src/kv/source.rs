@@ -1,5 +1,5 @@
-//! The data that ranges and transactions read: the unfinished batch of the writer, the locked state, or a pinned
-//! revision.
+//! The view that ranges and transactions read from: the writer's pending batch, the locked state, or a snapshot at a
+//! fixed revision.
 
 use bytes::Bytes;
 

@@ -9,16 +9,15 @@ use crate::{
     state::meta,
 };
 
-/// The checksum of all rows between two compactions, as far as the compactor has scanned them.
+/// The checksum of the rows between two compactions, as far as the compactor has scanned them.
 ///
-/// With it, the hash at the revision of a compaction stays the same as before the compaction. The checksum is written
-/// together with each removal of rows. So it covers all rows that are gone, even after a crash or for a concurrent
-/// reader.
+/// It lets HashKV at the compact revision return the pre-compaction hash. It is written atomically with each deletion,
+/// so it covers all deleted rows, even after a crash or for a concurrent reader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpanChecksum {
     /// The revision of the compaction that removes the rows.
     target: i64,
-    /// The revision of the compaction before that. The first row comes after this revision.
+    /// The previous compact revision. The checksum starts after it.
     previous: i64,
     /// CRC-32C of all keys and values in the order of the rows.
     pub crc: u32,

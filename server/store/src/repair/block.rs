@@ -60,7 +60,7 @@ impl ChecksumMismatch {
     }
 }
 
-/// Returns the value by which the last byte of a block or a footer changes its checksum.
+/// Returns the value that RocksDB XORs into an XXH3 checksum for the last byte of a block or footer.
 pub(super) fn last_byte_modifier(byte: u8) -> u32 {
     u32::from(byte).wrapping_mul(0x6b90_83d9)
 }

@@ -32,7 +32,7 @@ pub fn find(block: &mut [u8], is_valid: impl Fn(u64) -> bool) -> Option<usize> {
     if block.len() < LONG_BYTES {
         return brute_force(block, 0, &is_valid);
     }
-    // The last stripe overlaps the one before it. For its bits, the whole block is hashed.
+    // XXH3's last stripe overlaps the previous one, so its bits are tested by rehashing the whole block.
     let last = (block.len() - STRIPE_BYTES) / 8 * 8;
     let accumulators = Accumulators::new(block);
     (0..last / 8)

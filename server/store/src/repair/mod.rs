@@ -24,7 +24,7 @@ use quorate_format::position::Position;
 
 use crate::{backend::Family, error::Error, open, options::Options, snapshot::store_dir::StoreDir};
 
-/// Maximum number of bits to correct. More of them mean that the disk has a larger fault.
+/// Maximum number of bits to correct. More flips indicate a failing disk.
 const FLIPS_MAX: usize = 100;
 
 /// A flipped bit.
@@ -33,7 +33,7 @@ pub struct BitFlip {
     pub path: PathBuf,
     /// Offset in the file.
     pub byte: u64,
-    /// From 0 for the lowest bit to 7.
+    /// Bit number within the byte, from 0 (least significant) to 7.
     pub bit: u8,
 }
 
@@ -45,8 +45,7 @@ pub struct VerifiedStore {
 }
 
 /// Corrects flipped bits of the store in `dir` until all its rows can be read, and calls `corrected` for each of them.
-/// Returns an error if the store has other corruption. Writes to the files in place, so they must not be links to those
-/// of another store.
+/// Returns an error if the store has other corruption. Writes to the files in place, so they must not be hard-linked with another store.
 pub fn repair(dir: &Path, corrected: &mut dyn FnMut(&BitFlip)) -> Result<VerifiedStore, Error> {
     let options = Options::default();
     let rows = StoreDir::open(options.engine.disk(), dir)?.db_path();

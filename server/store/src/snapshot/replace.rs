@@ -12,7 +12,7 @@ use crate::shared::Shared;
 use crate::state::State;
 use crate::{Store, open};
 
-/// Number of the latest revisions whose rows are compared before the replacement.
+/// Number of recent local revisions that are compared with a snapshot before it is installed.
 const COMPARED_REVISIONS: i64 = 100;
 
 /// A snapshot that has been read in full, so that a corrupt snapshot never replaces good data.

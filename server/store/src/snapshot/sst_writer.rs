@@ -63,7 +63,7 @@ impl SstWriter {
 impl Drop for SstWriter {
     fn drop(&mut self) {
         for thread in self.threads.drain(..) {
-            // The import has failed already.
+            // Threads remain only if the import has already failed, so their results don't matter.
             let _ = thread.join();
         }
     }

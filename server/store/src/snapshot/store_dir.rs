@@ -1,6 +1,6 @@
 //! Manages the store's directory on disk.
 //!
-//! The rows are in the subdirectory `rows-<number>` with the highest number, so one rename replaces all of them. A
+//! The database is in the subdirectory `rows-<number>` with the highest number, so one rename replaces it atomically. A
 //! directory that contains a RocksDB database itself, such as a checkpoint, is opened in place.
 
 use std::{
@@ -22,12 +22,13 @@ const INSTALLED: &str = "INSTALLED";
 pub struct StoreDir {
     disk: Arc<dyn Disk>,
     root: PathBuf,
-    /// `None` if the rows are in `root` itself.
+    /// The suffix of the current `rows-<number>` subdirectory. `None` if the database is in `root` itself.
     number: Option<u64>,
 }
 
 impl StoreDir {
-    /// Finds the rows in `root`, or creates a directory for them. Deletes the files of an interrupted replacement.
+    /// Finds the current database in `root`, or creates a directory for it. Deletes older databases left by an
+    /// interrupted snapshot installation.
     pub(crate) fn open(disk: Arc<dyn Disk>, root: &Path) -> Result<Self, Error> {
         disk.create_dir(root).map_err(Error::file(root))?;
         let names = disk.list(root).map_err(Error::file(root))?;

@@ -7,10 +7,11 @@ use super::cursor::{Cursor, STEP_FRAMES};
 use super::ring::Slot;
 use super::{Error, WatchBatch};
 
-/// Maximum number of watchers in one step that skip revisions without events. Each takes up to 0.1 ms.
+/// Maximum number of lagging watchers that one step fast-forwards past revisions without events. Each takes up to 0.1
+/// ms.
 const MAX_SKIPS_PER_STEP: usize = 16;
 
-/// Consecutive frames read from history. They contain all events in `from..=through`.
+/// Consecutive revisions read from history, with all events in `from..=through`.
 pub(super) struct HistoryChunk {
     from: i64,
     through: i64,
@@ -87,7 +88,7 @@ impl Cursor {
     /// Fast-forwards a lagging watcher past revisions without events for it. Returns false if its next revision,
     /// `from`, may have events.
     ///
-    /// After a restart of the member, all watchers lag, but most have missed nothing. Each stream would otherwise read
+    /// After a restart of the member, all watchers lag, but most have missed nothing. Without this, each stream would read
     /// the whole history since its last event.
     fn fast_forward(&mut self, id: i64, from: i64) -> bool {
         if self.chunk.as_ref().is_some_and(|chunk| chunk.from == from) {
@@ -108,8 +109,8 @@ impl Cursor {
         true
     }
 
-    /// Returns frames from `from` on, up to the cursor's position. `None` if a compaction removed part of them
-    /// while they were read.
+    /// Returns the events from revision `from` up to at most the cursor's position. `None` if a concurrent compaction
+    /// removed some of them.
     async fn chunk_from(&mut self, from: i64) -> Result<Option<HistoryChunk>, Error> {
         if let Some(chunk) = self.chunk.take_if(|chunk| chunk.from == from) {
             return Ok(Some(chunk));

@@ -10,12 +10,12 @@ use super::matcher::Matcher;
 use super::watcher::Watcher;
 use super::{Error, History, Hub, WatchBatch, WatchSpec};
 
-/// The position of one client's watch stream in the published frames. It belongs to the task that serves the stream.
-/// Only the `async` methods can take long.
+/// One client's watch stream and its position in the published revisions. It is owned by the task that serves the
+/// stream. Only the `async` methods can take long.
 ///
-/// The cursor reads new frames from the hub's ring and delivers them to its watchers. A watcher that needs older
-/// revisions lags (`unsynced`): it reads history until it reaches `position`. The same task does both in turn, so no
-/// revision is lost or repeated when a watcher reaches the cursor.
+/// The cursor reads new events from the [`Hub`]'s ring buffer and delivers them to its watchers. A watcher that needs
+/// older revisions is unsynced: it reads history until it reaches `position`. One task alternates between both, so no
+/// revision is lost or repeated when a watcher catches up.
 pub struct Cursor {
     pub(super) hub: Hub,
     pub(super) history: Arc<dyn History>,
@@ -32,7 +32,7 @@ pub struct Cursor {
     /// empty.
     head: i64,
     /// IDs of the lagging watchers, in the order in which they are served. May also contain IDs of watchers that were
-    /// cancelled or have reached the cursor.
+    /// cancelled or have caught up.
     pub(super) unsynced: VecDeque<i64>,
     pub(super) unsynced_count: usize,
     /// History that was read but isn't delivered yet.
@@ -50,7 +50,7 @@ pub struct CreatedWatcher {
     pub revision: i64,
 }
 
-/// The reason why a watcher wasn't added. The first message is etcd's, because clients match on it.
+/// The reason why a watcher wasn't added. The message of `DuplicateId` is etcd's, because clients match on it.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CreateError {
     #[error("mvcc: duplicate watch ID provided on the WatchStream")]
@@ -61,7 +61,7 @@ pub enum CreateError {
     MemberFull { limit: usize },
 }
 
-/// Maximum number of frames in one step, so that the task can do other work in between.
+/// Maximum number of revisions delivered in one step, so that the stream's task can do other work in between.
 pub(super) const STEP_FRAMES: usize = 1000;
 
 impl Cursor {
@@ -140,8 +140,8 @@ impl Cursor {
         self.inbox.woken().await;
     }
 
-    /// Delivers a limited number of frames from the ring and one chunk of history. If the returned future is dropped
-    /// before it completes, the cursor must be dropped too.
+    /// Delivers a bounded batch of new events, and one chunk of history to lagging watchers. Not cancel-safe: if the
+    /// future is dropped early, the cursor must be dropped too.
     pub async fn advance(&mut self) -> Result<Vec<WatchBatch>, Error> {
         let mut batches = Vec::new();
         self.pull();
@@ -187,7 +187,7 @@ impl Cursor {
         due
     }
 
-    /// Makes [`Cursor::woken`] return when the hub publishes the next frame, even if it has no event for this stream.
+    /// Makes [`Cursor::woken`] return when the next revision is published, even if it has no event for this stream.
     pub fn wake_at_publication(&self) {
         self.hub.wake_at_publication(&self.inbox);
     }
@@ -235,7 +235,7 @@ impl Cursor {
         self.position = self.unread.map_or(self.head, |span| self.position.max(span.first - 1));
     }
 
-    /// Matches unread frames in the ring buffer against the watchers, until there are enough events for one response.
+    /// Matches unread revisions in the ring buffer against the watchers, until there are enough events for one response.
     fn read_ring(&mut self) {
         let Some(span) = self.unread else { return };
         let Some(slots) = self.hub.frames(self.position + 1, span.last, STEP_FRAMES) else {
@@ -257,8 +257,8 @@ impl Cursor {
         }
     }
 
-    /// Moves the cursor to the newest revision, because the ring has dropped the next frames. The watchers read the
-    /// revisions in between from history.
+    /// Jumps to the newest revision because the ring buffer has evicted unread events. The watchers become unsynced and
+    /// read the gap from history.
     fn skip_to_head(&mut self) {
         let from = self.position + 1;
         let head = self.head;

@@ -42,7 +42,7 @@ impl Delivery {
 }
 
 impl Cursor {
-    /// Adds the events of one frame to the pending deliveries. Serves the synced watchers or, if
+    /// Adds the events of one revision to the pending deliveries. Serves the synced watchers or, if
     /// `catching_up_from` is given, the lagging ones whose next revision is at or after it.
     pub(super) fn deliver(&mut self, slot: &Arc<Slot>, catching_up_from: Option<i64>, compact_revision: i64) {
         const DELIVERY_OVERHEAD_BYTES: usize = 32;
@@ -70,7 +70,7 @@ impl Cursor {
         }
     }
 
-    /// Loads the `prev_kv` values that the pending deliveries need. Looks first in the frame, then in the store's
+    /// Loads the `prev_kv` values that the pending deliveries need. Looks first in the event's cache, then in the store's
     /// memory, and finally in its files, on a thread that may block.
     pub(super) async fn load_prev_kvs(&mut self) -> Result<(), Error> {
         let mut missing = BTreeMap::new();
@@ -114,8 +114,8 @@ impl Cursor {
         threads::spawn_blocking(move || read(&*history)).await.map_err(Error::Task)?
     }
 
-    /// Turns the pending deliveries into messages. Their headers have `current_revision`, or the revision of the last
-    /// event if it is `None`. History is delivered with the current revision.
+    /// Turns the pending deliveries into watch responses. The header revision is `current_revision`, which catch-up
+    /// passes, or else the revision of the last event.
     pub(super) fn flush_pending(&mut self, current_revision: Option<i64>, batches: &mut Vec<WatchBatch>) {
         self.pending_bytes = 0;
         for watch_id in std::mem::take(&mut self.dirty) {

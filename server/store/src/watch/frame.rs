@@ -21,7 +21,7 @@ pub struct Event {
     /// Whether the key didn't exist before this put. Its `create_revision` is then equal to its `mod_revision`, and
     /// there is no previous version.
     pub create: bool,
-    /// The revision of the key's version before this frame. `None` if there was no such version, or if it isn't known.
+    /// The revision of the key's previous version (`prev_kv`). `None` if there is none, or if it isn't known.
     pub prev: Option<Revision>,
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{Frame, Range};
 use crate::kv::revision::Revision;
 
-/// Access to the history, for streams that need revisions that the ring doesn't contain. Methods that read the disk are
+/// Access to the history, for streams that need revisions that are no longer buffered in memory. Methods that read the disk are
 /// called only on threads that may block. The other methods read only memory, as documented on each. Every call
 /// sees all revisions that were published before it.
 pub trait History: Send + Sync + 'static {

@@ -21,8 +21,8 @@ pub struct Hub {
 /// Limits on the memory and the number of watchers.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Maximum size in bytes of the frames that are kept for slow streams, including the previous versions that were
-    /// read for them. The hub keeps no frames while there are no streams. Default 64 MiB.
+    /// Maximum size in bytes of the ring buffer of recent events, including cached `prev_kv` values. Nothing is
+    /// buffered while there are no streams. Default 64 MiB.
     pub ring_bytes: usize,
     /// Maximum number of watchers on this member. Each takes about 400 bytes. Default 1,000,000.
     pub max_watchers: usize,
@@ -100,7 +100,7 @@ struct StreamIndex {
     inboxes: Vec<Option<Arc<Inbox>>>,
     free: Vec<u32>,
     publications: u64,
-    /// Streams to wake when the next frames are published, even without an event for them.
+    /// Streams to wake when the next revision is published, even without an event for them.
     waiting: Vec<Arc<Inbox>>,
 }
 
@@ -129,7 +129,7 @@ impl Hub {
         {
             let mut ring = shared.ring.write();
             if shared.counters.streams() == 0 {
-                // No stream needs these frames. A later one reads them from history.
+                // No stream is open, so skip buffering. A stream opened later reads these revisions from history.
                 ring.skip_to(newest);
             } else {
                 frames.iter().for_each(|frame| ring.push(Arc::clone(frame)));
@@ -159,7 +159,7 @@ impl Hub {
     }
 
     /// Informs all streams that a snapshot has replaced the store, whose newest revision is `revision`. The streams
-    /// read the revisions after the last published frame from history.
+    /// read the revisions that they missed from history.
     pub fn reset(&self, revision: i64) {
         let shared = &*self.shared;
         let mut index = shared.index.lock();
@@ -189,7 +189,7 @@ impl Hub {
         &self.shared.counters
     }
 
-    /// Evicts the frames that were already buffered at the previous call. Streams that still need them read history.
+    /// Evicts the events that were already buffered at the previous call. Streams that still need them read history.
     pub fn evict_old(&self) {
         let old = self.shared.ring.write().evict_old();
         // Free the frames outside the lock.
@@ -246,7 +246,7 @@ impl Hub {
         self.shared.index.lock().matcher.remove(range, slot);
     }
 
-    /// Wakes the stream when the next frames are published, even if they have no event for it.
+    /// Wakes the stream when the next revision is published, even if it has no event for the stream.
     pub(super) fn wake_at_publication(&self, inbox: &Arc<Inbox>) {
         let mut index = self.shared.index.lock();
         if !inbox.waiting.swap(true, Ordering::Relaxed) {

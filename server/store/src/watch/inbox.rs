@@ -11,14 +11,14 @@ use tokio::sync::Notify;
 pub(super) struct Inbox {
     span: Mutex<Option<RevisionSpan>>,
     notify: Notify,
-    /// Number of the last publication with an event for the stream. It is used to wake the stream only once per
-    /// publication.
+    /// Sequence number of the last `Hub::publish` call with an event for the stream, so that each call wakes the stream
+    /// only once.
     publication: AtomicU64,
-    /// Whether to wake the stream at the next publication, even without an event for it.
+    /// Whether to wake the stream when the next revision is published, even without an event for it.
     pub(super) waiting: AtomicBool,
 }
 
-/// The first and the last revision with events for the stream. Not every revision in between must have one.
+/// The first and the last revision with events for the stream. Revisions in between may have none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RevisionSpan {
     pub(super) first: i64,

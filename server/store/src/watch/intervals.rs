@@ -40,7 +40,7 @@ impl<T> Default for IntervalTree<T> {
     }
 }
 
-/// Compares two ends. `None` means that a range has no end, so it is the greatest.
+/// Compares two range ends. `None` is unbounded and sorts last.
 fn compare_ends(left: Option<&Bytes>, right: Option<&Bytes>) -> Ordering {
     match (left, right) {
         (None, None) => Ordering::Equal,
@@ -140,7 +140,7 @@ impl<T: Copy + Eq + std::hash::Hash> IntervalTree<T> {
             at
         } else {
             self.nodes.push(node);
-            // The hub allows far fewer watchers than 2^32.
+            // The watcher limit keeps the node count far below 2^32.
             (self.nodes.len() - 1) as u32
         }
     }

@@ -20,11 +20,11 @@ pub struct MemoryHistory {
 struct State {
     revision: i64,
     compact_revision: i64,
-    /// The frames from the compact revision on.
+    /// The events of each revision, from the compact revision on.
     frames: BTreeMap<i64, Arc<Frame>>,
-    /// Every frame ever written, in order.
+    /// The events of every revision ever written, including compacted ones, in order.
     log: Vec<Arc<Frame>>,
-    /// All versions ever written. This store never removes the rows of a compaction.
+    /// All versions ever written. Compaction doesn't remove them.
     rows: BTreeMap<Revision, Bytes>,
     /// The revision at which to compact during the next read of events.
     compact_in_read: Option<i64>,

@@ -47,9 +47,9 @@ mod tests {
     #[derive(Debug, Clone)]
     enum Step {
         Write(Vec<(u8, Option<u8>)>),
-        /// Publishes up to this number of frames that were written but not published yet.
+        /// Publishes up to this number of revisions that were written but not published yet.
         Publish(usize),
-        /// Replaces the store, as a snapshot does. Unpublished frames can then only be read from history.
+        /// Replaces the store, as a snapshot does. Unpublished revisions can then only be read from history.
         Snapshot,
         /// Compacts at this percentage of the newest revision.
         Compact(u8),
@@ -453,7 +453,7 @@ mod tests {
         let write = |key: &[u8]| store.write(&[(key, Some(b"v"))]).unwrap();
         write(b"quiet");
         (0..100).for_each(|_| drop(write(b"busy")));
-        // The member has just started, so the hub has no earlier frames.
+        // As after a restart, the hub has no earlier events buffered.
         let hub = Hub::new(Options::default(), store.revision());
         let mut cursor = Cursor::new(&hub, Arc::new(UnreadableHistory(Arc::clone(&store))));
         for id in 1..=3 {

@@ -76,8 +76,8 @@ impl Ring {
         }
     }
 
-    /// Records that the frames up to `revision` were published without being added. Earlier frames can't be read from
-    /// then on.
+    /// Records a gap: revisions up to `revision` were published without being buffered. Reads at or before it return
+    /// `None` from then on.
     pub(super) fn skip_to(&mut self, revision: i64) {
         self.complete_from = revision + 1;
     }
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn oldest_frames_are_evicted_over_size_limit() {
+    fn oldest_revisions_are_evicted_over_size_limit() {
         let mut ring = Ring::new(frame(2, 1000).cost() * 3, 1);
         for revision in 2..=6 {
             ring.push(frame(revision, 1000));
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn newest_frame_is_kept_even_if_oversized() {
+    fn newest_revision_is_kept_even_if_oversized() {
         let mut ring = Ring::new(10, 1);
         ring.push(frame(2, 1000));
         ring.push(frame(3, 1000));
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_are_evicted_by_second_sweep() {
+    fn revision_is_evicted_by_second_evict_old_call() {
         let mut ring = Ring::new(1 << 20, 1);
         ring.push(frame(2, 10));
         assert!(ring.evict_old().is_empty());
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_before_gap_are_unreadable_and_evicted() {
+    fn revisions_before_gap_are_unreadable_and_evicted() {
         let mut ring = Ring::new(3 * frame(2, 1000).cost(), 1);
         (2..=4).for_each(|revision| ring.push(frame(revision, 1000)));
         ring.skip_to(6);
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn cached_prev_kv_counts_toward_size_until_frame_is_evicted() {
+    fn cached_prev_kv_counts_toward_size_until_evicted() {
         let mut ring = Ring::new(1 << 20, 1);
         ring.push(frame(2, 10));
         let slot = ring.read(2, 2, 1).unwrap().remove(0);

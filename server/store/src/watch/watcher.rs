@@ -39,7 +39,7 @@ pub(super) struct Watcher {
     /// Events before this revision aren't delivered: the watcher has already received them, or they are before its
     /// start.
     pub(super) next_revision: i64,
-    /// Whether the watcher lags and reads history. Otherwise, it gets its events from the ring.
+    /// Whether the watcher lags and reads history. Otherwise, it gets its events from the in-memory ring buffer.
     pub(super) unsynced: bool,
     /// Whether no event was delivered since the last call of `Cursor::progress_notify_ids`.
     pub(super) is_idle: bool,

@@ -1,4 +1,4 @@
-//! Tests of compaction, and of the hash that it must not change.
+//! Tests of MVCC compaction and of HashKV across compactions.
 
 use proptest::prelude::*;
 

@@ -38,7 +38,7 @@ struct TestStore {
 }
 
 fn options() -> Options {
-    // The steps are small, so that each compaction takes several.
+    // Use small batches, so that each compaction takes several steps.
     Options {
         compaction_batch_rows: 3,
         compaction_pause: Duration::from_micros(1),

@@ -442,7 +442,7 @@ fn check(actions: &[Action], mut subject: TestStore) -> Result<(), TestCaseError
                 Err(Error::Rejected(error)) => prop_assert_eq!(Err(error), expected, "{:?}", request),
                 Err(error) => prop_assert!(false, "{}", error),
             }
-            // The same range must give the same result in a transaction, and below as a Raft entry.
+            // The same range must also match the model inside a read-only transaction.
             let txn = pb::TxnRequest { success: vec![range_op(request.clone())], ..Default::default() };
             let expected = model.apply(&Action::Txn(txn.clone()));
             match subject.store.read_txn(&txn) {
@@ -461,7 +461,7 @@ fn check(actions: &[Action], mut subject: TestStore) -> Result<(), TestCaseError
             prop_assert_eq!(subject.store.lease(*id).unwrap().keys, keys);
         }
     }
-    // Compare all readable revisions after the rows of the compacted ones are removed.
+    // After physical compaction, every readable revision must still match the model.
     subject.wait_compaction(subject.store.compact_revision());
     for revision in model.compacted.max(1)..=model.revision() {
         let all = pb::RangeRequest { revision, ..range("\0", "\0") };

@@ -98,7 +98,7 @@ impl Engine for FullDiskEngine {
     }
 }
 
-/// The checkpoint would need space, and would keep obsolete SST files on disk.
+/// A scrub's checkpoint needs free space, and keeps obsolete SST files on disk.
 #[test]
 fn scrub_does_not_start_on_full_disk() {
     let options = Options { engine: Arc::new(FullDiskEngine), ..options() };

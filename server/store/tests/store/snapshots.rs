@@ -140,7 +140,7 @@ fn open_removes_old_database_after_interrupted_install() {
     let mut follower = TestStore::in_dir(&store_dir);
     follower.put("old", "1");
     drop(follower);
-    // Give the directory the state that a crash directly after the rename would leave.
+    // Simulate a crash right after the snapshot was renamed into place.
     leader.store.checkpoint(&store_dir.join("rows-2")).unwrap();
     let follower = TestStore::in_dir(&store_dir);
     assert_eq!(follower.value("a").unwrap(), "leader's");

@@ -1,4 +1,4 @@
-//! Tests of the events for watchers, both new ones and those from history.
+//! Tests of live and historical watch events.
 
 use super::*;
 use quorate_store::{
@@ -33,7 +33,7 @@ fn history_returns_events_grouped_by_revision() {
         let old = subject.store.kv_at(deleted.prev.unwrap()).unwrap().unwrap();
         assert_eq!(string(&EncodedKeyValue::from(old).decode().unwrap().value), "2");
 
-        // The result has whole revisions and at least one, even if the limit is lower.
+        // At least one whole revision is returned, even if it exceeds the size limit.
         assert_eq!(subject.store.events(2, 4, 1).unwrap().len(), 1);
         assert_eq!(subject.store.events(4, 4, 1).unwrap()[0].events.len(), 3);
         assert!(subject.store.events(5, 9, 1).unwrap().is_empty());

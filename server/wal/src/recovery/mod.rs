@@ -47,8 +47,7 @@ pub struct Recovered {
     pub metadata: Metadata,
     /// The last saved hard state, with the highest commit index written.
     pub state: Option<HardState>,
-    /// Position directly before the first entry. It is that of the oldest snapshot marker after which all entries
-    /// exist.
+    /// Position directly before the first entry: the oldest snapshot marker after which no entry is missing.
     pub purged: Position,
     /// Position of the last entry; `purged` if the WAL is empty.
     pub last: Position,
@@ -290,7 +289,7 @@ struct ScanResult {
     size: u64,
     crc: u32,
     highest_index: u64,
-    /// Whether the last whole record is a sync marker.
+    /// Whether the last whole record is a sync marker: a CRC record that proves all earlier records durable.
     sealed: bool,
     /// Why the record at `end` counts as torn, if it does.
     torn: Option<&'static str>,

@@ -22,9 +22,9 @@ pub(crate) struct Replay {
     last_index: u64,
     terms: TermIndex,
     tail: TailCache,
-    /// Position where the WAL can start: the oldest marker after which all entries exist.
+    /// Start of the Raft log: the oldest snapshot marker after which no entry is missing.
     start: Option<Position>,
-    /// Position of the newest marker.
+    /// Position of the newest snapshot marker.
     snapshot: Option<Position>,
 }
 
@@ -58,7 +58,7 @@ impl Replay {
         self.metadata
     }
 
-    /// Returns the index of the last entry read, or of the marker to which the WAL was reset.
+    /// Returns the index of the last entry read, or of the snapshot to which the WAL was reset.
     pub(crate) fn last_index(&self) -> u64 {
         self.last_index
     }
@@ -80,7 +80,7 @@ impl Replay {
         }
     }
 
-    /// Returns `None` if the WAL has no marker to start from.
+    /// Returns `None` if the WAL has no snapshot marker to start from.
     pub(crate) fn finish(mut self) -> Option<Replayed> {
         let purged = self.start?;
         self.tail.purge_through(purged.index);

@@ -22,7 +22,7 @@ use crate::disk::{Disk, File};
 use crate::error::Error;
 use crate::read::FileReader;
 
-/// Marker file that exists during recovery. It has the temporary suffix, so every release removes it.
+/// Marker file that exists during recovery. It has the temporary suffix, so releases that don't know it remove it too.
 const MARKER_FILE: &str = "starting.tmp";
 
 /// Marks a recovery in progress, during which the last segment may exist only in the page cache.
@@ -45,7 +45,7 @@ impl RecoveryMarker {
         // may have marked the directory's pages clean as well.
         match disk.create(&path) {
             Ok(_) => {}
-            // A WAL must open on a full disk. The file matters only if a second fsync in a row fails.
+            // A WAL must open on a full disk. The marker file matters only if recovery's own fsync fails too.
             Err(error) if full_disk::is_out_of_space(&error) => {
                 tracing::warn!(path = %path.display(), %error, "no space for the WAL recovery marker file");
             }
@@ -54,7 +54,7 @@ impl RecoveryMarker {
         Ok(Self { path, was_interrupted })
     }
 
-    /// Writes the last segment again, beginning with its last sync marker. The caller fsyncs it. Later reads return the
+    /// Rewrites the part of the last segment that isn't known to be durable, to mark its pages dirty again. The caller fsyncs it. Later reads return the
     /// rewritten bytes, so the caller must read the segment only afterwards.
     ///
     /// `prev_crc` is the CRC at the end of the previous segment.

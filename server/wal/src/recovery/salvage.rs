@@ -47,8 +47,8 @@ pub(crate) fn salvage(dir: &Path, owner: Metadata, start: Position, options: &Op
     if last.index == 0 {
         return Ok(false);
     }
-    // Number the segment after the last fsynced one too, even if that is missing. Otherwise recovery would report lost
-    // writes.
+    // The new sequence number must also exceed that of the last fsynced segment, even if its file is missing. Otherwise
+    // recovery would report lost writes.
     let synced = WalOffset::read(disk, dir)?.map(|synced| synced.sequence);
     let newest = old.last().map(|name| name.sequence).max(synced);
     let name = SegmentName { sequence: newest.map_or(0, |newest| newest + 1), first_index: start.index + 1 };
@@ -130,14 +130,14 @@ fn quarantine(disk: &dyn Disk, dir: &Path, segments: &[SegmentName]) -> Result<(
     disk.sync_dir(dir).map_err(Error::io("sync directory", dir))
 }
 
-/// The readable entries after the store's applied position. They fit in memory, because the store held them there too.
+/// The readable entries after the store's applied position. They fit in memory, because the store's memtables held them before.
 struct SalvagedEntries {
     /// The store's applied position.
     start: Position,
     entries: Vec<Entry>,
     /// Whether the next entry can be appended to `entries` without a gap.
     is_contiguous: bool,
-    /// Term of the WAL's entry at the index of `start`, if it was read with no gap since.
+    /// Term of the WAL's entry at `start.index`. `None` if that entry wasn't read, or if a gap followed it.
     term_at_start: Option<u64>,
     /// The last saved hard state.
     state: Option<HardState>,
@@ -150,7 +150,6 @@ impl SalvagedEntries {
         Self { start, entries: Vec::new(), is_contiguous: false, term_at_start: None, state: None, prev_crc: None }
     }
 
-    /// Reads the segments with these names.
     fn from_segments(
         disk: &dyn Disk,
         dir: &Path,
@@ -170,7 +169,6 @@ impl SalvagedEntries {
         Ok(salvaged)
     }
 
-    /// Returns the position of the last entry.
     fn last(&self) -> Position {
         self.entries.last().map_or(self.start, |entry| entry.position)
     }
@@ -188,7 +186,7 @@ impl SalvagedEntries {
                 }
             };
             match record {
-                // A segment begins with the checksum of everything before it.
+                // A mismatch in the rolling CRC means that earlier records are missing.
                 Record::Crc(crc) if self.prev_crc != Some(crc) => {
                     (self.is_contiguous, self.term_at_start) = (false, None)
                 }

@@ -11,13 +11,13 @@ use crate::disk::File;
 #[derive(Debug)]
 pub(crate) struct TrailingBytes {
     start: u64,
-    /// End of the last byte that isn't zero.
+    /// Offset just past the last non-zero byte.
     pub(crate) end: u64,
-    /// Offset of the first sync marker after `start`.
+    /// Offset of the first sync marker after `start`. This CRC record proves that the bytes before it were fsynced.
     pub(crate) sync_marker: Option<u64>,
 }
 
-/// Alignment of frames: they begin at multiples of this.
+/// WAL frames start at multiples of this many bytes.
 const ALIGNMENT: usize = 8;
 /// The longest frame of a CRC record: length field, type, tag and five bytes of CRC.
 const MAX_MARKER_BYTES: usize = 16;
@@ -44,7 +44,7 @@ impl TrailingBytes {
             if filled < chunk.len() || at + filled as u64 >= size {
                 break;
             }
-            // Chunks overlap, so that the next one contains a marker that crosses the boundary.
+            // Overlap the chunks, so that a sync marker that spans a chunk boundary isn't missed.
             at += (filled - MAX_MARKER_BYTES) as u64;
         }
         Ok(found)

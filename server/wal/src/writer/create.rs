@@ -45,15 +45,15 @@ pub(crate) fn create_with(dir: &Path, metadata: Metadata, first: &[Entry], optio
     write(dir, &content, options)
 }
 
-/// Creates a WAL that begins after `start`, the last entry of a store. The member votes for itself in the term of that
-/// entry.
+/// Creates an empty WAL that starts after `start`, a store's applied position. Its hard state has a vote for this
+/// member in `start.term`.
 pub(crate) fn create_after(dir: &Path, metadata: Metadata, start: Position, options: &Options) -> Result<(), Error> {
     let Position { term, index } = start;
     let (mut encoder, mut content) = initial_records(metadata);
     if index > 0 {
         encoder.append(&Record::Snapshot(Snapshot { index, term, conf_state: Some(reset_conf_state()) }), &mut content);
     }
-    // The state must come after the marker, because replay rejects a commit index without an entry.
+    // The hard state must follow the snapshot marker, because replay rejects a commit index beyond the last entry.
     let state = HardState { term, vote: metadata.node_id, commit: index, vote_committed: false };
     encoder.append(&Record::State(state), &mut content);
     write(dir, &content, options)

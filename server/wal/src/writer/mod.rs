@@ -46,7 +46,7 @@ pub struct Writer {
     /// Encoded records that aren't written yet. Reused for each batch.
     pub(super) buffer: Vec<u8>,
     pub(super) sampler: SeekPointSampler,
-    /// Seek points of the current batch, added to the catalog once it is durable.
+    /// File offsets of entries in the current batch, added to the WAL's sparse index once the batch is durable.
     pub(super) seek_points: Vec<SeekPoint>,
     /// The last hard state written.
     pub(super) state: Option<HardState>,
@@ -54,10 +54,10 @@ pub struct Writer {
     pub(super) last_index: u64,
     /// Sequence number of the last durable append.
     pub(super) durable_seq: u64,
-    /// Whether the last record is a sync marker.
+    /// Whether the last record is a sync marker: a CRC record that proves all earlier records durable.
     pub(super) sealed: bool,
     pub(super) synced: SyncWatermark,
-    /// Number of the segment that contains the marker of the last purge.
+    /// Sequence number of the segment that contains the snapshot marker written by the last purge.
     pub(super) purge_sequence: u64,
 }
 
@@ -128,7 +128,7 @@ impl Writer {
     /// Records after recovery that the whole WAL is durable. `size` is the size of the active segment.
     pub(super) fn finish_recovery(&mut self, size: u64) -> Result<(), WriteFailure> {
         self.synced.record_new_segment(self.active.wal_offset());
-        // After an oversized record, the marker would extend the file. Skip it then, so that a full disk can't prevent
+        // After an oversized record, the sync marker would extend the file. Skip it then, so that a full disk can't prevent
         // startup.
         if self.active.offset + SYNC_MARKER_BYTES as u64 <= size { self.seal() } else { Ok(()) }
     }
@@ -403,7 +403,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes a sync marker after the fsynced records.
+    /// Writes a sync marker, a CRC record that tells recovery that all earlier records were fsynced.
     fn seal(&mut self) -> Result<(), WriteFailure> {
         if !self.sealed {
             self.put_sync_marker();
@@ -412,9 +412,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Removes the segments before the one with the last purge marker, if they have no entry after `index`. That marker
-    /// is durable, so the WAL begins after `index`. If a segment can't be removed, the next purge tries again: it only
-    /// takes space.
+    /// Removes old segments that have no entry after `index`. Keeps the segment with the last purge's snapshot marker,
+    /// from which replay starts. A failed removal only wastes space, and the next purge retries it.
     fn remove_segments(&mut self, index: u64) {
         loop {
             let oldest = self
@@ -501,7 +500,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn durable_entry_is_evicted_on_second_sweep() {
+    async fn durable_entry_is_evicted_by_second_evict_old_call() {
         let (wal, mut writer, entries) = open(1 << 20, 10);
         wal.append(entries[..5].to_vec(), drop).await.unwrap();
         writer.step();

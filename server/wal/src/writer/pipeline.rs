@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// `fallocate`. This also detects a full disk early, while the active segment still has capacity.
 pub(crate) struct SegmentPipeline {
     allocator: SegmentAllocator,
-    /// Holds at most one request.
+    /// Requests the next segment from the preallocation thread. At most one request is pending.
     requests: Option<SyncSender<()>>,
     segments: Option<Receiver<Result<TempSegment, WriteFailure>>>,
 }
@@ -102,8 +102,8 @@ impl SegmentAllocator {
         TempSegment::preallocate(&*self.disk, &self.dir, stem, self.segment_bytes)
     }
 
-    /// Like [`SegmentAllocator::allocate`], but waits until the segment would leave enough space for the store, because
-    /// it isn't needed yet. Returns `None` if the WAL is closed first.
+    /// Like [`SegmentAllocator::allocate`], but first waits until the allocation would leave enough free space for the
+    /// store. Returns `None` if the WAL is closed meanwhile.
     fn allocate_ahead(&self, stem: &str, request_rx: &Receiver<()>) -> Option<Result<TempSegment, WriteFailure>> {
         loop {
             let result = match self.disk.has_free_space(&self.dir, self.segment_bytes) {

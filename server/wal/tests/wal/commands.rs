@@ -90,7 +90,7 @@ fn durable_index_excludes_truncated_entries() {
     assert_eq!(log.wal.durable_index(), 2);
     log.append(&[entry(2, 3, "C"), entry(2, 4, "D")]).unwrap();
     assert_eq!(log.wal.durable_index(), 2);
-    // This truncation comes while the entries are being written.
+    // Truncate while the appended entries are still queued.
     log.wal.truncate_after(3).unwrap();
     log.writer.step();
     assert_eq!(log.wal.durable_index(), 3);
@@ -262,7 +262,7 @@ fn purge_removes_entries_and_their_segments() {
 }
 
 #[test]
-fn wal_is_complete_until_segment_removal_or_snapshot_install() {
+fn wal_has_full_history_until_segment_removal_or_snapshot_install() {
     let mut log = TestWal::new(1024, 0);
     let reopened = |log: &TestWal| TestWal::open(&log.disk, 1024, 0).unwrap();
     log.append(&(1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();

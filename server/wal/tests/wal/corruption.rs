@@ -119,7 +119,8 @@ fn bit_flip_after_crash_loses_at_most_last_batch() {
     }
 }
 
-/// A power loss drops the last sync marker and the latest fsync watermark. Recovery writes both again.
+/// A power loss can drop the records that prove the last batch durable (sync marker, fsync watermark). Recovery
+/// rewrites both.
 #[test]
 fn corruption_of_last_batch_is_detected_after_recovery() {
     let (disk, entries) = sample(false);

@@ -16,7 +16,7 @@ enum Action {
         bytes: usize,
     },
     Write,
-    /// An operation fails while the queue is written.
+    /// A disk operation fails while queued commands are written.
     FailWriting(InjectedFault),
     /// The process restarts.
     Restart,
@@ -76,7 +76,7 @@ impl Harness {
     fn append(&mut self, term: u64, count: u64, bytes: usize) {
         let next = self.log.wal.last().index + 1;
         let entries: Vec<Entry> = (next..next + count).map(|index| entry(term, index, &"d".repeat(bytes))).collect();
-        // Fails if the WAL has failed.
+        // The append is rejected if an earlier I/O error has poisoned the WAL.
         let number = self.log.next_command;
         if self.log.append(&entries).is_ok() {
             self.pending.insert(number, entries);
@@ -115,7 +115,7 @@ fn check(seed: u64, actions: Vec<Action>) -> Result<(), TestCaseError> {
             Action::Restart => harness.start(&disk)?,
             Action::FailStarting(failing) => {
                 fail(&disk, failing);
-                // The start may succeed before the fault occurs.
+                // Ignore the result: recovery may finish before the fault fires.
                 drop(TestWal::open(&disk, SEGMENT_BYTES, 0));
                 harness.start(&disk)?;
             }

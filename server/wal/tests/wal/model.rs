@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use quorate_machine::disk::{Fault, Operation};
 
-/// A random operation or fault. Its numbers are relative to the current Raft log.
+/// A random operation or fault. Its indexes are relative to the current Raft log.
 #[derive(Debug, Clone)]
 enum Action {
     Append {
@@ -116,8 +116,7 @@ struct Model {
     visible: ModelLog,
     /// Index of the newest snapshot.
     marked: u64,
-    /// The states that recovery may find. The first is durable, and each later one has one more record. Entries are
-    /// never purged here, only reset.
+    /// The states that recovery may find. The first is durable, and each later one has one more record. They reflect snapshot installs, but not purges.
     replays: Vec<ModelLog>,
 }
 
@@ -342,8 +341,8 @@ proptest! {
     }
 }
 
-/// Replay must not keep old entries after a received snapshot. It can't recognise the snapshot by the entry at its
-/// index, because that was purged with its segment.
+/// Replay must discard the entries from before a received snapshot. It can't detect the conflict by term, because the
+/// entry at the snapshot's index was purged with its segment.
 #[test]
 fn stale_entries_stay_discarded_after_snapshot_and_purge() {
     let append = |count, bytes| Action::Append { count, bytes, new_term: false };

@@ -76,7 +76,7 @@ fn locked_wal_cannot_be_opened_or_modified() {
     let dir = temp_dir.path().join("wal");
     let options = Options { segment_bytes: 64 << 10, ..Options::default() };
     let wal = Wal::create(&dir, METADATA, options.clone()).unwrap();
-    // Any open would remove this file.
+    // Recovery removes temporary files, so this file shows whether it ran.
     let unfinished = dir.join("unfinished.tmp");
     std::fs::write(&unfinished, "").unwrap();
     assert!(matches!(Wal::open(&dir, options.clone()), Err(Error::InUse(_))));

@@ -74,13 +74,13 @@ impl Index {
         leaf.row(slot, at)?.live()
     }
 
-    /// Returns the number of keys in the range that exist at the newest revision. Searches the tree twice, in O(log n).
+    /// Returns the number of keys in the range that exist at the newest revision. Takes O(log n).
     pub fn count(&self, range: &KeyRange) -> usize {
         self.count_at(range, LATEST)
     }
 
     /// Returns the number of keys in the range that existed at the main revision `at`, which must not be compacted.
-    /// Searches the tree twice, and also visits the leaves in which a key was created or deleted after `at`.
+    /// Descends the tree once per bound, and also visits the leaves in which a key was created or deleted after `at`.
     pub fn count_at(&self, range: &KeyRange, at: i64) -> usize {
         match range.single() {
             Some(key) => usize::from(self.get(key, at).is_some()),
@@ -128,8 +128,8 @@ impl Index {
         self.keys -= usize::from(removed);
     }
 
-    /// Returns true if a compaction at `compacted` keeps the row that was written to this key at `row`. This is the
-    /// newest row up to `compacted`, unless it is a tombstone.
+    /// Returns true if the version of `key` at revision `row` survives a compaction at `compacted`. Only the newest
+    /// version up to `compacted` does, unless it is a tombstone.
     pub fn keeps(&self, key: &[u8], row: Revision, compacted: i64) -> bool {
         self.get(key, compacted).is_some_and(|version| version.modified == row)
     }
@@ -176,7 +176,7 @@ mod tests {
     use super::model::Model;
     use super::*;
 
-    /// The operations of clients and of the compactor. They use numbers as keys. [`key`] converts these to strings.
+    /// A random test operation. Keys are numbers, which [`key`] converts to strings.
     #[derive(Debug, Clone)]
     enum Op {
         Put(u16),
@@ -193,7 +193,7 @@ mod tests {
             from: u16,
             count: u16,
         },
-        /// Compacts at a revision between the last compaction (0) and the newest revision (255).
+        /// Compacts. The value scales from the last compact revision (0) to the newest revision (255).
         Compact(u8),
         Read(Read),
     }
@@ -203,7 +203,7 @@ mod tests {
         from: u16,
         to: u16,
         end: u8,
-        /// The revision to read, between the last compaction (0) and the newest revision (255).
+        /// The revision to read, scaled from the last compact revision (0) to the newest revision (255).
         age: u8,
         limit: u16,
     }
@@ -473,8 +473,7 @@ mod tests {
     #[test]
     fn tree_keeps_invariants_while_shrinking() {
         let count = 150_000;
-        // 7919 and `count` have no common factor. So this gives each key once, in an order that is spread over the
-        // whole tree.
+        // 7919 and `count` are coprime, so this yields each key once, in scattered order.
         let name = |i: i64| format!("/registry/{:06}", i * 7919 % count).into_bytes();
         let mut index = Index::new();
         (0..count).for_each(|i| assert_eq!(index.put(&name(i), at(i + 2, 0)).1, None));

@@ -5,9 +5,9 @@ use super::packed_rows::PackedRows;
 use super::row::Row;
 use crate::kv::revision::Revision;
 
-/// The rows of the keys in a leaf, oldest first, without the newest row of each key.
+/// The superseded versions of each key in a leaf, oldest first.
 ///
-/// Compaction removes these rows, so only keys that have changed since then take memory here.
+/// Compaction removes them, so only keys changed since the last compaction use memory here.
 #[derive(Debug, Default)]
 pub struct OlderVersions {
     /// Sorted by the position of the key in the leaf. There are no empty lists.
@@ -52,12 +52,13 @@ impl OlderVersions {
         }
     }
 
-    /// Must be called after a key was inserted into the leaf at `slot`.
+    /// Shifts the slot numbers after a key was inserted into the leaf at `slot`.
     pub fn key_inserted(&mut self, slot: usize) {
         self.keys.iter_mut().rev().take_while(|(at, _)| *at as usize >= slot).for_each(|(at, _)| *at += 1);
     }
 
-    /// Must be called after the key at `slot` was removed from the leaf. It must have no rows here.
+    /// Shifts the slot numbers after the key at `slot` was removed from the leaf. That key must have no older versions
+    /// left.
     pub fn key_removed(&mut self, slot: usize) {
         self.keys.iter_mut().rev().take_while(|(at, _)| *at as usize > slot).for_each(|(at, _)| *at -= 1);
     }
@@ -71,7 +72,7 @@ impl OlderVersions {
         right
     }
 
-    /// Adds the rows of the next leaf. `slots` is the number of keys that this leaf had before.
+    /// Merges in the versions of the right sibling leaf. `slots` is this leaf's key count before the merge.
     pub fn append(&mut self, next: Self, slots: usize) {
         self.keys.extend(next.keys.into_iter().map(|(at, rows)| (at + slots as u32, rows)));
     }

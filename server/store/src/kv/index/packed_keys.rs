@@ -8,7 +8,7 @@ use super::growth;
 /// Sorted byte strings in one buffer. Their common prefix is stored once, followed by the rest of each string in order.
 ///
 /// The keys of Kubernetes have long common prefixes (`/registry/pods/<namespace>/…`), so a leaf takes little more
-/// memory than the different ends of its keys. A search compares slices of the buffer and allocates nothing.
+/// memory than the suffixes of its keys. A search compares slices of the buffer and allocates nothing.
 #[derive(Debug, Default)]
 pub struct PackedKeys {
     bytes: Vec<u8>,
@@ -19,10 +19,10 @@ pub struct PackedKeys {
 /// Locates a key's suffix in the buffer. It starts where the previous suffix ends, or after the common prefix.
 #[derive(Debug, Clone, Copy)]
 struct Suffix {
-    /// The first bytes after the common prefix. Most of a search needs only this small array.
+    /// The first four bytes of the suffix. They decide most comparisons without reading the buffer.
     head: u32,
-    /// 32 bits are enough, because a node has at most `leaf::MAX_BYTES` of keys and a few longer ones, and the maximum
-    /// size of a request limits the length of a key.
+    /// End offset of the suffix in the buffer. 32 bits suffice: a node holds `leaf::MAX_BYTES` of keys or a few longer
+    /// keys, and the request size limit bounds the key length.
     end: u32,
 }
 
@@ -36,7 +36,7 @@ impl PackedKeys {
         self.bytes.len()
     }
 
-    /// Returns the total length of all keys. They never take more memory than this, however they are packed.
+    /// Returns the size of the keys without prefix compression, an upper bound on their packed size.
     pub fn unpacked_bytes(&self) -> usize {
         self.bytes.len() + self.shared().len() * self.len()
     }
@@ -184,7 +184,8 @@ pub fn separator(left: &[u8], right: &[u8]) -> Vec<u8> {
     right[..common_prefix(left, right) + 1].to_vec()
 }
 
-/// Returns the first four bytes as a number that has the same order. Two different strings can have the same number.
+/// Returns the first four bytes, zero-padded, as a big-endian integer. It preserves byte order, but different strings
+/// may tie.
 fn head(bytes: &[u8]) -> u32 {
     match bytes.first_chunk() {
         Some(chunk) => u32::from_be_bytes(*chunk),

@@ -135,7 +135,7 @@ fn exact<T>(mut items: Vec<T>) -> Vec<T> {
     items
 }
 
-/// Releases unused memory if less than half of it is used.
+/// Shrinks the vector if it uses less than about half of its capacity.
 fn shrink<T>(items: &mut Vec<T>) {
     if items.capacity() > 2 * items.len() + 4 {
         items.shrink_to_fit();
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn list_is_wide_only_while_it_holds_unpackable_row() {
+    fn rows_are_stored_unpacked_only_if_one_overflows_bit_fields() {
         let mut rows = PackedRows::default();
         let given = [put(3, 0, 3, 1), put(9, 70_000, 3, 2), Row::Tombstone(Revision { main: 10, sub: 0 })];
         given.into_iter().for_each(|row| rows.push(row));

@@ -52,7 +52,7 @@ impl KeyRange {
         }
     }
 
-    /// Returns the part of the range after `key`. A visit in ascending order continues there.
+    /// Returns the part of the range after `key`, for resuming an ascending scan.
     pub fn after(&self, key: &[u8]) -> Self {
         let next = [key, &[0]].concat().into_boxed_slice();
         match &self.end {
@@ -62,7 +62,7 @@ impl KeyRange {
         }
     }
 
-    /// Returns the part of the range before `key`. A visit in descending order continues there.
+    /// Returns the part of the range before `key`, for resuming a descending scan.
     pub fn before(&self, key: &[u8]) -> Self {
         match &self.end {
             End::Single if key > &*self.start => self.clone(),

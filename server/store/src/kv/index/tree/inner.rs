@@ -134,8 +134,8 @@ impl Inner {
         }
     }
 
-    /// Returns the positions of the first and the last child that have keys within the bounds. The first isn't after
-    /// the last if the bounds are in order.
+    /// Returns the indexes of the first and last child that overlap `bounds`. `first <= last` unless the range is
+    /// empty.
     fn span(&self, bounds: Bounds<'_>) -> (usize, usize) {
         let first = bounds.from.map_or(0, |from| self.child_index(from));
         (first, bounds.to.map_or(self.len() - 1, |to| self.separators.lower_bound(to)))
@@ -146,7 +146,7 @@ impl Inner {
         Bounds { from: bounds.from.filter(|_| i == first), to: bounds.to.filter(|_| i == last) }
     }
 
-    /// Adds the part that child `i` has split off as the next child.
+    /// Inserts the node split off from child `i` as child `i + 1`.
     fn insert_split(&mut self, i: usize, Split { separator, right }: Split) {
         self.separators.insert(i, &separator);
         growth::reserve(&mut self.children, 1);

@@ -10,11 +10,10 @@ use super::super::row::{Row, Version};
 use super::{Bounds, Node, Split, WriteEffect};
 use crate::kv::revision::Revision;
 
-/// Maximum number of keys in a leaf. It is low enough to shift the keys on each insert, and high enough that the fixed
-/// size of a leaf doesn't matter.
+/// Maximum number of keys in a leaf: low enough that shifting keys on insert is cheap, and high enough to amortize the
+/// per-leaf overhead.
 pub const MAX_KEYS: usize = 64;
-/// Maximum number of bytes of the keys in a leaf, unless it has only one key. It prevents slow inserts between long
-/// keys.
+/// Maximum total key size of a leaf, unless it has only one key. It bounds the bytes that an insert must shift.
 pub const MAX_BYTES: usize = 16 << 10;
 /// A leaf with fewer keys is merged with a sibling if both together have at most three quarters of the maximum.
 pub const MIN_KEYS: usize = MAX_KEYS / 4;
