@@ -1,4 +1,4 @@
-//! `make demo`: runs a Kubernetes on this machine, with the operator and a cluster of three members, until Ctrl-C.
+//! `make demo`: runs a local Kubernetes cluster with the operator and a three-member EtcdCluster, until Ctrl-C.
 
 use std::fmt::Write as _;
 use std::os::unix::fs::PermissionsExt;
@@ -14,13 +14,13 @@ struct Arguments {
     /// Number of Kubernetes nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=3))]
     nodes: u8,
-    /// Stores the objects of Kubernetes in three members of this repository's etcd instead of one of upstream's.
+    /// Backs the API server with three Quorate members instead of one etcd member.
     #[arg(long)]
     quorate: bool,
-    /// Starts only Kubernetes, without the operator and a cluster.
+    /// Starts only Kubernetes, without the operator and an EtcdCluster.
     #[arg(long)]
     bare: bool,
-    /// Ends as soon as everything runs, instead of at Ctrl-C.
+    /// Exits as soon as everything is ready, instead of waiting for Ctrl-C.
     #[arg(long)]
     once: bool,
 }
@@ -104,7 +104,7 @@ fn write_script(kubernetes: &Kubernetes, path: &Path) -> Result<(), Error> {
     }
     let (tools, own) = (binaries::tool("kubectl")?.with_file_name(""), binaries::bin_dir());
     let (tools, own) = (tools.display(), own.display());
-    // Entering the network changes the working directory, so the script changes it back.
+    // `nsenter` changes the working directory, so the script restores it.
     let _ = writeln!(script, " \"PATH={tools}:{own}:$PATH\" sh -c 'cd \"$0\" && exec \"$@\"' \"$PWD\" \"$@\"");
     std::fs::write(path, script)
         .and_then(|()| std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700)))

@@ -120,8 +120,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Adds member `at` as a voter as soon as the cluster allows it, and returns its id. [`Cluster::launch`] then makes
-    /// it join, if it is the last member.
+    /// Adds member `at` as a voter, retrying until the cluster accepts, and returns its ID. [`Cluster::launch`] can
+    /// start it only if all other members have been added.
     pub async fn add(&mut self, at: usize) -> Result<u64, Error> {
         let peer_url = self.members[at].peer_url();
         let mut client = self.members[self.leader().await?].client().await?;

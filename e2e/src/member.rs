@@ -27,14 +27,14 @@ const THREADS: [&str; 2] = ["1", "4"];
 pub struct Member {
     name: String,
     flavour: Flavour,
-    /// Server to run instead of the flavour's.
+    /// Overrides the server binary that `flavour` selects.
     binary: Option<PathBuf>,
     /// Command that runs the server, such as `strace` with its options.
     wrapper: Vec<String>,
     dir: PathBuf,
     client: Port,
     peer: Port,
-    /// URL of a link in front of the peer port.
+    /// URL of the fault-injecting proxy in front of the peer port, if any.
     link_url: Option<String>,
     /// Port for health checks in plain text, if clients must use TLS.
     metrics: Option<Port>,
@@ -109,7 +109,7 @@ impl Member {
         self.wrapper = wrapper.iter().map(|&word| word.to_owned()).collect();
     }
 
-    /// Puts a link in front of the peer port, and makes it the member's peer URL.
+    /// Starts a fault-injecting proxy in front of the peer port, and advertises it as the peer URL.
     pub(crate) async fn link(&mut self) -> Result<Link, Error> {
         let link = Link::start(self.peer.address()).await?;
         self.link_url = Some(link.url());
@@ -268,7 +268,7 @@ fn threads(member: &str) -> Option<String> {
     thread.name().filter(|name| name.contains("::")).map(|test| threads_of(test, member).to_owned())
 }
 
-/// Returns the same number in every run, and different numbers for members with consecutive names.
+/// Picks a thread count deterministically. Members with consecutive names get different counts.
 fn threads_of(test: &str, member: &str) -> &'static str {
     THREADS[test.bytes().chain(member.bytes()).map(usize::from).sum::<usize>() % THREADS.len()]
 }

@@ -8,9 +8,8 @@ use crate::client::terminal::PromptReply;
 /// JSON fields and columns whose numbers differ between runs.
 const VARIABLE_FIELDS: [&str; 9] =
     ["cluster_id", "member_id", "leader", "ID", "ClusterID", "MemberID", "Leader", "dbSize", "dbSizeInUse"];
-/// Minimum length of a number that counts as an id. etcd's ids are random numbers of 63 or 64 bits, so almost all of
-/// them are at least this long, both in hex and in decimal. An id in hex can consist of decimal digits only, so the two
-/// forms can't be distinguished.
+/// Minimum number of digits of an ID. etcd's IDs are random 63- or 64-bit numbers, so almost all are this long. One
+/// limit covers hex and decimal, which can't always be told apart.
 const ID_DIGITS: usize = 13;
 
 /// A call in a transcript.

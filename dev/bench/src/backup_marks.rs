@@ -26,7 +26,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 const CLIENTS: usize = 8;
 const REQUEST_INTERVAL: Duration = Duration::from_millis(14);
 const BASELINE_DURATION: Duration = Duration::from_secs(20);
-/// Number of samples of the recorder's lag, and the interval between them.
+/// Number of RPO samples, and the interval between them.
 const RPO_SAMPLES: usize = 30;
 const RPO_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -147,7 +147,7 @@ async fn recovery_point(site: &mut OperatorEnv, dial: &Dialer) -> Result<f64, Er
         let url = format!("http://{address}:8081/status");
         let status = inside.run(async move { get(&url).await }).await??;
         let time = status["recordedTo"]["time"].as_str().and_then(parse_timestamp);
-        // The first half of the samples is a warm-up, in which the recorder catches up.
+        // The first half of the samples is a warm-up, in which the PITR recorder catches up.
         if sample >= RPO_SAMPLES {
             let now = time::OffsetDateTime::now_utc();
             max = max.max(time.map_or(f64::INFINITY, |time| (now - time).as_seconds_f64()));

@@ -21,7 +21,7 @@ use crate::report::rows::{FLAVOURS, Row};
 /// Smallest number of keys.
 const MIN_KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 256;
-/// Number of keys that change before a watch or a compaction is measured.
+/// Number of keys that are overwritten before a watch or a compaction is measured.
 const CHANGES: usize = 10_000;
 /// Number of keys for each lease, and the leases' time to live.
 const KEYS_PER_LEASE: u64 = 10;
@@ -42,7 +42,7 @@ const LEGEND: &str = "One member of each server; the keys have 64 bytes, and the
 /// Fills one member of each server with 10,000 keys and more, and shows in a table and a plot which costs grow.
 #[derive(Args)]
 pub struct Arguments {
-    /// Largest number of keys. Each number is ten times the one before it.
+    /// Largest number of keys. Sizes start at 10,000 and grow tenfold.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(MIN_KEYS..))]
     keys: u64,
     /// Number of times that each call is measured. Table and plot show medians.
@@ -75,7 +75,7 @@ fn key_counts(max: u64) -> impl Iterator<Item = u64> {
     successors(Some(MIN_KEYS), |keys| keys.checked_mul(10)).take_while(move |keys| *keys <= max)
 }
 
-/// Adds the medians of a figure to its curves.
+/// Adds each server's median at this key count to the row's plot panel.
 fn add_points(panels: &mut Vec<Panel>, keys: u64, row: &Row) {
     let known = panels.iter().position(|panel| panel.title == row.what);
     let at = known.unwrap_or_else(|| {
@@ -131,7 +131,7 @@ async fn revision(client: &mut Client) -> Result<i64, Error> {
     Ok(status.header().map_or(0, |header| header.revision()))
 }
 
-/// Changes keys and returns the milliseconds in which a watch receives these changes.
+/// Overwrites keys, and returns the milliseconds that a new watch needs to replay the events.
 async fn watch(cluster: &mut Cluster, keys: u64) -> Result<f64, Error> {
     let mut client = cluster.client().await?;
     let (before, after) = change(&mut client, keys).await?;
@@ -148,7 +148,7 @@ async fn watch(cluster: &mut Cluster, keys: u64) -> Result<f64, Error> {
         received += response.events().len();
     }
     let elapsed = 1000.0 * start.elapsed().as_secs_f64();
-    // Each measurement begins without old versions.
+    // Compact, so that the next measurement starts without old revisions.
     figures::compact(&cluster.members()[0].endpoint(), after).await?;
     Ok(elapsed)
 }

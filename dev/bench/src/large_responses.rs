@@ -37,7 +37,7 @@ pub struct Arguments {
     /// MiB of values in the large response.
     #[arg(long, default_value_t = 200, value_parser = crate::amount::count::<usize>)]
     mib: usize,
-    /// Number of keys of which the compaction removes a version.
+    /// Number of keys with an old revision for the compaction to remove.
     #[arg(long, default_value_t = 1_000_000, value_parser = crate::amount::count::<usize>)]
     keys: usize,
     /// Number of rounds. The table shows medians.

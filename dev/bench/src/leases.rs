@@ -16,7 +16,7 @@ use crate::driver::workload::Summary;
 use crate::report::publish::publish;
 use crate::report::rows::table;
 
-/// TTL of the leases. They must not expire before the end.
+/// Lease TTL, long enough to outlast the benchmark.
 const TTL_SECONDS: i64 = 6 * 3600;
 /// Number of renewals in a run.
 const RENEWALS: u32 = 100_000;

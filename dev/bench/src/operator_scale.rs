@@ -52,7 +52,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
         until(&site, &format!("{last} clusters"), WAIT_TIMEOUT, are_running).await?;
         eprintln!("{last} clusters after {:.0} s", started.elapsed().as_secs_f64());
     }
-    // After this time the operator has filled its caches and finished the retries of its start.
+    // Let the operator fill its caches and finish its startup retries.
     tokio::time::sleep(Duration::from_secs(90)).await;
     let (cost, calls, writes) = (site.resource_usage()?, calls(&site).await?, writes(&site).await?);
     let since = Instant::now();
@@ -109,7 +109,8 @@ async fn update(site: &mut OperatorEnv, clusters: usize) -> Result<String, Error
     ))
 }
 
-/// Returns a cluster with slow timers. With the usual ones, 200 idle members would need most of two CPU cores.
+/// Returns an EtcdCluster manifest with long Raft timeouts. With the defaults, 200 idle members would use most of two
+/// CPU cores.
 fn manifest(number: usize) -> String {
     format!(
         "apiVersion: quorate.io/v1alpha1\nkind: EtcdCluster\nmetadata: {{name: sample-{number}, namespace: default}}\n\

@@ -20,7 +20,7 @@ use crate::report::statistics::{median, percentile};
 
 const USER: &str = "root";
 const PASSWORD: &str = "a root's password";
-/// Interval between puts of the client that is measured during a flood.
+/// Interval between the puts whose latency is measured during a login flood.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Measures puts with and without a token, through gRPC and through the gateway, and during a flood of wrong passwords.

@@ -42,7 +42,7 @@ const ARGUMENTS: [&str; 9] = [
 pub struct Browser {
     client: Client,
     _driver: Process,
-    // Declared after the process, which writes to it.
+    // Declared after `_driver`, so that the directory outlives the process that writes to it.
     _dir: TempDir,
 }
 
@@ -167,7 +167,7 @@ impl WebDriverCompatibleCommand for DevTools {
     }
 }
 
-/// fantoccini has no timeouts of its own.
+/// Applies a timeout to a WebDriver command, because the fantoccini crate has none.
 async fn with_timeout<T, E: ToString>(what: &str, command: impl Future<Output = Result<T, E>>) -> Result<T, Error> {
     let failed = |response: String| Error::Unexpected { what: what.to_owned(), detail: response };
     let done = tokio::time::timeout(COMMAND_TIMEOUT, command).await.map_err(|late| failed(late.to_string()))?;

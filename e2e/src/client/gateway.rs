@@ -17,7 +17,6 @@ use crate::Error;
 use crate::binaries::Flavour;
 use crate::cluster::Cluster;
 
-/// Timeout for a response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Capacity of a stream's request queue.
 const REQUEST_QUEUE_SIZE: usize = 8;
@@ -37,7 +36,7 @@ const VARIABLE_FIELDS: [&str; 11] = [
 ];
 /// Minimum number of digits of an id that a server has generated. Ids that the tests choose are shorter.
 const ID_DIGITS: usize = 15;
-/// Minimum length of the address of a running member. Its port has more digits than the ports that the tests choose.
+/// Minimum length of a real member's URL. The made-up URLs in tests have shorter port numbers.
 const ADDRESS_CHARS: usize = "http://127.0.0.1:1024".len();
 /// Prefixes of error messages about malformed JSON. The rest of such a message depends on the parser.
 const PARSER_ERROR_PREFIXES: [&str; 4] = ["proto:", "invalid character", "unexpected EOF", "invalid value"];
@@ -101,7 +100,7 @@ pub fn normalise_json(value: Value) -> Value {
         Value::Object(fields) => {
             let field = |(name, value): (String, Value)| {
                 let value = match name.as_str() {
-                    // The field `leader` can also be an object with the key of an election, which doesn't differ.
+                    // In Election responses, `leader` is an object with the leader key, which is the same in every run.
                     variable if VARIABLE_FIELDS.contains(&variable) && !value.is_object() => Value::from("VARIES"),
                     "TTL" => round_ttl(value),
                     "members" => sorted(normalise_json(value)),
@@ -267,7 +266,7 @@ impl Gateway {
 struct SessionState {
     /// Id of the member that was added last.
     added: String,
-    /// Key that proves the leadership of an election, as JSON.
+    /// The election's `LeaderKey`, as JSON.
     leader: String,
     token: String,
 }

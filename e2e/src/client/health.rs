@@ -8,11 +8,9 @@ use tokio::net::TcpStream;
 
 use crate::Error;
 
-/// Timeout for a health probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a request. The first profile of a process takes seconds, and longer on a busy machine.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum response size.
 const MAX_RESPONSE_BYTES: u64 = 4 << 20;
 
 /// Sends `GET path` and returns the status code and body.

@@ -68,7 +68,7 @@ impl Chroot {
     pub async fn smoke_test(&self, bin_dir: &str, work_dir: &str, user: u32) -> Result<(), Error> {
         let user = user.to_string();
         let mut start = Command::new("unshare");
-        // The loopback interface of a new network is down.
+        // The loopback interface of a new network namespace is down.
         start.args(["--net", "sh", "-c", r#"ip link set lo up && exec unshare "$@""#, "sh"]);
         start.arg(format!("--root={}", self.path().display())).arg(format!("--wd={work_dir}"));
         start.args(["--setgid", &user, "--setuid", &user, "--"]).args(self.command(&format!("{bin_dir}/etcd")));

@@ -67,7 +67,6 @@ impl Link {
         self.state.is_cut.store(true, Ordering::Relaxed);
     }
 
-    /// Heals the partition.
     pub fn heal(&self) {
         self.state.is_cut.store(false, Ordering::Relaxed);
     }

@@ -62,8 +62,8 @@ pub struct Member {
 }
 
 impl Machines {
-    /// Creates the machines, but starts no member. Moves this thread into the machines' network. All connections,
-    /// processes and threads that this thread starts later are in that network too.
+    /// Creates the machines, but starts no member. Moves this thread into the bridge's network namespace, which its
+    /// later connections, processes and threads inherit.
     pub async fn prepare(flavour: Flavour, size: usize, flags: &[&str]) -> Result<Machines, Error> {
         let dir = tempfile::Builder::new()
             .prefix("quorate-e2e-")
@@ -163,8 +163,7 @@ impl Machines {
     /// Kills the member with SIGKILL and waits until it has exited.
     pub async fn kill(&mut self, at: usize) -> Result<(), Error> {
         let Some(member) = self.machines[at].member.take() else { return Ok(()) };
-        // A process in an intercepted fsync exits only once that returns. Don't block this thread's other tasks
-        // meanwhile.
+        // A killed process can't exit until its intercepted fsync returns, so wait on a blocking thread.
         tokio::task::spawn_blocking(|| member.process.kill()).await.map_err(|error| Error::Unexpected {
             what: format!("the task that kills m{at}"),
             detail: error.to_string(),

@@ -14,7 +14,7 @@ use crate::wait::{self, Check};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A network that exists as long as this value. Its loopback interface has all addresses of 127.0.0.0/8.
+/// A network namespace that exists as long as this value. Its loopback interface has all addresses of 127.0.0.0/8.
 #[derive(Debug)]
 pub struct Network {
     zone: PathBuf,
@@ -53,7 +53,7 @@ impl Network {
         Ok(Network { zone: zone_file, server, holder })
     }
 
-    /// Returns a command that runs in the network.
+    /// Returns a command that runs in the network namespace.
     pub fn command(&self, binary: &Path) -> Command {
         enter(&self.holder, binary)
     }
@@ -63,12 +63,12 @@ impl Network {
         &self.server
     }
 
-    /// Returns a tool that runs in the network.
+    /// Returns a tool that runs in the network namespace.
     pub fn ctl(&self, binary: &Path) -> Ctl {
         Ctl::from_command(&self.command(binary))
     }
 
-    /// Replaces the records. The server loads them if their serial number is higher.
+    /// Replaces the zone file. CoreDNS reloads it only if the SOA serial has increased.
     pub fn replace_zone(&self, zone: &str) -> Result<(), Error> {
         write(&self.zone, zone)
     }

@@ -153,8 +153,7 @@ impl<'a> IndeterminateDeletes<'a> {
                 by_key.entry(key).or_default().push(at);
             }
         }
-        // The list is sorted with the earliest delete last, because `take` removes from the end. The earliest delete
-        // permits the most orders.
+        // Sort descending, so that `take` pops the earliest delete, which constrains the real-time order least.
         for open in by_key.values_mut() {
             open.sort_by_key(|&at| std::cmp::Reverse(operations[at].invoked_ns));
         }

@@ -68,7 +68,6 @@ pub struct Traffic {
 pub struct Progress(Arc<AtomicU64>);
 
 impl Progress {
-    /// Returns the number of acknowledged calls.
     pub fn acknowledged(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -260,7 +259,7 @@ fn version(kv: &etcd_client::KeyValue) -> Version {
     Version { value: String::from_utf8_lossy(kv.value()).into_owned(), mod_revision: kv.mod_revision() }
 }
 
-/// Classifies an error. Errors that the server returns before it proposes are certain failures. After any other error,
+/// Classifies an error. A request rejected before it was proposed to Raft has definitely failed. After any other error,
 /// the write may have been applied.
 fn classify_error(error: &etcd_client::Error) -> Outcome {
     match error {

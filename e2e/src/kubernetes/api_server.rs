@@ -18,7 +18,7 @@ use crate::port::Port;
 use crate::process::Process;
 use crate::wait::{self, Check};
 
-/// Timeout from the start until `/readyz` succeeds. Before that, the server writes a few hundred objects.
+/// Timeout for `/readyz` to succeed. kube-apiserver writes a few hundred objects at startup.
 const READY_TIMEOUT: Duration = Duration::from_secs(180);
 /// Timeout for a call. It includes the time that the cluster may need to elect a leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);

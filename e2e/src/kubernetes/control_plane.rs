@@ -12,7 +12,7 @@ use crate::binaries::tool;
 use crate::process::Process;
 use crate::{Error, wait};
 
-/// Timeout from the start until `/readyz` succeeds. Before that, the server writes a few hundred objects.
+/// Timeout for `/readyz` to succeed. kube-apiserver writes a few hundred objects at startup.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Seconds without a heartbeat after which a node is marked NotReady. The default of 50 s is too long for tests. The
 /// tests' kubelets renew their leases every [`super::node::settings::LEASE_S`] / 4 seconds.

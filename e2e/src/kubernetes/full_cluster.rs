@@ -195,7 +195,7 @@ impl Kubernetes {
         self.tool("helm")?.run(arguments).await
     }
 
-    /// Returns our plugin, called through kubectl with this kubeconfig.
+    /// Returns a `kubectl quorate` command that uses this kubeconfig.
     pub fn plugin(&self, kubeconfig: &Path) -> Result<Ctl, Error> {
         let plugin = plugin()?;
         let path = format!("PATH={}", plugin.parent().unwrap_or(&plugin).display());
@@ -227,7 +227,7 @@ impl Kubernetes {
         command
     }
 
-    /// Starts a thread of the test in the control plane's network.
+    /// Starts a tokio runtime in the control plane's network namespace.
     pub fn netns_runtime(&self) -> Result<NetnsRuntime, Error> {
         NetnsRuntime::start(self.sandbox.pid())
     }

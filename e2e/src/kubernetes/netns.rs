@@ -45,13 +45,13 @@ impl NetnsRuntime {
         Ok(NetnsRuntime { handle, stop: Some(stop), thread: Some(thread) })
     }
 
-    /// Calls `start`. The tasks that it spawns run in the network.
+    /// Calls `start`. The tasks that it spawns run in the network namespace.
     pub fn enter<T>(&self, start: impl FnOnce() -> T) -> T {
         let _entered = self.handle.enter();
         start()
     }
 
-    /// Runs a future in the network and returns its result.
+    /// Runs a future in the network namespace and returns its result.
     pub async fn run<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> Result<T, Error> {
         self.handle.spawn(future).await.map_err(|error| Error::Unexpected {
             what: "a task in the network namespace failed".into(),

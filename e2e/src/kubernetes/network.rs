@@ -29,7 +29,7 @@ impl IpStack {
         }
     }
 
-    /// Returns the version that the API server and the DNS server use.
+    /// Returns the IP family that the API server and the DNS server use.
     pub(super) fn primary(self) -> IpFamily {
         if self == IpStack::V6 { IpFamily::V6 } else { IpFamily::V4 }
     }

@@ -232,7 +232,7 @@ impl OperatorEnv {
         Ok((dial, AbortOnDrop(task)))
     }
 
-    /// Starts a thread of the test in the control plane's network.
+    /// Starts a tokio runtime in the control plane's network namespace.
     pub fn netns_runtime(&self) -> Result<NetnsRuntime, Error> {
         self.kubernetes.netns_runtime()
     }

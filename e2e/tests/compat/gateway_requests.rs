@@ -74,7 +74,7 @@ const LEASE: &[Step] = &[
     post("/v3/lease/revoke", r#"{"ID":8}"#),
 ];
 
-/// `LEADER` is a placeholder for the leader key in the response to the last campaign.
+/// Lock and Election requests. `LEADER` is a placeholder for the leader key in the response to the last campaign.
 const CONCURRENCY: &[Step] = &[
     post("/v3/lease/grant", r#"{"ID":9,"TTL":600}"#),
     post("/v3/lock/lock", r#"{"name":"bA==","lease":"9"}"#),
@@ -95,7 +95,7 @@ const CONCURRENCY: &[Step] = &[
     post("/v3/lease/revoke", r#"{"ID":9}"#),
 ];
 
-/// A token in a response is sent with all later requests.
+/// Auth requests. A token in a response is sent with all later requests.
 const AUTH: &[Step] = &[
     post("/v3/auth/status", ""),
     post("/v3/auth/enable", ""),
@@ -141,7 +141,7 @@ const AUTH: &[Step] = &[
     post("/v3/kv/range", r#"{"key":"AA=="}"#),
 ];
 
-/// `ADDED` is a placeholder for the id of the member that was added last.
+/// Membership requests. `ADDED` is a placeholder for the id of the member that was added last.
 const CLUSTER: &[Step] = &[
     post("/v3/cluster/member/list", ""),
     post("/v3/cluster/member/list", r#"{"linearizable":true}"#),

@@ -134,7 +134,7 @@ async fn kube_apiserver_survives_leader_failover() {
     let mut api = ApiServer::start(&cluster.endpoints(), &dir, "kube-apiserver", &[]).await.unwrap();
     check_custom_resource(&api).await;
 
-    // The API server has created its own objects in this namespace. They are counted first.
+    // Count the ConfigMaps that the API server itself created in this namespace, because lists include them.
     let names: Vec<String> = (0..OBJECTS).map(|n| format!("object-{n:05}")).collect();
     let start = api.expect(Method::GET, &format!("{CONFIG_MAPS}?limit=1"), None).await.unwrap();
     let others = start["items"].as_array().unwrap().len()

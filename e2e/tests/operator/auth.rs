@@ -125,7 +125,7 @@ async fn clients_get_exactly_their_declared_permissions() {
     let users = json!([by_password, by_certificate, late]);
     apply(&env, &cluster("sample", json!({"auth": {"enabled": true, "roles": role("app/"), "users": users}}))).await;
 
-    // The Secret for one of the passwords is missing. Only the user with this password must wait.
+    // The password Secret of the user `late` is missing. This must not block the other users.
     env.wait_running("sample", 1).await.unwrap();
     let waiting = until_auth(&mut env, "sample", "PasswordMissing").await;
     let (auth_status, _, words) = condition_fields(&waiting["status"], "AuthReady");
@@ -147,7 +147,7 @@ async fn clients_get_exactly_their_declared_permissions() {
     let root = String::from_utf8(secret(&env, "sample-root", "password").await).unwrap();
     assert_allowed(&env, "sample", "outsider", &[&format!("--user=root:{root}"), "put", "other", "1"]).await;
 
-    // Members can still be added and removed.
+    // Scaling and leader failover must still work with authentication enabled.
     env.patch_spec("sample", json!({"replicas": 3})).await.unwrap();
     let grown = env.wait_running("sample", 3).await.unwrap();
     let leader = grown["status"]["leader"].as_str().unwrap();

@@ -79,11 +79,11 @@ async fn idle_operator_writes_nothing_and_reverts_drift() {
     // Selects the requests that only the operator makes, not kubelet or the controllers.
     let by_operator = |counts: &BTreeMap<String, u64>| -> BTreeMap<String, u64> {
         let is_ours = |name: &str| {
-            // The garbage collector reads owners with GET.
+            // Ignore GETs, because the garbage collector sends them to look up owners.
             name.contains("etcdclusters") && !name.starts_with("GET")
                 || name.contains("etcdmembers") && !name.starts_with("GET")
                 || name.ends_with("secrets/")
-                // Components of Kubernetes list these resources from time to time.
+                // Count only writes of Services and PDBs, because Kubernetes components list them periodically.
                 || (name.starts_with("APPLY") || name.starts_with("POST"))
                     && (name.ends_with("services/") || name.ends_with("poddisruptionbudgets/"))
         };

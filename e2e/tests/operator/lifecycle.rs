@@ -135,7 +135,7 @@ async fn inject_member_faults(env: &mut OperatorEnv, stopwatch: &mut Stopwatch, 
     cluster
 }
 
-/// Creates the documentation's cluster, and writes a key to it.
+/// Creates the cluster of docs/operator/sample.yaml, and writes a key to it.
 async fn create_sample(env: &mut OperatorEnv) {
     let sample = binaries::repository().join("docs/operator/sample.yaml").display().to_string();
     env.kubernetes.kubectl(&["apply", "--filename", &sample]).await.unwrap().success().unwrap();
@@ -219,7 +219,7 @@ async fn lose_node(env: &mut OperatorEnv, stopwatch: &mut Stopwatch, flavour: Fl
     }
 }
 
-/// Makes all usual changes to a cluster and causes all usual failures, while the operator is killed repeatedly.
+/// Runs scaling, a rolling update, CA rotation, and member and node failures, while the operator is killed repeatedly.
 async fn run_lifecycle(flavour: Flavour, datastore: Datastore) {
     let mut stopwatch = Stopwatch(Instant::now());
     let mut env = OperatorEnv::install(3, flavour, datastore).await.unwrap();
@@ -239,7 +239,7 @@ async fn run_lifecycle(flavour: Flavour, datastore: Datastore) {
     stopwatch.lap("CA rotation");
     let cluster = match flavour {
         Flavour::Quorate => inject_member_faults(&mut env, &mut stopwatch, rotated).await,
-        // The operator's steps after these losses don't depend on the server, so they are tested only with ours.
+        // The operator handles member faults the same way for both servers, so they are tested only with Quorate.
         Flavour::Upstream => rotated,
     };
     lose_node(&mut env, &mut stopwatch, flavour, &cluster).await;

@@ -46,7 +46,7 @@ pub async fn common_value_formats_and_long_names_are_accepted(kubernetes: &Kuber
     assert!(store::ids(kubernetes, "with/slash").await.contains(text(&backup["status"]["id"])), "{backup:#}");
     assert_eq!(next_hour(namespace).await, 0);
 
-    // CEL transition rules compare a changed resource with the stored one, so they read all of these values again.
+    // Updates must be accepted too: CEL transition rules parse the stored values again.
     kubernetes.apply(&MANIFEST.replace("@daily", "0 0/6 * * *").replace("size: 1Gi", "size: 2Gi")).await.unwrap();
     assert_eq!(next_hour(namespace).await % 6, 0);
     namespace.patch_spec(CLUSTER, json!({"repair": {"auto": "DataLoss"}})).await;
@@ -55,7 +55,8 @@ pub async fn common_value_formats_and_long_names_are_accepted(kubernetes: &Kuber
     let long = "b".repeat(77);
     namespace.back_up(&long).await;
 
-    // `512m` is half a byte. The paused cluster starts no pod with it.
+    // `512m` means 0.512 bytes, a common typo for `512Mi`. The cluster is paused, so that no pod starts with this
+    // request.
     let mistaken = json!({"paused": true, "resources": {"requests": {"memory": "512m"}}});
     namespace.add("EtcdCluster", "mistaken", single_member_spec(mistaken)).await;
     namespace.warning("mistaken", |event: &Value| text(&event["message"]).contains("512Mi")).await;

@@ -273,7 +273,7 @@ async fn start(datastore: Datastore) -> Kubernetes {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn test_kubernetes_supports_pods_dns_pvcs_and_node_failures() {
+async fn kubernetes_harness_supports_pods_dns_pvcs_and_node_failures() {
     check(start(Datastore::Upstream).await).await;
 }
 

@@ -127,8 +127,8 @@ async fn rejected_objects_are_reported_without_stopping_members() {
     .await
     .unwrap();
 
-    // All three pods are unready because of the second container, although their members work. The operator must
-    // replace them one by one.
+    // The crashing sidecar makes all three pods unready, although their members are healthy. The operator must still
+    // replace them one at a time.
     let least = min_running_during(&mut env, async |env| {
         env.patch_spec("sample", json!({"podTemplate": {"containers": null}})).await.unwrap();
         env.wait_running("sample", 3).await.unwrap();

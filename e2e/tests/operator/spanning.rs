@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::support::etcdctl::etcdctl;
 
-/// Creates a namespace with certificates from a CA that both parts trust.
+/// Creates a namespace with certificates from a CA that both EtcdClusters trust.
 async fn create_namespace_with_certs(env: &OperatorEnv, ca: &mut TestCa, namespace: &str) {
     env.kubernetes.kubectl(&["create", "namespace", namespace]).await.unwrap().success().unwrap();
     let names = ["*.span-peers", "span-peers", "span-client"].map(|host| format!("{host}.{namespace}.svc")).to_vec();
@@ -50,7 +50,7 @@ fn resource(namespace: &str, members: &[&str], list: &str) -> Value {
     })
 }
 
-/// Waits until this part has all of its members and the whole cluster has this number of voters.
+/// Waits until the EtcdCluster in `namespace` is ready, and the etcd cluster as a whole has `voters` voters.
 async fn wait_running(env: &OperatorEnv, namespace: &str, ready: &str, voters: i64) -> Value {
     let path = format!("/apis/quorate.io/v1alpha1/namespaces/{namespace}/etcdclusters/span");
     let is_done = |cluster: &Value| {
@@ -81,7 +81,7 @@ async fn cluster_spanning_two_sites_scales_and_replaces_members() {
     assert_eq!(etcdctl(&env.kubernetes, "span", "east", &["put", "greeting", "hello"]).await, "OK\n");
     assert_eq!(etcdctl(&env.kubernetes, "span", "west", &["get", "greeting"]).await, "greeting\nhello\n");
 
-    // Both parts grow at the same time. Then a member loses its PVC.
+    // Both EtcdClusters scale up at the same time. Then a member loses its PVC.
     for (namespace, replicas) in [("east", 2), ("west", 3)] {
         let path = format!("/apis/quorate.io/v1alpha1/namespaces/{namespace}/etcdclusters/span");
         let body = json!({"spec": {"replicas": replicas}});

@@ -60,7 +60,8 @@ impl ConnectionProbe {
                     Ok(_) => successes += 1,
                     // The first connections may fail, because the Service has no member yet.
                     Err(_) if successes == 0 => {}
-                    // A member has accepted the connection, but an election has lost the put.
+                    // Not a TLS failure: the member accepted the connection, but the put failed in an election or
+                    // shutdown.
                     Err(error) if TRANSIENT_ERRORS.iter().any(|text| error.contains(text)) => {}
                     Err(error) => {
                         refusals.push(format!("after {successes} connections, in {:?}: {error}", begin.elapsed()))

@@ -23,7 +23,7 @@ use crate::report::rows::{Row, table};
 const ROOT_PAGE: &str = "keys";
 const PREFIXES_PAGE: &str = "keys?prefix=/tenants/";
 const KEYS_PER_PREFIX: usize = 1000;
-/// Number of consoles, or of watches, that run at once. One alone needs too little CPU time to be measured.
+/// Number of concurrent consoles or watches. A single one uses too little CPU time to measure.
 const INSTANCES: usize = 20;
 /// Time allowed for the watches to start.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
@@ -92,7 +92,7 @@ async fn paint(cluster: &Cluster, page: &str) -> Result<f64, Error> {
     Console::start(cluster).await?.paint(&[page]).await
 }
 
-/// Returns the memory of a console that has shown pages of the keys, in MiB.
+/// Returns the console's RSS in MiB after it has served both Keys pages.
 async fn memory(cluster: &Cluster) -> Result<f64, Error> {
     let console = Console::start(cluster).await?;
     console.paint(&[ROOT_PAGE, PREFIXES_PAGE]).await?;

@@ -21,7 +21,7 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A script that returns the time to first contentful paint, in milliseconds.
 const FIRST_PAINT_SCRIPT: &str = "return performance.getEntriesByName('first-contentful-paint')[0]?.startTime ?? null";
 
-/// Starts etcdctl for a cluster. Its output is in a file of its own.
+/// Starts etcdctl against the cluster, with its output in a new log file.
 pub fn etcdctl(cluster: &Cluster, arguments: &[&str]) -> Result<Process, Error> {
     let mut command = Command::new(Flavour::Quorate.etcdctl()?);
     command.env_clear().arg(format!("--endpoints={}", cluster.endpoints().join(","))).args(arguments);

@@ -55,8 +55,8 @@ pub fn data_dir_mib(cluster: &Cluster) -> Result<f64, Error> {
     Ok(bytes as f64 / MIB)
 }
 
-/// Returns the space that the directory uses on disk. It isn't the sum of the lengths, because files are preallocated
-/// and have holes.
+/// Returns the directory's disk usage. Counts blocks rather than file lengths, because files may be preallocated or
+/// sparse.
 fn allocated_bytes(dir: &Path) -> std::io::Result<u64> {
     use std::os::unix::fs::MetadataExt;
     let mut sum = 0;
@@ -68,7 +68,7 @@ fn allocated_bytes(dir: &Path) -> std::io::Result<u64> {
     Ok(sum)
 }
 
-/// Counts all keys and returns the seconds that it took. There must be `keys` of them.
+/// Times a count-only range of all keys, in seconds. Fails unless the count equals `keys`.
 pub async fn count(cluster: &mut Cluster, keys: u64) -> Result<f64, Error> {
     let options = GetOptions::new().with_all_keys().with_count_only();
     let (seconds, counted, _) = get(cluster, options).await?;
@@ -87,7 +87,6 @@ pub async fn get(cluster: &mut Cluster, options: GetOptions) -> Result<(f64, u64
     Ok((start.elapsed().as_secs_f64(), reply.count().unsigned_abs(), reply.kvs().len() as u64))
 }
 
-/// Returns an error unless both numbers are the same.
 pub fn ensure_eq(actual: u64, expected: u64, what: &str) -> Result<(), Error> {
     let mismatch = || Error::Unexpected { what: what.to_owned(), detail: format!("{actual} instead of {expected}") };
     if actual == expected { Ok(()) } else { Err(mismatch()) }

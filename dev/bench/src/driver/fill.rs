@@ -24,7 +24,7 @@ pub async fn fill(client: &Client, mib: usize) -> Result<(), Error> {
     put_all(client, keys, VALUES_PER_TXN, |key| TxnOp::put(format!("fill/{key:012}"), random(VALUE_BYTES), None)).await
 }
 
-/// Sends a put for each number below `keys`, as many as fit in a transaction.
+/// Writes `put(n)` for each `n` in `0..keys`, batched into transactions of maximum size.
 pub async fn put_small(client: &Client, keys: usize, put: impl Fn(usize) -> TxnOp) -> Result<(), Error> {
     put_all(client, keys, MAX_TXN_OPS, put).await
 }

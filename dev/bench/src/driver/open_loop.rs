@@ -16,7 +16,7 @@ pub struct CallStats {
     /// Latency of each successful call, from the time when it was due. It includes the time that the call waited to be
     /// sent.
     pub millis: Vec<f64>,
-    /// Time from the first call to the end.
+    /// Duration of the run.
     pub seconds: f64,
     /// The last error. Failed calls contribute no latency.
     pub failure: Option<Error>,

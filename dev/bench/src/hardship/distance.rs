@@ -34,7 +34,7 @@ pub enum Call {
     Read,
 }
 
-/// Role that a member had before the links became slow.
+/// A member's Raft role before the latency was injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Leader,
@@ -46,7 +46,7 @@ pub enum Role {
 pub struct Samples {
     /// Increase of the Raft term.
     pub elections: u64,
-    /// Latency of each call of each of the [`SERIES`], from when it was due. `None` if the call failed.
+    /// Latencies for each of the [`SERIES`], measured from the scheduled send time. `None` marks a failed call.
     pub latencies_ms: [Vec<Option<f64>>; 4],
 }
 

@@ -1,4 +1,4 @@
-//! Table that compares the figures of both servers.
+//! Formats the table that compares etcd and Quorate under each fault.
 
 use std::fmt::Write as _;
 
@@ -13,7 +13,7 @@ const RATIO_TOLERANCE: f64 = 1.25;
 /// Tolerance for the success rate, in percentage points.
 pub const SUCCESS_TOLERANCE: f64 = 0.5;
 
-/// Figures of one fault and one server, with one value per round. A value is `None` if no member became the leader.
+/// Write statistics of one server under one fault, per round. `None` marks a round without a leader.
 pub type Rounds = Vec<Option<WriteStats>>;
 
 /// Returns the median of each figure, or `None` if a round had no leader.

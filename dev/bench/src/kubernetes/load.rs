@@ -20,7 +20,7 @@ const CONCURRENT_CREATES: usize = 64;
 const RENEWAL_SECONDS: usize = 10;
 /// Ratio of Lease renewals to other writes.
 const RENEWALS: usize = 10;
-/// Number of writes with which a pod is replaced.
+/// Number of API writes needed to replace a pod.
 const WRITES_PER_REPLACEMENT: usize = 5;
 /// Interval between lists by a controller, and the number of pods in each.
 const LIST_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Runs the load of a Kubernetes cluster on new members of each server.
+//! Runs a simulated Kubernetes workload against new etcd and Quorate clusters.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -38,7 +38,7 @@ const FIGURES: [(&str, &str); 8] = [
 /// Stores the objects of a Kubernetes cluster in etcd and Quorate, and prints rates, latency and cost.
 #[derive(Args)]
 pub struct Arguments {
-    /// Number of nodes, with 30 pods each. A tenth of them is measured too.
+    /// Number of nodes, with 30 pods each. A cluster a tenth of that size is measured too.
     #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u32).range(1000..))]
     nodes: u32,
     /// Number of rounds. The table shows medians.

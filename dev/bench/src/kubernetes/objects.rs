@@ -41,8 +41,8 @@ pub fn node(number: usize) -> Value {
             "images": images}})
 }
 
-/// Returns a node's Lease. `version` must be that of the stored Lease, or empty for a new one. The API server doesn't
-/// write an object that is the same as before, so each renewal needs another `renewal`.
+/// Returns a node's Lease. `version` is the stored `resourceVersion`, or empty for a new Lease. `renewal` must differ
+/// each time, because the API server skips no-op updates.
 pub fn lease(node: usize, version: &str, renewal: usize) -> Value {
     let name = node_name(node);
     json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",

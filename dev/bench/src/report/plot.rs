@@ -1,4 +1,4 @@
-//! Draws curves of both servers as SVG, on logarithmic axes.
+//! Plots the results of etcd and Quorate as SVG, on logarithmic axes.
 
 use quorate_e2e::binaries::Flavour;
 
@@ -22,7 +22,7 @@ polyline.upstream { stroke: #d9730d; stroke-dasharray: 5 3 } polyline.quorate { 
 circle.upstream { fill: #d9730d } circle.quorate { fill: #2f7de1 }
 @media (prefers-color-scheme: dark) { text { fill: #bbb } path { stroke: #444 } }";
 
-/// The curves of one figure.
+/// A chart of one metric, with a curve per server.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Panel {
     pub title: &'static str,

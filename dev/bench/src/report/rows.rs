@@ -1,4 +1,4 @@
-//! A table that compares both servers, with a line for each figure.
+//! A table that compares etcd and Quorate, with a row per metric.
 
 use std::fmt::Write as _;
 
@@ -9,7 +9,7 @@ use crate::report::statistics::median;
 /// Both servers, in the order of all tables.
 pub const FLAVOURS: [Flavour; 2] = [Flavour::Upstream, Flavour::Quorate];
 
-/// A figure, with the measurements of both servers.
+/// A metric with its samples from etcd and Quorate.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Row {
     pub what: &'static str,
@@ -23,7 +23,6 @@ impl Row {
         Row { what, unit, upstream: Vec::new(), quorate: Vec::new() }
     }
 
-    /// Adds a measurement.
     pub fn push(&mut self, flavour: Flavour, value: f64) {
         match flavour {
             Flavour::Upstream => self.upstream.push(value),

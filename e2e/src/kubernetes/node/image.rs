@@ -22,7 +22,7 @@ pub enum Image {
     PreviousOperator,
     /// The server of the previous release.
     PreviousServer,
-    /// All images of a release, in one archive. The name is the server's.
+    /// All images of a release, in one archive. [`Image::name`] returns the name of the server image.
     Released,
     /// Upstream's etcd and etcdctl, at the same paths as in our image.
     UpstreamEtcd,
@@ -67,8 +67,7 @@ impl Image {
         }
     }
 
-    /// Returns further names for the image: the names that a release uses, and the version of etcd that the server
-    /// implements.
+    /// Returns additional tags for the image: the release version, and the etcd version that the server implements.
     pub fn aliases(self) -> Vec<String> {
         let release = concat!("v", env!("CARGO_PKG_VERSION"));
         match self {
@@ -77,7 +76,7 @@ impl Image {
             }
             Image::Operator => vec![format!("ghcr.io/quorate/quorate-operator:{release}")],
             Image::UpstreamEtcd => vec![format!("quorate.test/{}:{ETCD_VERSION_TAG}", self.stem())],
-            // The archive has all names.
+            // The release archive already contains all tags.
             Image::Released => Vec::new(),
             Image::EarlierOperator | Image::PreviousOperator | Image::PreviousServer => Vec::new(),
             Image::Debug | Image::Pause | Image::Coredns | Image::Versitygw => Vec::new(),

@@ -10,8 +10,8 @@ use crate::Error;
 use crate::binaries::images_dir;
 use crate::kubernetes::sandbox::run;
 
-/// Shell script that locks the entry `$1` against other tests, and defines `copy`. containerd never changes a layer, so
-/// hard links will do within one file system. It changes its databases in place.
+/// Shell script that locks the cache entry `$1` against other tests, and defines `copy`. Layers are immutable, so they
+/// are hard-linked if possible. Databases are copied, because containerd modifies them in place.
 const PRELUDE: &str = r#"
 mkdir -p "$1"
 exec 9<"$1"

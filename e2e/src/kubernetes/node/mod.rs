@@ -46,9 +46,8 @@ PATH=${PATH#*:}
 sed 's/--match-set KUBE/--match-set inet6:KUBE/g' | ip6tables-restore "$@"
 "#;
 
-/// Shell script that stands in for `ipset`, and hides the existing sets. For each IP version, kube-router 2.1.0 reads
-/// all sets, changes those of that version, and writes all of them back. In half of all cases, it would undo the
-/// changes of the other version.
+/// Wrapper for `ipset` that hides existing sets, to work around a dual-stack bug in kube-router 2.1.0. For each IP
+/// family, kube-router reads all sets and writes all of them back, which can undo the other family's changes.
 const IPSET_SHIM: &str = r#"#!/bin/sh
 PATH=${PATH#*:}
 [ "$1" = save ] || exec ipset "$@"
@@ -144,8 +143,7 @@ impl Node {
         command.arg("--config").arg(self.dir.join("containerd.toml"));
         let name = format!("containerd of {}", self.name());
         let mut containerd = Process::start(&name, command, &self.logs.join("containerd.log"))?;
-        // The socket is visible only in the machine's mounts, which can be reached through the holder's directory in
-        // `/proc`.
+        // The socket exists only in the node's mount namespace, so check it through `/proc/PID/root`.
         let socket = format!("/proc/{}/root{}", sandbox.pid().as_raw_nonzero(), settings::CONTAINERD_SOCKET);
         wait::until(&format!("the socket of {name}"), CONTAINERD_TIMEOUT, async || {
             containerd.check_running()?;
@@ -256,7 +254,7 @@ impl Node {
         let Some(Machine { mut sandbox, processes }) = self.machine.take() else { return Ok(()) };
         sandbox.shut_down()?;
         drop(processes);
-        // The kernel removes the network link together with the machine's network, but possibly only after a while.
+        // Delete the veth pair now. The kernel removes it with the network namespace, but asynchronously.
         let name = self.name();
         run(shell(control_plane, &format!("ip link del {name} 2>/dev/null || ! ip link show {name} 2>/dev/null")))
             .map(drop)

@@ -17,7 +17,7 @@ use crate::kubernetes::api::Api;
 /// Name of the StorageClass, which is also the cluster's default.
 pub(crate) const CLASS: &str = "local";
 const PROVISIONER: &str = "quorate.test/local";
-/// Directory of the volumes in the mounts of a node. [`crate::kubernetes::node`] has the path outside the node.
+/// Directory of the PVs as seen inside a node. `Node::volumes` returns the host path.
 pub(crate) const VOLUMES_DIR: &str = "/var/lib/volumes";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

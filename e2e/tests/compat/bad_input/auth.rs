@@ -45,7 +45,7 @@ fn user_calls() -> Vec<Call> {
             calls.push(call("UserAdd", what, add(&name, text("p"), None)));
             calls.push(call("UserAdd", format!("{what} without password"), add(&name, text(""), Some(true))));
         }
-        // Quorate doesn't send these reads through Raft, so only gRPC's message size limit applies to them.
+        // Quorate doesn't send `UserGet` through Raft, so only gRPC's message size limit applies to it.
         if what != "a huge name" {
             calls.push(call("UserGet", what, pb::AuthUserGetRequest { name: name.clone() }));
         }

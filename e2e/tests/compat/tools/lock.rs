@@ -170,7 +170,7 @@ impl Session {
         let leader = self.run_until("elect e one", "one").await;
         listener.process.wait_for_log("one").await.unwrap();
         let interrupted = self.run("elect e two");
-        // The listener is the second watcher.
+        // Expect two watchers: the waiting candidate and `elect -l`.
         self.wait_until_queued("e", 2, 2).await;
         self.signal(interrupted, Signal::TERM).await;
         self.wait_for_keys("e", 1).await;

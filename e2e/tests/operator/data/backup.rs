@@ -47,7 +47,7 @@ async fn get(env: &OperatorEnv, name: &str, key: &str) -> String {
     etcdctl(&env.kubernetes, name, "default", &["get", key, "--print-value-only"]).await
 }
 
-/// Waits until the recorder has uploaded the change log up to this revision.
+/// Waits until the PITR recorder has uploaded the change log up to this revision.
 async fn wait_recorded(env: &OperatorEnv, revision: i64) {
     let netns = env.netns_runtime().unwrap();
     let pods = "/api/v1/namespaces/default/pods?labelSelector=quorate.io%2Fschedule%3Doften";
@@ -98,7 +98,7 @@ async fn scheduled_backups_support_retention_pitr_and_restore() {
     check_invalid_then_valid_schedule(&env).await;
     check_pitr(&mut env).await;
 
-    // There is another backup every minute, but only two are kept.
+    // The schedule takes a backup every minute, and retention keeps the last two.
     put(&env, "sample", "last", "word").await;
     let wanted = revision(&env, "sample").await;
     let newest = |schedule: &Value| {
@@ -242,7 +242,7 @@ async fn in_place_restore_runs_only_after_cluster_id_is_confirmed() {
     env.kill().await.unwrap();
     env.launch().unwrap();
     until(&env, "the fetched data", "etcdrestores/back", phase("Restoring")).await;
-    // After this point the restore no longer needs the store.
+    // In the phase `Restoring` the backup is already downloaded, so deleting the S3 credentials must not matter.
     let secret = "/api/v1/namespaces/default/secrets/store";
     env.kubernetes.api().expect(Method::DELETE, secret, None).await.unwrap();
     until(&env, "the old data", "etcdrestores/back", phase("Completed")).await;

@@ -53,7 +53,7 @@ async fn write(dial: Dialer, stop: Arc<AtomicBool>, acknowledged: Arc<AtomicU64>
         number += 1;
         commit(&mut client, vec![TxnOp::put(format!("live/{}", number % 1000), number.to_string(), None)]).await;
         if number % 10 == 0 {
-            // This is never the key that was just written.
+            // Never deletes the key that was just written, which the test reads back after the cutover.
             commit(&mut client, vec![TxnOp::delete(format!("live/{}", (number * 7 + 1) % 1000), None)]).await;
         }
         acknowledged.store(number, Ordering::Relaxed);

@@ -13,7 +13,7 @@ pub const PVCS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
 pub const PODS: &str = "/api/v1/namespaces/default/pods?labelSelector=quorate.io%2Fcluster%3Dsample";
 const API: &str = "/apis/quorate.io/v1alpha1/namespaces/default";
 
-/// Deletes all PVCs of the cluster. The quickstart's last step does the same, but after the cluster has been deleted.
+/// Deletes all PVCs of the cluster, as a user would by running the quickstart's cleanup step too early.
 pub async fn delete_pvcs(env: &OperatorEnv) {
     let delete = ["delete", "persistentvolumeclaims", "--selector=quorate.io/cluster=sample", "--wait=false"];
     env.kubernetes.kubectl(&delete).await.unwrap().success().unwrap();

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::support::namespace::{Namespace, items, one_shot_schedule, text};
 use crate::support::store;
 
-/// Kinds in Velero's order. Pods come before the resources that own them, and a cluster comes before its members.
+/// Kinds in restore order. Pods come before the resources that own them, and a cluster comes before its members.
 const KINDS: [&str; 10] = [
     "persistentvolumeclaims",
     "secrets",
@@ -171,7 +171,7 @@ pub async fn namespace_restore_keeps_data_and_backups(kubernetes: &Kubernetes) {
     namespace.until("the deletion of the oldest EtcdBackup", "etcdbackups", lacks_the_oldest).await;
 }
 
-/// The copy has the original's cluster id and prefix, and the original may still need each of its backups.
+/// A restored copy shares the original's cluster ID and backup prefix, but must not delete the original's backups.
 pub async fn copy_in_other_kubernetes_cluster_keeps_source_backups(kubernetes: &Kubernetes) {
     let namespace = Namespace::create(kubernetes, "drill").await;
     namespace.cluster("sample", json!({})).await;

@@ -1,4 +1,4 @@
-//! Tests the charts with helm: refused values, created objects, and a cluster from its installation to its removal.
+//! Tests the Helm charts: value validation, rendered objects, and install, upgrade and uninstall.
 
 use std::path::Path;
 use std::process::Command;
@@ -113,7 +113,7 @@ fn operator_chart_omits_disabled_parts() {
         assert!(template("quorate-operator", &[]).unwrap().contains(gone), "{gone:?} is never there");
         assert!(!template("quorate-operator", &[value]).unwrap().contains(gone), "{value}: {gone:?} is still there");
     }
-    // OpenShift is recognised by its API.
+    // The chart detects OpenShift by its `security.openshift.io` API group.
     let chart = chart("quorate-operator");
     let known = ["--kube-version", "1.36", "--api-versions", "security.openshift.io/v1"];
     let openshift = helm(&[&["template", "release", &chart][..], &known].concat()).unwrap();

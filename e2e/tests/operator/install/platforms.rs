@@ -20,7 +20,7 @@ async fn apply(env: &HelmEnv, api_version: &str, kind: &str, name: &str, spec: V
     env.kubernetes.apply(&object.to_string()).await.unwrap();
 }
 
-/// Creates a backup schedule with a recorder and a PVC as its store. Returns the name of its first backup.
+/// Creates a backup schedule with a PITR recorder and a PVC as its store. Returns the name of its first backup.
 pub async fn back_up(env: &HelmEnv) -> String {
     let space = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
     apply(env, "v1", "PersistentVolumeClaim", "backups", space).await;

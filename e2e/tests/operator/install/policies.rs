@@ -13,8 +13,8 @@ use crate::install::chart::HelmEnv;
 
 const NAMESPACE: &str = "prod";
 
-/// Reads a key from a pod with these labels and a valid client certificate. Returns the final phase of the pod. The
-/// network admits a new pod only after some seconds.
+/// Reads a key from a pod with these labels and a valid client certificate. Returns the final phase of the pod.
+/// NetworkPolicies take a few seconds to admit a new pod.
 async fn read(env: &HelmEnv, name: &str, labels: Value, timeout_s: u32) -> Value {
     let certificate = ["--cacert=/tls/ca.crt", "--cert=/tls/tls.crt", "--key=/tls/tls.key"];
     let [dial, request] = ["dial", "command"].map(|what| format!("--{what}-timeout={timeout_s}s"));
@@ -89,7 +89,7 @@ async fn network_policy_admits_only_labelled_clients_and_operator_pods() {
     let records = |schedule: &Value| schedule["status"]["recorder"]["phase"] == "Recording";
     env.kubernetes.api().until("the recorder", CONVERGE_TIMEOUT, &path, records).await.unwrap();
 
-    // `null` as labels must select no pod.
+    // `clientLabels=null` must admit no client pod, rather than all of them.
     let open_to_none = [enabled, "networkPolicy.clientLabels=null"];
     env.install_cluster("upgrade", "sample", NAMESPACE, 1, &open_to_none).await;
     let policy = format!("/apis/networking.k8s.io/v1/namespaces/{NAMESPACE}/networkpolicies/sample");

@@ -23,8 +23,8 @@ async fn pods(namespace: Namespace<'_>) -> BTreeSet<String> {
     items(&pods).iter().map(|pod| text(&pod["metadata"]["uid"]).to_owned()).collect()
 }
 
-/// Installs a release's operator, and a cluster with one key, a schedule and a recorder. Returns the name of the
-/// schedule's backup.
+/// Installs a release's operator, and a cluster with one key, a backup schedule and a PITR recorder. Returns the name
+/// of the schedule's backup.
 async fn install(env: &HelmEnv, charts: &Path, images: [Image; 2]) -> String {
     let chart = |name: &str| charts.join(name).display().to_string();
     env.kubernetes.load(images[0]).await.unwrap();

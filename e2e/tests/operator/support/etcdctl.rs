@@ -18,7 +18,7 @@ pub async fn run(kubernetes: &Kubernetes, cluster: &str, namespace: &str, argume
     let path = format!("/api/v1/namespaces/{namespace}/secrets/{cluster}-client-tls");
     let secret = kubernetes.api().expect(Method::GET, &path, None).await.unwrap();
     let file = |key: &str| -> PathBuf {
-        // Clients of several clusters may run at the same time.
+        // The file name is unique per cluster, because scenarios run concurrently.
         let path = kubernetes.dir().join(format!("{namespace}.{cluster}.{key}"));
         std::fs::write(&path, STANDARD.decode(secret["data"][key].as_str().unwrap()).unwrap()).unwrap();
         path

@@ -1,5 +1,5 @@
-//! Generates extreme values for the fields of an OpenAPI schema. Many of them break the schema's rules; the API server
-//! decides.
+//! Generates extreme values for the fields of an OpenAPI schema. Many are invalid; callers filter them with a
+//! server-side dry run.
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -135,7 +135,8 @@ impl<'a> SpecMutator<'a> {
 fn collect<'a>(schema: &'a Value, path: &Leaf<'a>, all: &mut Vec<Leaf<'a>>) {
     let fields = schema["properties"].as_object().into_iter().flatten();
     let mut parts: Leaf<'a> = fields.map(|(name, part)| (PathSegment::Field(name), part)).collect();
-    // Maps of resources need a key that Kubernetes knows, and all other maps accept it.
+    // Use `memory` as the key of every map: resource lists require a known resource name, and other maps accept any
+    // key.
     let others =
         [(PathSegment::Field("memory"), &schema["additionalProperties"]), (PathSegment::Item, &schema["items"])];
     parts.extend(others.into_iter().filter(|(_, part)| part.is_object()));

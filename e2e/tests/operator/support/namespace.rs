@@ -34,7 +34,6 @@ pub async fn run(scenarios: Vec<(&str, LocalBoxFuture<'_, ()>)>) {
     assert!(failed.is_empty(), "these scenarios failed: {failed:?}");
 }
 
-/// Returns the items of a list.
 pub fn items(list: &Value) -> &[Value] {
     list["items"].as_array().map_or(&[], Vec::as_slice)
 }
@@ -123,7 +122,7 @@ impl<'a> Namespace<'a> {
         self.kubernetes.api().expect(Method::POST, &self.path(plural), Some(&object)).await.unwrap()
     }
 
-    /// Creates one of the operator's resources.
+    /// Creates a Quorate custom resource.
     pub async fn add(&self, kind: &str, name: &str, spec: Value) -> Value {
         self.post(&plural(kind), resource(kind, name, spec)).await
     }
@@ -133,7 +132,7 @@ impl<'a> Namespace<'a> {
         self.kubernetes.api().expect(Method::PATCH, &self.path(object), Some(&json!({"spec": spec}))).await.unwrap();
     }
 
-    /// Deletes an object, and waits until it is gone or another one has its name.
+    /// Deletes an object, and waits until it is gone or has been recreated with a new UID.
     pub async fn delete(&self, object: &str) {
         let uid = self.get(object).await["metadata"]["uid"].take();
         self.kubernetes.api().expect(Method::DELETE, &self.path(object), None).await.unwrap();
@@ -185,7 +184,7 @@ impl<'a> Namespace<'a> {
         self.completed(name).await
     }
 
-    /// Takes a backup labelled as belonging to `schedule`, which by itself runs at most once a minute.
+    /// Takes a backup labelled as belonging to `schedule`, instead of waiting up to a minute for its cron expression.
     pub async fn back_up_for(&self, schedule: &str, name: &str) -> Value {
         let mut backup = resource("EtcdBackup", name, backup_spec(json!({})));
         backup["metadata"]["labels"] =
@@ -201,7 +200,7 @@ impl<'a> Namespace<'a> {
         text(&schedule["status"]["lastSuccess"]["name"]).to_owned()
     }
 
-    /// Waits for a warning about the object of this name that `predicate` accepts.
+    /// Waits for a Warning event about the object `name` that matches `predicate`.
     pub async fn warning(&self, name: &str, predicate: impl Fn(&Value) -> bool) {
         let events = format!("events?fieldSelector=type%3DWarning,involvedObject.name%3D{name}");
         self.until(&format!("a warning about {name}"), &events, |list| items(list).iter().any(&predicate)).await;
@@ -247,7 +246,7 @@ pub fn is_current(resource: &Value) -> bool {
     resource["status"]["observedGeneration"] == resource["metadata"]["generation"]
 }
 
-/// Returns one of the operator's resources.
+/// Builds the manifest of a Quorate custom resource.
 pub fn resource(kind: &str, name: &str, spec: Value) -> Value {
     json!({"apiVersion": "quorate.io/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec})
 }

@@ -205,8 +205,8 @@ async fn cancelled_lock_request_removes_waiter_key() {
         wait_for_contenders(&mut holder, "job", 2).await;
         call.abort();
         wait_for_contenders(&mut holder, "job", 1).await;
-        // Upstream's server doesn't revoke the lease that it has created for the call. The lease remains until it
-        // expires.
+        // For a Lock RPC without a lease, the server grants one. Quorate revokes it on cancellation; etcd lets it
+        // expire.
         if !waits_with_lease && Flavour::under_test() == Flavour::Quorate {
             assert_eq!(holder.leases().await.unwrap().leases().len(), leases);
         }

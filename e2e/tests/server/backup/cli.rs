@@ -160,7 +160,7 @@ async fn restore_and_copy_reject_existing_data_dir() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn commands_of_released_operator_are_idempotent() {
+async fn backup_commands_run_by_released_operator_are_idempotent() {
     let (cluster, mut fixture) = (start_member().await, Fixture::new());
     // Mount a private /dev for /dev/termination-log.
     fixture
@@ -214,7 +214,8 @@ async fn backup_authenticates_with_etcdctl_env_vars_or_user_flag() {
     let endpoints = cluster.endpoints();
     let recorder = fixture.record(&format!("--endpoints={} --user=root:hush --interval-ms=100", endpoints[0])).await;
     let root = Ctl::etcdctl(Flavour::under_test(), &endpoints).unwrap().argument("--user=root:hush");
-    // Setting the password invalidates the recorder's token, which it needs to query the lease's TTL.
+    // Changing the password invalidates the token of `quorate-backup record`, which must log in again to query the
+    // lease's TTL.
     root.run_with_input(&["user", "passwd", "root", "--interactive=false"], "hush\n").await.unwrap().success().unwrap();
     let granted = root.run(&["lease", "grant", "1000"]).await.unwrap().success().unwrap();
     let lease = granted.split(' ').nth(1).unwrap();
@@ -245,7 +246,7 @@ async fn take_after_quorum_loss_requires_allow_no_quorum() {
 }
 
 #[tokio::test]
-async fn recorder_flushes_buffered_changes_when_cluster_goes_down() {
+async fn pitr_recorder_flushes_buffered_changes_when_cluster_goes_down() {
     let mut cluster = start_member().await;
     let (fixture, port) = (with_backup(&cluster).await, Port::reserve().unwrap());
     let flags = format!("{} --interval-ms=3600000 --listen={}", source_flags(&cluster).await, port.address());
@@ -309,7 +310,7 @@ async fn backup_must_be_selected_if_store_has_several_clusters_or_branches() {
 }
 
 #[tokio::test]
-async fn verifying_encrypted_changes_requires_key() {
+async fn verifying_encrypted_change_log_requires_key() {
     let (cluster, fixture) = (start_member().await, Fixture::new());
     let recipient = "--recipient=age1mq6lu0q7phlhvnkp0xjh9vd2gdq8xxlq4xj2ar2kue70cx3eudvsy23rah";
     fixture.succeeds(&format!("take --id=first --spool=@ {recipient} {}", source_flags(&cluster).await)).await;

@@ -209,7 +209,7 @@ async fn azure_uses_federated_workload_identity_token() {
     assert_contains(&requests[1], &["GET /backups?", "restype=container", "authorization: Bearer temporary"]);
 }
 
-/// Nothing listens at the store's own address.
+/// Nothing listens at the S3 endpoint, so the request can succeed only through the proxy.
 #[tokio::test]
 async fn store_requests_honor_http_proxy() {
     let dir = tempfile::tempdir().unwrap();

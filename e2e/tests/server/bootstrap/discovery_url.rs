@@ -105,7 +105,7 @@ async fn member_beyond_cluster_size_exits_or_falls_back_to_proxy() {
     let (_, list) = service.get(&format!("/{token}")).await;
     assert_eq!(list.matches("createdIndex").count(), 4, "a refused member leaves nothing behind: {list}");
 
-    // The same member must start as a proxy, first with the service and then without it.
+    // With the fallback flag, the extra member starts as a proxy, also after the discovery service has stopped.
     cluster.member(3).flag("--discovery-fallback=proxy");
     let proxy = Ctl::etcdctl(Flavour::Upstream, &[cluster.members()[3].endpoint()]).unwrap();
     for _ in 0..2 {

@@ -414,7 +414,7 @@ async fn cluster_keeps_serving_while_member_changes_peer_url() {
     };
     write_via_all(&cluster).await;
 
-    // The second time, the member returns to its old address without a `member update` before.
+    // Restart on the new peer URL, and then on the old one without another `member update`.
     for url in [port.url(), cluster.members()[leader].peer_url()] {
         let moved = cluster.member(leader);
         moved.terminate().await.unwrap();

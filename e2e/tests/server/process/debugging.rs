@@ -39,7 +39,7 @@ fn spawn_writer(cluster: &Cluster) -> tokio::task::JoinHandle<()> {
 #[tokio::test]
 #[ignore = "needs go, tools"]
 async fn go_tool_pprof_reads_symbolized_cpu_and_heap_profiles() {
-    // Go builds the tool when it is first used, which takes longer than any profile.
+    // Build pprof up front. Go compiles it on first use, which takes longer than a profile.
     let tool = Command::new("go").args(["tool", "-n", "pprof"]).kill_on_drop(true).output().await.unwrap();
     let tool = String::from_utf8(tool.stdout).unwrap();
     let (cluster, address) = start_member("--enable-pprof").await;

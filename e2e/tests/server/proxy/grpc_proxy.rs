@@ -377,7 +377,7 @@ async fn proxy_auto_syncs_endpoints_and_lists_registered_proxies() {
     .await
     .unwrap();
     first.process.wait_for_log("refreshed the endpoints").await.unwrap();
-    // The proxy was started with only this member as its endpoint.
+    // Kill the proxy's only configured endpoint. It must fail over to the auto-synced ones.
     cluster.member(0).kill().unwrap();
     wait::until("a write through another member", WAIT_TIMEOUT, async || {
         let written = first.client().await.put("key", "value", None).await;

@@ -15,7 +15,7 @@ use quorate_e2e::wait::{self, Check};
 use crate::recovery::data_loss;
 
 const KEYS: usize = 20;
-/// Covers several check intervals.
+/// Long enough for several rounds of the periodic corruption check.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const INITIAL_CHECK: &str = "--feature-gates=InitialCorruptCheck=true";
 const PERIODIC_CHECK: &str = "--corrupt-check-time=1s";
@@ -129,7 +129,7 @@ async fn diverged_member_serves_only_after_being_replaced() {
     assert_eq!(alarmed_members(&mut client).await, Vec::<u64>::new());
 }
 
-/// In etcd, every member that finds a hash mismatch exits.
+/// In etcd, the healthy majority would exit too, because any hash mismatch at startup is fatal.
 #[tokio::test]
 async fn initial_corrupt_check_keeps_majority_serving() {
     let mut cluster = diverged_cluster(["a", "a", "b"], &[]).await;
@@ -186,7 +186,7 @@ async fn corrupt_alarm_names_diverged_member_and_blocks_writes() {
         assert_eq!(code, 503);
         assert!(body.contains("[-]data_corruption failed: alarm activated: CORRUPT"), "{body}");
     }
-    // The remaining members have the same data.
+    // Once the diverged member is down, the alarm can be disarmed and must stay off.
     cluster.member(1).kill().unwrap();
     let leader = cluster.leader().await.unwrap();
     let mut client = cluster.members()[leader].client().await.unwrap();
@@ -242,8 +242,7 @@ async fn compact_hash_check_identifies_diverged_member() {
     let mut client = cluster.client().await.unwrap();
     let revision = client.put("key", "the same", None).await.unwrap().header().unwrap().revision();
     assert_eq!(alarmed_members(&mut client).await, Vec::<u64>::new());
-    // The compaction removes the rows that differ. Only the hashes that the members have stored for the compaction
-    // still show the difference.
+    // Compaction removes the diverged revisions, so only the stored compaction hashes reveal the mismatch.
     client.compact(revision, None).await.unwrap();
     assert_eq!(wait_for_alarm(&cluster, 0).await, [diverged_id]);
 }

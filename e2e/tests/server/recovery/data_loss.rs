@@ -169,8 +169,8 @@ async fn force_new_cluster_without_wal_is_rejected_while_peers_run() {
     wait_for_rejoin(&mut cluster, 2, &before).await;
 }
 
-/// The store may be empty too, because it was never flushed. Most people leave out `--initial-cluster` after the first
-/// start.
+/// The member must find its peers without a WAL, a flushed store or `--initial-cluster`, which users often drop after
+/// bootstrap.
 #[tokio::test]
 async fn member_without_wal_rejoins_without_initial_cluster_flag() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
@@ -238,7 +238,7 @@ pub async fn wait_for_promotion(cluster: &mut Cluster, at: usize, before: &BTree
     wait::until("the new member's promotion", EXIT_TIMEOUT, async || {
         let logs = (0..cluster.members().len()).filter_map(|other| Some(cluster.member(other).running().ok()?.log()));
         let logs: String = logs.collect();
-        // Release 90d04af5, which leads in the upgrade tests, uses the second wording.
+        // Release 90d04af5, which is the leader in the upgrade tests, logs the second message.
         let is_promotion =
             |line: &str| line.contains("promoting a member that has caught up") || line.contains("gets its vote");
         let is_promoted = logs.lines().any(|line| is_promotion(line) && line.contains(&format!("{id:x}")));
@@ -246,7 +246,8 @@ pub async fn wait_for_promotion(cluster: &mut Cluster, at: usize, before: &BTree
     })
     .await
     .unwrap();
-    // Membership changes are serialized, so this one is only rejected once the promotion has committed.
+    // Wait for the promotion to commit: membership changes are serialized, so this redundant one is rejected only
+    // afterwards.
     assert!(client.member_promote(id).await.is_err());
 }
 
@@ -274,7 +275,7 @@ async fn member_with_lost_wal_tail_does_not_vote_until_replaced() {
         cluster.member(at).kill().unwrap();
     }
     zero_tail(&newest_segment(&cluster, 1), 10_000);
-    // The two members that start here would be a quorum without any of the writes.
+    // If member 1 voted, it would form a quorum with the stale member 2, and acknowledged writes would be lost.
     for at in 1..3 {
         cluster.launch(at).unwrap();
     }
@@ -333,7 +334,7 @@ async fn former_leader_with_rolled_back_data_dir_does_not_vote() {
         cluster.member(at).terminate().await.unwrap();
     }
     restore_dir(&older, &cluster.members()[victim].data_dir());
-    // The two members that start here would be a quorum without any of the writes.
+    // If the rolled-back member voted, these two would form a quorum that lacks the acknowledged writes.
     for at in [victim, others[1]] {
         cluster.launch(at).unwrap();
     }

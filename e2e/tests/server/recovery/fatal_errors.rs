@@ -147,7 +147,7 @@ async fn startup_reports_full_disk() {
     let (mut cluster, volume) = full_disk::start_on_volume(1, 400).await;
     put_many(&cluster, 0, 0, 20).await;
     cluster.member(0).kill().unwrap();
-    // Removes the files that reserve space, because a start could free them.
+    // Remove the preallocated files, which the member could otherwise delete at startup to free space.
     for reserved in ["reserve", "wal/0.tmp"] {
         fs::remove_file(volume.path().join("data/member").join(reserved)).unwrap();
     }

@@ -98,7 +98,7 @@ async fn member_reads_deletes_and_restarts_on_full_disk() {
     assert!(health.code == 1 && health.stderr.contains("no space left on the disk"), "{health:?}");
     assert_eq!(count_keys(&mut client).await, 100);
     client.delete("key 0", None).await.unwrap();
-    // kube-apiserver deletes in transactions.
+    // A delete inside a transaction must work too, because that is how kube-apiserver deletes.
     client.txn(Txn::new().and_then([TxnOp::delete("key 99", None)])).await.unwrap();
 
     cluster.member(0).kill().unwrap();

@@ -133,7 +133,8 @@ async fn member_with_dangling_wal_symlink_exits_without_changes() {
     assert_recovered(&mut cluster, &before).await;
 }
 
-/// The others have a leader, which could replace the member at once.
+/// The volume may just be mounted late, so the member must not be replaced at once, even though the cluster has a
+/// leader.
 #[tokio::test]
 async fn member_with_empty_wal_dir_waits_for_mount() {
     let mut cluster = prepare_cluster();

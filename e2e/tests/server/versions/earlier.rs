@@ -68,7 +68,7 @@ async fn earlier_data_dirs_open_with_purged_wal_separate_wal_or_peers() {
     for (archive, dir, keys, flag) in [
         ("purged.tgz", "sample.etcd", "purged.json", ""),
         ("wal-dir.tgz", "sample.etcd", "keys.json", "--wal-dir"),
-        // The other two members are gone.
+        // One member of a three-member cluster. Without its peers it needs `--force-new-cluster`.
         ("member.tgz", "a.etcd", "member.json", "--force-new-cluster"),
     ] {
         for sample in samples() {

@@ -66,7 +66,8 @@ async fn migrating_one_member_of_busy_etcd_cluster_is_rejected() {
     check_history(&cluster, traffic).await;
 }
 
-/// Stops all etcd members and starts Quorate on member 0's data directory. Returns the directory's previous contents.
+/// Stops all etcd members and starts Quorate on member 0's data directory, where the import waits for a quorum. Returns
+/// the directory's previous contents.
 async fn start_pending_import(cluster: &mut Cluster) -> DirSnapshot {
     // Stop the leader last, so that it doesn't transfer leadership.
     for at in [2, 1, 0] {
