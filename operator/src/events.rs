@@ -19,7 +19,7 @@ use crate::plan::{Decision, Step, warnings};
 
 /// Returns the Kubernetes events for a reconcile. Compares the old and new status, so that each problem is reported
 /// only once.
-pub fn find_condition(cluster: &EtcdCluster, decision: &Decision, after: &EtcdClusterStatus) -> Vec<Event> {
+pub fn for_decision(cluster: &EtcdCluster, decision: &Decision, after: &EtcdClusterStatus) -> Vec<Event> {
     let before = cluster.status.clone().unwrap_or_default();
     let summary = &decision.summary;
     let mut events = Vec::new();
@@ -166,11 +166,11 @@ mod tests {
     fn each_step_emits_event_and_unchanged_state_emits_none() {
         let lost = || Summary::new(Phase::Unavailable, Reason::QuorumLost, "no quorum");
         let after = status(Phase::Unavailable, None);
-        let events = find_condition(&cluster(Phase::Running, None), &lost().waiting(), &after);
+        let events = for_decision(&cluster(Phase::Running, None), &lost().waiting(), &after);
         assert_eq!((reasons(&events), events[0].type_), (vec!["QuorumLost"], EventType::Warning));
-        assert!(find_condition(&cluster(Phase::Unavailable, None), &lost().waiting(), &after).is_empty());
+        assert!(for_decision(&cluster(Phase::Unavailable, None), &lost().waiting(), &after).is_empty());
         let promote = lost().with_step(Step::PromoteLearner { member: "a-1".to_owned(), id: 1 });
-        let events = find_condition(&cluster(Phase::Unavailable, None), &promote, &after);
+        let events = for_decision(&cluster(Phase::Unavailable, None), &promote, &after);
         assert_eq!(reasons(&events), ["Promote"]);
         assert_eq!(events[0].secondary.as_ref().unwrap().name.as_deref(), Some("a-1"));
     }
@@ -179,13 +179,13 @@ mod tests {
     fn rejected_object_emits_event_once() {
         let rolling = || Summary::new(Phase::Changing, Reason::ObjectRefused, "refused").waiting();
         let after = status(Phase::Changing, None);
-        let events = find_condition(&cluster(Phase::Changing, None), &rolling(), &after);
+        let events = for_decision(&cluster(Phase::Changing, None), &rolling(), &after);
         assert_eq!((reasons(&events), events[0].type_), (vec!["ObjectRefused"], EventType::Warning));
         let mut before = cluster(Phase::Changing, None);
         let condition = serde_json::json!({"type": "Progressing", "status": "True", "reason": "ObjectRefused", "message": "",
             "lastTransitionTime": "2026-11-28T05:00:00Z"});
         before.status.as_mut().unwrap().conditions = vec![serde_json::from_value(condition).unwrap()];
-        assert!(find_condition(&before, &rolling(), &after).is_empty());
+        assert!(for_decision(&before, &rolling(), &after).is_empty());
     }
 
     #[test]
@@ -196,17 +196,17 @@ mod tests {
         let mut failed = status(Phase::Running, None);
         failed.update = serde_json::from_value(update).unwrap();
         let mut before = cluster(Phase::Running, None);
-        assert_eq!(reasons(&find_condition(&before, &healthy(), &failed)), ["UpdateFailed"]);
+        assert_eq!(reasons(&for_decision(&before, &healthy(), &failed)), ["UpdateFailed"]);
         before.status = Some(failed.clone());
-        assert!(find_condition(&before, &healthy(), &failed).is_empty());
+        assert!(for_decision(&before, &healthy(), &failed).is_empty());
     }
 
     #[test]
     fn pod_failure_emits_event_once() {
         let healthy = || Summary::new(Phase::Running, Reason::AsWanted, "fine").waiting();
         let stuck = status(Phase::Running, Some("ErrImagePull: no such image"));
-        assert_eq!(reasons(&find_condition(&cluster(Phase::Running, None), &healthy(), &stuck)), ["MemberCannotRun"]);
+        assert_eq!(reasons(&for_decision(&cluster(Phase::Running, None), &healthy(), &stuck)), ["MemberCannotRun"]);
         let before = cluster(Phase::Running, Some("ErrImagePull: other words"));
-        assert!(find_condition(&before, &healthy(), &stuck).is_empty());
+        assert!(for_decision(&before, &healthy(), &stuck).is_empty());
     }
 }

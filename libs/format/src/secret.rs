@@ -1,6 +1,7 @@
 //! Redacts secrets in settings and URLs, for logs, errors and reports.
 //!
-//! The name of a flag or environment variable determines whether its value is secret. In URLs, the userinfo is redacted.
+//! The name of a flag or environment variable determines whether its value is secret. In URLs, the userinfo is
+//! redacted.
 
 use std::io::{self, Write};
 

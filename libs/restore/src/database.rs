@@ -62,7 +62,8 @@ pub enum Change {
     Row { key: Bytes, value: Bytes },
     /// A lease that recorded writes refer to, with its granted TTL.
     Lease { id: i64, ttl_s: i64 },
-    /// A lease that recorded writes refer to, but whose grant was not recorded. `ttl_s` applies only if no granted TTL is known.
+    /// A lease that recorded writes refer to, but whose grant was not recorded. `ttl_s` applies only if no granted TTL
+    /// is known.
     LostLease { id: i64, ttl_s: i64 },
 }
 

@@ -9,8 +9,8 @@ use quorate_proto::leasepb::Lease;
 use crate::Error;
 use crate::database::Rows;
 
-/// Maximum number of leases in the replayed changes, at about 40 bytes of memory each. Applications that take a lock per task
-/// can grant a million a day.
+/// Maximum number of leases in the replayed changes, at about 40 bytes of memory each. Applications that take a lock
+/// per task can grant a million a day.
 const LEASES_MAX: usize = 5_000_000;
 
 const BUCKET: &str = "lease";

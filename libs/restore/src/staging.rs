@@ -50,8 +50,8 @@ enum PublishStep {
     Sync,
     /// Writes the marker file that ties the WAL to this restore.
     WriteMarker,
-    /// Moves the WAL into `--wal-dir`, if set. This must precede `RenameMember`: a server that found `member` without a WAL
-    /// would start as a new member.
+    /// Moves the WAL into `--wal-dir`, if set. This must precede `RenameMember`: a server that found `member` without a
+    /// WAL would start as a new member.
     RenameWal,
     RenameMember,
 }

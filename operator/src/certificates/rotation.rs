@@ -19,7 +19,7 @@ use crate::crd::tls::Mode;
 use crate::desired::name;
 use crate::digest;
 use crate::etcd_client::{MemberEndpoint, client_tls};
-use crate::kubernetes::api_error::{format_error as sentence_of, is_rejection};
+use crate::kubernetes::api_error::{format_error, is_rejection};
 
 /// On an EtcdCluster, a new value of this annotation triggers a CA rotation. On the CA Secret, it records the last
 /// value handled.
@@ -62,8 +62,8 @@ impl Error {
     fn user_error(&self) -> Option<String> {
         match self {
             Self::Unusable(why) => Some(why.clone()),
-            Self::Issue(error) => Some(sentence_of(error)),
-            Self::Kubernetes(error) if is_rejection(error) => Some(sentence_of(self)),
+            Self::Issue(error) => Some(format_error(error)),
+            Self::Kubernetes(error) if is_rejection(error) => Some(format_error(self)),
             Self::Kubernetes(_) | Self::CaPending | Self::NotOwned(_) | Self::Secret { .. } => None,
         }
     }

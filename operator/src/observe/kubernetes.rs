@@ -65,8 +65,8 @@ pub fn group_by_member(
     let (etcd_members, stale_members): (Vec<EtcdMember>, Vec<EtcdMember>) = etcd_members.into_iter().partition(is_ours);
     let members = etcd_members.into_iter().map(|object| {
         let member = object.name_any();
-        let etcd_member = object.uid().unwrap_or_default();
-        let owned = |pod: &&Pod| pod.name_any() == member && is_owned_by(*pod, Some(&etcd_member));
+        let uid = object.uid().unwrap_or_default();
+        let owned = |pod: &&Pod| pod.name_any() == member && is_owned_by(*pod, Some(&uid));
         let volume = name::pvc(&member);
         Member {
             pod: pods.iter().find(owned).cloned(),

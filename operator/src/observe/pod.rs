@@ -235,10 +235,10 @@ pub fn image(pod: &Pod) -> Option<String> {
 
 /// Returns whether the server has exited and hasn't become ready since.
 pub fn is_crashing(pod: &Pod) -> bool {
-    let has_terminated = |status: &ContainerStatus| {
+    let has_exited = |status: &ContainerStatus| {
         !status.ready && status.last_state.as_ref().is_some_and(|last| last.terminated.is_some())
     };
-    container(pod).is_some_and(has_terminated)
+    container(pod).is_some_and(has_exited)
 }
 
 /// Returns whether the member serves clients over TLS.

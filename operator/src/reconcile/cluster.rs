@@ -389,7 +389,7 @@ async fn apply_certificates(cluster: &EtcdCluster, context: &Context) -> Result<
 async fn report(world: &World, decision: &Decision, context: &Context) -> Result<(), Error> {
     let status = status::compute(world, decision);
     context.metrics.record_cluster(&world.cluster, &status);
-    let mut events = events::find_condition(&world.cluster, decision, &status);
+    let mut events = events::for_decision(&world.cluster, decision, &status);
     events.extend(world.auth.as_ref().and_then(events::for_auth));
     events.extend(events::for_warnings(world, decision));
     context.events.publish(&world.cluster, events).await;

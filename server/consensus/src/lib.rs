@@ -43,7 +43,7 @@ pub use observer::{Direction, NoopObserver, Observer, SnapshotTransfer};
 pub use quorate_member::identity::Identity;
 pub use request::quorum::is_quorum;
 pub use snapshot::receive::{
-    Error as SnapshotError, Incoming as IncomingSnapshot, clean_up as tidy_snapshots,
+    Error as SnapshotError, Incoming as IncomingSnapshot, clean_up as clean_up_snapshots,
     is_incoming as is_incoming_snapshot,
 };
 pub use start::{Error as StartError, Options, start};

@@ -112,7 +112,7 @@ impl DataDir {
             return Err(Error::Restoring(restoring));
         }
         create(&member)?;
-        if fs::metadata(data_dir).is_ok_and(|opened| opened.mode() & NON_OWNER_MODE_BITS != 0) {
+        if fs::metadata(data_dir).is_ok_and(|metadata| metadata.mode() & NON_OWNER_MODE_BITS != 0) {
             tracing::warn!(
                 path = %data_dir.display(),
                 "check file permission: the data directory is accessible to users other than its owner"
@@ -532,10 +532,10 @@ mod tests {
     #[test]
     fn leftover_outgoing_snapshots_are_deleted_at_startup() {
         let dir = tempfile::tempdir().unwrap();
-        let [opened, file] = ["member/outgoing-1-2", "member/outgoing-1-3.db"].map(|name| dir.path().join(name));
-        fs::create_dir_all(&opened).unwrap();
+        let [checkpoint, file] = ["member/outgoing-1-2", "member/outgoing-1-3.db"].map(|name| dir.path().join(name));
+        fs::create_dir_all(&checkpoint).unwrap();
         fs::write(&file, "").unwrap();
         DataDir::open(dir.path()).unwrap().clean_up(|_, _| Ok(())).unwrap();
-        assert!(!opened.exists() && !file.exists());
+        assert!(!checkpoint.exists() && !file.exists());
     }
 }

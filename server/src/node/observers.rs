@@ -106,7 +106,7 @@ impl consensus::Observer for RaftObserver {
         if took > self.slow_apply {
             self.metrics.server.slow_apply.inc();
             tracing::warn!(
-                took = ?took,
+                ?took,
                 "expected-duration" = ?self.slow_apply,
                 prefix = "",
                 request = format!("{entries} entries up to {last}"),

@@ -219,7 +219,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
                     };
                     if last_error.as_ref() != Some(&error) {
                         tracing::warn!(
-                            error = error,
+                            error,
                             "the data of this member is corrupt, and the member can't be replaced yet; it continues \
                              with the readable data"
                         );

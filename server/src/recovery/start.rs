@@ -58,7 +58,7 @@ impl<H: Host> Recovery<'_, H> {
             // this start fails.
             self.data_dir.clear_forced()?;
         }
-        self.data_dir.clean_up(consensus::tidy_snapshots)?;
+        self.data_dir.clean_up(consensus::clean_up_snapshots)?;
         let started = Instant::now();
         let (report, action) = match self.repair_locally(started).await? {
             RepairOutcome::Ready(start) => return Ok(start),

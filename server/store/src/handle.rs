@@ -192,7 +192,8 @@ impl Store {
         state.terms.at(index).filter(|_| index <= state.applied.index)
     }
 
-    /// Returns the checksum of all key rows that this member has written, to compare it with other members. `None` until the member has a lineage: a starting value shared with the other members.
+    /// Returns the checksum of all key rows that this member has written, to compare it with other members. `None`
+    /// until the member has a lineage: a starting value shared with the other members.
     pub fn checksum(&self) -> Option<Checksum> {
         let checksums = self.shared.checksums.lock();
         checksums.has_lineage().then(|| checksums.last())

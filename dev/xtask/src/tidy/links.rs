@@ -35,12 +35,12 @@ fn anchors(text: &str) -> BTreeSet<String> {
         is_code ^= line.trim_start().starts_with("```");
         !is_code && line.starts_with('#')
     });
-    let ch = |ch: char| match ch {
+    let anchor_char = |ch: char| match ch {
         ' ' => Some('-'),
         '-' | '_' => Some(ch),
         other => other.is_alphanumeric().then_some(other),
     };
-    let section = |heading: &str| heading.to_lowercase().chars().filter_map(ch).collect();
+    let section = |heading: &str| heading.to_lowercase().chars().filter_map(anchor_char).collect();
     headings.map(|heading| section(heading.trim_start_matches('#').trim())).collect()
 }
 

@@ -186,7 +186,8 @@ impl<'a> Bucket<'a> {
 }
 
 impl Root {
-    /// Parses a bucket's header. If the header's root page is 0, the root page itself follows in `value`. Errors are attributed to `parent_page`.
+    /// Parses a bucket's header. If the header's root page is 0, the root page itself follows in `value`. Errors are
+    /// attributed to `parent_page`.
     pub(super) fn parse(value: Bytes, parent_page: u64) -> Result<Self, Error> {
         let corrupt = |reason| Error::Damaged { page: parent_page, reason };
         match u64_at(&value, 0) {

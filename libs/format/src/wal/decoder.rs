@@ -56,7 +56,8 @@ impl<R: Read> Decoder<R> {
         Self { reader, segment_bytes, last_segment, offset: 0, crc: chain.unwrap_or(0), chain, records: 0 }
     }
 
-    /// Continues in the middle of a segment. `reader` must be at `offset`, where a frame begins, and `crc` is the rolling CRC before that frame. Treats every unreadable record as corruption, never as a torn write.
+    /// Continues in the middle of a segment. `reader` must be at `offset`, where a frame begins, and `crc` is the
+    /// rolling CRC before that frame. Treats every unreadable record as corruption, never as a torn write.
     pub fn resume(reader: R, segment_bytes: u64, offset: u64, crc: u32) -> Self {
         // Skips the checks of a segment's first two records.
         Self { reader, segment_bytes, last_segment: false, offset, crc, chain: Some(crc), records: 2 }

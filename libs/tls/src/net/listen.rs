@@ -9,8 +9,8 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 /// Length of the kernel's accept queue.
 const BACKLOG: u32 = 4096;
 
-/// Binds a listener. As in Go, `0.0.0.0` and `[::]` are dual-stack. `0.0.0.0` falls back to an IPv4-only socket if the host has
-/// no IPv6, or if the port is in use on an IPv6 address.
+/// Binds a listener. As in Go, `0.0.0.0` and `[::]` are dual-stack. `0.0.0.0` falls back to an IPv4-only socket if the
+/// host has no IPv6, or if the port is in use on an IPv6 address.
 pub fn bind(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
     if address.ip().is_unspecified() {
         let wildcard = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port());

@@ -222,7 +222,7 @@ impl Watcher {
 
 #[cfg(test)]
 mod tests {
-    use quorate_store::watch::{Event as Written, Frame, Kind};
+    use quorate_store::watch::{Event as StoreEvent, Frame, Kind};
 
     use super::*;
 
@@ -231,7 +231,7 @@ mod tests {
         let mut history = History::default();
         for revision in 2..=5 {
             let (key, kv) = (Bytes::from_static(b"a"), Bytes::new());
-            let events = Box::new([Written { kind: Kind::Delete, key, kv, create: false, prev: None }]);
+            let events = Box::new([StoreEvent { kind: Kind::Delete, key, kv, create: false, prev: None }]);
             history.record(&Frame { revision, events }).unwrap();
         }
         history

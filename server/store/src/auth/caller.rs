@@ -21,7 +21,8 @@ impl Caller {
         Self { name: username, revision: auth_revision }
     }
 
-    /// Checks that the request has credentials. As in etcd, the name in a client certificate doesn't have to match an existing user.
+    /// Checks that the request has credentials. As in etcd, the name in a client certificate doesn't have to match an
+    /// existing user.
     pub fn check_authenticated(&self, auth_store: &AuthStore) -> Result<(), AuthError> {
         if auth_store.enabled() && self.revision == 0 { Err(AuthError::UserEmpty) } else { Ok(()) }
     }

@@ -100,8 +100,8 @@ impl Checksums {
         self.lineage != NO_LINEAGE
     }
 
-    /// Starts a new lineage (a common baseline), so that the other members adopt this member's checksum. No other member may use the same
-    /// `lineage`.
+    /// Starts a new lineage (a common baseline), so that the other members adopt this member's checksum. No other
+    /// member may use the same `lineage`.
     pub fn start_lineage(&mut self, lineage: u64) {
         self.lineage = lineage.max(FIRST_LINEAGE + 1);
     }

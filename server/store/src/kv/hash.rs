@@ -42,8 +42,8 @@ pub struct HashKv {
 /// At the revision of the last compaction, this always returns the hash from before that compaction. etcd returns it
 /// only until it restarts. If `revision` is 0, the hash includes only rows that the compaction keeps, as in etcd.
 ///
-/// If no key is live, etcd also hashes compacted rows that aren't physically deleted yet. This function never does, because the hash would then
-/// depend on the time of the call.
+/// If no key is live, etcd also hashes compacted rows that aren't physically deleted yet. This function never does,
+/// because the hash would then depend on the time of the call.
 pub(crate) fn hash_kv(shared: &Shared, revision: i64) -> Result<HashKv, Error> {
     let mut attempt = 1;
     loop {

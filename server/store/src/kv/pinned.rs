@@ -103,7 +103,8 @@ pub(crate) struct PinnedRead<'a> {
 }
 
 impl PinnedRead<'_> {
-    /// Calls `lookup` with the locked state and the revision to read, which is `at` or else the pinned one. The revision is passed as `None` if it is the store's newest.
+    /// Calls `lookup` with the locked state and the revision to read, which is `at` or else the pinned one. The
+    /// revision is passed as `None` if it is the store's newest.
     fn search<T>(&self, at: Option<i64>, lookup: impl FnOnce(&State, Option<i64>) -> T) -> Result<T, Error> {
         let guard;
         let state = match self.held {

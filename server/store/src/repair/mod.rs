@@ -45,7 +45,8 @@ pub struct VerifiedStore {
 }
 
 /// Corrects flipped bits of the store in `dir` until all its rows can be read, and calls `corrected` for each of them.
-/// Returns an error if the store has other corruption. Writes to the files in place, so they must not be hard-linked with another store.
+/// Returns an error if the store has other corruption. Writes to the files in place, so they must not be hard-linked
+/// with another store.
 pub fn repair(dir: &Path, corrected: &mut dyn FnMut(&BitFlip)) -> Result<VerifiedStore, Error> {
     let options = Options::default();
     let rows = StoreDir::open(options.engine.disk(), dir)?.db_path();

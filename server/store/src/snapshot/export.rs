@@ -91,7 +91,8 @@ pub struct MemberRows {
 
 impl Store {
     /// Passes every row of etcd's buckets to `row`, in the order of [`Bucket::ALL`] and then in key order. All rows
-    /// have the same applied position, although writes continue during the export. `describe` encodes the membership in etcd's format.
+    /// have the same applied position, although writes continue during the export. `describe` encodes the membership in
+    /// etcd's format.
     pub fn export<E: From<Error>>(
         &self,
         describe: impl FnOnce(&ExportMeta) -> MemberRows,

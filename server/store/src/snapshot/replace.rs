@@ -23,7 +23,7 @@ pub struct PreparedSnapshot {
 
 impl fmt::Debug for PreparedSnapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Prepared").field("directory", &self.dir).finish_non_exhaustive()
+        f.debug_struct("PreparedSnapshot").field("directory", &self.dir).finish_non_exhaustive()
     }
 }
 

@@ -88,8 +88,8 @@ impl Cursor {
     /// Fast-forwards a lagging watcher past revisions without events for it. Returns false if its next revision,
     /// `from`, may have events.
     ///
-    /// After a restart of the member, all watchers lag, but most have missed nothing. Without this, each stream would read
-    /// the whole history since its last event.
+    /// After a restart of the member, all watchers lag, but most have missed nothing. Without this, each stream would
+    /// read the whole history since its last event.
     fn fast_forward(&mut self, id: i64, from: i64) -> bool {
         if self.chunk.as_ref().is_some_and(|chunk| chunk.from == from) {
             return false;

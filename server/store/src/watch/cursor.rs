@@ -235,7 +235,8 @@ impl Cursor {
         self.position = self.unread.map_or(self.head, |span| self.position.max(span.first - 1));
     }
 
-    /// Matches unread revisions in the ring buffer against the watchers, until there are enough events for one response.
+    /// Matches unread revisions in the ring buffer against the watchers, until there are enough events for one
+    /// response.
     fn read_ring(&mut self) {
         let Some(span) = self.unread else { return };
         let Some(slots) = self.hub.frames(self.position + 1, span.last, STEP_FRAMES) else {

@@ -70,8 +70,8 @@ impl Cursor {
         }
     }
 
-    /// Loads the `prev_kv` values that the pending deliveries need. Looks first in the event's cache, then in the store's
-    /// memory, and finally in its files, on a thread that may block.
+    /// Loads the `prev_kv` values that the pending deliveries need. Looks first in the event's cache, then in the
+    /// store's memory, and finally in its files, on a thread that may block.
     pub(super) async fn load_prev_kvs(&mut self) -> Result<(), Error> {
         let mut missing = BTreeMap::new();
         for id in &self.dirty {

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use super::{Frame, Range};
 use crate::kv::revision::Revision;
 
-/// Access to the history, for streams that need revisions that are no longer buffered in memory. Methods that read the disk are
-/// called only on threads that may block. The other methods read only memory, as documented on each. Every call
-/// sees all revisions that were published before it.
+/// Access to the history, for streams that need revisions that are no longer buffered in memory. Methods that read the
+/// disk are called only on threads that may block. The other methods read only memory, as documented on each. Every
+/// call sees all revisions that were published before it.
 pub trait History: Send + Sync + 'static {
     /// Returns all frames within `from..=to`, in ascending order. May stop early after about `limit_bytes`, but always
     /// returns at least the first frame. An empty result means that this range has no events. If a part of the range is

@@ -54,8 +54,8 @@ impl RecoveryMarker {
         Ok(Self { path, was_interrupted })
     }
 
-    /// Rewrites the part of the last segment that isn't known to be durable, to mark its pages dirty again. The caller fsyncs it. Later reads return the
-    /// rewritten bytes, so the caller must read the segment only afterwards.
+    /// Rewrites the part of the last segment that isn't known to be durable, to mark its pages dirty again. The caller
+    /// fsyncs it. Later reads return the rewritten bytes, so the caller must read the segment only afterwards.
     ///
     /// `prev_crc` is the CRC at the end of the previous segment.
     pub(crate) fn rewrite(&self, file: &Arc<dyn File>, prev_crc: Option<u32>) -> io::Result<()> {

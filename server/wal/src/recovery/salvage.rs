@@ -130,7 +130,8 @@ fn quarantine(disk: &dyn Disk, dir: &Path, segments: &[SegmentName]) -> Result<(
     disk.sync_dir(dir).map_err(Error::io("sync directory", dir))
 }
 
-/// The readable entries after the store's applied position. They fit in memory, because the store's memtables held them before.
+/// The readable entries after the store's applied position. They fit in memory, because the store's memtables held them
+/// before.
 struct SalvagedEntries {
     /// The store's applied position.
     start: Position,

@@ -128,8 +128,8 @@ impl Writer {
     /// Records after recovery that the whole WAL is durable. `size` is the size of the active segment.
     pub(super) fn finish_recovery(&mut self, size: u64) -> Result<(), WriteFailure> {
         self.synced.record_new_segment(self.active.wal_offset());
-        // After an oversized record, the sync marker would extend the file. Skip it then, so that a full disk can't prevent
-        // startup.
+        // After an oversized record, the sync marker would extend the file. Skip it then, so that a full disk can't
+        // prevent startup.
         if self.active.offset + SYNC_MARKER_BYTES as u64 <= size { self.seal() } else { Ok(()) }
     }
 

@@ -116,7 +116,8 @@ struct Model {
     visible: ModelLog,
     /// Index of the newest snapshot.
     marked: u64,
-    /// The states that recovery may find. The first is durable, and each later one has one more record. They reflect snapshot installs, but not purges.
+    /// The states that recovery may find. The first is durable, and each later one has one more record. They reflect
+    /// snapshot installs, but not purges.
     replays: Vec<ModelLog>,
 }
 

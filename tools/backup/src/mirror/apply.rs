@@ -171,7 +171,7 @@ impl Applier {
                 let revision = &queued.revision;
                 let deletions = match revision.operations() <= self.operations_max {
                     true => request::single_key_deletes(revision),
-                    false => coalescer(&self.target, revision).await?,
+                    false => coalesce(&self.target, revision).await?,
                 };
                 steps.push(Step { before, revision, deletions });
             }
@@ -328,7 +328,7 @@ async fn sleep_until(deadline: Option<Instant>) {
 
 /// Coalesces the deletions of a revision into ranges. All earlier revisions must be applied, because this counts the
 /// target's current keys.
-async fn coalescer(target: &Member, revision: &SourceRevision) -> Result<Vec<Vec<Deletion>>, Error> {
+async fn coalesce(target: &Member, revision: &SourceRevision) -> Result<Vec<Vec<Deletion>>, Error> {
     let written: BTreeSet<_> = revision.puts().map(|pair| pair.key.clone()).collect();
     let mut ranges = Vec::new();
     for run in revision.delete_runs() {

@@ -120,7 +120,7 @@ mod tests {
     }
 
     /// Coalesces `run` against a cluster that holds the keys `target`.
-    fn coalescer(
+    fn coalesce(
         run: &DeleteRun,
         target: &[&str],
         written: &[&'static str],
@@ -143,33 +143,33 @@ mod tests {
     #[test]
     fn contiguous_deletes_coalesce_into_one_range() {
         let target = ["a", "b", "c", "d", "e"];
-        assert_eq!(coalescer(&run(&["b", "c", "d"]), &target, &[]), Ok(named(&[("b", 3)])));
-        assert_eq!(coalescer(&run(&["b"]), &target, &[]), Ok(named(&[("b", 1)])));
+        assert_eq!(coalesce(&run(&["b", "c", "d"]), &target, &[]), Ok(named(&[("b", 3)])));
+        assert_eq!(coalesce(&run(&["b"]), &target, &[]), Ok(named(&[("b", 1)])));
     }
 
     #[test]
     fn surviving_key_splits_delete_range() {
         let target = ["a", "b", "b1", "c", "d", "e"];
-        assert_eq!(coalescer(&run(&["a", "b", "c", "d"]), &target, &[]), Ok(named(&[("a", 2), ("c", 2)])));
+        assert_eq!(coalesce(&run(&["a", "b", "c", "d"]), &target, &[]), Ok(named(&[("a", 2), ("c", 2)])));
         let all = run(&["a", "b", "c", "d", "e"]);
-        assert_eq!(coalescer(&all, &["a", "b", "c", "c1", "d", "e"], &[]), Ok(named(&[("a", 2), ("c", 1), ("d", 2)])));
+        assert_eq!(coalesce(&all, &["a", "b", "c", "c1", "d", "e"], &[]), Ok(named(&[("a", 2), ("c", 1), ("d", 2)])));
     }
 
     #[test]
     fn key_put_in_same_txn_splits_delete_range() {
         let target = ["a", "b", "c", "d"];
-        assert_eq!(coalescer(&run(&["a", "b", "c", "d"]), &target, &["b1"]), Ok(named(&[("a", 2), ("c", 2)])));
+        assert_eq!(coalesce(&run(&["a", "b", "c", "d"]), &target, &["b1"]), Ok(named(&[("a", 2), ("c", 2)])));
     }
 
     #[test]
     fn coalescing_fails_when_target_lacks_deleted_key() {
-        assert_eq!(coalescer(&run(&["a", "b", "c"]), &["a", "c"], &[]), Err(CoalesceError::Missing));
+        assert_eq!(coalesce(&run(&["a", "b", "c"]), &["a", "c"], &[]), Err(CoalesceError::Missing));
     }
 
     #[test]
     fn delete_without_key_list_fails_if_range_has_surviving_keys() {
         let keyless_run = DeleteRun { keys: Vec::new(), ..run(&["a", "b", "c"]) };
-        assert_eq!(coalescer(&keyless_run, &["a", "b", "c", "d"], &[]), Ok(named(&[("a", 3)])));
-        assert_eq!(coalescer(&keyless_run, &["a", "b", "c", "bb"], &[]), Err(CoalesceError::KeysDropped));
+        assert_eq!(coalesce(&keyless_run, &["a", "b", "c", "d"], &[]), Ok(named(&[("a", 3)])));
+        assert_eq!(coalesce(&keyless_run, &["a", "b", "c", "bb"], &[]), Err(CoalesceError::KeysDropped));
     }
 }

@@ -340,8 +340,8 @@ fn lacks_conditional_put(error: &object_store::Error) -> bool {
 /// returns AccessDenied.
 fn is_retained(error: &object_store::Error) -> bool {
     let message = short_error_chain(error).to_ascii_lowercase();
-    let pattern = ["object lock", "objectlock", "worm protected", "retention", "immutab", "legal hold", "legalhold"];
-    pattern.iter().any(|pattern| message.contains(pattern))
+    let patterns = ["object lock", "objectlock", "worm protected", "retention", "immutab", "legal hold", "legalhold"];
+    patterns.iter().any(|pattern| message.contains(pattern))
 }
 
 /// Reads an object. Fails if it is larger than `bytes_max`.

@@ -23,9 +23,8 @@ pub(crate) fn import(prefix: &Bytes) -> Html {
 
 /// Returns the file stem for an export of `prefix`.
 pub(crate) fn file_name(prefix: &[u8]) -> String {
-    let sanitized =
-        |sanitized: char| if sanitized.is_ascii_alphanumeric() || sanitized == '.' { sanitized } else { '-' };
-    let name: String = text::printable(prefix).chars().map(sanitized).take(60).collect();
+    let sanitize = |ch: char| if ch.is_ascii_alphanumeric() || ch == '.' { ch } else { '-' };
+    let name: String = text::printable(prefix).chars().map(sanitize).take(60).collect();
     let name = name.trim_matches('-');
     if name.is_empty() { "keys".to_owned() } else { name.to_owned() }
 }

@@ -47,7 +47,7 @@ impl ReadTimer {
             self.metrics.server.slow_apply.inc();
             let prefix = if operation == Operation::Range { "read-only range " } else { "read-only txn " };
             tracing::warn!(
-                took = ?took,
+                ?took,
                 "expected-duration" = ?self.slow_threshold,
                 prefix,
                 request = describe(),

@@ -14,7 +14,7 @@ use quorate_store::{Bucket, Import, Options};
 struct NewStore(Import);
 
 /// Creates an empty store in a new directory, ready for import.
-pub(crate) fn begin(dir: &Path) -> Result<Box<dyn Store>, Error> {
+pub(crate) fn create(dir: &Path) -> Result<Box<dyn Store>, Error> {
     let import = quorate_store::import(dir, &Options::default()).map_err(store_error)?;
     Ok(Box::new(NewStore(import)))
 }
@@ -96,7 +96,7 @@ mod tests {
     }
 
     fn stage(dirs: &TargetDirs) -> Staging<'_> {
-        Staging::create(dirs, Format::Quorate(begin), |path, error| panic!("{}: {error}", path.display())).unwrap()
+        Staging::create(dirs, Format::Quorate(create), |path, error| panic!("{}: {error}", path.display())).unwrap()
     }
 
     #[test]
