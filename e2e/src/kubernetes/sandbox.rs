@@ -189,7 +189,7 @@ fn has_cgroup_v2() -> bool {
 
 /// Removes a cgroup after its subgroups. The files in a group disappear with it. A group that isn't empty or
 /// doesn't exist is skipped.
-fn remove_cgroup_tree(group: &Path) {
+pub(crate) fn remove_cgroup_tree(group: &Path) {
     for entry in std::fs::read_dir(group).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             remove_cgroup_tree(&entry.path());

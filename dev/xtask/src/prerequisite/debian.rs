@@ -5,11 +5,14 @@ use crate::prerequisite::{clients, earlier};
 use crate::release;
 use crate::run::{self, Failure};
 
+/// The containers can't download anything, so they come with all that our package and the manual's commands need.
+const PACKAGES: [&str; 7] = ["adduser", "curl", "jq", "openssh-server", "openssl", "systemd", "systemd-sysv"];
+
 /// Downloads Debian unless the cache has it, and links the directory in `bin/tools/`.
 pub fn build(paths: &Paths) -> Result<(), Failure> {
-    let dir = clients::build_once(paths.cache.join("tools/debian-bookworm"), |dir| {
-        // The tests install our package without a network, so everything that it depends on is here.
-        let options = ["--variant=minbase", "--include=adduser,systemd,systemd-sysv", "bookworm"];
+    let cached = paths.cache.join(format!("tools/debian-bookworm+{}", PACKAGES.join("+")));
+    let dir = clients::build_once(cached, |dir| {
+        let options = ["--variant=minbase", &format!("--include={}", PACKAGES.join(",")), "bookworm"];
         let mut debootstrap = run::command(paths, "debootstrap", &options);
         debootstrap.arg(dir.join("root")).args(mirror(paths));
         run::run(debootstrap)

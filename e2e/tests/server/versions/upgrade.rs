@@ -1,4 +1,4 @@
-//! Tests a rolling upgrade from the previous release. The mixed-version cluster must keep working.
+//! Tests a rolling upgrade from the previous release, and the rollback. The mixed-version cluster must keep working.
 
 use quorate_e2e::binaries::{self, Flavour};
 use quorate_e2e::cluster::Cluster;
@@ -23,6 +23,13 @@ async fn upgrade(cluster: &mut Cluster, at: usize) {
     cluster.member(at).ready().await.unwrap();
 }
 
+async fn roll_back(cluster: &mut Cluster, at: usize) {
+    cluster.member(at).terminate().await.unwrap();
+    cluster.member(at).set_binary(&binaries::from_history("previous/etcd").unwrap());
+    cluster.launch(at).unwrap();
+    cluster.member(at).ready().await.unwrap();
+}
+
 /// Writes and renews a lease through each member, and reads each write through all members.
 async fn assert_all_serve(cluster: &Cluster) {
     for writer in cluster.members() {
@@ -40,7 +47,7 @@ async fn assert_all_serve(cluster: &Cluster) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs history"]
-async fn rolling_upgrade_stays_linearizable_under_load() {
+async fn rolling_upgrade_and_rollback_stay_linearizable_under_load() {
     let mut cluster = previous_release_cluster();
     cluster.launch_all().await.unwrap();
     let before = member_ids(&cluster).await;
@@ -55,6 +62,11 @@ async fn rolling_upgrade_stays_linearizable_under_load() {
             assert_all_serve(&cluster).await;
             wait_for_progress(&progress, "a change of the leader").await;
         }
+    }
+    for at in 0..3 {
+        roll_back(&mut cluster, at).await;
+        assert_all_serve(&cluster).await;
+        wait_for_progress(&progress, "a rollback").await;
     }
     assert_eq!(member_ids(&cluster).await, before);
     check_history(&cluster, traffic).await;
