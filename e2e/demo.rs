@@ -84,8 +84,8 @@ async fn up(arguments: &Arguments) -> Result<Kubernetes, Error> {
 async fn install(kubernetes: &Kubernetes) -> Result<(), Error> {
     let repository = binaries::repository();
     let chart = repository.join("charts/quorate-operator").display().to_string();
-    let place = ["--namespace", "quorate-system", "--create-namespace", "--wait"];
-    kubernetes.helm(&[&["install", "quorate-operator", chart.as_str()][..], &place].concat()).await?.success()?;
+    let flags = ["--namespace", "quorate-system", "--create-namespace", "--wait"];
+    kubernetes.helm(&[&["install", "quorate-operator", chart.as_str()][..], &flags].concat()).await?.success()?;
     let sample = repository.join("docs/operator/sample.yaml").display().to_string();
     kubernetes.kubectl(&["apply", "--filename", &sample]).await?.success()?;
     let serves = "--for=jsonpath={.status.ready}=3/3";

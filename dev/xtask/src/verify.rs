@@ -8,18 +8,23 @@ use crate::prerequisite::cargo_tool;
 use crate::run::{self, Failure, cargo};
 use crate::tidy;
 
-/// `--all-targets` leaves out the e2e suites, which have `test = false`.
-const CLIPPY: [&str; 4] = ["clippy", "--workspace", "--all-targets", "--test=*"];
-
 /// Runs all checks that must pass before a commit. Changes nothing in the checkout.
 pub fn verify(paths: &Paths) -> Result<(), Failure> {
     run::run(cargo(paths, &["fmt", "--all", "--check"]))?;
     tidy::check(&paths.checkout)?;
-    run::run(cargo(paths, &[&CLIPPY[..], &["--", "--deny", "warnings"]].concat()))?;
+    clippy(paths, &["--", "--deny", "warnings"])?;
     run::run(documentation(paths))?;
     let deny = cargo_tool::deny(paths)?;
     // Advisories need a database from the network, so they are checked separately with `cargo-deny check advisories`.
     run::run(run::command(paths, deny, &["check", "--hide-inclusion-graph", "bans", "licenses", "sources"]))
+}
+
+/// Runs clippy twice: `--all-targets` skips the e2e suites, which have `test = false`, and overrides `--test`.
+fn clippy(paths: &Paths, flags: &[&str]) -> Result<(), Failure> {
+    for targets in ["--all-targets", "--test=*"] {
+        run::run(cargo(paths, &[&["clippy", "--workspace", targets], flags].concat()))?;
+    }
+    Ok(())
 }
 
 /// Returns the command that runs rustdoc. rustdoc needs the metadata of each crate, which clippy has already produced.
@@ -37,7 +42,7 @@ fn documentation(paths: &Paths) -> Command {
 /// Applies clippy's suggestions, writes the generated CRDs, the operator's reference page, the schema of a chart and
 /// the transcripts, and formats the code.
 pub fn fix(paths: &Paths) -> Result<(), Failure> {
-    run::run(cargo(paths, &[&CLIPPY[..], &["--fix", "--allow-dirty", "--allow-staged"]].concat()))?;
+    clippy(paths, &["--fix", "--allow-dirty", "--allow-staged"])?;
     let operator = ["run", "--bin", "quorate-operator", "--"];
     for dir in ["crds", "charts/quorate-operator/files/crds"] {
         run::run(cargo(paths, &[&operator[..], &["crds", "--dir", dir]].concat()))?;

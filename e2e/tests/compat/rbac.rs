@@ -46,7 +46,7 @@ impl Caller {
 /// Sends an RPC and formats the result as one line: a summary of the response, or the status code and message.
 macro_rules! rpc {
     ($caller:expr, $client:ident.$method:ident, $message:expr) => {
-        ask!($caller, $client.$method, $message, |_| String::new())
+        rpc!($caller, $client.$method, $message, |_| String::new())
     };
     ($caller:expr, $client:ident.$method:ident, $message:expr, $shown:expr) => {
         format_result(
