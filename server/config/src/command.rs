@@ -71,8 +71,8 @@ impl Command {
         let (given, positional) = match args::parse(&sources.args) {
             Ok(parsed) => parsed,
             Err(EarlyExit::Help) => {
-                let stderr = format!("Quorate {VERSION}, compatible with etcd {API_VERSION}\n\n{}", help::USAGE);
-                return Self::Print(Output { stdout: help::flags(), stderr, status: 0 });
+                let stdout = format!("Quorate {VERSION}, compatible with etcd {API_VERSION}\n{}", help::flags());
+                return Self::Print(Output { stdout, stderr: help::USAGE.to_owned(), status: 0 });
             }
             Err(EarlyExit::Usage(message)) => {
                 let stderr = format!("{}\n{}", secret::urls(&message), help::USAGE);
@@ -185,8 +185,8 @@ pub(crate) mod tests {
     fn help_prints_usage_to_stderr_and_all_flags_to_stdout() {
         let output = printed(read(&["--help"], &[], &[]));
         assert_eq!(output.status, 0);
-        assert!(output.stderr.starts_with(&format!("Quorate {VERSION}, ")));
-        assert!(output.stderr.contains("\nUsage:\n\n  etcd [flags]\n"));
+        assert!(output.stdout.starts_with(&format!("Quorate {VERSION}, ")));
+        assert!(output.stderr.starts_with("Usage:\n\n  etcd [flags]\n"));
         for flag in table::FLAGS.iter().filter(|flag| !matches!(flag.group, table::Group::Legacy | table::Group::Meta))
         {
             assert!(output.stdout.contains(&format!("\n  --{} '", flag.name)), "{}", flag.name);

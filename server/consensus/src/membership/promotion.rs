@@ -1,7 +1,7 @@
 //! The membership loop. The leader promotes pending voters that have caught up, and leaves any joint consensus that a
 //! previous leader entered. Every member checks whether it has been removed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -132,13 +132,15 @@ impl Core {
             return false;
         }
         let addresses = unreachable.iter().map(|id| format!("{id:x} at {}", self.transport.urls(*id).join(", ")));
-        // A member that has never started has no name yet.
-        let names = self.store.member_attributes().into_iter().filter(|(id, _)| unreachable.contains(id));
+        let attributes = BTreeMap::from_iter(self.store.member_attributes());
+        // A member publishes its name when it first joins a quorum.
+        let names = unreachable.iter().map(|id| attributes.get(id).map_or("(never joined)", |known| &known.name));
         tracing::warn!(
-            member_names = names.map(|(_, attributes)| attributes.name).collect::<Vec<_>>().join(", "),
+            member_names = names.collect::<Vec<_>>().join("; "),
             members = addresses.collect::<Vec<_>>().join("; "),
-            "there is no leader, because too many members are unreachable; if they can't come back, restart the member \
-             with the newest log with --force-new-cluster: see docs/recovery.md"
+            "there is no leader, because too many members are unreachable; check their processes, the network and the \
+             peer certificates. If they can't come back, restart the member with the newest log with \
+             --force-new-cluster: see docs/recovery.md"
         );
         true
     }
