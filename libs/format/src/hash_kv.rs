@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_by_checksum_equals_hashing_each_row() {
+    fn hash_from_precomputed_crc_equals_hash_of_each_row() {
         let rows = [2, 3, 4].map(|main| RevisionKey { revision: Revision::new(main, 0), tombstone: main == 3 });
         let (mut hasher, mut by_checksum) = (Hasher::new(-1, 5), Hasher::new(-1, 5));
         let (mut crc, mut length) = (0, 0);

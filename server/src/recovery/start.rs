@@ -555,7 +555,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn legacy_loss_record_is_dropped_when_data_is_intact() {
+    async fn earlier_releases_data_loss_marker_is_removed_if_data_is_intact() {
         let dir = tempfile::tempdir().unwrap();
         let (data_dir, list) = (DataDir::open(dir.path()).unwrap(), cluster_with_offline_peer(dir.path()));
         let identity = run_through(Position::new(1, 1), &data_dir, dir.path(), &list).await;

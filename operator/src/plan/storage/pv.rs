@@ -71,7 +71,8 @@ fn is_at_risk(world: &World, member: &Member) -> bool {
     let is_scheduled = member.pod.as_ref().is_some_and(pod::is_scheduled);
     let is_unprotected =
         !is_scheduled && member.pvc.is_some() && !pods::may_start_empty(member) && !quorum_rules::has_quorum(world);
-    // Don't retain the PV of a crashing member: users delete its PVC to have it replaced.
+    // Only a pod with a missing dependency counts, not a crashing one: users delete a crashing member's PVC to have it
+    // replaced.
     let needs_restart = member.pod.as_ref().is_some_and(pod::lacks_dependency) && !deleted_pvc::is_data_safe(world);
     let is_irreplaceable = member.would_lose_data() && (needs_restart || !quorum_rules::has_quorum(world));
     (is_stopped || is_unprotected || is_irreplaceable)

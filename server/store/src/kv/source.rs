@@ -16,7 +16,7 @@ pub(crate) trait ReadSource {
     /// Returns the current version of a key.
     fn version(&self, key: &[u8]) -> Result<Option<Version>, Error>;
 
-    /// Searches the index until the selection is complete. Returns the number of keys in its range.
+    /// Looks up a range's keys in the index, and collects them in `selection`. Returns the number of keys in the range.
     fn select(&self, selection: &mut Selection<'_>) -> Result<i64, Error>;
 
     /// Returns the rows that were written at `revisions`. These must come from the index, so that the rows exist.
