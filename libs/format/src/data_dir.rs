@@ -3,8 +3,8 @@
 /// The member directory. It holds the store and, unless `--wal-dir` is set, the WAL.
 pub const MEMBER: &str = "member";
 
-/// Name of [`MEMBER`] while a restore writes it. The restored WAL may already be in place, so a server must not start
-/// while this exists.
+/// Temporary name of the member directory during a snapshot restore. A server must not start while it exists, because
+/// the restore is incomplete, even if the WAL is already in place.
 pub const RESTORING: &str = "member.restoring";
 
 /// File in [`MEMBER`] that holds the format version of the data directory, as a decimal number. A directory without it

@@ -43,8 +43,8 @@ impl Hasher {
         self.crc = crc32c::crc32c_append(crc32c::crc32c_append(self.crc, bytes), value);
     }
 
-    /// Adds rows that are no longer stored, without filtering them. `crc` is the CRC-32C of their concatenated keys and
-    /// values, and `bytes` their total length.
+    /// Adds rows to the hash from their precomputed checksum, for rows that are no longer stored. `crc` is the CRC-32C
+    /// of their concatenated keys and values, and `bytes` their total length. No revision filter is applied.
     pub fn rows_by_checksum(&mut self, crc: u32, bytes: usize) {
         self.crc = crc32c::crc32c_combine(self.crc, crc, bytes);
     }
@@ -68,7 +68,8 @@ struct Key {
     exists: bool,
     /// The newest version in this generation at or below `at_revision`.
     newest: Option<Revision>,
-    /// The generation that contains `at_revision` has ended, so later rows change nothing.
+    /// True once the key has been deleted at or after the hashed revision. Later rows then can't change which version a
+    /// compaction at that revision would keep.
     settled: bool,
 }
 
@@ -87,7 +88,8 @@ impl KeepSet {
         let user_key = user_key(value).ok_or(NotAKeyValue(key.revision))?;
         // The entry API would copy the key of every row.
         if !self.keys.contains_key(user_key) {
-            // Assume that the key exists: a tombstone ends a generation even if the versions before it are compacted.
+            // A key starts as existing, because its first row may be a tombstone whose earlier versions were compacted.
+            // That tombstone must still count as a deletion.
             self.keys.insert(user_key.to_vec(), Key { exists: true, ..Key::default() });
         }
         let Some(state) = self.keys.get_mut(user_key) else { return Ok(()) };
@@ -101,7 +103,7 @@ impl KeepSet {
             }
             return Ok(());
         }
-        // A second consecutive tombstone doesn't end a generation.
+        // Ignore a tombstone for a key that is already deleted.
         if !state.exists {
             return Ok(());
         }
@@ -153,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn keep_set_has_current_version_of_each_live_key() {
+    fn compaction_keeps_current_version_of_each_live_key() {
         let rows =
             [(2, "a", false), (3, "b", false), (4, "a", false), (5, "b", true), (6, "b", false), (7, "a", false)];
         assert_eq!(kept(&rows, 2), [2]);
@@ -165,13 +167,13 @@ mod tests {
     }
 
     #[test]
-    fn keep_set_keeps_all_rows_when_no_key_is_live() {
+    fn all_rows_are_hashed_when_every_key_is_deleted() {
         let rows = [(2, "a", false), (3, "a", true)];
         assert_eq!(kept(&rows, 3), [2, 3]);
     }
 
     #[test]
-    fn tombstone_ends_generation_whose_versions_are_compacted() {
+    fn recreated_key_is_kept_when_its_history_starts_with_tombstone() {
         let rows = [(5, "a", true), (6, "a", true), (7, "a", false), (8, "b", false)];
         assert_eq!(kept(&rows, 7), [7]);
         assert_eq!(kept(&rows, 8), [7, 8]);

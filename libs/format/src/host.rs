@@ -1,4 +1,5 @@
-//! Normalizes host names in URLs. They are case-insensitive, but member IDs are hashes of the URL strings.
+//! Lowercases host names in URLs. A member ID is a hash of the member's peer URLs, so two spellings of the same host
+//! would otherwise give different IDs.
 
 /// Lowercases the host in a URL authority. Leaves the userinfo, and IPv6 addresses with a zone, unchanged.
 pub fn with_lower_case(authority: &str) -> String {

@@ -64,7 +64,8 @@ pub fn arguments(arguments: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<St
 pub fn address(value: &str) -> String {
     let first = value.split("://").next().unwrap_or(value);
     let user = userinfo_len(first);
-    // Without a scheme, require `user:password`, because other values may contain an `@` too.
+    // In an address without a scheme, redact the part before `@` only if it looks like `user:password`. Harmless
+    // values, such as member names, may contain an `@` too.
     if first[..user].contains(':') {
         return format!("{HIDDEN}{}", redact_userinfo(&value[user..], |_| false));
     }
@@ -91,7 +92,8 @@ fn redact_userinfo(text: &str, ends: fn(char) -> bool) -> String {
     redacted
 }
 
-/// Strips the start of the next list item, whose member name may contain an `@`: `a:1,etcd@b=http` becomes `a:1`.
+/// Cuts an address in a `NAME=URL,NAME=URL` list at the comma before the next item: `a:1,etcd@b=http` becomes `a:1`.
+/// Otherwise, an `@` in the next member's name would be mistaken for the end of a password.
 fn strip_next_item(address: &str) -> &str {
     match address.rsplit_once(',') {
         Some((address, next)) if !next.contains([':', ';', '/', '?', '#']) => address,

@@ -161,7 +161,7 @@ fn zeroed_sector_is_torn_write() {
 }
 
 #[test]
-fn decoding_stops_at_lost_first_sector_of_write() {
+fn decoding_ends_cleanly_when_torn_write_lost_its_first_sector() {
     let mut records = head();
     records.push(entry(1, &[1; 512 - 16 - 48 - 8 - 32]));
     let (aligned, _) = encode(&records);

@@ -62,8 +62,8 @@ pub enum Change {
     Row { key: Bytes, value: Bytes },
     /// A lease that recorded writes refer to, with its granted TTL.
     Lease { id: i64, ttl_s: i64 },
-    /// A lease that recorded writes refer to, but whose grant was not recorded. `ttl_s` applies only if no granted TTL
-    /// is known.
+    /// A lease that keys written after the snapshot are attached to, but whose LeaseGrant is missing from the backup.
+    /// `ttl_s` is a fallback, used only if the lease's real TTL is unknown.
     LostLease { id: i64, ttl_s: i64 },
 }
 
@@ -152,7 +152,7 @@ pub(crate) fn copy(
     };
     written.bumped = bumped(written.latest, bump_revision)?;
     if let Some(bumped) = written.bumped {
-        // Like etcd, adds a row without a value: only its revision matters.
+        // Bump the revision as etcd does, by adding a placeholder row with an empty value at the new revision.
         rows.put(KEY_BUCKET, &Revision::new(bumped, 0).to_bytes(), &[])?;
         meta.insert(b"scheduledCompactRev".to_vec(), Revision::new(bumped, 0).to_bytes().to_vec());
     }

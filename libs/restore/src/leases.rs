@@ -69,7 +69,8 @@ impl Leases {
                 let (id, ttl) = added.remove_entry();
                 put(&id, granted(id, ttl))?;
             }
-            // The changes are newer than the snapshot: the lease may have been granted again with another TTL.
+            // If the replayed writes have a different TTL for this lease than the snapshot, use theirs: the lease ID
+            // was granted again after the snapshot.
             let lease = match self.0.remove(&id) {
                 Some(Ttl::Granted(ttl_s)) if ttl_s != lease.ttl => granted(id, Ttl::Granted(ttl_s)),
                 _ => lease,

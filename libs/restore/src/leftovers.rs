@@ -23,7 +23,8 @@ pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 /// The files that an interrupted restore has left in the data and WAL directories.
 #[derive(Clone, Debug, Default)]
 pub struct Leftovers {
-    /// In removal order. The directory with the marker file is last, so that an interrupted cleanup can be resumed.
+    /// Paths to remove, in order. The staging directory comes last, because its marker file identifies the restored
+    /// WAL. If the cleanup is interrupted, the next one still needs that file.
     paths: Vec<PathBuf>,
     /// The data directory and `--wal-dir`. One may be inside the other.
     dirs: Vec<PathBuf>,

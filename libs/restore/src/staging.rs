@@ -48,7 +48,8 @@ pub type CleanupErrorHandler = fn(&Path, &io::Error);
 enum PublishStep {
     /// Makes all files durable.
     Sync,
-    /// Writes the marker file that ties the WAL to this restore.
+    /// Writes a marker file that identifies the restored WAL segment, so that cleanup after a crash can safely remove
+    /// it.
     WriteMarker,
     /// Moves the WAL into `--wal-dir`, if set. This must precede `RenameMember`: a server that found `member` without a
     /// WAL would start as a new member.

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn native_restore_writes_store_and_wal_starting_after_it() {
+    fn restored_wal_starts_after_applied_index_of_store() {
         let dir = tempfile::tempdir().unwrap();
         let (data_dir, own) = (dir.path().join("data"), dir.path().join("volume"));
         for wal_dir in [None, Some(own.as_path())] {

@@ -15,7 +15,8 @@ tokio::task_local! {
 /// Saves the rejection for [`explain_handshake`], and returns the corresponding rustls error.
 pub fn reject(rejection: Rejection) -> TlsError {
     let alert = rejection.alert();
-    // The task-local is unset if another crate drives the handshake. Its error then lacks the details.
+    // `REJECTION` exists only inside `explain_handshake`. A handshake that runs outside of it still fails, but with
+    // rustls's generic error.
     let _ = REJECTION.try_with(|slot| slot.set(Some(rejection)));
     alert.into()
 }

@@ -1,4 +1,5 @@
-//! Hot reload: a value that is rebuilt when the files it was loaded from change.
+//! Certificate rotation without a restart (hot reload): rebuilds a value, such as a TLS configuration, when the files
+//! it was loaded from change.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -24,7 +25,7 @@ pub struct Reloading<T> {
 
 struct LastLoad<T> {
     value: Arc<T>,
-    /// Stamps of the files at the last attempt.
+    /// Inode, size and modification time of each file at the last load attempt.
     last_stamps: Vec<FileStamp>,
     /// Time of the last load, if it failed. `value` is then stale.
     failed_at: Option<Instant>,
@@ -45,7 +46,8 @@ impl<T> Reloading<T> {
         let now = stamps(&self.files);
         let mut last = self.last.lock();
         let have_changed = last.last_stamps != now;
-        // Retry a failed load even if the stamps are unchanged: they don't reveal that a file became readable.
+        // Retry a failed load even if the files look unchanged. Fixing a file's permissions doesn't change its inode,
+        // size or modification time.
         if have_changed || last.failed_at.is_some_and(|failed| failed.elapsed() >= RETRY_INTERVAL) {
             last.last_stamps = now;
             let loaded = (self.load)();

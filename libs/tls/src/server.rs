@@ -66,8 +66,9 @@ impl Acceptor {
                 // The semaphore is never closed.
                 let _permit = self.signing.acquire().await.ok();
                 let accepting = start.into_stream(self.config.current());
-                // Yield while holding the permit. On a single-threaded runtime the semaphore would otherwise never be
-                // contended, and all pending handshakes would be signed back to back.
+                // Yield while holding the signing permit, so that other tasks, such as Raft heartbeats, can run between
+                // batches of handshakes. Otherwise a single-threaded runtime would release each permit at once and
+                // never reach the limit.
                 tokio::task::yield_now().await;
                 accepting
             };

@@ -1,4 +1,5 @@
-//! The trust store: trusted CA certificates, and chain verification against them.
+//! The trust store (CA bundle): trusted CA certificates, and chain verification against them, including during a CA
+//! rotation.
 
 use std::iter;
 use std::path::Path;

@@ -178,8 +178,8 @@ impl Cluster {
             && self.have_intact_data(self.future_voters())
     }
 
-    /// Returns the machines of non-voters. They count for data loss tolerance, because a promotion in flight can't be
-    /// cancelled.
+    /// Returns the machines of learners and other non-voters. Faults that destroy data must treat them as voters,
+    /// because a promotion that is already in flight may commit at any time.
     fn future_voters(&self) -> Vec<Id> {
         let voters = self.voters().machines();
         let listed = self.known_members().into_iter().map(|member| machine_of(member.id));

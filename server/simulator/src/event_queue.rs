@@ -46,7 +46,8 @@ pub enum Event {
     CheckWrites(Time),
     /// Sends a linearizable read to every voter, for the liveness checks.
     SendReads,
-    /// Checks that the leader has served its read, before a slow disk could complete an fsync.
+    /// Checks that a linearizable read at the leader doesn't wait for an fsync. The event fires before a slow disk
+    /// could have completed one, and the read must be done by then.
     CheckLeaderRead,
     /// Checks that all voters have served their reads.
     CheckReads,

@@ -61,7 +61,7 @@ mod tests {
     const WATCHDOG: Watchdog = Watchdog { cpu_limit: Duration::from_secs(10), interval: Duration::from_millis(5) };
 
     #[test]
-    fn starved_thread_may_run_until_cpu_limit() {
+    fn slow_thread_is_reported_as_livelock_only_above_cpu_limit() {
         let (limit, tick) = (WATCHDOG.cpu_limit, Duration::from_nanos(1));
         assert_eq!(WATCHDOG.check(Some(limit - tick), limit), Ok(()));
         assert!(WATCHDOG.check(Some(limit), limit + tick).unwrap_err().starts_with("livelock"));

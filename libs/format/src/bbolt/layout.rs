@@ -35,7 +35,8 @@ pub(super) const BUCKET_ELEMENT: u32 = 0x01;
 /// Value of a meta page's freelist field if the file doesn't record its free pages.
 pub(super) const NO_FREELIST: u64 = u64::MAX;
 
-/// Value of a freelist page's count field if the count doesn't fit. The first number of the list is then the count.
+/// Marker in a freelist page's 16-bit count field, for when there are too many free pages to count in it. The real
+/// count is then stored as the first element of the list.
 pub(super) const COUNT_OVERFLOW: u16 = 0xffff;
 
 const MAGIC: u32 = 0xed0c_daed;

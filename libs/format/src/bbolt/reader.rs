@@ -15,8 +15,8 @@ use super::rows::{Row, Rows};
 /// Maximum tree depth. Every branch has at least two children, so a deeper tree would have billions of leaves.
 pub(super) const DEPTH_MAX: usize = 32;
 
-/// Maximum number of bytes that a page and its overflow pages may have. bbolt puts at most two of the largest values on
-/// a page, which is half of this.
+/// Size limit for a page together with its overflow pages, so that a corrupt header can't cause an unbounded
+/// allocation. It is 8 GiB, twice the size of a page that holds two values of bbolt's maximum size (2 GiB).
 const SPAN_BYTES_MAX: usize = 8 << 30;
 
 /// Reader of a database file, one page at a time.
@@ -186,8 +186,8 @@ impl<'a> Bucket<'a> {
 }
 
 impl Root {
-    /// Parses a bucket's header. If the header's root page is 0, the root page itself follows in `value`. Errors are
-    /// attributed to `parent_page`.
+    /// Parses a bucket's header in `value` to find the bucket's root page. Page number 0 marks an inline bucket, whose
+    /// only page directly follows the header. Errors name `parent_page`, the page that contains `value`.
     pub(super) fn parse(value: Bytes, parent_page: u64) -> Result<Self, Error> {
         let corrupt = |reason| Error::Damaged { page: parent_page, reason };
         match u64_at(&value, 0) {

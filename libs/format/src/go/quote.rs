@@ -46,8 +46,8 @@ fn push_fmt(out: &mut String, text: std::fmt::Arguments<'_>) {
     let _ = out.write_fmt(text);
 }
 
-/// Returns whether Go prints `c` unescaped. Go and Rust both decide by Unicode category. But Rust also escapes a
-/// combining mark at the start of a string, so this puts a letter before it.
+/// Returns whether Go's `%q` prints `c` unescaped. Rust's `escape_debug` applies the same Unicode rule, except that it
+/// escapes a combining mark at the start of a string. To avoid that exception, `c` is tested after a dummy letter.
 fn is_printable(c: char) -> bool {
     if c.is_ascii() {
         return !c.is_ascii_control();

@@ -59,14 +59,15 @@ impl<R: Read> Decoder<R> {
     /// Continues in the middle of a segment. `reader` must be at `offset`, where a frame begins, and `crc` is the
     /// rolling CRC before that frame. Treats every unreadable record as corruption, never as a torn write.
     pub fn resume(reader: R, segment_bytes: u64, offset: u64, crc: u32) -> Self {
-        // Skips the checks of a segment's first two records.
+        // `records: 2` disables the check that the first two records are a CRC and a metadata record, which holds only
+        // at the start of a segment.
         Self { reader, segment_bytes, last_segment: false, offset, crc, chain: Some(crc), records: 2 }
     }
 
     /// Returns the next record, or `None` at the end of the file or at the start of preallocated space.
     ///
-    /// In the last segment, parts of a torn write may follow the end, if its first sector was lost. Before appending,
-    /// fill everything from [`Decoder::offset`] on with zeros.
+    /// A torn write that lost its first sector looks like preallocated space, but its later sectors may be on disk. So
+    /// before appending to the last segment, fill everything from [`Decoder::offset`] on with zeros.
     #[allow(clippy::should_implement_trait, reason = "an iterator of results would continue after an error")]
     pub fn next(&mut self) -> Result<Option<Record>, Error> {
         let Some(length) = self.length_field()? else { return Ok(None) };
@@ -156,7 +157,8 @@ impl<R: Read> Decoder<R> {
         }
     }
 
-    /// Applies etcd's rule: a bad record is torn if one of its sectors is all zero, because preallocated space is zero.
+    /// Classifies an invalid record as a torn write or as corruption. As in etcd, it can be torn only if one of its
+    /// sectors is all zero: the WAL is preallocated with zeros, so such a sector may never have been written.
     fn torn_or_corrupt(&self, body: &[u8], reason: &'static str) -> Error {
         let mut rest = body;
         let mut at = self.offset + LENGTH_FIELD_BYTES as u64;
@@ -171,8 +173,9 @@ impl<R: Read> Decoder<R> {
         self.corrupt(reason)
     }
 
-    /// Treats the record as torn, unless its protobuf lengths and checksum show that it is complete. Then only the
-    /// frame's length field is corrupt, and truncating here, as etcd does, would lose acknowledged records.
+    /// Returns the error for a record that looks like a torn write. If the record itself is complete and its checksum
+    /// matches, only the frame's length field is wrong. That is reported as corruption, because truncating the WAL
+    /// here, as etcd does, would lose acknowledged records.
     fn torn_unless_intact(&self, body: &[u8], reason: &'static str) -> Error {
         if self.is_record_intact(body) {
             return self.corrupt("its length field is wrong");

@@ -121,8 +121,8 @@ pub(super) fn put_state(out: &mut Vec<u8>, state: &State) {
     put_uint(out, 1, term);
     put_uint(out, 2, vote);
     put_uint(out, 3, commit);
-    // Written even if false. The CRC doesn't cover a record's type, so this field keeps a hard state with a corrupt
-    // type from parsing as an entry.
+    // Write this field even if false, to detect corruption of the record's type, which the CRC doesn't cover. Log
+    // entries have no such field, so a hard state can never be misread as an entry.
     put_uint(out, VOTE_COMMITTED, u64::from(vote_committed));
 }
 
@@ -231,8 +231,8 @@ fn parse_state(mut bytes: &[u8]) -> Option<State> {
             _ => return None,
         }
     }
-    // A valid hard state never has a vote or commit index without a term. Such a record is an empty entry with a
-    // corrupt record type.
+    // Reject a vote or commit index with term 0, which Raft never produces. It appears when a corrupt record type makes
+    // an empty log entry parse as a hard state.
     (state.term > 0 || state == State::default()).then_some(state)
 }
 

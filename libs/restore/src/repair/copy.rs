@@ -66,9 +66,10 @@ impl<'a> MemberCopy<'a> {
         self.member.join(STORE)
     }
 
-    /// Fails if there is a gap between the store's applied index and the WAL's first entry. A store with a truncated
-    /// `MANIFEST` opens without error, but at an older state. WAL corruption is left to the server, which can continue
-    /// without the WAL.
+    /// Fails if entries are missing between the store's applied index and the WAL's first entry. This detects a
+    /// truncated RocksDB `MANIFEST`, with which the store opens without error but at an older state.
+    ///
+    /// Other WAL errors are ignored here. The server handles them at startup.
     pub fn check_no_wal_gap(&self, applied: Position) -> Result<(), Error> {
         let (wal, options) = (self.member.join(WAL), Options::default());
         match Wal::owner(&wal, &options).map(|owner| Wal::preview_salvage(&wal, owner, applied, &options)) {

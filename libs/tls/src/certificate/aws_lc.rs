@@ -142,8 +142,9 @@ fn try_verify(list: &[&X509Handle], now: i64, ignore_akid: bool) -> Result<(), V
     }
 }
 
-/// Verify callback that ignores AKID mismatches: a CA renewed with the same key has a new serial number and may have a
-/// new key identifier. As in Go, only the signature matters.
+/// Verification callback that accepts a certificate whose Authority Key Identifier (AKID) doesn't match its CA. This
+/// happens after a CA is renewed with the same key, which changes its serial number and possibly its key identifier. As
+/// in Go, the signature must still be valid.
 unsafe extern "C" fn ignore_akid_mismatch(is_accepted: c_int, context: *mut lc::X509_STORE_CTX) -> c_int {
     // SAFETY: AWS-LC passes its own context.
     unsafe {

@@ -146,7 +146,8 @@ impl Rejection {
 impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { role, names, reason, ca_source: _ } = self;
-        // In etcd, these two errors don't come from `crypto/x509`, so they have no prefix.
+        // Start with Go's prefix for verification errors, except for CRL and allowlist rejections, which etcd reports
+        // without it.
         if !matches!(reason, RejectReason::Revoked(_) | RejectReason::NotAllowed) {
             f.write_str("tls: failed to verify certificate: ")?;
         }

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn default_port_and_pinned_ip_change_only_dial_target() {
+    fn overriding_dialed_ip_or_port_keeps_url_and_tls_server_name() {
         let target = |address: Address| match address.target {
             DialTarget::Host { host, port } => (host, port),
             DialTarget::Socket(path) => panic!("{path:?}"),

@@ -7,8 +7,8 @@ use tonic::transport::{Endpoint, Uri};
 
 use super::address::Address;
 
-/// HTTP/2 keepalive interval. As in grpc-go, it is also the minimum: members close connections that ping more often
-/// than every 5 s.
+/// Interval between HTTP/2 keepalive pings, and the shortest that clients may use, as in grpc-go. Members close
+/// connections that ping more often than every 5 s.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The connection is closed if a ping isn't acknowledged within this time.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -16,14 +16,15 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Returns the endpoint for a member. Callers set the connect timeout, and connect with
 /// [`Dialer::connector`](super::dial::Dialer::connector).
 ///
-/// Requests contain the member's address, but tonic never sees it: if any crate in the build enables tonic's TLS
-/// feature, tonic refuses `https` addresses without TLS settings of its own.
+/// The connector does the TLS handshake, so tonic gets a dummy `http` URI, and the real address is only the origin of
+/// requests. If any crate enables tonic's TLS feature, tonic rejects an `https` URI without TLS settings of its own.
 pub fn endpoint(address: &Address) -> Endpoint {
     Endpoint::from_static("http://member")
         .origin(address.uri().clone())
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
-        // h2 counts responses to cancelled RPCs over a connection's lifetime, and would close it at the limit.
+        // Disable h2's limit on stream resets. Late responses to cancelled RPCs count toward it, so h2 would eventually
+        // close a healthy, long-lived connection.
         .http2_max_local_error_reset_streams(None::<usize>)
 }
 

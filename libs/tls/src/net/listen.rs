@@ -82,7 +82,7 @@ mod tests {
 
     /// On a machine with `net.ipv6.bindv6only=1`, a process may also listen on `127.0.0.1:2379` and on `[::]:2379`.
     #[tokio::test]
-    async fn ipv6_wildcard_shares_port_with_ipv4_only_with_bindv6only() {
+    async fn ipv6_wildcard_needs_bindv6only_to_bind_port_used_by_ipv4() {
         let is_v6_only = std::fs::read_to_string("/proc/sys/net/ipv6/bindv6only").is_ok_and(|text| text.trim() == "1");
         let first = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = first.local_addr().unwrap().port();

@@ -49,7 +49,8 @@ impl Elections {
 fn check_votes(cluster: &Cluster, term: u64, leader: Id) -> Result<(), String> {
     let votes = cluster.members.values().map(|member| member.has_vote_on_disk(term, leader));
     let votes = votes.collect::<Result<Vec<bool>, String>>()?.into_iter().filter(|has_voted| *has_voted).count();
-    // Opening crash images of the WALs logs warnings about crashes that never happened. Keep them out of the trace.
+    // The check above opens a copy of each WAL as a power loss would leave it, which logs recovery warnings. Discard
+    // them, because no member really crashed.
     drop(log_capture::take_lines());
     // Allow for one voter fewer, in case a member removal is in the Raft log but not yet applied.
     let voters = cluster.voters().machines().len();

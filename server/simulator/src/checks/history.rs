@@ -98,8 +98,8 @@ impl History {
         Ok(())
     }
 
-    /// Checks that the changes left in a compacted revision are a subset of the recorded ones. Clients only compact
-    /// revisions that are already recorded.
+    /// Checks a revision that a member has already compacted. Compaction may have dropped some of its changes, so the
+    /// remaining ones need only be a subset of those in the reference history.
     pub fn check_compacted(&self, frame: &Frame) -> Result<(), String> {
         let revision = frame.revision;
         let known = self.revisions.get(&revision).map(Vec::as_slice).unwrap_or_default();

@@ -39,8 +39,9 @@ impl Liveness {
     pub fn send_reads(&mut self, cluster: &mut Cluster, minority_leader: Option<&(Id, Vec<Id>)>) {
         *self = Self::default();
         let partitioned = match minority_leader {
-            // A pending member removal can give the partitioned leader a quorum. It then stays leader, and the members
-            // that it can't reach can't serve reads.
+            // Skip the members that are cut off from a working leader. Normally that is the old leader, which was
+            // partitioned into a minority. But a pending member removal can turn its minority into a quorum. It then
+            // stays leader, and the other side is skipped.
             Some((leader, unreached)) if cluster.known_leader() == Some(*leader) => unreached.clone(),
             Some((leader, _)) => vec![*leader],
             None => Vec::new(),
@@ -101,8 +102,8 @@ pub fn schedule_checks(cluster: &mut Cluster, recovery: Duration, has_slow_disks
         cluster.event_queue.schedule(recovered + SLOW_SYNC / 2, Event::CheckLeaderRead);
     }
     cluster.event_queue.schedule(recovered + read, Event::CheckReads);
-    // In a read-mostly period, writes resume only after the read check. This catches reads that block until the next
-    // write.
+    // If clients are hardly writing in this phase, check writes only after the reads have been checked. An earlier
+    // write would hide a bug in which a read hangs until the next write.
     let (since, deadline) = match cluster.phase.is_read_mostly {
         true => (recovered + read, recovered + read + WRITE_TIMEOUT),
         false => (cluster.now, recovered),

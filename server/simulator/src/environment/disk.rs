@@ -33,7 +33,8 @@ const SEGMENT_SUFFIX: &str = ".wal";
 const SEGMENT_BYTES: u64 = 4 << 10;
 /// Small, so that entries are often read from disk instead of the in-memory tail.
 const TAIL_BYTES: usize = 4 << 10;
-/// Disk operations in an ordinary WAL batch, and in one that rotates the segment.
+/// Approximate number of disk operations in one batch of WAL writes, without and with a segment rotation. A simulated
+/// power loss strikes after a random number of operations below one of these.
 const BATCH_OPERATIONS: u64 = 4;
 const SEGMENT_OPERATIONS: u64 = 16;
 
@@ -312,8 +313,8 @@ impl Disk {
         let newest = self.files.list(wal)?.into_iter().filter(|name| name.ends_with(SEGMENT_SUFFIX)).max();
         newest.map_or(Ok(()), |name| self.files.remove_file(&wal.join(name)))?;
         self.files.sync_dir(wal)?;
-        // Delete the directory if it is now empty. Otherwise the member would take it for an unmounted volume, and wait
-        // past the liveness checks.
+        // If no WAL file is left, delete the WAL directory too. A member treats an empty one as a volume that isn't
+        // mounted yet, and would wait for it so long that the liveness checks fail.
         if self.files.crash(|| false).list(wal)?.is_empty() { self.lose(LostFiles::Wal) } else { Ok(()) }
     }
 

@@ -1,12 +1,13 @@
-//! A machine's hardware as a process observes it: clock drift, wall clock and disk stalls.
+//! A machine's hardware as a process observes it: clock drift, clock skew and disk stalls.
 //!
 //! Each machine's clock drifts by up to 5 percent, far more than real clocks do. No consistency or durability guarantee
-//! depends on clocks. Two other properties do:
+//! depends on clocks, but the timing of elections and lease expiry does.
 //!
-//! - **Elections.** A member rejects vote requests for 0.9 election timeouts after it last heard from its leader (the
-//!   leader lease), and campaigns after a full one. With 5 percent drift, the slowest voter's lease has expired when
-//!   the fastest member campaigns, because 1 / 1.05 > 0.9 / 0.95. With more drift, an election may need another round.
-//! - **Leases.** Only the leader's clock measures TTLs, so a lease may expire up to 5 percent early or late.
+//! A member rejects vote requests for 0.9 election timeouts after it last heard from its leader (the leader lease), and
+//! campaigns after a full one. With 5 percent drift, the slowest voter's leader lease has expired when the fastest
+//! member campaigns, because 1 / 1.05 > 0.9 / 0.95. With more drift, an election may need another round.
+//!
+//! Only the leader's clock measures the TTLs of client leases, so they may expire up to 5 percent early or late.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -120,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timer_fires_exactly_on_time_by_drifting_clock() {
+    fn timer_accounts_for_clock_drift_and_never_fires_early() {
         let mut random = Random::new(1);
         for _ in 0..1000 {
             let hardware = Hardware::new(&mut random);

@@ -105,8 +105,8 @@ unsafe extern "C" fn epoll_wait(queue: c_int, events: *mut epoll_event, max_even
             libc::syscall(libc::SYS_epoll_pwait, queue, events, max_events, timeout_ms, no_mask, 0_usize) as c_int
         };
     };
-    // A simulated machine has no file descriptors to wait for. tokio passes a nonzero timeout only when no task is
-    // runnable.
+    // Never block: a simulated machine has no real file descriptors to wait for. A nonzero timeout means that tokio has
+    // no runnable task, so report the machine as idle until its next timer.
     if timeout_ms != 0 {
         // A negative timeout means that there is no timer.
         let timeout = u64::try_from(timeout_ms).ok().map(Duration::from_millis);

@@ -40,10 +40,11 @@ pub fn delete_files(cluster: &mut Cluster, id: Id, lost: LostFiles) -> Result<()
     inject(cluster, id, DataFault::Missing(lost))
 }
 
-/// Corrupts or deletes a random part of a member's data. Only kills the member if the cluster couldn't survive that.
+/// Corrupts or deletes a random part of a member's data. If the cluster couldn't survive the loss, this only kills and
+/// restarts the member.
 ///
-/// The member must be running, because its startup wrote a sync mark after the last WAL entry. Without the mark, a
-/// corrupt tail looks like a torn write. After a power loss, the mark may be missing until the next startup.
+/// Only running members lose data. To tell a corrupt WAL tail from a torn write, a member needs the marker of how far
+/// its WAL was fsynced. A power loss can drop that marker, and only the next startup rewrites it.
 pub fn inject_random(cluster: &mut Cluster, random: &mut Random, id: Id) -> Result<&'static str, String> {
     let is_running = cluster.members.get(&id).and_then(Member::components).is_some();
     let Some(fault) = random.pick(&DATA_FAULTS).filter(|_| is_running && cluster.tolerates_data_loss()) else {

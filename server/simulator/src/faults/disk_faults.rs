@@ -54,7 +54,8 @@ pub fn fail_sync(cluster: &mut Cluster, id: Id) -> &'static str {
 /// Stalls the store's disk I/O for a while, like a RocksDB write stall. The WAL isn't affected.
 pub fn stall_store(cluster: &mut Cluster, random: &mut Random, id: Id) -> &'static str {
     let end = cluster.now + random.duration(200 * MS, 6 * SECOND);
-    // A stalled task can't be woken early, so the stall must end with the fault phase.
+    // End the stall no later than the current fault phase. Unlike other faults, it can't be healed early, because
+    // stalled tasks sleep until a fixed time.
     let phase_end =
         cluster.event_queue.next_time_of(|event| matches!(event, Event::StartRecoveryPhase | Event::StartFinalPhase));
     let end = phase_end.map_or(end, |phase_end| end.min(phase_end));

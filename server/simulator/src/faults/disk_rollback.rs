@@ -54,7 +54,8 @@ impl DiskRollback {
 
     /// In most simulations, copies a random member's disk and schedules its rollback.
     pub fn copy_disk(&mut self, cluster: &mut Cluster) {
-        // If another member has lost its data too, there may be no quorum without this one.
+        // Skip the disk rollback unless the cluster can afford to lose one member's data. Replacing that member needs a
+        // quorum of the others.
         let most_advanced = cluster.most_advanced().filter(|_| cluster.tolerates_data_loss());
         let Some(status) = most_advanced.map(|components| components.raft.status()) else { return };
         let is_for_blackout = self.random.chance(50);
@@ -122,8 +123,8 @@ fn kill_minority(cluster: &mut Cluster, spared: [Id; 2]) {
     }
 }
 
-/// Returns whether the store has flushed entries after `index` that didn't come from a snapshot. The WAL only purges
-/// flushed entries.
+/// Returns whether the store has durably applied entries after `index` from its own WAL, as opposed to a snapshot. The
+/// WAL's purge index shows this, because entries are purged only after the store has flushed them.
 fn has_flushed_after(Components { wal, store, .. }: &Components, index: u64) -> bool {
     wal.purged().index > index
         && store.installed_snapshot().is_ok_and(|installed| installed.is_none_or(|at| at.index <= index))

@@ -21,7 +21,8 @@ pub struct Nemesis {
     pub random: Random,
     /// The leader that is partitioned from a quorum in this recovery phase, and the machines that it can't reach.
     pub minority_leader: Option<(Id, Vec<Id>)>,
-    /// Members that lose power while persisting their next term, each with its term when the fault was armed.
+    /// Members that will lose power during the next election, while they write the new term and vote to the WAL. The
+    /// value is the member's term when it was selected.
     pub(super) vote_crashes: BTreeMap<Id, u64>,
     /// The scenario that this fault phase runs instead of random faults.
     pub(super) scenario: Option<Scenario>,

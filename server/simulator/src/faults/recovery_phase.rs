@@ -12,7 +12,8 @@ use crate::member::{Crash, Member};
 use crate::trace::Actor;
 use crate::{Id, Time};
 
-/// Interval between puts from temporary clients while all disks are slow. The regular clients are mostly blocked then.
+/// Interval between extra puts that keep the disks busy while all of them are slow. Each put uses a new client, because
+/// the regular clients spend most of that time waiting for responses.
 const ONE_SHOT_PUT_INTERVAL: Duration = Duration::from_millis(150);
 
 impl Nemesis {
@@ -78,8 +79,11 @@ impl Nemesis {
         kept_down
     }
 
-    /// Creates a partial partition until `end`, in which the leader is one voter short of a quorum. With four voters, a
-    /// new leader needs the vote of the member that the old one still reaches.
+    /// Partitions the leader from some of its followers until `end`, leaving it exactly one voter short of a quorum.
+    /// The followers still reach each other.
+    ///
+    /// Four voters are the hard case: electing a new leader then needs the vote of a follower that still hears from the
+    /// old one.
     fn partition_leader(&mut self, cluster: &mut Cluster, leader: Id, mut others: Vec<Id>, end: Time) {
         let quorum = others.len().div_ceil(2) + 1;
         for _ in 2..quorum {

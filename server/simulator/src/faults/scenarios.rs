@@ -85,8 +85,9 @@ static SCENARIOS: [ScenarioSpec; 7] = [
 
 /// Downtime after which a member lags so far that it needs a snapshot.
 const SNAPSHOT_LAG: Duration = Duration::from_secs(4);
-/// Number of uncommitted entries that a partitioned leader appends. Enough that the next leader's Raft log is still
-/// shorter at the read liveness check.
+/// Number of uncommitted entries that a partitioned leader appends. It is high so that the next leader's Raft log is
+/// still shorter when reads are checked. A read that waits for the index of a discarded entry then hangs, and fails the
+/// check.
 const UNCOMMITTED_ENTRIES: usize = 40;
 
 struct ScenarioSpec {
@@ -227,8 +228,8 @@ fn write_at_leader(context: &mut StepContext, roles: &Roles) -> Result<(), Strin
     Ok(())
 }
 
-/// Sends a read and lease renewals to the deposed leader. It reaches a quorum but not the new leader, so only the
-/// followers can stop it from serving stale data.
+/// Tests for stale reads: resumes the paused old leader, and sends it a read and lease renewals. It can reach the
+/// followers but not the new leader, so it must learn from the followers that it was deposed.
 fn read_at_old_leader(context: &mut StepContext, roles: &Roles) -> Result<(), String> {
     context.cluster.heal_partition(roles.old_leader, &roles.except(&[roles.old_leader, roles.leader]));
     context.cluster.resume(roles.old_leader);
@@ -284,15 +285,17 @@ fn write_in_minority(context: &mut StepContext, roles: &Roles) -> Result<(), Str
     Ok(())
 }
 
-/// Lets the new leader reach only the old leader, where it overwrites the uncommitted entry.
+/// Partitions the new leader from all voters except the old leader. The old leader's uncommitted entry is then
+/// overwritten, while one follower still has a copy (Figure 8 of the Raft paper).
 fn connect_leaders_only(context: &mut StepContext, roles: &Roles) -> Result<(), String> {
     context.cluster.partition(&[roles.leader], &roles.except(&[roles.leader, roles.old_leader]));
     context.cluster.heal_partition(roles.leader, &[roles.old_leader]);
     Ok(())
 }
 
-/// Connects the target follower to all voters except the two leaders. It has the longest Raft log among them, so it is
-/// elected and commits the entry that the old leader has discarded.
+/// Reconnects the follower that still has the old leader's uncommitted entry to all voters except the old and new
+/// leaders. It has the longest Raft log among them, so it is elected. It then commits the entry, although the old
+/// leader has discarded it.
 fn connect_target(context: &mut StepContext, roles: &Roles) -> Result<(), String> {
     context.cluster.partition(&[roles.target], &[roles.old_leader]);
     context.cluster.heal_partition(roles.target, &roles.except(&[roles.target, roles.old_leader, roles.leader]));
@@ -319,8 +322,8 @@ fn transfer_leadership_to_target(context: &mut StepContext, roles: &Roles) -> Re
     Ok(())
 }
 
-/// Deletes the target follower's WAL, so that an empty member replaces it. A slow disk keeps its WAL from recording the
-/// snapshot for a while.
+/// Deletes a follower's WAL, so that it rejoins as an empty member and needs a snapshot. Also slows down its disk, so
+/// that the next fault can strike after the snapshot is installed but before the WAL records it.
 fn delete_target_wal(context: &mut StepContext, roles: &Roles) -> Result<(), String> {
     data_loss::delete_files(context.cluster, roles.target, LostFiles::Wal)?;
     if let Some(member) = context.cluster.members.get_mut(&roles.target) {
@@ -329,8 +332,9 @@ fn delete_target_wal(context: &mut StepContext, roles: &Roles) -> Result<(), Str
     context.cluster.restart(roles.target)
 }
 
-/// Deletes the target follower's store, so that it looks like a new member again. Only the leader knows that it has
-/// acknowledged a snapshot.
+/// Deletes the store of a follower that has just installed its first snapshot. The follower then looks like a new
+/// member, and can't detect the loss itself. The leader must detect it, because the follower has acknowledged the
+/// snapshot.
 fn delete_target_store(context: &mut StepContext, roles: &Roles) -> Result<(), String> {
     match context.cluster.have_intact_data(roles.except(&[roles.target])) {
         true => data_loss::delete_files(context.cluster, roles.target, LostFiles::Store),

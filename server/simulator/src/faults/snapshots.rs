@@ -73,8 +73,9 @@ impl SnapshotFaults {
         self.armed.insert(host);
     }
 
-    /// Injects a fault if `host` was chosen for one and is sending or receiving a snapshot. In a recovery phase, only a
-    /// member whose disk was rolled back is interrupted.
+    /// Injects a fault into a snapshot that `host` is sending or receiving, if that machine was selected for one.
+    /// Recovery phases are exempt, unless the member's disk was rolled back: that fault occurs only in the final
+    /// recovery phase.
     pub fn interrupt_snapshot(
         &mut self,
         cluster: &mut Cluster,
@@ -152,7 +153,7 @@ impl SnapshotFaults {
         cluster.log(Actor::Member(host), format_args!("has installed a snapshot of entry {position}"));
         cluster.count_fault("installed snapshots");
         nemesis.on_snapshot_installed(cluster, host);
-        // Check again from the first uncompacted revision.
+        // The snapshot has replaced the store, so check all of its uncompacted revisions again.
         checks.reset_member(host);
         checks.check_member(host, components)?;
         compare_keys(&components.store, &checks.history)

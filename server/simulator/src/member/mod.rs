@@ -46,8 +46,8 @@ pub struct Member {
     pub disk: Disk,
     pub hardware: Hardware,
     pub flags: Flags,
-    /// Whether the member has detected data loss and chosen its replacement's ID. It may have requested the
-    /// replacement.
+    /// Whether the member has detected data loss and chosen a new member ID to rejoin with. From then on, its old ID
+    /// may be removed from the cluster at any time.
     has_successor: bool,
     /// Whether the member has forked from the cluster, as a copy or through `--force-new-cluster`. Clients and checks
     /// ignore it.
@@ -147,16 +147,17 @@ impl Member {
         self.corrupted_at = Some(kernel::now());
     }
 
-    /// Returns whether the member's data must be intact. Startup verifies all data, so a successful one has repaired
-    /// any earlier corruption.
+    /// Returns whether the member is free of injected corruption: either none was injected, or the member has started
+    /// successfully since. Startup verifies all data, so it succeeds only after any corruption is repaired.
     pub fn is_intact(&self) -> bool {
         let has_started = |process: &Process| process.state.borrow().components.is_some();
         let checked = self.process.as_ref().filter(|process| has_started(process)).map(|process| process.started_at);
         self.corrupted_at.is_none_or(|corrupted_at| checked > Some(corrupted_at))
     }
 
-    /// Returns whether the member has an empty store after a data fault. It then looks new, and only the leader can
-    /// detect the loss.
+    /// Returns whether the member runs with an empty store after a fault corrupted or deleted its data. It can't tell
+    /// itself apart from a newly added member. Only the leader can, from the entries that the member acknowledged
+    /// earlier.
     pub fn may_have_lost_all(&self) -> bool {
         let is_empty = |process: &Process| {
             process.state.borrow().components.as_ref().is_some_and(|components| components.store.applied().index == 0)

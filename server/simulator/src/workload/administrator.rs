@@ -96,7 +96,8 @@ impl Administrator {
         if known.is_empty() || listed.is_some() {
             self.request_change(cluster, Change::Remove(listed.unwrap_or(old)));
         } else if known.iter().any(|member| member.id == new) || cluster.phase.is_final {
-            // In the final phase, a new member would have no time to catch up.
+            // Stop if the replacement was added. Also stop near the end of the simulation, when a new member would have
+            // no time to catch up.
             return;
         } else {
             self.request_change(cluster, Change::Add { id: new, peer_urls: vec![url(new)], learner: false });
@@ -138,7 +139,8 @@ impl Administrator {
     /// Starts each newly added member, once its machine is provisioned.
     pub fn start_new_members(&mut self, cluster: &mut Cluster) -> Result<(), String> {
         for Listed { id, .. } in cluster.known_members() {
-            // Skip members that already have a machine. An automatic replacement reuses that of the old member.
+            // Skip members that already have a machine. This includes a member that rejoined under a new ID after data
+            // loss, which stays on its old machine.
             if cluster.members.contains_key(&machine_of(id)) {
                 continue;
             }

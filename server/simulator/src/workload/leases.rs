@@ -61,10 +61,11 @@ enum LeaseResponse {
     /// The lease exists, and so does its key.
     Granted(Duration),
     Renewed,
-    /// A violation: the leader renewed the lease, but kept this checkpointed TTL in seconds, which the next leader
-    /// would use.
+    /// A bug: the leader renewed the lease without clearing its checkpointed remaining TTL, given here in seconds.
+    /// After a leader change, the lease would expire early.
     StaleCheckpoint(i64),
-    /// A violation: the leader of this term renewed the lease, although a newer leader was elected before the request.
+    /// A bug: a deposed leader renewed the lease, although its successor was elected before the request was sent.
+    /// Contains the deposed leader's term.
     RenewedByStaleLeader(u64),
     /// The lease has this many whole seconds left.
     TimeToLive(i64),
@@ -276,8 +277,8 @@ impl Lease {
         }
     }
 
-    /// Checks that the lease is allowed to be gone by `now`, even on the fastest clock. `elected` is the time of the
-    /// last election.
+    /// Checks that a lease that is gone at `now` didn't expire early, allowing for clock drift on the leader. `elected`
+    /// is the time of the last election, which extends leases.
     fn check_expiry(&self, now: Time, elected: Time) -> Result<(), String> {
         let Self { id, ttl, renewed_at, is_revoked, .. } = self;
         let end = *renewed_at + hardware::on_fastest_clock(*ttl);

@@ -213,7 +213,8 @@ impl Operation {
             Outcome::Found(pairs) => history.check_read(&self.read_set(), pairs, revision)?,
         }
         let Self::CompareAndSwap { expected, .. } = self else { return Ok(()) };
-        // The state that the transaction has compared.
+        // Returns a key's mod revision as the transaction's compare saw it. If the transaction wrote, that is the state
+        // one revision before its response.
         let compared = |key| history.at(key, revision - i64::from(has_changed)).map_or(0, |pair| pair.mod_revision);
         match has_changed == expected.iter().all(|(key, revision)| compared(key) == *revision) {
             true => Ok(()),

@@ -10,8 +10,8 @@ use tokio::sync::mpsc;
 
 use crate::checks::history::Change;
 
-/// Before creating a watch, the client stops reading for this many times its per-message delay, so that the stream
-/// builds up a backlog.
+/// Length of the client's pause before it creates a watch, in multiples of the time it takes to read one message.
+/// Events pile up meanwhile, so the new watch joins a stream that is lagging.
 const PAUSED_MESSAGES: u32 = 10;
 
 pub enum Request {

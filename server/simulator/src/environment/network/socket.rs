@@ -52,7 +52,7 @@ impl AsyncWrite for Socket {
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        // Drop the connection only after unlocking.
+        // Bind the closed connection to a variable, so that it is dropped after the network's lock is released.
         let _closed = self.network.0.lock().close(self.connection, self.side);
     }
 }

@@ -21,8 +21,8 @@ const MIN_LATENCY: Duration = Duration::from_micros(100);
 const MAX_LATENCY: Duration = Duration::from_micros(1500);
 /// Delay before a lost packet is retransmitted. It doubles with each loss.
 const RETRANSMIT_TIMEOUT: Duration = Duration::from_millis(200);
-/// Maximum number of losses per packet. More would delay packets far into the recovery phase, and fail its liveness
-/// checks.
+/// Maximum number of times that one packet is lost and retransmitted. With more, the backoff would delay packets long
+/// after the network is healed, and the liveness checks would fail.
 const MAX_RETRANSMITS: u32 = 2;
 /// Flow control window: the writer blocks when this many bytes are in flight or unread.
 const WINDOW_BYTES: usize = 256 << 10;

@@ -8,15 +8,15 @@ use crate::member::process::Components;
 use crate::workload::operation::{Operation, Outcome};
 use crate::world::World;
 
-/// Checks that after the partition heals, the forced member keeps its own history and serves, and the members that it
-/// removed exit.
+/// Restarts a partitioned member with `--force-new-cluster`, then heals the partition. That member must stay available
+/// and accept no writes from its former peers. The peers must exit, because the flag has removed them from the cluster.
 pub fn recover_in_partition(world: &mut World) -> Result<(), String> {
     let (leader, mut others) = world.leader_and_followers()?;
     others.push(leader);
     let forced = others.swap_remove(world.nemesis.random.below(others.len() as u64) as usize);
     world.cluster.partition(&[forced], &others);
     world.cluster.crash(forced, Crash::Killed);
-    // Each election gives the other side a term that the forced member doesn't know.
+    // Trigger a few elections in the majority, so that its term is ahead of the partitioned member's.
     for _ in 0..world.nemesis.random.below(4) {
         others.iter().try_for_each(|host| world.expect_available(*host, "while another member is partitioned"))?;
         let leader = world.cluster.known_leader().unwrap_or(leader);

@@ -16,7 +16,8 @@ pub fn remove_during_catch_up(world: &mut World) -> Result<(), String> {
     world.cluster.add_member(new, &[])?;
     // Long enough for the new member to open its store, but not to receive a snapshot.
     world.run_for(6 * MS)?;
-    // The member responds to heartbeats for long enough to count as healthy, but can't install its snapshot.
+    // Stall the new member's store, so that it can't install its snapshot. It still responds to heartbeats, so after
+    // `steady` the leader counts it as healthy although it has no data.
     let (steady, stalled) = (6 * SECOND + world.election_timeouts(2), 6 * SECOND + world.election_timeouts(8));
     let install_at = world.cluster.now + stalled;
     world.machine(new)?.hardware.stalled_until = install_at;

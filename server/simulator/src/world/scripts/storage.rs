@@ -39,7 +39,8 @@ pub fn cluster_wide_outage(world: &mut World) -> Result<(), String> {
     } else {
         random.duration(Duration::from_secs(1), GRACE_PERIOD / 2)
     };
-    // Stagger the end of a short outage, so that the first members back would have time to wrongly replace the others.
+    // After a short outage, restore the members' storage one at a time. This checks that the members that recover first
+    // don't replace the others, whose data is still intact.
     let pause =
         if is_long { Duration::ZERO } else { random.duration(Duration::ZERO, GRACE_PERIOD / 2 / hosts.len() as u32) };
     world.cluster.log_fault(format_args!("all members restart with {outage:?} for {length:?}"));
