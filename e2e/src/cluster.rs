@@ -120,8 +120,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Adds member `at` as a voter, retrying until the cluster accepts, and returns its ID. [`Cluster::launch`] can
-    /// start it only if all other members have been added.
+    /// Adds member `at` as a voter, retrying until the cluster accepts, and returns its ID. Add all prepared members
+    /// before calling [`Cluster::launch`], because it lists all of them in `--initial-cluster`.
     pub async fn add(&mut self, at: usize) -> Result<u64, Error> {
         let peer_url = self.members[at].peer_url();
         let mut client = self.members[self.leader().await?].client().await?;

@@ -124,8 +124,8 @@ impl Member {
         self.dir.join(format!("{}.etcd", self.name))
     }
 
-    /// Returns the largest SST file of a store that was never replaced by a snapshot. `None` until the store is
-    /// flushed.
+    /// Returns the largest RocksDB SST file in the member's data directory, or `None` before the first flush. Looks
+    /// only in the initial database, `rows-1`, so the member must not have installed a snapshot.
     pub fn largest_sst(&self) -> Option<PathBuf> {
         let files = std::fs::read_dir(self.data_dir().join("member/store/rows-1")).ok()?.flatten();
         let ssts = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "sst"));

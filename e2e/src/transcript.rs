@@ -8,8 +8,8 @@ use crate::client::terminal::PromptReply;
 /// JSON fields and columns whose numbers differ between runs.
 const VARIABLE_FIELDS: [&str; 9] =
     ["cluster_id", "member_id", "leader", "ID", "ClusterID", "MemberID", "Leader", "dbSize", "dbSizeInUse"];
-/// Minimum number of digits of an ID. etcd's IDs are random 63- or 64-bit numbers, so almost all are this long. One
-/// limit covers hex and decimal, which can't always be told apart.
+/// A hex or decimal number with at least this many digits is treated as an ID, and is masked before outputs are
+/// compared. etcd's IDs are random 63- or 64-bit numbers, so almost all are this long in either base.
 const ID_DIGITS: usize = 13;
 
 /// A call in a transcript.
@@ -149,8 +149,8 @@ fn replacement(word: &str, field: &str) -> Option<&'static str> {
     }
 }
 
-/// Returns whether the word is a duration in Go's format, such as `1.234ms`, `0.5s` or `2m0.5s`. Whole seconds don't
-/// count: both tools must print the same.
+/// Returns whether the word is a measured duration in Go's format, such as `1.234ms`, `0.5s` or `2m0.5s`, which varies
+/// between runs. Returns false for whole seconds, such as a TTL of `60s`, which must match upstream's output.
 fn is_duration(word: &str) -> bool {
     let number = |unit: &str| {
         word.strip_suffix(unit).is_some_and(|n| n.starts_with(|c: char| c.is_ascii_digit()) && n.parse::<f64>().is_ok())

@@ -34,9 +34,11 @@ const VARIABLE_FIELDS: [&str; 11] = [
     "hash",
     "token",
 ];
-/// Minimum number of digits of an id that a server has generated. Ids that the tests choose are shorter.
+/// A number with at least this many digits is treated as a server-generated ID, and is masked before responses are
+/// compared. IDs that the tests choose are shorter.
 const ID_DIGITS: usize = 15;
-/// Minimum length of a real member's URL. The made-up URLs in tests have shorter port numbers.
+/// A loopback URL of at least this length is treated as a running member's URL, whose port varies, and is masked before
+/// responses are compared. The fixed URLs in test requests have shorter port numbers.
 const ADDRESS_CHARS: usize = "http://127.0.0.1:1024".len();
 /// Prefixes of error messages about malformed JSON. The rest of such a message depends on the parser.
 const PARSER_ERROR_PREFIXES: [&str; 4] = ["proto:", "invalid character", "unexpected EOF", "invalid value"];
@@ -100,7 +102,8 @@ pub fn normalise_json(value: Value) -> Value {
         Value::Object(fields) => {
             let field = |(name, value): (String, Value)| {
                 let value = match name.as_str() {
-                    // In Election responses, `leader` is an object with the leader key, which is the same in every run.
+                    // Don't mask objects. `leader` is usually a member ID, which varies, but in Election responses it
+                    // is an object that is the same in every run.
                     variable if VARIABLE_FIELDS.contains(&variable) && !value.is_object() => Value::from("VARIES"),
                     "TTL" => round_ttl(value),
                     "members" => sorted(normalise_json(value)),

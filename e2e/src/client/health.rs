@@ -9,7 +9,8 @@ use tokio::net::TcpStream;
 use crate::Error;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout for a request. The first profile of a process takes seconds, and longer on a busy machine.
+/// Timeout for an HTTP request. It is long because the first profiling request to a server takes seconds, and longer on
+/// a busy machine.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_RESPONSE_BYTES: u64 = 4 << 20;
 

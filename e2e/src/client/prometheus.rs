@@ -22,7 +22,7 @@ const INTERVAL_SECONDS: usize = 30;
 /// Query that returns every alert that has fired.
 const FIRED: &str = r#"max by (alertname, severity) (max_over_time(ALERTS{alertstate="firing"}[1d]))"#;
 
-/// Dashboard of a cluster's members, and the selector in its queries.
+/// Path of the chart's Grafana dashboard for etcd members. `CLUSTER_SELECTOR` is the label selector in its queries.
 const MEMBERS_DASHBOARD: &str = "charts/quorate-operator/files/dashboards/members.json";
 const CLUSTER_SELECTOR: &str = r#"namespace="$namespace",quorate_io_cluster="$cluster""#;
 
@@ -112,8 +112,8 @@ impl Scrapes {
         let queries = self.panels.iter().map(|query| {
             let query = query.replace(CLUSTER_SELECTOR, r#"job="etcd""#);
             let query = query.replace("$__rate_interval", &window).replace("$cluster", "etcd");
-            // The comparison removes NaN, which isn't equal to itself. An average without samples is NaN and leaves a
-            // panel empty.
+            // A query that returns NaN, such as an average without samples, leaves its dashboard panel empty and must
+            // not pass. Comparing the query with itself filters out NaN.
             format!("count(({query}) == ({query})) > bool 0")
         });
         let metrics = self.metric_names.iter().map(|name| format!(r#"count({name}{{job="etcd"}}) > bool 0"#));

@@ -15,9 +15,12 @@ use crate::{Error, binaries};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Joins the cgroups `$@`, and boots an overlay of the root directory `$0`, or a copy where overlayfs isn't available.
-/// `unshare` adds a PID namespace, because the container would otherwise outlive a killed systemd-nspawn. The tmpfs
-/// separates the runtime files of concurrent containers.
+/// Shell script that boots the container. `$0` is the Debian root directory, and `$@` are the cgroups to create and
+/// join.
+///
+/// The container runs on an overlay of `$0`, or on a copy where overlayfs isn't available. `unshare` adds a PID
+/// namespace, because the container would otherwise outlive a killed systemd-nspawn. The tmpfs separates the runtime
+/// files of concurrent containers.
 const BOOT: &str = r#"
 for cgroup; do mkdir "$cgroup"; echo $$ >"$cgroup/cgroup.procs"; done
 exec unshare --pid --fork --kill-child --mount-proc sh -ec '
@@ -33,7 +36,8 @@ pub struct Debian {
     holder: Process,
     /// Contains the root directory `root` and the log.
     _dir: TempDir,
-    /// systemd tracks services by cgroup, so containers can't share one.
+    /// The cgroups created for this container. Containers can't share a cgroup, because systemd uses cgroups to track
+    /// its services.
     cgroups: Vec<PathBuf>,
 }
 
@@ -115,7 +119,8 @@ impl Debian {
 
 impl Drop for Debian {
     fn drop(&mut self) {
-        // systemd-nspawn is PID 1 of its namespace, so the cgroups are empty once `unshare` has reaped it.
+        // Stop the container first, because only empty cgroups can be removed. systemd-nspawn is PID 1 of its PID
+        // namespace, so killing it kills every process inside. They are all gone once its parent, `holder`, has exited.
         if self.holder.check_running().is_ok()
             && let Ok(nspawn) = child(&self.holder.pid().as_raw_nonzero().to_string())
             && let Some(nspawn) = nspawn.parse().ok().and_then(Pid::from_raw)

@@ -1,4 +1,4 @@
-//! Injects fsync latency and errors through seccomp.
+//! Disk fault injection: simulates a slow disk (fsync latency) or a failing disk (fsync errors) through seccomp.
 //!
 //! The kernel suspends the process at each fsync and fdatasync, but at no other system call, until this module lets it
 //! continue: see seccomp_unotify(2). Attaching `strace` to a running member would stop it at every system call, which
@@ -43,7 +43,8 @@ impl Disk {
         }
         let state = Arc::new(State::default());
         let shared = state.clone();
-        // The thread exits with the process, or when the command is dropped without being spawned.
+        // This thread handles the child process's intercepted fsyncs. It exits when the child does, or when `command`
+        // is dropped without being spawned.
         std::thread::spawn(move || {
             if let Some(notify_fd) = receive_fd(&near) {
                 serve(&notify_fd, &shared);
@@ -63,8 +64,8 @@ impl Disk {
     }
 }
 
-/// Installs a seccomp filter that suspends this process and its children at each fsync. Returns the notification
-/// descriptor.
+/// Installs a seccomp filter that suspends this process and its children at each fsync. Returns the file descriptor on
+/// which the kernel reports the suspended calls.
 fn install_seccomp_filter() -> std::io::Result<OwnedFd> {
     let instruction = |code: u32, k: u32, jt, jf| libc::sock_filter { code: code as u16, jt, jf, k };
     let is_equal = libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K;
@@ -102,7 +103,8 @@ fn send_fd(to: &UnixStream, notify_fd: &OwnedFd) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Receives the descriptor for notifications, or returns `None` if the process was not started.
+/// Receives the seccomp file descriptor on which the kernel reports a child process's fsync calls. The child sends it
+/// over this Unix socket just before exec. Returns `None` if the child was never spawned.
 fn receive_fd(from: &UnixStream) -> Option<OwnedFd> {
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
@@ -113,7 +115,8 @@ fn receive_fd(from: &UnixStream) -> Option<OwnedFd> {
     })
 }
 
-/// Resumes or fails each fsync after its delay. Returns when the last process has exited.
+/// Holds each intercepted fsync for the injected latency, then lets it run or fails it. Returns when all processes
+/// under the seccomp filter have exited.
 fn serve(notify_fd: &OwnedFd, state: &State) {
     let mut held: VecDeque<(Instant, u64)> = VecDeque::new();
     loop {
@@ -134,7 +137,8 @@ fn serve(notify_fd: &OwnedFd, state: &State) {
     }
 }
 
-/// Returns the notification ID of the next suspended fsync, or `None` if its thread was killed.
+/// Receives the next fsync call that seccomp has suspended, and returns the ID needed to resume it. Returns `None` if
+/// the thread that called fsync was killed meanwhile.
 fn next(notify_fd: &OwnedFd) -> Option<u64> {
     // SAFETY: the kernel requires a structure of zeros and fills it in.
     unsafe {

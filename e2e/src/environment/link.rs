@@ -1,4 +1,5 @@
-//! A proxy that delays, throttles or cuts connections to a member.
+//! Network fault injection: a TCP proxy in front of a member that adds latency, limits bandwidth or simulates a network
+//! partition.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

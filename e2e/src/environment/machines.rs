@@ -62,8 +62,9 @@ pub struct Member {
 }
 
 impl Machines {
-    /// Creates the machines, but starts no member. Moves this thread into the bridge's network namespace, which its
-    /// later connections, processes and threads inherit.
+    /// Creates a network namespace for each simulated machine and a bridge that connects them, but starts no member.
+    /// Moves the calling thread into the bridge's namespace, so that its later connections, processes and threads can
+    /// reach the members.
     pub async fn prepare(flavour: Flavour, size: usize, flags: &[&str]) -> Result<Machines, Error> {
         let dir = tempfile::Builder::new()
             .prefix("quorate-e2e-")
@@ -163,7 +164,8 @@ impl Machines {
     /// Kills the member with SIGKILL and waits until it has exited.
     pub async fn kill(&mut self, at: usize) -> Result<(), Error> {
         let Some(member) = self.machines[at].member.take() else { return Ok(()) };
-        // A killed process can't exit until its intercepted fsync returns, so wait on a blocking thread.
+        // Waiting for the exit can take long: a killed member can't exit while it is in an fsync. Wait on a blocking
+        // thread, so that other tasks keep running.
         tokio::task::spawn_blocking(|| member.process.kill()).await.map_err(|error| Error::Unexpected {
             what: format!("the task that kills m{at}"),
             detail: error.to_string(),

@@ -1,5 +1,5 @@
-//! File systems in a separate mount namespace. They have a fixed size that a test can fill, report their size in an
-//! unusual way, or are read-only.
+//! File systems for tests of a full disk (ENOSPC), a read-only disk, or a disk that reports its size in an unusual way.
+//! Each is mounted in its own mount namespace.
 
 use std::fs::File;
 use std::io::{self, Write};

@@ -1,4 +1,4 @@
-//! Checks whether a history is strictly serializable.
+//! Linearizability checker: verifies that a recorded history of client operations is strictly serializable.
 
 use std::collections::HashMap;
 
@@ -79,8 +79,11 @@ fn check_revision_order(committed: &Committed) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Finds the operation that caused each event, and the event of each acknowledged write. Returns the revisions of the
-/// applied operations that got no response, by their index in `operations`.
+/// Matches committed events with client operations: every event must come from an operation, and every acknowledged
+/// write must have an event.
+///
+/// Returns the writes that were applied although the client got no response, as a map from the index in `operations` to
+/// the revision.
 fn match_events(operations: &[Operation], committed: &Committed) -> Result<HashMap<usize, i64>, Violation> {
     let by_value = writers(operations)?;
     let mut known: HashMap<i64, usize> = HashMap::new();
@@ -139,8 +142,10 @@ fn writers(operations: &[Operation]) -> Result<HashMap<&str, usize>, Violation> 
     Ok(by_value)
 }
 
-/// Deletes without a response, by key. The event of a delete has no value that identifies the operation, so each event
-/// is assigned to the earliest such delete of its key.
+/// Delete requests that got no response and may or may not have been applied, by key.
+///
+/// A put event is traced to its request by its unique value, but a delete event has no value. So a delete event that
+/// was never acknowledged is attributed to the earliest of these requests for its key.
 struct IndeterminateDeletes<'a> {
     by_key: HashMap<&'a str, Vec<usize>>,
 }
@@ -153,7 +158,8 @@ impl<'a> IndeterminateDeletes<'a> {
                 by_key.entry(key).or_default().push(at);
             }
         }
-        // Sort descending, so that `take` pops the earliest delete, which constrains the real-time order least.
+        // Sort latest first, so that `take` pops the delete that was sent first. Attributing an event to the earliest
+        // request avoids false reports that a delete took effect before it was sent.
         for open in by_key.values_mut() {
             open.sort_by_key(|&at| std::cmp::Reverse(operations[at].invoked_ns));
         }

@@ -36,8 +36,8 @@ impl Committed {
             .await
             .map_err(Error::client("reading the current revision"))?;
         let revision = now.header().map_or(0, |header| header.revision());
-        // The marker is written after all other events and has the same prefix, so the watch is complete when it
-        // returns the marker.
+        // A watch never ends by itself, so write a marker key under the watched prefix. When the marker's event
+        // arrives, all earlier events have been received.
         let marker = format!("{prefix}~end");
         client.put(marker.as_str(), "", None).await.map_err(Error::client("writing the end marker"))?;
         let read = Self::until_marker(client, prefix, &marker);

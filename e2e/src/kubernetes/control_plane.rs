@@ -60,9 +60,12 @@ impl ControlPlane {
         .map(drop)
     }
 
-    /// Kills the API server and the controller manager, and restarts them after `downtime`, as if their machine had
-    /// rebooted. A controller manager left running would exit if it had just started. Otherwise it would back off
-    /// exponentially, up to 1000 s, and meanwhile new pods would get no EndpointSlice or DNS name.
+    /// Simulates a control plane reboot: kills the API server and the controller manager, and restarts them after
+    /// `downtime`.
+    ///
+    /// The controller manager is restarted too, because it recovers badly from an API server outage. If it has just
+    /// started, it exits. Otherwise it backs off for up to 1000 s, during which new pods get no EndpointSlice or DNS
+    /// name.
     pub(super) async fn interrupt(
         &mut self,
         sandbox: &Sandbox,

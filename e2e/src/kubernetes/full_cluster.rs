@@ -120,7 +120,8 @@ impl Builder {
         for node in &mut kubernetes.nodes {
             node.start_kubelet(&kubernetes.credentials)?;
         }
-        // kube-proxy must run on a node, but the control plane isn't one. So this kube-proxy acts as the first node.
+        // Run a kube-proxy in the control plane's network too, so that tests can reach Services from there. kube-proxy
+        // needs the name of a Node, and the control plane has none, so it uses the first node's name.
         let proxy = node::proxy(&kubernetes.sandbox, &kubernetes.credentials, 1)?;
         kubernetes.control_plane.start_proxy(proxy)?;
         let replicas = kubernetes.nodes.len().min(2);
@@ -142,8 +143,8 @@ fn addresses(stack: IpStack) -> String {
     for version in stack.versions() {
         script += version.forward();
         script += &version.add_address(version.control_plane(), network::BRIDGE);
-        // Service IPs are on no link. Without a default route, they would be unreachable before kube-proxy's rules
-        // apply.
+        // Service IPs are virtual and belong to no interface. Without a default route, the kernel would reject a
+        // connection to them as unreachable before kube-proxy's NAT rules could redirect it.
         script += &version.add_route(&format!("default dev {}", network::BRIDGE));
     }
     script

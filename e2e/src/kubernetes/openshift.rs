@@ -16,7 +16,8 @@ const POLICY_TIMEOUT: Duration = Duration::from_secs(60);
 /// own.
 pub const FIRST_ID: u64 = 1_000_650_000;
 
-/// The CRD makes tools such as Helm detect OpenShift.
+/// Admission policies that assign and check the user IDs of pods, as OpenShift does. The manifest also has a stub of
+/// OpenShift's SecurityContextConstraints CRD, so that tools such as Helm detect the cluster as OpenShift.
 const MANIFEST: &str = r#"
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition

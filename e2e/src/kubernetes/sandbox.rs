@@ -16,9 +16,10 @@ const SANDBOX_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
-/// Shell script for cgroup v1. It creates the cgroup `$0` for each controller and joins it, then runs `unshare` with
-/// its arguments. Each machine needs its own root cgroup: a kubelet treats every container as its own if it can see the
-/// container's cgroup.
+/// Shell script that gives a simulated node its own cgroup namespace under cgroup v1. Without it, the node's kubelet
+/// would see the containers of other nodes and treat them as its own.
+///
+/// The script creates and joins the cgroup `$0` for each controller, then runs `unshare` with its arguments.
 const JOIN_V1: &str = r#"
 for controller in /sys/fs/cgroup/*/; do
   [ -e "$controller/cgroup.procs" ] || continue
@@ -30,8 +31,10 @@ for controller in /sys/fs/cgroup/*/; do
 done
 exec unshare --cgroup "$@"
 "#;
-/// The same for cgroup v2, where only a cgroup without processes can give controllers to its children. So the script
-/// stays in `$0` just long enough to make it the root of a namespace, and then moves to the leaf `init`.
+/// Shell script that gives a simulated node its own cgroup namespace, rooted at the cgroup `$0`, under cgroup v2.
+///
+/// In v2, a cgroup can enable controllers for its children only if it contains no processes. So the script joins `$0`
+/// to create the namespace, and then moves to the child cgroup `init`.
 const JOIN_V2: &str = r#"
 mkdir -p "/sys/fs/cgroup/$0/init"
 echo $$ >"/sys/fs/cgroup/$0/cgroup.procs"
@@ -40,20 +43,25 @@ exec unshare --cgroup sh -ec '
   for controller in $(cat "$0/cgroup.controllers"); do echo "+$controller" >"$0/cgroup.subtree_control"; done
   exec unshare "$@"' "/sys/fs/cgroup/$0" "$@"
 "#;
-/// Shell script for cgroup v2 that runs a command in the machine's leaf. With the mount option `nsdelegate`, which
-/// systemd sets, runc couldn't move a process into a container's cgroup from outside the namespace's root.
+/// Shell script that moves into the cgroup of a simulated node (`$0/init`, under cgroup v2) and runs a command there.
+///
+/// runc must run in the node's cgroup to start containers: systemd mounts cgroups with `nsdelegate`, which forbids
+/// moving a process across the boundary of a cgroup namespace.
 const ENTER_V2: &str = r#"echo $$ >"/sys/fs/cgroup/$0/init/cgroup.procs"; exec "$@""#;
-/// Shell script that mounts the cgroups `$0` in place of the root cgroups, so that only they are visible.
+/// Shell script that hides the host's cgroups from a simulated node, by bind-mounting the node's own cgroup `$0` over
+/// the root of each hierarchy.
 const MOUNT_CGROUPS: &str = r#"
 for controller in /sys/fs/cgroup/*/ /sys/fs/cgroup; do
   if [ -d "$controller/$0" ]; then mount --bind "$controller/$0" "$controller"; fi
 done
 "#;
 
-/// Network and mount namespaces, plus a PID namespace for a machine. They live as long as this value.
+/// Linux namespaces that isolate part of a test, such as a simulated node. There is always a network and a mount
+/// namespace, and `kind` can add more. They live as long as this value.
 #[derive(Debug)]
 pub struct Sandbox {
-    /// The process `unshare`. It is in the network and mount namespaces, and waits for the machine's PID 1.
+    /// The process that keeps the namespaces alive. If the sandbox has a PID namespace, this is `unshare`, the parent
+    /// of that namespace's PID 1.
     holder: Process,
     kind: SandboxKind,
 }
@@ -62,8 +70,8 @@ pub struct Sandbox {
 pub enum SandboxKind {
     /// No PID namespace. The processes are children of the test and die with it.
     Network,
-    /// Adds PID and cgroup namespaces. Processes may daemonize, as containers do, and still die with the machine's PID
-    /// 1.
+    /// A simulated machine, which also has PID and cgroup namespaces. Its processes die with it even if they daemonize,
+    /// as containers do.
     Machine {
         /// Name of the machine's cgroup, unique on the host.
         cgroup: String,
@@ -122,7 +130,8 @@ impl Sandbox {
     pub fn command_inside(&self, binary: impl AsRef<OsStr>) -> Command {
         match &self.kind {
             SandboxKind::Network => self.command(binary),
-            // The holder itself is outside the PID namespace, but its children are inside.
+            // Enter the PID namespace through `pid_for_children`. The `unshare` process that created the namespace is
+            // itself outside of it: only its children are inside.
             SandboxKind::Machine { cgroup } => {
                 let mut command = Command::new(if has_cgroup_v2() { "sh" } else { "nsenter" });
                 if has_cgroup_v2() {
@@ -134,7 +143,7 @@ impl Sandbox {
         }
     }
 
-    /// Completes a command that ends with `nsenter`.
+    /// Appends the `nsenter` arguments that run `binary` in this sandbox. The last word of `command` must be `nsenter`.
     fn enter(&self, mut command: Command, more: &[&str], binary: impl AsRef<OsStr>) -> Command {
         command.args(["--target", &self.pid().as_raw_nonzero().to_string(), "--net", "--mount"]).args(more);
         // A higher `GOGC` saves CPU time in Go binaries.
@@ -157,8 +166,8 @@ impl Sandbox {
             self.holder.wait()?;
         }
         if has_cgroup_v2() {
-            // The `nsenter` processes in the leaf exit just after the machine. A leftover cgroup couldn't be joined at
-            // the next boot.
+            // Retry until the machine's cgroup is removed, because a leftover cgroup would make the next boot fail.
+            // Removal can fail at first: the `nsenter` processes in the cgroup exit slightly later than the machine.
             let (group, started) = (Path::new(CGROUP_ROOT).join(cgroup), Instant::now());
             while group.exists() && started.elapsed() < SANDBOX_TIMEOUT {
                 #[expect(clippy::disallowed_methods, reason = "a destructor calls this, and can't await")]
@@ -182,7 +191,8 @@ impl Drop for Sandbox {
     }
 }
 
-/// Under v1, the directory only has a mount for each controller.
+/// Returns whether the host uses cgroup v2. Under v1, `/sys/fs/cgroup` has no `cgroup.procs` file, only a mount for
+/// each controller.
 fn has_cgroup_v2() -> bool {
     Path::new(CGROUP_ROOT).join("cgroup.procs").exists()
 }

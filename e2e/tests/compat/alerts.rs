@@ -15,9 +15,10 @@ use quorate_e2e::process::Process;
 use quorate_e2e::wait::{self, Check};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Enough rounds for any alert to fire, except `etcdMembersDown`.
+/// Number of metric scrapes after which any alert except `etcdMembersDown` can have fired. promtool treats scrapes as
+/// 30 s apart.
 const ROUNDS: usize = 34;
-/// Enough rounds for `etcdMembersDown` to fire.
+/// Number of metric scrapes, each counted as 30 s, after which the alert `etcdMembersDown` fires.
 const DOWN_ROUNDS: usize = 44;
 /// strace option that delays every fsync. `etcdHighFsyncDurations` fires above 500 ms.
 const SLOW_SYNC: &str = "--inject=fsync,fdatasync:delay_enter=600ms";
@@ -288,7 +289,8 @@ async fn alert_fires_when_quota_is_nearly_exhausted() {
 async fn alert_fires_when_growth_would_reach_quota_in_4_hours() {
     let cluster = cluster_builder(1).flag(format!("--quota-backend-bytes={}", 128 * MIB)).start().await.unwrap();
     let mut client = cluster.client().await.unwrap();
-    // Four hours are 480 rounds. In this time, 50 KiB per round don't fill the quota, but 500 KiB do.
+    // The alert extrapolates database growth over four hours, which is 480 scrapes at 30 s. Writing 50 KiB per scrape
+    // would stay within the quota, but 500 KiB would not.
     for (kib, expected) in [(50, &[][..]), (500, &[GROWTH])] {
         let mut scrapes = Scrapes::new(&cluster).unwrap();
         for round in 0..ROUNDS {

@@ -120,7 +120,8 @@ async fn watch_over_http(gateway: &Gateway) -> Vec<Value> {
     responses
 }
 
-/// Uses a WebSocket, because over HTTP/1.1 etcd responds only after the request body is complete.
+/// Compares the JSON gateway's watch responses with etcd's. The test uses a WebSocket to interleave requests and
+/// responses, because over HTTP/1.1 etcd responds only after the request body is complete.
 #[tokio::test]
 async fn watch_responses_match_etcd() {
     let [(theirs, upstream), (ours, own)] = start_both().await.unwrap();
@@ -135,7 +136,8 @@ async fn watch_responses_match_etcd() {
     }
 }
 
-/// This is how curl uses the gateway: it sends the whole body at once.
+/// curl sends its whole request body at once and then only reads. The watch must keep delivering events to such a
+/// client.
 #[tokio::test]
 async fn watch_stays_open_after_request_body_ends() {
     let [(_theirs, upstream), (_ours, own)] = start_both().await.unwrap();

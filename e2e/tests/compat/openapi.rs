@@ -12,7 +12,8 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(300);
 /// Limit on the member's RSS after all requests. An empty member uses less than 100 MiB, and invalid requests must not
 /// leak memory.
 const MEMORY_LIMIT_BYTES: u64 = 300 << 20;
-/// Minimum number of requests, for 44 operations. With fewer, the test would check almost nothing.
+/// Minimum number of requests that the API fuzzer, schemathesis, must send: on average 15 for each of the gateway's 44
+/// operations. It keeps a run that checked almost nothing from passing.
 const MIN_REQUESTS: u64 = 44 * 15;
 
 /// Returns the number in a line such as `  3394 generated, …`.

@@ -221,7 +221,8 @@ async fn restore_keeps_users_and_secrets_override_their_passwords() {
     assert_allowed(&env, "again", "outsider", &[&format!("--user=root:{root}"), "user", "list"]).await;
 }
 
-/// The Helm charts of several applications expect a `root` password and no TLS.
+/// Checks that the operator can manage a cluster without client TLS after a user has enabled authentication by hand.
+/// The Helm charts of several applications expect this setup: a `root` password and no TLS.
 pub async fn plaintext_cluster_survives_manual_auth_enable(kubernetes: &Kubernetes) {
     const CLUSTER: &str = "etcdclusters/sample";
     let namespace = Namespace::create(kubernetes, "password").await;

@@ -1,4 +1,5 @@
-//! No resource that the API server accepts may disturb the operator's work for other resources.
+//! Tests fault isolation in the operator: one custom resource with malformed or extreme values must not keep it from
+//! reconciling the others.
 
 use hyper::Method;
 use quorate_e2e::kubernetes::Kubernetes;
@@ -37,8 +38,8 @@ fn unreadable() -> [(Value, &'static str); 4] {
 
 /// Creates the resources of [`unreadable`]. The previous release's CRDs must be installed.
 pub async fn store_unreadable_resources(namespace: Namespace<'_>) {
-    // Kubernetes 1.34 ignores the format `int32`, but the version under test enforces it, so widen it in the CRD
-    // temporarily.
+    // Temporarily change `int32` fields to `int64` in the CRD, so that the test can store out-of-range numbers.
+    // Kubernetes 1.34 accepts such numbers anyway, but the version that the tests run rejects them.
     let (api, path) = (namespace.kubernetes.api(), crd_path("EtcdCluster"));
     let versions = api.expect(Method::GET, &path, None).await.unwrap()["spec"]["versions"].take();
     let unbounded: Value = serde_json::from_str(&versions.to_string().replace(r#""int32""#, r#""int64""#)).unwrap();

@@ -21,9 +21,11 @@ copy() {
   (cd "$1"; for database in */*.db; do cp --remove-destination "$database" "$2/$database"; done)
 }
 "#;
-/// Copies the version `$2` of the entry to the directory `$3`, if it exists.
+/// Shell script that restores containerd's root directory `$3` from the cache directory `$1`, if that has a copy for
+/// the image hash `$2`.
 const RESTORE: &str = r#"if [ -d "$1/$2" ]; then copy "$1/$2" "$3"; echo restored; fi"#;
-/// Makes the directory `$3` the only version of the entry, so that the cache doesn't grow with each build.
+/// Shell script that saves containerd's root directory `$3` in the cache directory `$1`, under the image hash `$2`. It
+/// deletes the copies for other hashes, so that the cache doesn't grow with each build.
 const SAVE: &str = r#"if [ ! -d "$1/$2" ]; then rm -rf "${1:?}"/*; copy "$3" "$1/new"; mv "$1/new" "$1/$2"; fi"#;
 
 /// The cache's entry for a list of images.

@@ -38,9 +38,11 @@ for setting in vm/overcommit_memory=1 kernel/panic=10 kernel/panic_on_oops=1; do
 done
 "#;
 
-/// Shell script that stands in for `ip6tables-restore`. kube-router 2.1.0 gives sets of IPv6 addresses names with the
-/// prefix `inet6:`, but leaves it out in its rules (cloudnativelabs/kube-router#1653), and then enforces nothing. The
-/// script is in the first directory of `PATH`, the real binary in another one.
+/// Wrapper for `ip6tables-restore` that works around a bug in kube-router 2.1.0, which otherwise enforces no
+/// NetworkPolicy for IPv6 (cloudnativelabs/kube-router#1653).
+///
+/// kube-router names its IPv6 ipsets with the prefix `inet6:`, but omits the prefix in its rules. The wrapper adds it.
+/// To find the real binary, it removes its own directory from the front of `PATH`.
 const IP6TABLES_RESTORE_SHIM: &str = r#"#!/bin/sh
 PATH=${PATH#*:}
 sed 's/--match-set KUBE/--match-set inet6:KUBE/g' | ip6tables-restore "$@"
@@ -297,9 +299,11 @@ pub(super) fn proxy(sandbox: &Sandbox, credentials: &Credentials, number: usize)
     Ok(command)
 }
 
-/// Returns a script that drops packets to a Service if kube-proxy's rules haven't translated their address. kube-proxy
-/// writes its tables one after another. A connection that starts in between would otherwise fail, and so would every
-/// later connection from the same port. If the packet is dropped, the client sends it again after a second.
+/// Returns a script that works around a race with kube-proxy, by dropping TCP packets to a Service IP that no NAT rule
+/// has redirected to a pod.
+///
+/// kube-proxy updates its iptables tables one after another. A connection opened between two updates would fail, and so
+/// would later ones from the same port. A dropped packet is simply retransmitted after a second.
 fn drop_untranslated_script(stack: IpStack) -> String {
     let mut script = String::new();
     for (version, chain) in stack.versions().iter().flat_map(|version| [(version, "OUTPUT"), (version, "FORWARD")]) {

@@ -39,8 +39,8 @@ conf_dir = "{cni}"
     )
 }
 
-/// Returns the CNI configuration. Each pod has its own link. All of its packets therefore pass the
-/// node's rules for Services, even packets to a pod on the same node.
+/// Returns a node's CNI configuration. It uses the `ptp` plugin instead of a bridge, so that all pod traffic passes
+/// kube-proxy's rules for Services, even between pods on the same node.
 pub(crate) fn cni(node: usize, stack: IpStack) -> String {
     let ranges = stack.list(|version| format!(r#"[{{"subnet": "{}"}}]"#, version.node_pod_cidr(node)));
     let routes = stack.list(|version| format!(r#"{{"dst": "{}"}}"#, version.default_route()));

@@ -103,8 +103,11 @@ impl Session {
         .unwrap()
     }
 
-    /// Waits until all `callers` are queued and the server has `watchers` watchers in total. An earlier signal would
-    /// interrupt an RPC, which makes the output nondeterministic.
+    /// Waits until the lock or election `name` has one key for each of `callers` etcdctl processes, and the server has
+    /// `watchers` watchers in total.
+    ///
+    /// Call it before sending a signal to a waiting etcdctl. An earlier signal could interrupt an RPC, which makes the
+    /// output nondeterministic.
     async fn wait_until_queued(&self, name: &str, callers: usize, watchers: usize) {
         self.wait_for_keys(name, callers).await;
         let address = self.cluster.members()[0].endpoint().parse().unwrap();

@@ -35,8 +35,8 @@ fn assert_fails(output: &Output, reason: &str) {
     assert!(output.code == 1 && output.stderr.contains(reason), "{output:?}");
 }
 
-/// Returns a running member whose WAL can't rebuild its store, because it was restored from a snapshot. It has one more
-/// key than the snapshot.
+/// Starts a member from a restored snapshot, and writes one more key. The snapshot's keys are not in the WAL, so this
+/// member can't recover from a corrupt store by replaying its WAL.
 async fn restored_member(wal_dir: Option<&Path>) -> Cluster {
     let source = Cluster::single(Flavour::Quorate).await.unwrap();
     let mut client = source.client().await.unwrap();

@@ -59,7 +59,8 @@ impl Hosts {
         hosts
     }
 
-    /// Runs each block on the hosts that it names, and returns the output. Stops at the first failure.
+    /// Runs the shell code blocks of a documentation page, and returns their output. The first line of each block names
+    /// the hosts to run it on. Stops at the first failure.
     pub async fn try_follow(&self, page: Page) -> Result<String, Error> {
         let mut output = String::new();
         for block in page.blocks {
@@ -90,7 +91,8 @@ impl Hosts {
         }
     }
 
-    /// Follows a page while a client writes. A put may hit a member that is stopping, so it gets two retries.
+    /// Runs the commands of a documentation page while a client keeps writing, to check that they cause no downtime. A
+    /// put may hit a member that is stopping, so it gets two retries.
     pub async fn follow_without_downtime(&self, page: Page) -> String {
         let is_done = Cell::new(false);
         let follow = async {

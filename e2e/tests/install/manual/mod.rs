@@ -6,7 +6,8 @@ mod page;
 use hosts::Hosts;
 use page::Page;
 
-/// The pages build on each other, so they share one cluster.
+/// Runs the commands of several pages of the operations manual. They share one test and one cluster, because each page
+/// builds on the previous ones.
 #[tokio::test]
 async fn cluster_is_deployed_backed_up_restored_and_upgraded_as_documented() {
     let hosts = Hosts::start().await;
@@ -51,7 +52,7 @@ async fn back_up_and_restore(hosts: &Hosts) {
     hosts.assert_fails("quorate-backup verify --store $STORE --cluster-id $CLUSTER_ID", "BackupMissing").await;
 }
 
-/// Returns the put's revision.
+/// Puts a value, waits until the point-in-time recovery (PITR) recorder has saved it, and returns the put's revision.
 async fn put_and_await_recorder(hosts: &Hosts, value: &str) -> i64 {
     let revision = hosts.admin(&format!("etcdctl put /app/state {value} -w json | jq .header.revision")).await;
     let is_recorded = format!("curl -fsS 127.0.0.1:8081/status | jq -e '.recordedTo.revision >= {revision}'");

@@ -12,8 +12,10 @@ use crate::support::namespace::{Namespace, backup_spec, condition, items, merged
 const POLICIES: &str = "/apis/admissionregistration.k8s.io/v1";
 const SCHEDULE: &str = "etcdbackupschedules/nightly";
 
-/// A backup's ID is derived from its EtcdBackup's creation time, so a delayed backup finishes last but has the oldest
-/// ID. The schedule must not prune its EtcdBackup.
+/// Checks that a backup schedule doesn't delete the EtcdBackup of a backup that a ResourceQuota has delayed.
+///
+/// Backup IDs are derived from the EtcdBackup's creation time. So the delayed backup looks like the oldest, although it
+/// finished last.
 pub async fn backup_delayed_by_quota_is_not_pruned(kubernetes: &Kubernetes) {
     let namespace = Namespace::create(kubernetes, "delayed").await;
     namespace.cluster("sample", json!({})).await;
@@ -35,7 +37,8 @@ pub async fn backup_delayed_by_quota_is_not_pruned(kubernetes: &Kubernetes) {
     namespace.delete("resourcequotas/quota").await;
     assert_eq!(namespace.last_success("nightly").await, delayed);
 
-    // Once the schedule reports the next backup, it has decided whether to prune the delayed one.
+    // Take another backup and wait until the schedule's status shows it. By then, the operator has had its chance to
+    // wrongly delete the delayed EtcdBackup.
     namespace.back_up_for("nightly", "next").await;
     namespace.until("the next success", SCHEDULE, |found| found["status"]["lastSuccess"]["name"] == "next").await;
     assert_eq!(namespace.get(&format!("etcdbackups/{delayed}")).await["status"]["phase"], "Completed");

@@ -272,7 +272,8 @@ async fn in_place_restore_runs_only_after_cluster_id_is_confirmed() {
     kstatus.check(&[&of_backups[..], &of_restores, &others].concat()).await;
 }
 
-/// A restore of the failed backup `nowhere` fails, and so does a schedule for its store.
+/// Checks that backup failures show in the status of other resources. An EtcdRestore from a failed backup (named
+/// `nowhere`) must fail, and so must an EtcdBackupSchedule that uses the same unusable backup store.
 async fn failures_reach_restores_and_schedules(env: &OperatorEnv, cluster: &Value, store: Value) {
     let restore = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdRestore", "metadata": {"name": "vain"},
         "spec": {"clusterName": "sample", "origin": {"backupName": "nowhere"}, "confirm": cluster["status"]["clusterId"]}});

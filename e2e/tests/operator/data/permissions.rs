@@ -53,7 +53,8 @@ pub async fn member_is_replaced_on_data_loss_but_not_on_eacces(kubernetes: &Kube
     std::fs::set_permissions(&wal_dir, usual).unwrap();
     serves_again().await;
 
-    // The error stays in the container's `lastState`, even while the pod terminates. It must not trigger a replacement.
+    // The permissions are fixed, but the old "Permission denied" error stays in the container's `lastState`, even while
+    // the pod terminates. The operator must not replace the member because of this stale error.
     let corrected = namespace.get(&pod).await;
     let last = &corrected["status"]["containerStatuses"][0]["lastState"];
     assert!(text(&last["terminated"]["message"]).contains("Permission denied"), "{corrected:#}");

@@ -23,8 +23,8 @@ pub async fn pvs_survive_cluster_deletion_but_not_namespace_deletion(kubernetes:
     assert_eq!(before["status"]["clusterId"], after["status"]["clusterId"]);
     assert_eq!(namespace.contents("sample").await, "greeting hello");
 
-    // Deleting the namespace terminates the pods first, and the operator normally retains PVs that no pod uses. They
-    // must not leak here.
+    // Deleting the namespace must delete its PVs too. They could leak, because the pods terminate first, and the
+    // operator normally protects a member's PV from deletion while no pod uses it.
     let ours = |list: &Value| {
         items(list).iter().filter(|volume| volume["spec"]["claimRef"]["namespace"] == namespace.name).count()
     };
@@ -34,7 +34,8 @@ pub async fn pvs_survive_cluster_deletion_but_not_namespace_deletion(kubernetes:
     kubernetes.api().until("the deletion of the namespace's PVs", CONVERGE_TIMEOUT, VOLUMES, are_gone).await.unwrap();
 }
 
-/// Reapplying a manifest creates an empty cluster, whose backups share the deleted cluster's prefix.
+/// A cluster that is deleted and recreated starts empty, but writes its backups under the same object store prefix as
+/// before. A restore from that prefix must make the user choose between the two clusters' backups.
 pub async fn restore_from_shared_prefix_requires_selection(kubernetes: &Kubernetes) {
     let namespace = Namespace::create(kubernetes, "twice").await;
     namespace.cluster("sample", json!({})).await;

@@ -74,7 +74,8 @@ async fn move_and_restart(env: &mut OperatorEnv, replicas: usize) {
     succeeds(env, &["uncordon", &cordoned]).await;
 }
 
-/// Deletes the PVCs after the first pod of a restart has terminated, when no pod uses its PVC.
+/// Starts a rolling restart, and deletes the cluster's PVCs as soon as the first pod is terminating. This is the
+/// riskiest moment, because Kubernetes protects a PVC only while a pod uses it.
 async fn restart_between_pods(env: &mut OperatorEnv, replicas: usize) {
     restart(env).await;
     env.kubernetes.api().until("the termination of a pod", CONVERGE_TIMEOUT, PODS, any_terminating).await.unwrap();

@@ -163,7 +163,8 @@ pub async fn namespace_restore_keeps_data_and_backups(kubernetes: &Kubernetes) {
     namespace.cluster("copy", json!({"bootstrap": {"restore": {"backupName": "second"}}})).await;
     assert_eq!(namespace.contents("copy").await, "a 1 b 1");
 
-    // Retention continues with the restored backups: the next one supersedes only the oldest.
+    // The schedule's retention policy must count the backups from before the namespace was restored. Taking one more
+    // backup must delete only the oldest of them.
     let next = namespace.back_up_for("nightly", "fourth").await;
     let kept = [&taken["second"], &taken["third"], text(&next["status"]["id"])].map(str::to_owned);
     assert_eq!(stored_backup_ids(namespace).await, kept.into());

@@ -385,7 +385,8 @@ async fn helm_installs_upgrades_and_uninstalls_operator_and_cluster() {
     env.kubectl(&["delete", "namespace", "red", "--timeout=120s"]).await;
 }
 
-/// `helm template` doesn't print NOTES.txt, and Helm 3 needs an API server for a dry run.
+/// Checks that the chart's install notes warn about default image names, which aren't published. This needs a
+/// Kubernetes cluster: `helm template` doesn't print NOTES.txt, and Helm 3 needs an API server for a dry run.
 async fn notes_warn_about_unpublished_names(site: &HelmEnv) {
     let chart = chart("quorate-operator");
     let subjects = ["operator and worker image", "member image", "runbook URL"];
@@ -413,7 +414,8 @@ async fn check_upgrade_updates_crd(env: &HelmEnv) {
     env.install_operator("upgrade", "quorate-operator", "quorate-system", &["replicas=1"]).await;
     let after = api.expect(Method::GET, crd, None).await.unwrap();
     assert_eq!(columns(&after), columns(&before));
-    // Helm doesn't wait for the second replica to terminate, and its log could vanish while it is read.
+    // Wait until only one operator pod is left. Helm doesn't wait for the other pod to terminate, and reading the
+    // operator's logs would fail if that pod vanished meanwhile.
     let one = |list: &Value| list["items"].as_array().is_some_and(|pods| pods.len() == 1);
     api.until("one pod of the operator", CONVERGE_TIMEOUT, "/api/v1/namespaces/quorate-system/pods", one)
         .await
@@ -458,8 +460,9 @@ async fn check_uninstall_keeps_only_pvcs_and_crds(env: &HelmEnv) {
     assert!(kept.contains("etcdclusters.quorate.io") && kept.contains("etcdmembers.quorate.io"), "{kept}");
 }
 
-/// A cluster-wide operator has retained the member's PV. A namespaced operator that replaces it has no RBAC permissions
-/// for PVs, but must still work.
+/// Checks that an operator limited to one namespace, and so without RBAC permissions for PVs, can take over from a
+/// cluster-wide operator. It must keep reconciling even if the old operator left an annotation that it had retained a
+/// member's PV.
 async fn check_retained_pv_needs_no_rbac(env: &HelmEnv, team: &str) {
     let namespace = format!("--namespace={team}");
     let member = env.kubectl(&["get", "etcdmembers", "--output=name", &namespace]).await;

@@ -12,7 +12,8 @@ use serde_json::Value;
 
 /// All kinds that have a status.
 const KINDS: [&str; 4] = ["etcdclusters", "etcdbackups", "etcdbackupschedules", "etcdrestores"];
-/// The kstatus result for a resource that is being deleted. [`KstatusChecker::check`] accepts it as a phase.
+/// The status that kstatus, the readiness library of Flux and Helm, reports for a resource that is being deleted. Tests
+/// can list it among the expected phases in [`KstatusChecker::check`].
 pub const TERMINATING: &str = "Terminating";
 
 /// Watches that write each state of the operator's resources to files.

@@ -41,7 +41,8 @@ async fn install(env: &HelmEnv, charts: &Path, images: [Image; 2]) -> String {
 /// restored.
 async fn backups_work(namespace: Namespace<'_>, old: &str) {
     namespace.put("sample", "later", "too").await;
-    // The schedule immediately catches up on the run that it missed at the last full minute.
+    // Trigger another backup by changing the cron expression to every minute. The operator treats the last full minute
+    // as a missed run and starts a backup at once.
     namespace.patch_spec(SCHEDULE, json!({"schedule": "* * * * *"})).await;
     let has_another = |schedule: &Value| {
         let has_later_key = schedule["status"]["lastSuccess"]["revision"] == 3;
@@ -63,7 +64,8 @@ async fn upgrade_from_first_release_keeps_pods_and_backups() {
 
     env.install_operator("upgrade", "quorate-operator", SYSTEM, &["replicas=1"]).await;
     env.install_cluster("upgrade", "sample", NAMESPACE, 3, &[]).await;
-    // Release 82d7c89 has neither the condition `Ready` nor the field `update`.
+    // The upgraded operator must add the `Ready` condition and `status.update`. The old operator, release 82d7c89,
+    // wrote neither.
     let cluster = namespace.ready(CLUSTER).await;
     let update = &cluster["status"]["update"];
     assert!(update.is_object() && (update["phase"].is_null() || update["phase"] == "Done"), "{update:#}");
