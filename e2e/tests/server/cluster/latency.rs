@@ -120,22 +120,19 @@ pub async fn start_with_slow_joiner() -> (Cluster, usize, Link) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs time"]
-async fn member_awaiting_promotion_shows_in_metrics_log_and_status() {
-    const STATUS_ERROR: &str = "waits for its vote";
+async fn member_awaiting_promotion_shows_in_metrics_and_log() {
     let (mut cluster, leader, link) = start_with_slow_joiner().await;
-    for member in cluster.members() {
+    // The joiner serves clients only once it has caught up, so a check of its own state would race with its promotion.
+    for member in &cluster.members()[..3] {
         wait_for_waiting_voters(member, 1).await;
     }
     cluster.member(leader).running().unwrap().wait_for_log("a member waits for its vote").await.unwrap();
-    let joiner = &cluster.members()[3];
-    let status = joiner.status().await.unwrap();
-    assert!(status.errors().iter().any(|error| error.contains(STATUS_ERROR)), "{status:?}");
 
     link.throttle(None);
     for member in cluster.members() {
         wait_for_waiting_voters(member, 0).await;
     }
-    let status = joiner.status().await.unwrap();
+    let status = cluster.members()[3].status().await.unwrap();
     assert!(status.errors().is_empty(), "{status:?}");
 }
 

@@ -66,9 +66,7 @@ fn status_errors(member: &Member, leader: u64) -> Vec<String> {
         errors.push("etcdserver: no leader".to_owned());
     }
     let own_id = member.raft().identity().member_id;
-    if member.raft().pending_voters().contains(&own_id) {
-        errors.push(format!("memberID:{own_id} waits for its vote, and doesn't count for the quorum until then"));
-    }
+    errors.extend(pending_promotion_error(own_id, &member.raft().pending_voters()));
     if member.raft().has_full_disk() {
         errors.push(format!("memberID:{own_id} no space left on the disk"));
     }
@@ -77,6 +75,11 @@ fn status_errors(member: &Member, leader: u64) -> Vec<String> {
         errors.push(format!("memberID:{} alarm:{} ", alarm.member_id, kind.as_str_name()));
     }
     errors
+}
+
+fn pending_promotion_error(own_id: u64, pending_voters: &[u64]) -> Option<String> {
+    let is_pending = pending_voters.contains(&own_id);
+    is_pending.then(|| format!("memberID:{own_id} waits for its vote, and doesn't count for the quorum until then"))
 }
 
 #[tonic::async_trait]
@@ -190,5 +193,16 @@ impl Maintenance for Service {
         let version = downgrade::downgrade(&self.member, &request).await?;
         let header = self.member.header(self.member.store().revision());
         Ok(Response::new(pb::DowngradeResponse { header: Some(header), version }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_reports_only_own_pending_promotion() {
+        assert!(pending_promotion_error(7, &[7]).unwrap().starts_with("memberID:7 waits for its vote"));
+        assert_eq!(pending_promotion_error(7, &[8]), None);
     }
 }
