@@ -192,8 +192,8 @@ async fn rotate_ca(env: &mut OperatorEnv, cluster: &Value) -> Value {
             })
         })
     };
-    // Upstream's server reads its CA bundle only when it starts. The operator waits long enough to be sure that a
-    // member doesn't trust the new CA, and then restarts it.
+    // Allow extra time, because CA rotation is slow with upstream etcd, which reads its trusted CAs only at startup.
+    // The operator first waits for a member to reload them, and restarts it only if it doesn't.
     env.until_within("sample", "CA rotation", 3 * CONVERGE_TIMEOUT, is_rotated).await.unwrap();
     env.wait_running("sample", 3).await.unwrap()
 }

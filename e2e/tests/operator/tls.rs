@@ -1,4 +1,5 @@
-//! Rotates certificates while clients and members use them. No connection may be refused.
+//! Tests certificate rotation (renewal) and CA rotation while clients and members use TLS. No connection may be
+//! refused.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -91,7 +92,8 @@ fn trusted_cas(status: &Value) -> Vec<Value> {
     all.flat_map(|one| one["authorities"].as_array().cloned().unwrap_or_default()).collect()
 }
 
-/// Returns whether all three Secrets have one new CA each, and no change is pending.
+/// Returns whether a CA rotation has finished: each of the cluster's three TLS Secrets (server, client and peer) has a
+/// single CA that isn't in `before`, and the certificates are reported as valid.
 fn has_changed(status: &Value, before: &[Value]) -> bool {
     let now = trusted_cas(status);
     now.len() == 3

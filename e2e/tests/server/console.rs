@@ -377,7 +377,8 @@ async fn watches_and_shows_locks(flavour: Flavour) {
     console.shows("No changes yet.").await;
     client.put("/w/first", "1", None).await.unwrap();
     console.shows("/w/first").await;
-    // Other pages share the watch.
+    // Open the event streams of two more console pages under the same prefix. The console must serve them from its
+    // existing etcd watch, without opening another.
     let pages = "window.others = ['watch?prefix=/w/a', 'keys?prefix=/w/'].map((page) => new EventSource(page));
                  return Promise.all(window.others.map((other) => new Promise((done) => {
                      for (const kind of ['rows', 'main']) other.addEventListener(kind, () => done(1));
@@ -462,7 +463,8 @@ async fn respects_permissions(flavour: Flavour) {
             format!("--cert={}", secured.client.cert.display()),
             format!("--key={}", secured.client.key.display()),
             format!("--user={user}:hush"),
-            // The server compares passwords at a low priority, and other tests use the CPUs too.
+            // Use long timeouts, because logging in can be slow: the server verifies passwords at a low CPU priority,
+            // and other tests compete for the CPUs.
             "--dial-timeout=60s".to_owned(),
             "--command-timeout=60s".to_owned(),
         ]
@@ -600,7 +602,8 @@ struct Session {
 impl Session {
     async fn start(cluster: &Cluster, user: &str) -> Session {
         let mut flags = vec![format!("--endpoints={}", cluster.endpoints().join(",")), format!("--user={user}")];
-        // A page that waits for an RPC timeout fails the test.
+        // Console pages must respond without waiting for an RPC to time out. With timeouts of an hour, a page that does
+        // wait fails the test.
         flags.extend(["--dial-timeout=1h", "--command-timeout=1h"].map(str::to_owned));
         let process = serve(cluster.dir(), &flags).await;
         let log = process.log();

@@ -71,7 +71,8 @@ type Leaf<'a> = Vec<(PathSegment<'a>, &'a Value)>;
 
 /// Mutates the specs of one kind.
 pub struct SpecMutator<'a> {
-    /// Fields, grouped by their type. Each group is chosen equally often, because most fields are plain strings.
+    /// The schema's scalar fields, grouped by type. A mutation picks a random group and then a field in it. Picking
+    /// from all fields at once would mostly hit plain strings.
     groups: Vec<Vec<Leaf<'a>>>,
     random: StdRng,
 }

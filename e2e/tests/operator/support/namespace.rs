@@ -72,7 +72,8 @@ pub fn backup_spec(more: Value) -> Value {
     merged(json!({"clusterName": "sample", "store": bucket::store()}), more)
 }
 
-/// Returns the spec of a schedule for `sample` that takes one immediate backup, and then runs only on 29 February.
+/// Returns the spec of an EtcdBackupSchedule that backs up the cluster `sample` once, immediately. Its cron expression
+/// is 29 February, so that no further backup runs during the test.
 pub fn one_shot_schedule(more: Value) -> Value {
     merged(backup_spec(json!({"schedule": "0 0 29 2 *", "immediate": true})), more)
 }
@@ -184,7 +185,8 @@ impl<'a> Namespace<'a> {
         self.completed(name).await
     }
 
-    /// Takes a backup labelled as belonging to `schedule`, instead of waiting up to a minute for its cron expression.
+    /// Simulates a run of the backup schedule `schedule`, by creating an EtcdBackup with that schedule's labels.
+    /// Waiting for a real cron run would take up to a minute.
     pub async fn back_up_for(&self, schedule: &str, name: &str) -> Value {
         let mut backup = resource("EtcdBackup", name, backup_spec(json!({})));
         backup["metadata"]["labels"] =

@@ -107,7 +107,8 @@ async fn lease_expires_despite_restarts_more_frequent_than_ttl() {
     let mut leased = LeasedKey::create(cluster.client().await.unwrap(), LONG_TTL_S).await;
     for _ in 0..LONG_TTL_S {
         let left = leased.remaining().await;
-        // Wait for 2 s of the TTL to pass, because lease checkpoints are rounded up to whole seconds.
+        // Let 2 s of the TTL pass before the next restart. The server persists a lease's remaining TTL rounded up to
+        // whole seconds, so a restart could undo a shorter wait.
         wait::until("two seconds less", WAIT_TIMEOUT, async || {
             let now = leased.remaining().await;
             Ok(if now <= (left - 2).max(-1) {

@@ -237,7 +237,9 @@ async fn waiter_key_is_removed_if_cancelled_during_quorum_loss() {
     wait_for_contenders(&mut holder, "job", 1).await;
 }
 
-/// The client may keep its lease alive with a new token. A leaked key would then acquire the lock and never release it.
+/// When a client cancels a Lock RPC, the server must delete its key from the lock's queue, even if the client's auth
+/// token is no longer valid. Otherwise the key would eventually hold the lock, for as long as the client renews its
+/// lease with a new token.
 #[tokio::test]
 async fn waiter_key_is_removed_on_cancel_despite_invalidated_token() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
@@ -264,8 +266,9 @@ async fn waiter_key_is_removed_on_cancel_despite_invalidated_token() {
     wait_for_contenders(&mut holder, "job", 1).await;
 }
 
-/// A client retries after a timeout, and the server sees the cancellation of the first attempt only later. etcd would
-/// then delete the key that both attempts share.
+/// A client retries a Lock RPC after a timeout. Both attempts use the same lease, and therefore the same key in the
+/// lock's queue. If the first attempt's cancellation arrives after the retry, the server must keep that key. etcd
+/// deletes it.
 #[tokio::test]
 async fn retried_lock_request_survives_cancellation_of_first_attempt() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
@@ -427,7 +430,8 @@ async fn observer_sees_every_election_leader() {
     let elected = tokio::spawn(async move { campaigning.campaign("president", "b", lease_b).await });
     wait_for_contenders(&mut b, "president", 2).await;
 
-    // The proclamation has a higher revision than the successor's key. Observers must still be notified of it.
+    // The leader `a` proclaims a new value while candidate `b` is already waiting, so this update has a higher revision
+    // than `b`'s key. Observers must still see the new value, and then `b` as the next leader.
     let options = || Some(ProclaimOptions::new().with_leader(leader_a.clone()));
     a.proclaim("a again", options()).await.unwrap();
     assert_eq!(next_value(&mut leaders).await, "a again");

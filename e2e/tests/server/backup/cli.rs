@@ -181,7 +181,9 @@ async fn backup_commands_run_by_released_operator_are_idempotent() {
     for command in ["restore --bump-revision=1000 --mark-compacted --refuse-authentication", &copy] {
         let target = unstarted();
         let line = format!("{command} {} {report}", target_flags(&target));
-        // Simulates the restore Job, its retry, and the init container before and after the member's first start.
+        // Repeat the restore command as it runs under the operator: in the restore Job, in a retry of the Job, and in
+        // the member's init container before and after its first start. Only the first run may write the data
+        // directory.
         for (state, result) in [("", "restored"), ("", "untouched"), ("new", "untouched"), ("existing", "untouched")] {
             fixture.cli = fixture.cli.variable("QUORATE_MEMBER_STATE", state);
             assert!(fixture.succeeds(&line).await.get(result).is_some(), "{line} in the state {state:?}");
@@ -214,8 +216,9 @@ async fn backup_authenticates_with_etcdctl_env_vars_or_user_flag() {
     let endpoints = cluster.endpoints();
     let recorder = fixture.record(&format!("--endpoints={} --user=root:hush --interval-ms=100", endpoints[0])).await;
     let root = Ctl::etcdctl(Flavour::under_test(), &endpoints).unwrap().argument("--user=root:hush");
-    // Changing the password invalidates the token of `quorate-backup record`, which must log in again to query the
-    // lease's TTL.
+    // Check that the running `quorate-backup record` logs in again when its token becomes invalid. Changing the
+    // password invalidates the token. A put with a lease then makes the recorder send a request, to look up the lease's
+    // TTL.
     root.run_with_input(&["user", "passwd", "root", "--interactive=false"], "hush\n").await.unwrap().success().unwrap();
     let granted = root.run(&["lease", "grant", "1000"]).await.unwrap().success().unwrap();
     let lease = granted.split(' ').nth(1).unwrap();

@@ -63,8 +63,8 @@ fn restore(snapshot: &Path, cluster: &Cluster, at: usize, token: &str) {
     assert!(command.output().unwrap().status.success());
 }
 
-/// etcd's runbooks describe this procedure. Members of the old cluster still run at the same addresses when the first
-/// members of the new one start.
+/// Restores a snapshot on one member after another, without first stopping the whole cluster, as runbooks for etcd
+/// describe. The first restored member must tolerate peers that still belong to the old cluster.
 #[tokio::test]
 async fn rolling_in_place_snapshot_restore_succeeds() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();

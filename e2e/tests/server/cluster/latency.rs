@@ -15,7 +15,8 @@ use quorate_e2e::wait::{self, Check};
 use crate::recovery::data_loss::{put_many, wait_for_promotion};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Bandwidth of the throttled link. At this rate, replicating the values from [`start_with_slow_joiner`] takes 40 s.
+/// Bandwidth of the throttled link to a joining member. It is so low that the member needs 40 s to catch up on the 8 MB
+/// that [`start_with_slow_joiner`] writes.
 pub const SLOW_BYTES_PER_SECOND: u64 = 200_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -65,7 +66,8 @@ async fn assert_serves(member: &Member) {
     assert_eq!(renewed.ttl(), TTL_SECONDS);
 }
 
-/// Leaves the cluster idle for longer than an election timeout. Replication traffic would mask lost heartbeats.
+/// Leaves the cluster idle for longer than an election timeout, by waiting for a 4 s lease to expire. This tests
+/// whether heartbeats alone prevent elections, because under load replication messages would do so too.
 async fn idle_until_lease_expires(member: &Member) {
     let mut client = member.client().await.unwrap();
     let lease = client.lease_grant(4, None).await.unwrap().id();

@@ -294,7 +294,8 @@ async fn member_removed_during_restart_exits_and_can_be_replaced() {
     cluster.check_hashes_match().await.unwrap();
 }
 
-/// The new member doesn't listen on its advertised peer URL, so it never receives the membership through Raft.
+/// A new member must notice its removal and exit, even if it has never received a Raft entry. To keep entries from
+/// reaching it, the test makes it listen on a different port than its advertised peer URL.
 #[tokio::test]
 async fn member_removed_before_first_raft_entry_exits() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 2).prepare().unwrap();
@@ -313,7 +314,8 @@ async fn member_removed_before_first_raft_entry_exits() {
     assert!(status.success(), "a removed member must exit with code 0: {status}");
 }
 
-/// As a voter, the unreachable member would be needed for quorum.
+/// Promoting a learner that is down must fail, even if it had caught up. The cluster would otherwise have two voters,
+/// one of them down, and lose quorum.
 #[tokio::test]
 async fn caught_up_learner_is_not_promoted_while_down() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 2).prepare().unwrap();
@@ -355,8 +357,8 @@ async fn first_member_and_learner(cluster: &mut Cluster) -> (Client, u64) {
     (client, added.member().unwrap().id())
 }
 
-/// Adds a learner that never starts. Success proves that all members have been connected long enough for the strict
-/// reconfiguration check.
+/// Adds a learner that never starts, retrying until the cluster accepts it. This is a way to wait until membership
+/// changes are allowed: `--strict-reconfig-check` rejects them until all members have been connected for a while.
 async fn add_learner(client: &mut Client) -> u64 {
     wait::until("a learner to be added", RECONFIG_TIMEOUT, async || {
         let options = MemberAddOptions::new().with_is_learner();

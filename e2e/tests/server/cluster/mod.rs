@@ -100,8 +100,9 @@ async fn paused_leader_serves_no_stale_reads_after_resume() {
     check_history(&cluster, traffic).await;
 }
 
-/// A leader accepts no requests during a leadership transfer. etcd aborts the transfer after an election timeout; in
-/// Quorate, the third member takes over.
+/// A leadership transfer to an unresponsive member must not leave the cluster stuck, although the leader accepts no
+/// requests during a transfer. etcd aborts the transfer after an election timeout. In Quorate, the third member becomes
+/// leader.
 #[tokio::test]
 async fn cluster_recovers_from_leadership_transfer_to_paused_member() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
@@ -116,8 +117,8 @@ async fn cluster_recovers_from_leadership_transfer_to_paused_member() {
     cluster.member(transferee).kill().unwrap();
 }
 
-/// The transferee has missed a write, so the old leader won't vote for it. The third member is down, so only the old
-/// leader can win.
+/// After a failed leadership transfer, the old leader must lead again if no other member can. Here the transfer's
+/// target can't win an election, because its Raft log lacks a write, and the third member is down.
 #[tokio::test]
 async fn leader_resumes_when_transfer_has_no_viable_successor() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
@@ -162,7 +163,8 @@ async fn member_reports_no_leader_after_quorum_loss() {
     }
 }
 
-/// etcd returns the same error, but only after the full request timeout.
+/// A write that a follower forwarded to a failed leader must return "possibly due to previous leader failure" soon
+/// after the failover. etcd returns the same error, but only after the full request timeout.
 #[tokio::test]
 async fn in_flight_write_fails_fast_after_leader_failover() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();

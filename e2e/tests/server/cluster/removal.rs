@@ -15,13 +15,16 @@ use crate::recovery::full_disk::put_until_accepted;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Plain Raft would allow a split brain here, with a leader on each side.
+/// `--force-new-cluster` on a partitioned member removes the other two, which still form a quorum of the old
+/// membership. They must exit when the partition heals. Raft alone would allow a split brain, with a leader on each
+/// side.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_removed_by_force_new_cluster_exit_when_partition_heals() {
     force_new_cluster_in_partition(0).await;
 }
 
-/// With plain Raft, the `--force-new-cluster` member would follow the removed leader because of its higher term.
+/// A member restarted with `--force-new-cluster` must not follow the old cluster's leader, which it has removed. With
+/// Raft alone it would, because that leader has a higher term.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_leader_exits_despite_higher_term() {
     force_new_cluster_in_partition(2).await;
@@ -91,8 +94,8 @@ async fn put(member: &Member, key: &str) {
     put_until_accepted(&mut member.client().await.unwrap(), key, b"").await;
 }
 
-/// The removal would leave the leader and the dead member as the only voters. Without quorum, the new member could
-/// never be promoted.
+/// Of three voters, one is dead. A fourth member is still catching up and can't vote yet. Removing the healthy follower
+/// must be rejected: only the leader and the dead member would remain as voters, with no quorum to promote the fourth.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs time"]
 async fn removal_quorum_check_excludes_member_awaiting_promotion() {
@@ -101,7 +104,8 @@ async fn removal_quorum_check_excludes_member_awaiting_promotion() {
     let (dead_id, alive_id) =
         (cluster.members()[dead].id().await.unwrap(), cluster.members()[alive].id().await.unwrap());
     cluster.member(dead).kill().unwrap();
-    // A member counts as healthy once it has responded for 5 s. By then, the leader has also detected the dead member.
+    // Wait about 7 s, measured by the bytes sent over the throttled link to the new member. By then the leader
+    // considers the new member healthy, which takes 5 s, and has noticed that the killed member is down.
     wait::until("seven seconds of catching up", WAIT_TIMEOUT, async || {
         let bytes = link.forwarded_bytes();
         Ok(if bytes > 7 * SLOW_BYTES_PER_SECOND { Check::Ready(()) } else { Check::Pending(format!("{bytes} bytes")) })

@@ -45,8 +45,8 @@ async fn go_tool_pprof_reads_symbolized_cpu_and_heap_profiles() {
     let (cluster, address) = start_member("--enable-pprof").await;
     // With many writers, the profile has enough samples even on a busy machine.
     let writers: Vec<_> = (0..16).map(|_| spawn_writer(&cluster)).collect();
-    // Every Quorate thread has this function on its stack, regardless of inlining. It only appears if symbolization
-    // works.
+    // To check that the profile is symbolized, look for a function name that must appear in it. Every Quorate thread
+    // has `__rust_begin_short_backtrace` on its stack, regardless of inlining.
     let function =
         if Flavour::under_test() == Flavour::Upstream { "etcdserver" } else { "__rust_begin_short_backtrace" };
     for (profile, kind) in [("profile?seconds=5", "Type: cpu"), ("heap?seconds=5", "Type: inuse_space")] {

@@ -7,7 +7,8 @@ use quorate_e2e::cluster::Cluster;
 use quorate_e2e::resource_usage::ResourceUsage;
 use quorate_e2e::wait::{self, Check};
 
-/// Generous, because the newest Raft log entries stay cached for up to 20 s.
+/// Timeout for an idle member to release its memory. It is long because the newest Raft log entries stay cached for up
+/// to 20 s.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_IDLE_RSS_BYTES: u64 = 60_000_000;
 
@@ -16,7 +17,8 @@ const MAX_IDLE_RSS_BYTES: u64 = 60_000_000;
 async fn idle_member_flushes_memtables_and_uses_under_60_mb() {
     let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let mut client = cluster.client().await.unwrap();
-    // Far too little to fill a memtable, and too few entries for a snapshot.
+    // Write too little to fill a RocksDB memtable or to trigger a Raft snapshot, so that only idleness can cause the
+    // flush.
     for key in 0..64 {
         client.put(format!("key/{key}"), vec![b'x'; 64 << 10], None).await.unwrap();
     }

@@ -57,7 +57,8 @@ async fn corrupt_data_dir_copy_starts_alone_with_force_new_cluster() {
     assert_recovered(&mut cluster, &before).await;
 }
 
-/// A cloned VM has the original's flags, but isn't reachable at the advertised peer URL.
+/// Simulates a cloned VM with a corrupt data directory. It has the original member's name and peer URL, but isn't
+/// reachable at that URL. Its attempt to rejoin as a new member must not remove the original from the cluster.
 #[tokio::test]
 async fn corrupt_clone_with_same_peer_url_does_not_replace_original() {
     let (mut cluster, before, mut copied) = original_and_copy().await;
@@ -74,7 +75,8 @@ async fn corrupt_clone_with_same_peer_url_does_not_replace_original() {
     })
     .await
     .unwrap();
-    // Give the copy time to retry its replacement request.
+    // The member started from the corrupt copy keeps requesting to replace the original member. Write for a while to
+    // give it time to retry, then check that the membership is unchanged.
     for _ in 0..5 {
         put_many(&cluster, 0, 0, KEYS).await;
     }

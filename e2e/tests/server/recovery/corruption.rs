@@ -220,8 +220,11 @@ async fn divergent_apply_is_detected_without_periodic_check() {
     let mut client = cluster.members()[0].client().await.unwrap();
     let written = |value: &str| vec![TxnOp::put("written", value, None)];
     let depends = Txn::new().when([Compare::value("key", CompareOp::Equal, "a")]);
-    // After a snapshot restore, members adopt the leader's running checksum from its first heartbeat. Only later
-    // divergence is detected, so repeat the transaction.
+    // Repeat a transaction that has a different result on the diverged member, until that member notices that its
+    // checksum of applied writes differs from its peers'.
+    //
+    // One attempt may not be enough. A restored member takes its initial checksum from the leader's first heartbeat,
+    // and misses any divergence before that.
     wait::until("different checksums", WAIT_TIMEOUT, async || {
         // Ignore errors: the diverged member may be the leader, and stop before it responds.
         let _ = client.txn(depends.clone().and_then(written("a")).or_else(written("b"))).await;

@@ -153,7 +153,8 @@ async fn force_new_cluster_recovers_wal_truncated_after_clean_shutdown() {
     assert_eq!(quarantined.metadata().unwrap().len(), 4096);
 }
 
-/// A member without its WAL has forgotten its votes, but its peers would still count them.
+/// A member that has lost its WAL must refuse `--force-new-cluster` while its peers are running. It has forgotten which
+/// Raft votes it cast, but its peers would still count it as the same voter.
 #[tokio::test]
 async fn force_new_cluster_without_wal_is_rejected_while_peers_run() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
@@ -227,8 +228,11 @@ pub async fn wait_for_rejoin(cluster: &mut Cluster, at: usize, before: &BTreeSet
     wait_for_promotion(cluster, at, before).await;
 }
 
-/// Waits until a member is promoted to voter, unless its ID is in `before`. Only the leader's log shows the promotion,
-/// because the API lists the member as a voter from the start.
+/// Waits until a member that rejoined under a new ID has been promoted to voter. Returns at once if it still has one of
+/// the old IDs in `before`.
+///
+/// This searches the log output, because `MemberList` shows such a member as a voter even while it is still catching
+/// up.
 pub async fn wait_for_promotion(cluster: &mut Cluster, at: usize, before: &BTreeSet<u64>) {
     let mut client = cluster.members()[at].client().await.unwrap();
     let id = client.status().await.unwrap().header().unwrap().member_id();
@@ -246,8 +250,9 @@ pub async fn wait_for_promotion(cluster: &mut Cluster, at: usize, before: &BTree
     })
     .await
     .unwrap();
-    // Wait for the promotion to commit: membership changes are serialized, so this redundant one is rejected only
-    // afterwards.
+    // The log line only shows that the promotion has started. To wait until it is committed, send a second, redundant
+    // `MemberPromote`. The server handles membership changes one at a time, so it rejects this one only after the first
+    // is done.
     assert!(client.member_promote(id).await.is_err());
 }
 
@@ -319,7 +324,8 @@ fn corrupt_largest_sst(cluster: &Cluster, at: usize) {
     std::fs::write(largest, content).unwrap();
 }
 
-/// The restored data directory has the term and WAL from before the member became leader.
+/// A former leader's data directory is replaced with a copy from before it became leader. It has lost acknowledged
+/// writes, so it must not vote, and must rejoin as a new member.
 #[tokio::test]
 async fn former_leader_with_rolled_back_data_dir_does_not_vote() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();

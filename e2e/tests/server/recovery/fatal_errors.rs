@@ -189,7 +189,8 @@ async fn bootstrapped_member_cannot_restart_with_empty_data_dir() {
 async fn member_exits_and_keeps_data_when_majority_is_rolled_back() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     put_many(&cluster, 0, 0, 20).await;
-    // Stop both members before copying either, so that neither copy has seen a later term led by the other.
+    // Copy the data directories of two members, to roll both back later. Stop both first. Otherwise one copy could
+    // record that the other member led a later term, which would reveal the rollback too early.
     for at in [0, 1] {
         cluster.member(at).terminate().await.unwrap();
     }
@@ -254,8 +255,9 @@ async fn member_rejects_snapshot_from_rolled_back_majority() {
     }
 }
 
-/// The rolled-back member has forgotten its vote, so both Raft logs have different entries with the same term and
-/// index.
+/// A member whose data directory is rolled back forgets its vote, and can help elect a second leader in the same term.
+/// Two Raft logs then have different entries at the same term and index, which Raft's log matching can't detect. The
+/// server must still notice the divergence.
 #[tokio::test]
 async fn diverged_raft_logs_with_same_term_are_not_merged() {
     for later_writes in [5, 150] {
@@ -273,8 +275,9 @@ async fn diverged_raft_logs_with_same_term_are_not_merged() {
         }
         restore_dir(&older, &dir);
         start_only(&mut cluster, [1, 2]).await;
-        // A split vote may have given member 0 a higher term. Catch up with it, or its Raft log would win and the other
-        // two would exit.
+        // The test expects member 0 to exit when it meets members 1 and 2, whose Raft log has diverged from its own. So
+        // raise their term to at least member 0's, which a split vote may have increased. Otherwise its log would count
+        // as newer, and they would exit instead.
         while term(&cluster, 1).await < first_term {
             advance_term(&cluster, [1, 2]).await;
         }

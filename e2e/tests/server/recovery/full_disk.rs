@@ -104,14 +104,16 @@ async fn member_reads_deletes_and_restarts_on_full_disk() {
     cluster.member(0).kill().unwrap();
     volume.fill().unwrap();
     cluster.launch(0).unwrap();
-    // To start, the member releases the space that it reserved for its WAL.
+    // The member must start and serve reads although its disk is full. It gets the space to start by releasing disk
+    // space that it had reserved for its WAL.
     wait::until("a successful read", WAIT_TIMEOUT, async || {
         let got = cluster.client().await?.get("key 1", None).await;
         Ok(got.map_or_else(|error| Check::Pending(error.to_string()), |_| Check::Ready(())))
     })
     .await
     .unwrap();
-    // Wait until the space is reclaimed. Filling the disk during that would stop the store.
+    // Before filling the disk again, wait until the member has reclaimed the space of compacted revisions. That
+    // rewrites store files, and running out of space meanwhile would stop the store.
     cluster.member(0).running().unwrap().wait_for_log("reclaimed disk space after compaction").await.unwrap();
     fill_disk(&mut cluster, &volume).await;
     let mut client = cluster.client().await.unwrap();

@@ -237,7 +237,9 @@ async fn data_dir_with_newest_raft_entry_has_all_acknowledged_writes() {
     assert_eq!(count_keys(&mut member.client().await.unwrap()).await, 51, "{left:?}");
 }
 
-/// The rolled-back leader and the lagging member would form a quorum that lacks the latest writes.
+/// All members restart, and the former leader's data directory has been replaced with an older copy. Together with a
+/// lagging follower, it could form a quorum that lacks the latest writes. Those writes must survive on the third
+/// member.
 #[tokio::test]
 async fn rolled_back_leader_loses_no_write_if_all_members_restart() {
     // A long election timeout, because on a busy machine the last member may start a second after the first.

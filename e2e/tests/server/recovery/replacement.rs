@@ -133,8 +133,8 @@ async fn member_with_dangling_wal_symlink_exits_without_changes() {
     assert_recovered(&mut cluster, &before).await;
 }
 
-/// The volume may just be mounted late, so the member must not be replaced at once, even though the cluster has a
-/// leader.
+/// An empty WAL directory may only mean that its volume isn't mounted yet. The member must wait for the mount, instead
+/// of assuming data loss at once and rejoining under a new ID.
 #[tokio::test]
 async fn member_with_empty_wal_dir_waits_for_mount() {
     let mut cluster = prepare_cluster();
@@ -149,7 +149,8 @@ async fn member_with_empty_wal_dir_waits_for_mount() {
         put_many(&cluster, 0, 0, KEYS).await;
     }
     assert_eq!(ids_from_leader(&cluster).await, before);
-    // Like a mount, the rename is atomic. It fails if the member has written to the directory.
+    // Simulate mounting the WAL volume, by renaming the real WAL directory over the empty one. The rename also checks
+    // that the waiting member wrote nothing there, because it fails on a non-empty target.
     fs::rename(&unmounted, &mount_point).unwrap();
     assert_recovered(&mut cluster, &before).await;
 }
@@ -189,7 +190,8 @@ async fn assert_replaced(cluster: &mut Cluster, before: &BTreeSet<u64>) {
     );
 }
 
-/// As with `/var/lib/etcd-wal`, the server's user owns the directory, but not its parent.
+/// A member that has lost data must be able to discard its old WAL and rejoin without write access to the parent of
+/// `--wal-dir`. This is the usual case for a path such as `/var/lib/etcd-wal`.
 #[tokio::test]
 async fn member_replacement_works_with_read_only_wal_parent_dir() {
     let mut cluster = prepare_cluster();
@@ -212,7 +214,8 @@ async fn member_replacement_preserves_wal_symlink() {
     start_and_fill(&mut cluster).await;
     cluster.member(2).terminate().await.unwrap();
     let (data, volume) = (cluster.members()[2].data_dir(), link_wal(&cluster, 2));
-    // Covers both paths: rolled-back data is quarantined, and a corrupt WAL is deleted.
+    // Test both kinds of data loss, because the member clears its WAL directory differently: it moves an outdated copy
+    // of its data aside, but deletes a corrupt WAL.
     for is_older_copy in [true, false] {
         let before = ids_from_leader(&cluster).await;
         if is_older_copy {
@@ -241,7 +244,8 @@ async fn on_data_loss_stop_exits_and_keeps_corrupt_wal() {
     assert_replaced(&mut cluster, &before).await;
 }
 
-/// Only the leader can detect a rollback, after the member has started.
+/// `--on-data-loss=stop` must also apply to a data directory that was replaced with an older copy. Such a copy looks
+/// intact at startup. Only the leader can tell, later, that the member lacks entries it had acknowledged.
 #[tokio::test]
 async fn on_data_loss_stop_exits_and_keeps_rolled_back_data() {
     let mut cluster = prepare_cluster();

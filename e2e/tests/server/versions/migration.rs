@@ -133,7 +133,8 @@ async fn quorate_member_refuses_to_join_etcd_cluster() {
     cluster.member(1).ready().await.unwrap();
 }
 
-/// Installers roll back by starting the previous binary on the same directory.
+/// An installer that rolls back a migration may start upstream etcd on Quorate's data directory. etcd fails to start,
+/// and Quorate must still find all its data afterwards.
 #[tokio::test]
 async fn data_survives_failed_etcd_start_on_quorate_data_dir() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();

@@ -56,7 +56,8 @@ async fn rolling_upgrade_and_rollback_stay_linearizable_under_load() {
     wait_for_progress(&progress, "the start").await;
     for at in 0..3 {
         upgrade(&mut cluster, at).await;
-        // Member 2 is upgraded last, so this covers a leader of each release.
+        // Test with a leader of each release: first the member that was just upgraded, then member 2, which runs the
+        // old release until the last round.
         for leader in [at, 2] {
             cluster.transfer_leadership(leader).await.unwrap();
             assert_all_serve(&cluster).await;
