@@ -22,8 +22,8 @@ const RECOMMENDED_QUOTA_BYTES: u64 = 8 << 30;
 const RECOMMENDED_REQUEST_BYTES: u64 = 10 << 20;
 const MIN_WATCH_PROGRESS: Duration = Duration::from_millis(100);
 const MIN_RAFT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Default of `--initial-cluster`. If `--name` isn't `default`, this exact value is replaced, even when it was set
-/// explicitly.
+/// Default of `--initial-cluster`. If the flag has this value but `--name` isn't `default`, the initial cluster is
+/// built from the member's name and advertised peer URLs instead.
 const DEFAULT_INITIAL_CLUSTER: &str = "default=http://localhost:2380";
 
 /// Typed access to flag values, falling back to the defaults in the flag table.
@@ -318,9 +318,11 @@ fn read_data_dir(r: &mut FlagReader, name: &str, exists: &dyn Fn(&Path) -> bool)
     Ok(PathBuf::from(path))
 }
 
-/// Returns etcd's default data directory for a `name` that YAML coerces to a number, such as `1.1.etcd` for `1.10`.
-/// Without this, an existing member would start without its data. Applies only if that directory has a WAL or a store,
-/// and `default` doesn't exist.
+/// Finds a data directory that etcd created under a different spelling of the member's name, so that the member doesn't
+/// start empty.
+///
+/// etcd reads an unquoted `name: 1.10` as a YAML number, and so keeps its data in `1.1.etcd`. Returns that path if it
+/// contains data and the directory `default` (here `1.10.etcd`) doesn't exist.
 fn coerced_data_dir(given: &FlagValues, default: &str, exists: &dyn Fn(&Path) -> bool) -> Option<String> {
     let path = format!("{}.etcd", given.coerced_name.as_ref()?);
     let member = Path::new(&path).join("member");

@@ -54,8 +54,8 @@ impl Url {
         if text.contains(|c: char| c.is_ascii_control()) {
             return Err(Error::Control(text.to_owned()));
         }
-        // Without a colon, Go finds no scheme; in `localhost:2379` it takes `localhost` as the scheme. Both give this
-        // error.
+        // Report a URL without a colon as having an invalid scheme, as etcd does. `localhost:2379` gets the same error
+        // below, because `localhost` is parsed as its scheme.
         let (scheme_text, rest) = text.split_once(':').ok_or_else(|| Error::Scheme(text.to_owned()))?;
         let scheme = match scheme_text.to_ascii_lowercase().as_str() {
             "http" => Scheme::Http,

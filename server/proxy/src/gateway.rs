@@ -138,9 +138,12 @@ impl Balancer {
         None
     }
 
-    /// Picks an active member with the lowest priority value: at random by weight, or round-robin if all weights are 0.
-    /// If none is active, picks the one that failed longest ago, because it may have restarted. Skips members that have
-    /// failed since `started`.
+    /// Chooses the member to forward a connection to.
+    ///
+    /// Candidates are the members without a recent connection failure that have the lowest SRV priority value. One is
+    /// picked at random by SRV weight, or round-robin if all weights are 0. If all members have failed recently, the
+    /// one that failed first is picked, because it may have restarted. Members that have failed since `started` are
+    /// never picked.
     fn pick(&self, started: Instant) -> Option<&Remote> {
         let failed_at = |remote: &Remote| *remote.failed_at.lock();
         let is_active = |remote: &&Remote| {

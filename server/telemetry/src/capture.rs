@@ -16,9 +16,9 @@ use super::{EtcdLayer, Handle};
 
 /// Sends this thread's log events to `layer` until the guard is dropped.
 fn subscribe(layer: impl Layer<Registry> + Send + Sync) -> DefaultGuard {
-    // tracing caches interest per callsite. With only one subscriber in the process, it consults the thread that hits
-    // the callsite first. Another test's thread has no subscriber and would disable the callsite, so register a second,
-    // dummy dispatcher.
+    // Register a dummy subscriber, so that parallel tests can't suppress the lines to capture. `tracing` caches whether
+    // each log statement is enabled. With only one subscriber in the process, the first thread to reach the statement
+    // decides. That could be another test's thread, which has no subscriber.
     static DUMMY: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::default()));
     LazyLock::force(&DUMMY);
     tracing::subscriber::set_default(Registry::default().with(layer))
@@ -96,7 +96,7 @@ fn remove_between(line: impl AsRef<str>, from: &str, to: &str) -> String {
 }
 
 #[test]
-fn line_is_captured_when_another_thread_hit_callsite_first() {
+fn capture_sees_log_statement_first_run_by_another_thread() {
     let log = || tracing::warn!("twice");
     let captured = lines(|| {
         std::thread::spawn(log).join().unwrap();

@@ -1,4 +1,5 @@
-//! Log sinks. A line that can't be written is dropped, because logging must never stall the server.
+//! Log outputs (sinks) and log rotation. A line that can't be written is dropped, because logging must never stall the
+//! server.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};

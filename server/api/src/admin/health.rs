@@ -1,4 +1,4 @@
-//! Handlers for `/health`, `/livez` and `/readyz`.
+//! Health checks: handlers for `/health`, `/livez` (liveness probe) and `/readyz` (readiness probe).
 
 use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};

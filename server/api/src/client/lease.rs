@@ -162,8 +162,8 @@ impl Lease for Service {
                     caller.check_write_all(registry, &keys)
                 };
                 member.authorize(&credentials, authorize).await?.confirm(&member)?;
-                // Read the revision first. The lease could be revoked right after the renewal, and the header must not
-                // suggest that it outlived that.
+                // Read the header's revision before renewing. If the lease is revoked right after the renewal, a
+                // revision read later would wrongly tell the client that the lease still existed at that revision.
                 let header = Some(member.header(member.store().revision()));
                 let ttl = run_on_leader(&member, &lessor, LeaseOp::Renew(id)).await?;
                 Ok(pb::LeaseKeepAliveResponse { header, id, ttl })

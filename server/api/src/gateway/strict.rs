@@ -81,8 +81,10 @@ impl<'de> Visitor<'de> for Validator {
         Ok(())
     }
 
-    /// Refuses numbers that are outside the range of the field. Integers of more than 64 bits also arrive here as
-    /// floats, and rounding may have moved them to the edge of the range.
+    /// Rejects a number that doesn't fit a 64-bit integer field.
+    ///
+    /// The JSON parser passes integers that overflow 64 bits as floats. Rounding can make such a float equal to the
+    /// type's limit, so the limit itself is rejected too.
     fn visit_f64<E: Error>(self, number: f64) -> Result<(), E> {
         let in_range = match self.0 {
             Some(Kind::Int64 | Kind::Sint64 | Kind::Sfixed64) => number.abs() < TWO_TO_THE_63,
@@ -153,7 +155,8 @@ mod tests {
 
     #[test]
     fn integers_beyond_64_bits_are_rejected_not_rounded() {
-        // 9223372036854775808 arrives as an unsigned integer, which the deserializer refuses.
+        // 9223372036854775808 (`i64::MAX + 1`) isn't listed. It fits a `u64`, so it isn't rounded, and the protobuf
+        // deserializer rejects it.
         for number in ["-9223372036854775809", "18446744073709551616", "1e19"] {
             let object = format!(r#"{{"limit":{number}}}"#);
             assert!(error_for("etcdserverpb.RangeRequest", object.as_bytes()).is_some(), "{number}");

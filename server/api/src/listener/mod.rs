@@ -56,12 +56,14 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// HTTP/2 flow-control windows. With small windows, a client would have to pause while it sends a large value.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
-/// Limit on streams per connection that the client resets before the server accepts them (rapid reset protection).
-/// Exceeding it closes the connection and all its watches, so it is higher than the number of streams that the server
-/// reads at once.
+/// Protects against HTTP/2 rapid reset attacks: the maximum number of streams per connection that the client has
+/// cancelled before the server accepted them.
+///
+/// Exceeding the limit closes the connection, with all its watches. The limit is high, so that a legitimate client can
+/// cancel many RPCs at once.
 const MAX_PENDING_RESETS: usize = 50_000;
-/// Lifetime limit on the stream resets that a client may provoke on one connection by sending frames on closed streams.
-/// Each reset stays in memory until the client reads it.
+/// Maximum number of RST_STREAM frames that the server sends on one connection because of client errors, such as frames
+/// on closed streams. This bounds memory: each reset is buffered until the client reads it.
 const MAX_ERROR_RESETS: usize = 10_000;
 
 #[derive(Debug, thiserror::Error)]

@@ -19,8 +19,10 @@ pub fn stream(raft: &Handle, requests: Streaming<peer::AppendRequest>) -> Respon
     Box::pin(raft.append_stream(Box::pin(requests)).map(|response| response.map_err(status)))
 }
 
-/// Detects local data loss. The caller reports the last entry that this member acknowledged, or a term that it led. If
-/// the local Raft log is behind that, this member has lost data that counted towards a quorum, and the RPC is rejected.
+/// Rejects a peer's RPC if it shows that this member has lost data that counted towards a quorum.
+///
+/// In a request header, the peer reports what it remembers of this member: the last entry that this member
+/// acknowledged, or a term in which this member was leader. A local Raft log that is behind this has lost data.
 pub fn check_acknowledged(raft: &Handle, metadata: &MetadataMap) -> Result<(), Status> {
     let reported = metadata.get(ACKNOWLEDGED_HEADER).and_then(|value| Acknowledged::from_header(value.to_str().ok()?));
     reported.map_or(Ok(()), |reported| raft.check_acknowledged(reported).map_err(status))

@@ -28,7 +28,8 @@ impl Service {
     /// Checks that a call comes from a current member of this cluster and is meant for this member. Returns the
     /// caller's id.
     fn admit(&self, headers: &MetadataMap) -> Result<u64, Status> {
-        // Check for removal first, as etcd does: a removed member may not know which member listens here now.
+        // Check whether the caller was removed before checking the destination member ID, as etcd does. A removed
+        // member's view of the cluster is stale, so it could otherwise get an ID mismatch instead of the removal error.
         if let Some(from) = identity::caller(headers.as_ref(), self.raft.identity()) {
             self.raft.check_member(from).map_err(forward::status)?;
         }
@@ -114,8 +115,8 @@ impl Peer for Service {
         request: Request<peer::MemberChange>,
     ) -> Result<Response<peer::MemberChanged>, Status> {
         let from = identity::check(request.metadata(), self.raft.identity())?;
-        // A member retries its own replacement request if the response was lost. By then its old ID may have been
-        // removed, so skip the membership check.
+        // A member that has lost data asks to be replaced under a new ID, and retries if the response is lost. The
+        // first attempt may already have removed its old ID, so this request needn't come from a current member.
         if !matches!(&request.get_ref().change, Some(Change::Replace(replacement)) if replacement.former_id == from) {
             self.admit(request.metadata())?;
         }

@@ -1,4 +1,4 @@
-//! Vote, pre-vote and leadership transfer RPCs.
+//! Leader election RPCs: vote (RequestVote), pre-vote, and leadership transfer (leader transfer).
 
 use quorate_consensus::Handle;
 use quorate_proto::peer;

@@ -126,8 +126,9 @@ impl FileReader<'_> {
         }
     }
 
-    /// Reads a nested section. `key` is its full dotted path, for errors. `prefix` is its path below the top-level key,
-    /// for `flag_of`.
+    /// Reads the flags in a nested section of the configuration file. `key` is the section's dotted path for error
+    /// messages, such as `discovery-config.client`. `prefix` is that path without its first part, here `client`.
+    /// `flag_of` maps such shortened paths to flag names.
     fn read_map(&mut self, key: &str, prefix: &str, entry: &Entry, flag_of: &FlagLookup) -> Result<(), Error> {
         let entries = match &entry.value {
             Node::Map(entries) => entries,
@@ -395,7 +396,7 @@ cipher-suites: [
     }
 
     #[test]
-    fn existing_data_dir_of_yaml_coerced_name_is_reused() {
+    fn data_dir_is_found_when_etcd_parsed_member_name_as_number() {
         const DATA: &str = "1.1.etcd/member/wal";
         const CASES: [(&str, &[&str], &str, bool); 8] = [
             ("name: 1.10", &[DATA], "1.1.etcd", true),

@@ -250,8 +250,8 @@ impl<'de> Visitor<'de> for NodeSeed<'_> {
     }
 }
 
-/// Expands a merge key (`<<`) into the entries of the maps that it refers to. As in etcd, they take the merge key's
-/// position. For any other key, returns the value in `Err`.
+/// Expands a YAML merge key (`<<`), which includes other maps in this one. Returns the entries of those maps, to be
+/// inserted where the merge key was. If `key` is an ordinary key, hands `value` back in `Err`.
 fn expand_merge_key(key: &str, value: Node) -> Result<Vec<Entry>, Node> {
     match value {
         Node::Map(others) if key == "<<" => Ok(others),
@@ -282,8 +282,9 @@ impl<'de> Visitor<'de> for KeySeed<'_> {
         f.write_str("the name of a setting")
     }
 
-    /// A borrowed key's address gives its line number. A key with escapes isn't borrowed, and inherits the previous
-    /// key's line.
+    /// Records the line number of a map key, for error messages. `key` is a slice of the file's text, so its pointer
+    /// gives its offset in the file. Keys with escape sequences are copies and don't reach this method. They get the
+    /// previous key's line number.
     fn visit_borrowed_str<E>(self, key: &'de str) -> Result<String, E> {
         let NodeSeed { text, line, .. } = self.0;
         if let Some(offset) = key.as_ptr().addr().checked_sub(text.as_ptr().addr()) {

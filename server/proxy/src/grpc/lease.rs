@@ -25,8 +25,8 @@ const PATH: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for a keepalive, including failovers. The client then gets an error and must retry.
 const RPC_TIMEOUT: Duration = Duration::from_secs(5);
-/// Initial time to wait for an unresponsive member before failing over: half of the minimum lease TTL. The timeout
-/// grows while all members are slower.
+/// How long to wait for a member's keepalive response before failing over to another member: half of the minimum lease
+/// TTL. This is the initial value. It grows after each timeout, in case all members are slow.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Backoff before failing over to another member.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(200));
@@ -138,7 +138,8 @@ async fn run_stream(
     let opened = upstream.stream::<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse>(PATH, request);
     let mut responses =
         tokio::time::timeout(*failover_timeout, opened).await.map_err(|_| on_timeout(failover_timeout))??;
-    // Time of the last response, or of the oldest pending keepalive if that is later.
+    // The failover timeout counts from this instant. It is reset when the member responds, and when a keepalive is sent
+    // on an idle stream.
     let mut last_progress = Instant::now();
     loop {
         let is_idle = pending.is_empty();

@@ -27,7 +27,7 @@ use tonic_prost::ProstCodec;
 
 use super::body::UpstreamBody;
 
-/// How long a member is tried last after a failed connection.
+/// After a connection to a member fails, the proxy prefers the other members for this long.
 const FAILURE_COOLDOWN: Duration = Duration::from_secs(1);
 const DEFAULT_PORT: u16 = 2379;
 /// HTTP/2 stream window: how much of a response is buffered while its client isn't reading.
@@ -264,8 +264,8 @@ pub fn client(settings: &Settings) -> http2::Builder<TokioExecutor> {
         .timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        // hyper counts late responses to cancelled RPCs over the connection's lifetime, and would close it at the
-        // limit.
+        // Disable hyper's limit on stream errors per connection. A response that arrives after its RPC was cancelled
+        // counts as such an error, so a healthy, long-lived connection would eventually be closed.
         .max_local_error_reset_streams(None::<usize>)
         .keep_alive_interval(keepalive.map(|interval| interval.max(KEEPALIVE_INTERVAL)))
         .keep_alive_timeout(*keepalive_timeout)

@@ -28,8 +28,8 @@ pub struct Profiled<A>(pub A);
 
 static IS_RUNNING: AtomicBool = AtomicBool::new(false);
 static SAMPLES: LazyLock<Mutex<HashMap<usize, Stack>>> = LazyLock::new(Mutex::default);
-/// Counting filter over sampled addresses. A zero count proves that a freed address wasn't sampled, without locking
-/// `SAMPLES`.
+/// Number of sampled allocations per hash bucket of addresses, like a counting Bloom filter. It keeps deallocation
+/// fast: if the bucket's count is 0, the address wasn't sampled, and `SAMPLES` needn't be locked.
 static SAMPLE_FILTER: [AtomicU8; 1 << 16] = [const { AtomicU8::new(0) }; 1 << 16];
 
 thread_local! {
@@ -132,12 +132,12 @@ fn samples() -> MutexGuard<'static, HashMap<usize, Stack>> {
 }
 
 fn filter_slot(address: usize) -> &'static AtomicU8 {
-    // Addresses are multiples of at least 8, and their upper halves hardly differ.
+    // Hash the address. Skip the low 3 bits, which alignment makes zero, and the high bits, which hardly vary.
     &SAMPLE_FILTER[(address >> 3 ^ address >> 19) % SAMPLE_FILTER.len()]
 }
 
-/// Reentrancy guard: runs `call` to update the unsampled byte count, unless this thread is already in the profiler or
-/// is exiting.
+/// Runs `call`, unless this thread is exiting or is already inside the profiler, whose own allocations would recurse.
+/// `call` receives the number of bytes that the thread has allocated since its last sample, and returns the new number.
 fn non_reentrant(call: impl FnOnce(usize) -> usize) {
     let unsampled = UNSAMPLED_BYTES.try_with(Cell::take).ok().flatten();
     if let Some(unsampled) = unsampled {
@@ -157,10 +157,11 @@ fn count(address: usize, bytes: usize) {
         // The sample represents all bytes since the previous sample.
         let stack = Stack { addresses: callers(), value: i64::try_from(unsampled).unwrap_or(i64::MAX) };
         let mut samples = samples();
-        // The profile may have ended in the meantime. The sample would then appear in the next profile, even if its
-        // memory was freed before that.
+        // Check again, under the lock, that the profile is still running. A sample inserted after its end would leak
+        // into the next profile.
         if IS_RUNNING.load(Ordering::Relaxed) && samples.insert(address, stack).is_none() {
-            // Saturated counters stay saturated. That causes extra lookups, but never a missed free.
+            // A bucket's counter sticks at its maximum instead of wrapping to 0, which would mean "not sampled". This
+            // only costs extra lookups when memory is freed.
             let _ =
                 filter_slot(address).fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_add(1));
         }

@@ -107,8 +107,10 @@ struct Function {
 
 const MAPPING_ID: u64 = 1;
 
-/// Builds and symbolizes a profile, which takes seconds the first time. `kind` and `unit` describe the values. The
-/// innermost frames at an address are dropped as long as `keep_frame` returns false.
+/// Builds a pprof profile from stacks, and resolves their addresses to function names. The first call takes seconds.
+///
+/// `kind` and `unit` describe the sample values. `keep_frame` filters by function and file name. If inlining has put
+/// several functions at one address, they are dropped from the innermost outwards until one is accepted.
 pub fn profile(stacks: Vec<Stack>, (kind, unit): (&str, &str), keep_frame: fn(&str, &str) -> bool) -> Profile {
     let mut tables = SymbolTables::new(keep_frame);
     // pprof requires the string table to start with the empty string.

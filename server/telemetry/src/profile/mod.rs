@@ -15,8 +15,9 @@ use message::Profile;
 
 use crate::gzip::gzip;
 
-/// Allows one profile at a time, of either kind. Both kinds unwind stacks, and would deadlock if one interrupted the
-/// other. The CPU profiler also rejects a second start, but only after unwinding the caller's stack.
+/// Allows only one CPU or heap profile at a time. Both profilers unwind stacks, which deadlocks if one unwind
+/// interrupts another. The CPU profiling library's own "already running" check isn't enough, because the library
+/// unwinds a stack before that check.
 static PROFILE_PERMIT: Semaphore = Semaphore::const_new(1);
 /// Lock for tests that take a profile, because tests run in parallel in one process.
 #[cfg(test)]

@@ -150,8 +150,8 @@ impl Jwt {
         if !claims.is_valid_at(now()) {
             return None;
         }
-        // Revision 0 means an unauthenticated caller, so clamp to 1. Auth can't be enabled at revision 1, so such a
-        // token is rejected as stale.
+        // Raise the token's auth revision to at least 1, because 0 marks an unauthenticated caller. This grants no
+        // access: with auth enabled, the current auth revision is above 1, so the token is rejected as stale.
         Some(Caller { name: claims.username, revision: (claims.revision as u64).max(1) })
     }
 

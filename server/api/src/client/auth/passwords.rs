@@ -108,8 +108,9 @@ impl Passwords {
             return Ok(check);
         }
         if queue.pending.len() >= MAX_PENDING_PER_USER {
-            // An overload error would reveal that the user is unknown. All checks for unknown users fail, so share any
-            // pending one.
+            // All unknown users share one queue, so a "queue full" error would reveal that this user doesn't exist.
+            // Wait for any check that is already queued instead. Its result is right, because every check for an
+            // unknown user fails.
             if hash.is_none()
                 && let Some(check) = queue.pending.values().find_map(WeakShared::upgrade)
             {

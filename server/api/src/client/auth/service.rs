@@ -41,8 +41,8 @@ impl Service {
         Ok((self.header(), read))
     }
 
-    /// Rejects names that are too long for a key in a snapshot. Names above `--max-request-bytes` pass here, because
-    /// the whole request is rejected later.
+    /// Rejects a user or role name that is too long to be stored as a key in a snapshot file. A name that also exceeds
+    /// `--max-request-bytes` passes this check, so that it gets the usual "request is too large" error later.
     fn check_name(&self, name: &str) -> Result<(), Status> {
         let is_too_long = (KEY_BYTES_MAX + 1..self.member.limits().max_request_bytes).contains(&name.len());
         if is_too_long { Err(status::auth(AuthError::NameTooLong)) } else { Ok(()) }

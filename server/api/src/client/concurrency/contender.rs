@@ -60,7 +60,7 @@ pub(super) struct Acquired {
     pub lease: i64,
     /// Header of the response that confirmed the put of the key.
     pub put_header: Option<pb::ResponseHeader>,
-    /// Header of the response that showed no older key.
+    /// Header of the read that found this key to be the oldest in the queue, and thus the winner.
     pub acquired_header: Option<pb::ResponseHeader>,
 }
 
@@ -149,8 +149,10 @@ struct Enqueued {
     is_first: bool,
 }
 
-/// Puts the contender's key. An existing key is rewritten to bump its mod revision, which stops an earlier RPC with the
-/// same key from deleting it on failure.
+/// Joins the queue for a lock or election by putting the caller's key.
+///
+/// The key may exist already, from an earlier RPC with the same lease. If that RPC fails, it deletes the key unless the
+/// mod revision has changed. An existing key is therefore put again, to protect it from that cleanup.
 async fn enqueue(
     client: &LocalClient,
     prefix: &Bytes,
@@ -158,7 +160,7 @@ async fn enqueue(
     lease: i64,
     params: &Params,
 ) -> Result<Enqueued, Status> {
-    // The key may be deleted before the second transaction, and be put again before the next attempt.
+    // Retry, because other RPCs with the same lease may delete the key between the two transactions below.
     for _ in 0..MAX_PUT_ATTEMPTS {
         let mut txn = client.txn(request::enqueue(prefix, key, params.value.clone(), lease)).await?;
         let created = match txn.succeeded {

@@ -41,8 +41,8 @@ struct Observer {
     client: LocalClient,
     prefix: Bytes,
     state: LeaderState,
-    /// Key and mod revision of the last leader that was sent. After a compaction, the search may find the same one
-    /// again.
+    /// Key and mod revision of the last leader sent to the client. Prevents a duplicate when a compaction cancels the
+    /// watch and the leader is looked up again.
     last: (Bytes, i64),
     /// Unsent leader updates from the last watch response.
     pending: VecDeque<LeaderResponse>,

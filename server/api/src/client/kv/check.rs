@@ -131,8 +131,8 @@ impl RangeSet {
                 next.push(0);
                 next.into()
             }
-            // etcd's check ignores deletions without an upper bound. A transaction can therefore delete all keys and
-            // write new ones.
+            // A range end of one zero byte means "no upper bound". Like etcd, leave such deletes out of the duplicate
+            // key check, so that one transaction can delete all keys and put new ones.
             [0] => return,
             _ => request.range_end.clone(),
         };

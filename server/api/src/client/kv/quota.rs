@@ -1,4 +1,5 @@
-//! Backend quota: estimates how much a request grows the database and checks that it fits, by etcd's rules.
+//! Backend quota (space quota, NOSPACE alarm): estimates how much a request grows the database and checks that it fits,
+//! by etcd's rules.
 
 use quorate_format::go_size::format_size;
 use quorate_proto::served::etcdserverpb as pb;

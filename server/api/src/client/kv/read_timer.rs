@@ -28,10 +28,10 @@ impl ReadTimer {
         Self { metrics, slow_threshold }
     }
 
-    /// Times a read end to end. The two closures are only called if it is slow, to format the request and response for
-    /// the log.
+    /// Runs a read, records its latency, and logs it if it is slow. `describe` and `describe_response` format the
+    /// request and the response for that log line.
     ///
-    /// Takes the future by reference, because an async fn stores an owned future argument twice.
+    /// `read` is borrowed to save memory: an async fn would store a future that is passed by value twice.
     pub async fn timed<T>(
         &self,
         operation: Operation,

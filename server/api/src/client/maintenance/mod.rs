@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn status_reports_only_own_pending_promotion() {
+    fn status_reports_pending_promotion_only_for_local_member() {
         assert!(pending_promotion_error(7, &[7]).unwrap().starts_with("memberID:7 waits for its vote"));
         assert_eq!(pending_promotion_error(7, &[8]), None);
     }

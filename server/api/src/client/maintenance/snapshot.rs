@@ -88,7 +88,8 @@ impl<F: Fn(u64) -> bool> SpaceCheck<F> {
         Self { has_space, unchecked_bytes: 0 }
     }
 
-    /// Accounts for `bytes`. Once [`SPACE_CHECK_BYTES`] have accumulated, fails unless the same amount would fit again.
+    /// Records that the export has written `bytes`. After every [`SPACE_CHECK_BYTES`], checks the disk, and fails if it
+    /// has too little free space to reach the next check.
     fn consume(&mut self, bytes: usize) -> Result<(), ExportError> {
         self.unchecked_bytes += bytes;
         if self.unchecked_bytes < SPACE_CHECK_BYTES {
@@ -199,7 +200,8 @@ fn send(
         blob: Bytes::copy_from_slice(&hash.finalize()),
         version,
     };
-    // A send error only means that the client has disconnected. It will report the missing hash itself.
+    // Ignore a send error, which means that the client has disconnected. The client can tell from the missing SHA-256
+    // hash that its snapshot is incomplete.
     let _ = chunks.blocking_send(Ok(digest));
     tracing::info!(
         total_bytes,

@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn revision_is_split_only_when_fragment_is_set() {
+    async fn events_of_one_revision_are_fragmented_only_on_request() {
         let options = Options { max_request_bytes: 0, ..Options::default() };
         let member = TestMember::start(store::Options::default(), options).await;
         let mut stream = member.watch().await;
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn progress_response_waits_for_pending_events_of_applied_revision() {
+    async fn progress_response_waits_until_applied_events_are_delivered() {
         let member = TestMember::with_defaults().await;
         let mut stream = member.watch().await;
         stream.create(single_key("a")).await;
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn progress_request_is_dropped_with_future_revision_watcher() {
+    async fn progress_request_is_ignored_if_watcher_starts_in_future() {
         let member = TestMember::with_defaults().await;
         let mut stream = member.watch().await;
         stream.create(single_key("a")).await;

@@ -30,7 +30,7 @@ pub(super) struct Session {
     cursor: Cursor,
     /// `None` once the client has half-closed the stream. Its watchers stay active.
     requests: Option<Streaming<pb::WatchRequest>>,
-    /// Responses waiting to be sent. Only refilled when empty, so it holds the output of at most one cursor step.
+    /// Responses waiting to be sent. To bound memory, the next batch of events is read only when this queue is empty.
     responses: VecDeque<pb::WatchResponse>,
     /// Revision of a progress request. The response is sent after all events up to this revision.
     progress_target: Option<i64>,
@@ -102,7 +102,7 @@ impl Session {
         }
     }
 
-    /// Advances the cursor by one step. Before that, it handles a request if one has arrived.
+    /// Handles a client request if one has arrived, then reads the next batch of events for this stream's watchers.
     async fn step(&mut self) -> Result<(), Status> {
         if self.progress_target.is_none()
             && let Some(request) = next_request(&mut self.requests).now_or_never()
@@ -130,8 +130,8 @@ impl Session {
 
     async fn wait(&mut self) -> Result<(), Status> {
         if let Some(target) = self.progress_target {
-            // The target revision is applied, but its events may not have reached the watchers yet. Wake up when they
-            // do.
+            // A progress request is waiting for revision `target`. The store has applied that revision, but may not
+            // have published its events to watchers yet. Ask to be woken at the next publication.
             self.cursor.wake_at_publication();
             if self.cursor.position() >= target {
                 return Ok(());
@@ -175,8 +175,8 @@ impl Session {
                     self.responses.push_back(responses::canceled(&self.shared.header, cancel.watch_id, revision));
                 }
             }
-            // Use the newest revision that the store can return. A client may have read it, and wait for progress to
-            // reach it.
+            // Report progress up to the store's current revision. The client may have just seen that revision in a
+            // range response, and be waiting for its watch to catch up with it.
             Some(RequestUnion::ProgressRequest(_)) => {
                 self.progress_target = Some(self.shared.history.revision().max(self.cursor.hub().revision()));
             }

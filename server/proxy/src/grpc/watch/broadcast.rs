@@ -36,8 +36,8 @@ pub(super) struct Broadcast {
 
 #[derive(Debug)]
 pub(super) struct State {
-    /// All events before this revision were delivered. 0 means that the watch starts with the first event after its
-    /// creation.
+    /// Next revision to deliver to the subscribed clients. 0 if the watch has no start revision and the member hasn't
+    /// confirmed its creation yet.
     pub next: i64,
     /// Header of the member's last message. `None` before the first message.
     pub header: Option<pb::ResponseHeader>,
@@ -47,8 +47,9 @@ pub(super) struct State {
 }
 
 impl State {
-    /// Returns whether the next revision to deliver is neither in the future nor more than [`MAX_LAG_REVISIONS`]
-    /// revisions old. New subscribers then miss nothing and get their events promptly.
+    /// Returns whether this upstream watch is close to the member's current revision, so that new client watchers can
+    /// share it. It must not lag by more than [`MAX_LAG_REVISIONS`], which would delay their events. Nor may it start
+    /// at a future revision, which would make them miss events.
     pub fn is_caught_up(&self) -> bool {
         self.header.as_ref().is_some_and(|header| {
             let next_revision = header.revision + 1;
@@ -212,8 +213,10 @@ impl Broadcast {
         Ok(())
     }
 
-    /// Fans a message out. A subscriber with a full queue is moved to its own broadcast, so that it can't stall the
-    /// others. A sole subscriber applies backpressure instead.
+    /// Sends an update to all client watchers that share this upstream watch.
+    ///
+    /// A slow watcher, whose queue is full, is moved to its own upstream watch so that it can't stall the others. If it
+    /// is the only watcher, this waits for its queue instead (backpressure).
     async fn deliver(self: &Arc<Self>, update: &Update, hub: &Hub) {
         let mut waiting = None;
         let mut lagging = Vec::new();
@@ -283,11 +286,15 @@ impl Broadcast {
         self.wake();
     }
 
-    /// Handles an upstream cancellation. After a compaction, subscribers whose start revision still exists get their
-    /// own broadcasts. All others receive the cancellation.
+    /// Handles the member's cancellation of this upstream watch. Usually it is forwarded to each client watcher, with
+    /// two exceptions.
     ///
-    /// A member may also reject a resumed watch because it doesn't know the auth token. Clients ignore a rejection for
-    /// a watcher that was already created, so their streams are failed instead, and they can authenticate again.
+    /// If the cause is a compaction, a watcher that needs none of the compacted revisions continues on its own upstream
+    /// watch.
+    ///
+    /// If the member rejected the watch when the proxy reconnected, for example for an invalid auth token, an
+    /// established watcher's stream is failed, so that its client can log in again. Clients would ignore a rejection of
+    /// a watcher that was already created.
     fn cancel(self: &Arc<Self>, message: pb::WatchResponse, hub: &Hub) {
         let subscribers = {
             let mut state = self.state();
@@ -319,7 +326,8 @@ impl Broadcast {
         }
     }
 
-    /// Sends a progress request upstream if a subscriber wants one. A full queue already holds such a request.
+    /// Sends a progress request to the member if a client watcher is waiting for one. If the request queue is full,
+    /// nothing is lost: the queue already contains a progress request.
     fn request_progress(&self, requests: &mpsc::Sender<pb::WatchRequest>) {
         let state = self.state();
         // A watch has no progress to report before its creation.

@@ -1,4 +1,4 @@
-//! Watch coalescing: assigns watchers with identical parameters to one shared broadcast.
+//! Watch coalescing (fan-out): client watchers with identical parameters share one upstream watch, called a broadcast.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -83,8 +83,8 @@ impl Hub {
         self.join(spec, subscriber, newest);
     }
 
-    /// Adds a watcher to the shared broadcast, or opens one. `newest` is the response header of the permission check,
-    /// if there was one.
+    /// Adds a client watcher to the shared upstream watch for `spec`, or opens a new upstream watch if it can't join.
+    /// `newest` is a header just received from a member, if any. It supplies the revision for the `created` response.
     fn join(&self, spec: WatchSpec, mut subscriber: Subscriber, newest: Option<pb::ResponseHeader>) {
         let mut joinable = self.shared.joinable.lock();
         if let Some(broadcast) = joinable.get(&spec) {
@@ -119,9 +119,11 @@ impl Hub {
         broadcast
     }
 
-    /// Merges `broadcast` into the shared upstream watch with the same parameters, once it has caught up. If the shared
-    /// watch has closed or lags, `broadcast` replaces it instead. Call after each message. Returns false if `broadcast`
-    /// was merged and must stop.
+    /// Tries to merge two upstream watches with the same parameters: `broadcast`, and the one registered for sharing.
+    /// Call this after each message of `broadcast`.
+    ///
+    /// Once `broadcast` has caught up, its clients move to the registered watch. This then returns false, and
+    /// `broadcast` must stop. If the registered watch has closed or lags, `broadcast` is registered in its place.
     pub(super) fn coalesce(&self, broadcast: &Arc<Broadcast>) -> bool {
         let mut joinable = self.shared.joinable.lock();
         let Some(other) = joinable.get(&broadcast.spec).cloned() else {
@@ -224,11 +226,12 @@ fn may_join(state: &State, from: i64) -> bool {
     }
 }
 
-/// Sends a new subscriber its `created` response, if the upstream watch exists already. Returns false if the
-/// subscriber's queue is full.
+/// Sends the `created` response to a client watcher that joins a running upstream watch. Returns false if the client's
+/// queue is full.
 ///
-/// The response carries the revision of `newest`, because the last upstream message may be much older. A client that
-/// resumed from that older revision would get events from before its watch, or a compaction error.
+/// `newest` is a header just received from a member. Its revision is preferred, because the last message of an idle
+/// watch can be very old. A client that resumed from that old revision would get events from before it started
+/// watching, or a compaction error.
 fn send_created(subscriber: &mut Subscriber, state: &State, newest: Option<pb::ResponseHeader>) -> bool {
     let Some(last) = state.header else { return true };
     let header = newest.filter(|newest| newest.revision > last.revision).unwrap_or(last);
@@ -252,7 +255,7 @@ mod tests {
     use crate::grpc::watch::subscriber::WatcherHandle;
 
     #[test]
-    fn watcher_joining_idle_broadcast_starts_at_latest_revision() {
+    fn watcher_joining_idle_shared_watch_starts_at_latest_revision() {
         let header = |revision| pb::ResponseHeader { revision, ..Default::default() };
         let state = State { next: 6, header: Some(header(5)), subscribers: Vec::new(), is_closed: false };
         let (deliveries, mut queue) = mpsc::channel(1);

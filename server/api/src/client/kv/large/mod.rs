@@ -67,8 +67,8 @@ pub fn stream_body(response: http::Response<tonic::body::Body>) -> http::Respons
     http::Response::from_parts(head, body)
 }
 
-/// Request extension that marks an in-process caller, which takes a large message directly from the response
-/// extensions.
+/// Marks a request as coming from this process. Such a caller reads a large response directly from the response's
+/// extensions, so no HTTP body has to be encoded.
 #[derive(Clone)]
 pub struct InProcess;
 
