@@ -235,8 +235,9 @@ pub enum Scope<'a> {
 
 /// Deletes expired backups, abandoned uploads, and change log chunks that no remaining backup needs.
 ///
-/// `retention` applies to each cluster, branch and series separately. If it names a series, other series are left
-/// alone, and backups without a series count as part of the named one.
+/// Backups are grouped by cluster, branch (a clone with the same cluster ID) and series (such as a schedule), and
+/// `retention` applies to each group separately. If `retention` names a series, only that series is pruned, and backups
+/// without a series count as part of it.
 pub async fn prune(
     store: &dyn ObjectStore,
     scope: Scope<'_>,
@@ -262,8 +263,9 @@ pub async fn prune(
         let revision = oldest.entry(manifest.history()).or_insert(manifest.revision);
         *revision = manifest.revision.min(*revision);
     }
-    // An unreadable backup may need any chunk, so all chunks are kept while one exists. Otherwise this also retries
-    // deletions that failed in an earlier run.
+    // Deletes the change log chunks that precede the oldest remaining backup, including chunks that an earlier run
+    // failed to delete. This is skipped if any manifest is unreadable: that backup's revision is unknown, so it may
+    // need any chunk.
     if listed.unreadable == 0 {
         for ((cluster_id, branch), revision) in oldest {
             pruned
@@ -318,8 +320,8 @@ pub async fn delete_prefix(store: &dyn ObjectStore, prefix: &str) -> Result<(), 
     delete_prefix_except(store, prefix, |_| false).await
 }
 
-/// Deletes the parts uploaded by other attempts with the same backup ID. They can never be committed, because the ID
-/// already has a manifest.
+/// Cleans up after failed or concurrent attempts to upload this backup. Each attempt stores its parts under its own
+/// prefix. A manifest is never replaced, so the parts of the other attempts will never be used.
 pub async fn delete_other_attempts(store: &dyn ObjectStore, manifest: &Manifest) -> Result<(), Error> {
     let id = &manifest.id;
     let mut attempts: Vec<&str> = manifest.parts.iter().filter_map(|part| part.name.split('/').next()).collect();

@@ -87,8 +87,10 @@ struct FromMembers<C: Args> {
 }
 
 impl Arguments {
-    /// Returns whether the operator started this process. The operator retries jobs whose result was lost and expects
-    /// the store directory to be created, but released operators pass neither `--idempotent` nor `--create-store`.
+    /// Returns whether the Kubernetes operator started this process, judging by the report path and the backup ID.
+    ///
+    /// If so, `--idempotent` and `--create-store` are implied. Released operators pass neither flag, but they retry
+    /// jobs whose result was lost, and they expect the store directory to be created.
     fn is_operator(&self) -> bool {
         let has_generated_id = match &self.command {
             Command::Take(take) => take.id.as_deref().is_some_and(layout::is_generated),

@@ -34,7 +34,8 @@ impl From<quorate_format::contents::Error> for Error {
 pub fn hash(reader: &Reader, revision: i64, compact_revision: i64) -> Result<(u32, u64), Error> {
     let mut hasher = Hasher::new(compact_revision, revision);
     let Some(keys) = reader.bucket(b"key")? else { return Ok((hasher.finish(), 0)) };
-    // `LiveRows` is consulted only for rows up to the compact revision, so skip the scan if there was no compaction.
+    // Up to the compact revision, the hash includes only rows that survive compaction. Finding them takes an extra
+    // scan, which is skipped if the cluster was never compacted.
     let kept = if compact_revision > 0 { LiveRows::find(&keys, revision, KEYS_MAX)? } else { LiveRows::default() };
     let mut rows = keys.rows();
     let mut count: u32 = 0;

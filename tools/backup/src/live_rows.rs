@@ -53,14 +53,17 @@ impl LiveRows {
         self.has_rows = true;
     }
 
-    /// Returns whether a row survives. Like etcd, returns true for every row if no row survives.
+    /// Returns whether the row with this index survives compaction, and so counts toward the KV hash. If no row
+    /// survives, all rows count, because etcd's `HashKV` doesn't filter by an empty set.
     pub fn contains(&self, number: u32) -> bool {
         let word = self.bits.get(number as usize / 64).copied().unwrap_or_default();
         !self.has_rows || word >> (number % 64) & 1 == 1
     }
 }
 
-/// Returns the newest row of each key whose hash is at least `from`, and the largest hash that this pass has covered.
+/// Finds the newest row of each key in one pass over the snapshot. To bound memory, a pass covers only a range of key
+/// hashes, which starts at `from` and is halved whenever it exceeds `keys_max` keys. Returns the row index for each key
+/// hash, and the end of the range.
 fn scan_hash_range(
     keys: &Bucket<'_>,
     revision: i64,

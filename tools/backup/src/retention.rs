@@ -1,4 +1,5 @@
-//! The retention policy: a pure function that decides which backups to keep.
+//! The backup retention policy (backup rotation): a pure function that decides which backups to keep and which to
+//! prune.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -43,7 +44,8 @@ pub struct Backup {
 }
 
 impl Retention {
-    /// Returns whether the rules apply to the backups of a series. A backup without a series belongs to all of them.
+    /// Returns whether these retention rules may delete backups of `series`, a named group such as one backup schedule.
+    /// Backups without a series are always subject to the rules.
     pub fn applies_to(&self, series: Option<&str>) -> bool {
         self.series.is_none() || series.is_none() || self.series.as_deref() == series
     }

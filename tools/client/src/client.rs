@@ -245,8 +245,8 @@ impl Client {
         self.stream_channel_until(true, deadline).await
     }
 
-    /// Gets a new token for each stream. When a stream is opened again, the old token may have expired, and servers
-    /// report this differently for each kind of stream.
+    /// Returns a connection for a streaming RPC, with a fresh auth token. Logging in beforehand avoids having to
+    /// recognize an expired token, which servers report differently for each kind of stream.
     async fn stream_channel_until(
         &mut self,
         require_leader: bool,
@@ -368,14 +368,16 @@ mod tests {
         globals: Globals,
     }
 
-    /// Servers close the connection like this when the client omits its certificate or doesn't use TLS.
+    /// The mock server accepts a connection and closes it at once. A real server does that when the client omits its
+    /// certificate or doesn't use TLS.
     #[tokio::test]
     async fn connection_closed_by_server_is_retried_like_refused_connection() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = listener.local_addr().unwrap().to_string();
         tokio::spawn(async move {
             drop(listener.accept().await);
-            // A second connection shows that the client saw the first one close. Only then let the deadline expire.
+            // Wait until the client reconnects, which shows that it noticed the closed connection. Then advance the
+            // clock to expire its command timeout.
             let _second = listener.accept().await;
             tokio::time::pause();
             tokio::time::advance(Duration::from_secs(3600)).await;

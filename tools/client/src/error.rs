@@ -40,8 +40,8 @@ pub enum Error {
     Password(std::io::Error),
 }
 
-/// A status with a source is a local transport error, for which tonic uses several codes. These are normalized to
-/// `Unavailable`.
+/// Converts a gRPC status, and reports all connection failures as `Unavailable`. tonic gives them various codes. They
+/// are recognized by their `source()` error, which a status sent by the server doesn't have.
 impl From<Status> for Error {
     fn from(status: Status) -> Self {
         match std::error::Error::source(&status) {

@@ -1,4 +1,4 @@
-//! Lease keepalives with endpoint failover.
+//! Lease keepalives (lease renewal) with endpoint failover.
 
 use std::time::Duration;
 

@@ -148,7 +148,8 @@ impl WatchStream {
         let channel = self.client.leader_channel_until(deadline).await?;
         let (requests, outgoing) = mpsc::channel(REQUEST_CAPACITY);
         let creates = self.watchers.values().map(|watcher| wrap(RequestUnion::CreateRequest(watcher.request.clone())));
-        // Drop queued create requests, because `creates` already includes them.
+        // All watches are recreated on the new stream, so drop any create requests that are still queued. They would be
+        // sent twice otherwise.
         self.unsent.retain(|request| matches!(request.request_union, Some(RequestUnion::ProgressRequest(_))));
         self.unsent.splice(0..0, creates);
         // The server sends no response headers before the first request, so queue one before opening the stream.
@@ -208,8 +209,8 @@ impl WatchStream {
         self.pending.push_back(WatchUpdate { response, cancel_reason: None, exec: watcher.exec.clone() });
     }
 
-    /// Returns whether `status` cancels the watches. Connection errors are retried; "no leader" is fatal unless the
-    /// stream fails over.
+    /// Returns whether a stream error ends all watches instead of causing a reconnect. Connection errors never do. A
+    /// "no leader" error does, unless the stream was created with `with_failover`.
     fn is_fatal(&self, status: &Status) -> bool {
         let lacks_leader = status.message() == "etcdserver: no leader";
         lacks_leader && self.cancels_without_leader || !matches!(status.code(), Code::Unavailable | Code::Internal)
@@ -233,7 +234,8 @@ fn reason(response: &WatchResponse) -> String {
     if response.compact_revision != 0 {
         return "etcdserver: mvcc: required revision has been compacted".to_owned();
     }
-    // A rejected watch reports the server's reason verbatim, which may already include a gRPC status.
+    // Watch ID -1 means that the server refused to create the watch. Return its reason unchanged, because it may
+    // already be formatted as a gRPC error.
     if response.watch_id == -1 && !response.cancel_reason.is_empty() {
         return response.cancel_reason.clone();
     }
@@ -293,7 +295,8 @@ mod tests {
         endpoint
     }
 
-    /// Without failover, a lock waiter would miss the release of the lock and block all later waiters.
+    /// `etcdctl lock` waits for a lock with a watch. If that watch stayed on a partitioned member, it would miss the
+    /// lock's release, and all clients queued after it would block too.
     #[tokio::test]
     async fn watch_fails_over_from_member_without_leader() {
         let endpoints =

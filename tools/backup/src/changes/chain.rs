@@ -17,10 +17,12 @@ pub struct ChunkChain {
     position: Revision,
     /// The last complete revision.
     last_complete: i64,
-    /// Digests of the last row of revision `last_complete` and of the last row accepted so far.
+    /// Digests of two replayed rows: the last row of the last complete revision, and the newest row. Later chunks are
+    /// compared with them to detect a cluster that was rolled back and reused revision numbers.
     links: [Option<RowDigest>; 2],
     last_watermark: Option<Watermark>,
-    /// The revision to stop at. For a time target, it is unknown until a watermark at or after that time is read.
+    /// The revision at which the replay stops. When restoring to a time, it is `None` until the replay reaches that
+    /// time in the change log.
     until: Option<i64>,
 }
 
@@ -99,7 +101,8 @@ impl ChunkChain {
         if name.last < self.last_complete || self.is_complete() {
             return ChunkRelevance::Skip;
         }
-        // A chunk without new rows may still carry a later watermark, which matters for a time target.
+        // A chunk recorded while the cluster was idle has no new rows. A restore to a time still needs it, because its
+        // timestamps show that nothing was written in that period.
         let is_old = name.last == self.last_complete && !matches!(self.target, RecoveryTarget::UnixMs(_));
         if is_old { ChunkRelevance::Skip } else { ChunkRelevance::Needed }
     }
@@ -136,8 +139,9 @@ impl ChunkChain {
         (chunk.leases, added)
     }
 
-    /// Returns false if the chunk's version of an already accepted row differs from its digest in `links`. A chunk that
-    /// covers none of those rows can't be checked and is accepted.
+    /// Returns whether `chunk` continues the history replayed so far. A cluster that was rolled back reuses revision
+    /// numbers for different writes, so the last replayed rows are compared with the chunk's versions of them. If the
+    /// chunk covers none of those rows, it is accepted.
     fn is_same_history(&self, chunk: &Chunk) -> bool {
         self.links.iter().flatten().all(|link| {
             let main = main_revision(link);
@@ -160,8 +164,8 @@ impl ChunkChain {
     }
 
     fn apply_watermarks(&mut self, watermarks: &[Watermark]) {
-        // Ignore watermarks of revisions that are already processed: a second recorder may have received those
-        // revisions later.
+        // A watermark records when a revision was received. Ignore watermarks of revisions that the replay has already
+        // passed: they may come from a second recorder that received those revisions later.
         let (done, is_done) = (self.last_complete, self.is_complete());
         for watermark in watermarks.iter().filter(|watermark| watermark.revision >= done && !is_done) {
             match self.target {
@@ -172,7 +176,9 @@ impl ChunkChain {
                     }
                 }
                 RecoveryTarget::UnixMs(target_ms) => {
-                    // Consecutive empty chunks share a revision range, so their names don't sort chronologically.
+                    // Timestamps may arrive out of order, so keep the latest one up to the target. Chunks are read in
+                    // name order, and the names of chunks recorded while the cluster was idle differ only in their
+                    // checksum.
                     let order = |watermark: Watermark| (watermark.revision, watermark.unix_ms);
                     if watermark.unix_ms <= target_ms
                         && self.last_watermark.is_none_or(|last| order(last) < order(*watermark))

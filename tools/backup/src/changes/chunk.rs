@@ -32,8 +32,8 @@ pub struct Chunk {
     pub link: Option<RowDigest>,
     #[prost(uint64, tag = "7")]
     pub raft_term: u64,
-    /// Ascending in both revision and time. Two watermarks with the same revision mean that the cluster had no writes
-    /// in between.
+    /// When the recorder received the revisions, sorted by both revision and time. Two entries with the same revision
+    /// mean that the cluster had no writes between their times.
     #[prost(message, repeated, tag = "8")]
     pub watermarks: Vec<Watermark>,
     /// Leases referenced by the rows, unless the same recorder process has stored them in an earlier chunk.

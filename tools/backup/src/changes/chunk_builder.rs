@@ -23,8 +23,10 @@ const CLOCK_JUMP_MS: i64 = 60_000;
 /// Maximum number of bytes that the encoding adds to a row.
 const ROW_OVERHEAD_BYTES: usize = 16;
 
-/// Builds change log chunks from the responses of a watch on all keys. The watch starts at the last recorded revision,
-/// so that divergence can be detected.
+/// Builds change log chunks from the responses of a watch on all keys.
+///
+/// The watch starts at the last recorded revision, so that revision is received a second time. If the two versions
+/// differ, the cluster was rolled back and has different writes now.
 #[derive(Debug)]
 pub struct ChunkBuilder {
     start: Option<WatchStart>,
@@ -105,7 +107,8 @@ impl ChunkBuilder {
         self.chunk.last = revision;
         let link = self.chunk.rows.last().map(Row::digest).or_else(|| self.chunk.link.clone());
         let link = link.filter(|link| RevisionKey::parse(&link.key).is_ok_and(|key| key.revision.main == revision));
-        // If the previous watch broke before its start revision was checked for divergence, keep that check pending.
+        // Each watch first resends the last recorded revision, which is compared with the change log to detect a
+        // rollback. If the previous watch broke before that comparison, `start` is still set and is reused.
         if self.start.is_none() {
             self.start = Some(WatchStart { revision, link });
         }
@@ -131,8 +134,8 @@ impl ChunkBuilder {
         if self.is_unfinished() { self.last_revision.main - 1 } else { self.last_revision.main }
     }
 
-    /// Returns whether the last revision is only partly recorded. The watch's start revision never is: it was recorded
-    /// earlier, however many of its events have been resent.
+    /// Returns whether more watch fragments are needed to complete the newest revision. This is false while a new watch
+    /// resends its start revision, because the change log already has all of that revision.
     fn is_unfinished(&self) -> bool {
         self.expects_fragment && self.start.is_none()
     }
@@ -220,7 +223,8 @@ impl ChunkBuilder {
         let link = match (recorded, found) {
             (None, found) => found,
             (Some(recorded), found) if found.as_ref() == Some(&recorded) => found,
-            // A compaction at exactly this revision removes its tombstones.
+            // The recorded row is a deletion that the watch didn't resend. That isn't a divergence: a compaction at
+            // exactly this revision removes its tombstones.
             (Some(recorded), found)
                 if recorded.is_tombstone() && found.as_ref().is_none_or(|found| found.key < recorded.key) =>
             {
@@ -235,10 +239,11 @@ impl ChunkBuilder {
         Ok(())
     }
 
-    /// Adds a watermark: everything up to `revision` had been received at `now_ms`.
+    /// Records that all revisions up to `revision` had been received at `now_ms`. A restore uses these watermarks to
+    /// map a time to a revision.
     ///
-    /// Watermarks stay monotonic across small backward clock jumps. After a large jump they restart from the corrected
-    /// clock; otherwise all changes would carry wrong timestamps until the clock caught up.
+    /// If the clock steps back slightly, the recorded times keep increasing. After a large backward jump, they follow
+    /// the corrected clock. Otherwise all changes would have wrong timestamps until the clock caught up.
     fn add_watermark(&mut self, revision: i64, now_ms: i64) {
         if now_ms < self.last_watermark_ms.saturating_sub(CLOCK_JUMP_MS) {
             // The watermarks of a chunk must ascend.
@@ -264,7 +269,8 @@ impl ChunkBuilder {
         self.unknown_leases.iter().copied().collect()
     }
 
-    /// Cuts the chunk when no member is reachable to query lease TTLs. The next chunk repeats these leases.
+    /// Finishes the current chunk when no member is reachable to query lease TTLs. New leases are stored with TTL 0,
+    /// and are queried again for the next chunk.
     pub fn cut_without_ttls(&mut self) -> Option<Chunk> {
         let unknown = self.unknown_leases.clone();
         let chunk = self.cut(Vec::new());
@@ -276,14 +282,17 @@ impl ChunkBuilder {
         self.last_watermark_ms
     }
 
-    /// Cuts and returns the current chunk, unless it is empty. `leases` holds the TTLs of [`Self::unknown_leases`]. A
-    /// lease missing from it gets TTL 0, and is queried again when another row references it.
+    /// Finishes and returns the current chunk, unless it is empty, and starts the next chunk.
+    ///
+    /// The caller queries the TTLs of [`Self::unknown_leases`] and passes them in `leases`. An omitted lease is stored
+    /// with TTL 0, and is queried again when another row references it.
     pub fn cut(&mut self, mut leases: Vec<Lease>) -> Option<Chunk> {
         if self.chunk.watermarks.is_empty() && self.chunk.rows.is_empty() {
             return None;
         }
         if self.is_unfinished() {
-            // A partial revision is timestamped with the arrival of its first rows, although the rest arrives later.
+            // The chunk ends in the middle of a fragmented revision. Timestamp that revision with the last watch
+            // response, without waiting for the remaining fragments.
             self.add_watermark(self.last_revision.main, self.last_response_ms);
         }
         if self.seen_leases.len() + leases.len() > SEEN_LEASES_MAX {
@@ -476,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn fragmented_start_revision_is_not_recorded_twice() {
+    fn revision_resent_in_fragments_after_watch_resume_is_recorded_once() {
         let mut builder = builder(None);
         let fragment = |revision, events| WatchResponse { fragment: true, ..response(revision, events) };
         builder.push(fragment(4, vec![put(4, "a", 0)]), 100).unwrap();
@@ -498,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn lease_stored_without_ttl_is_repeated_in_next_chunk() {
+    fn lease_with_unknown_ttl_is_queried_again_for_next_chunk() {
         let mut builder = builder(None);
         builder.push(response(5, vec![put(4, "a", 0), put(5, "a", 9)]), 100).unwrap();
         assert_eq!(round_trip(builder.cut_without_ttls()).leases, [Lease { id: 9, ttl_s: 0 }]);

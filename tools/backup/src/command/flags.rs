@@ -50,7 +50,8 @@ impl MemberArguments {
         let is_empty = |path: &PathBuf| path.as_os_str().is_empty();
         let key_pair = self.cert.clone().zip(self.key.clone()).filter(|(cert, key)| !is_empty(cert) || !is_empty(key));
         let ca_file = self.cacert.clone().filter(|path| !is_empty(path));
-        // The operator passes an empty list while a cluster has no members. That must not select the default.
+        // Use the default endpoint only if `--endpoints` is absent. The operator passes an empty value while a cluster
+        // has no members, and that must not fall back to localhost.
         let endpoints =
             if self.endpoints.is_empty() { vec![DEFAULT_ENDPOINT.to_owned()] } else { self.endpoints.clone() };
         Ok(ClusterAccess { endpoints, ca_file, key_pair, user: self.user()? })
@@ -121,8 +122,9 @@ pub struct BackupArguments {
 }
 
 impl BackupArguments {
-    /// Opens the store. Under the operator, a missing directory is always created, because Kubernetes guarantees that
-    /// the PVC is mounted.
+    /// Opens the backup store. A missing directory may mean an unmounted file system, so it is normally created only
+    /// with `--create-store`. In the operator's pods it is always created, because Kubernetes guarantees that the PVC
+    /// is mounted.
     pub fn open(&self, is_operator: bool) -> Result<Arc<dyn ObjectStore>, Failure> {
         self.access.open_or_create(self.create_store || is_operator)
     }

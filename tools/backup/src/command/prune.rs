@@ -9,8 +9,9 @@ use crate::report::Failure;
 use crate::retention::Retention;
 use crate::{etcd, layout};
 
-/// Size limits for the pruned IDs and the error message, so that the report fits in a termination message. The other
-/// fields of `take`'s report use up to 1,300 bytes, and JSON escaping can double a string's size.
+/// Size limits for the list of deleted backup IDs and for the error message in the JSON report. The report must fit in
+/// a Kubernetes pod's termination message (4 KiB). Its other fields use up to 1,300 bytes, and JSON escaping can double
+/// a string's size.
 const IDS_BYTES_MAX: usize = 1600;
 pub(super) const ERROR_BYTES_MAX: usize = 500;
 

@@ -26,11 +26,13 @@ const QUEUED_MAX: usize = 128;
 /// Maximum number of puts, and of deletes, that are checked against the target when mirroring resumes.
 const SPOT_CHECKS_MAX: usize = 16;
 
-/// Maximum number of transactions in flight, and of revisions in one transaction.
+/// Limits of the write pipeline: the number of transactions in flight, and the number of candidate revisions in each.
+/// Transactions can arrive in any order, so each carries several revisions and applies only the next one that the
+/// target needs.
 const IN_FLIGHT_MAX: usize = 8;
 const STEPS_MAX: usize = 8;
-/// Maximum size of the keys and values in a multi-revision transaction. It is low because pipelining resends each
-/// revision in several transactions.
+/// Maximum size of the keys and values in a transaction that carries several revisions. Pipelined transactions can
+/// arrive in any order, so each revision is sent in several of them. A low limit keeps that duplicate traffic small.
 const STEPS_BYTES_MAX: usize = 24 << 10;
 
 /// Applies source revisions to the target in order, with pipelined transactions.
@@ -45,12 +47,14 @@ pub(super) struct Applier {
     /// The queue of revisions, starting at the oldest unacknowledged one, whose number is `first`.
     queue: VecDeque<QueuedRevision>,
     first: i64,
-    /// The target's revision after all transactions in flight, each of which applies one revision.
+    /// The revision that the target will reach once all transactions in flight are applied. Each transaction applies
+    /// exactly one revision.
     sent: i64,
     in_flight: FuturesUnordered<BoxFuture<'static, TxnOutcome>>,
-    /// Number of in-flight transactions, keyed by the newest revision that each can apply. `sent` must not exceed the
-    /// smallest key. Otherwise other transactions could apply that revision first, and the straggler could mistake an
-    /// older revision for the next one.
+    /// Number of transactions in flight, keyed by the newest source revision that each carries.
+    ///
+    /// Sending pauses when `sent` reaches the smallest key. Otherwise later transactions could overtake a delayed
+    /// transaction and apply all its revisions. The delayed transaction might then apply an old revision again.
     newest: BTreeMap<i64, usize>,
     /// Whether a transaction has failed. It may still be applied later, for example after a timeout.
     has_failed: bool,
@@ -59,12 +63,14 @@ pub(super) struct Applier {
 
 struct QueuedRevision {
     revision: SourceRevision,
-    /// Txn compares that hold once this revision is applied, if such compares exist.
+    /// Txn compares with which later transactions check that the target has applied this revision. `None` if they
+    /// aren't built yet, or if no compares can prove it.
     proof: Option<AppliedGuard>,
     is_acked: bool,
 }
 
-/// The response to a transaction that could apply any one of the revisions `first` to `last`.
+/// The result of one pipelined transaction. It carried the source revisions `first` to `last`, and applied at most one
+/// of them.
 pub(super) struct TxnOutcome {
     first: i64,
     last: i64,
@@ -188,8 +194,8 @@ impl Applier {
         usize::try_from(number - self.first).unwrap_or(usize::MAX)
     }
 
-    /// Selects the revisions for the next transaction, starting at the first unapplied one. Returns a guard for each,
-    /// which holds once its predecessor is applied.
+    /// Selects the source revisions for the next transaction, starting at the first unapplied one. Returns a guard for
+    /// each revision: txn compares that succeed only if the target has applied the revision before it.
     fn next_guards(&mut self) -> Vec<AppliedGuard> {
         let low = self.index(self.applied + 1);
         let mut guards = Vec::new();
@@ -203,8 +209,9 @@ impl Applier {
             bytes += revision.bytes;
             // Servers count the operations along the longest path through nested transactions.
             if operations + path > self.operations_max || bytes > STEPS_BYTES_MAX {
-                // An oversized revision is sent alone. If its deletes must be coalesced into ranges, the pipeline has
-                // to drain first, because coalescing reads the target's current keys.
+                // A revision that exceeds the limits by itself gets its own transaction. If it has too many operations,
+                // its deletes are merged into range deletes. Merging reads the target's current keys, so it must wait
+                // until no transactions are in flight.
                 let is_plain = revision.operations() <= self.operations_max;
                 if guards.is_empty() && (is_plain || self.in_flight.is_empty()) {
                     guards.push(before);
@@ -270,7 +277,8 @@ impl Applier {
                 // The transaction contained the next revision, but its compares failed: the target's keys differ from
                 // the source's.
                 true => Err(Divergence::KeyMismatch { revision: got }.into()),
-                // Delayed transactions from an earlier connection were applied. Reconnecting verifies the target again.
+                // The target's revision is outside the range that this transaction expected, probably because writes
+                // from an earlier connection arrived late. Reconnect, which checks the target again.
                 false => Err(Error::DelayedWrites),
             };
         };

@@ -13,7 +13,8 @@ pub(super) struct RevisionAssembler {
     last_complete: i64,
     /// An incomplete revision. Its other events come with the next response.
     partial: Option<SourceRevision>,
-    /// Whether the first revision may be missing. A compaction at a revision removes its tombstones.
+    /// Whether the watch may still skip its start revision. That happens if the revision only deleted keys, and a
+    /// compaction at exactly that revision removed the tombstones.
     may_lack_first: bool,
 }
 

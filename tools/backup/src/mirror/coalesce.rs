@@ -18,13 +18,16 @@ pub(super) struct Deletion {
     pub(super) count: usize,
 }
 
-/// Coalesces a run of single-key deletes into range deletes, by bisecting until each range holds exactly the run's keys
-/// in the target. The event order is preserved: a run's keys ascend, and servers delete a range in ascending order.
+/// Merges consecutive single-key deletes into range deletes, so that they fit in one transaction.
+///
+/// It starts with one range over all the keys, and splits a range in half while the target has other keys in it.
+/// Watchers see the same event order, because the keys are ascending and servers delete a range in ascending order.
 #[derive(Debug)]
 pub(super) struct Coalescer<'a> {
     /// Stack of key slices that remain to be coalesced.
     pending: Vec<&'a [Bytes]>,
-    /// Set if the run's key list was dropped to save memory, leaving only its first key, last key and count.
+    /// The deletes to merge, if there were too many to keep their keys in memory. Only the first key, the last key and
+    /// the count are then known, so the range can't be split.
     keyless_run: Option<&'a DeleteRun>,
     /// Keys that the same transaction writes. Servers refuse to delete a key in a transaction that also writes it.
     written: &'a BTreeSet<Bytes>,
@@ -36,7 +39,8 @@ pub(super) struct Coalescer<'a> {
 pub(super) enum CoalesceError {
     /// The target lacks some of the keys.
     Missing,
-    /// The range includes keys that must stay, and can't be split because the run's key list was dropped.
+    /// The range includes keys that must not be deleted. It can't be split around them, because the list of deleted
+    /// keys was discarded to save memory.
     KeysDropped,
     TooMany,
 }
@@ -167,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn delete_without_key_list_fails_if_range_has_surviving_keys() {
+    fn mass_delete_known_only_by_bounds_fails_if_range_has_other_keys() {
         let keyless_run = DeleteRun { keys: Vec::new(), ..run(&["a", "b", "c"]) };
         assert_eq!(coalesce(&keyless_run, &["a", "b", "c", "d"], &[]), Ok(named(&[("a", 3)])));
         assert_eq!(coalesce(&keyless_run, &["a", "b", "c", "bb"], &[]), Err(CoalesceError::KeysDropped));

@@ -1,4 +1,5 @@
-//! The cut-over: lets the target catch up, verifies that it equals the source, and stops mirroring.
+//! The cut-over (cutover, switchover) that ends a migration: lets the target catch up, verifies that it equals the
+//! source, and stops mirroring.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -109,8 +110,9 @@ impl Applier {
         if source.compact_revision > 0 {
             self.target.compact(source.compact_revision).await?;
         }
-        // At exactly its compact revision, the target would return a cached hash from before the compaction. Revision 0
-        // forces a fresh hash at its latest revision, which is the same revision here.
+        // `HashKV` at exactly the compact revision returns a cached hash from before the compaction. In that case,
+        // request revision 0 (latest) to get a fresh hash. Mirroring is paused, so the target's latest revision is
+        // `revision`.
         let hash_revision = if source.compact_revision == revision { 0 } else { revision };
         let target = self.target.hash(hash_revision).await?;
         if target.compact_revision > source.compact_revision {
@@ -162,7 +164,8 @@ impl Applier {
     }
 }
 
-/// Reconstructs the result of a cut-over that preceded a restart, from the marker lease `marker` in the target.
+/// Reconstructs the result of a completed cut-over after the mirror has restarted. `marker` is the lease that the
+/// cut-over granted in the target as a record; its TTL encodes the cut-over revision.
 pub(super) async fn recover(target: &Member, marker: LeaseTtl, leases: usize) -> Result<Cutover, Error> {
     let revision = marked_revision(marker.granted_s);
     let hash = match target.hash(revision).await {

@@ -13,8 +13,9 @@ use super::member::LeaseTtl;
 /// Fallback TTL for a lease that is already gone from the source. A long TTL is harmless, because the mirror replays
 /// the source's deletion of the lease's keys.
 pub(super) const FALLBACK_TTL_S: i64 = 86_400;
-/// `quorate-backup copy` extends all leases to one day. A keepalive would reset them to their granted TTL, so the first
-/// one is sent only this long before they expire.
+/// How long before its expiry a copied lease gets its first keepalive. `quorate-backup copy` extends all leases to one
+/// day, so that they survive the migration. An earlier keepalive would undo that, because it resets a lease to its
+/// granted TTL.
 const EXTENDED_RENEWAL_WINDOW: Duration = Duration::from_secs(3600);
 /// Minimum remaining TTL for a lease to be attached to a put.
 const REMAINING_TTL_MIN: Duration = Duration::from_millis(500);
@@ -24,17 +25,19 @@ const MARKER_TTL_S: i64 = 10_000_000;
 /// Longest TTL that etcd grants.
 const TTL_MAX_S: i64 = 9_000_000_000;
 
-/// Returns the ID of the marker lease, which persists the fact that the cut-over is done. Leases affect neither
-/// revision nor KV hash, so the target stays equal to the source. The ID is derived from the cluster ID, so the marker
-/// has no effect in a copy of the target.
+/// Returns the ID of the marker lease, which is granted in the target to tell a restarted mirror that the cut-over is
+/// done.
+///
+/// Unlike a key, a lease changes neither the revision nor the KV hash, so the target stays equal to the source. The ID
+/// depends on the cluster ID, so a cluster later copied from the target doesn't count as cut over.
 pub(super) fn marker_id(target_cluster_id: u64) -> i64 {
     let digest =
         Sha256::new().chain_update(b"cut off by a mirror").chain_update(target_cluster_id.to_be_bytes()).finalize();
     digest.iter().take(8).fold(0, |id, byte| id << 8 | i64::from(*byte)) & i64::MAX
 }
 
-/// Returns the TTL of the marker lease. It encodes the revision of the cut-over, and is long enough to need no
-/// keepalives.
+/// Returns the TTL for the lease that marks the cut-over as done. A lease has no value, so the cut-over revision is
+/// stored by adding it to a base TTL. The base is long enough to need no keepalives.
 pub(super) fn marker_ttl_s(revision: i64) -> i64 {
     revision.saturating_add(MARKER_TTL_S).min(TTL_MAX_S)
 }

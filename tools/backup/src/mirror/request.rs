@@ -19,12 +19,12 @@ use quorate_proto::etcdserverpb::{
 use super::coalesce::{Deletion, single};
 use super::revision::{Operation, SourceRevision};
 
-/// Maximum number of puts, and of deletes, that get a txn compare against being applied twice. More compares would only
-/// add latency.
+/// Maximum number of puts, and of deletes, per revision whose key version is checked by a txn compare. These compares
+/// prevent a revision from being applied twice. Checking more keys would only add latency.
 const COMPARES_MAX: usize = 8;
 /// Maximum number of txn compares that [`preconditions`] returns for one revision.
 pub(super) const PRECONDITIONS_MAX: usize = 2 * COMPARES_MAX;
-/// Maximum number of compares in the guard on the previous revision.
+/// Maximum number of txn compares used to check that the target has applied the previous revision.
 const GUARD_COMPARES_MAX: usize = 8;
 
 /// A guard: txn compares that hold only if the target has applied a given revision.
@@ -43,8 +43,8 @@ impl AppliedGuard {
             let is_there = compare(&pair.key, CompareResult::Equal, TargetUnion::ModRevision(revision.number));
             return Some(Self(vec![is_there]));
         }
-        // An absent key proves that its delete was applied only if all earlier revisions were, so this guard includes
-        // the previous one.
+        // This revision only deletes keys, so check that a deleted key is absent. The key would also be absent if the
+        // target hadn't created it yet, so include the compares that prove the previous revision.
         let key = &revision.delete_runs().next()?.first;
         let proof = &before.0;
         if proof.len() >= GUARD_COMPARES_MAX || proof.iter().any(|one| revision.touches(&one.key)) {
@@ -72,7 +72,8 @@ pub(super) fn txn(steps: Vec<Step<'_>>) -> Option<TxnRequest> {
             failure: Vec::new(),
         };
         let Some(older) = older else {
-            // All earlier revisions were already applied when the transaction was sent.
+            // The oldest revision in the transaction needs no else branch: the target had applied all revisions before
+            // it when the transaction was built.
             let compare = step.before.0.iter().cloned().chain(apply.compare).collect();
             return Some(TxnRequest { compare, ..apply });
         };
@@ -80,8 +81,9 @@ pub(super) fn txn(steps: Vec<Step<'_>>) -> Option<TxnRequest> {
     })
 }
 
-/// Returns which step was applied, counted from the newest, and its responses. Returns `None` if no step was applied.
-/// `steps` is the number of steps in the transaction.
+/// Finds which revision a nested transaction applied. The transaction has `steps` alternative branches, one per
+/// revision. Returns the index of the executed branch (0 is the newest revision) and its responses, or `None` if
+/// nothing was applied.
 pub(super) fn applied_step(response: &TxnResponse, steps: usize) -> Option<(usize, &[ResponseOp])> {
     let mut response = response;
     for depth in 0..steps {
@@ -204,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn guard_for_put_compares_mod_revision() {
+    fn mirrored_put_is_confirmed_by_comparing_mod_revision() {
         let mut revision = SourceRevision::new(7);
         put(&mut revision, "b", 3, 0);
         let proof = AppliedGuard::new(&revision, &AppliedGuard::default()).unwrap();
@@ -212,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn guard_for_delete_includes_guard_of_previous_revision() {
+    fn mirrored_delete_is_confirmed_only_if_previous_revision_is_applied() {
         let (mut first, mut second, mut third) =
             (SourceRevision::new(7), SourceRevision::new(8), SourceRevision::new(9));
         put(&mut first, "b", 3, 0);
@@ -221,13 +223,14 @@ mod tests {
         let first = AppliedGuard::new(&first, &AppliedGuard::default()).unwrap();
         let both = AppliedGuard::new(&second, &first).unwrap();
         assert_eq!(keys(&both), [b"b", b"a"]);
-        // Revision 9 deletes the key that the guard on revision 7 compares, so that guard can't be extended to 9.
+        // The compares for revisions 7 and 8 require key `b` to exist. Revision 9 deletes `b`, so they can't be reused
+        // to prove that revision 9 is applied.
         assert_eq!(AppliedGuard::new(&third, &both), None);
         assert_eq!(keys(&AppliedGuard::new(&third, &AppliedGuard::default()).unwrap()), [b"b"]);
     }
 
     #[test]
-    fn nested_txn_applies_newest_revision_whose_guard_holds() {
+    fn nested_txn_applies_next_revision_that_target_lacks() {
         let revisions: Vec<SourceRevision> = (7..10)
             .map(|number| {
                 let mut revision = SourceRevision::new(number);

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use quorate_proto::mvccpb::KeyValue;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Memory limit for one revision. Beyond it, each run of deletes drops its key list and keeps only its first and last
-/// key.
+/// Memory limit for buffering one source revision, which a large range delete can exceed. Beyond it, each sequence of
+/// deleted keys is reduced to its first key, last key and count.
 pub(super) const BYTES_MAX: usize = 16 << 20;
 
 /// A complete revision of the source.
@@ -104,8 +104,8 @@ impl SourceRevision {
         })
     }
 
-    /// Returns whether the revision writes or deletes this key. If a run's keys aren't stored, returns true for every
-    /// key in its range.
+    /// Returns whether the revision writes or deletes this key. For a mass delete whose key list was discarded to save
+    /// memory, every key between the first and the last counts as deleted.
     pub(super) fn touches(&self, key: &Bytes) -> bool {
         self.puts().any(|pair| pair.key == *key) || self.delete_runs().any(|run| run.touches(key))
     }

@@ -21,9 +21,9 @@ const IDLE_PERIOD: Duration = Duration::from_secs(60);
 const IDLE_INTERVALS: u32 = 10;
 /// How long to flush buffered changes before reconnecting.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for a watch that stays unresponsive despite a progress request at every interval. It is long because etcd
-/// can take a minute to fragment a very large revision, and sends nothing meanwhile. Keepalive pings detect a dead
-/// connection sooner.
+/// Timeout for a watch that sends nothing, although the recorder regularly requests progress notifications. It is long
+/// because etcd can take a minute to fragment a very large revision, and sends nothing meanwhile. Keepalive pings
+/// detect a dead connection sooner.
 const STALL_TIMEOUT: Duration = Duration::from_secs(180);
 const NO_BACKUP: &str = "there is no backup yet, and without one the recorded changes can't be restored";
 

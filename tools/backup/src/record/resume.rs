@@ -20,8 +20,8 @@ pub(super) struct StoreScan {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ResumePoint {
     pub(super) revision: i64,
-    /// The chunk that ends at `revision`. If the recorder can read it, it compares the chunk's last row with the
-    /// cluster's.
+    /// The change log chunk that ends at `revision`. The recorder compares the chunk's last write with the cluster's,
+    /// to detect a rollback. It skips that check if it can't read the chunk.
     pub(super) chunk: Option<ChunkName>,
     /// The last recorded revision, if the cluster has been rolled back to an earlier one.
     pub(super) rolled_back_from: Option<i64>,

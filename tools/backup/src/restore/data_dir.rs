@@ -77,9 +77,10 @@ impl NewMember {
         fs::symlink_metadata(&member).is_ok().then_some(member)
     }
 
-    /// Returns whether the restore must be skipped, because the directory is initialized or the member has run before.
-    /// An initialized directory is an error unless the caller expects it: the operator's init container reruns in every
-    /// pod.
+    /// Returns whether to skip the restore, because the data directory is initialized or the member has run before.
+    ///
+    /// An initialized directory is normally an error. It is accepted with `--idempotent` and under the operator, whose
+    /// init container runs the restore again whenever the pod is recreated.
     pub fn should_skip(&self) -> Result<bool, Error> {
         match self.member_dir() {
             Some(_) if self.idempotent || self.member_state.is_some() => Ok(true),

@@ -38,8 +38,8 @@ pub struct ReplayBase {
 }
 
 impl ReplayBase {
-    /// Creates a base without reading the snapshot. It lacks the last row's digest, so a divergent history can't be
-    /// detected.
+    /// Creates the starting point of a replay from a backup's revision alone. Without the snapshot's last row, the
+    /// replay can't check that the change log continues the same history as the backup.
     pub fn from_revision(revision: i64) -> Self {
         Self { revision, link: None }
     }
@@ -61,7 +61,9 @@ impl ReplayBase {
         }
         Ok(match last {
             Some((revision, row)) if revision >= compacted => {
-                // At exactly the compacted revision, the snapshot lacks tombstones, so its last row can't be compared.
+                // The snapshot's last row is later compared with the change log, to check that both have the same
+                // history. Skip that if the snapshot ends at its compact revision: the true last row may be a tombstone
+                // that compaction removed.
                 let link = (revision > compacted).then(|| RowDigest::new(row.key.clone(), &row.value));
                 Self { revision, link }
             }

@@ -100,9 +100,9 @@ pub async fn choose(store: &dyn ObjectStore, choice: &BackupSelector) -> Result<
 
 /// Returns the newest matching backup of each cluster and branch.
 ///
-/// A timestamp after `now` indicates clock skew; such a backup is ignored if another backup of the cluster has a higher
-/// revision. Otherwise revisions aren't compared, because a restored cluster can keep its ID and continue from an
-/// earlier revision.
+/// Newest means by time, not by revision, because a restored cluster can keep its ID and continue from an earlier
+/// revision. The exception is a backup dated after `now`, which indicates clock skew. It is ignored if a correctly
+/// dated backup of the same cluster has a higher revision.
 fn candidates<'a>(choice: &BackupSelector, newest_first: &'a [Entry], now: Timestamp) -> Vec<&'a Entry> {
     let allowed = || newest_first.iter().filter(|entry| choice.matches(&entry.manifest));
     let is_outdated = |manifest: &Manifest| {

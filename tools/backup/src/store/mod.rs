@@ -307,8 +307,8 @@ pub async fn put_once(store: &dyn ObjectStore, path: &Path, bytes: &Bytes) -> ob
     }
 }
 
-/// Returns whether `aws_conditional_put=disabled` is set, or the directory's file system has no hard links, such as
-/// SMB.
+/// Returns whether the error means that the store has no atomic create-if-absent operation. On S3, that is the case
+/// with `aws_conditional_put=disabled`. A local directory needs hard links for it, which file systems such as SMB lack.
 fn lacks_exclusive_create(error: &object_store::Error) -> bool {
     let mut causes = std::iter::successors(Some(error as &dyn std::error::Error), |cause| cause.source());
     let code = causes.find_map(|cause| cause.downcast_ref::<std::io::Error>()?.raw_os_error());

@@ -163,11 +163,11 @@ async fn fetch_from(candidate: Candidate, path: &Path) -> Result<Snapshot, Error
     Ok(Snapshot { cluster_id, has_leader: leader != 0, member_id, version, raft_term, taken, contents, hash, rows })
 }
 
-/// Returns the member's hash at the snapshot's revision.
+/// Returns the member's KV hash at the snapshot's revision, for verifying the snapshot.
 ///
-/// At exactly the revision of its last compaction, etcd returns a cached hash that includes rows removed since. It also
-/// returns the previous compaction's revision, which is how this case is detected. A request without a revision makes
-/// etcd compute a new hash.
+/// If the member was last compacted at exactly that revision, etcd returns a cached hash from before the compaction,
+/// which can't match. Such a response has an older compact revision than the snapshot. The request is then repeated
+/// with revision 0 (latest), which makes etcd compute a new hash.
 async fn comparable_hash(endpoint: &str, session: &Session, contents: contents::Contents) -> Result<KvHash, Error> {
     let contents::Contents { revision, compact_revision } = contents;
     let hash = member_hash(endpoint, session, revision).await?;

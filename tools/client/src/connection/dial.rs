@@ -107,8 +107,8 @@ fn tls_settings(globals: &Globals) -> Result<Option<Settings>, Error> {
         (None, None) => None,
         (cert, key) => return Err(Error::IncompleteKeyPair { cert: display_path(cert), key: display_path(key) }),
     };
-    // With `--insecure-discovery` (the default), the certificate must be valid for the host in the SRV record, as in
-    // etcd.
+    // Choose the name that the server's certificate must match. With SRV discovery and `--insecure-discovery=false`, it
+    // is the discovery domain. Otherwise it is the endpoint's host, as in etcd.
     let by_domain = !globals.insecure_discovery && !globals.discovery_srv.is_empty();
     let server_name = by_domain.then(|| globals.discovery_srv.clone());
     let settings = Settings {

@@ -46,13 +46,15 @@ impl<S> PrefaceStream<S> {
             Err(error) => Err(error.to_string()),
         };
         if let Some(notify) = self.notify.take() {
-            // The receiver is gone if tonic has reconnected on its own.
+            // A failed send is harmless. Only the first connection attempt waits for this result, so there is no
+            // receiver when tonic reconnects automatically.
             let _ = notify.try_send(result);
         }
     }
 
-    /// Suppresses write errors until the preface arrives. A server that rejects the connection stops reading, but its
-    /// reason, such as a TLS alert, can still be read.
+    /// Treats failed writes as successful while waiting for the server's HTTP/2 preface. If the server rejects the
+    /// connection, a write fails with an unhelpful error such as "broken pipe". Ignoring it lets the next read report
+    /// the real cause, such as a TLS alert.
     fn mask_write_error<T>(&self, polled: Poll<io::Result<T>>, fallback: T) -> Poll<io::Result<T>> {
         match polled {
             Poll::Ready(Err(_)) if self.notify.is_some() => Poll::Ready(Ok(fallback)),

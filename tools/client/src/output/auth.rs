@@ -58,8 +58,8 @@ impl Printable for AuthChange {
         Some(header::object_with(self.header.as_ref()).into())
     }
 
-    /// Every auth change response consists of only a header, so `AuthEnableResponse` encodes the same bytes as any of
-    /// them.
+    /// Encodes the response to any user, role or permission change. All these responses contain only a header and have
+    /// the same wire format, so `AuthEnableResponse` is used for all of them.
     fn protobuf(&self) -> Option<Vec<u8>> {
         Some(AuthEnableResponse { header: self.header }.encode_to_vec())
     }

@@ -44,7 +44,8 @@ impl CommandLine {
         let (FlagParser { flags, args, separator, wants_help, .. }, syntax_error) = FlagParser::read(command, words);
         let path = found.iter().map(|command| command.get_name().to_owned()).collect();
         let mut line = Self { path, flags, args: Vec::new(), separator: None };
-        // Report the leftmost error: an invalid flag value precedes the argument at which parsing stopped.
+        // Report the first error on the command line, as pflag does. Parsing stops at a syntax error, so any parsed
+        // flag with an invalid value came before it.
         if let Some(text) = line.bad_value(root).or(syntax_error) {
             return refuse(text);
         }

@@ -59,7 +59,8 @@ fn hash(reader: &Reader, revision: i64) -> Result<KvHash, String> {
     let mut hasher = Hasher::new(compact_revision, hash_revision);
     if let Some(keys) = keys {
         let mut keep = KeepSet::new(hash_revision);
-        // `keep` is consulted only for rows up to the compact revision, so skip this pass if there was no compaction.
+        // Up to the compact revision, the hash includes only rows that survive compaction. Finding them takes an extra
+        // pass, which is skipped if the database was never compacted.
         if compact_revision > 0 {
             let mut progress = Progress::new("indexing", reader.size_bytes());
             each_row(&keys, &mut progress, |key, row| keep.row(key, &row.value).map_err(|error| error.to_string()))?;

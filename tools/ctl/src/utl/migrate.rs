@@ -1,10 +1,10 @@
-//! `etcdutl migrate`
+//! `etcdutl migrate`: schema migration for an etcd upgrade or downgrade.
 //!
-//! The storage version of a database names the version of etcd that its format belongs to. It exists since etcd 3.6.
-//! Later versions have changed nothing else in the format, so migrating only changes or removes this row.
+//! Since etcd 3.6, the row `storageVersion` records which version's format a database has. Nothing else in the format
+//! has changed since 3.5, so migrating only sets or removes this row.
 //!
-//! etcd also refuses to migrate if the WAL has requests that the target version doesn't know. The only one that 3.5
-//! doesn't know comes from etcd's own tests, so this isn't checked here.
+//! etcd's tool also checks the WAL for request types that the target version doesn't support. That check is omitted
+//! here, because the only request type unknown to 3.5 is used just by etcd's own tests.
 
 use std::path::Path;
 

@@ -76,7 +76,8 @@ impl Repair {
         drop(progress);
 
         let store = copy.store();
-        // A failed copy is deleted, so error messages must point to the original's files.
+        // The repair works on a copy of the store, which is deleted if the repair fails. Rewrite the paths in error
+        // messages, so that they name the original files.
         let with_original_paths = |text: &str| {
             text.replace(&*store.to_string_lossy(), &data_dir.join(MEMBER).join("store").to_string_lossy())
         };

@@ -76,8 +76,8 @@ pub(super) fn open_exclusively(path: &Path, lock_timeout: Duration) -> Result<Fi
     if is_same_inode(&file, path) { Ok(file) } else { Err(format!("another process has replaced {shown}: try again")) }
 }
 
-/// Returns whether `path` still refers to the open file's inode. The previous lock holder may have replaced the file,
-/// and rewriting the stale one would undo its change.
+/// Returns whether `path` still refers to the open file. While this process waited for the file lock, another process
+/// may have renamed a new database over it. Rewriting the old file would undo that process's changes.
 fn is_same_inode(file: &File, path: &Path) -> bool {
     let id = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
     matches!((file.metadata().map(id), fs::metadata(path).map(id)), (Ok(file), Ok(found)) if file == found)

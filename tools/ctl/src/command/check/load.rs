@@ -80,7 +80,8 @@ pub(super) async fn open_clients(globals: &Globals, count: usize) -> Result<Vec<
     Ok(clients)
 }
 
-/// Sends one put for each permit that `supply` emits, until it drops the sender.
+/// Runs the load test and returns its statistics. `supply` sets the pace: each message that it sends on the channel
+/// makes one client do one put. The test ends when `supply` drops the sender.
 pub(super) async fn run(
     mut clients: Vec<Client>,
     spec: PutSpec<'_>,

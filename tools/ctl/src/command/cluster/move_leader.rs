@@ -1,4 +1,4 @@
-//! `etcdctl move-leader`
+//! `etcdctl move-leader`: leadership transfer (leader transfer).
 
 use quorate_client::failure::Failure;
 use quorate_client::output::MoveLeaderOutput;

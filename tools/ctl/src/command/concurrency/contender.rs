@@ -41,8 +41,9 @@ impl Contender {
         &self.key
     }
 
-    /// Creates the waiter's key and blocks until it is the oldest in the queue. Returns the header of the confirming
-    /// response, or `None` if the key is gone.
+    /// Acquires the lock or wins the election: creates this client's key, and waits until all older keys under the same
+    /// prefix are deleted. Returns the header of the last response. Returns `None` if this client's key was deleted
+    /// meanwhile, for example because its lease expired.
     pub(in crate::command) async fn acquire(&mut self, value: Bytes) -> Result<Option<ResponseHeader>, Error> {
         let enqueued = self.client.call(self.enqueue_txn(value)).await?;
         let header = enqueued.header.unwrap_or_default();

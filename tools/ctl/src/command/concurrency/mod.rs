@@ -1,5 +1,5 @@
-//! Locks and elections, compatible with etcd's `concurrency` package: each waiter creates a leased key under the name's
-//! prefix, and the lowest create revision wins.
+//! Distributed locks (mutexes) and leader elections, compatible with etcd's `concurrency` package. Each client creates
+//! a leased key under a shared prefix, and the key with the lowest create revision wins.
 
 mod contender;
 mod observer;

@@ -22,7 +22,8 @@ pub(in crate::command) struct ElectionObserver {
     client: Client,
     range: KeyRange,
     state: LeaderState,
-    /// Key and revision of the last result, to drop the duplicate that a lookup after a compaction can return.
+    /// Key and mod revision of the last reported leader. If a compaction cancels the watch, the leader is looked up
+    /// again, and this prevents reporting it twice.
     last: (Bytes, i64),
     /// Results that `next` hasn't returned yet. One watch response can have several.
     pending: VecDeque<RangeResponse>,

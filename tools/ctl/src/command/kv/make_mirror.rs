@@ -211,8 +211,7 @@ impl Destination {
 }
 
 impl PrefixRewrite {
-    /// Returns the destination key. etcd's etcdctl replaces the first occurrence of the prefix, which is always at the
-    /// start.
+    /// Returns the key with its leading `--prefix` replaced by the destination's prefix.
     fn apply(&self, key: &Bytes) -> Bytes {
         match key.strip_prefix(self.prefix.as_bytes()) {
             Some(rest) => [self.destination.as_bytes(), rest].concat().into(),
