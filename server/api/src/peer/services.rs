@@ -78,7 +78,7 @@ mod tests {
 
     /// Release 90d04af5 has no `Probe` RPC, and responds to it with HTTP 404.
     #[tokio::test]
-    async fn peer_probe_uses_pre_vote_only_if_peer_lacks_probe_rpc() {
+    async fn probe_falls_back_to_pre_vote_only_when_unimplemented() {
         let refuse = |code| post(move || async move { Status::new(code, "").into_http::<Body>() });
         for (probe, pre_vote, runs) in [
             (None, Code::InvalidArgument, true),
