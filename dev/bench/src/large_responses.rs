@@ -124,7 +124,8 @@ async fn time_puts(cluster: &Cluster, background: Background, arguments: &Argume
     let other = spawn_on_thread(async move {
         match background {
             Background::Nothing => tokio::time::sleep(Duration::from_secs(1)).await,
-            // A baseline about as long as a compaction, because the maximum latency grows with the sample size.
+            // Baseline without background work, about as long as a compaction. A longer run sees a higher maximum
+            // latency by chance, so the one-second baseline would be an unfair comparison.
             Background::NothingForLong => tokio::time::sleep(Duration::from_secs(15)).await,
             Background::Compaction => compact(&endpoint, revision).await?,
             _ => read(&endpoint, background, bytes).await?,

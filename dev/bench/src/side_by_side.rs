@@ -56,7 +56,8 @@ struct Series {
     samples: Vec<Sample>,
 }
 
-/// Measures all `workloads`. `meaning` is the caption that defines a request.
+/// Measures all `workloads` and prints a table. `meaning` is a sentence for the table's caption that explains what
+/// counts as one request.
 pub async fn measure(arguments: &Arguments, workloads: &[Workload], meaning: &str) -> Result<(), Error> {
     let chosen = || workloads.iter().copied().filter(|workload| workload.name.contains(&arguments.only));
     if chosen().next().is_none() {

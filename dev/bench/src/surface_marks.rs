@@ -214,7 +214,8 @@ impl Flood {
         let stop = Arc::new(AtomicBool::new(false));
         let mut tasks = Vec::new();
         for caller in 0..callers {
-            // The client has no user of its own, so that each attempt is exactly one call.
+            // Connect without credentials, so that the client library doesn't log in by itself. Each attempt is then
+            // exactly one Authenticate RPC.
             let client = pair.with_auth.client().await?;
             let stop = stop.clone();
             tasks.push(tokio::spawn(async move {

@@ -17,10 +17,10 @@ const META_BYTES: usize = 56;
 pub(crate) const PAGE_BYTES: usize = 1024;
 pub(crate) const WORD_BYTES: usize = 4;
 
-/// Fuzzes a database file. For each page, the input has one byte with the number of words, and then these words. The
-/// rest of the page is zeros. Both meta pages get valid checksums.
+/// Fuzzes the bbolt reader. The input is a compact encoding of a database file: for each page, a length byte that
+/// counts 4-byte words, and then that much data. Pages are padded with zeros, and both meta pages get valid checksums.
 ///
-/// If the file passes the check, all rows must be readable, and each must be found by its key.
+/// If the file passes the consistency check, every row must be readable, both by iteration and by key.
 pub fn database(input: &[u8]) -> Verdict {
     let mut bytes = expand_pages(input);
     write_meta_checksum(&mut bytes, 0);

@@ -30,8 +30,8 @@ mod replay;
 #[cfg(test)]
 mod seeds;
 
-/// Whether the parser accepted an input. Either is fine for fuzzed inputs. Seeds must be `Accepted`, because a rejected
-/// seed covers only the first check.
+/// Whether the parser accepted an input. Either is fine for fuzzed inputs. Seeds, the fuzzer's starting inputs, must be
+/// `Accepted`: a rejected seed never reaches the code after validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Accepted,

@@ -12,7 +12,7 @@ use quorate_store::auth::Tokens;
 use crate::Verdict;
 
 const SECRET: &[u8] = b"what only the members know, 32 bytes";
-/// `{"alg":"HS256","typ":"JWT"}`
+/// The JWT header `{"alg":"HS256","typ":"JWT"}`, in base64url.
 const HEADER: &str = "eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9";
 
 static JWT: LazyLock<Jwt> = LazyLock::new(|| {

@@ -21,6 +21,7 @@ pub fn value(input: &[u8]) -> Verdict {
             escapes.iter().fold(plain, |unescaped, (escape, character)| unescaped.replace(escape, character));
         assert_eq!(&unescaped, text);
     }
-    // Every value can be rendered as hex, so only a second format counts as accepted.
+    // The hex view works for any bytes, so it proves nothing. The input counts as accepted only if the console can also
+    // show it in another format, such as JSON.
     if formats.len() > 1 { Verdict::Accepted } else { Verdict::Rejected }
 }

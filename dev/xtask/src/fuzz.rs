@@ -80,8 +80,8 @@ impl<'a> Target<'a> {
         let Self { cached, corpus, .. } = self;
         let minimized = ensure_dir(cached.with_extension("fewest"))?;
         let mut command = self.command(&[&minimized, corpus, cached]);
-        // With counters, libFuzzer would also keep inputs that only reach the same code more often. Those stay in the
-        // cache.
+        // Keep only inputs that cover new code. Without `-use_counters=0`, libFuzzer would also keep inputs that merely
+        // run the same code a different number of times.
         command.args(["-set_cover_merge=1", "-use_counters=0"]);
         run::run(command)?;
         let replacing = || Failure::io(format!("replacing {}", corpus.display()));

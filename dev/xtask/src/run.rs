@@ -33,7 +33,8 @@ pub fn cargo<A: AsRef<OsStr>>(paths: &Paths, arguments: &[A]) -> Command {
 /// Returns a command for cargo or one of its plugins, with the target directory of `paths`.
 pub fn like_cargo<A: AsRef<OsStr>>(paths: &Paths, binary: impl AsRef<OsStr>, arguments: &[A]) -> Command {
     let mut command = command(paths, binary, arguments);
-    // `cargo run` has set these for xtask. Some build scripts run again when they change.
+    // Don't pass on the package variables that `cargo run` set for xtask itself. Some build scripts watch these
+    // variables, and would rerun needlessly.
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
             command.env_remove(name);

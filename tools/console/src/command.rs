@@ -34,8 +34,8 @@ fn shell_quote(bytes: &[u8]) -> String {
     }
 }
 
-/// The console's connection flags, without passwords and tokens. `console.js` adds them to a copied command, which
-/// could otherwise modify a different cluster.
+/// The etcdctl flags that the console connects with, without passwords and tokens. When the user copies an example
+/// command from a page, `console.js` adds these flags, so that the command runs against the same cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ConnectionFlags {
     /// Empty for the default endpoint.

@@ -68,8 +68,9 @@ impl Fields {
         Self(text.split(|byte| *byte == b'&').filter(|part| !part.is_empty()).map(field).collect())
     }
 
-    /// Parses a query string. Search forms add `escaped`, because users type keys as pages display them, whereas links
-    /// carry the raw bytes.
+    /// Parses a query string. Pages display unprintable bytes in keys as escapes such as `\xff`, and users type them
+    /// the same way. Search forms therefore send the parameter `escaped`, which turns on decoding of these escapes.
+    /// Links omit it and carry the raw bytes.
     pub(crate) fn parse_query(query: &str) -> Self {
         let mut fields = Self::parse(query.as_bytes());
         if fields.has("escaped") {

@@ -66,8 +66,10 @@ impl Merge {
         self.sources.push(Source { lines, head: None, has_ended: false });
     }
 
-    /// Returns the oldest line, once every log has a next line or has ended, or once the line was held back for long
-    /// enough. Returns `None` when all logs have ended.
+    /// Returns the next line in timestamp order, or `None` when all logs have ended.
+    ///
+    /// To know which line is the oldest, it waits for a line from every open log. With `--follow` that wait is limited,
+    /// so that an idle member doesn't block the output.
     pub async fn next(&mut self) -> Option<Line> {
         loop {
             self.sources.retain(|source| source.head.is_some() || !source.has_ended);

@@ -6,8 +6,8 @@ use serde_json::Value;
 
 /// Annotation with a copy of the whole object.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-/// Variables with this prefix are redacted only if their name marks them as sensitive. All others are always redacted,
-/// because their meaning is unknown.
+/// Prefix of etcd's own environment variables. Their meaning is known, so only the sensitive ones are redacted. Any
+/// other variable could hold a secret, so its value is always redacted.
 const ETCD_ENV_PREFIX: &str = "ETCD_";
 
 /// Redacts an object in place, and drops `managedFields` and the last-applied annotation.

@@ -23,7 +23,8 @@ use crate::report::rows::{Row, table};
 const ROOT_PAGE: &str = "keys";
 const PREFIXES_PAGE: &str = "keys?prefix=/tenants/";
 const KEYS_PER_PREFIX: usize = 1000;
-/// Number of concurrent consoles or watches. A single one uses too little CPU time to measure.
+/// Number of consoles, or of `etcdctl watch` processes, that run at once. A single one costs the members too little CPU
+/// time to measure, so the benchmark runs many and divides the total.
 const INSTANCES: usize = 20;
 /// Time allowed for the watches to start.
 const SETTLE_TIME: Duration = Duration::from_secs(5);

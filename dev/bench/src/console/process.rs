@@ -70,8 +70,8 @@ impl Console {
         Ok(painted_ms)
     }
 
-    /// Loads the overview as a browser does. If it stays visible, a task receives its live updates until the console
-    /// exits.
+    /// Logs in to the console and requests its Overview page, as a browser would. With `stays_visible`, simulates a tab
+    /// in the foreground: a task keeps reading the page's live updates until the console exits.
     pub async fn visit(&self, stays_visible: bool) -> Result<(), Error> {
         let login = get(&self.address, "text/html", "").await?;
         let cookie = login.headers().get(header::SET_COOKIE).and_then(|cookie| cookie.to_str().ok());

@@ -5,18 +5,19 @@
 pub struct Workload {
     /// Name in the table.
     pub name: &'static str,
-    /// Whether all requests go to the leader. Otherwise they go to all members in turn.
+    /// Whether all requests go to the leader. Otherwise they are spread over all members, round-robin.
     pub to_leader: bool,
-    /// Arguments between the endpoints and `total_flag`.
+    /// Command-line arguments for etcd's `benchmark` tool, except for the endpoints and the number of calls.
     pub arguments: &'static [&'static str],
-    /// The flag that sets the number of calls. `total` is its value at scale 1.
+    /// The flag of etcd's `benchmark` tool that sets the number of calls. Its value is `total` multiplied by `--scale`.
     pub total_flag: &'static str,
     pub total: u64,
-    /// Number of requests that the generator counts for each call. A put counts once for each of its watchers.
+    /// Number of results that the load generator counts per call. Normally 1. In a watch workload, one put yields one
+    /// event per watcher.
     pub responses_per_call: u64,
 }
 
-/// Defaults for workloads: calls go to the leader and count once.
+/// Default workload settings: all calls go to the leader, and each call yields one response.
 const DEFAULTS: Workload = Workload {
     name: "",
     to_leader: true,

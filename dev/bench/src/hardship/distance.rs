@@ -20,7 +20,8 @@ pub const SERIES: [(Call, Role); 4] = [
     (Call::Read, Role::Leader),
     (Call::Read, Role::Follower),
 ];
-/// Initial idle period of two election timeouts, in which only heartbeats maintain leadership.
+/// How long the cluster stays idle after the network latency is injected. It spans two election timeouts, to show
+/// whether delayed heartbeats alone cause an election.
 const IDLE: Duration = Duration::from_secs(2);
 /// Number of calls in each series, and the time between two of them.
 const CALLS: u32 = 400;
@@ -44,7 +45,7 @@ pub enum Role {
 /// Measurements of one server at one round-trip time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Samples {
-    /// Increase of the Raft term.
+    /// Number of elections during the run, measured as the increase of the Raft term.
     pub elections: u64,
     /// Latencies for each of the [`SERIES`], measured from the scheduled send time. `None` marks a failed call.
     pub latencies_ms: [Vec<Option<f64>>; 4],
@@ -82,7 +83,8 @@ pub async fn run(round_trip_ms: u64, flavour: Flavour) -> Result<Samples, Error>
     let [a, b, c, d] = [0, 1, 2, 3].map(|at| {
         let (call, role) = SERIES[at];
         let client = if role == Role::Leader { &leader } else { &follower };
-        // Stagger the series, so that their calls don't arrive together.
+        // Each of the four request series starts a quarter of an interval after the previous one, so that their
+        // requests don't arrive together.
         series(client, call, started + REQUEST_INTERVAL / 4 * at as u32)
     });
     let latencies_ms = tokio::join!(a, b, c, d).into();

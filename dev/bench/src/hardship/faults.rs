@@ -36,7 +36,7 @@ pub async fn prepare(fault: Fault, cluster: &mut Machines, leader: usize) -> Res
     }
 }
 
-/// Injects the fault and returns after `time`. Faults without a duration of their own stay in effect.
+/// Injects the fault and returns after `time`. A paused leader is resumed. No other fault is undone.
 pub async fn inject(fault: Fault, cluster: &mut Machines, leader: usize, time: Duration) -> Result<(), Error> {
     let end = Instant::now() + time;
     let others: Vec<usize> = (0..cluster.size()).filter(|at| *at != leader).collect();

@@ -62,7 +62,8 @@ impl WriteStats {
     }
 }
 
-/// Returns the longest part of the span without any of the `times`.
+/// Returns the longest interval within `span` in which no write succeeded. `times` are the times of the successful
+/// writes.
 fn longest_gap(times: impl Iterator<Item = Duration>, span: &Range<Duration>) -> Duration {
     let mut times: Vec<Duration> = times.filter(|time| span.contains(time)).chain([span.start, span.end]).collect();
     times.sort_unstable();
@@ -142,7 +143,7 @@ impl Load {
         let client = &self.clients[number % CLIENTS];
         loop {
             for turn in 0..client.len() {
-                // Over time, each client starts with every member equally often.
+                // Rotate the member that a client tries first, to spread the writes evenly over the members.
                 let mut member = client[(number / CLIENTS + turn) % client.len()].clone();
                 if member.put(format!("load/{}", number % KEYS), vec![b'x'; VALUE_BYTES], None).await.is_ok() {
                     return;
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn stall_shows_in_gap_and_p99() {
+    fn write_stall_raises_downtime_and_p99_latency() {
         // A write is due every 100 ms. Those between 1.2 s and 1.7 s all succeed at 1.7 s.
         let writes: Vec<Write> = (0..30)
             .map(|at| at * 100)
@@ -182,13 +183,13 @@ mod tests {
     }
 
     #[test]
-    fn gap_is_whole_span_without_successful_write() {
+    fn downtime_covers_whole_measurement_if_no_write_succeeds() {
         let writes = [write(900, Some(999)), write(1000, None), write(1900, Some(2000))];
         assert_eq!(WriteStats::from_writes(&writes, &SPAN).gap_ms, 1000.0);
     }
 
     #[test]
-    fn write_due_before_span_ends_gap_but_is_not_counted() {
+    fn write_scheduled_before_measurement_affects_only_downtime() {
         let writes = [write(900, Some(1500)), write(1600, Some(1601))];
         let figures = WriteStats::from_writes(&writes, &SPAN);
         assert_eq!(figures, WriteStats { gap_ms: 500.0, succeeded: 100.0, p99_ms: 1.0 });

@@ -36,7 +36,8 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     publish(&tables.join("\n"), arguments.output.as_deref())
 }
 
-/// Returns the order of the servers for a row in a round, as indexes into [`FLAVOURS`].
+/// Returns the order in which to measure etcd and Quorate, as indexes into [`FLAVOURS`]. It alternates between rounds
+/// and between table rows, so that neither server always goes first.
 fn order(round: usize, row: usize) -> [usize; 2] {
     let first = (round + row) % 2;
     [first, 1 - first]

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seed_counts_only_if_it_passes_without_mutant() {
+    fn mutant_is_detected_only_by_seed_that_passes_on_unmutated_code() {
         let simulate = |mutant: &str, seed: u64| {
             let is_found = mutant == "wrong" && seed >= 5 || seed == 6;
             Ok(is_found.then(|| format!("found by {seed}")))

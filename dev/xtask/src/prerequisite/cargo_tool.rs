@@ -18,7 +18,8 @@ fn install(paths: &Paths, name: &str, version: &str, options: &[&str]) -> Result
     let root = paths.cache.join(format!("{name}-{version}"));
     let binary = root.join("bin").join(name);
     if !binary.is_file() {
-        // Optimisation would take far longer than it saves.
+        // Install a debug build of the plugin. A release build would add far more compile time than it saves at run
+        // time.
         let mut install = run::cargo(paths, &["install", name, "--debug", "--locked", "--version", version]);
         install.args(options).arg("--root").arg(&root);
         install.env("CARGO_PROFILE_DEV_DEBUG", "false").env_remove("CARGO_TARGET_DIR");

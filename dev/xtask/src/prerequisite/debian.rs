@@ -5,7 +5,8 @@ use crate::prerequisite::{clients, earlier};
 use crate::release;
 use crate::run::{self, Failure};
 
-/// The containers can't download anything, so they come with all that our package and the manual's commands need.
+/// Debian packages to preinstall in the test containers, which can't download anything. Quorate's Debian package and
+/// the commands in the manual need them.
 const PACKAGES: [&str; 7] = ["adduser", "curl", "jq", "openssh-server", "openssl", "systemd", "systemd-sysv"];
 
 /// Downloads Debian unless the cache has it, and links the directory in `bin/tools/`.
@@ -26,7 +27,8 @@ fn mirror(paths: &Paths) -> Option<String> {
     let wanted = ["--format=$(REPO_URI)", "Created-By: Packages", "Origin: Debian", "Codename: bookworm"];
     let mut targets = run::command(paths, "apt-get", &["indextargets"]);
     targets.args(wanted);
-    // Only apt understands other URI schemes, such as mirror lists.
+    // Accept only an HTTP or HTTPS mirror. debootstrap can't use apt's own URI schemes, such as the one for mirror
+    // lists.
     run::output(targets).ok()?.lines().find(|address| address.starts_with("http")).map(str::to_owned)
 }
 

@@ -54,7 +54,8 @@ pub fn images(paths: &Paths) -> Result<(), Failure> {
         images::lay_out(paths, &previous, &context)?;
         images::archive(paths, &dockerfile, "server", "previous-server", dir)?;
         images::archive(paths, &dockerfile, "operator", "previous-operator", dir)?;
-        // The operator's images of both releases differ only in their binaries.
+        // Build the first release's operator image from the previous release's build context. Only the binaries differ,
+        // so overwrite them.
         for binary in FIRST_OPERATOR.binaries {
             let path_in_image = context.join("image/operator/usr/local/bin").join(binary);
             std::fs::copy(first.join(binary), path_in_image).map_err(Failure::io(format!("copying {binary}")))?;
@@ -104,8 +105,8 @@ impl Release {
     fn compile(&self, paths: &Paths, dir: &Path) -> Result<(), Failure> {
         let source = dir.join("source");
         files::create_dir(&source)?;
-        // Both releases share a target directory. `--touch` gives the sources fresh mtimes, so that cargo rebuilds
-        // them.
+        // All earlier releases are built in the same target directory. `tar --touch` gives the extracted sources fresh
+        // mtimes, so that cargo doesn't reuse the output of another release.
         let script = r#"git archive "$1" | tar --extract --touch --directory "$2""#;
         let mut extract = run::command(paths, "sh", &["-c", script, "sh", self.commit]);
         extract.arg(&source);

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use crate::paths::Paths;
 use crate::run::{self, Failure};
 
-/// Fields of the mixin, each with the file that it is written to. The dashboard is the older one (`grafana7x`): it has
-/// all queries of the newer one and needs no library.
+/// The jsonnet fields to render from etcd's monitoring mixin, each with its output file. The dashboard is the variant
+/// for Grafana 7 (`grafana7x`), which has all queries of the newer variant but needs no jsonnet library.
 const PARTS: [(&str, &str); 2] =
     [("prometheusAlerts", "etcd-rules.json"), ("grafanaDashboards", "etcd-dashboard.json")];
 

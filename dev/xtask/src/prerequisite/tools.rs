@@ -22,8 +22,8 @@ struct Group {
     tools: &'static [(&'static str, &'static str)],
 }
 
-/// Options for Go's linker. Without a version, Kubernetes reports a placeholder that kubectl refuses. Other tools
-/// ignore it.
+/// Options for Go's linker. `-X` sets the version of the Kubernetes binaries, because kubectl rejects the placeholder
+/// that they report by default. It has no effect on other tools.
 const LDFLAGS: &str = "-s -w -X k8s.io/component-base/version.gitVersion=v1.37.3";
 
 /// All groups in the order in which they are built, the quickest first.
@@ -165,7 +165,8 @@ mod tests {
             let text =
                 std::fs::read_to_string(paths.checkout.join("e2e/tools").join(group.module).join("go.mod")).unwrap();
             for (_, package) in group.tools {
-                // `go mod tidy` writes a single tool on the line of the keyword `tool`, and several tools in a list.
+                // `go.mod` declares a tool either as `tool PACKAGE`, or as an indented line in a `tool (…)` block.
+                // Accept both.
                 let is_listed = ["\t", "tool "].iter().any(|before| text.contains(&format!("{before}{package}\n")));
                 assert!(is_listed, "{package} is no tool of {}", group.name);
             }

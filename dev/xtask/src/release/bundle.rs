@@ -107,7 +107,8 @@ fn service_version(paths: &Paths, release: &Release, chart: &[Value], crds: &[Va
     Ok(version)
 }
 
-/// Builds a CRD's entry in the CSV. `notes` supplies the fields that the CRD lacks.
+/// Builds a CRD's entry in the ClusterServiceVersion. `notes` has the hand-written entries of `csv.yaml`. They supply
+/// the `resources` field, which can't be derived from the CRD.
 fn describe(crd: &Value, notes: &Value) -> Value {
     let (kind, version) = (&crd["spec"]["names"]["kind"], &crd["spec"]["versions"][0]);
     let schema = &version["schema"]["openAPIV3Schema"];

@@ -4,8 +4,8 @@ use super::{Release, archive};
 use crate::paths::Paths;
 use crate::run::Failure;
 
-/// Charts in the directory `charts`. Their images have the version of the release as tag, like those in the image
-/// layout.
+/// The Helm charts to release, by their directory names in `charts/`. They refer to the images that are tagged with the
+/// release's version.
 pub(super) const CHARTS: [&str; 2] = ["quorate-operator", "etcd-cluster"];
 
 pub(super) fn pack(paths: &Paths, release: &Release) -> Result<(), Failure> {

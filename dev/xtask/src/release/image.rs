@@ -69,7 +69,7 @@ fn build(paths: &Paths, release: &Release, arch: Arch, target: &str, work: &Path
     let mut build = buildah(paths, work);
     build.args(["build", "--quiet", "--isolation=chroot", "--pull-never", "--target", target, "--manifest", target]);
     build.arg(format!("--platform=linux/{}", arch.debian_name())).arg(format!("--timestamp={}", release.time));
-    // This label would embed buildah's version.
+    // Omit the label with buildah's version, so that the image is reproducible.
     build.arg("--identity-label=false");
     build.arg(format!("--build-arg=VERSION={}", release.version));
     build.arg(format!("--build-arg=REVISION={}", release.commit));

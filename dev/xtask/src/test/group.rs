@@ -78,7 +78,8 @@ impl Group {
         let mut arguments: Vec<_> = self.suites().iter().flat_map(|suite| ["--test", suite]).collect();
         arguments.extend::<&[_]>(match self {
             Group::InProcess => &["--lib", "--bin=xtask"],
-            // Two progress bars would overwrite each other.
+            // Simulations run at the same time as the other test groups. Hide their progress bar, or the two bars would
+            // overwrite each other.
             Group::Simulation => &["--run-ignored=all", "--show-progress=none"],
             Group::ProcessesBasic => &[],
             Group::ProcessesExtra => &["--lib", "--run-ignored=only"],
@@ -135,7 +136,7 @@ impl Group {
             Group::Install => {
                 images::build(paths)?;
                 debian::build(paths)?;
-                // Not bin/release/, which `make publish` would upload.
+                // Keep these test packages out of bin/release/, because `make publish` uploads that directory.
                 let directory = paths.development().join("packages");
                 tests.env("QUORATE_RELEASE", &directory);
                 release::build_artifacts(paths, &[Build::Development], directory)

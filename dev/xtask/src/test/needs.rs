@@ -49,7 +49,8 @@ fn declared(source: &str) -> Vec<Need> {
 
 pub fn is_met(paths: &Paths, need: &str) -> Result<bool, Failure> {
     Ok(match need {
-        // These only exclude a test from `make test`. The slower groups always build the tools.
+        // "needs time" and "needs tools" are always satisfied. They only keep a test out of the quick `make test`. The
+        // groups that run such tests build the tools first.
         "time" | "tools" => true,
         "root" => is_root(),
         "ipv6" => std::net::TcpListener::bind("[::1]:0").is_ok(),

@@ -8,11 +8,13 @@ struct Crate {
     modules: &'static [(&'static str, &'static [&'static str])],
     /// Entry points and wiring modules, which may use any module.
     wiring: &'static [&'static str],
-    /// The layers that unlisted modules, such as `digest`, may use. Any module may use an unlisted one.
+    /// The modules that a helper module may import. A helper module, such as `digest`, is one that isn't listed in
+    /// `modules`. Every module may import helper modules.
     shared: &'static [&'static str],
 }
 
-/// `bootstrap <- recovery <- node`. The other parts of the server are crates.
+/// The server's layers, lowest first: `bootstrap`, `recovery`, `node`. A layer may import only lower ones. The rest of
+/// the server is in separate crates.
 const SERVER: Crate = Crate {
     sources: "server/src/",
     modules: &[("bootstrap", &[]), ("recovery", &["bootstrap"]), ("node", &[])],
@@ -20,7 +22,8 @@ const SERVER: Crate = Crate {
     shared: &[],
 };
 
-/// `crd <- desired <- certificates <- observe <- plan <- act <- reconcile`.
+/// The operator's layers, lowest first: `crd`, `desired`, `certificates`, `observe`, `plan`, `act`, `reconcile`. A
+/// layer may import only lower ones.
 const OPERATOR: Crate = Crate {
     sources: "operator/src/",
     modules: &[
@@ -30,7 +33,8 @@ const OPERATOR: Crate = Crate {
         ("observe", &["crd", "desired", "certificates"]),
         ("plan", &["crd", "desired", "certificates", "observe"]),
         ("act", &["crd", "desired", "certificates", "observe", "plan"]),
-        // These report the result of a plan.
+        // `status`, `events` and `metrics` only report what the operator observed and planned, so they may not import
+        // `act`.
         ("status", &["crd", "desired", "observe", "plan"]),
         ("events", &["crd", "observe", "plan"]),
         ("metrics", &["crd", "observe"]),

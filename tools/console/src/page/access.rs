@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn paging_users_keeps_position_in_roles() {
+    fn paginating_user_list_keeps_current_page_of_role_list() {
         let names = (0..120).map(|number| format!("u{number:03}")).collect();
         let users =
             NamePage { names, first: "u050".to_owned(), rows: vec![("u050".to_owned(), vec!["<admin>".to_owned()])] };

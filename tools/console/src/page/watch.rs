@@ -38,10 +38,11 @@ pub(crate) fn row(event: &Event, at: Timestamp) -> Html {
         (EventType::Put, _) => ("badge", "changed"),
     };
     let is_deleted = event.r#type() == EventType::Delete;
-    // The version before a deletion still has the value.
+    // For a deletion, link to the revision just before it, where the key still has its value.
     let revision = if is_deleted { kv.mod_revision - 1 } else { kv.mod_revision };
     let (short, full) = (text::short_key(&kv.key), text::key(&kv.key));
-    // The filter also matches hidden text.
+    // If the displayed key is shortened, include the full key as hidden text, so that the page's filter box can still
+    // match it.
     let full = (full != short).then(|| html!("<span hidden>{}</span>", full));
     let size = if is_deleted { String::new() } else { format_size(kv.value.len() as u64) };
     html!(

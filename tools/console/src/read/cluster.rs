@@ -41,8 +41,10 @@ impl Cluster {
         self.is_serializable
     }
 
-    /// Returns whether some endpoints respond, but none has a leader. Fails over to an endpoint with a leader, or else
-    /// to one that responds.
+    /// Returns whether the cluster appears to have lost quorum: at least one endpoint responds, but none has a leader.
+    ///
+    /// Also switches the shared client to the best endpoint found. An endpoint with a leader is preferred to one that
+    /// only responds.
     pub(crate) async fn is_leaderless(&self) -> bool {
         let check = |mut client: Client| async move {
             (client.has_leader(Instant::now() + LEADER_CHECK_TIMEOUT).await, client)

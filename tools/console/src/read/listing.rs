@@ -19,7 +19,8 @@ use quorate_proto::mvccpb::{Event, KeyValue};
 const PAGE_SIZE: usize = 100;
 /// Maximum number of rows that an open page can grow to through watch events.
 const ROWS_MAX: usize = 4 * PAGE_SIZE;
-/// The `limit` of each Range. Smaller directories need no separate count request.
+/// The `limit` of each Range request. A directory whose keys all fit in one response needs no separate request to count
+/// them.
 const RANGE_LIMIT: i64 = 256;
 /// A Range over at most this many keys is cheap, although the server counts all of them.
 const CHEAP_KEYS: i64 = 20_000;
@@ -54,19 +55,21 @@ pub(crate) struct Listing {
     pub keys: i64,
     pub children: Vec<Child>,
     end: Bytes,
-    /// Number of keys that belong to no row yet.
+    /// Number of keys under the prefix that are still to be listed, either as a row or in a directory's key count.
     remaining: i64,
     stage: Stage,
 }
 
 #[derive(Clone, Debug)]
 enum Stage {
-    /// Look for the next rows between `from` and the first of `range_ends`, which are progressively wider.
+    /// Read the next keys, starting at `from`. `range_ends` holds the range ends to try, narrowest first, because etcd
+    /// serves a narrow Range more cheaply.
     Search { from: Bytes, range_ends: VecDeque<Bytes> },
     /// Count the keys of the last row, a directory.
     Count,
-    /// Read from after the last row, a directory, to the end of the prefix. The directory's key count follows by
-    /// subtraction.
+    /// The last row is a directory that was only partly read. Skip it, and read from its end to the end of the prefix.
+    /// Subtracting that Range's count from the remaining keys gives the number of skipped keys, which saves a count
+    /// request.
     Rest,
     /// The page is complete. `next` is the first key of the next page.
     Done { next: Option<Bytes> },
@@ -178,8 +181,9 @@ impl Listing {
         }
         match self.children.last() {
             Some(last) if !is_whole_range => match last.kind {
-                // Skip the separate count request if reading the rest of the prefix is probably cheap: this may be the
-                // only directory, or few keys remain.
+                // The response stopped inside a directory, whose key count is still unknown. `Stage::Rest` gets that
+                // count and the next rows in one request, but scans the rest of the prefix. Use it only if that is
+                // probably cheap: this may be the only directory, or few keys remain.
                 ChildKind::Directory { .. } if self.children.len() == 1 || self.remaining <= CHEAP_KEYS => {
                     self.stage = if self.children.len() < PAGE_SIZE { Stage::Rest } else { Stage::Count };
                 }
@@ -196,7 +200,8 @@ impl Listing {
         }
     }
 
-    /// Adds a key that was read. If it needs a row and the page is full, returns the key of that row instead.
+    /// Adds a key to the page, either as a new row or to the key count of its directory's row. If the page has no space
+    /// for a new row, returns the key at which the next page starts.
     fn add(&mut self, kv: &KeyValue) -> Option<Bytes> {
         let (key, kind) = self.row_of(kv);
         if let Some(Child { key: last, kind: ChildKind::Directory { keys }, .. }) = self.children.last_mut()
@@ -309,8 +314,11 @@ pub(crate) fn parent_dir(key: &[u8]) -> &[u8] {
     &key[..end]
 }
 
-/// Returns progressively wider range ends for finding the entry after `name`: first by dropping its last 1, 2, 4, …
-/// bytes, then by raising its first byte. `dir_len` is the length of the parent directory.
+/// Returns the range ends to try when searching for the entry after `name`, narrowest first, because a narrow Range is
+/// cheaper.
+///
+/// The first ranges cover the keys that share all but the last 1, 2, 4, … bytes of `name`. Later ones add 1, 2, 4, … to
+/// the first byte after the parent directory, whose length is `dir_len`.
 fn range_ends(name: &[u8], dir_len: usize) -> VecDeque<Bytes> {
     let mut ends = VecDeque::new();
     let mut cut = 1;
@@ -435,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn partly_counted_directory_moves_to_next_page() {
+    fn interrupted_listing_defers_incomplete_directory_to_next_page() {
         let keys = (0..2).flat_map(|dir| (0..500).map(move |key| format!("{dir}/{key}")));
         let mut member = FakeMember::new(keys);
         let mut page = Listing::new(Bytes::new(), Bytes::new());

@@ -101,7 +101,7 @@ pub(crate) async fn lock(cluster: &Cluster, name: Bytes) -> Result<Lock, Error> 
 
 /// Returns `NAME` if `key` is `NAME/LEASE`.
 fn lock_name(key: &Bytes, lease: i64) -> Option<Bytes> {
-    // Clients don't pad the ID in a key.
+    // etcd's lock clients write the lease ID into the key in hex, without leading zeros.
     let sign = if lease < 0 { "-" } else { "" };
     let name = key.strip_suffix(format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes())?;
     (!name.is_empty()).then(|| key.slice(..name.len()))
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn ordinary_prefix_is_not_lock() {
+    fn prefix_is_lock_only_if_key_is_named_after_its_lease() {
         let lock = |key: &'static str, lease| Lock {
             name: "/app".into(),
             contenders: vec![KeyValue { key: key.into(), lease, ..Default::default() }],

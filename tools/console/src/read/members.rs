@@ -109,7 +109,8 @@ pub(crate) struct ClusterState {
     pub cluster_id: u64,
     /// Whether some members respond, but none has a leader.
     pub is_leaderless: bool,
-    /// The console's endpoints with their errors, until the members have been listed.
+    /// The connection error of each configured endpoint. The Overview page shows these instead of members until the
+    /// first MemberList RPC succeeds.
     pub endpoints: Vec<(String, ProbeError)>,
     pub members: Vec<Member>,
     /// Ordered oldest first.
@@ -366,7 +367,9 @@ async fn fetch_status(address: String, mut client: Client) -> (String, Client, S
     let started = Instant::now();
     let status = match client.call_until(StatusRequest {}, started + PROBE_TIMEOUT).await {
         Ok(status) => Ok((status.header.unwrap_or_default(), Some(status))),
-        // The header of another RPC identifies the member, whose client URL may differ from this address.
+        // The user may not call Status, but the console still needs to know which member is at this address. Get the
+        // member ID from the header of a MemberList response. Comparing client URLs isn't enough, because the address
+        // may not be an advertised one.
         Err(error) if error.message() == Some(PERMISSION_DENIED) => {
             let list = client.call_until(MemberListRequest { linearizable: false }, started + PROBE_TIMEOUT).await;
             list.map(|list| (list.header.unwrap_or_default(), None)).map_err(|_| ProbeError::PermissionDenied)

@@ -75,9 +75,10 @@ struct Search {
     start: i64,
     /// Number of revisions from `start` to the next one to read.
     step: i64,
-    /// A revision that has the key or is compacted, or 0 until one is found.
+    /// Lower bound of the binary search: a revision at which the key exists, or that is compacted. 0 until such a
+    /// revision is found.
     low: i64,
-    /// At this revision, the key doesn't exist.
+    /// Upper bound of the binary search: a revision at which the key doesn't exist.
     high: i64,
     found: Option<KeyValue>,
 }

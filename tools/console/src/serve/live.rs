@@ -39,8 +39,8 @@ const BATCH_WINDOW: Duration = Duration::from_millis(400);
 const BATCH_EVENTS_MAX: usize = 10_000;
 /// Maximum number of rows per update. The oldest are dropped.
 const ROWS_PER_UPDATE: usize = 200;
-/// Delay before reloading a page, as a multiple of its load time. This limits a constantly changing page to a tenth of
-/// a member's time.
+/// Rate limit for live updates: after loading a page's data, wait this many times the load time before loading it
+/// again. A constantly changing page then keeps a member busy for at most a tenth of the time.
 const THROTTLE_FACTOR: u32 = 9;
 /// Like [`THROTTLE_FACTOR`], but larger because leases are polled even if nothing has changed.
 const LEASES_THROTTLE_FACTOR: u32 = 99;
@@ -79,7 +79,8 @@ pub(super) fn stream(site: Rc<Site>, page: String, fields: Fields) -> Response<B
     response::stream(EVENTS, events)
 }
 
-/// Shows the page's substitute while there is no quorum, and resumes live updates afterwards.
+/// Streams a page's live updates. While the cluster has no quorum, sends a fallback page with possibly stale data or an
+/// error, and resumes when a leader is elected.
 async fn follow_across_outages(
     site: &Site,
     page: &str,
@@ -244,7 +245,8 @@ async fn follow_changes(site: &Site, prefix: Bytes, browser: &SseSender) -> Resu
     let mut is_open = send(browser, "rows", "").await;
     while is_open {
         let batch = next_batch(&mut changes).await;
-        // Changes may be missing until the browser has connected again.
+        // If the watch failed, events are lost until the browser reconnects. Treat that as an incomplete batch, so that
+        // the page shows a gap marker before the error.
         let (Batch { mut events, is_complete }, error) = match batch {
             Ok(batch) => (batch, None),
             Err(error) => (Batch { events: Vec::new(), is_complete: false }, Some(error)),

@@ -346,11 +346,11 @@ mod tests {
         .await;
     }
 
-    /// Long enough to elapse only through [`expire`].
+    /// An RPC timeout that never elapses in real time. Tests trigger it by advancing tokio's clock with [`expire`].
     const COMMAND_TIMEOUT: Duration = Duration::from_secs(3600);
 
-    /// Waits for a hanging RPC, then advances the clock past its timeout. Pausing the clock earlier would auto-advance
-    /// it during socket I/O.
+    /// Forces an RPC timeout: waits until the fake member leaves an RPC hanging, then advances tokio's clock. The clock
+    /// is paused only now, because a paused clock jumps ahead whenever all tasks wait for socket I/O.
     async fn expire(ignored: &Notify) {
         ignored.notified().await;
         time::pause();
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn search_accepts_displayed_keys_and_links_stay_raw() {
+    async fn key_escapes_are_decoded_in_search_input_but_not_in_links() {
         let keys = [&b"/bad\xff"[..], br"/bad\xff", b"/space ", &[b'x'; 3000]];
         serve_keys(keys.into_iter().map(Bytes::copy_from_slice), async |address| {
             let browser = Browser::open(&address).await;

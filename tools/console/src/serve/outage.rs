@@ -1,4 +1,5 @@
-//! Pages for a cluster without quorum. Keys fall back to serializable reads, and other pages fail fast.
+//! Pages during quorum loss, when the cluster has no leader. Pages of keys fall back to serializable reads, which may
+//! be stale. Other pages fail fast.
 
 use hyper::StatusCode;
 

@@ -39,7 +39,8 @@ impl Site {
             Ok(Access::Page(name)) => name,
             Ok(Access::Cookie(cookie)) => {
                 drop(self.redirect_file.take());
-                // A closed terminal must not fail the login.
+                // Print a new login URL, because each one works only once. Ignore write errors: a closed terminal must
+                // not fail the login.
                 let _ = write_line(&format!("Opened. For another browser: {}", self.guard.login_url()));
                 return response::start_session(&cookie, &self.guard.base_path());
             }
@@ -62,7 +63,8 @@ impl Site {
     async fn get(&self, name: &str, fields: &Fields, theme: &str) -> Response<Body> {
         if let Some(&(_, kind, content)) = ASSETS.iter().find(|(file, _, _)| *file == name) {
             let file = response::content(StatusCode::OK, kind, Bytes::from_static(content));
-            // The base path is unique to this process, so the content at this URL never changes.
+            // Browsers may cache static assets without revalidation. Their URLs have a random prefix that differs for
+            // each console process, so a cached asset is never stale.
             return response::with_header(file, header::CACHE_CONTROL, "private, max-age=86400, immutable");
         }
         let bad_gateway = |error: Error| {

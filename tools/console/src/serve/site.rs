@@ -26,7 +26,8 @@ use crate::read::permissions::{Operation, Permissions};
 
 /// Interval between status polls while an Overview page is visible.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Interval between status polls otherwise, so that the charts have recent history when the page is opened.
+/// Interval between status polls while no Overview page is visible. Polling continues so that the charts have recent
+/// history when the page is opened.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(20);
 /// How long a request waits for a fresh poll.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(300);
@@ -188,13 +189,15 @@ impl Site {
     }
 }
 
-/// Returns the delay before the next poll, or `None` once the console has been idle for longer than samples are
-/// retained. `is_shown` is whether an Overview page is visible.
+/// Returns the delay before the members' status is polled again. `is_shown` is whether an Overview page is visible.
+///
+/// Returns `None` to suspend polling, once nobody has used the console for longer than the time span of its charts.
 fn poll_interval(is_shown: bool, unused_for: Duration) -> Option<Duration> {
     if is_shown { Some(POLL_INTERVAL) } else { (unused_for < SAMPLE_RETENTION).then_some(IDLE_POLL_INTERVAL) }
 }
 
-/// Returns the theme that the user has chosen. `console.js` stores it in a cookie, which later consoles get too.
+/// Returns the colour theme that the user has chosen. `console.js` stores it in a cookie, so that it survives a restart
+/// of the console.
 pub(super) fn theme(headers: &HeaderMap) -> &'static str {
     let cookies = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
     let theme =

@@ -26,7 +26,8 @@ pub(super) enum WatchMessage {
 
 #[derive(Default)]
 pub(super) struct Watches {
-    /// The senders are weak, because each forwarding task owns its channel.
+    /// The active watches, each with its key range and its broadcast channel. The senders are weak, so that a channel
+    /// closes when the task that reads its watch exits.
     open: RefCell<Vec<(KeyRange, broadcast::WeakSender<WatchMessage>)>>,
 }
 
@@ -41,7 +42,8 @@ impl Watches {
         if let Some(shared) = self.find(&range) {
             return Ok(shared);
         }
-        // Pin the start revision before the caller's next read.
+        // Start the watch right after the current revision. The caller reads the keys only later, so no change can fall
+        // between its read and the watch.
         let (_, revision) = cluster.get(&range.key, 0).await?;
         let KeyRange { key, range_end } = range.clone();
         let mut stream = WatchStream::with_failover(cluster.client());

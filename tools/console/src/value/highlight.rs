@@ -19,7 +19,8 @@ fn line(line: &str) -> Html {
             let (name, tail) = rest.split_at(end);
             html!("{}<span class=\"n\">{}</span>:{}", indent, name, value(&tail[1..]))
         }
-        // A leading `-` may be a minus sign rather than a list marker.
+        // The line has no field name, so highlight it as a value. A leading `-`, whether a YAML list marker or a minus
+        // sign, stays uncoloured.
         None => html!("{}{}", indent, value(rest)),
     }
 }

@@ -25,11 +25,12 @@ pub(super) struct Field {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cardinality {
     Once,
-    /// `*`: a list with an entry for each occurrence.
+    /// A repeated field, shown as a list. Marked with `*` in `kubernetes-fields.txt`.
     List,
-    /// `%`: a map with an entry for each occurrence, from a string to the type.
+    /// A protobuf map with string keys. Marked with `%` in `kubernetes-fields.txt`.
     Map,
-    /// `!`: the nested message's fields are inlined into the parent, as with Go's `json:",inline"`.
+    /// A nested message whose fields are shown in its parent, as with Go's `json:",inline"`. Marked with `!` in
+    /// `kubernetes-fields.txt`.
     Inline,
 }
 

@@ -40,7 +40,8 @@ pub(crate) enum Action {
     DeletePrefix(Bytes),
     Revoke {
         lease: i64,
-        /// The [`fingerprint`] of the attached keys at the time of the preview.
+        /// The [`fingerprint`] of the keys that were attached to the lease when the confirmation page was shown. The
+        /// lease is revoked only if it still has the same keys.
         keys_hash: u64,
     },
 }
@@ -280,7 +281,8 @@ fn fingerprint(keys: &[Bytes]) -> u64 {
     hasher.finish()
 }
 
-/// Executes a confirmed action. `revision` is the revision of its preview.
+/// Executes an action that the user has confirmed. `revision` comes from the confirmation page: a compaction compacts
+/// up to it, and a deletion keeps keys that were modified after it.
 pub(crate) async fn execute(context: Context<'_>, action: &Action, revision: i64) -> Result<Outcome, Error> {
     let Context { cluster, globals: _, state } = context;
     let overview = (Link::to("overview"), "Overview");
@@ -414,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn plan_has_no_button_when_action_is_impossible() {
+    fn impossible_action_has_no_confirm_button() {
         let plan = plan_move_leader(&ClusterState::default(), 7);
         assert_eq!((plan.button, plan.command.as_deref()), (None, Some("etcdctl move-leader 7")));
         assert_eq!(plan_disarming(&ClusterState::default()).button, None);
@@ -422,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn partial_prefix_deletion_links_back_to_plan() {
+    fn partial_prefix_deletion_offers_retry() {
         let removal = PrefixDeletion { removed: 1, remaining: 3, is_complete: true, error: None };
         let outcome = prefix_deletion_outcome(&"/a/".into(), removal.clone());
         assert!(outcome.title == "Deleted 1 key" && outcome.explanation.contains("3 keys,"), "{outcome:?}");

@@ -13,7 +13,8 @@ use quorate_proto::mvccpb::KeyValue;
 use super::key::is_unchanged;
 use crate::read::Cluster;
 
-/// Keys per Range. etcd counts all remaining keys on each read, so reads should be few.
+/// Number of keys that one Range request reads. It is large to keep the requests few, because etcd counts all keys in
+/// the range on each request, regardless of the limit.
 const READ_BATCH_SIZE: i64 = 10_000;
 /// Keys deleted per transaction.
 const DELETE_BATCH_SIZE: usize = 500;
@@ -25,7 +26,10 @@ const DELETE_TIME_BUDGET: Duration = Duration::from_secs(20);
 pub(super) struct PrefixDeletion {
     pub removed: i64,
     pub remaining: i64,
-    /// Whether the whole prefix was scanned. Any remaining keys were then written after the user saw the preview.
+    /// Whether the deletion reached the end of the prefix, without a timeout or an error.
+    ///
+    /// Keys can remain even then. The console shows the user which keys it will delete, and keeps every key that was
+    /// written after that confirmation page was built.
     pub is_complete: bool,
     /// The error that stopped the deletion.
     pub error: Option<String>,
@@ -64,7 +68,8 @@ async fn remove_batches(
             match delete(cluster, range.clone(), revision).await? {
                 Some(count) => removal.removed += count,
                 None => {
-                    // Another client has written one of these keys. The next read shows which.
+                    // The delete transaction failed because another client wrote a key in this range. Read again from
+                    // the start of the range, to find that key and skip it.
                     key = range.key;
                     break;
                 }
@@ -105,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delete_ranges_exclude_only_newer_keys() {
+    fn prefix_deletion_skips_keys_modified_after_given_revision() {
         let kv = |key: &'static str, mod_revision| KeyValue { key: key.into(), mod_revision, ..Default::default() };
         let keys = [kv("a", 5), kv("b", 7), kv("c", 8), kv("d", 1)];
         let run = |key: &'static str, end: &'static str| KeyRange { key: key.into(), range_end: end.into() };

@@ -62,7 +62,7 @@ pub(crate) async fn export(cluster: Cluster, prefix: Bytes, out: mpsc::Sender<io
 
 fn next_limit(limit: i64, bytes: usize) -> i64 {
     let fitting = usize::try_from(limit).unwrap_or(1).saturating_mul(READ_BYTES) / bytes.max(1);
-    // The next values may be larger than the last ones.
+    // Grow the batch at most fourfold, because the next values may be much larger than those read so far.
     i64::try_from(fitting).unwrap_or(KEYS_MAX).clamp(1, (limit * 4).min(KEYS_MAX))
 }
 
@@ -82,12 +82,13 @@ pub(crate) struct ImportSummary {
     pub same: usize,
     /// Keys that exist with a different value.
     pub different: usize,
-    /// Keys skipped because they were modified after the preview.
+    /// Number of keys that weren't imported, because another client modified them after the dry run.
     pub skipped: usize,
     pub bad_lines: usize,
     /// The 1-based number of the first malformed line.
     pub first_bad_line: Option<usize>,
-    /// The lowest revision of any read. The preview may not reflect later changes.
+    /// The lowest revision at which an existing key was looked up. The real import gets this value from the dry run,
+    /// and skips keys that were modified after it.
     pub revision: i64,
     /// The error that stopped the import.
     pub error: Option<String>,
@@ -211,7 +212,8 @@ mod tests {
         }
     }
 
-    /// A key that another client writes during the preview must not be overwritten.
+    /// An import skips keys that were modified after its dry run's revision. That revision must be the lowest of all
+    /// reads, or a key written during the dry run could be overwritten.
     #[test]
     fn import_summary_counts_effects_and_keeps_lowest_revision() {
         let mut imported = ImportSummary::default();

@@ -1,4 +1,4 @@
-//! `certs rotate`: triggers a CA rotation.
+//! `certs rotate`: triggers a certificate rotation, which replaces the CA and renews all certificates that it issued.
 
 use jiff::Timestamp;
 use quorate_operator::crd::tls::Mode;

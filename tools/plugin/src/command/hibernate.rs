@@ -1,4 +1,4 @@
-//! `hibernate` stops all members. `resume` starts them again.
+//! `hibernate` stops all members (scale to zero). `resume` starts them again.
 
 use kube::ResourceExt;
 use quorate_operator::crd::EtcdCluster;

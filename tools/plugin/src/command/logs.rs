@@ -27,7 +27,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 enum LogStart {
     /// As selected by `--since` and `--tail`.
     Selected,
-    /// The time at which this command was called, for a container that didn't exist then.
+    /// Start at the time when `kubectl quorate logs` was invoked. Used for containers that start later, so that their
+    /// whole log is printed.
     Since(Instant),
     /// The first line after the last one that was read.
     After(Timestamp),
@@ -122,7 +123,8 @@ async fn read(
             return;
         }
         if from == LogStart::Selected {
-            // `--tail` would skip the first lines of the next container.
+            // No line has been read yet, and the next attempt may reach a new container. Stop applying `--tail`, which
+            // would drop that container's first lines.
             from = LogStart::Since(invoked_at);
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -1,4 +1,4 @@
-//! `promote-leader`: transfers leadership with `etcdctl move-leader`.
+//! `promote-leader`: leadership transfer (leader transfer) with `etcdctl move-leader`.
 
 use std::process::Stdio;
 use std::time::Duration;
