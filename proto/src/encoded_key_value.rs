@@ -50,8 +50,8 @@ impl Message for EncodedKeyValue {
         buf.put_slice(&self.0);
     }
 
-    /// Appends a field unchanged, which keeps unknown fields. Protobuf passes one field at a time. If a message arrives
-    /// in two parts, the result is the merged message that protobuf requires.
+    /// Appends one field to the encoded pair without interpreting it, so unknown fields are preserved. If a field
+    /// arrives twice, both copies are kept and the last one wins on decoding, as protobuf requires.
     fn merge_field(
         &mut self,
         tag: u32,
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn served_range_response_decodes_as_plain_type() {
+    fn range_response_with_pre_encoded_kvs_decodes_as_standard_message() {
         let served = served::etcdserverpb::RangeResponse {
             header: Some(served::etcdserverpb::ResponseHeader { revision: 9, ..Default::default() }),
             kvs: vec![EncodedKeyValue::from(&pair()), EncodedKeyValue::default()],
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_range_response_decodes_as_served_type() {
+    fn standard_range_response_round_trips_with_kvs_left_encoded() {
         let plain = etcdserverpb::RangeResponse { kvs: vec![pair(), pair()], count: 2, ..Default::default() };
         let served = served::etcdserverpb::RangeResponse::decode(Bytes::from(plain.encode_to_vec())).unwrap();
         assert_eq!(served.encode_to_vec(), plain.encode_to_vec());
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn served_event_decodes_as_plain_type() {
+    fn watch_event_with_pre_encoded_kv_decodes_as_standard_message() {
         let served = served::mvccpb::Event {
             r#type: served::mvccpb::event::EventType::Delete.into(),
             kv: Some(EncodedKeyValue::from(&pair())),

@@ -20,8 +20,8 @@ pub fn set_mmap_threshold(bytes: usize) {
         // memory.
         unsafe {
             libc::mallopt(libc::M_MMAP_THRESHOLD, bytes);
-            // Keep glibc's own ratio between the two thresholds. Otherwise it would trim the heap in much smaller
-            // steps.
+            // Set the trim threshold to twice the mmap threshold, as glibc does when it tunes them itself. Otherwise it
+            // would shrink the heap in many small steps.
             libc::mallopt(libc::M_TRIM_THRESHOLD, bytes.saturating_mul(2));
         }
     }

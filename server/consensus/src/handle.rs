@@ -156,7 +156,8 @@ impl Handle {
         }
     }
 
-    /// Returns the disk-full error for a request that is known to have had no effect.
+    /// Chooses the error for a request that a full disk blocked before it had any effect. The error tells the client
+    /// whether only this member's disk is full, or those of most members.
     fn disk_full_error(&self) -> Error {
         if self.refuses_growth() { Error::MostDisksFull } else { Error::DiskFull }
     }
@@ -224,7 +225,7 @@ impl Handle {
         self.0.core.transport.timing().fetch
     }
 
-    /// Returns the members that were added as voters and haven't been promoted yet.
+    /// Returns the members that were added as voters, but remain Raft learners until they have caught up.
     pub fn pending_voters(&self) -> Vec<u64> {
         promotion::pending_voters(self.0.core.membership().membership()).collect()
     }

@@ -193,10 +193,12 @@ async fn step_down(log: &mut LogStore, member_id: u64) -> io::Result<bool> {
 }
 
 fn config(options: &Options) -> Result<Config, Error> {
-    // openraft's maximum election timeout doubles as the leader lease: followers reject other candidates for this long
-    // after a leader RPC, and the leader accepts proposals for this long after a quorum acknowledgement. It expires
-    // just before followers campaign, so that they can get votes. The minimum doubles as the timeout of vote RPCs,
-    // which include an fsync, so it is as long as possible.
+    // openraft uses `election_timeout_max` as the leader lease. Followers reject other candidates for this long after a
+    // leader RPC, and the leader accepts proposals for this long after a quorum acknowledgement. The lease must expire
+    // just before followers campaign, or they would get no votes.
+    //
+    // openraft uses `election_timeout_min` as the timeout of vote RPCs. They include an fsync, so it is as long as
+    // possible.
     let lease_ms = options.election.as_millis() as u64 * 9 / 10;
     let config = Config {
         cluster_name: format!("{:x}", options.identity.cluster_id),

@@ -39,8 +39,8 @@ pub struct Member {
 impl Status {
     fn from_metrics(metrics: &RaftServerMetrics<TypeConfig>) -> Self {
         let members = convert::list(metrics.membership_config.membership());
-        // `current_leader` changes immediately, but `vote` only after an fsync. Don't pair the new leader with the old
-        // term.
+        // Report a new leader only once `metrics.vote` names it too. The term comes from that vote, which is updated
+        // later, after an fsync. Otherwise the status could pair the new leader with the old term.
         let matches_vote = |leader: &u64| types::elected(&metrics.vote) == Some(*leader);
         Self {
             leader: metrics.current_leader.filter(matches_vote).unwrap_or_default(),
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leader_is_reported_only_when_it_matches_committed_vote() {
+    fn status_reports_leader_only_after_its_election_is_persisted() {
         for (voted_for, committed, expected) in [(5, true, 5), (5, false, 0), (4, true, 0)] {
             let metrics = RaftServerMetrics {
                 id: 1,

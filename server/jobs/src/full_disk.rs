@@ -93,8 +93,8 @@ enum SpaceLevel {
 }
 
 impl SpaceLevel {
-    /// `refuses_growth` means that a majority of members have a full disk. Otherwise, the others can commit the entries
-    /// that don't fit into this member's WAL.
+    /// Classifies this member's disk space. A blocked WAL counts as `Exhausted` only if most members' disks are full
+    /// (`refuses_growth`). Otherwise the other members can still commit entries without this one.
     fn new(is_full: bool, refuses_growth: bool, gate: &DiskFullGate) -> Self {
         match gate.needs_restart() || gate.is_wal_blocked() && refuses_growth {
             true => Self::Exhausted,
@@ -148,7 +148,8 @@ async fn reclaim_space(raft: &consensus::Handle, store: &Store, gate: &DiskFullG
         let is_worse = is_full && !was_full || lacks_segment && !lacked_segment;
         (was_full, lacked_segment) = (is_full, lacks_segment);
         if is_worse {
-            // Skip one iteration. Another process may be consuming the last free bytes right now, so writes could fail.
+            // The disk has only just filled up, so wait one poll before reclaiming space. Reclaiming needs to write,
+            // which could fail while another process is still using up the last free bytes.
             is_log_purged = false;
             continue;
         }
@@ -197,7 +198,8 @@ async fn reclaim_space(raft: &consensus::Handle, store: &Store, gate: &DiskFullG
 
 /// Measures free space afresh, because the periodic check may be stale while another process fills the disk.
 async fn lacks_space_to_flush(store: &Store) -> bool {
-    // Empty memtables need no check. A simulated store always takes this path, so it never spawns a thread.
+    // There is nothing to flush. Returning early also keeps simulation tests, whose store has no memtables, from
+    // spawning a thread.
     if store.unflushed_bytes() == 0 {
         return false;
     }

@@ -246,8 +246,8 @@ impl DataDir {
         Ok(self.ids(SUCCESSOR_FILE)?.filter(|(former, _)| *former == former_id).map(|(_, id)| id))
     }
 
-    /// Records the replacement's ID. Call it before sending the request: if the process exits before the response, the
-    /// next start would otherwise learn only that the member was removed.
+    /// Persists `id`, the new member ID under which `former_id` will rejoin after data loss. Call it before requesting
+    /// the replacement. Otherwise, after a crash, the member could find its old ID removed without knowing its new one.
     pub fn record_successor(&self, former_id: u64, id: u64) -> Result<(), Error> {
         self.write(SUCCESSOR_FILE, format!("{former_id:x} {id:x}\n").as_bytes())
     }
@@ -512,7 +512,7 @@ mod tests {
         let (successor, choose) =
             (|id| opened().successor(id).unwrap(), |id| opened().choose_successor(7, id).unwrap());
         assert_eq!((successor(7), choose(8), successor(7), choose(9)), (None, 8, Some(8), 8));
-        // The record applies only to the old ID, since the new member may need a replacement of its own.
+        // The ID recorded to replace member 7 doesn't apply to member 8, which may itself need replacing later.
         assert_eq!(successor(8), None);
     }
 

@@ -14,8 +14,8 @@ use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::data_dir;
 
-/// On a full disk, a running member keeps 1/N of the reserve file. That part is released only at startup, so that the
-/// member can restart even if another process has used the freed space.
+/// The reserve file holds disk space that is released when the disk fills up. Its size divided by this number is held
+/// back until the next startup, so that the member can restart even if another process has used the released space.
 const STARTUP_RESERVE_DIVISOR: u64 = 5;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -78,7 +78,8 @@ impl DiskMonitor {
         }
         let wal = self.wal_disk();
         self.is_full = is_full || wal.is_some_and(|wal| wal.is_full(self.is_full));
-        // While the reserve exists, frequent checks are needed: it must be freed before the store fails to write.
+        // Poll quickly when space is low, so that the reserve (ballast) file is released before a store write fails.
+        // Once the disk is full and the file is released, polling can slow down again.
         let may_change = !self.is_full || self.has_reserve(data);
         let is_low = may_change && data.free.min(wal.map_or(u64::MAX, |wal| wal.free)) < LOW_SPACE_BYTES;
         Ok(DiskStatus {

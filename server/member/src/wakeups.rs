@@ -4,7 +4,8 @@ use std::time::{Duration, SystemTime};
 
 /// Returns the delay until the next multiple of `interval`, so that all timers with this interval fire together.
 pub fn next(interval: Duration) -> Duration {
-    // Only the wall clock has a fixed epoch. A clock jump merely makes one timer fire early.
+    // Align timers to the wall clock, because `Instant` has no fixed origin to count intervals from. A clock jump is
+    // harmless: it only makes one timer fire early.
     until_multiple(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(), interval)
 }
 

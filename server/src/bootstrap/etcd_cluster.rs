@@ -40,7 +40,8 @@ pub async fn reject_mixed_cluster(config: &Config, dial: &Dialer) -> Result<(), 
     let own = cluster.members.iter().filter(|member| member.id == identity.member_id);
     let own = parse_urls(own.flat_map(|member| &member.peer_urls));
     let listens_at = async |url: &Url| own_address::listens_at(url, &config.listen_peer_urls).await;
-    // A copy of the data directory at different peer URLs may become a separate cluster.
+    // Skip the check for a copy of the data directory that starts at other peer URLs with `--force-new-cluster`. It
+    // becomes a separate cluster, so the original members may keep running etcd.
     if config.force_new_cluster && !own_address::serves_peer_urls(config, &own, listens_at).await {
         return Ok(());
     }

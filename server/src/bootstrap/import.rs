@@ -86,9 +86,11 @@ impl<'a> Import<'a> {
         Ok(Some(import))
     }
 
-    /// Returns whether the import must wait until a quorum runs Quorate, so that a rollback to etcd stays possible
-    /// until then. False for a single member, an import that has already started, and a restored snapshot that has
-    /// never run.
+    /// Returns whether the import must wait until a quorum of members runs Quorate. While it waits, etcd's files are
+    /// untouched, so a rollback to etcd stays possible.
+    ///
+    /// There is no need to wait in a single-member cluster, when resuming an interrupted import, or for a freshly
+    /// restored snapshot.
     pub fn needs_quorum(&self) -> bool {
         self.summary.last_request > 0 && self.marker.read().is_none() && self.cluster.members.len() > 1
     }
@@ -139,9 +141,11 @@ fn new_store(data_dir: &DataDir) -> PathBuf {
 
 /// Cleans up after a committed import: moves etcd's database aside, and deletes the marker.
 fn finish(data_dir: &DataDir, database: &Path) -> Result<(), Error> {
-    // Under its original name, the database would look as if etcd had run again since the import.
+    // Rename etcd's database. If the next start found it under its original name, it would assume that etcd has run
+    // again since the import.
     rename(database, &with_suffix(database, PRE_IMPORT_NAME))?;
-    // Delete the marker last: until the rename, it identifies the database as already imported.
+    // Delete the import marker last. After a crash before the rename above, the marker tells the next start that etcd's
+    // database has already been imported.
     Ok(data_dir.clear_import_marker()?)
 }
 
@@ -259,7 +263,8 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 #[derive(Debug, Clone, Copy)]
 struct WalSummary {
     metadata: wal::Metadata,
-    /// Index of the last request. Membership changes don't count, because the database has their result.
+    /// Index of the last client request in etcd's WAL. The import fails if etcd's database hasn't applied it.
+    /// Membership entries are ignored, because the database already has their result.
     last_request: u64,
 }
 
@@ -360,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn import_ignores_earlier_import_in_same_wal_dir() {
+    fn import_uses_new_member_id_when_wal_dir_path_is_reused() {
         let dir = tempfile::tempdir().unwrap();
         let wal_dir = dir.path().join("wal");
         assert_eq!(imported(&restore(&dir.path().join("one"), &wal_dir, 1), &wal_dir), 1);
@@ -388,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn new_etcd_database_next_to_used_store_is_rejected() {
+    fn start_fails_if_etcd_database_reappears_after_migration() {
         let dir = tempfile::tempdir().unwrap();
         let (data_path, wal_dir) = (dir.path().join("data"), dir.path().join("wal"));
         let data_dir = restore(&data_path, &wal_dir, 1);

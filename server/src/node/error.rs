@@ -129,8 +129,9 @@ mod tests {
         pieces.iter().all(|piece| text.contains(piece))
     }
 
-    /// Returns whether a table row covers `message`. The row for invalid settings covers any message that names a flag,
-    /// except `--force-new-cluster`: that is recovery advice, and needs its own row.
+    /// Returns whether a row of the error table in docs/recovery.md documents `message`. One catch-all row covers every
+    /// message that names a flag. It doesn't apply to messages that mention `--force-new-cluster`, which each need
+    /// their own recovery advice.
     fn explains(row: &[String], message: &str) -> bool {
         let is_for_settings = row == ["--"];
         has(message, row) && !(is_for_settings && message.contains("--force-new-cluster"))
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn error_list_includes_all_transparently_wrapped_types() {
+    fn docs_check_covers_error_types_nested_in_fatal_errors() {
         for (name, source) in ERRORS {
             for inner in transparent_types(&without_tests(source)) {
                 let is_listed = ERRORS.iter().any(|(listed, _)| *listed == inner);
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn documented_message_is_split_at_placeholders() {
+    fn error_text_from_docs_is_split_at_placeholders() {
         assert_eq!(pieces("member ID has N, as the file"), ["member", "has", "as the file"]);
         assert_eq!(pieces("... is damaged at byte ..."), ["is damaged at byte"]);
         assert_eq!(pieces("--..."), ["--"]);

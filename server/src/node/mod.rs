@@ -1,4 +1,4 @@
-//! Wires a member's components together, and defines their startup and shutdown order.
+//! Wires a member's components together, and defines the order of startup and graceful shutdown.
 
 mod announce;
 mod components;

@@ -190,8 +190,8 @@ fn security(config: &Config) -> Settings {
     ]
 }
 
-/// Returns the client or peer TLS settings. `prefix` starts most flag names, and `other_prefix` starts the CRL and
-/// allowed-name flags, whose client variants begin with `client-`.
+/// Returns the client or peer TLS settings, keyed by flag name. For peers, both prefixes are `peer-`. For clients,
+/// `prefix` is empty (`cert-file`) and `other_prefix` is `client-` (`client-crl-file`).
 fn tls(prefix: &str, other_prefix: &str, tls: &Tls) -> Vec<(String, Value)> {
     let files = [
         ("cert-file", &tls.cert_file),

@@ -17,8 +17,9 @@ use quorate_wal::{Wal, completion};
 
 use super::Error;
 
-/// Fast-forwards the WAL to the store's last applied entry if it lacks that entry for a harmless reason. Fails on data
-/// loss. `dir` is used only in error messages.
+/// Reconciles the WAL with the store at startup. After a crash, the store may have applied entries that never reached
+/// the local WAL. That is harmless, and the WAL skips ahead to the applied index. Fails if the WAL or the store has
+/// lost durable entries. `dir` is used only in error messages.
 pub async fn ensure(wal: &Wal, store: &Store, dir: &Path) -> Result<(), Error> {
     let (purged, last, applied) = (wal.purged(), wal.last(), store.applied());
     if applied.index < purged.index {
@@ -34,7 +35,8 @@ pub async fn ensure(wal: &Wal, store: &Store, dir: &Path) -> Result<(), Error> {
     fast_forward(wal, applied).await.map_err(Error::FastForwardWal)
 }
 
-/// Returns whether the WAL merely lagged: it still has every entry that was durable when the store last applied one.
+/// Distinguishes a WAL that only lagged the store (true) from one that has lost data (false). With each apply, the
+/// store records the WAL's last fsynced index. The WAL must still reach that index.
 fn wal_lagged_store(wal: &Wal, store: &Store) -> Result<bool, Error> {
     let logged = store.wal_synced_index()?;
     // The store may not know the terms of old entries.
@@ -122,7 +124,7 @@ mod tests {
 
     /// A new leader overwrites the WAL's tail, and the process is killed before that is durable.
     #[tokio::test]
-    async fn wal_fast_forwards_when_truncated_tail_reappears() {
+    async fn wal_skips_to_applied_index_when_crash_undoes_truncation() {
         let dir = tempfile::tempdir().unwrap();
         let wal = wal_through(&dir.path().join("wal"), 9).await;
         let (store, mut writer) = store_at(&dir.path().join("store"), Position::new(1, 4));
@@ -141,7 +143,7 @@ mod tests {
     /// A deposed leader installs a snapshot and applies the next entry. It is killed before the WAL purge is durable,
     /// so uncommitted entries remain on disk.
     #[tokio::test]
-    async fn wal_fast_forwards_when_purge_after_snapshot_was_not_durable() {
+    async fn wal_skips_to_applied_index_when_crash_undoes_purge() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("wal");
         wal_through(&path, 9).await.close().await.unwrap();

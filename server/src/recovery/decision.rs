@@ -25,8 +25,8 @@ pub enum Fault {
     /// The store has a checksum mismatch, or lacks entries that were purged from the WAL.
     StoreCorrupt,
     StoreUnreadable,
-    /// The data directory has a record from an earlier run: of a replacement, or of data loss that the files don't
-    /// show.
+    /// An earlier run left a data loss marker in the data directory. Either it detected a loss that isn't visible in
+    /// the WAL or the store, or it was interrupted while switching to a new member ID.
     Recorded,
 }
 
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn data_is_discarded_only_with_force_flag_or_complete_wal() {
+    fn wal_salvage_needs_force_flag_and_store_rebuild_needs_full_wal() {
         for state in all_states() {
             match decide(state) {
                 RecoveryAction::SalvageWal => {

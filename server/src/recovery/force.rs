@@ -52,8 +52,9 @@ impl<H: Host> Recovery<'_, H> {
         !PeerHttpClient::new(self.config, self.dial).member_lists_in(identity.cluster_id, &urls).await.is_empty()
     }
 
-    /// Rejects `--force-new-cluster` if the peers have a quorum and still connect to this member. It would report them
-    /// as removed, and they would exit. Peers that have already removed this member don't count.
+    /// Rejects `--force-new-cluster` if the other members still have a quorum. The flag would take down their working
+    /// cluster: this member would tell them that they were removed, and they would exit. Peers that have already
+    /// removed this member don't contact it, so they don't count.
     pub(super) async fn ensure_quorum_is_lost(
         &self,
         members: &[consensus::Member],
@@ -93,8 +94,8 @@ async fn force_new_cluster(
     member_id: u64,
     peer_urls: Vec<String>,
 ) -> Result<(), Error> {
-    // Start a new term, because peers may have a different entry at the next index of the current one. The last entry's
-    // term may exceed the hard state's if the WAL lagged the store.
+    // Write the new membership in a new term, so that it can't share its term and index with a different entry on a
+    // former peer. Take the higher of two terms, because after a crash the last entry may be newer than the hard state.
     let state = wal.state().unwrap_or_default();
     let term = state.term.max(wal.last().term) + 1;
     let state = HardState { term, vote: member_id, commit: state.commit, vote_committed: false };

@@ -96,8 +96,9 @@ impl<H: Host> Recovery<'_, H> {
         let Some(loss) = self.data_dir.loss()? else { return Ok(None) };
         let Loss { reason, cluster_id, former_id, id, is_readable, is_final, committed, last, peer_urls } = loss;
         self.data_dir.record_successor(former_id, id)?;
-        // Release 90d04af5 also recorded possibly transient startup faults as data loss. Discard such a record and
-        // inspect the data again, unless the WAL has since been salvaged and no longer shows the fault.
+        // Release 90d04af5 wrote the data loss marker even for startup faults that may be transient. Delete such a
+        // marker, so that the data is inspected afresh. Keep it if `--force-new-cluster` has since rewritten the WAL,
+        // because an inspection would then miss the loss.
         if !is_final && !is_readable && !Wal::was_salvaged(&self.config.wal_path(), &self.host.wal_options()) {
             self.data_dir.clear_loss()?;
             return Ok(None);
@@ -207,8 +208,8 @@ impl<H: Host> Recovery<'_, H> {
             Some(wal) => SalvagePreview { last: wal.last(), members: None },
             None => {
                 let owner = wal::Metadata { node_id: identity.member_id, cluster_id: identity.cluster_id };
-                // A WAL that fails to open may still have a readable prefix. An error means that it has nothing after
-                // the applied index.
+                // Even a WAL that fails to open may be partly readable, so scan it for its last entry and newest
+                // membership. If the scan fails, assume that it has nothing newer than the store.
                 Wal::preview_salvage(&self.config.wal_path(), owner, applied, &self.host.wal_options())
                     .unwrap_or_default()
             }
@@ -219,7 +220,9 @@ impl<H: Host> Recovery<'_, H> {
         };
         let others = members.iter().filter(|member| member.id != identity.member_id);
         let others = Some(others.flat_map(|member| member.peer_urls.clone()).collect()).filter(|_| !members.is_empty());
-        // Prefer the peers file after `--force-new-cluster`: the entry that removed the other members may be lost.
+        // Use the peer URLs saved in the data directory if no membership is readable. Also use them after
+        // `--force-new-cluster`: a corrupt WAL may have lost the entry that removed the old members, and would still
+        // list them.
         let recorded = self.data_dir.peers().filter(|_| others.is_none() || self.data_dir.was_forced());
         let peer_urls = match recorded.or(others) {
             Some(peer_urls) if peer_urls.is_empty() => return Ok(None),

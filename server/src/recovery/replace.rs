@@ -27,8 +27,9 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// Extra advice for when `--force-new-cluster` is set but ignored, because it is left over from an earlier start.
 const FORCE_IGNORED_HINT: &str = ". The flag already took effect on an earlier start of this member: start it once without the flag, and then with it again";
-/// Number of election timeouts after which a "member is running" rejection counts as a duplicate member. Peers need one
-/// timeout to notice that the previous process has exited.
+/// How many election timeouts to keep retrying when the leader refuses a replacement because this member is "still
+/// running". The leader needs one timeout to notice that the previous process has exited. If the refusal persists,
+/// another process is using this member's ID.
 const DUPLICATE_GRACE_ELECTIONS: u32 = 10;
 
 /// State kept across replacement attempts.

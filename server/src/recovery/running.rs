@@ -44,7 +44,8 @@ pub enum ExitReason {
 }
 
 impl ExitReason {
-    /// Returns whether to flush the store, because the next start either uses or quarantines it.
+    /// Returns whether to flush the store before exiting. A flush is useful if the data will be reused, or kept as a
+    /// backup after the member is replaced. It is skipped after a failure and before a repair.
     fn needs_flush(&self) -> bool {
         match self {
             Self::Stopped | Self::Removed | Self::Lost { is_replaced: true, .. } => true,
@@ -70,8 +71,8 @@ pub struct Supervisor<'a, H> {
     wal: Wal,
     store: Store,
     verify_wal: VerifyWal,
-    /// Whether this or an earlier run may have requested a replacement. If so, this member's removal from the cluster
-    /// is treated as that replacement.
+    /// Whether this member may have requested to rejoin under a new ID, in this run or an earlier one. If so, the
+    /// removal of its old ID is expected, and it restarts instead of exiting permanently.
     replacement_requested: Cell<bool>,
 }
 
@@ -185,7 +186,8 @@ impl<'a, H: Host> Supervisor<'a, H> {
 
     /// Rechecks a fault and acts on it, until it clears, is tolerated, or stops the member.
     async fn handle(&self, source: &FaultSource, is_wal_corrupt: bool) -> FaultOutcome {
-        // A WAL fault needs no further grace period, because the scrub has already retried the read for that long.
+        // An I/O error must persist for a grace period before the member is replaced. For the WAL, count that period as
+        // over: the background scrub reports the error only after retrying for that long.
         let before = if matches!(source, FaultSource::Wal(_)) { GRACE_BEFORE_REPLACEMENT } else { Duration::ZERO };
         let (started, mut last_error) = (Instant::now(), None);
         loop {
@@ -349,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn store_is_flushed_before_replacement_but_not_before_repair() {
+    fn exit_flushes_store_for_member_replacement_but_not_for_repair() {
         let lost = |is_replaced| ExitReason::Lost { reason: String::new(), is_replaced };
         assert!(lost(true).needs_flush() && !lost(false).needs_flush());
     }

@@ -1,4 +1,5 @@
-//! The daily scrub: a rate-limited read of the WAL and the store, to find corruption before the data is needed.
+//! The daily scrub: a rate-limited read of the WAL and the store, to find silent corruption (bit rot) before the data
+//! is needed.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -54,8 +54,8 @@ impl<H: Host> Recovery<'_, H> {
             if self.data_dir.is_removed() {
                 return Ok(StartOutcome::Removed);
             }
-            // Clear the marker of an earlier `--force-new-cluster` now, so that the flag takes effect next time even if
-            // this start fails.
+            // A marker file keeps a leftover `--force-new-cluster` from being applied again. The flag is unset now, so
+            // delete the marker. Do it first, so that the flag works next time even if this start fails.
             self.data_dir.clear_forced()?;
         }
         self.data_dir.clean_up(consensus::clean_up_snapshots)?;
@@ -495,7 +495,7 @@ mod tests {
 
     /// `--force-new-cluster` is still set, and the lost WAL tail held the entry that removed the other members.
     #[tokio::test]
-    async fn forced_member_with_truncated_wal_does_not_wait_for_old_peers() {
+    async fn force_new_cluster_stays_single_member_after_wal_truncation() {
         let dir = tempfile::tempdir().unwrap();
         let data_dir = DataDir::open(dir.path()).unwrap();
         let other = format!("unix://{}/other", dir.path().display());
@@ -566,7 +566,8 @@ mod tests {
         });
         std::fs::write(dir.path().join("member/lost"), lost.to_string()).unwrap();
         assert_eq!(start(&data_dir, dir.path(), &list).await.identity, identity);
-        // The replacement's ID is kept, because the peers may have received the request.
+        // The new member ID (7) from the deleted marker is remembered, because the cluster may already have received a
+        // request to replace this member with it.
         assert_eq!(data_dir.successor(member_id).unwrap(), Some(7));
     }
 

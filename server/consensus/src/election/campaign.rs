@@ -131,17 +131,18 @@ impl Core {
     async fn forget_leader(&self, leader: Vote) {
         tracing::info!(leader = format!("{:x}", leader.leader_id.voted_for), "the leader's process has exited");
         self.transport.activity_log().on_unreachable(leader.leader_id.voted_for, "connection refused");
-        // A leadership transfer to a nonexistent member clears the lease and does nothing else.
+        // Use a leadership transfer to a nonexistent member to make openraft drop the leader lease. It has no other
+        // effect.
         let request = TransferLeaderRequest::new(leader, NO_MEMBER, None);
         if let Err(error) = self.raft.handle_transfer_leader(request).await {
             tracing::debug!(%error, "raft has stopped");
         }
     }
 
-    /// Queries a voter for its last log position until it responds or the startup vote delay is over.
+    /// Queries a voter for its last log position, retrying for as long as this member delays its votes after startup.
     ///
-    /// The query is a pre-vote request, which has no side effects. It also detects data loss on either side: a member
-    /// that has forgotten a term in which it was leader.
+    /// The query is a pre-vote request, because that has no side effects. The exchange also reveals data loss if either
+    /// member has forgotten a term in which it was leader.
     async fn query_last_log(&self, id: u64, peer: Peer) {
         let Ok((vote, _)) = self.own_vote().await else { return };
         let next = types::vote(types::term(vote.leader_id.term) + 1, self.identity.member_id, false).unwrap_or(vote);
@@ -165,7 +166,8 @@ impl Core {
         self.vote_gate.send_if_modified(|others| others.record(id, types::position_or_start(last)));
     }
 
-    /// Waits until the startup vote delay is over for a candidate whose log ends at `last`.
+    /// Waits until this member may vote for a candidate whose log ends at `last`. Votes are delayed just after startup,
+    /// so that the voter with the most up-to-date log can win.
     pub async fn wait_for_vote_gate(&self, last: Position) {
         let mut others = self.vote_gate.subscribe();
         loop {
@@ -215,8 +217,8 @@ async fn refuses_connections(dial: &Dialer, url: &str, timeout: Duration) -> boo
     }
 }
 
-/// Rate-limits the log line of a campaign. Without a quorum, pre-votes repeat in the same term, and their lines would
-/// hide the warning that names the unreachable members.
+/// Rate-limits the "starting a new election" log line. Without a quorum, a member campaigns again and again, which
+/// would bury the more useful warning about unreachable members.
 #[derive(Default)]
 struct CampaignLog {
     /// The term and time of the last line.

@@ -34,7 +34,8 @@ pub fn start(core: &Arc<Core>, interval: Duration) {
 }
 
 fn sends_heartbeats(metrics: &RaftServerMetrics<TypeConfig>) -> bool {
-    // Check `state`, which changes immediately. `vote` changes only after an fsync, which must not delay heartbeats.
+    // Read leadership from `metrics.state`, so that a new leader sends heartbeats immediately. `metrics.vote` would
+    // show it only after an fsync.
     metrics.state.is_leader() && metrics.membership_config.nodes().any(|(id, _)| *id != metrics.id)
 }
 

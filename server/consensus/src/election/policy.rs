@@ -27,7 +27,8 @@ const MAX_MISSED_HEARTBEATS: u32 = 2;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ElectionState {
     pub own_id: u64,
-    /// This member's vote. If committed, it names the leader that this member follows, which may be unresponsive.
+    /// This member's vote. openraft calls a vote "committed" once its candidate has won. It then names the leader that
+    /// this member follows, even if that leader is unresponsive.
     pub vote: Vote,
     /// Time since the last leader RPC or granted vote, or since startup if there was neither.
     pub since_contact: Duration,
@@ -119,7 +120,8 @@ impl ElectionPolicy {
     /// Runs one tick. `leader_exited` is true if the leader returned by [`suspected_leader`](Self::suspected_leader)
     /// has exited.
     pub fn decide(&mut self, view: &ElectionState, leader_exited: bool, random: Jitter) -> ElectionAction {
-        // The transfer has failed: by now, every follower that could replace this leader has campaigned.
+        // A leadership transfer that is still pending after 1.5 election timeouts has failed: every follower has had
+        // time to campaign. Step down and campaign again.
         if view.transfer_elapsed.is_some_and(|transfer_elapsed| transfer_elapsed >= self.election * 3 / 2) {
             let campaign = self.timer.insert(ElectionTimer::new(self.election, true, random)).is_due(
                 Duration::ZERO,

@@ -1,4 +1,4 @@
-//! Leadership transfer.
+//! Leadership transfer (leader transfer, etcd's MoveLeader): choosing a successor, and recovering if it doesn't win.
 
 use std::time::{Duration, Instant};
 
@@ -66,8 +66,9 @@ impl Core {
     /// Steps down after a failed leadership transfer. Returns false if another member has started an election
     /// meanwhile.
     ///
-    /// An openraft leader steps down only for a higher term, so this member votes for the target in the next term. The
-    /// response is discarded: the target still has to request the vote, with an up-to-date log.
+    /// An openraft leader steps down only when it sees a higher term. So this member sends itself a vote request for
+    /// the next term, in the name of the transfer's target. The target never sees the response: to win, it must still
+    /// request the vote with an up-to-date log.
     pub async fn step_down(&self, transfer: LeaderTransfer) -> Result<bool, Error> {
         let (LeaderTransfer { vote, target, .. }, term) = (transfer, transfer.term());
         tracing::warn!(
@@ -96,7 +97,8 @@ impl Handle {
         if target == leader {
             return Ok(());
         }
-        // A member added as a voter can't win an election until it has been promoted.
+        // Check Raft's voter set, not the member list. A newly added voter is a Raft learner until it has caught up,
+        // and can't win an election.
         if !self.0.core.membership().voter_ids().any(|voter| voter == target) {
             return Err(Error::BadTransferee(target));
         }

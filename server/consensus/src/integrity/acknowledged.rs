@@ -9,8 +9,8 @@ use std::collections::HashMap;
 use parking_lot::Mutex;
 use quorate_format::position::Position;
 
-/// The last entry a member acknowledged, with the leader's term at the time. An `index` of 0 means instead that the
-/// member was leader in `term`.
+/// Evidence of what a member must have on disk: it acknowledged entry `index` to the leader of `term`. If `index` is 0,
+/// the evidence is instead that the member itself was leader in `term`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Acknowledged {
     pub term: u64,
@@ -35,8 +35,8 @@ impl Acknowledged {
         Some(Self { term, index })
     }
 
-    /// Describes the data loss of a member with current `term` and last log index `last`. Returns `None` if none is
-    /// evident.
+    /// Checks a member's current `term` and `last` log index against what it acknowledged earlier. Returns an error
+    /// message if they have gone backwards, which means that the member has lost data.
     pub fn describe_loss(self, term: u64, last: u64) -> Option<String> {
         let Self { term: remembered, index } = self;
         if term < remembered && index == 0 {
@@ -83,8 +83,8 @@ impl LeaderTerms {
         self.0.lock().get(&member).map(|term| Acknowledged { term: *term, index: 0 })
     }
 
-    /// Returns the last term in which `candidate` was leader, if it campaigns for that term or an earlier one and so
-    /// must have lost its hard state.
+    /// Detects a candidate that has lost its Raft hard state. A former leader always campaigns for a higher term than
+    /// the last one it led. If the requested `term` isn't higher, returns the term that it led, as evidence.
     pub fn forgotten_by(&self, candidate: u64, term: u64) -> Option<Acknowledged> {
         self.newest(candidate).filter(|led| term <= led.term)
     }

@@ -54,8 +54,9 @@ pub async fn find(wal: &Wal, request: &peer::AppendRequest) -> Option<Position> 
     (checksum_at(wal, position).await? != theirs).then_some(position)
 }
 
-/// Chooses the entry to compare: the last request at a position that both logs have. `last` and `term_of` describe the
-/// receiver's log.
+/// Returns the sender's checksum of an entry that the receiver may have too, so that their logs can be compared.
+/// Prefers the last client request that this append resends, and falls back to the checksum attached to the append.
+/// `last` and `term_of` describe the receiver's log.
 fn last_shared(
     request: &peer::AppendRequest,
     last: u64,

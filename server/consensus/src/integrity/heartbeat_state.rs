@@ -33,7 +33,7 @@ pub struct HeartbeatReports {
     full: HashSet<u64>,
     /// Whether the leader reported that most disks are full, so that writes that grow the store are rejected.
     leader_refuses_growth: bool,
-    /// Start time of the current comparison round, and the leader's checksum for it.
+    /// The leader's store checksum that followers currently compare theirs with, and the time it was taken.
     checksum_round: Option<(Instant, Checksum)>,
     /// Members whose store checksum differs from the leader's.
     mismatched: HashSet<u64>,
@@ -88,7 +88,8 @@ impl HeartbeatReports {
         // Applied entries are committed, and a leader has all committed entries. So a follower can only be ahead of its
         // leader after data loss.
         let is_ahead = response.applied > last_index && self.ahead.insert(from);
-        // Ignore checksums from an earlier comparison round.
+        // Compare the follower's store checksum only if it refers to the one that the leader currently sends. Late
+        // responses to an older checksum are ignored.
         let differs = if let (Some(theirs), Some((_, own))) =
             (response.sum.as_ref().map(from_wire), self.checksum_round)
             && (theirs.index, theirs.lineage) == (own.index, own.lineage)

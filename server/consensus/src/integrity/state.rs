@@ -13,7 +13,8 @@ use crate::transport::{ACKNOWLEDGED_HEADER, REMOVED_HEADER};
 #[derive(Default)]
 pub struct Integrity {
     pub leader_terms: LeaderTerms,
-    /// Shared, because openraft has several clients for one member.
+    /// The last entry that each peer has acknowledged. Kept here, because openraft creates several RPC clients per
+    /// peer.
     pub acknowledged: Acknowledgements,
     removed: watch::Sender<bool>,
     rejected_snapshots: watch::Sender<u64>,
@@ -23,8 +24,8 @@ pub struct Integrity {
 }
 
 impl Integrity {
-    /// Creates the state with the last known leader and term from the WAL. If that leader has since lost its term to a
-    /// disk rollback, this member can then deny it a vote.
+    /// Creates the state, and recalls from the WAL which leader this member last followed, and in which term. If that
+    /// leader loses data and campaigns for the same term again, this member can then reject it.
     pub fn new(own_id: u64, wal: Wal, heartbeats: Arc<HeartbeatState>) -> Self {
         let leader_terms = LeaderTerms::default();
         if let Some(state) = wal.state().filter(|state| state.vote_committed && state.vote != own_id) {
@@ -41,8 +42,9 @@ impl Integrity {
         self.wal.as_ref()
     }
 
-    /// Checks a peer's error metadata for reports that this member was removed, or has forgotten a term it led. Removed
-    /// IDs are never reused, so one peer's report is enough.
+    /// Handles a peer's rejection of an RPC. Its metadata may report that this member was removed, or that it was
+    /// leader in a term that it no longer has on disk. One peer's report of a removal is enough, because removals are
+    /// permanent.
     pub fn on_rejection(&self, status: &tonic::Status) {
         if status.metadata().contains_key(REMOVED_HEADER) {
             self.mark_removed();

@@ -155,8 +155,9 @@ impl Core {
                 let at_first_urls = probe::probe_urls(&self.transport, if is_known { &[] } else { seed_urls });
                 return tokio::select! {
                     (unreachable, ()) = futures::future::join(probe::probe_members(&self.transport), at_first_urls) => unreachable,
-                    // Stop probing once elected. Leaving an inherited joint consensus is urgent, because it needs a
-                    // quorum in both voter sets.
+                    // Stop probing if this member becomes leader. It may have to finish the previous leader's
+                    // membership change, which is urgent: until then, every write needs a quorum of both the old and
+                    // the new voters.
                     _ = status.wait_for(|status| status.leader == own) => Vec::new(),
                 };
             }
@@ -186,7 +187,7 @@ fn has_quorum_without(unreachable: &[u64], members: &Membership) -> bool {
     quorum::is_quorum(&reachable, members.get_joint_config())
 }
 
-/// Returns the pending voters: members that were added as voters and haven't been promoted yet.
+/// Returns the pending voters: members that were added as voters, but remain Raft learners until they have caught up.
 pub fn pending_voters(members: &Membership) -> impl Iterator<Item = u64> {
     let is_voter = |id: u64| members.voter_ids().any(|voter| voter == id);
     members.nodes().filter(move |(id, node)| node.wants_vote && !is_voter(**id)).map(|(id, _)| *id)

@@ -51,7 +51,8 @@ pub struct Replacement {
     pub committed: Position,
     /// Whether the former member is still running. It participates in Raft until it learns of its replacement.
     pub is_running: bool,
-    /// Nonce of the requesting process, filled in by the leader. `None` for release 90d04af5, which sends none.
+    /// Random ID of the process that requests the replacement. The leader uses it to verify that the same process
+    /// serves the member's peer URLs. `None` for release 90d04af5, which sends none.
     pub requester: Option<u64>,
 }
 
@@ -166,8 +167,8 @@ impl Handle {
                 Err(refusal) if is_retry && change.is_already_applied(&refusal, &before) => return Ok(()),
                 decided => return decided,
             }
-            // A deposed leader may have entered joint consensus already, in which case the next leader completes the
-            // change.
+            // Despite "not leader", the attempt may take effect: if the deposed leader had started the change, the next
+            // leader completes it. Remember this, in case the retry is rejected as a duplicate.
             is_retry = true;
             tokio::select! {
                 Ok(()) = status.changed() => backoff.reset(),
@@ -458,13 +459,14 @@ impl ChangeContext<'_> {
             Change::Remove(id) if health.voters.contains(id) => health.check_remove_voter(*id).and(self.check_quorum()),
             Change::Remove(_) | Change::Update { .. } => Ok(()),
             Change::Promote(id) => health.check_promote(*id).and(self.check_quorum()),
-            // A replacement needs no larger quorum than before, and removes a member that endangers the data.
+            // Replacing a member that has lost data is exempt from etcd's strict checks. It doesn't raise the quorum
+            // size, and keeping the member would endanger committed writes.
             Change::Replace(_) => Ok(()),
         }
     }
 
-    /// Rejects a change that would leave no active quorum. etcd's checks aren't enough, because they count voters that
-    /// still await promotion.
+    /// Rejects a change that would leave no active quorum. etcd's checks aren't enough here: they count a newly added
+    /// voter immediately, although it can't vote until it has caught up.
     fn check_quorum(&self) -> Result<(), strict::Refusal> {
         if self.keeps_quorum { Ok(()) } else { Err(strict::Refusal::Unhealthy) }
     }
@@ -515,7 +517,9 @@ impl Reconfigurator {
             && self.core.is_followed_by_quorum(vote, &[voters]).await
     }
 
-    /// Returns whether the process serving the member's peer URLs has the nonce `requester`.
+    /// Verifies that a replacement request comes from the member itself, not from a process with a copy of its data
+    /// directory. The process at the member's peer URLs must report the random ID `requester`. Requests without an ID
+    /// pass.
     async fn is_own_request(&self, member_id: u64, requester: Option<u64>) -> bool {
         let (transport, Some(nonce)) = (&self.core.transport, requester) else { return true };
         let found = ProcessId::fetch_all(transport.dial(), &transport.urls(member_id), transport.timing().fetch).await;

@@ -8,7 +8,7 @@ use crate::types::StoredMembership;
 /// How long a member must have been connected to count as healthy.
 pub const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The leader's view of cluster health. Members added as voters count as voters even before their promotion.
+/// The leader's view of cluster health. As in etcd, `voters` includes newly added voters that are still catching up.
 #[derive(Debug, Default)]
 pub struct ClusterHealth {
     pub voters: BTreeSet<u64>,

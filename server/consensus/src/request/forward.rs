@@ -106,7 +106,8 @@ async fn send_batch(
         }
         return;
     };
-    // Time out RPCs to a deposed leader. If it hangs, they would hold the permits needed to reach the new leader.
+    // Once another member is leader, give this RPC only one more RPC timeout. The number of RPCs in flight is limited,
+    // so a hung former leader could otherwise block forwarding to the new one.
     let overdue = async {
         // Fails only if Raft has shut down.
         let _ = status.wait_for(|status| is_successor(status.leader)).await;

@@ -19,8 +19,8 @@ use crate::handle::{Core, Error};
 use crate::transport::{Traffic, wire};
 use crate::types::{self, TypeConfig, Vote};
 
-/// Maximum number of leadership confirmations in flight to one peer. Each member requests one read index at a time, so
-/// only a slow peer reaches it.
+/// Maximum number of leadership-confirming heartbeats in flight to one peer. The limit is reached only if that peer is
+/// slow, because each member requests only one read index at a time.
 const MAX_CONFIRMATIONS_IN_FLIGHT: usize = 16;
 
 /// Semaphores that limit the leadership confirmations in flight, by member ID.
@@ -49,8 +49,8 @@ impl Core {
         let read_state =
             |state: &openraft::RaftState<TypeConfig>| (*state.vote_ref(), state.membership_state.effective().clone());
         let applied = self.applied.borrow().index;
-        // Safety doesn't rely on the leader lease. It only stops a leader from sending confirmations after it has lost
-        // its quorum or started a leadership transfer.
+        // `LeaseRead` only provides the read index, and fails early if this leader has lost its quorum or is
+        // transferring leadership. Linearizability doesn't depend on the lease: a quorum confirms the leadership below.
         let (position, state) =
             tokio::join!(self.read_position(ReadPolicy::LeaseRead), self.raft.with_raft_state(read_state));
         let position = match position {
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn semaphore_of_former_voter_is_kept_only_while_in_use() {
+    fn rpc_limiter_drops_removed_voter_unless_rpcs_are_in_flight() {
         let confirmations = ConfirmationLimiter::default();
         let in_use = confirmations.permits(&BTreeSet::from([1, 2])).remove(0);
         confirmations.permits(&BTreeSet::from([3]));

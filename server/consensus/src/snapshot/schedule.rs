@@ -50,7 +50,8 @@ impl SnapshotSchedule {
         self.last_applied = Some(applied);
         let unflushed = applied.saturating_sub(snapshot);
         let is_enough = unflushed >= self.snapshot_count && (!is_busy || unflushed >= UNFLUSHED_ENTRIES);
-        // A snapshot would purge the entries that the follower needs next.
+        // Postpone the snapshot while a follower catches up from an earlier one. A new snapshot would purge the log
+        // entries that this follower needs next.
         is_enough && !is_log_needed
     }
 }

@@ -54,8 +54,9 @@ pub async fn send(
         source: snapshot.snapshot.source(),
         hears_of_installing: true,
     };
-    // Blocks Raft log purging during the transfer, and for a while after it succeeds. After a failure the entries
-    // aren't needed, because the retry sends a newer snapshot. An offline member would otherwise block purging forever.
+    // The follower will need the log entries after this snapshot, so this guard blocks log purging during the transfer
+    // and for a while after it. A failed transfer unblocks purging immediately, so that an offline member can't block
+    // it forever. The retry sends a newer snapshot anyway.
     let sending = transport.sending_snapshot();
     let (started, bytes) = (Instant::now(), files.iter().map(|file| file.size).sum::<u64>());
     let (from, to, size) = (format!("{:x}", transport.own_id()), format!("{target:x}"), format_size(bytes));

@@ -78,8 +78,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let first = start + 1;
         match self.read_async(first, end + 1, APPEND_LIMIT_BYTES).await {
-            // A replication stream may outlive this member's leadership, and its entries may be purged meanwhile. An
-            // error would be fatal to openraft. Given no entries, it notices the new leader and closes only the stream.
+            // The entries were purged, which can happen if a replication task outlives this member's leadership. Return
+            // no entries, because openraft treats any storage error as fatal. The task then notices the new leader and
+            // exits.
             Err(_) if first < self.wal.first_index() => Ok(Vec::new()),
             read => read,
         }
@@ -107,8 +108,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             commit: before.commit,
             vote_committed: vote.committed,
         };
-        // If this vote is already durable, only its committed flag changes. Losing the flag in a crash is safe, because
-        // the member still can't vote for anyone else in this term. Not waiting saves one fsync per election.
+        // openraft saves a vote a second time when its candidate has won, to set the `committed` flag. Don't wait for
+        // that fsync. Losing the flag in a crash is safe, because the member still can't vote for anyone else in this
+        // term.
         let is_same_vote = (before.term, before.vote) == (state.term, state.vote);
         debug_assert!(
             state.term > before.term || is_same_vote || vote.committed,

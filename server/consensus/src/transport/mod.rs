@@ -55,8 +55,8 @@ const SNAPSHOT_RELEASE_DELAY: Duration = Duration::from_secs(30);
 pub const CLUSTER_ID_HEADER: &str = "x-etcd-cluster-id";
 pub const FROM_HEADER: &str = "x-server-from";
 pub const TO_HEADER: &str = "x-raft-to";
-/// Lets a member detect its own data loss. On appends and vote requests, it has the entry that the receiver last
-/// acknowledged or the term it last led. On rejections, it has the term that the caller last led.
+/// Tells a member what its peer remembers about it, so that it can detect its own data loss. An append carries the last
+/// entry that the member acknowledged. A vote request or a rejection carries the last term in which it was leader.
 pub const ACKNOWLEDGED_HEADER: &str = "x-quorate-acknowledged";
 /// Set on a rejection if the caller was removed from the cluster.
 pub const REMOVED_HEADER: &str = "x-quorate-removed";
@@ -227,8 +227,9 @@ impl Transport {
         let url = url.ok_or_else(|| Unreachable::from_string(format!("member {target:x} has no peer URL")))?;
         let address = Address::parse(&url, false)
             .map_err(|error| Unreachable::from_string(format!("peer URL {url}: {error}")))?;
-        // Peers use faster keepalives and larger windows than clients. If a host loses power and reboots quickly, only
-        // the TCP reset after a ping reveals that the appends in flight are lost. Replication stalls until then.
+        // Peer connections use more frequent keepalives and larger flow-control windows than client connections. If a
+        // peer loses power and reboots quickly, the appends in flight are lost silently. Replication then stalls until
+        // a keepalive ping triggers a TCP reset.
         Ok(grpc::endpoint(&address)
             .http2_keep_alive_interval(self.timing.connect)
             .keep_alive_timeout(self.timing.inactivity)
@@ -376,8 +377,8 @@ impl Transport {
         self.request_with_acknowledged(target, appends, Some(self.integrity.acknowledged.get(target)))
     }
 
-    /// Creates a membership change request. It carries this process's nonce, so that the leader can verify that a
-    /// replacement was requested by the member being replaced.
+    /// Creates a membership change request that carries this process's random ID. If a member requests its own
+    /// replacement after data loss, the leader uses the ID to verify the sender.
     pub fn change_request(&self, target: u64, change: Change) -> tonic::Request<MemberChange> {
         let mut request = self.request(target, wire::member_change(change));
         request.metadata_mut().insert(PROCESS_HEADER, self.process_id.nonce.into());

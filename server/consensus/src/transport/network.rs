@@ -33,8 +33,8 @@ const REOPEN_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration
 const MAX_SNAPSHOT_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Delay before a failed checkpoint is retried. Short, because the quorum may depend on the follower that needs it.
 const CHECKPOINT_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Pipelining window for a follower on a LAN. A larger window would only shrink the batches, since entries accumulate
-/// while the window is full.
+/// Maximum number of unacknowledged appends to a follower on a LAN. Entries that wait for a free slot are batched into
+/// one append, so a higher limit would only produce smaller batches.
 const APPENDS_IN_FLIGHT: usize = 4;
 /// Round-trip times up to this count as LAN latency, because load alone can cause such delays.
 const LAN_ROUND_TRIP: Duration = Duration::from_millis(10);
@@ -207,8 +207,8 @@ pub(crate) fn read_results(
 ) -> impl Stream<Item = Result<StreamAppendResult<C>, RPCError<C>>> {
     futures::stream::unfold(Some((responses, in_flight, transport)), move |state| async move {
         let (mut responses, mut in_flight, transport) = state?;
-        // openraft doesn't purge entries in flight. A follower that stops acknowledging, because its disk is full or
-        // hung, could therefore fill the leader's disk.
+        // Abort the stream if the follower stops acknowledging while this leader's disk is full. openraft doesn't purge
+        // entries that are in flight, so the leader could otherwise never free WAL space.
         let is_full =
             || transport.integrity().heartbeats().is_some_and(|heartbeats| heartbeats.is_full(transport.own_id()));
         let needs_space = || !in_flight.is_empty() && is_full();
@@ -259,8 +259,8 @@ impl RaftNetworkV2<C> for Network {
         let mut message = wire::append_request(rpc);
         let heartbeats = self.transport.integrity().heartbeats().filter(|_| self.traffic == Traffic::Heartbeat);
         message.beat = heartbeats.map(|heartbeats| heartbeats.request_for(self.target));
-        // Send a reconnecting peer the last entry's checksum. If its Raft log has forked, it must stop before its
-        // response can depose this leader.
+        // If the peer has been unresponsive, attach the checksum of the last log entry. A peer whose log has diverged
+        // (split brain) then detects this and stops, before its response can depose this leader.
         if let Some(log) = self.transport.integrity().wal().filter(|_| !self.transport.is_responsive(self.target)) {
             message.sum = fork::last_checksum(log).await;
         }
@@ -348,8 +348,8 @@ impl RaftNetworkV2<C> for Network {
             let transfer = self.transport.start_snapshot_transfer(self.target, Direction::Send);
             let last = types::position_or_start(snapshot.meta.last_log_id.as_ref());
             let sent = send::send(&self.transport, client, self.target, vote, snapshot).await;
-            // Record the snapshot as acknowledged, so that the follower can detect its loss. openraft never resends
-            // these entries.
+            // Remember that the follower has acknowledged the entries in the snapshot. openraft never resends them, so
+            // a follower that later loses them must be told that it has lost data.
             if sent.as_ref().is_ok_and(|response| response.vote == vote) {
                 self.transport.integrity().acknowledged.record(
                     self.target,

@@ -127,7 +127,8 @@ impl Handle {
         let request = self.read_append(request).await?;
         let (leader, is_heartbeat) = (request.vote, request.entries.is_empty());
         let appended = self.0.core.raft.append_entries(request);
-        // Raft handles this query after the append, because the biased `select!` below polls the append first.
+        // Checks whether Raft has accepted the sender as leader, without waiting for the disk. Raft sees the append
+        // before this query, because the biased `select!` below polls the append first.
         let follows = async {
             let (sender, follows) = oneshot::channel();
             let read_state = move |state: &openraft::RaftState<TypeConfig>| {
@@ -175,7 +176,8 @@ impl Handle {
             return Ok(());
         }
         let own_id = self.0.core.identity.member_id;
-        // Unlike openraft's metrics, the status reports no leader after quorum loss.
+        // Use `status` to decide whether this member is leader: openraft's metrics still name a leader that has lost
+        // its quorum.
         let status = self.0.core.status.borrow();
         let is_alone = matches!(&status.members[..], [only] if only.id == own_id);
         let is_unknown = status.members.iter().all(|member| member.id != id);

@@ -57,8 +57,8 @@ pub async fn probe_peer(transport: &Transport, target: u64, channel: Channel) ->
         Err(status) if matches!(status.code(), Code::Unimplemented | Code::Internal) => {}
         response => return Some(response.map(drop)),
     }
-    // Fall back to an empty pre-vote. Release 90d04af5 checks the headers first, so `InvalidArgument` means that they
-    // passed.
+    // The peer runs release 90d04af5, which has no probe RPC, so send it an empty pre-vote instead. It validates the
+    // cluster and member IDs before the body, so `InvalidArgument` means that it has accepted the IDs.
     match timeout(rpc_timeout, PeerClient::new(channel).pre_vote(transport.request(target, VoteRequest::default())))
         .await
         .ok()?

@@ -155,8 +155,9 @@ impl CorruptionChecker {
         join_all(members.iter().map(async |member| (*member, self.raft.peer_hash_kv(*member, request).await))).await
     }
 
-    /// Interprets the responses. Reads the committed revision only after all members have responded, so that an intact
-    /// member can't be ahead of it.
+    /// Compares the peers' HashKV responses with the local hash. A peer whose revision exceeds the cluster's committed
+    /// revision counts as corrupt. To avoid false alarms, the committed revision is read only after all peers have
+    /// responded.
     async fn compare(
         &self,
         local: HashKv,

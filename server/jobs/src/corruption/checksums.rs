@@ -37,7 +37,8 @@ pub async fn check_on_checksum_mismatch(checker: CorruptionChecker) {
             Verdict::NoMajority => {
                 checker.raise_alarms(&comparison).await;
             }
-            // The data that differed has been overwritten or compacted.
+            // The KV hashes agree, so whatever caused the checksum mismatch has since been overwritten or compacted.
+            // Reset the running checksums.
             Verdict::Consistent => {
                 tracing::info!(members = comparison.summary(), "the data of all members is the same");
                 checker.store.start_checksum_lineage(rand::random());

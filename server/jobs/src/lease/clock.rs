@@ -1,4 +1,5 @@
-//! A clock that stops while the process is paused.
+//! The clock for lease TTLs. It is monotonic, so clock skew and wall clock jumps don't affect it, and it stops while
+//! the process is paused.
 
 use std::time::{Duration, Instant};
 

@@ -44,8 +44,8 @@ pub enum Renewal {
     Renewed {
         ttl_s: i64,
     },
-    /// The lease was renewed in memory, but its checkpoint must still be cleared. The next leader would otherwise
-    /// restore the shorter TTL.
+    /// The lease was renewed in memory, but the store still has a checkpoint of its shorter remaining TTL. The caller
+    /// must clear that checkpoint, or the next leader would expire the lease too early.
     StaleCheckpoint,
     /// A revocation is in flight. Its result decides whether the lease still exists.
     Revoking,
@@ -55,8 +55,9 @@ fn seconds(seconds: i64) -> Duration {
     Duration::from_secs(seconds.max(0).unsigned_abs())
 }
 
-/// Returns the delay until a lease is checkpointed. A live client renews after about a third of the TTL. If it hasn't
-/// after two thirds, a new leader must not reset the lease to its full TTL.
+/// Returns how long to wait before checkpointing (persisting) a lease's remaining TTL. Without a checkpoint, a new
+/// leader resets the lease to its full TTL. Live clients renew after about a third of the TTL, so waiting for two
+/// thirds usually avoids the write for them.
 fn checkpoint_delay(remaining: Duration) -> Duration {
     (remaining * 2 / 3).min(CHECKPOINT_INTERVAL)
 }
@@ -272,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_revocation_allows_renewal_only_if_it_had_no_effect() {
+    fn lease_is_renewable_only_if_failed_revocation_cannot_commit() {
         for (may_take_effect, renewal) in [(true, Renewal::Revoking), (false, Renewal::Renewed { ttl_s: 2 })] {
             let mut deadlines = granted(&[(1, 2)]);
             assert_eq!(deadlines.revoke(s(3), ALL), [1]);
@@ -309,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn renewal_reports_checkpoint_that_must_be_cleared() {
+    fn renewing_checkpointed_lease_requires_clearing_its_checkpoint() {
         let mut deadlines = granted(&[(1, 60)]);
         assert_eq!(deadlines.take_checkpoints(s(40), ALL), [(1, 20)]);
         assert_eq!(deadlines.renew(1, s(41)), Renewal::StaleCheckpoint, "the checkpoint is in flight");

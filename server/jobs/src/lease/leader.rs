@@ -80,7 +80,8 @@ impl LeaseLoop {
 
     async fn start_term(&self) -> Result<TermState<'_>, consensus::Error> {
         let term = self.raft.confirm_leadership().await?.term;
-        // First apply any revocations that this member proposed before it temporarily lost its quorum.
+        // This member may have proposed lease revocations before it briefly lost its quorum. Wait until they are
+        // applied, so that those leases aren't renewed.
         self.raft.wait_log_applied().await?;
         let mut clock = LeaseClock::new(Instant::now());
         let (leases, changes) = self.store.subscribe_leases();
@@ -111,7 +112,7 @@ struct TermState<'a> {
     changes: mpsc::Receiver<LeaseChange>,
     /// Requests waiting for the next leadership confirmation.
     waiting: Vec<Request>,
-    /// Renewals of checkpointed leases. They complete once the checkpoint is cleared.
+    /// Renewals that wait for their lease's checkpoint (its persisted remaining TTL) to be cleared from the store.
     awaiting_clear: Vec<Request>,
     /// Pending request to checkpoint all leases before shutdown.
     checkpoint_request: Option<Request>,
@@ -119,8 +120,8 @@ struct TermState<'a> {
     /// Whether a leadership confirmation is in flight. Only one runs at a time; requests that arrive meanwhile are
     /// batched into the next.
     is_confirming: bool,
-    /// Whether a checkpoint entry is in flight. Only one runs at a time, so that the entry that clears a checkpoint
-    /// follows the entry that wrote it.
+    /// Whether a lease checkpoint proposal is in flight. Only one runs at a time, so that writing and clearing a
+    /// lease's checkpoint can't be reordered.
     is_checkpointing: bool,
     revocations: usize,
 }
@@ -195,8 +196,8 @@ impl TermState<'_> {
         let now = self.now();
         for request in arrived.drain(..) {
             if let LeaseOp::Renew(id) = request.op {
-                // Renew immediately: the request arrived in time, however long the confirmation takes. The TTL is reset
-                // again when the response is sent.
+                // Renew the lease on arrival, so that it can't expire while a quorum confirms this member's leadership.
+                // It is renewed again when the response is sent.
                 self.deadlines.renew(id, now);
             }
             self.waiting.push(request);
@@ -245,7 +246,8 @@ impl TermState<'_> {
             LeaseOp::Renew(id) => Some((id, 0)),
             LeaseOp::TimeToLive(_) | LeaseOp::CheckpointAll => None,
         });
-        // Clearing comes last, so that the renewal wins if a lease is in both lists.
+        // A lease may be both due for a checkpoint and just renewed. Renewals (remaining TTL 0) come last, so that its
+        // checkpoint ends up cleared.
         let checkpoints = due.into_iter().chain(removed);
         let checkpoints = checkpoints.map(|(id, remaining_ttl)| pb::LeaseCheckpoint { id, remaining_ttl }).collect();
         let request = pb::InternalRaftRequest {
