@@ -148,12 +148,13 @@ pub async fn sync_pod_monitor(client: &Client, namespace: &str, world: &World) -
     }
 }
 
-/// Sets the PVC's owner reference, which decides whether it is deleted with the cluster, and annotates which cluster's
-/// data it holds. Also removes the instance label, which release 82d7c89 added and which makes Argo CD prune the PVC.
+/// Updates the metadata of a member's PVC. The owner reference decides whether the PVC is deleted with the cluster. An
+/// annotation records which cluster's data it holds. The instance label, which release 82d7c89 added, is removed
+/// because it makes Argo CD prune the PVC.
 async fn sync_pvc_metadata(client: &Client, namespace: &str, world: &World, member: &Member) -> kube::Result<()> {
     let Some(volume) = &member.pvc else { return Ok(()) };
-    // Leave the retained PVCs of an earlier cluster unchanged until this cluster has bootstrapped from them: the user
-    // may delete the EtcdCluster and retry.
+    // This cluster is still bootstrapping from PVCs that an earlier cluster left behind. Don't take ownership of them
+    // yet: if the user deletes the EtcdCluster to retry, Kubernetes would delete the PVCs too.
     if world.cluster.spec.kept_volumes().is_some() && world.cluster.formed_id().is_none() {
         return Ok(());
     }

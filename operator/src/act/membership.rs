@@ -67,7 +67,8 @@ pub async fn execute(
         Step::RemoveMember { id, .. } => leader_client(view, connections)?.remove(*id).await?,
         // `reconcile::migration` executes this step, because it calls the migration mirror and not a member.
         Step::CutOver => {}
-        // The new quota or defaults are already in the status, from which the pods are built.
+        // These steps only change the cluster's status, which has already been written. Pods get the new quota or
+        // defaults from there.
         Step::RaiseQuota { .. } | Step::AdoptDefaults => {}
         Step::Defragment { id, .. } => client_of(*id, connections)?.defragment().await?,
         Step::Compact { revision } => leader_client(view, connections)?.compact(*revision).await?,

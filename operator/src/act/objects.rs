@@ -133,8 +133,9 @@ async fn apply_owned<K: NamespacedObject>(
         check_owner(api.get_opt(&name).await?, wanted)?;
     }
     match apply(client, namespace, wanted).await {
-        // If the key of a list entry was changed, such as the port of a Service, applying would add a second entry. A
-        // merge patch replaces the whole list.
+        // Server-side apply matches list entries by a key, such as a Service's port number. If someone edited that key,
+        // applying adds a second entry and the object is rejected. Fall back to a merge patch, which replaces the whole
+        // list.
         Err(kube::Error::Api(status)) if status.code == 422 && found.is_some() => {
             api.patch(&name, &PatchParams::default(), &Patch::Merge(wanted)).await?;
         }
@@ -154,8 +155,8 @@ fn check_owner<K: NamespacedObject>(found: Option<K>, wanted: &K) -> Result<(), 
     Err(Error::ForeignOwner { kind: K::kind(&()).into_owned(), name: found.name_any() })
 }
 
-/// Annotates the object with its hash. Otherwise `contains` wouldn't detect a field that was removed from the desired
-/// object.
+/// Annotates the desired object with a hash of its contents, so that removing a field from it triggers an update. The
+/// drift check alone would miss that, because it ignores extra fields in the live object.
 fn annotate_hash<K: NamespacedObject>(object: &mut K) {
     let text = serde_json::to_string(object).unwrap_or_default();
     let hash = digest::short(text);

@@ -1,5 +1,6 @@
-//! PV retention: sets the reclaim policy to `Retain` while a PVC is unprotected, rebinds a PV whose PVC was deleted,
-//! and restores the policy afterwards. [`crate::plan::storage::pv`] decides which is needed.
+//! Keeps a member's data from being deleted along with its PVC. Sets the PV's reclaim policy to `Retain` while the data
+//! is at risk, rebinds the PV if its PVC was deleted, and restores the policy afterwards. [`crate::plan::storage::pv`]
+//! decides which is needed.
 
 use std::collections::BTreeMap;
 
@@ -62,8 +63,8 @@ async fn retain(client: &Client, namespace: &str, member: &Member) -> kube::Resu
 pub async fn reconcile(client: &Client, namespace: &str, world: &World, member: &Member) -> kube::Result<()> {
     match pv::next_action(world, member) {
         PvAction::Nothing => Ok(()),
-        // No fallback to a PVC finalizer here: the pod may be gone because the namespace is terminating, and the
-        // operator would lose its RBAC permissions there before it could remove the finalizer.
+        // If the PV can't be retained, don't fall back to a PVC finalizer. The namespace may be terminating. The
+        // operator would then lose its RBAC permissions there and could never remove the finalizer.
         PvAction::Retain => retain(client, namespace, member).await.map(drop),
         PvAction::Release => release(client, namespace, member).await,
         PvAction::RemoveFinalizer => remove_pvc_finalizer(client, member).await,

@@ -1,4 +1,4 @@
-//! Reconciles a cluster's TLS Secrets: issuance, renewal and CA rotation.
+//! Certificate rotation: issues and renews the certificates in a cluster's TLS Secrets, and rotates the CA.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -126,8 +126,9 @@ fn bootstrap_env(cluster: &EtcdCluster, member: &EtcdMember) -> Vec<EnvVar> {
     let key = "ETCD_INITIAL_CLUSTER_STATE";
     let mut variables = vec![
         variable("ETCD_INITIAL_CLUSTER", member.spec.initial_cluster.clone().unwrap_or_default()),
-        // The bootstrap member's container may restart in the same pod. If its volume is empty by then, it must not
-        // bootstrap a second cluster, so the state comes from a mutable annotation.
+        // The first member starts with the initial cluster state `new`. If its container later restarted on an empty
+        // volume, it would bootstrap a second cluster. So the state is read from a pod annotation, which the operator
+        // changes to `existing` after the bootstrap.
         if member.spec.begins == Begins::Forming { cluster_state_env(key) } else { variable(key, EXISTING.to_owned()) },
         variable("ETCD_INITIAL_CLUSTER_TOKEN", member.spec.token.clone()),
     ];

@@ -70,8 +70,8 @@ struct Envelope {
     status: Value,
 }
 
-/// Metadata without timestamps. Users can write the timestamps in `managedFields`, so those may be what fails to
-/// decode.
+/// The metadata that identifies an object that failed to decode. It omits timestamps, because an invalid timestamp in
+/// `managedFields` may be the cause of the failure.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Identity {
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn watch_limits_value_count_but_not_string_length() {
+    fn decoding_rejects_too_many_json_values_but_accepts_long_strings() {
         let watched = |env: Value| {
             let object = json!({"metadata": {"name": "a"}, "spec": {"podTemplate": {"containers": [{"name": "s", "env": env}]}}});
             let event = serde_json::from_str(&format!(r#"{{"type": "ADDED", "object": {object}}}"#)).unwrap();

@@ -21,8 +21,9 @@ pub struct SavedState {
     /// it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<String>,
-    /// Set if this resource is a restored copy whose original may still exist. Backup retention treats each branch
-    /// separately, and an EtcdBackup with a branch never deletes its data.
+    /// A name that separates this resource's backups from those of its original. Set if the resource was restored from
+    /// a Kubernetes backup and the original may still exist. Retention applies to each branch separately. An EtcdBackup
+    /// with a branch never deletes its data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub branch: Option<String>,
     pub status: Map<String, Value>,

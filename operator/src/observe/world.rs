@@ -108,8 +108,8 @@ pub struct Member {
 }
 
 impl World {
-    /// Returns the desired number of members. `replicas: 0` takes effect only once no running member has a terminating
-    /// PVC. Until then, the previous number applies.
+    /// Returns the desired number of members. Scaling to 0 is postponed while a running member's PVC is being deleted,
+    /// because stopping that pod would destroy its data. The previous number applies until then.
     pub fn desired_replicas(&self) -> usize {
         match usize::try_from(self.cluster.spec.replicas).unwrap_or_default() {
             0 if self.members.iter().any(Member::would_lose_data) => {

@@ -192,7 +192,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn transient_error_keeps_ready_only_for_observed_generation() {
+    fn cluster_stays_ready_after_transient_error_unless_spec_changed() {
         let mut sim = converged();
         let world = sim.world();
         sim.cluster.status = Some(status::compute(&world, &next(&world)));

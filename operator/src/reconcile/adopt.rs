@@ -88,7 +88,8 @@ async fn adopt_members(cluster: &EtcdCluster, orphans: &[&EtcdMember], context: 
         return Ok(());
     }
     if SavedState::from_annotation(cluster).is_none() {
-        // Without saved state, the members may be clones of a running cluster, so keep this cluster's backups separate.
+        // Nothing records where the adopted members came from. They may be clones of a cluster that still runs with the
+        // same cluster id. A new branch name keeps the backups of the two clusters apart.
         let saved =
             SavedState::new(cluster, &cluster.status.clone().unwrap_or_default(), context.kubernetes_id().await?);
         save(context, cluster, &SavedState { branch: Some(saved::new_branch(cluster)), ..saved }).await?;

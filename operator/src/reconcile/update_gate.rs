@@ -26,8 +26,8 @@ pub struct UpdateGate {
 }
 
 impl UpdateGate {
-    /// Plans a cluster's next step within the limit on concurrent updates. If `is_final` is true, the plan will be
-    /// executed, so an update that it starts reserves a slot.
+    /// Plans a cluster's next step, while limiting how many clusters run a rolling update at once. `is_final` means
+    /// that the caller will execute the step. Only then does an update that the step starts count towards the limit.
     pub fn plan(&self, world: &mut World, is_final: bool) -> Decision {
         let decision = self.plan_with(plan::next, world, is_final);
         let uid = world.cluster.uid().unwrap_or_default();
@@ -48,8 +48,9 @@ impl UpdateGate {
         self.blocked.lock().retain(|uid, _| uids.contains(uid));
     }
 
-    /// Plans with `next`, normally [`plan::next`]. The first attempt holds no lock, so clusters can be planned
-    /// concurrently.
+    /// Plans a cluster's next step with the planner `next`, normally [`plan::next`]. Planning runs without a lock, so
+    /// that clusters can be planned concurrently. If the step would start a rolling update and another cluster has
+    /// started one meanwhile, the step is planned again under the lock.
     fn plan_with(&self, next: impl Fn(&World) -> Decision, world: &mut World, is_final: bool) -> Decision {
         world.fleet.just_started = recent(&mut self.started.lock());
         let decision = next(world);
@@ -113,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn update_is_replanned_if_another_starts_during_planning() {
+    fn cluster_is_replanned_if_another_starts_rolling_update_concurrently() {
         let gate = UpdateGate::default();
         let (mut first, second) = waiting();
         let is_first_call = Cell::new(true);

@@ -119,7 +119,7 @@ fn deployment(
         spec: Some(DeploymentSpec {
             replicas: Some(1),
             selector,
-            // Overlapping pods would be harmless but useless.
+            // Stop the old pod before starting the new one. Running both would be safe, but would only duplicate work.
             strategy: Some(DeploymentStrategy { type_: Some("Recreate".to_owned()), rolling_update: None }),
             template,
             ..DeploymentSpec::default()

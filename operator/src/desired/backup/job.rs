@@ -126,7 +126,8 @@ pub fn delete(backup: &EtcdBackup, image: &str) -> Job {
     let spec = &backup.spec;
     let namespace = backup.namespace().unwrap_or_default();
     let mut command = BackupCommand::new("delete");
-    // Prefer the recorded ID: an EtcdBackup recreated from a backup of Kubernetes has a new UID.
+    // Prefer the backup ID in the status. The computed ID depends on the EtcdBackup's UID, which changes if a tool such
+    // as Velero recreates the object.
     command.flag("id", backup.status.as_ref().and_then(|status| status.id.clone()).unwrap_or_else(|| id(backup)));
     command.store(&spec.store, &namespace, &spec.cluster_name);
     let owner = backup.controller_owner_ref(&());

@@ -188,8 +188,8 @@ pub fn fetch_command(from: &BootstrapSource, member: &EtcdMember) -> Option<(Bac
     command.environment.push(cluster_state_env("QUORATE_MEMBER_STATE"));
     let mount = VolumeMount { name: "data".to_owned(), mount_path: DATA_MOUNT.to_owned(), ..VolumeMount::default() };
     command.mounts.push(mount);
-    // The init container reruns as a no-op after a node reboot, when the Secrets may be gone. The operator checks that
-    // they exist before the first run.
+    // The pod must still start after the Secrets for the download are deleted: a node reboot reruns the init container,
+    // which then has nothing to do. The operator checks that the Secrets exist before the first run.
     command.make_secrets_optional();
     Some((command, worker))
 }

@@ -150,8 +150,9 @@ pub fn restored(
     Some(set_phase(&observed, saved, Phase::Failed, "ResultUnknown", message.to_owned()).status)
 }
 
-/// Returns whether the backup was due before it and its schedule were created, which means that both were restored from
-/// a Kubernetes backup. The name of a scheduled backup ends with its due time.
+/// Detects a scheduled EtcdBackup that a tool such as Velero has recreated. The backup's name ends with the time at
+/// which it was due. If both the EtcdBackup and its schedule were created after that time, they must be restored
+/// copies.
 fn predates_resources(backup: &EtcdBackup, schedule: &EtcdBackupSchedule) -> bool {
     let due = backup.name_any().rsplit('-').next().and_then(|due| parse_utc("%Y%m%d%H%M%S", due));
     let created = backup.creation_timestamp().min(schedule.creation_timestamp());

@@ -295,9 +295,9 @@ fn update_history(observed: &ObservedSchedule<'_>, decision: &mut ScheduleDecisi
         if let Some(catalogue) = &reported.catalogue {
             status.backups = catalogue.count;
             status.stored_size = Some(catalogue.stored_size.clone());
-            // EtcdBackups that predate the oldest backup in the store were pruned. The catalogue covers only one
-            // cluster id and one store, so skip all others. Compare finish times, because the time in a backup id is
-            // the resource's creation, which can be much earlier.
+            // Find EtcdBackups whose data retention has deleted: they finished before the oldest backup that is still
+            // in the store. That listing covers one cluster id and one store, so skip other EtcdBackups. Don't use the
+            // time in a backup's id: it is when the resource was created, possibly long before the backup ran.
             let oldest = time_of(&catalogue.oldest);
             let is_gone = |backup: &&EtcdBackup| {
                 let is_listed = |status: &&EtcdBackupStatus| status.cluster_id == reported.cluster_id;

@@ -243,8 +243,9 @@ fn blocked_reasons(world: &World) -> String {
     shared.iter().map(|(names, why, _)| format!("; {} can't run: {why}", names.join(", "))).chain([deleted]).collect()
 }
 
-/// Returns the voters that the operator can't reach, if a quorum served MemberList but too few voters responded to the
-/// probe. Ignores starting members, which may not have been listening yet.
+/// Returns the voters that seem to be running, but that the operator can't reach. A successful linearizable MemberList
+/// proves that the cluster has quorum. If fewer voters than a quorum responded to the operator, the network is the
+/// likely cause. Starting members are ignored, because they may not be listening yet.
 pub fn unreachable_voters<'a>(world: &World, view: &'a ClusterView) -> Vec<&'a MemberEntry> {
     let stays = |entry: &&MemberEntry| !view.terminating.contains(&entry.id);
     if quorum_rules::can_reconfigure(view) || view.voters().filter(stays).count() < quorum_size(view.voters().count()) {
@@ -302,8 +303,9 @@ fn mark_joined(world: &World, view: &ClusterView) -> Option<Decision> {
             && member.entry(&view.entries).is_some_and(|entry| !entry.name.is_empty() && view.is_ready(entry.id))
             && member.id().is_some()
     })?;
-    // Prevent split brain: members removed by `--force-new-cluster` could still form a quorum with their old data. They
-    // would get pods again once the survivor is marked as joined, so delete their EtcdMembers first.
+    // Prevent split brain after disaster recovery. One member restarted with `--force-new-cluster`, but the others
+    // could still form a quorum with their old data. Marking that member as joined would let their pods start again, so
+    // delete their EtcdMembers first.
     if unmarked.object.spec.begins == Begins::Recovering
         && let Some(decision) = scale_down::clean_up_removed(world, view)
     {

@@ -144,8 +144,9 @@ pub fn serves_clients(world: &World, view: &ClusterView, member: &Member) -> boo
         && member.entry(&view.entries).is_some_and(|entry| !entry.is_learner && !entry.name.is_empty())
 }
 
-/// Returns whether the client Service should select the member while the operator can't read the member list. A
-/// restarted pod must rejoin the Service even then.
+/// Returns whether the member finished joining the cluster and may still serve clients, judging by Kubernetes objects
+/// alone. The operator uses this when it can't reach etcd, so that a restarted pod is still added to the client
+/// Service.
 pub fn has_served_clients(world: &World, member: &Member) -> bool {
     may_serve_clients(world, member) && member.object.spec.begins == Begins::Joined
 }

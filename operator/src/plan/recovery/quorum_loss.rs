@@ -96,8 +96,8 @@ fn start(world: &World, statuses: &BTreeMap<u64, EndpointStatus>) -> Option<Deci
     if world.is_spanning() || !has_consent(world) || !world.has_volumes() || !is_down {
         return None;
     }
-    // A member that is starting may have log entries that the others lack. A member without a pod isn't waited for,
-    // because Kubernetes has refused its pod.
+    // Wait for starting members before choosing the member to recover from: they may have the newest Raft log. Don't
+    // wait for a member without a pod, because Kubernetes has rejected that pod.
     if pods::starting(world).any(|member| member.pod.is_some()) {
         return None;
     }

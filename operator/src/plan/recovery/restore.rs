@@ -34,8 +34,8 @@ pub fn next(world: &World) -> Option<Decision> {
     }
 }
 
-/// Returns the uid of the latest EtcdRestore that has replaced members. It is the only restore whose own members
-/// haven't been replaced in turn.
+/// Returns the uid of the most recent EtcdRestore that has replaced members. Each replaced member records which restore
+/// created it and which replaced it. The most recent restore created none of the replaced members.
 fn last_restore(world: &World) -> Option<&str> {
     let is_latest = |uid: &&str| world.retired.iter().all(|old| old.object.spec.incarnation.as_deref() != Some(*uid));
     world.retired.iter().filter_map(Member::retired_by).find(is_latest)

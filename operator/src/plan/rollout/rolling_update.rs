@@ -114,8 +114,9 @@ pub fn stop_reason(before: &EtcdClusterStatus) -> Option<Reason> {
     reasons.into_iter().find(|reason| reason.text() == progress.reason)
 }
 
-/// Returns the `Progressing` reason of a rolling update, recovery, restore or resume, if all `unready` members are
-/// merely starting after it.
+/// Returns the operation (rolling update, recovery, restore or resume) that the status should still report as in
+/// progress. An operation continues while the members that it stopped are starting. Returns `None` if any member in
+/// `unready` isn't starting.
 pub fn pending_operation(world: &World, unready: &[&MemberEntry]) -> Option<Reason> {
     let before = world.cluster.status.as_ref().filter(|before| before.phase == Some(Phase::Changing))?;
     let starts = |entry: &&MemberEntry| world.member_of(entry).is_some_and(|member| pods::is_starting(world, member));

@@ -33,8 +33,9 @@ pub fn effective_default_image(world: &World) -> &str {
 /// Returns the default image that was last applied, or `None` for a new cluster.
 fn applied_image(cluster: &EtcdCluster) -> Option<&str> {
     let status = cluster.status.as_ref().filter(|_| cluster.formed_id().is_some())?;
-    // Prefer `status.image` unless the spec has changed. `status.update` can be stale, because release 82d7c89 doesn't
-    // write it and may have run in between.
+    // Find the default image that the cluster has used so far. `status.image` has it, unless the spec has changed.
+    // `status.update` is only the second choice: it is stale after a temporary downgrade to operator release 82d7c89,
+    // which doesn't write it.
     let has_changed = status.observed_generation != cluster.metadata.generation;
     let recorded = status.update.as_ref().filter(|_| has_changed).map(|update| update.default_image.as_str());
     recorded.or(status.image.as_deref())
@@ -54,8 +55,8 @@ fn is_operator_change(world: &World) -> bool {
     match status.update.as_ref().filter(|update| update.id == world.fleet.defaults_id) {
         // The recorded pod hash still matches, unless the user has changed the spec since the operator upgrade.
         Some(update) => update.pods.as_ref().is_some_and(|pods| *pods == sample_spec_hash(world)),
-        // The previous operator had fully reconciled this generation, so the upgrade causes the difference. In any
-        // other phase, a spec change may have been pending.
+        // If the cluster was running and its spec was fully applied, only an operator upgrade can have made its pods
+        // outdated. Otherwise the cause may be a spec change that is still pending.
         None => status.observed_generation == cluster.metadata.generation && status.phase == Some(Phase::Running),
     }
 }

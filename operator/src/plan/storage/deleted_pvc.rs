@@ -104,8 +104,9 @@ fn next_to_replace<'a>(world: &'a World, view: &'a ClusterView) -> Option<(&'a M
     members.min_by_key(|(member, entry)| (entry.id == view.leader(), member.name()))
 }
 
-/// Returns the desired number of members including surge. A member with a deleted PVC may need its replacement to join
-/// first. That adds one member, or two if the replacement's PVC was deleted too.
+/// Returns the desired number of members, plus temporary extra members (surge). A member whose PVC was deleted may have
+/// to stay until its replacement has joined. That takes one extra member, or two if the replacement's PVC was deleted
+/// too.
 pub fn replicas_with_surge(world: &World, view: &ClusterView) -> usize {
     let wanted = world.desired_replicas();
     let waits = |entry: &&MemberEntry| world.is_marked_for_removal(entry) && !can_leave(world, view, entry);

@@ -55,8 +55,9 @@ fn is_hibernated(world: &World) -> bool {
     world.desired_replicas() == 0 && world.members.iter().all(|member| member.pod.is_none())
 }
 
-/// Returns whether the PVC needs a finalizer during a restart if the PV can't be retained: true unless the other
-/// members have quorum.
+/// Returns whether a finalizer must protect the member's PVC from deletion while its pod restarts. This is the fallback
+/// if the PV's reclaim policy can't be set to `Retain`. It is unnecessary if the other members have quorum without this
+/// one.
 pub fn needs_finalizer(world: &World, member: &Member) -> bool {
     let is_redundant = match (&world.etcd, member.id()) {
         (EtcdState::Available(view), Some(id)) => quorum_rules::has_quorum_without(view, id),
@@ -71,8 +72,8 @@ fn is_at_risk(world: &World, member: &Member) -> bool {
     let is_scheduled = member.pod.as_ref().is_some_and(pod::is_scheduled);
     let is_unprotected =
         !is_scheduled && member.pvc.is_some() && !pods::may_start_empty(member) && !quorum_rules::has_quorum(world);
-    // Only a pod with a missing dependency counts, not a crashing one: users delete a crashing member's PVC to have it
-    // replaced.
+    // Protect the data of a pod that can't start for lack of an image or a Secret. A crashing pod doesn't qualify:
+    // users delete its PVC on purpose, to have the member replaced.
     let needs_restart = member.pod.as_ref().is_some_and(pod::lacks_dependency) && !deleted_pvc::is_data_safe(world);
     let is_irreplaceable = member.would_lose_data() && (needs_restart || !quorum_rules::has_quorum(world));
     (is_stopped || is_unprotected || is_irreplaceable)
@@ -90,8 +91,8 @@ pub fn depends_on_retention(member: &Member) -> bool {
     member.retained_pv().is_some() && member.would_lose_data()
 }
 
-/// Returns whether the EtcdMember will be kept. A PV may stay retained only that long, because the EtcdMember's
-/// annotation is the operator's only record of the retention.
+/// Returns whether the EtcdMember object will continue to exist. If not, its PV's original reclaim policy must be
+/// restored now: only an annotation on the EtcdMember tells the operator which PV it has set to `Retain`.
 fn is_member_kept(world: &World, member: &Member) -> bool {
     member.is_retired() || !pods::is_removed(world, member)
 }
