@@ -22,7 +22,8 @@ use crate::crd::label::FIELD_MANAGER;
 const LEASE_NAME: &str = "quorate-operator";
 /// Time after which another replica takes over from a holder that doesn't renew the Lease.
 const LEASE_DURATION: Duration = Duration::from_secs(15);
-/// The leader stops this long after its last renewal. The margin to [`LEASE_DURATION`] is the time it has to stop.
+/// The leading replica exits if it couldn't renew the Lease for this long. This is shorter than [`LEASE_DURATION`], so
+/// that it has exited before another replica takes over.
 const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 /// Timeout of one renewal, short enough to allow a retry before the deadline.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(4);
@@ -96,8 +97,10 @@ fn log_failure(attempt: Result<kube::Result<bool>, tokio::time::error::Elapsed>)
     }
 }
 
-/// Renews the Lease until `stopped` resolves. Fails if another replica holds it or the renew deadline passes. `renewed`
-/// is when the last successful renewal was sent, which is the earliest that other replicas can have seen it.
+/// Renews the Lease until `stopped` resolves. Fails if another replica holds it or the renew deadline passes.
+///
+/// `renewed` is when the last successful renewal was sent. The deadline counts from then, because other replicas may
+/// start their expiry timers before the response arrives.
 async fn renew(
     mut replica: Elector,
     mut renewed: Instant,
@@ -161,7 +164,8 @@ impl Elector {
 
     /// Acquires or renews the Lease. Returns false if another replica holds it.
     async fn acquire_or_renew(&mut self) -> kube::Result<bool> {
-        // The leader can skip the read: a stale resourceVersion makes the renewal conflict.
+        // Renew from the copy of the Lease that this replica last wrote, to save a GET. If the Lease has changed since,
+        // the write fails with a conflict and the Lease is reread below.
         if let Some(written) = self.written.take() {
             match self.try_update(written).await {
                 Err(kube::Error::Api(status)) if status.code == 409 => {}

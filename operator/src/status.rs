@@ -92,8 +92,8 @@ fn oldest_version(view: &ClusterView) -> Option<String> {
     view.statuses.values().map(|endpoint| endpoint.version.clone()).min_by_key(|version| numbers(version))
 }
 
-/// Rounds a size down to a granularity of 3 to 6%, and at least 16 MiB. Otherwise every write to the database would
-/// change the status.
+/// Rounds a database size down for the status, which would otherwise change with every write. The rounding step is 3 to
+/// 6% of the size, and at least 16 MiB.
 fn rounded(bytes: i64) -> String {
     const MIB: i64 = 1 << 20;
     let mib = (bytes / MIB).max(0);
@@ -161,8 +161,8 @@ fn restored(world: &World) -> Option<RestoredStatus> {
     serde_json::from_value(report.get("restored")?.clone()).ok()
 }
 
-/// Computes `status.recovery`. The counter increases when a disaster recovery starts, so that `spec.recovery.consent`
-/// can't be reused.
+/// Computes `status.recovery`, which numbers the disaster recoveries from quorum loss. The number increases when a
+/// recovery starts, so that the user's approval in `spec.recovery.consent` is valid for one recovery only.
 fn recovery(world: &World, before: Option<&RecoveryStatus>) -> Option<RecoveryStatus> {
     match (quorum_loss::survivor(world), before) {
         (Some(survivor), before) if before.is_none_or(|before| before.is_done) => Some(RecoveryStatus {
@@ -200,8 +200,8 @@ fn conditions(
 ) -> Vec<Condition> {
     let summary = &decision.summary;
     let (ready, voters) = view.map_or((0, 0), |view| (view.ready_voters().len(), view.voters().count()));
-    // Clients are sent only to pods that Kubernetes considers ready, and to a restored cluster only when its first
-    // member has joined.
+    // The cluster is available only if the client Service has an endpoint, which takes a ready pod. During a restore,
+    // the first new member doesn't count until it has joined.
     let serving = world.members.iter().filter(|member| !restore::is_provisional(member));
     let has_endpoint = serving.filter_map(|member| member.pod.as_ref()).any(pod::is_ready);
     let has_quorum = |view: &ClusterView| {
@@ -285,7 +285,8 @@ fn readiness_of(world: &World, decision: &Decision, is_usable: bool) -> Readines
         (Phase::Running, _) => is_usable,
         (Phase::Hibernated, Reason::Hibernated) => world.members.iter().all(has_stopped),
         (Phase::Paused, _) => would_be_ready(world, is_usable),
-        // Kubernetes may accept the object later.
+        // The API server has rejected one of the cluster's objects. It may accept a retry, so the cluster isn't
+        // `Stalled`.
         (Phase::Invalid, Reason::ObjectRefused) => false,
         (Phase::Invalid, _) => return Readiness::Stalled,
         _ => false,
@@ -297,7 +298,8 @@ fn readiness_of(world: &World, decision: &Decision, is_usable: bool) -> Readines
 fn would_be_ready(world: &World, is_usable: bool) -> bool {
     let mut world = world.clone();
     world.cluster.spec.paused = false;
-    // A pending update of the operator's defaults isn't a spec change, so ignore it.
+    // Plan with the rolling updates that follow an operator upgrade disabled. A cluster that waits for such an update
+    // still matches its spec.
     world.fleet.max_concurrent = 0;
     let decision = plan::next(&world);
     readiness_of(&world, &decision, is_usable) == Readiness::Ready
@@ -504,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn auth_condition_changes_only_on_check_or_new_generation() {
+    fn auth_ready_condition_is_kept_until_users_are_rechecked_or_spec_changes() {
         let auth = |status: &EtcdClusterStatus| {
             let found = status.conditions.iter().find(|condition| condition.type_ == condition::AUTH_READY);
             found.map(|condition| (condition.status.clone(), condition.reason.clone()))

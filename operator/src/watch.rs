@@ -128,7 +128,8 @@ pub async fn run(
     }
 }
 
-/// Yields clusters to reconcile when the progress of other clusters affects their pending update.
+/// Yields clusters whose rolling update waits for other clusters, whenever the reason for waiting changes or goes away.
+/// Each yielded cluster is reconciled.
 fn rollout_triggers(context: Arc<Context>) -> impl Stream<Item = ObjectRef<EtcdCluster>> {
     stream::repeat(()).then(|()| tokio::time::sleep(ROLLOUT_POLL_INTERVAL)).flat_map(move |()| {
         let fleet = context.fleet();

@@ -61,9 +61,12 @@ pub fn for_member(cluster: &EtcdCluster, member: &EtcdMember, data_dir: &str, pa
     typed.chain(settings.extra_args.iter().cloned()).collect()
 }
 
-/// Returns the value of `--quota-backend-bytes`, or `None` for etcd's default. Unless the spec sets it, it is half the
-/// volume, capped at that default; the other half is for the WAL and defragmentation. An automatically raised quota is
-/// preserved. `volume_bytes` is the size of the smallest PVC.
+/// Returns the value of `--quota-backend-bytes`, or `None` for etcd's default of 2 GiB. `volume_bytes` is the size of
+/// the smallest PVC.
+///
+/// A quota in the spec always wins. Otherwise the quota is half the volume and at most 2 GiB, which leaves space for
+/// the WAL and defragmentation. If the operator has automatically raised the quota beyond that, the raised value
+/// applies.
 fn quota(cluster: &EtcdCluster, volume_bytes: Option<f64>) -> Option<i64> {
     let given = cluster.spec.etcd.quota_backend_bytes;
     if given.is_some() {

@@ -167,7 +167,8 @@ mod tests {
         }
     }
 
-    /// The StorageClass may not support expansion.
+    /// The backend quota must follow the PVCs' actual size, because the StorageClass may not support expanding them to
+    /// the requested size.
     #[test]
     fn quota_grows_only_after_pvcs_expand() {
         let cluster = cluster(json!({"storage": {"size": "3Gi"}}));
@@ -224,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn fetch_pod_is_not_safe_to_evict() {
+    fn backup_download_pod_is_not_marked_safe_to_evict() {
         for (annotations, expected) in [(json!({}), Value::Null), (json!({label::EVICTABLE: "false"}), json!("false"))]
         {
             let cluster = cluster(json!({"podTemplate": {"annotations": annotations}}));
@@ -299,7 +300,8 @@ mod tests {
         assert_eq!(labels, json!([label::MEMBER, label::CLUSTER]));
     }
 
-    /// etcd's alerting rules select jobs by `.*etcd.*`, and aggregate members `without (instance, pod)`.
+    /// etcd's alerting rules apply to Prometheus jobs that match `.*etcd.*`. They group members into a cluster by
+    /// dropping the labels `instance` and `pod`. Another per-member label would make each member look like a cluster.
     #[test]
     fn pod_monitor_omits_member_target_label_for_etcd_alert_rules() {
         for (name, settings, job) in
@@ -321,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn store_options_come_only_from_spec() {
+    fn object_store_region_and_endpoint_flags_follow_spec() {
         let option = |store: Value, key: &str| {
             let start = format!("--store-option={key}=");
             args_and_env(store, json!({})).0.iter().find_map(|flag| Some(flag.strip_prefix(&start)?.to_owned()))
@@ -456,7 +458,8 @@ mod tests {
             assert_eq!(variables[1..], *expected.as_array().unwrap());
             let advertised = "--initial-advertise-peer-urls=https://east-1.east.example.test:2380";
             assert!(flags(&first).iter().any(|flag| flag == advertised), "{first:#}");
-            // Once joined, the member restarts with the cluster state `existing` and an unchanged pod hash.
+            // After the bootstrap, a new pod for the member gets the initial cluster state `existing`. The hash of the
+            // pod spec must stay the same, or the operator would restart the member.
             member.spec.begins = Begins::Joined;
             let later = serde_json::to_value(pod::pod(&cluster, &member, &PARAMS)).unwrap();
             assert_eq!(later["spec"]["containers"][0]["env"][2]["value"], "existing");
@@ -507,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn fetch_job_has_same_scheduling_and_identity_as_member() {
+    fn backup_download_job_shares_member_scheduling_and_service_account() {
         let toleration = |key: &str| json!({"key": key, "operator": "Exists"});
         let cluster = cluster(json!({"podTemplate": {
         "labels": {"team": "storage"}, "nodeSelector": {"disk": "fast"}, "tolerations": [toleration("etcd")],
@@ -536,7 +539,8 @@ mod tests {
         for label in ["azure.workload.identity/use", "team"] {
             assert_eq!(fetch_pod["metadata"]["labels"][label], member["metadata"]["labels"][label], "{label}");
         }
-        // Services must not select the pod, and it may share a node with an old member.
+        // The pod that downloads the backup lacks the cluster label, so Services don't select it. It has no
+        // anti-affinity, so it may share a node with a member that the restore replaces.
         assert_eq!(fetch_pod["metadata"]["labels"][label::CLUSTER], Value::Null);
         assert_eq!(fetch_pod["spec"]["affinity"], json!({}));
         let pvc = volume::pvc_for_restore(&restore, &cluster, &first).unwrap();

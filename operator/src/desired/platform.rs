@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn mirror_replaces_only_default_registry() {
+    fn registry_mirror_applies_only_to_images_from_default_registry() {
         for (image, found) in [
             ("ghcr.io/quorate/quorate:v1", "r.test:5000/copies/quorate/quorate:v1"),
             ("quay.io/coreos/etcd:v3.6.1", "quay.io/coreos/etcd:v3.6.1"),

@@ -62,7 +62,8 @@ pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -
     let mut spec = spec(cluster, member, params);
     let mut annotations = annotations(cluster, params);
     annotations.insert(label::INTENT.to_owned(), hash(cluster, &spec, &annotations));
-    // Members hot-reload certificates, so this annotation is excluded from the pod hash.
+    // Add the certificates annotation after hashing the pod spec. A changed hash would restart the member, which is
+    // needless because members hot-reload certificates.
     annotations.extend(params.certificates_hash.map(|hash| (label::CERTIFICATES.to_owned(), hash.to_owned())));
     if is_safe_to_evict(cluster) {
         annotations.entry(label::EVICTABLE.to_owned()).or_insert_with(|| "true".to_owned());
@@ -70,7 +71,8 @@ pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -
     if member.spec.begins == Begins::Forming {
         annotations.insert(label::STATE.to_owned(), NEW.to_owned());
     }
-    // Bootstrap variables matter only at the first start, so they are excluded from the pod hash too.
+    // Add the bootstrap variables, such as `ETCD_INITIAL_CLUSTER`, after hashing the pod spec. They matter only at the
+    // first start, so changing them must not restart the member.
     if let Some(container) = spec.containers.first_mut() {
         container.env.get_or_insert_default().extend(bootstrap_env(cluster, member));
     }
@@ -94,8 +96,8 @@ pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -
     pod
 }
 
-/// Returns whether the cluster autoscaler may evict members. The PDB preserves quorum, but in-memory data would be
-/// lost.
+/// Returns whether the cluster autoscaler may evict members. That is safe if their data is on PVCs, because the PDB
+/// preserves quorum. Members with in-memory storage would lose their data.
 pub fn is_safe_to_evict(cluster: &EtcdCluster) -> bool {
     cluster.spec.storage.medium == Medium::Disk
 }

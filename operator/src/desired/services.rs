@@ -109,9 +109,11 @@ fn exposed(
     }
 }
 
-/// Returns the PDB. It preserves a quorum of all voters, including those in other Kubernetes clusters, for the current
-/// or desired member count, whichever is larger. `must_all_run` blocks all evictions, for when deleting a pod would
-/// delete its data.
+/// Returns the PodDisruptionBudget, which keeps evictions from breaking quorum.
+///
+/// Quorum is computed from the current local voters (`voting`) or `spec.replicas`, whichever is larger, plus the voters
+/// in other Kubernetes clusters. `must_all_run` blocks all evictions. It is set when deleting a pod would delete its
+/// data.
 ///
 /// `minAvailable` is an integer, because Kubernetes would recompute a percentage whenever the resource is scaled.
 pub fn pdb(cluster: &EtcdCluster, voting: usize, remote_voters: usize, must_all_run: bool) -> PodDisruptionBudget {

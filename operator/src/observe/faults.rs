@@ -15,8 +15,8 @@ use super::decode::{Decoded, Undecodable};
 /// Number of consecutive errors after which a watch counts as failing. Single errors are normal, such as an expired
 /// resource version.
 const FAILURE_THRESHOLD: u32 = 3;
-/// Longest time between two errors of a failing watch: kube's backoff of 30 s, doubled by its jitter. After this long
-/// without an error the watch counts as healthy, because its recovery produces no event.
+/// A Kubernetes watch counts as healthy again after this long without an error. A timeout is needed because a recovered
+/// watch may send no event. The value exceeds kube's longest retry delay: 30 s, doubled by jitter.
 const MAX_BACKOFF: Duration = Duration::from_secs(65);
 
 /// Kind, namespace and name.
@@ -38,7 +38,8 @@ impl WatchFaults {
         cached: impl Fn(&Decoded<K>) -> Option<K>,
     ) -> Option<Event<K>> {
         let kind = K::kind(&()).into_owned();
-        // `Init` doesn't prove success: kube sends it before each attempt to list.
+        // An event shows that the watch works, so reset its error count. `Init` is the exception: kube sends it before
+        // each list request, even if that request then fails.
         if !matches!(event, Event::Init) {
             self.errors.lock().remove(&kind);
         }

@@ -54,7 +54,8 @@ pub struct MirrorReport {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 pub struct CutOverResult {
     pub revision: i64,
-    /// `None` if the mirror has restarted since the cut-over and this cluster was compacted.
+    /// Hash of the data at `revision`. `None` if it is no longer available, because the migration mirror has restarted
+    /// since the cut-over and the target cluster was compacted.
     pub hash: Option<i64>,
 }
 

@@ -72,7 +72,8 @@ pub fn outcome(job: Option<&Job>, pods: &[Pod]) -> JobOutcome {
         });
     }
     let blocker = pods.iter().filter(|pod| !pod::has_terminated(pod)).find_map(pod::blocked_reason);
-    // Kubernetes sets `startTime` and `active` together, so a started Job without an active pod couldn't create it.
+    // Detect a Job whose pod can't be created, for example because of a quota. Kubernetes sets `startTime` and `active`
+    // in the same update, so a start time without an active pod means that creation failed.
     let lacks_pod = pods.is_empty() && status.start_time.is_some() && status.active.unwrap_or_default() == 0;
     let output = output.as_deref().and_then(parse_failure).map(|failure| failure.message);
     let problem = blocker.or(output).or_else(|| lacks_pod.then(|| no_pod_message(job)));

@@ -53,8 +53,8 @@ pub fn unready_since(pod: &Pod) -> Option<Timestamp> {
     (ready.status != "True").then(|| ready.last_transition_time.as_ref().map(|time| time.0))?
 }
 
-/// Returns since when the pod has been unschedulable because of its PV's node affinity. That node may be gone,
-/// unreachable or drained. The scheduler reports this only in its message.
+/// Returns since when the pod has been unschedulable because its PV is tied to a node that can't run it. That node may
+/// be gone, unreachable or drained. The scheduler has no reason code for this, so its message is matched.
 pub fn pv_affinity_conflict_since(pod: &Pod) -> Option<Timestamp> {
     let unscheduled = condition(pod, "PodScheduled").filter(|condition| condition.status == "False")?;
     let message = unscheduled.message.as_deref()?;
@@ -67,8 +67,9 @@ pub fn is_scheduled(pod: &Pod) -> bool {
     pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some())
 }
 
-/// Returns whether the server runs, or has just exited. If the pod was never scheduled, or can't pull its image or
-/// mount a volume, its state says nothing about the member's data.
+/// Returns whether the server's container is running or has just exited. False if the pod is unscheduled or the
+/// container is waiting, for example for its image or a volume. Such failures are no evidence that the member's data is
+/// bad.
 pub fn has_run(pod: &Pod) -> bool {
     container(pod).is_some_and(|status| {
         let waits = status.state.as_ref().is_some_and(|state| state.waiting.is_some());
@@ -109,15 +110,16 @@ pub fn last_exit_message(pod: &Pod) -> Option<String> {
     if status.ready { None } else { job::termination_message(status) }
 }
 
-/// Returns the termination message of a server that exited on its own and hasn't restarted. A message from an earlier
-/// run says nothing about the current data.
+/// Returns the termination message of a server that exited on its own and is still down. Returns `None` once it runs
+/// again, because the problem in the old message may have been fixed.
 pub fn current_exit_message(pod: &Pod) -> Option<String> {
     let status = container(pod).filter(|_| !is_terminating(pod))?;
     let state = status.state.as_ref()?;
     let is_backing_off =
         state.waiting.as_ref().is_some_and(|waiting| waiting.reason.as_deref() == Some("CrashLoopBackOff"));
     let terminated = if is_backing_off { status.last_state.as_ref()? } else { state }.terminated.as_ref()?;
-    // After a signal, such as an OOM kill, the message is just the tail of the container log.
+    // Ignore exits by a signal (code 128 and above), such as an OOM kill. The server wrote no termination message then,
+    // and Kubernetes substitutes the tail of the container log.
     terminated.message.as_deref().filter(|_| terminated.exit_code < 128).map(secret::urls)
 }
 
@@ -207,7 +209,8 @@ fn remedy(status: &ContainerStatus, reason: &str) -> Option<&'static str> {
 fn init_failure(status: &ContainerStatus) -> Option<String> {
     let terminated = status.state.as_ref()?.terminated.as_ref().filter(|terminated| terminated.exit_code != 0)?;
     let reason = terminated.reason.as_deref().unwrap_or("Error");
-    // Omit a JSON error report here. `blocked_reason` adds its message.
+    // If the termination message is a JSON error report of `quorate-backup`, don't quote the raw JSON. `blocked_reason`
+    // appends the parsed error message.
     let message = terminated.message.as_deref().filter(|output| job::parse_failure(output).is_none());
     Some(format_reason(&format!("{} exited with {reason}", status.name), message))
 }

@@ -21,9 +21,10 @@ pub struct SavedState {
     /// it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<String>,
-    /// A name that separates this resource's backups from those of its original. Set if the resource was restored from
-    /// a Kubernetes backup and the original may still exist. Retention applies to each branch separately. An EtcdBackup
-    /// with a branch never deletes its data.
+    /// A name that keeps the etcd backups of a cloned resource apart from those of its original.
+    ///
+    /// Set if a tool such as Velero recreated this resource and the original may still exist. Backup retention applies
+    /// to each branch separately. A cloned EtcdBackup never deletes its data, which it shares with the original.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub branch: Option<String>,
     pub status: Map<String, Value>,
@@ -40,8 +41,8 @@ impl SavedState {
         (saved.name == resource.name_any()).then_some(saved)
     }
 
-    /// Returns the state of the original that this resource was restored from. Returns `None` once the resource has
-    /// saved its own state.
+    /// For a resource that a tool such as Velero has recreated, returns the state that the original resource saved in
+    /// its annotation. Returns `None` if the annotation has this resource's own uid.
     pub fn from_original(resource: &impl Resource) -> Option<Self> {
         Self::from_annotation(resource).filter(|saved| Some(&saved.uid) != resource.meta().uid.as_ref())
     }
@@ -63,8 +64,10 @@ impl SavedState {
     }
 }
 
-/// Returns the [`SavedState::branch`], which tells a restored copy from its original. A resource restored from a
-/// Kubernetes backup gets a new branch, unless it is in the original's namespace and Kubernetes cluster (`site`).
+/// Returns the name that keeps a cloned resource's etcd backups apart from its original's: the [`SavedState::branch`].
+///
+/// A resource that a tool such as Velero has recreated gets a new branch, because the original may still run. If it is
+/// in the original's namespace and Kubernetes cluster (`site`), it replaces the original and keeps the saved branch.
 pub fn branch(resource: &impl Resource, site: Option<&str>) -> Option<String> {
     let saved = SavedState::from_annotation(resource)?;
     let is_in_place =
@@ -80,7 +83,8 @@ pub fn new_branch(resource: &impl Resource) -> String {
     name::short_uid(resource)
 }
 
-/// A kind with status fields that can't be rebuilt by observation.
+/// A custom resource with status fields that the operator couldn't recompute if they were lost. These fields are copied
+/// to an annotation, so that they survive a Kubernetes backup and restore.
 pub trait Durable: Resource {
     /// Returns whether a field of the status is saved. `is_finished` is true in the phases `Completed` and `Failed`.
     fn is_durable(field: &str, is_finished: bool) -> bool;
@@ -118,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn restored_resource_gets_new_branch_unless_restored_in_place() {
+    fn resource_restored_to_other_namespace_or_cluster_gets_separate_backups() {
         let saved = json!({"uid": "old", "namespace": "ns", "name": "a", "site": "here"});
         let branch_of = |uid: &str, namespace: &str, name: &str, site: Option<&str>| {
             let metadata = json!({"uid": uid, "namespace": namespace, "name": name, "annotations": {label::SAVED: saved.to_string()}});

@@ -108,8 +108,10 @@ pub struct Member {
 }
 
 impl World {
-    /// Returns the desired number of members. Scaling to 0 is postponed while a running member's PVC is being deleted,
-    /// because stopping that pod would destroy its data. The previous number applies until then.
+    /// Returns the desired number of members, normally `spec.replicas`.
+    ///
+    /// If that is 0 while a running member's PVC is marked for deletion, returns the previous number instead. Stopping
+    /// that member's pod would let Kubernetes delete the PVC and its data.
     pub fn desired_replicas(&self) -> usize {
         match usize::try_from(self.cluster.spec.replicas).unwrap_or_default() {
             0 if self.members.iter().any(Member::would_lose_data) => {

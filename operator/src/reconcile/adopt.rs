@@ -26,7 +26,8 @@ use crate::{events, status};
 /// adopted or are still missing.
 pub(super) async fn run(cluster: &EtcdCluster, context: &Context) -> kube::Result<Option<Duration>> {
     let etcd_members = cache::for_cluster(&context.caches.members, cluster);
-    // The cached cluster may lack the status that the last reconcile has written.
+    // Resume an EtcdCluster that was restored from a Kubernetes backup. Check again with a fresh copy from the API
+    // server, because the cache may not show that the last reconcile has already restored the status.
     if adopt::original_state(cluster).is_some()
         && let Some(cluster) = refetch(&context.client, cluster).await?
         && let Some(saved) = adopt::original_state(&cluster)
@@ -41,7 +42,8 @@ pub(super) async fn run(cluster: &EtcdCluster, context: &Context) -> kube::Resul
         adopt_members(cluster, &orphans, context).await?;
         return Ok(Some(STEP_DELAY));
     }
-    // A new cluster must not adopt the CA of an earlier cluster, because the earlier users may still have its key.
+    // A brand-new cluster adopts nothing that an earlier cluster of the same name left behind. It must not inherit the
+    // CA Secret, because the earlier cluster's users may still have that key.
     if !etcd_members.iter().any(|etcd_member| member::belongs_to(cluster, etcd_member))
         && cluster.spec.kept_volumes().is_none()
     {
@@ -88,8 +90,9 @@ async fn adopt_members(cluster: &EtcdCluster, orphans: &[&EtcdMember], context: 
         return Ok(());
     }
     if SavedState::from_annotation(cluster).is_none() {
-        // Nothing records where the adopted members came from. They may be clones of a cluster that still runs with the
-        // same cluster id. A new branch name keeps the backups of the two clusters apart.
+        // The orphaned EtcdMembers are of unknown origin. They may be clones of a cluster that still runs with the same
+        // cluster id. Give this cluster's backups their own tag (`branch`), so that the two clusters' backups don't
+        // mix.
         let saved =
             SavedState::new(cluster, &cluster.status.clone().unwrap_or_default(), context.kubernetes_id().await?);
         save(context, cluster, &SavedState { branch: Some(saved::new_branch(cluster)), ..saved }).await?;

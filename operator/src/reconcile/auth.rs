@@ -40,7 +40,8 @@ pub struct AuthChecks {
 struct AuthCheck {
     at: Instant,
     generation: Option<i64>,
-    /// Digest of the declared and the actual state, if they were equal.
+    /// Digest of the declared users and roles and of etcd's auth revision, set if the check found nothing to change.
+    /// While it stays the same, later checks skip reading users and roles from etcd.
     synced_digest: Option<String>,
 }
 
@@ -204,7 +205,8 @@ impl AuthSync<'_> {
             if found.is_none() && name == root_secret && cluster.spec.auth.root_secret.is_none() {
                 let created = desired::auth::root_secret(cluster, &random_password());
                 match act::ensure(&self.context.client, &namespace, &created).await {
-                    // The missing password is reported by `enable`.
+                    // Only log that root's Secret can't be created. The caller then reports the missing password in the
+                    // status.
                     Err(error) if act::is_rejection(&error) => tracing::warn!(name, "{}", act::format_error(&error)),
                     created => created?,
                 }

@@ -114,8 +114,10 @@ fn schedule_of(backup: &EtcdBackup, context: &Context) -> Option<Arc<EtcdBackupS
     find(&context.schedules, &backup.namespace()?, backup.labels().get(label::SCHEDULE)?)
 }
 
-/// Handles the EtcdBackups whose data the Job has pruned. Scheduled backups are deleted. User-created backups are only
-/// marked as pruned: a GitOps tool would recreate them, which would take a new backup under the old name.
+/// Cleans up older EtcdBackups whose data this backup's Job has deleted under the retention policy.
+///
+/// EtcdBackups created by a schedule are deleted. Those created by users are only marked as pruned. If they were
+/// deleted, a GitOps tool would recreate them, which would take a new backup under the old name.
 async fn handle_pruned(backup: &EtcdBackup, backup_job: &JobOutcome, context: &Context) -> kube::Result<()> {
     let namespace = backup.namespace().unwrap_or_default();
     let others = backups_of(context, &namespace, &backup.spec.cluster_name);
@@ -191,7 +193,8 @@ async fn blocked_reason(
     if cluster.spec.replicas == 0 {
         return Ok(Some(("ClusterHibernated", format!("EtcdCluster {} is hibernated", spec.cluster_name))));
     }
-    // The cluster id is recorded before any member id. A Job created in between would have no endpoints.
+    // Wait until an EtcdMember has a member id, or the backup Job would get no endpoints. A new cluster has its cluster
+    // id in the status slightly earlier.
     if job::candidates(cache::for_cluster(&context.caches.members, &cluster), &cluster).is_empty() {
         return Ok(Some(("ClusterNotFormed", format!("EtcdCluster {} has no member yet", spec.cluster_name))));
     }

@@ -91,8 +91,8 @@ async fn execute(
     let namespace = cluster.namespace().unwrap_or_default();
     let (decision, is_refused) =
         if cluster.spec.paused { (decision, false) } else { ensure(&namespace, &world, decision, context).await? };
-    // If TLS is being switched off, authentication must be disabled first: the operator can authenticate only to
-    // members with TLS.
+    // Hold back the planned step while authentication is still being disabled. The step might turn off TLS, and the
+    // operator needs its TLS client certificate to disable authentication as root.
     let is_auth_blocking = world.auth.as_ref().is_some_and(|auth| !auth.is_ready && !cluster.spec.auth.enabled);
     let decision = if is_auth_blocking { decision.without_step() } else { decision };
     report(&world, &decision, context).await?;
@@ -272,7 +272,7 @@ async fn observe(
         rotation::CertReconciler { client: &context.client, cluster, members: &targets, now, is_fresh: bypass_cache };
     let certificates = match (rotator.update(&mut secrets).await, issued) {
         (Ok(certificates), Ok(())) => certificates,
-        // The members keep their current certificates.
+        // Applying the cert-manager Certificates failed. Report the error and continue with the current certificates.
         (Ok(certificates), Err(error)) => Certificates { user_error: Some(act::format_error(&error)), ..certificates },
         (Err(_), Err(error)) => return Err(error),
         (Err(error), Ok(())) => return Err(error.into()),
@@ -337,7 +337,8 @@ fn is_converged(Observation { world, decision, .. }: &Observation) -> bool {
         && world.certificates.user_error.is_none()
         && world.restore.is_none()
         && world.retired.is_empty()
-        // The cached EtcdCluster may lack the saved-state annotation that adoption has just written.
+        // Every reconciled EtcdCluster has an annotation with a copy of its status. If it is missing, the cached object
+        // may be stale and must be reread.
         && SavedState::from_annotation(&world.cluster).is_some()
         && !world.members.iter().any(needs_work)
 }
@@ -399,7 +400,8 @@ async fn report(world: &World, decision: &Decision, context: &Context) -> Result
     saved.members =
         world.members.iter().chain(&world.retired).map(|member| (member.name(), member.object.spec.clone())).collect();
     if cluster.spec.kept_volumes().is_some() && cluster.formed_id().is_none() {
-        // The PVCs may be clones from a cluster that still runs, so keep this cluster's backups separate.
+        // This cluster bootstraps from existing PVCs, which may be clones from a running cluster with the same cluster
+        // id. Give its backups their own tag (`branch`), so that the two clusters' backups don't mix.
         saved.branch = Some(new_branch(cluster));
     }
     Ok(saved::save(context, cluster, &saved).await?)
@@ -415,7 +417,7 @@ async fn report_error(cluster: &EtcdCluster, context: &Context, error: &Error, i
     }
     tracing::warn!(cluster = cluster.name_any(), namespace = cluster.namespace(), "{message}");
     let is_persistent = failures >= UNKNOWN_AFTER_FAILURES;
-    // A single failed request doesn't change what is known about the cluster.
+    // Set the conditions to `Unknown` only if reading the cluster's state keeps failing, not after a single error.
     let unknown = !is_observed && is_persistent;
     let update = async {
         // Refetch the cluster, so that stale fields don't overwrite the rest of the status.
@@ -445,15 +447,15 @@ mod tests {
 
     /// The step contains the whole EtcdMember, which must not be logged at info level.
     #[test]
-    fn step_logs_one_short_line() {
+    fn reconcile_step_is_logged_as_one_short_line() {
         let (mut reader, writer) = std::io::pipe().unwrap();
         let lines = tracing_subscriber::fmt().json().flatten_event(true);
         let lines = lines.with_writer(move || writer.try_clone().unwrap()).finish();
         let world = Sim::new(3).world();
         let decision = plan::next(&world);
         let write = || log_step(&world.cluster, decision.step.as_ref().unwrap(), &decision.summary.message);
-        // tracing caches callsite interest globally. With only one subscriber, another test's thread could disable the
-        // callsite for all threads.
+        // Register a second subscriber to keep this test from flaking. tracing caches globally whether a log statement
+        // is enabled. With only one subscriber, another test's thread could cache it as disabled.
         let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
         tracing::subscriber::with_default(lines, write);
         let mut text = String::new();

@@ -17,8 +17,9 @@ pub(super) struct TrackedJob {
     lingering_job: Option<String>,
 }
 
-/// Returns the result of the named Job, if `owner` is its owner's uid. Terminates failed pods that only a sidecar keeps
-/// running, so that the Job retries.
+/// Returns the state of the named Job. The Job counts as absent unless its owner has the uid `owner`.
+///
+/// If `quorate-backup` has failed but a sidecar keeps its pod running, terminates that pod so that the Job retries.
 pub(super) async fn track(client: &Client, namespace: &str, name: &str, owner: &str) -> kube::Result<TrackedJob> {
     let jobs: Api<Job> = Api::namespaced(client.clone(), namespace);
     let is_ours = |job: &Job| is_owned_by(job, Some(owner));
@@ -30,7 +31,8 @@ pub(super) async fn track(client: &Client, namespace: &str, name: &str, owner: &
         let has_deadline = pod.spec.as_ref().is_some_and(|spec| spec.active_deadline_seconds == Some(1));
         match job::exit_code_beside_sidecar(pod) {
             Some(0) => lingering_job = Some(name.to_owned()),
-            // Unlike deleting the pod, a deadline preserves its termination message and log.
+            // `quorate-backup` has failed, but a sidecar still runs. Stop the pod with `activeDeadlineSeconds`, because
+            // deleting it would lose its termination message and log.
             Some(_) if !has_deadline => {
                 let deadline = Patch::Merge(json!({"spec": {"activeDeadlineSeconds": 1}}));
                 act::ignore_gone(api.patch(&pod.name_any(), &PatchParams::default(), &deadline).await)?;

@@ -119,11 +119,11 @@ impl Context {
         *self.is_synced.wait().await
     }
 
-    /// Waits for the cache sync on behalf of all callers of [`Context::caches_synced`]. Returns false if `stop`
-    /// resolves first.
+    /// Waits until all watch caches have synced, then wakes the callers of [`Context::caches_synced`]. Returns false if
+    /// `stop` resolves first.
     ///
-    /// kube's `wait_until_ready` wakes only the last task that called it, and each reconcile is a task. So reconciles
-    /// never call it, and this function runs in the same task as the controllers, which also call it.
+    /// Reconciles can't call kube's `wait_until_ready` themselves: each is a separate task, and kube wakes only the
+    /// last task that called it. kube's controllers call it too, so this function must run in their task.
     pub async fn await_caches(&self, stop: impl Future<Output = ()>) -> bool {
         let Caches { members, pods, pvcs, services, pdbs, backups, restores, faults: _ } = &self.caches;
         let all = async {

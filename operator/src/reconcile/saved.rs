@@ -52,7 +52,8 @@ pub(super) async fn save<K: NamespacedObject>(context: &Context, resource: &K, s
     // With the uid, Kubernetes refuses the patch for another resource of the same name.
     let patch = Patch::Merge(json!({"metadata": {"uid": uid, "annotations": {label::SAVED: value}}}));
     match api.patch_metadata(&resource.name_any(), &PatchParams::default(), &patch).await {
-        // Hand-written RBAC rules for an earlier release lack this permission. Everything else still works.
+        // The operator may lack permission to patch the resource if its RBAC rules were hand-written for an earlier
+        // release. Only warn, because the annotation is needed only to restore the resource from a Kubernetes backup.
         Err(error) if act::is_rejection(&error) => {
             if context.unwatched.is_due(&uid, label::SAVED, "") {
                 let (name, namespace, why) = (resource.name_any(), resource.namespace(), act::format_error(&error));

@@ -67,8 +67,8 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
     }
     let has_started = create.is_some();
     if let Some(backup) = create {
-        // The name contains the due time. If the operator stopped before it wrote the status, the EtcdBackup already
-        // exists.
+        // Creation is idempotent, because the EtcdBackup's name contains its scheduled time. `AlreadyExists` means that
+        // an earlier reconcile created it but didn't get to update the schedule's status.
         match backups.create(&PostParams::default(), &backup).await {
             Ok(_) => {
                 let note = format!("EtcdBackup {} was created", backup.name_any());
@@ -172,7 +172,7 @@ mod tests {
     use crate::reconcile::fixture;
 
     #[tokio::test]
-    async fn rejected_recorder_does_not_block_backups() {
+    async fn scheduled_backups_run_when_pitr_recorder_deployment_is_rejected() {
         let spec = json!({"clusterName": "a", "schedule": "0 * * * *", "store": {"s3": {"bucket": "c"}}, "immediate": true, "recorder": {}});
         let metadata =
             json!({"name": "s", "namespace": "ns", "uid": "s-uid", "creationTimestamp": Time(Timestamp::now())});

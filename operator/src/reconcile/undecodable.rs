@@ -39,8 +39,8 @@ fn status(kind: &str, object: &Undecodable, now: Timestamp) -> Option<Value> {
     }
     let others = before.into_iter().filter(|condition| ![READY, STALLED].contains(&condition.type_.as_str()));
     let mut status = json!({"observedGeneration": generation, "conditions": others.chain(stalled).collect::<Vec<_>>()});
-    // Keep the phase of a backup or restore, which records whether it has run. Once it has finished, also keep its
-    // message, which holds the result.
+    // Only clusters and schedules get the phase `Invalid`. The phase of an EtcdBackup or EtcdRestore records whether it
+    // has run, so it must not be overwritten. Once it has finished, its message holds the result and is kept too.
     if matches!(kind, "EtcdCluster" | "EtcdBackupSchedule") {
         status["phase"] = json!("Invalid");
     }

@@ -1,4 +1,4 @@
-//! Enforces the limit on concurrent cluster updates across parallel reconciles.
+//! Limits how many clusters run a rolling update at once after an operator upgrade (staged rollout).
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -20,8 +20,8 @@ const MAX_STATUS_LAG: Duration = Duration::from_secs(40);
 pub struct UpdateGate {
     /// Uids of the clusters whose updates have just started.
     started: Mutex<HashMap<String, Instant>>,
-    /// Clusters whose update waits for other clusters, by uid. Rebuilt after a restart, because every cluster is
-    /// reconciled then.
+    /// Clusters that must wait for other clusters before their rolling update, with the reason, by uid. Not persisted:
+    /// a restarted operator reconciles every cluster, which refills the map.
     blocked: Mutex<HashMap<String, canary::BlockedReason>>,
 }
 
@@ -38,7 +38,8 @@ impl UpdateGate {
         decision
     }
 
-    /// Returns the waiting clusters that are now unblocked, or blocked for another reason.
+    /// Returns the clusters to reconcile again, because their waiting rolling update may now start, or now waits for a
+    /// different reason.
     pub fn to_wake<'a>(&self, fleet: &'a Fleet, now: Timestamp) -> Vec<&'a EtcdCluster> {
         canary::to_wake(fleet, &self.blocked.lock(), now)
     }

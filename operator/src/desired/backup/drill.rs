@@ -31,7 +31,8 @@ pub fn cluster(schedule: &EtcdBackupSchedule, backup: &str, original: &EtcdClust
         encryption: None,
         select: None,
         snapshot: None,
-        // The revision must stay the same, because the data is compared with the backup.
+        // Don't bump the revision on restore. The drill compares the restored data with the backup at the backup's
+        // revision.
         bump_revision: 0,
         worker: schedule.spec.worker.clone(),
     };

@@ -1,5 +1,6 @@
-//! The fetch container, which seeds the bootstrap member's volume from a backup or another etcd. It runs as an init
-//! container, or in a standalone pod before the member exists, with the same scheduling constraints and identity.
+//! The fetch container, which downloads a cluster's initial data from a backup or another etcd into the first member's
+//! volume. It runs as that member's init container. For an EtcdRestore, it first runs in a standalone pod with the
+//! member's scheduling constraints and service account.
 
 use std::collections::BTreeMap;
 
@@ -37,8 +38,9 @@ fn insert_missing(pairs: &mut BTreeMap<String, String>, more: BTreeMap<String, S
     }
 }
 
-/// Turns a member's pod into a standalone pod that runs only the fetch container. `labels` replace the member selector
-/// labels. Anti-affinity is dropped, because all old members stop before the new one starts.
+/// Turns a member's pod into a pod that only downloads the backup for a restore. `labels` replace the member's labels,
+/// so that Services don't select the pod. Anti-affinity is dropped: the pod may share a node with an old member,
+/// because all old members stop before the restored one starts.
 pub fn standalone_pod(member: Pod, labels: BTreeMap<String, String>) -> PodTemplateSpec {
     let Pod { metadata, spec, .. } = member;
     let spec = spec.unwrap_or_default();

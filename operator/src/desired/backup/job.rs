@@ -140,8 +140,8 @@ const DELETE_DEADLINE_SECONDS: i64 = 300;
 const FETCH_DEADLINE_SECONDS: i64 = 24 * 3600;
 const FETCH_RETRIES: i32 = 3;
 
-/// Returns the Job that downloads a backup for the new bootstrap member before any old member is stopped. It runs the
-/// same container as that member's init container.
+/// Returns the Job that downloads the backup for an EtcdRestore while the cluster's old members still run. The Job runs
+/// a copy of the init container of `member`, the restored cluster's first member.
 pub fn fetch(
     restore: &EtcdRestore,
     cluster: &EtcdCluster,

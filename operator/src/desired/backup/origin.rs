@@ -67,7 +67,8 @@ impl MissingSource {
         Self { why, timeout: None }
     }
 
-    /// Returns true once the timeout has expired. `since` is the creation time of the resource that needs the data.
+    /// Returns whether to stop waiting for the missing backup source and fail permanently. `since` is the creation time
+    /// of the resource that needs the backup.
     pub fn is_final(&self, since: Option<&Time>, now: Timestamp) -> bool {
         let waited = since.map_or(SignedDuration::ZERO, |since| now.duration_since(since.0));
         self.timeout.is_some_and(|timeout| waited >= timeout)
@@ -188,8 +189,9 @@ pub fn fetch_command(from: &BootstrapSource, member: &EtcdMember) -> Option<(Bac
     command.environment.push(cluster_state_env("QUORATE_MEMBER_STATE"));
     let mount = VolumeMount { name: "data".to_owned(), mount_path: DATA_MOUNT.to_owned(), ..VolumeMount::default() };
     command.mounts.push(mount);
-    // The pod must still start after the Secrets for the download are deleted: a node reboot reruns the init container,
-    // which then has nothing to do. The operator checks that the Secrets exist before the first run.
+    // Users may delete the download's credential Secrets once the data is fetched. A node reboot reruns this init
+    // container, so the Secrets must be optional or the pod couldn't start again. The operator itself checks that they
+    // exist before the first run.
     command.make_secrets_optional();
     Some((command, worker))
 }

@@ -231,7 +231,8 @@ impl BackupCommand {
                 priority_class_name: worker.priority_class_name.clone(),
                 service_account_name: worker.service_account_name.clone(),
                 image_pull_secrets: (!worker.image_pull_secrets.is_empty()).then(|| worker.image_pull_secrets.clone()),
-                // Workload identity tokens are projected separately, so they still work.
+                // Backup pods don't need a Kubernetes API token. Cloud workload identity still works, because its token
+                // is mounted separately.
                 automount_service_account_token: Some(false),
                 enable_service_links: Some(false),
                 security_context: Some(restricted()),

@@ -19,8 +19,9 @@ pub struct ProbeFailure {
     pub errors: String,
     /// Status of each member that responded, by member id.
     pub statuses: BTreeMap<u64, EndpointStatus>,
-    /// Whether the operator seems partitioned from all members: every connection failed without being refused. The
-    /// members may still serve clients.
+    /// Whether the operator seems cut off from all members, which may still serve clients. True if every connection
+    /// failed, for example by timeout. "Connection refused" doesn't count, because it proves that the host is
+    /// reachable.
     pub is_partitioned: bool,
     /// Whether a member denies the operator access because authentication is enabled. Implies `is_partitioned`.
     pub is_denied: bool,

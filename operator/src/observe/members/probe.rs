@@ -28,7 +28,8 @@ pub async fn probe_cluster(
     }
     let mut responses = probe_all(targets, tls.as_ref(), None).await;
     if let Some(password) = password.filter(|_| any_denied(&responses)) {
-        // A learner rejects Authenticate, but accepts a token that a voter has issued.
+        // Try each member until one issues an auth token, then probe all members with that token. Learners reject the
+        // Authenticate RPC, but accept a token from a voter.
         for target in targets {
             let Some(token) = authenticate(target, tls.clone(), password).await else { continue };
             responses = probe_all(targets, tls.as_ref(), Some(&token)).await;
@@ -124,8 +125,8 @@ async fn probe_member(
     token: Option<&Token>,
 ) -> Result<ProbeResponse, Error> {
     let client = Client::connect(target, tls.filter(|_| target.is_tls)).await?.with_token(token.cloned());
-    // A learner rejects the linearizable MemberList, and a member without quorum can't serve it. During an election it
-    // blocks until there is a leader. Status comes second, so that it reports the new leader.
+    // A failed MemberList doesn't fail the probe, because learners and members without quorum can't serve it. Call it
+    // before Status: during an election MemberList waits for a leader, so Status then reports the new leader.
     let members = match client.members().await {
         Err(error) if error.is_denied() => return Err(error),
         members => members,
