@@ -42,8 +42,10 @@ pub enum Change {
     Disable,
 }
 
-/// Returns the Auth API calls that make etcd match the spec. `fallback` is a random password for `root` if its Secret
-/// has none: etcd requires that `root` exists, but nobody should be able to log in with a password then.
+/// Returns the Auth API calls that make etcd's users and roles match the spec.
+///
+/// etcd requires a `root` user. If the root Secret has no password, `root` is created with the random password
+/// `fallback`, so that nobody can log in with it.
 pub fn changes(wanted: &DeclaredAccounts, actual: &Accounts, known: &AuthStatus, fallback: &Plaintext) -> Vec<Change> {
     let mut changes = Vec::new();
     if !actual.roles.contains_key(ROOT) {
@@ -434,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_secret_delays_only_its_user_and_never_root() {
+    fn missing_password_secret_does_not_block_creation_of_other_users() {
         let (mut sim, mut known) = (FakeAuthStore::default(), AuthStatus::default());
         sim.converge(&declared(), &[], &mut known);
         assert!(

@@ -45,7 +45,8 @@ pub struct ObservedBackup<'a> {
     pub delete_job: JobOutcome,
     /// No Job can be created in a terminating namespace.
     pub is_namespace_terminating: bool,
-    /// Whether this may be a restored copy of an EtcdBackup that still exists and owns the data.
+    /// Whether a tool such as Velero recreated this EtcdBackup while the original resource may still exist. Both refer
+    /// to the same stored data, so deleting the copy must not delete that data.
     pub is_copy: bool,
     pub now: Timestamp,
 }
@@ -122,9 +123,11 @@ pub fn next(observed: &ObservedBackup<'_>) -> BackupDecision {
     }
 }
 
-/// Returns the status of an EtcdBackup that was restored from a Kubernetes backup. It must not run again: retention
-/// would replace the real backups with copies of the current data. `saved` is the original's status. Returns `None` if
-/// the backup is new or never started.
+/// Returns the status for an EtcdBackup resource that a tool such as Velero has recreated, or `None` if the backup is
+/// new or never started. `saved` is the status of the original resource.
+///
+/// A recreated EtcdBackup must not run again. It would back up today's data, and the retention policy would then prune
+/// the older backups.
 pub fn restored(
     backup: &EtcdBackup,
     saved: Option<EtcdBackupStatus>,
@@ -241,9 +244,11 @@ pub fn is_stuck(backup: &EtcdBackup) -> bool {
     conditions.iter().any(|condition| matches!(condition.reason.as_str(), HELD_UP | REFERENCE_MISSING))
 }
 
-/// Returns whether `backup` has to wait until `other`, a backup of the same cluster, has finished. Only one runs at a
-/// time, because each reads all data of a member. A slow backup may only be waiting for its store, so backups to other
-/// stores don't wait for it.
+/// Returns whether `backup` must wait for `other`, an earlier backup of the same cluster. Backups run one at a time,
+/// because each reads a member's whole database.
+///
+/// If the two use different stores, the wait is limited to `OTHER_STORE_WAIT`, so that one hung store doesn't block all
+/// backups.
 pub fn waits_for(backup: &EtcdBackup, other: &EtcdBackup, now: Timestamp) -> bool {
     let status = other.status.clone().unwrap_or_default();
     let created_at = |backup: &EtcdBackup| backup.metadata.creation_timestamp.as_ref().map(|time| time.0);
@@ -563,7 +568,7 @@ mod tests {
     }
 
     #[test]
-    fn deleting_restored_copy_keeps_backup_data() {
+    fn deleting_recreated_backup_resource_keeps_stored_data() {
         let mut copy = backup(json!({"status": {"phase": "Completed", "id": "x"}}));
         copy.spec.deletion_policy = DeletionPolicy::Delete;
         copy.metadata.finalizers = Some(vec![FINALIZER.to_owned()]);

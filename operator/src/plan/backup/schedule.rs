@@ -187,7 +187,7 @@ fn start_if_due(observed: &ObservedSchedule<'_>, times: &DueTimes, decision: &mu
     if let Some((name, why)) = unscheduled
         && unfinished.is_empty()
         && decision.status.consecutive_failures == 0
-        // Take each unscheduled backup only once. After that, fall back to the regular schedule.
+        // A PITR gap or a changed cluster id triggers only one extra backup. Skip it if its EtcdBackup already exists.
         && observed.backups.iter().all(|backup| backup.name_any() != name)
     {
         decision.create = Some(new_backup(observed.schedule, name));
@@ -295,9 +295,11 @@ fn update_history(observed: &ObservedSchedule<'_>, decision: &mut ScheduleDecisi
         if let Some(catalogue) = &reported.catalogue {
             status.backups = catalogue.count;
             status.stored_size = Some(catalogue.stored_size.clone());
-            // Find EtcdBackups whose data retention has deleted: they finished before the oldest backup that is still
-            // in the store. That listing covers one cluster id and one store, so skip other EtcdBackups. Don't use the
-            // time in a backup's id: it is when the resource was created, possibly long before the backup ran.
+            // Delete the EtcdBackup resources whose data the retention policy has pruned. A backup was pruned if it
+            // finished before the oldest backup that is still in the store.
+            //
+            // The store's catalogue covers one cluster id, so ignore backups of other clusters or stores. Compare the
+            // finish time: the timestamp in a backup's id can be much earlier than its run.
             let oldest = time_of(&catalogue.oldest);
             let is_gone = |backup: &&EtcdBackup| {
                 let is_listed = |status: &&EtcdBackupStatus| status.cluster_id == reported.cluster_id;
@@ -702,7 +704,8 @@ mod tests {
         assert_eq!((created(&closed), closed.status.recorder.unwrap().gap), (None, None));
     }
 
-    /// A restored cluster's revision can be below the gap in the PITR recording, so no backup closes the gap.
+    /// A gap in the PITR recording is normally closed by a backup at a later revision. After a restore, the cluster's
+    /// revision can be lower than the gap, so the gap stays open. Scheduled backups must still run.
     #[test]
     fn uncovered_recording_gap_does_not_block_scheduled_backups() {
         let schedule = schedule(json!({"recorder": {}}), json!({"lastTime": "2026-11-28T05:00:00Z"}));
@@ -767,7 +770,8 @@ mod tests {
         }
     }
 
-    /// The delayed backup's id contains its resource's creation time, which precedes the oldest backup in the store.
+    /// A backup's id contains the creation time of its EtcdBackup. If the backup ran much later, its id looks older
+    /// than everything in the store, although its data is still there.
     #[test]
     fn delayed_backup_is_not_mistaken_for_pruned() {
         let mut delayed = completed("delayed", "2026-11-28T05:00:00Z", 9);

@@ -216,7 +216,8 @@ fn with_view(world: &World, view: &ClusterView) -> Decision {
         offline_expansion::wait,
     ];
     if !quorum_rules::can_reconfigure(view) {
-        // A quorum has just served the member list, so a disaster recovery may continue but must not start.
+        // Too few voters look ready, but the linearizable MemberList succeeded, so a quorum exists. Don't start a
+        // disaster recovery; only continue one that is in progress.
         return quorum_loss::proceed(world).unwrap_or_else(|| lost_quorum(world, view));
     }
     steps.iter().find_map(|step| step(world, view)).unwrap_or_else(|| steady_state(world, view))
@@ -296,7 +297,8 @@ fn identify(world: &World, view: &ClusterView) -> Option<Decision> {
     from_pvcs::identify(world, &view.statuses)
 }
 
-/// Marks a serving member as joined, so that it can't bootstrap a second cluster on an empty volume.
+/// Records in the EtcdMember that its server has joined the cluster. If the member later restarts on an empty volume,
+/// this prevents it from bootstrapping a second cluster.
 fn mark_joined(world: &World, view: &ClusterView) -> Option<Decision> {
     let unmarked = world.members.iter().find(|member| {
         member.object.spec.begins != Begins::Joined
@@ -490,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn first_pod_needs_cluster_state_existing_after_bootstrap() {
+    fn bootstrap_pod_is_detected_as_able_to_form_second_cluster() {
         let mut sim = Sim::new(3);
         sim.reconcile(Fault::None);
         sim.tick();
@@ -800,7 +802,8 @@ mod tests {
         assert_eq!(sim.entries.iter().map(|entry| entry.id).collect::<Vec<_>>(), ids);
     }
 
-    /// The PVC was force-deleted while its pod runs. Once that pod stops, the other member would have no quorum.
+    /// One of two members has lost its PVC, but its pod still runs. It must be removed before the cluster scales to
+    /// zero, or the other member would have no quorum when the cluster resumes.
     #[test]
     fn member_without_pvc_is_removed_before_hibernation() {
         let mut sim = Sim::converged(2);

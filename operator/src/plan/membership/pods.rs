@@ -92,13 +92,14 @@ pub fn starting(world: &World) -> impl Iterator<Item = &Member> {
 
 /// Returns whether the member is starting, or will start once its old pod has terminated.
 pub fn is_starting(world: &World, member: &Member) -> bool {
-    // A slow start has the same timeout as an unreachable member.
+    // A pod counts as starting for at most `memberUnreachableAfterSeconds`.
     let timeout = SignedDuration::from_secs(world.cluster.spec.repair.member_unreachable_after_seconds);
     let comes_back = || world.has_volumes() && (member.has_live_pvc() || member.retained_pv().is_some());
     match &member.pod {
         Some(pod) if pod::is_terminating(pod) => !pod::is_on_dead_node(pod, world.now) && comes_back(),
         Some(pod) => pod::is_starting(pod, world.now, timeout),
-        // A retained PV without a PVC is about to get a new PVC.
+        // The member will also start if its PVC is gone but its PV was retained, because the operator recreates the
+        // PVC.
         None => wants_pod(world, member) || member.pvc.is_none() && member.retained_pv().is_some(),
     }
 }
@@ -117,8 +118,8 @@ pub fn blocks_autoscaler(world: &World, pod: &Pod) -> bool {
         && !pod.annotations().contains_key(label::EVICTABLE)
 }
 
-/// Returns whether the member may run now. During disaster recovery only the survivor runs, and only after all other
-/// members have stopped.
+/// Returns false if disaster recovery requires this member to stay stopped. Only the member chosen for
+/// `--force-new-cluster` may run, and only after all others have stopped.
 fn may_run_now(world: &World, member: &Member) -> bool {
     let Some(survivor) = quorum_loss::survivor(world) else { return true };
     let is_gone = |other: &Member| other.pod.as_ref().is_none_or(|pod| pod::is_on_dead_node(pod, world.now));

@@ -126,12 +126,14 @@ fn diagnose(world: &World, view: &ClusterView, member: &Member, entry: &MemberEn
     if pod::is_crashing(pod) && rolling_update::is_canary(world, member) {
         return None;
     }
-    // Restart the timeout when quorum returns, because other members may still be starting.
+    // No pod is ready while the cluster lacks quorum, so an outage must not count against this member. Measure its
+    // unready time from the return of quorum at the earliest.
     let counted = if world.is_spanning() { since } else { since.max(quorum_since(world)?) };
     (world.now.duration_since(counted) > timeout).then(|| MemberFailure::Unreachable(format!("{what} since {since}")))
 }
 
-/// Estimates since when the cluster has had quorum, which pod readiness requires. Returns `None` if no pod is ready.
+/// Estimates when the cluster gained quorum: the earliest time at which a currently ready pod became ready. The
+/// readiness probe passes only with quorum. Returns `None` if no pod is ready.
 fn quorum_since(world: &World) -> Option<Timestamp> {
     world.members.iter().filter_map(|member| pod::ready_since(member.pod.as_ref()?)).min()
 }

@@ -98,7 +98,8 @@ pub fn remove_marked(world: &World, view: &ClusterView) -> Option<Decision> {
     let (member, why, entry) = leaving.max_by_key(|(_, _, entry)| quorum_rules::can_remove(view, entry.id))?;
     let name = member.name();
     if !quorum_rules::can_remove(view, entry.id) {
-        // Waiting for a permanently failed member would block forever, so replace that member first.
+        // The removal is blocked until more voters are ready. If one of them has failed permanently, that would never
+        // happen, so replace the failed member first.
         if let Some(decision) = replace::mark_failed_member(world, view).filter(|decision| decision.step.is_some()) {
             return Some(decision);
         }

@@ -15,11 +15,13 @@ use crate::observe::saved::SavedState;
 /// Time allowed for a tool such as Velero to restore the namespace. It would report a conflict if the operator created
 /// an object first.
 const RESTORE_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
-/// Time allowed for restoring the objects that the operator doesn't check for, such as pods and Services.
+/// Extra wait after a tool such as Velero has restored the EtcdMembers, PVCs and client Secret, so that it can also
+/// restore the pods and Services.
 const RESTORE_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(5);
 
-/// Returns the saved state of a cluster that was restored without its status. In another namespace, the members would
-/// have other DNS names, so the resource counts as a new cluster there.
+/// Returns the state saved in the EtcdCluster's annotation, if a tool such as Velero recreated the resource without its
+/// status. Returns `None` for a copy in another namespace: its members would have different DNS names, so it is a new
+/// cluster.
 pub fn original_state(cluster: &EtcdCluster) -> Option<SavedState> {
     let is_usable = |saved: &SavedState| {
         saved.status.contains_key("clusterId") && Some(&saved.namespace) == cluster.metadata.namespace.as_ref()

@@ -187,7 +187,8 @@ mod tests {
         );
     }
 
-    /// The cluster was unavailable long before its members failed, because it was hibernated.
+    /// Disaster recovery is suggested only after 30 s of outage. Time spent hibernated (scaled to zero) must not count
+    /// towards that.
     #[test]
     fn quorum_loss_grace_period_excludes_hibernation() {
         let mut sim = Sim::converged(3);

@@ -70,7 +70,8 @@ fn select<'a>(world: &'a World, spec: &Volumes) -> Result<Vec<&'a PersistentVolu
     for pvc in &world.retained_pvcs {
         origins.entry(pvc.annotations().get(label::DATA_OF)).or_default().push(pvc);
     }
-    // The PVCs of removed members lack the `DATA_OF` annotation.
+    // The `DATA_OF` annotation names the cluster whose data a PVC holds. Ignore PVCs without it, such as those of
+    // members that were removed from their cluster.
     let known: Vec<_> = origins.iter().filter(|(origin, _)| origin.is_some()).map(|(_, pvcs)| pvcs).collect();
     match known.as_slice() {
         [pvcs] => Ok(pvcs.to_vec()),

@@ -96,8 +96,8 @@ fn start(world: &World, statuses: &BTreeMap<u64, EndpointStatus>) -> Option<Deci
     if world.is_spanning() || !has_consent(world) || !world.has_volumes() || !is_down {
         return None;
     }
-    // Wait for starting members before choosing the member to recover from: they may have the newest Raft log. Don't
-    // wait for a member without a pod, because Kubernetes has rejected that pod.
+    // Wait for starting members before choosing the member to recover from, because they may have the newest Raft log.
+    // A member that still has no pod by now isn't worth waiting for: Kubernetes has refused to create that pod.
     if pods::starting(world).any(|member| member.pod.is_some()) {
         return None;
     }
@@ -285,7 +285,7 @@ mod tests {
         assert_eq!((recovery.number, recovery.survivor, recovery.is_done), (1, survivor, true));
     }
 
-    /// A member that voted for a failed candidate has a higher term than a member that the candidate never reached.
+    /// A higher term doesn't imply newer data: merely voting in a failed election raises a member's term.
     #[test]
     fn survivor_selection_prefers_commit_index_to_term() {
         let mut sim = Sim::converged(5);

@@ -34,8 +34,10 @@ pub fn next(world: &World) -> Option<Decision> {
     }
 }
 
-/// Returns the uid of the most recent EtcdRestore that has replaced members. Each replaced member records which restore
-/// created it and which replaced it. The most recent restore created none of the replaced members.
+/// Returns the uid of the most recent EtcdRestore that has replaced members.
+///
+/// Restores can form a chain: restore B replaces the members that restore A created. The most recent restore is
+/// therefore the one whose own members haven't been replaced.
 fn last_restore(world: &World) -> Option<&str> {
     let is_latest = |uid: &&str| world.retired.iter().all(|old| old.object.spec.incarnation.as_deref() != Some(*uid));
     world.retired.iter().filter_map(Member::retired_by).find(is_latest)
@@ -45,8 +47,9 @@ fn last_restore(world: &World) -> Option<&str> {
 /// the start of a restore or during its rollback.
 fn new_members(world: &World) -> impl Iterator<Item = &Member> {
     let restore = last_restore(world);
-    // Release 82d7c89 didn't record which EtcdRestore replaced a member. In that case, wait until all old pods are
-    // gone, and treat members with a different `spec.incarnation` as new.
+    // Fallback for a restore started by operator release 82d7c89, which didn't record which EtcdRestore replaced a
+    // member. Once all old pods are gone, a member counts as new if its `spec.incarnation` (the uid of the restore that
+    // created it) differs from an old member's.
     let unannotated = world.retired.first().filter(|_| world.retired.iter().all(|old| old.pod.is_none()));
     world.members.iter().filter(move |member| match (restore, &member.object.spec.incarnation) {
         (Some(restore), incarnation) => incarnation.as_deref() == Some(restore),
@@ -59,8 +62,8 @@ fn has_served(world: &World) -> bool {
     new_members(world).any(|member| !pods::may_start_empty(member))
 }
 
-/// Returns whether this is the first member of a restored cluster that hasn't served yet. If the EtcdRestore is deleted
-/// now, so is this member.
+/// Returns whether this is the first member that an EtcdRestore created, and it hasn't served clients yet. Cancelling
+/// the restore at this point deletes the member.
 pub fn is_provisional(member: &Member) -> bool {
     member.object.spec.begins == Begins::Forming && member.object.spec.incarnation.is_some()
 }
@@ -323,7 +326,8 @@ mod tests {
         assert_eq!(id(&sim), format!("{:x}", CLUSTER_ID + 1));
     }
 
-    /// While the cluster is paused, the operator routes no clients to the new members, but still writes the status.
+    /// A restore can be rolled back as long as no client has reached the new members. With `spec.paused`, the operator
+    /// doesn't route clients to them, so its status updates must not make the restore final.
     #[test]
     fn restore_cancelled_while_paused_rolls_back() {
         let mut sim = just_restored(Sim::converged(3));

@@ -41,7 +41,8 @@ pub struct ObservedRestore<'a> {
 /// State of the PVC into which the backup is fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetPvc {
-    /// The PVC exists, the new member already runs with it, or the cluster stores its data in memory.
+    /// The PVC exists or is already mounted by the restored member. Also used for in-memory clusters, which need no
+    /// PVC.
     Present,
     Missing,
     /// The PVC is being deleted, or the member of an earlier attempt still exists. Nothing can be fetched yet.
@@ -90,8 +91,10 @@ pub fn next(observed: &ObservedRestore<'_>) -> RestoreDecision {
     }
 }
 
-/// Returns the final status if the restore has nothing left to do. `saved` is the original's status if the EtcdRestore
-/// was recreated from a Kubernetes backup; such a copy runs only if the original never started.
+/// Returns the final status if the restore must not run any further.
+///
+/// If a tool such as Velero recreated this EtcdRestore, `saved` is the status of the original resource. The recreated
+/// restore runs only if the original never started.
 pub fn final_status(
     restore: &EtcdRestore,
     saved: Option<EtcdRestoreStatus>,

@@ -51,8 +51,9 @@ pub fn blocked_reason(fleet: &Fleet, cluster: &EtcdCluster, now: Timestamp) -> O
     (busy >= limit).then_some(BlockedReason::Busy)
 }
 
-/// Returns the waiting clusters that are now unblocked, or blocked for another reason. No watch event would trigger
-/// their reconcile. `blocked` has the reason from each cluster's last reconcile, by uid.
+/// Returns the clusters to reconcile because their turn in the rollout has come, or their reason for waiting has
+/// changed. Both depend on other clusters, so no watch event triggers that reconcile. `blocked` maps each cluster's uid
+/// to its previous reason for waiting.
 pub fn to_wake<'a>(fleet: &'a Fleet, blocked: &HashMap<String, BlockedReason>, now: Timestamp) -> Vec<&'a EtcdCluster> {
     let waiting = fleet.clusters.iter().filter(|cluster| !cluster.spec.paused).filter_map(|cluster| {
         update_status(cluster).filter(|update| update.phase == Some(UpdatePhase::Waiting))?;
@@ -89,9 +90,9 @@ pub fn has_timed_out(update: &UpdateStatus, now: Timestamp) -> bool {
     update.started.as_ref().is_some_and(|started| now.duration_since(started.0) > UPDATE_TIMEOUT)
 }
 
-/// Returns whether the current update has failed for the cluster. A failure of an earlier update doesn't count, because
-/// the current update supersedes it. The timeout is checked here too, because a cluster that can't be reconciled has a
-/// stale status.
+/// Returns whether this cluster's update has failed, which halts the rollout for other clusters. The phase `Failed`
+/// counts only if it refers to the operator's current defaults. A timeout always counts, because a cluster that can't
+/// be reconciled never reports `Failed` itself.
 fn has_failed(fleet: &Fleet, cluster: &EtcdCluster, now: Timestamp) -> bool {
     let Some(update) = update_status(cluster).filter(|_| is_updating(cluster)) else { return false };
     has_timed_out(update, now) || update.id == fleet.defaults_id && update.phase == Some(UpdatePhase::Failed)

@@ -1,6 +1,8 @@
-//! Rolling update of pods that don't match the spec: one at a time, only while all other members are ready, and the
-//! leader last. A member that doesn't listen at its advertised peer URL goes first, because no peer can open a new
-//! connection to it.
+//! Rolling update (rolling restart) of pods that don't match the spec: one at a time, only while all other members are
+//! ready, and the leader last, after a leader transfer.
+//!
+//! While peer TLS is switched on or off, a member whose peer URL has just changed restarts first. Until then, no peer
+//! can open a new connection to it.
 
 use super::{canary, update};
 use crate::crd::condition::{self, Reason};
@@ -27,7 +29,8 @@ fn would_restart_help(world: &World, member: &Member) -> bool {
     volume::needs_restart(member, world.now) || has_stale_spec(world, member)
 }
 
-/// Returns whether the member must restart now. New operator defaults don't count until their update starts.
+/// Returns whether the member must restart now, for a spec change or a volume expansion. If only an operator upgrade
+/// made the pod outdated, the restart waits for this cluster's turn in the canary rollout.
 fn is_outdated(world: &World, member: &Member) -> bool {
     volume::needs_restart(member, world.now) || has_stale_spec(world, member) && !update::defers_restarts(world)
 }
@@ -71,8 +74,8 @@ pub fn next(world: &World, view: &ClusterView) -> Option<Decision> {
             (!peer_tls::is_switching(member), rank, member.name())
         })?;
     let name = candidate.name();
-    // A failing sidecar can make a pod unready. If that pod is outdated, its restart may fix it, so wait only for the
-    // readiness of up-to-date pods.
+    // Before the next restart, wait for already updated pods to become ready. Don't require that of outdated pods: a
+    // failing sidecar may keep them unready until they are restarted too.
     let is_blocking = |member: &Member| !is_pod_ready(member) && outdated.iter().all(|old| old.name() != member.name());
     let is_unready = |member: &&Member| {
         let entry = member.entry(&view.entries);
@@ -107,16 +110,17 @@ pub fn next(world: &World, view: &ClusterView) -> Option<Decision> {
     restart(world, candidate, format!("{name} restarts {why}; {left} to go"))
 }
 
-/// Returns the reason of the previous `Progressing` condition, if it is an operation that stops members.
+/// Returns the operation for which the operator has deliberately stopped members, according to the previous status: a
+/// rolling update, disaster recovery, hibernation or a restore.
 pub fn stop_reason(before: &EtcdClusterStatus) -> Option<Reason> {
     let progress = before.conditions.iter().find(|condition| condition.type_ == condition::PROGRESSING)?;
     let reasons = [Reason::RollingOut, Reason::Recovering, Reason::Hibernated, Reason::Restoring];
     reasons.into_iter().find(|reason| reason.text() == progress.reason)
 }
 
-/// Returns the operation (rolling update, recovery, restore or resume) that the status should still report as in
-/// progress. An operation continues while the members that it stopped are starting. Returns `None` if any member in
-/// `unready` isn't starting.
+/// Returns the planned operation, such as a rolling update, that explains why the members in `unready` aren't ready
+/// yet. The status then reports that operation instead of a degraded cluster. Returns `None` unless all those members
+/// are starting.
 pub fn pending_operation(world: &World, unready: &[&MemberEntry]) -> Option<Reason> {
     let before = world.cluster.status.as_ref().filter(|before| before.phase == Some(Phase::Changing))?;
     let starts = |entry: &&MemberEntry| world.member_of(entry).is_some_and(|member| pods::is_starting(world, member));
@@ -128,7 +132,8 @@ pub fn planned_outage(world: &World) -> Option<Reason> {
     let before = world.cluster.status.as_ref()?;
     let reason = stop_reason(before)?;
     let stops_all = matches!(reason, Reason::Hibernated | Reason::Restoring);
-    // With more than two voters, the others serve while one restarts.
+    // A rolling update explains an outage only with one or two voters. A larger cluster keeps quorum while one member
+    // restarts.
     let is_planned = stops_all || before.phase == Some(Phase::Changing) && before.voters <= 2;
     (is_planned && pods::starting(world).next().is_some()).then_some(reason)
 }
@@ -211,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn last_restart_reports_degraded_only_after_timeout() {
+    fn slow_final_restart_of_rollout_is_degraded_only_after_timeout() {
         let mut sim = Sim::converged(3);
         sim.cluster.spec.etcd.snapshot_count = Some(5000);
         while deleted_pods(&sim.steps).len() < 3 {

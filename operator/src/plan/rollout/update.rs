@@ -22,7 +22,8 @@ const UNREADY_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
 /// An image counts as missing after pulls have failed for this long. Registries have brief outages and rate limits.
 const IMAGE_PULL_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
 
-/// Returns the default image in effect for this cluster. It changes when an update starts.
+/// Returns the image to use if the spec names none. After an operator upgrade, a cluster keeps the previous default
+/// image until its own rolling update starts.
 pub fn effective_default_image(world: &World) -> &str {
     let (cluster, newest) = (&world.cluster, world.default_image.as_str());
     let present = applied_image(cluster).filter(|_| !is_updating(cluster));
@@ -33,9 +34,8 @@ pub fn effective_default_image(world: &World) -> &str {
 /// Returns the default image that was last applied, or `None` for a new cluster.
 fn applied_image(cluster: &EtcdCluster) -> Option<&str> {
     let status = cluster.status.as_ref().filter(|_| cluster.formed_id().is_some())?;
-    // Find the default image that the cluster has used so far. `status.image` has it, unless the spec has changed.
-    // `status.update` is only the second choice: it is stale after a temporary downgrade to operator release 82d7c89,
-    // which doesn't write it.
+    // Prefer `status.image`. Use the default image recorded in `status.update` only if the spec has just changed. That
+    // record can be stale after a temporary operator downgrade, because release 82d7c89 doesn't write it.
     let has_changed = status.observed_generation != cluster.metadata.generation;
     let recorded = status.update.as_ref().filter(|_| has_changed).map(|update| update.default_image.as_str());
     recorded.or(status.image.as_deref())
@@ -48,12 +48,13 @@ fn sample_spec_hash(world: &World) -> String {
     pods::desired_spec_hash(world, &Member { object: any, pod: None, pvc: None })
 }
 
-/// Returns whether any difference from the desired pods is caused by the operator upgrade alone.
+/// Returns whether outdated pods can only be due to an operator upgrade, and not to a spec change by the user.
 fn is_operator_change(world: &World) -> bool {
     let cluster = &world.cluster;
     let Some(status) = cluster.status.as_ref().filter(|_| cluster.formed_id().is_some()) else { return false };
     match status.update.as_ref().filter(|update| update.id == world.fleet.defaults_id) {
-        // The recorded pod hash still matches, unless the user has changed the spec since the operator upgrade.
+        // The status holds the hash of the desired pod from right after the operator upgrade. If it still matches, the
+        // user hasn't changed the pods' settings since.
         Some(update) => update.pods.as_ref().is_some_and(|pods| *pods == sample_spec_hash(world)),
         // If the cluster was running and its spec was fully applied, only an operator upgrade can have made its pods
         // outdated. Otherwise the cause may be a spec change that is still pending.
@@ -327,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn spec_change_rolls_out_without_pending_default_image() {
+    fn spec_change_keeps_old_image_while_operator_update_is_deferred() {
         let mut sim = Sim::converged(3);
         let (before, good) = (sim.steps.len(), images(&sim));
         sim.fleet.max_concurrent = 0;
@@ -375,8 +376,8 @@ mod tests {
         assert_eq!(sim.step_kinds()[before..], ["DeletePod", "DeletePod", "HandOver", "DeletePod"]);
     }
 
-    /// The previous operator deferred a spec change while it replaced a member. The new operator must not mistake that
-    /// change for new defaults.
+    /// The operator is upgraded before it has applied a user's spec change. The new operator must apply that change at
+    /// once. Only restarts caused by the upgrade itself may be deferred.
     #[test]
     fn pending_spec_change_survives_operator_upgrade() {
         let mut sim = Sim::converged(3);

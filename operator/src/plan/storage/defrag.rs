@@ -109,9 +109,11 @@ fn defrag_risk(world: &World, status: &EndpointStatus) -> Option<String> {
     })
 }
 
-/// Returns whether automatic maintenance is allowed. A cluster that spans Kubernetes clusters has several operators,
-/// which together could block too many members. An in-memory member would lose its data if the copy exhausted its
-/// memory.
+/// Returns whether the operator may defragment and compact automatically.
+///
+/// It never does if the etcd cluster spans Kubernetes clusters: their operators don't coordinate, and could block a
+/// quorum of members at once. Nor does it with in-memory storage: defragmentation copies the database, and running out
+/// of memory would lose the member's data.
 fn is_enabled(world: &World) -> bool {
     world.cluster.spec.maintenance.auto != Auto::Disabled && !world.is_spanning() && world.has_volumes()
 }
@@ -159,8 +161,8 @@ fn defragment(
         interval_elapsed && view.statuses.get(&entry.id).is_some_and(&need)
     };
     let entry = world.local_voters(view).filter(is_due).min_by_key(|entry| entry.id == view.leader())?;
-    // The previously defragmented member may not be ready yet. During a backup, defragmentation would block etcd until
-    // the whole snapshot has been read.
+    // Wait until all pods are ready, so that only one member is blocked at a time. Also wait for a running backup:
+    // defragmentation would block the member until the backup has read the whole snapshot.
     if world.is_backup_running || !world.members.iter().all(|member| member.pod.as_ref().is_some_and(pod::is_ready)) {
         return None;
     }

@@ -71,8 +71,8 @@ impl VoterCounts {
     }
 }
 
-/// Returns whether the voter can be removed: the data is safe without it, or a replacement has joined and the desired
-/// number of members remains.
+/// Returns whether this voter can be removed while some PVCs are being deleted. It can if a quorum of the other voters
+/// has durable data. It also can once a replacement has joined, so that the desired number of members remains.
 fn is_redundant(world: &World, view: &ClusterView, entry: &MemberEntry) -> bool {
     let others = || view.voters().filter(|other| other.id != entry.id);
     let all = VoterCounts::new(world, others());
@@ -153,7 +153,8 @@ pub fn must_run(world: &World, member: &Member) -> bool {
     if member.object.spec.begins == Begins::Joining || is_idle && !member.would_lose_data() {
         return false;
     }
-    // Without a quorum no client is served, so a restart interrupts nothing.
+    // A retained PV keeps the data when the pod stops. Allow the restart if it interrupts no client: the pod isn't
+    // running anyway, or the cluster has no quorum.
     if pv::is_retained(world, member) && (is_idle || !quorum_rules::has_quorum(world)) {
         return false;
     }
@@ -183,8 +184,10 @@ fn holds_data(member: &Member) -> bool {
     member.object.spec.begins != Begins::Joining && (member.has_live_pvc() || member.would_lose_data())
 }
 
-/// Returns whether this removed member's copy of the data can be dropped. Removed members are kept as spare copies, and
-/// pile up if PVCs are deleted repeatedly. Beyond half the replica count, the oldest is surplus.
+/// Returns whether a former member's copy of the data can be deleted.
+///
+/// While the current members' PVCs are terminating, the operator keeps removed members as spare copies. It keeps at
+/// most half the replica count (at least one), and drops the oldest first.
 fn is_surplus_copy(world: &World, member: &Member) -> bool {
     let left = || world.members.iter().filter(|member| pods::is_removed(world, member) && holds_data(member));
     let age = |member: &&Member| (member.object.metadata.creation_timestamp.as_ref().map(|time| time.0), member.name());
@@ -399,8 +402,8 @@ mod tests {
         assert!(saved > 2);
     }
 
-    /// A stuck member has just been removed when the PVCs of all remaining members are deleted, so it has the last live
-    /// PVC.
+    /// Scale-down removes a member, and then the user deletes the PVCs of all remaining members. The removed member's
+    /// PVC now has the only durable copy of the data, so the operator must not delete it.
     #[test]
     fn scale_down_keeps_last_live_pvc() {
         for can_retain_pvs in [true, false] {
@@ -532,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_pvc_deletion_keeps_surge_bounded() {
+    fn repeated_pvc_deletion_adds_bounded_number_of_extra_members() {
         for replicas in [1, 2, 3, 5] {
             for rounds in [1, 3, 6, 10] {
                 let mut sim = Sim::converged(replicas);
@@ -578,8 +581,8 @@ mod tests {
                             sim.delete_pod(name);
                         }
                     }
-                    // If the operator may not retain PVs, a member without an image would wait for the user, and the
-                    // test would never converge.
+                    // Inject an image pull failure only if the operator may retain PVs. Otherwise recovery would need
+                    // manual action, and the test would never converge.
                     6 => sim.set_image_missing(can_retain_pvs),
                     7 => sim.set_image_missing(false),
                     _ => sim.delete_pvcs(&running.get(member).cloned().into_iter().collect::<Vec<_>>()),

@@ -65,7 +65,8 @@ pub fn needs_stop(member: &Member, now: Timestamp) -> bool {
         && annotated_time(member, label::STOPPED).is_none()
 }
 
-/// Returns whether to delay recreating the member's pod. In a cluster of three or more, quorum loss ends the delay.
+/// Returns whether the member must stay without a pod, so that its volume can expand while detached. If a cluster of
+/// three or more members loses quorum meanwhile, the member starts again at once.
 pub fn stays_stopped(world: &World, member: &Member) -> bool {
     let may_be_down = matches!(world.etcd, EtcdState::Available(_)) || world.desired_replicas() < 3;
     let is_early = |since: Timestamp| world.now.duration_since(since) < MAX_DOWNTIME;

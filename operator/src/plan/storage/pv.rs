@@ -1,10 +1,12 @@
-//! Plans PV retention. During restarts, hibernation and restores no pod protects a member's PVC, so deleting the PVC
-//! would delete the PV. The operator sets the reclaim policy to `Retain` for that time. With a retained PV, an
-//! irreplaceable member can also restart although its PVC was deleted.
+//! Protects a member's data from PVC deletion while its pod is stopped.
 //!
-//! If RBAC forbids changing PVs, the operator instead puts a finalizer on the PVC while an irreplaceable member
-//! restarts. A deleted PVC then keeps its data until the user retains the PV. The PVCs of a hibernated cluster get no
-//! finalizer, because it would block their deletion once the operator is uninstalled.
+//! Kubernetes delays the deletion of a PVC only while a pod uses it. During restarts, hibernation and restores, the
+//! operator therefore sets the PV's reclaim policy to `Retain`. This also lets a member restart after its PVC was
+//! deleted.
+//!
+//! If RBAC forbids changing PVs, the operator instead puts a finalizer on the PVC while a member that is needed for
+//! quorum restarts. The PVCs of a hibernated cluster get no finalizer, because it would block their deletion once the
+//! operator is uninstalled.
 
 use super::deleted_pvc;
 use crate::crd::member::Begins;
@@ -35,7 +37,8 @@ pub fn next_action(world: &World, member: &Member) -> PvAction {
         _ if member.retained_pv().is_none() => PvAction::Nothing,
         _ if !is_member_kept(world, member) => PvAction::Release,
         None => PvAction::RecreatePvc,
-        // A pre-restore member's PV stays retained until the new members serve, see `to_release_before`.
+        // An EtcdRestore is replacing this member. Keep its PV retained until the restored cluster serves, see
+        // `to_release_before`.
         Some(_) if member.is_retired() => PvAction::Nothing,
         Some(pvc) if pvc.metadata.deletion_timestamp.is_none() && is_running => PvAction::Release,
         Some(_) => PvAction::Nothing,
@@ -86,7 +89,8 @@ pub fn is_retained(world: &World, member: &Member) -> bool {
     member.retained_pv().is_some() && is_member_kept(world, member)
 }
 
-/// Returns whether the member's PVC is terminating, so that only the retained PV makes a restart safe.
+/// Returns whether the member's PVC is being deleted, but its data will survive because the PV's reclaim policy is
+/// `Retain`.
 pub fn depends_on_retention(member: &Member) -> bool {
     member.retained_pv().is_some() && member.would_lose_data()
 }
@@ -104,8 +108,9 @@ pub fn to_retain_before<'a>(world: &'a World, step: &Step) -> Option<&'a Member>
     members.find(|member| member.name() == *pod && is_member_kept(world, member))
 }
 
-/// Returns the pre-restore member whose PVC or EtcdMember this step deletes. Its PV's reclaim policy must be restored
-/// and its PVC finalizer removed first.
+/// Returns the member whose deletion protection must be lifted before this step. This applies when the step deletes the
+/// PVC or EtcdMember of a member that an EtcdRestore has replaced. The caller resets the PV's reclaim policy and
+/// removes the PVC's finalizer.
 pub fn to_release_before<'a>(world: &'a World, step: &Step) -> Option<&'a Member> {
     let is_deleted = |member: &&Member| match step {
         Step::DeleteMember { member: name } => *name == member.name(),

@@ -1,5 +1,5 @@
-//! Volume expansion. PVCs are expanded to `storage.size`. With `storage.maxSize`, they also expand automatically when a
-//! disk is full or the backend quota needs more space.
+//! Volume expansion (PVC resize, storage autoscaling). PVCs are expanded to `storage.size`. With `storage.maxSize`,
+//! they also expand automatically when a disk is full or the backend quota needs more space.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition};
@@ -128,8 +128,9 @@ pub(crate) fn condition<'a>(
     conditions.find(|condition| types.contains(&condition.type_.as_str()) && condition.status == "True")
 }
 
-/// Returns whether the member must restart because its volume or file system expands only offline. A file system needs
-/// just one restart, so a pod created after the resize became pending is kept.
+/// Returns whether the member must restart to complete a volume expansion. Some volumes grow only while detached, and
+/// some file systems only when remounted. A pod created after the file system resize became pending has already
+/// remounted it, and isn't restarted again.
 pub fn needs_restart(member: &Member, now: Timestamp) -> bool {
     let pending = member.pvc.as_ref().and_then(|pvc| condition(pvc, &[FS_RESIZE_PENDING]));
     let since = pending.and_then(|pending| pending.last_transition_time.as_ref());
@@ -194,7 +195,7 @@ mod tests {
     use crate::plan::next;
 
     #[test]
-    fn infeasible_size_blocks_nothing_and_can_be_lowered() {
+    fn pvc_size_rejected_by_csi_driver_is_reported_and_can_be_lowered() {
         let mut world = Sim::converged(3).world();
         let before = world.cluster.spec.storage.size.clone();
         let pvc = world.members[0].pvc.as_mut().unwrap();
