@@ -73,10 +73,11 @@ impl YieldTimer {
 /// Scheduler time slice that [`set_preemptible`] requests. The kernel's default is at most 3 ms.
 const LONG_TIME_SLICE: Duration = Duration::from_millis(5);
 
-/// Requests a long time slice, so that threads with the default slice preempt this one as soon as they are runnable.
-/// This thread keeps its CPU share. Meant for long work that can't call [`YieldTimer::maybe_yield`].
+/// Lets other threads preempt this one as soon as they are runnable. Meant for long work that can't call
+/// [`YieldTimer::maybe_yield`].
 ///
-/// Kernels before Linux 6.12 ignore the request.
+/// It requests a long time slice, because Linux runs threads with shorter slices first. This thread keeps its CPU
+/// share. Kernels before Linux 6.12 ignore the request.
 pub fn set_preemptible() {
     if !threads::is_simulated()
         && let Err(error) = set_long_time_slice()

@@ -94,13 +94,15 @@ impl DiskFullGate {
         self.0.is_segment_almost_full.store(is_almost_full, Ordering::Relaxed);
     }
 
-    /// Returns whether the WAL's remaining capacity must be saved for deletes and compactions.
+    /// Returns true if the current WAL segment is almost full and the disk has no space for another one. The rest of
+    /// the segment must then be saved for requests that free space: deletes and compactions.
     pub fn is_wal_almost_full(&self) -> bool {
         self.lacks_next_segment() && self.0.is_segment_almost_full.load(Ordering::Relaxed)
     }
 
-    /// Requests a restart and blocks until shutdown, for writers that can't retry a failed write. The member restarts
-    /// once space is free. Doesn't block before [`enable_restarts`](Self::enable_restarts) is called.
+    /// Handles a write that hit a full disk and can't be retried. Requests a restart of the member, which happens once
+    /// space is free, and blocks until shutdown. Doesn't block before [`enable_restarts`](Self::enable_restarts) is
+    /// called.
     pub fn wait_for_restart(&self) {
         self.0.needs_restart.store(true, Ordering::Relaxed);
         while self.0.awaits_restart.load(Ordering::Relaxed) {
@@ -116,8 +118,8 @@ impl DiskFullGate {
         self.0.awaits_restart.store(true, Ordering::Relaxed);
     }
 
-    /// Requests a restart without blocking, for a writer that holds a lock. Also releases the writers that are waiting
-    /// for the restart.
+    /// Requests a restart of the member after a write hit a full disk. Unlike `wait_for_restart`, it doesn't block, so
+    /// the caller may hold a lock. It also unblocks the threads in `wait_for_restart`.
     pub fn request_restart(&self) {
         self.0.needs_restart.store(true, Ordering::Relaxed);
         self.0.awaits_restart.store(false, Ordering::Relaxed);
@@ -168,9 +170,10 @@ impl DiskSpace {
         }
     }
 
-    /// Returns the free space below which the disk counts as full. On a small disk, this is a little over half of the
-    /// capacity left by the WAL, so that a RocksDB compaction can rewrite the other half, and at least a quarter of the
-    /// disk.
+    /// Returns the free space below which the disk counts as full. On a large disk, this is `MIN_FREE_BYTES`.
+    ///
+    /// A small disk needs only enough free space for RocksDB to rewrite all data once. That is a little over half of
+    /// the space that the WAL doesn't use, but at least a quarter of the disk.
     pub fn min_free(self) -> u64 {
         let half = self.size.saturating_sub(MIN_WAL_BYTES) / 2;
         (half + BURST_BYTES).max(self.size / 4).min(MIN_FREE_BYTES)

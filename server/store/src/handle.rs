@@ -134,7 +134,8 @@ impl Store {
         };
         let row = backend.get(Family::Meta, meta::LOGGED.as_bytes())?;
         let pair = row.map(|row| meta::decode_pair(meta::LOGGED, &row)).transpose()?;
-        // The row is stale if an older release, which doesn't update it, has applied later entries.
+        // Use the stored WAL index only if it was written together with the current applied index. After a downgrade,
+        // an older release may have applied more entries without updating it.
         let known = pair.filter(|(last, _)| *last as u64 == applied);
         Ok(known.map_or(applied, |(_, logged)| logged as u64))
     }
@@ -192,20 +193,22 @@ impl Store {
         state.terms.at(index).filter(|_| index <= state.applied.index)
     }
 
-    /// Returns the checksum of all key rows that this member has written, to compare it with other members. `None`
-    /// until the member has a lineage: a starting value shared with the other members.
+    /// Returns a running checksum of this member's key writes, which members compare to detect diverged data. `None` if
+    /// it isn't comparable yet, because this member shares no starting value with the others, as after a restore.
     pub fn checksum(&self) -> Option<Checksum> {
         let checksums = self.shared.checksums.lock();
         checksums.has_lineage().then(|| checksums.last())
     }
 
-    /// Returns this member's checksum at `leader.index`, or `None` if it isn't known.
+    /// Returns this member's data checksum at the Raft index of the leader's checksum, so that the caller can compare
+    /// the two. `None` if that index isn't applied yet or is too old.
     pub fn compare_checksum(&self, leader: Checksum) -> Option<Checksum> {
         self.shared.checksums.lock().compare(leader)
     }
 
-    /// Starts a new checksum lineage (a common baseline), so that followers adopt this member's checksum regardless of
-    /// their data. Only the leader may call this. `lineage` must be unique in the cluster.
+    /// Makes this member's data checksum the cluster's new baseline. Followers adopt it regardless of their data, so
+    /// only later divergence is detected. Only the leader may call this. `lineage` identifies the baseline and must be
+    /// unique in the cluster.
     pub fn start_checksum_lineage(&self, lineage: u64) {
         self.shared.checksums.lock().start_lineage(lineage);
     }
@@ -295,8 +298,8 @@ impl Store {
         self.shared.read().backend.wait_writable().is_ok()
     }
 
-    /// Returns true if a RocksDB flush or compaction has failed since the store was opened. RocksDB then starts a
-    /// compaction only if the free space exceeds the size of its input.
+    /// Returns true if a RocksDB flush or compaction has failed since the store was opened. After such a failure,
+    /// RocksDB skips every compaction whose input files are larger than the free disk space.
     pub fn has_background_errors(&self) -> bool {
         self.shared.read().backend.has_background_errors()
     }

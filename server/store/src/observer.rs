@@ -35,8 +35,8 @@ pub struct OpCounts {
     pub put_bytes: u64,
     /// Delete operations, including those that found no key.
     pub deletes: u64,
-    /// Transactions and lease revocations with several operations. One with a single operation counts only as that
-    /// operation, as in etcd.
+    /// Number of transactions and lease revocations that executed more than one operation. As in etcd's metrics, a
+    /// transaction with a single put, for example, counts only as a put.
     pub txns: u64,
     /// TTLs of the granted leases, in seconds.
     pub granted: Vec<i64>,

@@ -102,9 +102,9 @@ impl Shared {
         Ok(guard)
     }
 
-    /// Requests a restart if a write hit ENOSPC after the in-memory state was changed. The disk can fill up after
-    /// [`Shared::lock_writer`]. The writer holds the state lock, so it must fail rather than block readers until
-    /// space is freed.
+    /// Requests a restart of the member if `error` means that the disk is full. The in-memory state is then ahead of
+    /// the stored rows, so the store must be reopened. This doesn't wait for free space, because the caller holds the
+    /// state lock and would block all readers.
     pub(super) fn restart_if_full(&self, error: &Error) {
         if error.is_out_of_space() {
             tracing::error!(

@@ -1,4 +1,4 @@
-//! The store's size, as reported to clients and compared with the quota.
+//! The database size (`dbSize`), as reported to clients and compared with the backend quota (space quota).
 //!
 //! The size is calculated from the rows and not measured on disk. RocksDB's files grow and shrink with its compactions,
 //! and the quota must not depend on that. The result is close to the size of a bbolt file with the same rows: each row

@@ -1,4 +1,5 @@
-//! The store's in-memory state, and the metadata rows that persist part of it.
+//! The store's in-memory state, and the metadata rows that persist part of it, such as the applied index (etcd's
+//! consistent index).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -128,8 +129,8 @@ pub(super) mod meta {
     pub const MEMBERSHIP: &str = "membership";
     /// Contains [`super::State::compacted`] in 8 bytes.
     pub const COMPACTED: &str = "compacted";
-    /// Contains the revisions of a compaction and of the one before it, in 8 bytes each. Valid only if the first equals
-    /// [`COMPACTED`].
+    /// Contains the latest and the previous compact revision, in 8 bytes each. The row is stale, and ignored, if its
+    /// first value differs from the row [`COMPACTED`].
     pub const COMPACTED_BEFORE: &str = "compacted_before";
     /// Contains a [`crate::kv::span::SpanChecksum`].
     pub const SPAN: &str = "compaction_span";

@@ -15,7 +15,8 @@ use super::disk::File;
 #[derive(Default)]
 pub(super) struct Catalog {
     segments: VecDeque<Segment>,
-    /// Seek points in ascending index order. Each covers the entries up to the next one, all in the same segment.
+    /// File offsets of sampled entries, in ascending order of Raft index. Any other entry is found by decoding forward
+    /// from the preceding sample, which is always in the same segment.
     seek_points: VecDeque<SeekPoint>,
 }
 
@@ -100,11 +101,11 @@ impl Catalog {
     }
 }
 
-/// Decides which entries get a seek point.
+/// Chooses the entries whose file offsets (seek points) are recorded in the WAL's sparse index.
 #[derive(Default)]
 pub(super) struct SeekPointSampler {
-    /// The expected index of the next entry, and the current seek point. `None` if the next entry needs a new seek
-    /// point.
+    /// The Raft index that the next entry should have, and the file offset last recorded in the sparse index. `None` if
+    /// the next entry's offset must be recorded.
     last: Option<(u64, SeekPoint)>,
 }
 

@@ -136,8 +136,9 @@ impl Wal {
                     if found.term < last.term {
                         return Err(Error::TermRegressed { last, found });
                     }
-                    // An empty configuration change has the same encoding as a hard state, so replay couldn't detect a
-                    // corrupt record type.
+                    // Reject an empty configuration change, because it has the same encoding as a hard state. The
+                    // checksum doesn't cover a record's type, so replay couldn't detect a flipped bit that turns one
+                    // into the other.
                     if entry.kind != EntryKind::Normal && entry.data.is_empty() {
                         return Err(Error::EmptyConfChange(found));
                     }
@@ -209,9 +210,10 @@ impl Wal {
         Ok(())
     }
 
-    /// Writes a snapshot marker for `position`, as etcd does for every snapshot. Entries up to `position` stay until
-    /// they are purged, but can no longer be truncated: a replay that starts at this marker couldn't detect that its
-    /// entry was overwritten.
+    /// Writes a snapshot marker for `position`, as etcd does for every snapshot.
+    ///
+    /// Entries up to `position` stay readable until they are purged, but can no longer be truncated. Recovery may start
+    /// at this marker, and wouldn't notice if the entry at `position` had been replaced.
     pub async fn mark_snapshot(
         &self,
         position: Position,
@@ -283,8 +285,9 @@ impl Wal {
         self.shared().state.lock().purged
     }
 
-    /// Returns whether the next [`open`](Self::open) will find all entries from index 1. Purged entries reappear as
-    /// long as no segment was removed.
+    /// Returns whether the segment files still contain every entry from index 1, so that the next [`open`](Self::open)
+    /// finds them all. This can be true after a purge, because purged entries stay on disk until their segment is
+    /// removed.
     pub fn is_complete(&self) -> bool {
         self.shared().state.lock().is_complete
     }

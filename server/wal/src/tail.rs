@@ -12,7 +12,8 @@ pub(super) struct TailCache {
     slots: VecDeque<Slot>,
     bytes: usize,
     bytes_max: usize,
-    /// Sequence number of the last durable append at the previous call of [`TailCache::evict_old`].
+    /// The next call of [`TailCache::evict_old`] evicts the entries of all appends up to this sequence number. They
+    /// were already durable at the previous call.
     old_seq: Option<u64>,
 }
 
@@ -67,16 +68,16 @@ impl TailCache {
         }
     }
 
-    /// Evicts the oldest durable entries until the cache fits its limit. Durability is tracked by append sequence
-    /// number, because an index can be written, truncated and written again.
+    /// Evicts the oldest durable entries until the cache fits its limit. Appends are numbered, and those up to
+    /// `durable_seq` are fsynced. A Raft index couldn't express this, because it can be truncated and written again.
     pub(super) fn shrink(&mut self, durable_seq: u64) {
         while self.bytes > self.bytes_max && self.slots.front().is_some_and(|slot| slot.append_seq <= durable_seq) {
             self.pop(VecDeque::pop_front);
         }
     }
 
-    /// Evicts the entries that were already durable at the previous call, except the last entry. Returns them, so that
-    /// the caller can free them outside the lock.
+    /// Evicts entries by age: each call removes those that were already durable at the previous call. The newest entry
+    /// always stays. Returns the evicted entries, so that the caller can free them outside the lock.
     pub(super) fn evict_old(&mut self, durable_seq: u64) -> Vec<Entry> {
         let old_seq = self.old_seq.replace(durable_seq);
         let old = old_seq.map_or(0, |old| self.slots.partition_point(|slot| slot.append_seq <= old));

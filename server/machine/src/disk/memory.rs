@@ -32,8 +32,8 @@ pub enum Operation {
     /// writing them.
     Sync,
     Allocate,
-    /// Directory fsync. A failure marks the directory clean without writing it. A directory is modelled as one block,
-    /// so the fsync after its next change also persists the earlier changes.
+    /// Directory fsync. After a failure, a retry succeeds without writing the lost changes. They become durable only
+    /// when the directory is changed and fsynced again, because an fsync writes the whole directory.
     SyncDir,
     Remove,
     Create,
@@ -277,8 +277,8 @@ impl Content {
     }
 }
 
-/// Simulates torn writes: each sector independently keeps a prefix of the writes to it, as if it had been written back
-/// at that moment.
+/// Applies unsynced `writes` to `bytes` as a crash would, which simulates torn writes. Each sector keeps its writes up
+/// to some point and loses the later ones. `survives` chooses that point for each sector.
 fn put_sectors(bytes: &mut Vec<u8>, writes: &[(usize, Vec<u8>)], survives: &mut dyn FnMut() -> bool) {
     let mut pending: BTreeMap<usize, Vec<(usize, &[u8])>> = BTreeMap::new();
     for (offset, written) in writes {
@@ -306,7 +306,8 @@ fn put(bytes: &mut Vec<u8>, offset: usize, written: &[u8]) {
     bytes[offset..end].copy_from_slice(written);
 }
 
-/// Empties a removed directory. If a crash undoes the removal, the content may be lost nevertheless.
+/// Deletes the content of a removed directory, recursively. This models that `remove_dir_all` isn't atomic: after a
+/// crash, the directory may reappear without its files.
 fn empty(node: Node) {
     if let Node::Dir(dir) = node {
         let names = {

@@ -98,8 +98,8 @@ impl<'a> Execution<'a> {
         };
         let prev = self.prev_revision(key, Some(deleted));
         self.state.leases.detach(key);
-        // A delete event carries the key and `mod_revision`, but the stored tombstone has only the key, so it is a
-        // prefix of the event's encoding.
+        // Encode once for both the watch event and the stored tombstone. The event has the key followed by
+        // `mod_revision`. The tombstone has only the key, so it reuses the first bytes of the event.
         let kv = KeyValueRef { key, mod_revision: at.main, ..KeyValueRef::default() }.encode();
         let key_at = key_range(key);
         let row = kv.slice(..key_at.end);
@@ -155,8 +155,8 @@ impl ReadSource for Execution<'_> {
     }
 
     fn select(&self, selection: &mut Selection<'_>) -> Result<i64, Error> {
-        // Pass the requested revision even if it is the latest committed one: the index already contains this
-        // transaction's writes, which a lookup without a revision would see.
+        // A read at an explicit revision must not see this transaction's own writes, which are already in the index. So
+        // always pass the requested revision to the index, even if it is the store's current revision.
         let at = selection.revision();
         selection.walk(&self.state.index, at, usize::MAX);
         Ok(selection.count(&self.state.index, at))

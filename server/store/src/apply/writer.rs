@@ -1,4 +1,5 @@
-//! The handle for writing to the store.
+//! The store's single writer. It applies committed Raft entries, and stores the applied index (etcd's consistent index)
+//! atomically with their changes.
 
 use std::{
     sync::Arc,
@@ -35,8 +36,9 @@ impl Writer {
         Self { shared, hub, compactor, logged: Box::new(|| u64::MAX) }
     }
 
-    /// Sets the callback that returns the last index fsynced to the WAL. The applied index can be ahead of it, because
-    /// a quorum of other members can commit an entry. By default, all applied entries count as fsynced.
+    /// Sets the callback that returns the last Raft index fsynced to this member's WAL. The store may apply an entry
+    /// before that fsync, because the other members can form a quorum and commit it. Without a callback, all applied
+    /// entries count as fsynced.
     pub fn set_wal_index_source(&mut self, logged: impl Fn() -> u64 + Send + Sync + 'static) {
         self.logged = Box::new(logged);
     }

@@ -143,8 +143,8 @@ pub trait Backend: View + Send + Sync {
         0
     }
 
-    /// Creates a durable checkpoint in `dir`, which must not exist. Returns the ID of the source database: in
-    /// checkpoints with the same ID, SST files of the same name are identical.
+    /// Creates a durable checkpoint in `dir`, which must not exist. Returns an ID of this database. If two checkpoints
+    /// have the same ID, their SST files with equal names have equal content.
     fn checkpoint(&self, dir: &Path) -> Result<u64, Error>;
 
     /// Deletes the files once the last reader has finished. The caller must not open them again.

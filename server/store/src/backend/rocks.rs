@@ -87,8 +87,8 @@ pub struct RocksBackend {
     db: DB,
     write: WriteOptions,
     discard: DeleteOnDrop,
-    /// A random ID, chosen each time that the database is opened. While it is open, RocksDB never reuses the name of an
-    /// SST file.
+    /// Identifies this database in its checkpoints, so that their SST files can be compared by name. It is chosen at
+    /// random on each open, because RocksDB guarantees unique SST file names only while the database stays open.
     source: u64,
     corruption: CorruptionTracker,
     disk_full_gate: DiskFullGate,
@@ -417,7 +417,8 @@ impl Backend for RocksBackend {
     }
 
     fn wait_writable(&self) -> Result<(), Error> {
-        // RocksDB stalls even an empty batch, so this absorbs the stall of the next write.
+        // Write an empty batch. During a write stall, RocksDB blocks even this write, so the caller waits here instead
+        // of in its next real write.
         self.check_write(self.db.write_opt(WriteBatch::default(), &self.write))
     }
 
@@ -488,8 +489,9 @@ impl Backend for RocksBackend {
     }
 
     fn checkpoint(&self, dir: &Path) -> Result<u64, Error> {
-        // RocksDB's WAL is disabled, so a checkpoint contains only flushed rows. `create_checkpoint` also flushes what
-        // is written after this call. RocksDB's default column family is unused.
+        // Flush first: RocksDB's own WAL is disabled, so a checkpoint contains only flushed rows. Rows written after
+        // this flush are flushed by `create_checkpoint`. RocksDB's default column family is unused, so it needs no
+        // flush.
         self.flush()?;
         Checkpoint::new(&self.db)?.create_checkpoint(dir)?;
         Ok(self.source)
@@ -536,13 +538,14 @@ fn family_settings(family: Family, options: &Options, cache: &Cache) -> rocksdb:
     // One memtable receives writes while two others are flushed. With a higher limit, RocksDB would slow writers down
     // before it stops them.
     settings.set_max_write_buffer_number(3);
-    // Disable write slowdowns and keep only full stalls. `wait_writable` absorbs a stall outside the state lock,
-    // whereas a slowed write would block readers.
+    // Make RocksDB stop writes under backpressure, but never merely delay them. The writer can wait for a stop to end
+    // before it locks the store (`wait_writable`). A delay would happen while it holds that lock, and block readers.
     settings.set_level_zero_slowdown_writes_trigger(LEVEL_ZERO_FILES_MAX);
     settings.set_level_zero_stop_writes_trigger(LEVEL_ZERO_FILES_MAX);
     settings.set_soft_pending_compaction_bytes_limit(0);
-    // A compaction deletes its input files only when it finishes. These limits keep its output small enough to fit even
-    // when the disk counts as full. The base level is as large as the four L0 files that trigger a compaction.
+    // Keep RocksDB compactions small, so that they still fit on a nearly full disk. A compaction needs extra space,
+    // because it deletes its input files only when it finishes. The base level is as large as the four L0 files that
+    // trigger a compaction.
     settings.set_max_bytes_for_level_base(SST_COMPACTION_BYTES / 2);
     settings.set_max_compaction_bytes(SST_COMPACTION_BYTES / 2);
     settings.set_target_file_size_base(SST_COMPACTION_BYTES / 4);
@@ -565,7 +568,7 @@ mod tests {
     }
 
     #[test]
-    fn compaction_size_limits_fit_disk_full_headroom() {
+    fn rocksdb_compactions_are_small_enough_for_nearly_full_disk() {
         let (dir, _rocks) = open();
         let files = fs::read_dir(dir.path().join("rows")).unwrap().map(|file| file.unwrap().path());
         let is_options_file = |path: &PathBuf| path.file_name().unwrap().to_string_lossy().starts_with("OPTIONS-");

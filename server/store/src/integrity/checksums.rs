@@ -1,8 +1,9 @@
-//! A running checksum of all key rows written by applied entries. Members compare it to detect divergence immediately.
+//! Detects data inconsistency (divergence) between members at once, with a running checksum of all key rows written by
+//! applied entries.
 //!
-//! The checksum is stored with the applied position. Two checksums are comparable only if they have the same lineage,
-//! meaning that they started from the same value. A member without a checksum adopts the leader's value and lineage.
-//! This happens if its data was written by an older release or restored from a snapshot file.
+//! The checksum is stored with the applied position. Two checksums are comparable only if they started from the same
+//! value. The ID of that starting value is called the lineage. A member without a checksum adopts the leader's value
+//! and lineage. This happens if its data was written by an older release or restored from a snapshot file.
 
 use std::collections::VecDeque;
 
@@ -39,7 +40,7 @@ pub struct Checksums {
     recent: VecDeque<u64>,
 }
 
-/// Returns the amount by which an entry that wrote `rows` increases the checksum.
+/// Hashes the key rows that one Raft entry wrote. The result is added to the store's running checksum.
 pub(crate) fn hash_rows(rows: &[(RowKey, Bytes)]) -> u64 {
     let each =
         rows.iter().map(|(key, value)| XxHash3_64::oneshot_with_seed(XxHash3_64::oneshot(key.as_bytes()), value));
@@ -83,8 +84,12 @@ impl Checksums {
         Some(Checksum { index, lineage: self.lineage, value: self.recent[offset] })
     }
 
-    /// Returns this member's checksum at `leader.index`, or `None` if it isn't known.
-    /// If the lineages differ, first adopts the leader's value and lineage.
+    /// Returns this member's checksum at the Raft index of the leader's checksum, so that the caller can detect
+    /// diverged data. `None` if that index isn't applied yet or is too old.
+    ///
+    /// Running checksums are comparable only if they started from the same value, which `lineage` identifies. If the
+    /// leader has a different one, this member adopts the leader's checksum. The two then match until later writes
+    /// differ.
     pub fn compare(&mut self, leader: Checksum) -> Option<Checksum> {
         let own = self.at(leader.index)?;
         if own.lineage == leader.lineage || leader.lineage == NO_LINEAGE {
@@ -100,8 +105,8 @@ impl Checksums {
         self.lineage != NO_LINEAGE
     }
 
-    /// Starts a new lineage (a common baseline), so that the other members adopt this member's checksum. No other
-    /// member may use the same `lineage`.
+    /// Makes this member's checksum the new baseline, which the other members then adopt as their own. `lineage`
+    /// identifies the baseline and must be unique in the cluster.
     pub fn start_lineage(&mut self, lineage: u64) {
         self.lineage = lineage.max(FIRST_LINEAGE + 1);
     }
@@ -116,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn checksums_match_at_retained_indexes_until_writes_diverge() {
+    fn members_have_equal_checksums_until_their_writes_differ() {
         let (mut ahead, mut lagging) = (checksums(FIRST_LINEAGE), checksums(FIRST_LINEAGE));
         for index in 1..=MAX_RETAINED as u64 + 10 {
             ahead.add(index, index * 7);

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn first_error_wins_unless_corruption_follows_transient_error() {
+    fn tracker_keeps_first_error_but_corruption_replaces_transient_one() {
         let corruption = CorruptionTracker::default();
         assert!(!corruption.may_be_transient());
         for (reason, may_be_transient, is_new) in

@@ -1,4 +1,4 @@
-//! Scrubbing: reads the whole store incrementally to find corruption before the data is needed.
+//! Scrubbing: reads the whole store incrementally to find silent corruption (bit rot) before the data is needed.
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -16,8 +16,8 @@ const CACHE_BYTES: usize = 1 << 20;
 /// Free space that a scrub requires, because its checkpoint keeps obsolete SST files on disk.
 const SPARE_BYTES: u64 = 128 << 20;
 
-/// A scrub of a live store. It reads a hard-linked checkpoint, because the store's block cache would hide corruption.
-/// Dropping it removes the checkpoint.
+/// A scrub: a scan of the running store for corruption on disk. It opens a hard-linked checkpoint of the files, because
+/// the store itself would serve cached blocks without reading the disk. Dropping it removes the checkpoint.
 pub struct Scrub {
     store: Store,
     checkpoint: Arc<dyn Backend>,

@@ -11,13 +11,14 @@ use crate::state::meta;
 /// Maximum number of terms that are retained.
 const MAX_RETAINED: usize = 4096;
 
-/// The first entry of each term, oldest term first. For the oldest term, it is only the earliest known entry.
+/// Maps applied Raft indexes to terms, by storing the first entry of each term, oldest first. The history may start in
+/// the middle of a term, so the first item is only the earliest known entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TermHistory(Vec<Position>);
 
 impl TermHistory {
-    /// Reads the stored terms. Ignores them if an older release, which doesn't update them, has applied entries of a
-    /// later term.
+    /// Loads the term history from the store. If it doesn't end with the term of the last applied entry, starts a new
+    /// history at that entry. This happens after a downgrade, because older releases don't update the history.
     pub(crate) fn restore(view: &(impl View + ?Sized), applied: Position) -> Result<Self, Error> {
         let stored = view.get(Family::Meta, meta::TERMS.as_bytes())?.map(|row| Self::decode(&row)).transpose()?;
         let is_current = |terms: &Self| terms.0.last().is_some_and(|last| last.term == applied.term);

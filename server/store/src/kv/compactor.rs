@@ -77,8 +77,8 @@ impl CompactionLoop {
         };
         if !job.step(&self.shared)? {
             self.running = Some((job, started));
-            // Spread the batch's pause over its steps. Without a pause after each step, this thread would reacquire the
-            // locks and starve clients.
+            // `compaction_pause` applies per batch of rows, and a batch takes several steps. Sleep for a share of it
+            // after every step. Otherwise this thread would reacquire the store's locks at once and starve clients.
             let steps = self.shared.options.compaction_batch_rows.div_ceil(STEP_ROWS).max(1);
             return Ok(NextStep::Pause(
                 self.shared.options.compaction_pause / u32::try_from(steps).unwrap_or(u32::MAX),
@@ -111,8 +111,8 @@ impl CompactionLoop {
 
 /// Physically deletes the rows of one compaction.
 ///
-/// The scan starts at the last finished compaction. An older row survived that compaction only as the newest version of
-/// its key. It is deleted when the scan finds a newer row of the same key.
+/// It scans only the revisions since the previous compaction. That compaction left at most one older version per key.
+/// Such a version is deleted when the scan finds a newer version of the same key.
 struct CompactionJob {
     backend: Arc<dyn Backend>,
     finished: i64,
@@ -120,8 +120,9 @@ struct CompactionJob {
     generation: u64,
     /// Whether to record a HashKV for this compaction. This is possible only if none of its rows are deleted yet.
     is_hashed: bool,
-    /// Checksum of the scanned rows, which lets HashKV cover them after their deletion. Set only for the latest
-    /// compaction, because HashKV rejects earlier revisions.
+    /// Checksum of the rows scanned so far. HashKV at the compact revision must include these rows, and uses this
+    /// checksum once they are deleted. `None` if a later compaction is pending, because HashKV then rejects this
+    /// revision.
     span: Option<SpanChecksum>,
     /// The key at which the next batch begins its scan.
     from: Vec<u8>,
@@ -143,7 +144,8 @@ struct UnindexedRows {
     rows: Vec<RowKey>,
     /// Size of `rows`.
     bytes: i64,
-    /// Versions from before the previous compaction that are now obsolete. `bytes` doesn't include them.
+    /// Key versions that the previous compaction kept and that this one removes. Their size isn't known yet, so the
+    /// field `bytes` doesn't include it.
     superseded: Vec<RowKey>,
     /// Time for which the index was locked.
     index_held: Duration,
@@ -216,8 +218,9 @@ impl CompactionJob {
                 tracing::warn!(error = &error as &dyn std::error::Error, "cannot read the size of compacted rows");
             }
         }
-        // Delete these rows even if they are unreadable. They are no longer in the index, so no later step would find
-        // them, and a restart would resurrect a deleted key.
+        // Delete the superseded key versions even if their size couldn't be read. They are already removed from the
+        // index, so no later step would find them. Left on disk, they could resurrect a deleted key at the next
+        // restart.
         removed.extend(superseded);
         let rows = removed.len() as u64;
         self.removed_rows += rows;

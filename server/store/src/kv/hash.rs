@@ -67,8 +67,8 @@ fn try_hash_kv(shared: &Shared, revision: i64, hold_lock: bool) -> Result<HashKv
     let (mut compacted, mut span) = (compacted, None);
     if let Some(before) = prev_compacted {
         span = SpanChecksum::find(&*snapshot, compacted, before)?;
-        // A finished compaction without a stored checksum was run by an older release, so the pre-compaction hash can't
-        // be computed.
+        // The hash from before the compaction needs the compacted rows, or their stored checksum. Both are missing if
+        // an older release finished the compaction. In that case, return the hash from after the compaction.
         if span.is_some() || state.finished < compacted {
             compacted = before;
         }
@@ -154,7 +154,8 @@ struct RowHasher<F> {
     hasher: Hasher,
     compacted: i64,
     revision: i64,
-    /// Rows up to the compact revision that must still be looked up in the index.
+    /// Buffered rows at or below the compact revision. Whether such a row is hashed depends on a lookup in the key
+    /// index, and these lookups are batched.
     pending: Vec<(RevisionKey, Vec<u8>)>,
     with_state: F,
 }

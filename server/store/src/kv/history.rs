@@ -31,7 +31,8 @@ impl History for Store {
 
     fn next_change(&self, range: &watch::Range, from: i64) -> i64 {
         let Some(state) = self.shared.try_read() else { return from };
-        // The index has already dropped tombstones up to the compact revision.
+        // The key index no longer knows about deletions at or below the compact revision, so assume that `from` has a
+        // change.
         if from <= state.compacted {
             return from;
         }

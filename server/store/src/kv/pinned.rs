@@ -103,8 +103,9 @@ pub(crate) struct PinnedRead<'a> {
 }
 
 impl PinnedRead<'_> {
-    /// Calls `lookup` with the locked state and the revision to read, which is `at` or else the pinned one. The
-    /// revision is passed as `None` if it is the store's newest.
+    /// Runs the index lookup `lookup` under the store's read lock. It reads at revision `at`, or by default at the
+    /// revision at which this read started. `lookup` receives that revision, or `None` if it is still the store's
+    /// newest.
     fn search<T>(&self, at: Option<i64>, lookup: impl FnOnce(&State, Option<i64>) -> T) -> Result<T, Error> {
         let guard;
         let state = match self.held {

@@ -36,9 +36,9 @@ pub(crate) struct Selection<'r> {
 impl<'r> Selection<'r> {
     pub(crate) fn new(request: &'r pb::RangeRequest) -> Self {
         let (target, order) = (request.sort_target(), request.sort_order());
-        // The search can end at the limit if the response is in key order. As in etcd, it also ends there if the
-        // request has neither an order nor filters, whatever the sort target. It finds one version more than the limit,
-        // to know whether there are more.
+        // Decide whether the index scan can stop at the request's `limit`. It can if results are sorted by key. As in
+        // etcd, it also stops for other sort targets if the request has no sort order and no filters. One extra key is
+        // collected to compute the response's `more` flag.
         let limit_ends_walk = target == SortTarget::Key || (order == SortOrder::None && !has_filters(request));
         let max_results = match usize::try_from(request.limit) {
             Ok(limit) if limit > 0 && limit_ends_walk => limit.saturating_add(1),

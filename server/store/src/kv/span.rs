@@ -9,10 +9,12 @@ use crate::{
     state::meta,
 };
 
-/// The checksum of the rows between two compactions, as far as the compactor has scanned them.
+/// Checksum of the rows written between the previous and the current compact revision, as far as the compactor has
+/// scanned them.
 ///
-/// It lets HashKV at the compact revision return the pre-compaction hash. It is written atomically with each deletion,
-/// so it covers all deleted rows, even after a crash or for a concurrent reader.
+/// HashKV at the compact revision must return the same hash as before the compaction, so it uses this checksum in place
+/// of the deleted rows. The checksum is stored atomically with each deletion. It therefore covers all deleted rows,
+/// even after a crash or for a concurrent reader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpanChecksum {
     /// The revision of the compaction that removes the rows.
@@ -22,7 +24,7 @@ pub struct SpanChecksum {
     /// CRC-32C of all keys and values in the order of the rows.
     pub crc: u32,
     pub bytes: u64,
-    /// The smallest possible key of the next row.
+    /// The row key at which scanning resumes. Rows with smaller keys are no longer added to the checksum.
     pub next: Vec<u8>,
 }
 

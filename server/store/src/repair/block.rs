@@ -70,14 +70,18 @@ pub(super) fn trailer_checksum(block: &[u8]) -> u32 {
     block.last_chunk().copied().map_or(0, u32::from_le_bytes)
 }
 
-/// Returns whether `block` matches the checksum `stored`, given without RocksDB's context modifier.
+/// Returns whether an SST block matches the checksum `stored`. RocksDB adds a value that depends on the file and the
+/// offset to each checksum on disk. The caller must have subtracted it.
 pub(super) fn is_valid(block: &[u8], stored: u32) -> bool {
     let [data @ .., last, _, _, _, _] = block else { return false };
     XxHash3_64::oneshot(data) as u32 ^ last_byte_modifier(*last) == stored
 }
 
-/// Flips the single bit that makes the checksum of `block` match, and returns its position. `None` if there is no such
-/// bit. `stored` is the trailer's checksum minus the context modifier that RocksDB adds to it.
+/// Repairs an SST block by flipping the single bit that makes its checksum match. Returns the bit's position, or `None`
+/// if there is no such bit.
+///
+/// `stored` is the checksum at the end of the block. RocksDB adds a value that depends on the file and the offset to
+/// it, which the caller must have subtracted.
 pub(super) fn correct(block: &mut [u8], stored: u32) -> Option<usize> {
     let (content, written) = block.split_last_chunk_mut()?;
     let (last, data) = content.split_last_mut()?;

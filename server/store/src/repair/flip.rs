@@ -32,7 +32,8 @@ pub fn find(block: &mut [u8], is_valid: impl Fn(u64) -> bool) -> Option<usize> {
     if block.len() < LONG_BYTES {
         return brute_force(block, 0, &is_valid);
     }
-    // XXH3's last stripe overlaps the previous one, so its bits are tested by rehashing the whole block.
+    // XXH3 hashes 64-byte stripes, and the last stripe may overlap the previous one. The incremental search can't
+    // handle that, so bits in the last stripe are tested by rehashing the whole block.
     let last = (block.len() - STRIPE_BYTES) / 8 * 8;
     let accumulators = Accumulators::new(block);
     (0..last / 8)
@@ -64,9 +65,9 @@ fn scramble(lane: u64, key: u64) -> u64 {
 
 struct Accumulators {
     secret: Box<[u8]>,
-    /// The amount that each chunk adds to each lane.
+    /// For each 1024-byte chunk of input, the amount that it adds to each of XXH3's eight accumulators (lanes).
     added: Vec<[u64; LANES]>,
-    /// The lanes after each chunk, before they are scrambled.
+    /// XXH3's eight accumulators after each 1024-byte chunk of input, before XXH3's scramble step mixes their bits.
     after: Vec<[u64; LANES]>,
 }
 

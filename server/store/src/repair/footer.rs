@@ -11,7 +11,7 @@ pub(super) const BYTES: usize = 53;
 const PREFIX: [u8; 5] = [4, 0x3e, 0, 0x7a, 0];
 /// Offset of the checksum. Its four bytes count as zeros when it is calculated.
 const CHECKSUM_OFFSET: usize = 5;
-/// Offset of the base context checksum, the per-file part of the checksum modifier.
+/// Offset of RocksDB's `base_context_checksum`, a per-file number that is mixed into every checksum of the file.
 const BASE_CONTEXT_OFFSET: usize = 9;
 /// Offset of the metaindex's size.
 const METAINDEX_SIZE_OFFSET: usize = 13;
@@ -21,7 +21,8 @@ pub(super) fn metaindex_bytes(footer: &[u8; BYTES]) -> u64 {
     read_u32(footer, METAINDEX_SIZE_OFFSET).into()
 }
 
-/// Returns the context modifier that RocksDB adds to the checksum of the block or footer at `offset`.
+/// Returns the value that RocksDB adds to the checksum of the block or footer at `offset`. It depends on the file and
+/// the offset, so that a misplaced block fails verification.
 pub(super) fn checksum_modifier(footer: &[u8; BYTES], offset: u64) -> u32 {
     read_u32(footer, BASE_CONTEXT_OFFSET) ^ (offset as u32).wrapping_add((offset >> 32) as u32)
 }

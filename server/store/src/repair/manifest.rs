@@ -99,8 +99,8 @@ fn wrong_bit_of_record(rest: &[u8]) -> Option<usize> {
     })
 }
 
-/// Returns the bit whose flip changes the CRC-32C of this many bytes by `difference`. The effect of a bit depends only
-/// on its distance from the end.
+/// Locates a flipped bit in a message of length `bytes`. `difference` is the XOR of the stored and the computed
+/// CRC-32C. CRCs are linear, so this XOR depends only on the flipped bit's distance from the end.
 fn bit_with_effect(bytes: usize, difference: u32) -> Option<usize> {
     let mut effect = POLYNOMIAL;
     (0..8 * bytes).rev().find(|_| {

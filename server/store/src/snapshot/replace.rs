@@ -42,9 +42,9 @@ impl Store {
     }
 }
 
-/// Returns false if `new` contradicts this store: the last applied entry has another term, or the rows of the latest
-/// revisions differ. Returns true if this store has applied more than `new`, because that can't be checked. Writes
-/// continue while the rows are compared.
+/// Checks that the received snapshot `new` continues this store's history. Returns false if it has another term at this
+/// store's applied index, or other rows at this store's latest revisions. A snapshot that is older than this store
+/// can't be checked, and passes. Writes continue during the check.
 fn extends_history(new: &State, shared: &Shared) -> Result<bool, Error> {
     let (applied, revision, compacted, backend) = {
         let old = shared.read();

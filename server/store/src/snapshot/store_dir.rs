@@ -42,9 +42,9 @@ impl StoreDir {
             let rows = dir.db_path();
             dir.disk.create_dir(&rows).map_err(Error::file(rows))?;
         }
-        // Fsync even if the database exists: the process that renamed it may have been killed before its fsync. Older
-        // databases are deleted next, so a power loss could otherwise undo the rename and leave only a partly deleted
-        // one.
+        // Make the newest database's name durable before the older databases are deleted. A previous process may have
+        // renamed a snapshot into place and been killed before its fsync. A power loss could then undo that rename and
+        // leave only a partly deleted old database.
         dir.sync(root)?;
         if let Some(parent) = root.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             dir.sync(parent)?;

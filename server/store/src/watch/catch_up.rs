@@ -1,4 +1,5 @@
-//! Catch-up for lagging watchers (unsynced, in etcd's terms): replays history until they reach the stream's position.
+//! Catch-up for slow watchers (lagging, or unsynced in etcd's terms): replays the MVCC history to them until they reach
+//! the other watchers of their stream.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,8 +20,8 @@ pub(super) struct HistoryChunk {
 }
 
 impl Cursor {
-    /// Reads one chunk of history for the first lagging watcher. Delivers it to all lagging watchers that don't need
-    /// earlier revisions.
+    /// Advances lagging watchers by one step. Reads a chunk of history from the revision that the first queued watcher
+    /// needs. Other lagging watchers share that chunk, unless they still need earlier revisions.
     pub(super) async fn catch_up(&mut self, batches: &mut Vec<WatchBatch>) -> Result<(), Error> {
         let Some((id, from)) = self.first_with_events(batches) else { return Ok(()) };
         let Some(mut chunk) = self.chunk_from(from).await? else {
@@ -56,9 +57,9 @@ impl Cursor {
         Ok(())
     }
 
-    /// Dequeues the first lagging watcher that may have events at its next revision, and returns its ID and that
-    /// revision. Watchers ahead of it in the queue are fast-forwarded. Returns `None` if there is nothing to read in
-    /// this step.
+    /// Picks the next lagging watcher for which history must be read. Returns its ID and the revision to read from, or
+    /// `None` if there is nothing to read in this step. A watcher without events at its next revision needs no read,
+    /// and skips ahead to its next event.
     fn first_with_events(&mut self, batches: &mut Vec<WatchBatch>) -> Option<(i64, i64)> {
         for _ in 0..MAX_SKIPS_PER_STEP {
             let (id, from) = self.pop_unsynced()?;
@@ -132,8 +133,8 @@ impl Cursor {
         Ok(Some(HistoryChunk { from, through, slots: frames.into_iter().map(Slot::new).collect() }))
     }
 
-    /// Records that the lagging watchers at or after `from` have received everything up to `through`. Watchers that
-    /// have reached the cursor become synced.
+    /// Updates the lagging watchers after the revisions `from..=through` were delivered. Watchers that still need
+    /// earlier revisions are unchanged. Watchers that have caught up with the stream become synced.
     fn advance_unsynced(&mut self, from: i64, through: i64) {
         let mut synced = 0;
         for watcher in self.watchers.values_mut().filter(|watcher| watcher.unsynced) {

@@ -28,8 +28,8 @@ pub struct Cursor {
     pub(super) position: i64,
     /// Revisions after `position` that may have events for this stream.
     unread: Option<RevisionSpan>,
-    /// The newest revision that was checked for events for this stream. `position` moves here as soon as `unread` is
-    /// empty.
+    /// The newest published revision that this stream knows of. Once it has no unread events, its `position` advances
+    /// to this revision.
     head: i64,
     /// IDs of the lagging watchers, in the order in which they are served. May also contain IDs of watchers that were
     /// cancelled or have caught up.
@@ -100,8 +100,9 @@ impl Cursor {
         let next_revision = if start == 0 { revision + 1 } else { start };
         let unsynced = next_revision <= revision
             && (next_revision <= self.position || next_revision < self.history.compact_revision());
-        // The hub didn't match revisions up to `revision` against the new range, so mark those after the cursor's
-        // position as unread. Do so for a lagging watcher too, because it may catch up before the cursor reads them.
+        // Revisions up to `revision` were published before this watcher subscribed, so the stream wasn't notified of
+        // their events for it. Mark the ones that the stream hasn't passed yet as unread. A lagging watcher needs this
+        // too, because it may become synced before the stream reads them.
         let first = next_revision.max(self.position + 1);
         if first <= revision {
             self.unread = Some(RevisionSpan { first, last: revision }.join(self.unread));
@@ -224,8 +225,8 @@ impl Cursor {
 
     /// Updates the cursor with everything that the hub has published since the last call.
     fn pull(&mut self) {
-        // Read the revision before the inbox. The hub updates the inbox first, so the inbox is complete up to this
-        // revision.
+        // Read the published revision first, and then the inbox, which lists the revisions with events for this stream.
+        // The publisher writes them in the opposite order, so no event up to that revision is missed.
         self.head = self.head.max(self.hub.revision());
         if let Some(span) = self.inbox.take() {
             self.head = self.head.max(span.last);

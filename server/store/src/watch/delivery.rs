@@ -42,8 +42,9 @@ impl Delivery {
 }
 
 impl Cursor {
-    /// Adds the events of one revision to the pending deliveries. Serves the synced watchers or, if
-    /// `catching_up_from` is given, the lagging ones whose next revision is at or after it.
+    /// Queues the events of one revision for the watchers that match them. If `catching_up_from` is `None`, only synced
+    /// watchers get them. Otherwise history is being replayed from that revision, and only lagging watchers that need
+    /// nothing earlier get them.
     pub(super) fn deliver(&mut self, slot: &Arc<Slot>, catching_up_from: Option<i64>, compact_revision: i64) {
         const DELIVERY_OVERHEAD_BYTES: usize = 32;
         let Self { matcher, watchers, dirty, pending_bytes, .. } = self;
@@ -114,8 +115,8 @@ impl Cursor {
         threads::spawn_blocking(move || read(&*history)).await.map_err(Error::Task)?
     }
 
-    /// Turns the pending deliveries into watch responses. The header revision is `current_revision`, which catch-up
-    /// passes, or else the revision of the last event.
+    /// Turns each watcher's queued events into a watch response. For lagging watchers, the caller passes
+    /// `current_revision` for the response header. Otherwise the header has the revision of the last event.
     pub(super) fn flush_pending(&mut self, current_revision: Option<i64>, batches: &mut Vec<WatchBatch>) {
         self.pending_bytes = 0;
         for watch_id in std::mem::take(&mut self.dirty) {

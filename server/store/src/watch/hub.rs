@@ -151,8 +151,8 @@ impl Hub {
                 });
             }
         }
-        // Update the revision after the inboxes, so that a stream that sees the new revision finds its inbox complete
-        // up to it.
+        // Publish the new revision only after recording which streams have events. Otherwise a stream could see the
+        // revision, find no events for itself, and skip past them.
         shared.revision.store(newest, Ordering::Release);
         drop(index);
         woken.iter().for_each(|inbox| inbox.wake());
@@ -189,7 +189,8 @@ impl Hub {
         &self.shared.counters
     }
 
-    /// Evicts the events that were already buffered at the previous call. Streams that still need them read history.
+    /// Frees old events from the in-memory buffer. Call it periodically: each call evicts the events that were already
+    /// buffered at the previous call. Streams that still need them read them from the store.
     pub fn evict_old(&self) {
         let old = self.shared.ring.write().evict_old();
         // Free the frames outside the lock.
@@ -209,8 +210,8 @@ impl Hub {
         &self.shared.history_readers
     }
 
-    /// Registers a stream. Returns its slot, its inbox and the newest revision. The inbox records all later revisions
-    /// with events for the stream.
+    /// Registers a watch stream. Returns its ID in the hub (`slot`), its inbox and the newest published revision. In
+    /// the inbox, the hub records which later revisions have events for the stream.
     pub(super) fn open(&self) -> (u32, Arc<Inbox>, i64) {
         self.shared.counters.streams.fetch_add(1, Ordering::Relaxed);
         let inbox = Arc::new(Inbox::default());
@@ -254,7 +255,8 @@ impl Hub {
         }
     }
 
-    /// Returns up to `limit` frames within `from..=to`. `None` if they must be read from history.
+    /// Returns the buffered events of up to `limit` revisions within `from..=to`. `None` if the buffer doesn't reach
+    /// back to `from`, so that the caller must read the store.
     pub(super) fn frames(&self, from: i64, to: i64, limit: usize) -> Option<Vec<Arc<Slot>>> {
         self.shared.ring.read().read(from, to, limit)
     }

@@ -32,7 +32,8 @@ impl RevisionSpan {
 }
 
 impl Inbox {
-    /// Adds a span. Returns true on the first call for this `publication`, when the stream must be woken.
+    /// Records that the revisions in `span` have events for this stream. Returns true if the caller must wake the
+    /// stream. That happens once per `Hub::publish` call, which `publication` identifies.
     pub(super) fn add(&self, span: RevisionSpan, publication: u64) -> bool {
         {
             let mut held = self.span.lock();

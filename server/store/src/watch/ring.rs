@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::Frame;
 
-/// A frame and its cached `prev_kv` values. Each value is read once and shared by all watchers.
+/// The events of one revision, and their cached `prev_kv` values. Each value is read once and shared by all watchers.
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) frame: Arc<Frame>,
@@ -27,12 +27,13 @@ impl Slot {
         self.frame.revision
     }
 
-    /// Returns the previous version of an event. The outer `Option` is `None` if it wasn't looked up yet.
+    /// Returns the cached `prev_kv` of event number `event`. `None` if it wasn't looked up yet, and `Some(None)` if the
+    /// lookup found nothing.
     pub(super) fn previous(&self, event: usize) -> Option<&Option<Bytes>> {
         self.previous.get(event).and_then(OnceLock::get)
     }
 
-    /// Stores the previous version of an event. Returns the number of bytes by which the slot has grown.
+    /// Caches the `prev_kv` of event number `event`. Returns the bytes added, which is 0 if it was already cached.
     fn fill(&self, event: usize, kv: Option<Bytes>) -> usize {
         let size_bytes = kv.as_ref().map_or(0, Bytes::len);
         let filled = self.previous.get(event).is_some_and(|cell| cell.set(kv).is_ok());
@@ -82,8 +83,8 @@ impl Ring {
         self.complete_from = revision + 1;
     }
 
-    /// Evicts the frames that were already buffered at the previous call or that precede a gap. Returns them, so that
-    /// the caller can free them outside the lock.
+    /// Evicts revisions by age: each call removes those that were already buffered at the previous call. Also removes
+    /// those that `skip_to` has made unreadable. Returns them, so that the caller can free them outside the lock.
     pub(super) fn evict_old(&mut self) -> Vec<Arc<Slot>> {
         let through = self.old_through.max(self.complete_from - 1);
         let count = self.slots.partition_point(|slot| slot.revision() <= through);
@@ -115,8 +116,11 @@ impl Ring {
         Some(self.slots.range(start..).take_while(|slot| slot.revision() <= to).take(limit).cloned().collect())
     }
 
-    /// Stores the previous version of an event. Counts its size if the ring still contains the frame. The caller must
-    /// hold the ring's read lock, so that the frame can't be removed in between.
+    /// Caches the `prev_kv` of a watch event, so that other watchers needn't read it again. `slot` holds the events of
+    /// one revision, and `event` is an index into them.
+    ///
+    /// The cached bytes count towards this buffer's size limit, unless the revision was already evicted. The caller
+    /// must hold the buffer's read lock, so that no eviction happens during the call.
     pub(super) fn cache_prev_kv(&self, slot: &Slot, event: usize, kv: Option<Bytes>) {
         let grown_bytes = slot.fill(event, kv);
         let start = self.slots.partition_point(|held| held.revision() < slot.revision());
@@ -175,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn revision_is_evicted_by_second_evict_old_call() {
+    fn buffered_revision_survives_one_periodic_eviction_but_not_two() {
         let mut ring = Ring::new(1 << 20, 1);
         ring.push(frame(2, 10));
         assert!(ring.evict_old().is_empty());
@@ -188,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn revisions_before_gap_are_unreadable_and_evicted() {
+    fn skipping_revisions_invalidates_earlier_buffered_events() {
         let mut ring = Ring::new(3 * frame(2, 1000).cost(), 1);
         (2..=4).for_each(|revision| ring.push(frame(revision, 1000)));
         ring.skip_to(6);

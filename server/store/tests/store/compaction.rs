@@ -46,7 +46,7 @@ fn compaction_rejects_compacted_or_future_revision() {
 }
 
 #[test]
-fn compaction_keeps_latest_versions_and_tombstone_at_its_revision() {
+fn compaction_keeps_live_keys_and_tombstones_at_compact_revision() {
     let memory = MemoryBackend::default();
     let mut subject = TestStore::on(&memory);
     subject.put("stays", "1"); // revision 2

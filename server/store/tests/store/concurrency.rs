@@ -122,6 +122,7 @@ fn reads_succeed_after_write_hits_full_disk() {
     let failed = subject.writer.apply(vec![Entry { position: Position::new(2, 2), payload }]);
     assert!(failed.unwrap_err().is_out_of_space() && disk_full_gate.needs_restart());
     assert_eq!(subject.value("key").as_deref(), Some("before"));
-    // This must not block, so that the writer can shut down even if the compactor hits the full disk too.
+    // The compactor calls this when it hits the full disk too. After the failed apply, the call must return at once,
+    // because shutdown waits for the compactor thread.
     disk_full_gate.wait_for_restart();
 }

@@ -162,7 +162,7 @@ fn sorting_applies_before_limit_for_every_target_and_order() {
 }
 
 #[test]
-fn sort_order_none_sorts_only_first_limit_plus_one_keys() {
+fn range_without_sort_order_truncates_keys_before_sorting() {
     on_each_backend(|mut subject| {
         for (key, value) in [("a", "3"), ("b", "2"), ("c", "1"), ("d", "0")] {
             subject.put(key, value);
@@ -175,7 +175,7 @@ fn sort_order_none_sorts_only_first_limit_plus_one_keys() {
 }
 
 #[test]
-fn sort_order_none_with_filter_sorts_all_keys_before_limit() {
+fn filtered_range_without_sort_order_sorts_before_limit() {
     on_each_backend(|mut subject| {
         for (key, value) in [("a", "3"), ("b", "2"), ("c", "1"), ("d", "0")] {
             subject.put(key, value);

@@ -47,7 +47,8 @@ pub struct Recovered {
     pub metadata: Metadata,
     /// The last saved hard state, with the highest commit index written.
     pub state: Option<HardState>,
-    /// Position directly before the first entry: the oldest snapshot marker after which no entry is missing.
+    /// Position directly before the first recovered entry. It comes from the oldest snapshot marker whose following
+    /// entries are all still in the WAL.
     pub purged: Position,
     /// Position of the last entry; `purged` if the WAL is empty.
     pub last: Position,
@@ -350,8 +351,10 @@ impl SegmentScan<'_> {
     }
 }
 
-/// Zeroes a torn write after the last complete record and returns its size in bytes. Returns an error if a later sync
-/// marker proves that the data was durable.
+/// Zeroes a torn write after the last complete record and returns its size in bytes.
+///
+/// Returns an error if the unreadable bytes are followed by a sync marker, a record that is written only after an
+/// fsync. They were durable then, so this is corruption and not a torn write.
 fn discard_torn_write(path: &Path, file: &dyn File, scanned: &ScanResult) -> Result<u64, Error> {
     let ScanResult { end, size, torn, .. } = scanned;
     let trailing = TrailingBytes::find(file, *end, *size).map_err(Error::io("read", path))?;

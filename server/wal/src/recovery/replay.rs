@@ -7,8 +7,8 @@ use crate::entry::{Entry, HardState, Metadata};
 use crate::tail::TailCache;
 use crate::terms::TermIndex;
 
-/// Returns the empty `ConfState`, which flags a snapshot marker as a reset that discards all earlier entries. etcd's
-/// tools ignore it.
+/// Returns the empty `ConfState`, which serves as a flag in a WAL snapshot record. When replay finds this flag, it
+/// discards all earlier entries, because a snapshot has replaced the Raft log. etcd's tools ignore the flag.
 pub(crate) fn reset_conf_state() -> ConfState {
     ConfState::default()
 }
@@ -147,11 +147,12 @@ impl Replay {
         Ok(())
     }
 
-    /// Applies a snapshot marker. Returns true if it resets the Raft log, because the snapshot came from another
-    /// member: the marker is flagged as a reset, lies beyond the last entry, or conflicts with the term at its index.
+    /// Replays a snapshot marker. If the snapshot came from another member, discards all earlier entries and returns
+    /// true.
     ///
-    /// The flag is needed because the conflicting entry may have been purged with its segment, while later stale
-    /// entries remain.
+    /// Such a snapshot lies beyond the last entry, has another term than the entry at its index, or has the flag
+    /// `resets`. The flag is needed because terms can't always be compared: the entry at that index may have been
+    /// purged with its segment, while later stale entries remain.
     fn apply_snapshot(&mut self, marker: Position, resets: bool) -> bool {
         self.snapshot = Some(marker);
         let conflicts = marker.index >= self.first_index && self.terms.term_of(marker.index) != Some(marker.term);

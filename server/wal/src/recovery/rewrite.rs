@@ -22,7 +22,8 @@ use crate::disk::{Disk, File};
 use crate::error::Error;
 use crate::read::FileReader;
 
-/// Marker file that exists during recovery. It has the temporary suffix, so releases that don't know it remove it too.
+/// File that exists only while WAL recovery runs, so that the next startup can detect an interrupted recovery. Its name
+/// ends in `.tmp`, so that older releases delete it at startup.
 const MARKER_FILE: &str = "starting.tmp";
 
 /// Marks a recovery in progress, during which the last segment may exist only in the page cache.
@@ -41,8 +42,8 @@ impl RecoveryMarker {
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
             Err(error) => return Err(Error::io("open", &path)(error)),
         };
-        // Creating the file also changes the directory, so the next fsync writes the directory again. A failed fsync
-        // may have marked the directory's pages clean as well.
+        // Create the file even if it exists. This marks the WAL directory dirty, so that the next fsync really writes
+        // it. After an earlier failed fsync, the kernel may wrongly consider the directory clean.
         match disk.create(&path) {
             Ok(_) => {}
             // A WAL must open on a full disk. The marker file matters only if recovery's own fsync fails too.
@@ -54,8 +55,9 @@ impl RecoveryMarker {
         Ok(Self { path, was_interrupted })
     }
 
-    /// Rewrites the part of the last segment that isn't known to be durable, to mark its pages dirty again. The caller
-    /// fsyncs it. Later reads return the rewritten bytes, so the caller must read the segment only afterwards.
+    /// Writes the possibly unsynced end of the last segment again, unchanged. After a failed fsync, Linux may consider
+    /// these pages clean although they never reached the disk. The caller must replay and fsync the segment only after
+    /// this call.
     ///
     /// `prev_crc` is the CRC at the end of the previous segment.
     pub(crate) fn rewrite(&self, file: &Arc<dyn File>, prev_crc: Option<u32>) -> io::Result<()> {
@@ -94,8 +96,8 @@ pub(crate) fn is_marker_file(file_name: &str) -> bool {
     file_name == MARKER_FILE
 }
 
-/// Returns the offset of the last sync marker, before which everything is durable. A segment's first record counts as
-/// one, because its header is fsynced before the rename.
+/// Returns the offset up to which the segment is known to be durable. That is the offset of its last CRC record (sync
+/// marker), which is written only after everything before it was fsynced.
 ///
 /// The search stops at the first unreadable record. The caller decides whether that is corruption.
 fn last_sync_marker(file: &Arc<dyn File>, size: u64, prev_crc: Option<u32>) -> u64 {

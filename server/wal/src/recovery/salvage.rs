@@ -47,8 +47,8 @@ pub(crate) fn salvage(dir: &Path, owner: Metadata, start: Position, options: &Op
     if last.index == 0 {
         return Ok(false);
     }
-    // The new sequence number must also exceed that of the last fsynced segment, even if its file is missing. Otherwise
-    // recovery would report lost writes.
+    // Number the new segment after all old ones, including a missing segment that `synced.tmp` records as fsynced.
+    // Otherwise recovery would find that the WAL ends before its last fsync, and report lost writes.
     let synced = WalOffset::read(disk, dir)?.map(|synced| synced.sequence);
     let newest = old.last().map(|name| name.sequence).max(synced);
     let name = SegmentName { sequence: newest.map_or(0, |newest| newest + 1), first_index: start.index + 1 };
@@ -107,8 +107,8 @@ fn open(disk: &dyn Disk, path: &Path) -> Result<SegmentDecoder, Error> {
     Ok(Decoder::new(reader, size, None, false))
 }
 
-/// Moves segments to the directory [`QUARANTINE_DIR`]. Begins with the newest, so that the WAL has a gap until all are
-/// moved.
+/// Moves the segments of the corrupt WAL to [`QUARANTINE_DIR`], newest first. If a crash interrupts this, the remaining
+/// segment numbers have a gap, so the half-salvaged WAL fails to open.
 fn quarantine(disk: &dyn Disk, dir: &Path, segments: &[SegmentName]) -> Result<(), Error> {
     if segments.is_empty() {
         return Ok(());
@@ -130,15 +130,16 @@ fn quarantine(disk: &dyn Disk, dir: &Path, segments: &[SegmentName]) -> Result<(
     disk.sync_dir(dir).map_err(Error::io("sync directory", dir))
 }
 
-/// The readable entries after the store's applied position. They fit in memory, because the store's memtables held them
-/// before.
+/// The entries that can still be read from a corrupt WAL, after the store's applied position. They fit in memory,
+/// because their unflushed changes were in RocksDB's memtables before.
 struct SalvagedEntries {
     /// The store's applied position.
     start: Position,
     entries: Vec<Entry>,
     /// Whether the next entry can be appended to `entries` without a gap.
     is_contiguous: bool,
-    /// Term of the WAL's entry at `start.index`. `None` if that entry wasn't read, or if a gap followed it.
+    /// Term of the WAL's entry at the store's applied index, used to check that the WAL and the store agree. `None` if
+    /// that entry wasn't read, or if records are missing after it.
     term_at_start: Option<u64>,
     /// The last saved hard state.
     state: Option<HardState>,
@@ -223,8 +224,9 @@ impl SalvagedEntries {
             return;
         };
         if offset == 0 {
-            // The store may have applied an entry that never reached this WAL. The WAL's conflicting entries from that
-            // index on were never committed.
+            // This is the first entry after the store's applied index. Keep it only if the WAL's terms agree with the
+            // store. The store may have applied a new leader's entry that never reached this WAL. The WAL then still
+            // has an old leader's entries, which were never committed.
             self.is_contiguous =
                 self.term_at_start.unwrap_or(self.start.term) == self.start.term && term >= self.start.term;
         }
@@ -238,8 +240,8 @@ impl SalvagedEntries {
     /// Returns the content of the new segment.
     fn encode(&self, owner: Metadata) -> Vec<u8> {
         let Position { term, index } = self.start;
-        // If the latest hard state is lost, vote for this member in the term of the last entry, which is the lowest
-        // valid term.
+        // The saved hard state may be lost, or older than the last entry. In that case, create one with the last
+        // entry's term and a vote for this member.
         let own = HardState { term: self.last().term, vote: owner.node_id, ..HardState::default() };
         let state = self.state.filter(|state| state.term >= own.term).unwrap_or(own);
         let mut encoder = Encoder::new(0);

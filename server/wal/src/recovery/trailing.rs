@@ -62,8 +62,10 @@ impl TrailingBytes {
     }
 }
 
-/// Returns whether the bytes begin with the frame of a CRC record. A client could store such bytes in a value. If the
-/// write of exactly that value is torn, the member refuses to start, which is safe.
+/// Returns whether `bytes` starts with a sync marker: a CRC record, which is written only after an fsync.
+///
+/// A client's value could contain the same bytes. If the write of that value is torn, recovery mistakes it for
+/// corruption and the member refuses to start, which is safe.
 fn is_sync_marker(bytes: &[u8]) -> bool {
     // Checks the fixed bytes first, because that is fast: a length field of 4 to 8, then type 4 and the tag of the CRC.
     let [4..=8, 0, 0, 0, 0, 0, 0, _, 8, 4, 16, crc @ ..] = bytes else { return false };

@@ -83,8 +83,9 @@ fn write(dir: &Path, content: &[u8], options: &Options) -> Result<(), Error> {
     sync_parent(disk, dir)
 }
 
-/// Removes the remains of earlier WALs. A stale `synced.tmp` would make the new WAL look corrupt, and older releases
-/// built the WAL in a sibling `.tmp` directory.
+/// Removes files that an earlier WAL left behind. An old `synced.tmp` records an fsync offset that the new WAL doesn't
+/// reach, which would look like data loss. Older releases may also have left a half-created WAL in a sibling `.tmp`
+/// directory.
 fn remove_leftovers(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     let mut sibling = dir.as_os_str().to_owned();
     sibling.push(segment::TEMPORARY_SUFFIX);
@@ -98,8 +99,8 @@ pub(crate) fn sync_parent(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     use io::ErrorKind;
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     match disk.sync_dir(parent).map_err(|error| (error.kind(), error)) {
-        // If the WAL directory is a mount point, its parent is on another file system, which needs no fsync if it isn't
-        // writable.
+        // Ignore a parent directory that is read-only, inaccessible or can't be fsynced. This happens if the WAL
+        // directory is a mount point, whose directory entry needs no fsync.
         Err((
             ErrorKind::PermissionDenied
             | ErrorKind::InvalidInput

@@ -128,8 +128,8 @@ impl Writer {
     /// Records after recovery that the whole WAL is durable. `size` is the size of the active segment.
     pub(super) fn finish_recovery(&mut self, size: u64) -> Result<(), WriteFailure> {
         self.synced.record_new_segment(self.active.wal_offset());
-        // After an oversized record, the sync marker would extend the file. Skip it then, so that a full disk can't
-        // prevent startup.
+        // Append a sync marker, the record that proves all earlier records durable. Skip it if the segment file would
+        // have to grow, as after an oversized entry, so that a full disk can't prevent startup.
         if self.active.offset + SYNC_MARKER_BYTES as u64 <= size { self.seal() } else { Ok(()) }
     }
 
@@ -169,9 +169,9 @@ impl Writer {
                 return if state.closed { Step::Stopped } else { Step::Idle };
             }
             state.queued_bytes = 0;
-            // Takes the queue and the commit index under one lock, so that the commit index refers to an entry in this
-            // batch or an earlier one. A later commit index could refer to an entry that isn't written yet, while the
-            // disk still has a truncated one at that index.
+            // Take the queue and the commit index under one lock, so that all committed entries are in this batch or
+            // already written. A commit index read later could cover an unwritten entry. If the disk still had a
+            // truncated entry at that index, recovery would treat the wrong entry as committed.
             (std::mem::take(&mut state.queue), state.hard_state.map_or(0, |state| state.commit))
         };
         self.shared.not_full.notify_waiters();
@@ -257,7 +257,8 @@ impl Writer {
                 command.into_callback()(Ok(()));
                 continue;
             }
-            // Everything before the close is durable. Fsync a final sync marker to prove it.
+            // On close, write and fsync a final sync marker. This record proves to recovery that the last batch was
+            // durable, so that corruption in it isn't mistaken for a torn write.
             let sealed = self.seal().and_then(|()| self.sync());
             self.pipeline.stop();
             command.into_callback()(sealed.as_ref().map_err(WriteFailure::to_io).copied());
@@ -500,7 +501,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn durable_entry_is_evicted_by_second_evict_old_call() {
+    async fn cached_entry_survives_one_periodic_eviction_but_not_two() {
         let (wal, mut writer, entries) = open(1 << 20, 10);
         wal.append(entries[..5].to_vec(), drop).await.unwrap();
         writer.step();

@@ -46,8 +46,8 @@ impl SegmentPipeline {
         let (segment_tx, segments) = sync_channel(1);
         let allocator = self.allocator.clone();
         let thread = thread::Builder::new().name("wal-spare".to_owned()).spawn(move || {
-            // Alternates between two names, as etcd does, because the previous segment may still have its temporary
-            // one.
+            // Alternate between `0.tmp` and `1.tmp`, as etcd does, because the writer may not have renamed the previous
+            // preallocated file yet.
             let mut stems = ["0", "1"].into_iter().cycle();
             while let (Ok(()), Some(stem)) = (request_rx.recv(), stems.next()) {
                 let Some(temp) = allocator.allocate_ahead(stem, &request_rx) else { return };
@@ -73,8 +73,8 @@ impl SegmentPipeline {
         temp
     }
 
-    /// Waits for the preallocated segment. Returns `None` if there is no thread, or if it is waiting for free space; a
-    /// later call then gets its segment.
+    /// Waits for the preallocation thread to deliver the next segment. Returns `None` if that thread isn't running or
+    /// is blocked by a full disk. A segment that it delivers afterwards is returned by a later call.
     fn prepared(&self) -> Option<Result<TempSegment, WriteFailure>> {
         let segments = self.segments.as_ref()?;
         loop {
@@ -122,7 +122,8 @@ impl SegmentAllocator {
             if no_space.is_none() {
                 return Some(result);
             }
-            // No request can arrive while this one is pending, so this only sleeps or detects shutdown.
+            // Sleep before the retry, but stop if the WAL closes the channel. This can't consume a request, because the
+            // writer requests another segment only after it has received this one.
             if request_rx.recv_timeout(RETRY_INTERVAL) == Err(RecvTimeoutError::Disconnected) {
                 return None;
             }

@@ -19,8 +19,8 @@ pub(crate) struct TempSegment {
 pub(crate) const TEMPORARY_SUFFIX: &str = ".tmp";
 
 impl TempSegment {
-    /// Creates and preallocates `<stem>.tmp`. An existing file is truncated, so the name must not belong to an
-    /// unpublished segment. Leaves no file behind on failure.
+    /// Creates and preallocates a temporary segment file, named `stem` plus `.tmp`. An existing file is truncated, so
+    /// no other `TempSegment` may be using that name. Leaves no file behind on failure.
     pub(crate) fn preallocate(disk: &dyn Disk, dir: &Path, stem: &str, bytes: u64) -> Result<Self, WriteFailure> {
         let path = dir.join(format!("{stem}{TEMPORARY_SUFFIX}"));
         let file = disk.create(&path).map_err(|source| WriteFailure::new("create WAL segment", &path, source))?;

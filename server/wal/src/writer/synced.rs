@@ -13,7 +13,8 @@ use crate::disk::{Disk, File};
 use crate::error::Error;
 use crate::recovery::trailing::fill;
 
-/// Has the temporary suffix, so that releases that don't maintain this file remove it.
+/// The file that records how far the WAL is fsynced. Its name ends in `.tmp`, so that older releases, which don't
+/// update it, delete it at startup.
 const FILE_NAME: &str = "synced.tmp";
 
 /// Three 8-byte words: segment, offset, and the checksum of both.
@@ -80,8 +81,8 @@ impl SyncWatermark {
         }
     }
 
-    /// Records and fsyncs the first offset of a new segment. The loss of that segment would otherwise be undetectable,
-    /// because earlier segments don't refer to it.
+    /// Durably records that the WAL has reached a new segment. Without this, recovery couldn't detect that the newest
+    /// segment file is missing, because earlier segments don't refer to it.
     pub(crate) fn record_new_segment(&self, wal_offset: WalOffset) {
         self.record(wal_offset);
         if let Some(Err(error)) = self.0.as_ref().map(|file| file.sync_data()) {
@@ -101,7 +102,7 @@ mod tests {
 
     /// An unreadable watermark must not prevent an intact WAL from opening.
     #[test]
-    fn unreadable_watermark_is_ignored() {
+    fn unreadable_fsync_offset_file_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         // Reading this file at offset 0 fails with `EIO`, like a bad sector.
         std::os::unix::fs::symlink("/proc/self/mem", dir.path().join(FILE_NAME)).unwrap();
@@ -109,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn watermark_with_any_flipped_bit_is_ignored() {
+    fn recorded_fsync_offset_with_flipped_bit_is_ignored() {
         let wal_offset = WalOffset { sequence: 3, offset: 4096 };
         let record = wal_offset.encode();
         assert_eq!(WalOffset::decode(&record), Some(wal_offset));

@@ -119,8 +119,8 @@ fn bit_flip_after_crash_loses_at_most_last_batch() {
     }
 }
 
-/// A power loss can drop the records that prove the last batch durable (sync marker, fsync watermark). Recovery
-/// rewrites both.
+/// After each fsync, the WAL records that the batch is durable, but a power loss can drop that record. Recovery must
+/// write it again. Otherwise later corruption of the batch would be discarded as a torn write.
 #[test]
 fn corruption_of_last_batch_is_detected_after_recovery() {
     let (disk, entries) = sample(false);
@@ -176,7 +176,7 @@ fn open_rejects_truncated_older_segment_unless_only_padding_is_lost() {
 }
 
 #[test]
-fn open_rejects_zeroed_sector_before_later_batch() {
+fn open_rejects_zeroed_sector_in_middle_of_wal() {
     let (disk, entries) = sample(true);
     for (path, bytes) in files(&disk) {
         let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();
@@ -280,7 +280,7 @@ fn salvaged(disk: &MemoryDisk, start: Position, entries: &[Entry]) -> Option<u64
 }
 
 #[test]
-fn salvage_keeps_entries_before_corruption_and_original_segments() {
+fn salvage_recovers_entries_before_corruption_and_backs_up_segments() {
     let (disk, entries) = sample(true);
     let (mut longest, mut quarantined) = (None, 0);
     for (path, bytes) in files(&disk) {
@@ -350,7 +350,7 @@ fn multi_segment_wal() -> (TestWal, Vec<SegmentName>, Vec<Entry>) {
 }
 
 #[test]
-fn salvage_continues_past_missing_segment_only_if_it_is_applied() {
+fn salvage_skips_missing_segment_only_if_store_has_its_entries() {
     let (log, names, entries) = multi_segment_wal();
     let [missing, next] = [2, 3].map(|number: usize| names[number].first_index - 1);
     for (start, expected) in [(Position::default(), missing), (at(1, next - 1), next - 1), (at(1, next), 150)] {

@@ -151,7 +151,7 @@ fn recovery_rewrites_data_left_in_page_cache_by_failed_fsync() {
 }
 
 #[test]
-fn recovery_rewrites_only_from_last_sync_marker() {
+fn recovery_does_not_rewrite_entries_known_to_be_fsynced() {
     let mut log = TestWal::new(1 << 20, 0);
     for index in 1..=50 {
         log.append(&[entry(1, index, &"v".repeat(1000))]).unwrap();
@@ -161,6 +161,6 @@ fn recovery_rewrites_only_from_last_sync_marker() {
     let log = TestWal::open(&log.disk, 1 << 20, 0).unwrap();
     assert_eq!(log.recovered.last, at(1, 50));
     let written = log.disk.written_bytes() - before;
-    // One sync marker and the fsync watermark.
+    // Recovery may write only the final CRC record (16 bytes) and the offset in `synced.tmp` (24 bytes).
     assert!((1..=16 + 24).contains(&written), "{written}");
 }

@@ -116,8 +116,8 @@ struct Model {
     visible: ModelLog,
     /// Index of the newest snapshot.
     marked: u64,
-    /// The states that recovery may find. The first is durable, and each later one has one more record. They reflect
-    /// snapshot installs, but not purges.
+    /// Every Raft log that recovery may find after a crash. The first has only the fsynced records, and each later one
+    /// has one more unsynced record. Snapshot installs are applied to them, but purges aren't.
     replays: Vec<ModelLog>,
 }
 
@@ -352,7 +352,8 @@ fn stale_entries_stay_discarded_after_snapshot_and_purge() {
     check(fill.into_iter().chain(jump).collect()).unwrap();
 }
 
-/// If the WAL begins at a snapshot marker, replay can't detect that the entry at the marker's index was replaced later.
+/// Truncation must stop at the last snapshot's index. After a purge, recovery may start at that snapshot's marker, and
+/// wouldn't notice if the entry at its index had been replaced.
 #[test]
 fn entries_before_snapshot_marker_are_never_overwritten() {
     let append = |count, bytes| Action::Append { count, bytes, new_term: false };

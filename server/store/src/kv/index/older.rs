@@ -35,8 +35,8 @@ impl OlderVersions {
         self.keys[i].1.push(row);
     }
 
-    /// Removes the rows up to the main revision `revision`. Keeps the newest of them if it is a put and `keep_live` is
-    /// true.
+    /// Compacts the old versions of the key at `slot`: removes those up to `revision`, and passes them to `dropped`.
+    /// With `keep_live`, keeps the version that a read at `revision` sees, unless it is a tombstone.
     pub fn compact(&mut self, slot: usize, revision: i64, keep_live: bool, dropped: impl FnMut(Revision)) {
         let Ok(i) = self.find(slot) else { return };
         let rows = &mut self.keys[i].1;

@@ -23,7 +23,8 @@ pub struct Inner {
     children: Vec<Node>,
     /// For each child, the number of keys that exist at the newest revision.
     live: Vec<usize>,
-    /// For each child, a main revision after which no key in it was created or deleted.
+    /// For each child, an upper bound on the last revision that created or deleted one of its keys. For reads at or
+    /// after it, the child's key count in `live` is valid.
     liveness_revision: Vec<i64>,
 }
 
@@ -141,7 +142,8 @@ impl Inner {
         (first, bounds.to.map_or(self.len() - 1, |to| self.separators.lower_bound(to)))
     }
 
-    /// Returns the bounds for child `i`. A bound that lies in another child is `None`.
+    /// Narrows a key range that spans the children `first..=last` to child `i`. Only the first child needs the lower
+    /// bound, and only the last child needs the upper bound.
     fn clip<'a>(&self, bounds: Bounds<'a>, i: usize, first: usize, last: usize) -> Bounds<'a> {
         Bounds { from: bounds.from.filter(|_| i == first), to: bounds.to.filter(|_| i == last) }
     }

@@ -26,8 +26,8 @@ pub struct Leaf {
     /// The newest row of each key.
     rows: PackedRows,
     older: OlderVersions,
-    /// Slot of the latest insert. `series` is the length of the run of sequential inserts that ends there; 0 means that
-    /// `latest` is invalid.
+    /// Position of the most recently inserted key, used to detect inserts in key order. `series` counts how many keys
+    /// in a row were inserted directly after each other. If it is 0, `latest` is invalid.
     latest: u8,
     series: u8,
 }

@@ -98,8 +98,8 @@ impl Node {
         }
     }
 
-    /// Returns the first main revision `>= from` that changed a key within `bounds`, or `i64::MAX`. Subtracts the
-    /// scanned keys from `left`, and returns `None` if there are more than that.
+    /// Returns the first main revision `>= from` that changed a key within `bounds`, or `i64::MAX`. `left` is the
+    /// number of keys that may still be scanned, and is decremented. Returns `None` if that limit is exceeded.
     pub fn next_change(&self, bounds: Bounds<'_>, from: i64, left: &mut usize) -> Option<i64> {
         match self {
             Node::Inner(inner) => inner.next_change(bounds, from, left),
