@@ -115,7 +115,7 @@ fn require_file(path: PathBuf, remedy: &'static str) -> Result<PathBuf, Error> {
 pub fn bin_dir() -> PathBuf {
     std::env::var_os("QUORATE_BIN").map(PathBuf::from).unwrap_or_else(|| {
         let executable = std::env::current_exe().unwrap_or_default();
-        // cargo keeps test binaries one level further down.
+        // Test binaries are in `deps/`, so use its parent.
         executable.ancestors().skip(1).find(|directory| !directory.ends_with("deps")).unwrap_or(&executable).to_owned()
     })
 }

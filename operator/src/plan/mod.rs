@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn spanning_cluster_creates_all_initial_members_before_waiting() {
+    fn multi_site_cluster_creates_all_local_members_before_waiting() {
         let mut sim = spanning();
         for name in ["e-1", "e-2"] {
             let decision = sim.reconcile(Fault::None);

@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn data_loss_check_ignores_io_errors_and_prefers_exit_reason() {
+    fn missing_files_mean_data_loss_unless_exit_reason_overrides() {
         let unusable = "failed to start the member: the log of this member can't be used";
         for (message, is_lost) in [
             (format!("{unusable}: it was cut"), true),

@@ -227,7 +227,8 @@ impl Proposals {
             let outcome = if leader == self.core.identity.member_id {
                 match self.append(data.clone()).await? {
                     AppendOutcome::Applied(Reply(Some(outcome))) => Some(outcome),
-                    // A request is a normal entry, and applying one always returns an outcome.
+                    // `Reply(None)` can't occur, because applying a request always returns an outcome. Treat it as
+                    // unknown.
                     AppendOutcome::Applied(Reply(None)) | AppendOutcome::Unknown => return Err(Error::LeaderFailed),
                     AppendOutcome::NotLeader => None,
                 }

@@ -14,8 +14,8 @@ use crate::types;
 
 /// Number of entries after which even a busy member takes a snapshot.
 const UNFLUSHED_ENTRIES: u64 = 200_000;
-/// A member is busy if it has applied at least this many entries since the last check. Otherwise only
-/// `--snapshot-count` decides.
+/// A member that applied at least this many entries since the last check is busy, and delays its snapshot until
+/// `UNFLUSHED_ENTRIES`.
 const BUSY_ENTRIES: u64 = 5_000;
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

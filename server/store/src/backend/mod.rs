@@ -92,7 +92,7 @@ pub struct Batch {
 /// Receives the key and the value of a row, and returns whether to continue.
 pub type RowVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
-/// Read access to the rows.
+/// Read access to the backend's key-value pairs, by column family.
 pub trait View {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error>;
 

@@ -146,7 +146,7 @@ fn truncate_rejects_committed_entries() {
 }
 
 #[test]
-fn lazy_commit_index_is_persisted_with_next_command() {
+fn lazily_saved_commit_index_is_persisted_with_next_append() {
     let mut log = TestWal::new(4096, 1 << 20);
     log.save_state(state(1, 7, 0)).unwrap();
     log.append(&[entry(1, 1, "a"), entry(1, 2, "b")]).unwrap();

@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn mass_delete_known_only_by_bounds_fails_if_range_has_other_keys() {
+    fn delete_without_key_list_fails_if_range_has_other_keys() {
         let keyless_run = DeleteRun { keys: Vec::new(), ..run(&["a", "b", "c"]) };
         assert_eq!(coalesce(&keyless_run, &["a", "b", "c", "d"], &[]), Ok(named(&[("a", 3)])));
         assert_eq!(coalesce(&keyless_run, &["a", "b", "c", "bb"], &[]), Err(CoalesceError::KeysDropped));

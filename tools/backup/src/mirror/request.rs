@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn mirrored_delete_is_confirmed_only_if_previous_revision_is_applied() {
+    fn delete_guard_reuses_previous_compares_unless_it_deletes_their_key() {
         let (mut first, mut second, mut third) =
             (SourceRevision::new(7), SourceRevision::new(8), SourceRevision::new(9));
         put(&mut first, "b", 3, 0);

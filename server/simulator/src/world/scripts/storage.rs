@@ -56,7 +56,7 @@ pub fn cluster_wide_outage(world: &mut World) -> Result<(), String> {
     world.run_for(length)?;
     for host in &hosts {
         world.cluster.log_fault(format_args!("the storage of member {host} is back"));
-        // Supervisors and administrators restart some of the members.
+        // Kill about half of the members, as a supervisor or administrator might. They restart below.
         if world.nemesis.random.chance(50) {
             world.cluster.crash(*host, Crash::Killed);
         }
