@@ -77,6 +77,11 @@ pub fn tool(name: &str) -> Result<PathBuf, Error> {
     require_file(dir_from_env("QUORATE_TOOLS", "bin/tools").join(name), PREPARE_HINT)
 }
 
+/// Returns the path of etcd's own server in a minor release from `3.4` to `3.7`.
+pub fn etcd_release(minor: &str) -> Result<PathBuf, Error> {
+    if minor == "3.7" { Flavour::Upstream.etcd() } else { tool(&format!("etcd-{minor}")) }
+}
+
 /// Returns the path of the archive of an image, such as `server`, `debug` or `pause`.
 pub fn image(name: &str) -> Result<PathBuf, Error> {
     require_file(images_dir().join(format!("{name}.tar")), PREPARE_HINT)

@@ -4,9 +4,10 @@
 //! promtool is extracted from Debian's package: building it from its module takes minutes, and installing the package
 //! would start a Prometheus server.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use crate::paths::Paths;
+use crate::prerequisite::debian;
 use crate::run::{self, Failure};
 
 /// The jsonnet fields to render from etcd's monitoring mixin, each with its output file. The dashboard is the variant
@@ -45,33 +46,5 @@ fn promtool(paths: &Paths) -> Result<PathBuf, Failure> {
     if let Some(own) = std::env::split_paths(&path).map(|dir| dir.join("promtool")).find(|file| file.is_file()) {
         return Ok(own);
     }
-    let dir = paths.cache.join("tools/promtool");
-    let file = dir.join("promtool");
-    if !file.is_file() {
-        std::fs::create_dir_all(&dir).map_err(Failure::io(format!("creating {}", dir.display())))?;
-        let unpacked = unpack(paths, &dir)?;
-        std::fs::rename(unpacked.join("usr/bin/promtool"), &file)
-            .map_err(Failure::io(format!("moving promtool to {}", file.display())))?;
-        std::fs::remove_dir_all(&unpacked).map_err(Failure::io(format!("removing {}", unpacked.display())))?;
-    }
-    Ok(file)
-}
-
-/// Downloads Debian's package `prometheus` and extracts it into a new directory inside `dir`. Returns the new
-/// directory.
-fn unpack(paths: &Paths, dir: &Path) -> Result<PathBuf, Failure> {
-    let unpacked = dir.join(format!("{}.unfinished", std::process::id()));
-    std::fs::create_dir_all(&unpacked).map_err(Failure::io(format!("creating {}", unpacked.display())))?;
-    let mut download = run::command(paths, "apt-get", &["download", "--quiet", "prometheus"]);
-    download.current_dir(&unpacked);
-    let remedy = "run `apt-get update` first, or install promtool, which is a part of Prometheus";
-    run::run(download).map_err(|Failure(text)| Failure(format!("{text}: {remedy}")))?;
-    let entries = std::fs::read_dir(&unpacked).map_err(Failure::io(format!("listing {}", unpacked.display())))?;
-    let package =
-        entries.flatten().map(|entry| entry.path()).find(|path| path.extension().is_some_and(|is| is == "deb"));
-    let package = package.ok_or_else(|| Failure(format!("apt-get has left no package in {}", unpacked.display())))?;
-    let mut extract = run::command(paths, "dpkg-deb", &["--extract"]);
-    extract.arg(package).arg(&unpacked);
-    run::run(extract)?;
-    Ok(unpacked)
+    Ok(debian::unpack(paths, &["prometheus"])?.join("promtool"))
 }

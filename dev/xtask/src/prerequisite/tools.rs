@@ -1,7 +1,7 @@
 //! Builds the third-party tools of the tests from pinned Go modules.
 //!
-//! The modules are in `e2e/tools/`. All tools that use client-go share the module `kubernetes`, so Go compiles that
-//! library once. A build is cached in a directory named by the hash of the module's files and the build options, and
+//! The modules are in `e2e/tools/`. All tools that use client-go pin the same version, so Go compiles that library
+//! once. A build is cached in a directory named by the hash of the module's files and the build options, and
 //! `bin/tools/` links to it.
 
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use std::process::Command;
 use sha2::{Digest, Sha256};
 
 use crate::paths::Paths;
-use crate::prerequisite::{clients, mixin};
+use crate::prerequisite::{clients, debian, mixin};
 use crate::run::{self, Failure};
 
 /// Tools that are built together.
@@ -26,8 +26,21 @@ struct Group {
 /// that they report by default. It has no effect on other tools.
 const LDFLAGS: &str = "-s -w -X k8s.io/component-base/version.gitVersion=v1.37.3";
 
-/// All groups in the order in which they are built, the quickest first.
-const GROUPS: [Group; 9] = [
+/// Without a major version, kubeadm replaces the supported Kubernetes versions with a placeholder for its unit tests.
+const KUBEADM_LDFLAGS: &str =
+    "-X k8s.io/component-base/version.gitMajor=1 -X k8s.io/component-base/version.gitMinor=37";
+
+/// The group of `etcd-3.4` and `etcdctl-3.4`. They come from Debian, because 3.4's tags aren't valid Go module versions.
+const ETCD_3_4: &str = "etcd-3.4";
+
+impl Group {
+    fn ldflags(&self) -> String {
+        if self.name == "kubeadm" { format!("{LDFLAGS} {KUBEADM_LDFLAGS}") } else { LDFLAGS.to_owned() }
+    }
+}
+
+/// All Go groups in the order in which they are built, the quickest first.
+const GROUPS: [Group; 12] = [
     Group { name: "mixin", module: "mixin", tools: &[("jsonnet", "github.com/google/go-jsonnet/cmd/jsonnet")] },
     // Our wrapper around the kstatus library.
     Group { name: "kstatus", module: "kubernetes", tools: &[("kstatus", "quorate.test/tools/kubernetes/kstatus")] },
@@ -48,8 +61,12 @@ const GROUPS: [Group; 9] = [
             ("etcd-dump-logs", "go.etcd.io/etcd/v3/tools/etcd-dump-logs"),
         ],
     },
+    // Keep this below 3.5.20, so that it doesn't record the promotion of a learner in its database.
+    Group { name: "etcd-3.5", module: "etcd-3.5", tools: &[("etcd-3.5", "go.etcd.io/etcd/server/v3")] },
+    Group { name: "etcd-3.6", module: "etcd-3.6", tools: &[("etcd-3.6", "go.etcd.io/etcd/server/v3")] },
     // CoreDNS with only the plugins that the tests use.
     Group { name: "coredns", module: "kubernetes", tools: &[("coredns", "quorate.test/tools/kubernetes/coredns")] },
+    Group { name: "kubeadm", module: "kubeadm", tools: &[("kubeadm", "k8s.io/kubernetes/cmd/kubeadm")] },
     Group { name: "helm", module: "kubernetes", tools: &[("helm", "helm.sh/helm/v3/cmd/helm")] },
     Group {
         name: "versitygw",
@@ -78,12 +95,18 @@ const GROUPS: [Group; 9] = [
 /// Builds the named groups, or all groups if `names` is empty, unless the cache has them. Links their tools in
 /// `bin/tools/`.
 pub fn build(paths: &Paths, names: &[String]) -> Result<(), Failure> {
-    if let Some(unknown) = names.iter().find(|name| !GROUPS.iter().any(|group| group.name == name.as_str())) {
-        let known: Vec<_> = GROUPS.iter().map(|group| group.name).collect();
+    let known: Vec<_> = GROUPS.iter().map(|group| group.name).chain([ETCD_3_4]).collect();
+    if let Some(unknown) = names.iter().find(|name| !known.contains(&name.as_str())) {
         return Err(Failure(format!("no group of tools is named {unknown}: choose from {}", known.join(", "))));
     }
-    let is_chosen = |group: &&Group| names.is_empty() || names.iter().any(|name| name == group.name);
-    for group in GROUPS.iter().filter(is_chosen) {
+    let is_chosen = |group: &str| names.is_empty() || names.iter().any(|name| name == group);
+    if is_chosen(ETCD_3_4) {
+        let binaries = debian::unpack(paths, &["etcd-server", "etcd-client"])?;
+        for name in ["etcd", "etcdctl"] {
+            run::link(&binaries.join(name), &paths.tools(), &format!("{name}-3.4"))?;
+        }
+    }
+    for group in GROUPS.iter().filter(|group| is_chosen(group.name)) {
         let built = build_group(paths, group)?;
         for (name, _) in group.tools {
             run::link(&built.join(name), &paths.tools(), name)?;
@@ -106,7 +129,8 @@ fn build_group(paths: &Paths, group: &Group) -> Result<PathBuf, Failure> {
     std::fs::create_dir_all(&staging).map_err(Failure::io(format!("creating {}", staging.display())))?;
     for (name, package) in group.tools {
         let mut command = go_build(paths, &staging.join(name));
-        command.arg(package).current_dir(&module);
+        // Go uses the last `-ldflags`.
+        command.arg(format!("-ldflags={}", group.ldflags())).arg(package).current_dir(&module);
         run::run(command)?;
     }
     match std::fs::rename(&staging, &dir) {
@@ -133,7 +157,7 @@ pub fn go_build(paths: &Paths, binary: &Path) -> Command {
 fn cache_key(module: &Path, group: &Group) -> Result<String, Failure> {
     let mut hash = Sha256::new();
     hash.update(clients::cache_key(module)?);
-    hash.update(LDFLAGS);
+    hash.update(group.ldflags());
     for (name, package) in group.tools {
         hash.update(format!("{name}={package};"));
     }
