@@ -1,6 +1,7 @@
 # Each target is an image:
 #   docker build --target server .     etcd, etcdctl and etcdutl only; the default
 #   docker build --target debug .      the same with a shell
+#   docker build --target etcd .       the binaries of `server`, run as root like etcd's own image
 #   docker build --target operator .   the Kubernetes operator, and quorate-backup for backup pods
 #
 # The binaries are static, so there is no base image. The stage `binaries` compiles them by default. With
@@ -17,7 +18,8 @@ RUN --mount=type=cache,id=quorate-registry,sharing=locked,target=/usr/local/carg
     --mount=type=cache,id=quorate-rocksdb,target=/rocksdb \
     ROCKSDB_LIB_DIR=/rocksdb make build && dev/scripts/image-root bin /
 
-FROM scratch AS server
+# The layer that `etcd` and `server` share.
+FROM scratch AS base
 ARG VERSION=unreleased
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="Quorate" \
@@ -26,16 +28,25 @@ LABEL org.opencontainers.image.title="Quorate" \
       org.opencontainers.image.version="${VERSION}" \
       org.opencontainers.image.revision="${REVISION}"
 COPY --from=binaries /image/server/ /
+ENV PATH=/usr/local/bin:/bin
+EXPOSE 2379 2380
+CMD ["/usr/local/bin/etcd"]
+
+# Installers such as kubeadm set no user, and mount keys and data that only root can read.
+FROM base AS etcd
+COPY --from=binaries /image/data/ /var/etcd/
+COPY --from=binaries /image/data/ /var/lib/etcd/
+WORKDIR /var/lib/etcd
+USER 0
+
+FROM base AS server
 # Empty directories that etcd's image has too.
 COPY --from=binaries --chown=65532:65532 /image/data/ /var/etcd/
 COPY --from=binaries --chown=65532:65532 /image/data/ /var/lib/etcd/
-ENV PATH=/usr/local/bin:/bin
 # Relative paths, including the default data directory, resolve as in etcd's image.
 WORKDIR /var/lib/etcd
 # Kubernetes needs a numeric UID to verify runAsNonRoot.
 USER 65532:65532
-EXPOSE 2379 2380
-CMD ["/usr/local/bin/etcd"]
 
 FROM server AS debug
 COPY --from=binaries /image/debug/ /

@@ -29,6 +29,22 @@ async fn tarball_binaries_run_in_empty_chroot() {
     root.smoke_test("", "/", 0).await.unwrap();
 }
 
+/// kubespray derives the directory from etcd's version, and restarts every member whose `--version` lacks it.
+#[tokio::test]
+async fn etcd_tarball_is_named_after_version_that_its_binaries_report() {
+    let stem = format!("etcd-v3.7.3-linux-{ARCHITECTURE}");
+    let root = Chroot::new().unwrap();
+    root.unpack(&release_artifact(&stem, ".tar.gz").unwrap(), 0).await.unwrap();
+    for (binary, argument, expected) in [
+        ("etcd", "--version", "etcd Version: 3.7.3"),
+        ("etcdctl", "version", "etcdctl version: 3.7.3"),
+        ("etcdutl", "version", "etcdutl version: 3.7.3"),
+    ] {
+        let output = Ctl::new(root.path().join(&stem).join(binary)).run(&[argument]).await.unwrap();
+        assert_eq!(output.success().unwrap().lines().next(), Some(expected));
+    }
+}
+
 #[tokio::test]
 async fn kubectl_plugin_runs_from_tarball() {
     let root = unpacked("kubectl-quorate-v", &["kubectl-quorate"]).await;

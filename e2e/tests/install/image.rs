@@ -1,5 +1,6 @@
 //! Tests the container images, which are released as an OCI image layout.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -22,9 +23,20 @@ fn read(path: &Path) -> Value {
     serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap()
 }
 
-/// Extracts the OCI layout. Returns the config and layer paths of the image `name` for the host architecture.
-async fn image(layout: &Chroot, name: &str) -> (Value, Vec<PathBuf>) {
-    layout.unpack(&release_artifact("quorate-images-v", ".tar").unwrap(), 0).await.unwrap();
+async fn unpack(archives: &[PathBuf]) -> Chroot {
+    let root = Chroot::new().unwrap();
+    for archive in archives {
+        root.unpack(archive, 0).await.unwrap();
+    }
+    root
+}
+
+async fn layout() -> Chroot {
+    unpack(&[release_artifact("quorate-images-v", ".tar").unwrap()]).await
+}
+
+/// Returns the config and layer paths of the image `name` for the host architecture.
+fn image(layout: &Chroot, name: &str) -> (Value, Vec<PathBuf>) {
     let layout = layout.path();
     let find = |index: &Value, is_wanted: &dyn Fn(&Value) -> bool| {
         let found = index["manifests"].as_array().unwrap().iter().find(|entry| is_wanted(entry));
@@ -39,14 +51,11 @@ async fn image(layout: &Chroot, name: &str) -> (Value, Vec<PathBuf>) {
 
 #[tokio::test]
 async fn image_runs_as_non_root_and_trusts_no_private_ca() {
-    let layout = Chroot::new().unwrap();
-    let (config, layers) = image(&layout, "ghcr.io/quorate/quorate:v3.7.3").await;
+    let layout = layout().await;
+    let (config, layers) = image(&layout, "ghcr.io/quorate/quorate:v3.7.3");
     assert_eq!(config["config"]["Cmd"][0], "/usr/local/bin/etcd");
     assert_eq!(config["config"]["User"], "65532:65532");
-    let root = Chroot::new().unwrap();
-    for layer in layers {
-        root.unpack(&layer, 0).await.unwrap();
-    }
+    let root = unpack(&layers).await;
     let trusted = std::fs::read_to_string(root.path().join("etc/ssl/certs/ca-certificates.crt")).unwrap();
     // The build host's private CAs must not leak into the image.
     for added in std::fs::read_dir("/usr/local/share/ca-certificates").into_iter().flatten() {
@@ -55,6 +64,23 @@ async fn image_runs_as_non_root_and_trusts_no_private_ca() {
     }
     let dir = config["config"]["WorkingDir"].as_str().unwrap();
     root.smoke_test("/usr/local/bin", dir, 65532).await.unwrap();
+}
+
+#[tokio::test]
+async fn etcd_image_runs_as_root_and_shares_binaries_with_server_image() {
+    let layout = layout().await;
+    let (config, layers) = image(&layout, "ghcr.io/quorate/etcd:v3.7.3");
+    assert_eq!(layers[0], image(&layout, "ghcr.io/quorate/quorate:v3.7.3").1[0]);
+    assert_eq!(config["config"]["Entrypoint"], Value::Null);
+    assert_eq!(config["config"]["Cmd"][0], "/usr/local/bin/etcd");
+    assert_eq!(config["config"]["User"], "0");
+    assert_eq!(config["config"]["WorkingDir"], "/var/lib/etcd");
+    let root = unpack(&layers).await;
+    // In a container that drops all capabilities, root can write only to its own directories.
+    for dir in ["var/etcd", "var/lib/etcd"] {
+        assert_eq!(root.path().join(dir).metadata().unwrap().uid(), 0, "{dir}");
+    }
+    root.smoke_test("/usr/local/bin", "/var/lib/etcd", 0).await.unwrap();
 }
 
 #[tokio::test]

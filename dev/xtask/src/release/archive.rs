@@ -3,56 +3,71 @@
 use std::path::Path;
 use std::process::Command;
 
-use super::Release;
+use super::{Compression, ETCD_VERSION, Release};
 use crate::arch::Arch;
 use crate::files;
 use crate::paths::Paths;
 use crate::run::{self, Failure};
 
-/// Builds the archive of the server and its tools. As in etcd's archives, they are in one directory with the archive's
-/// name.
-pub(super) fn server(
-    paths: &Paths,
-    release: &Release,
-    arch: Arch,
-    binaries: &Path,
-    licences: &str,
-) -> Result<(), Failure> {
-    let stem = format!("quorate-v{}-linux-{}", release.version, arch.debian_name());
-    let dir = binaries.join("parcel").join(&stem);
-    for binary in ["etcd", "etcdctl", "etcdutl", "quorate-backup"] {
-        files::copy(&binaries.join(binary), &dir.join(binary))?;
-    }
-    for page in ["README.md", "CHANGELOG.md", "LICENSE"] {
-        files::copy(&paths.checkout.join(page), &dir.join(page))?;
-    }
-    files::write(&dir.join("LICENSES-OF-COMPONENTS"), licences)?;
-    let mut docs = run::command(paths, "cp", &["--recursive", "docs"]);
-    docs.arg(&dir);
-    run::run(docs)?;
-    pack(paths, release, &binaries.join("parcel"), &stem, &release.dir.join(format!("{stem}.tar.gz")))
+/// An archive of binaries.
+struct Archive {
+    /// The file name up to the platform.
+    name: String,
+    binaries: &'static [&'static str],
+    /// Files and directories of the checkout.
+    documents: &'static [&'static str],
 }
 
-/// Builds the archive of kubectl's plugin.
-pub(super) fn plugin(
+fn archives(version: &str) -> [Archive; 3] {
+    [
+        Archive {
+            name: format!("quorate-v{version}"),
+            binaries: &["etcd", "etcdctl", "etcdutl", "quorate-backup"],
+            documents: &["README.md", "CHANGELOG.md", "LICENSE", "docs"],
+        },
+        // Installers such as kubespray derive the directory's name from etcd's version.
+        Archive {
+            name: format!("etcd-v{ETCD_VERSION}"),
+            binaries: &["etcd", "etcdctl", "etcdutl"],
+            documents: &["README.md", "CHANGELOG.md", "LICENSE", "docs"],
+        },
+        Archive {
+            name: format!("kubectl-quorate-v{version}"),
+            binaries: &["kubectl-quorate"],
+            documents: &["LICENSE"],
+        },
+    ]
+}
+
+/// Builds the archives of one architecture. Like etcd's, each contains one directory with the archive's name.
+pub(super) fn pack_binaries(
     paths: &Paths,
     release: &Release,
     arch: Arch,
     binaries: &Path,
     licences: &str,
 ) -> Result<(), Failure> {
-    let stem = format!("kubectl-quorate-v{}-linux-{}", release.version, arch.debian_name());
-    let dir = binaries.join("parcel").join(&stem);
-    files::copy(&binaries.join("kubectl-quorate"), &dir.join("kubectl-quorate"))?;
-    files::copy(&paths.checkout.join("LICENSE"), &dir.join("LICENSE"))?;
-    files::write(&dir.join("LICENSES-OF-COMPONENTS"), licences)?;
-    pack(paths, release, &binaries.join("parcel"), &stem, &release.dir.join(format!("{stem}.tar.gz")))
+    let parent = binaries.join("parcel");
+    for archive in archives(&release.version) {
+        let stem = format!("{}-linux-{}", archive.name, arch.debian_name());
+        let dir = parent.join(&stem);
+        files::write(&dir.join("LICENSES-OF-COMPONENTS"), licences)?;
+        let mut copy = run::command(paths, "cp", &["--recursive"]);
+        copy.args(archive.binaries.iter().map(|name| binaries.join(name))).args(archive.documents).arg(&dir);
+        run::run(copy)?;
+        pack(paths, release, &parent, &stem, &release.dir.join(format!("{stem}.tar.gz")))?;
+    }
+    Ok(())
 }
 
 /// Packs the directory `name` in `parent` into a compressed archive.
 pub(super) fn pack(paths: &Paths, release: &Release, parent: &Path, name: &str, file: &Path) -> Result<(), Failure> {
+    let level = match release.compression {
+        Compression::Small => "--best",
+        Compression::Fast => "--fast",
+    };
     let mut tar = tar(paths, release, parent, file);
-    tar.arg("--use-compress-program=gzip --no-name --best").arg(name);
+    tar.arg(format!("--use-compress-program=gzip --no-name {level}")).arg(name);
     run::run(tar)
 }
 

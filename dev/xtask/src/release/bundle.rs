@@ -5,7 +5,8 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::{Release, archive, image};
+use super::image::Image;
+use super::{Release, archive};
 use crate::files;
 use crate::paths::Paths;
 use crate::prerequisite::tools;
@@ -82,7 +83,8 @@ fn service_version(paths: &Paths, release: &Release, chart: &[Value], crds: &[Va
     let created = format!("--date=@{}", release.time);
     let created = run::output(run::command(paths, "date", &["--utc", &created, "+%Y-%m-%dT%H:%M:%SZ"]))?;
     let icon = run::output(run::command(paths, "base64", &["--wrap=0", "tools/console/src/assets/icon.svg"]))?;
-    let images = image::images(release).map(|(name, images)| json!({"name": name, "image": images.first()}));
+    let images = [Image::server(release), Image::operator(release)]
+        .map(|image| json!({"name": image.target, "image": image.names.first()}));
 
     version["metadata"]["name"] = json!(format!("{PACKAGE}.v{}", release.version));
     let annotations = &mut version["metadata"]["annotations"];

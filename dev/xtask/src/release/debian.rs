@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use super::Release;
+use super::{Compression, Release};
 use crate::arch::Arch;
 use crate::files;
 use crate::paths::Paths;
@@ -56,7 +56,11 @@ pub(super) fn package(
     std::fs::set_permissions(root.join(SETTINGS), std::fs::Permissions::from_mode(0o600))
         .map_err(Failure::io("setting the mode of the settings"))?;
     let file = release.dir.join(format!("quorate_{version}_{}.deb", arch.debian_name()));
-    let mut build = run::command(paths, "dpkg-deb", &["--root-owner-group", "-Zxz", "--build"]);
+    let compressor = match release.compression {
+        Compression::Small => "-Zxz",
+        Compression::Fast => "-Znone",
+    };
+    let mut build = run::command(paths, "dpkg-deb", &["--root-owner-group", compressor, "--build"]);
     // dpkg-deb clamps mtimes to SOURCE_DATE_EPOCH, which makes the package reproducible.
     build.arg(&root).arg(file).env("SOURCE_DATE_EPOCH", &release.time);
     run::run(build)?;

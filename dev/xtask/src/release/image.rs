@@ -3,28 +3,48 @@
 use std::path::Path;
 use std::process::Command;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::{Release, archive};
+use super::{ETCD_VERSION, Release, archive};
 use crate::arch::Arch;
 use crate::files;
 use crate::paths::Paths;
 use crate::run::{self, Failure};
 
-/// Version of etcd that the server implements. The operator uses it as an image tag.
-const ETCD_VERSION: &str = "3.7.3";
 /// Annotation by which containerd and Docker name an image that they import.
 const NAME: &str = "io.containerd.image.name";
 const REFERENCE: &str = "org.opencontainers.image.ref.name";
 
-/// Returns the targets in the Dockerfile, each with the names of its image. The charts and the operator use these
-/// names.
-pub(super) fn images(release: &Release) -> [(&'static str, Vec<String>); 2] {
-    let tagged = |image: &str, version: &str| format!("ghcr.io/quorate/{image}:v{version}");
-    [
-        ("server", vec![tagged("quorate", &release.version), tagged("quorate", ETCD_VERSION)]),
-        ("operator", vec![tagged("quorate-operator", &release.version)]),
-    ]
+/// A target of the Dockerfile, with the names of its image.
+pub(super) struct Image {
+    pub target: &'static str,
+    /// The first name is unique to the release. Later releases reuse the others.
+    pub names: Vec<String>,
+}
+
+impl Image {
+    fn new(target: &'static str, repository: &str, tags: &[String]) -> Image {
+        Image { target, names: tags.iter().map(|tag| format!("ghcr.io/quorate/{repository}:{tag}")).collect() }
+    }
+
+    pub fn server(release: &Release) -> Image {
+        Image::new("server", "quorate", &[format!("v{}", release.version), format!("v{ETCD_VERSION}")])
+    }
+
+    pub fn operator(release: &Release) -> Image {
+        Image::new("operator", "quorate-operator", &[format!("v{}", release.version)])
+    }
+
+    /// Returns the stand-in for etcd's image. kubeadm always pulls `REPOSITORY/etcd`, and skips an upgrade to a tag
+    /// that is a lower semantic version, so every tag starts with etcd's version.
+    fn etcd(release: &Release) -> Image {
+        let unique = format!("{ETCD_VERSION}-quorate.{}", release.version);
+        Image::new("etcd", "etcd", &[unique, format!("{ETCD_VERSION}-0"), format!("v{ETCD_VERSION}")])
+    }
+
+    fn all(release: &Release) -> [Image; 3] {
+        [Image::server(release), Image::etcd(release), Image::operator(release)]
+    }
 }
 
 /// Builds all images into a tarred OCI layout. `work` has a directory of binaries for each architecture.
@@ -37,19 +57,19 @@ pub(super) fn layout(paths: &Paths, release: &Release, archs: &[Arch], work: &Pa
         root.arg(name);
         run::run(root)?;
     }
-    for (target, names) in images(release) {
+    let images = Image::all(release);
+    for Image { target, .. } in &images {
         for arch in archs {
             run::run(build(paths, release, *arch, target, work))?;
         }
-        for name in names {
-            let mut push = buildah(paths, work);
-            push.args(["manifest", "push", "--quiet", "--all", "--format=oci", target]);
-            push.arg(format!("oci:{}:{name}", layout.display()));
-            run::run(push)?;
-        }
+        // Each push compresses the layers again, so push once and add the names to the index afterwards.
+        let mut push = buildah(paths, work);
+        push.args(["manifest", "push", "--quiet", "--all", "--format=oci", target]);
+        push.arg(format!("oci:{}:{target}", layout.display()));
+        run::run(push)?;
     }
     let index = layout.join("index.json");
-    files::write(&index, annotate_names(&files::read(&index)?)?)?;
+    files::write(&index, name_images(&files::read(&index)?, &images)?)?;
     let file = release.dir.join(format!("quorate-images-v{}.tar", release.version));
     let mut tar = archive::tar(paths, release, &layout, &file);
     tar.args(["blobs", "index.json", "oci-layout"]);
@@ -78,13 +98,21 @@ fn build(paths: &Paths, release: &Release, arch: Arch, target: &str, work: &Path
     build
 }
 
-/// Adds the annotation [`NAME`] to all images in the index of a layout.
-fn annotate_names(index: &str) -> Result<String, Failure> {
+/// Rewrites the index of a layout, which has an entry for each target, to have one for each image name.
+fn name_images(index: &str, images: &[Image]) -> Result<String, Failure> {
     let unexpected = || Failure(format!("buildah wrote an unexpected index: {index}"));
     let mut index: Value = serde_json::from_str(index).map_err(|_| unexpected())?;
-    for image in index["manifests"].as_array_mut().ok_or_else(unexpected)? {
-        image["annotations"][NAME] = image["annotations"][REFERENCE].clone();
+    let pushed = index["manifests"].as_array().ok_or_else(unexpected)?;
+    let mut named = Vec::new();
+    for Image { target, names } in images {
+        let entry = pushed.iter().find(|entry| entry["annotations"][REFERENCE] == *target).ok_or_else(unexpected)?;
+        for name in names {
+            let mut entry = entry.clone();
+            entry["annotations"] = json!({NAME: name, REFERENCE: name});
+            named.push(entry);
+        }
     }
+    index["manifests"] = named.into();
     Ok(index.to_string())
 }
 
@@ -93,25 +121,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn image_names_match_operator_defaults() {
+    fn image_names_match_operator_and_installer_defaults() {
         let release = Release { version: "0.1.0".to_owned(), ..Release::for_test(Path::new("/nonexistent")) };
-        let names: Vec<String> = images(&release).into_iter().flat_map(|(_, names)| names).collect();
+        let names: Vec<String> = Image::all(&release).into_iter().flat_map(|image| image.names).collect();
         assert_eq!(
             names,
             [
                 "ghcr.io/quorate/quorate:v0.1.0",
                 "ghcr.io/quorate/quorate:v3.7.3",
+                "ghcr.io/quorate/etcd:3.7.3-quorate.0.1.0",
+                "ghcr.io/quorate/etcd:3.7.3-0",
+                "ghcr.io/quorate/etcd:v3.7.3",
                 "ghcr.io/quorate/quorate-operator:v0.1.0"
             ]
         );
     }
 
     #[test]
-    fn index_gets_containerd_name_annotation() {
-        let index =
-            r#"{"manifests":[{"digest":"sha256:1","annotations":{"org.opencontainers.image.ref.name":"a/b:v1"}}]}"#;
-        let index: Value = serde_json::from_str(&annotate_names(index).unwrap()).unwrap();
-        assert_eq!(index["manifests"][0]["annotations"][NAME], "a/b:v1");
-        assert!(annotate_names("{}").is_err());
+    fn index_lists_image_under_each_name() {
+        let images = [Image { target: "server", names: vec!["a/b:v1".into(), "a/b:v2".into()] }];
+        let pushed = json!({"manifests": [{"digest": "sha256:1", "annotations": {REFERENCE: "server"}}]});
+        let index: Value = serde_json::from_str(&name_images(&pushed.to_string(), &images).unwrap()).unwrap();
+        let entry = |name| json!({"digest": "sha256:1", "annotations": {NAME: name, REFERENCE: name}});
+        assert_eq!(index, json!({"manifests": [entry("a/b:v1"), entry("a/b:v2")]}));
+        for incomplete in ["{}", r#"{"manifests": []}"#] {
+            assert!(name_images(incomplete, &images).is_err());
+        }
     }
 }

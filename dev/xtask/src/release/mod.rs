@@ -25,6 +25,9 @@ use crate::files;
 use crate::paths::Paths;
 use crate::run::{self, Failure};
 
+/// Version of etcd that the server implements. The operator and etcd's installers select images and archives by it.
+const ETCD_VERSION: &str = "3.7.3";
+
 /// Metadata shared by all release artifacts.
 struct Release {
     version: String,
@@ -33,24 +36,34 @@ struct Release {
     time: String,
     /// Directory for the finished files.
     dir: PathBuf,
+    compression: Compression,
+}
+
+/// Compression level of archives and packages.
+#[derive(Clone, Copy)]
+enum Compression {
+    /// For artifacts that are published.
+    Small,
+    /// For artifacts that only tests install.
+    Fast,
 }
 
 impl Release {
     /// Reads the version and the commit of the checkout.
-    fn from_checkout(paths: &Paths, dir: PathBuf) -> Result<Release, Failure> {
+    fn from_checkout(paths: &Paths, dir: PathBuf, compression: Compression) -> Result<Release, Failure> {
         let git = |arguments: &[&str]| run::output(run::command(paths, "git", arguments));
         if !git(&["status", "--porcelain"])?.is_empty() {
             eprintln!("release: the checkout has changes that aren't committed, and they are in this release");
         }
         let stdout = git(&["log", "-1", "--format=%H %ct"])?;
         let (commit, time) = stdout.trim().split_once(' ').ok_or_else(|| Failure("git reports no commit".into()))?;
-        Ok(Release { version: version(paths)?, commit: commit.to_owned(), time: time.to_owned(), dir })
+        Ok(Release { version: version(paths)?, commit: commit.to_owned(), time: time.to_owned(), dir, compression })
     }
 
     #[cfg(test)]
     fn for_test(dir: &Path) -> Release {
         let (commit, time) = ("0123456789abcdef".to_owned(), "1700000000".to_owned());
-        Release { version: "0.0.0".to_owned(), commit, time, dir: dir.to_owned() }
+        Release { version: "0.0.0".to_owned(), commit, time, dir: dir.to_owned(), compression: Compression::Small }
     }
 }
 
@@ -63,7 +76,8 @@ fn version(paths: &Paths) -> Result<String, Failure> {
 
 /// Builds all files of a release in `dir`, with the binaries of these builds.
 pub fn build_artifacts(paths: &Paths, builds: &[Build], dir: PathBuf) -> Result<(), Failure> {
-    let release = Release::from_checkout(paths, dir)?;
+    let compression = if matches!(builds, [Build::Development]) { Compression::Fast } else { Compression::Small };
+    let release = Release::from_checkout(paths, dir, compression)?;
     // Start empty, so that no stale artifact ends up in this release.
     let work = release.dir.join("work");
     let _ = std::fs::remove_dir_all(&release.dir);
@@ -72,8 +86,7 @@ pub fn build_artifacts(paths: &Paths, builds: &[Build], dir: PathBuf) -> Result<
     let licences = components::licences(&components)?;
     for build in builds {
         let binaries = compile(paths, &release, *build, &work)?;
-        archive::server(paths, &release, build.arch(), &binaries, &licences)?;
-        archive::plugin(paths, &release, build.arch(), &binaries, &licences)?;
+        archive::pack_binaries(paths, &release, build.arch(), &binaries, &licences)?;
         debian::package(paths, &release, build.arch(), &binaries, &licences)?;
     }
     image::layout(paths, &release, &builds.iter().map(|build| build.arch()).collect::<Vec<_>>(), &work)?;
@@ -88,7 +101,8 @@ pub fn build_artifacts(paths: &Paths, builds: &[Build], dir: PathBuf) -> Result<
 
 /// Builds only the Debian package in `dir`, for this machine, from binaries that may be of another version.
 pub fn package(paths: &Paths, binaries: &Path, version: &str, dir: &Path) -> Result<(), Failure> {
-    let release = Release { version: version.to_owned(), ..Release::from_checkout(paths, dir.to_owned())? };
+    let release =
+        Release { version: version.to_owned(), ..Release::from_checkout(paths, dir.to_owned(), Compression::Fast)? };
     let licences = components::licences(&components::find(paths)?)?;
     debian::package(paths, &release, Arch::HOST, binaries, &licences)
 }
@@ -135,8 +149,8 @@ mod tests {
     fn chart_versions_match_cargo_version() {
         let paths = Paths::find().unwrap();
         let version = version(&paths).unwrap();
-        for chart in chart::CHARTS {
-            let text = std::fs::read_to_string(paths.checkout.join("charts").join(chart).join("Chart.yaml")).unwrap();
+        for chart in files::names(&paths.checkout.join("charts")).unwrap() {
+            let text = std::fs::read_to_string(paths.checkout.join("charts").join(&chart).join("Chart.yaml")).unwrap();
             assert!(text.contains(&format!("\nversion: {version}\n")), "{chart}");
         }
     }
