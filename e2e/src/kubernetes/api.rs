@@ -11,7 +11,6 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::UnixStream;
 
-use super::credentials::{Credentials, User};
 use super::sandbox::Sandbox;
 use crate::Error;
 use crate::binaries::tool;
@@ -30,16 +29,16 @@ pub struct Api {
 }
 
 impl Api {
-    /// Starts `kubectl proxy`, which adds TLS and the administrator's token to the calls.
+    /// Starts `kubectl proxy`, which adds TLS and the kubeconfig's credentials to the calls.
     pub(super) fn start(
         sandbox: &Sandbox,
-        credentials: &Credentials,
+        kubeconfig: &Path,
         dir: &Path,
         logs: &Path,
     ) -> Result<(Process, Api), Error> {
         let socket = dir.join("api.sock");
         let mut command = sandbox.command(tool("kubectl")?);
-        command.arg("--kubeconfig").arg(credentials.kubeconfig(&User::Admin));
+        command.arg("--kubeconfig").arg(kubeconfig);
         command.arg("proxy").arg(format!("--unix-socket={}", socket.display()));
         let proxy = Process::start("kubectl proxy", command, &logs.join("kubectl-proxy.log"))?;
         Ok((proxy, Api { socket }))

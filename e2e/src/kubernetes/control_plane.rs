@@ -44,7 +44,7 @@ impl ControlPlane {
             api_server(sandbox, credentials, endpoints)?,
             &logs.join("kube-apiserver.log"),
         )?;
-        let (proxy, api) = Api::start(sandbox, credentials, dir, logs)?;
+        let (proxy, api) = Api::start(sandbox, &credentials.kubeconfig(&User::Admin), dir, logs)?;
         let (logs, endpoints) = (logs.to_owned(), endpoints.to_vec());
         let mut control_plane = ControlPlane { processes: vec![server, proxy], api, logs, endpoints };
         control_plane.ready().await?;

@@ -138,7 +138,7 @@ impl Builder {
 }
 
 /// Returns a script that gives the control plane its addresses.
-fn addresses(stack: IpStack) -> String {
+pub(super) fn addresses(stack: IpStack) -> String {
     let mut script = String::new();
     for version in stack.versions() {
         script += version.forward();
@@ -339,13 +339,13 @@ impl Drop for Kubernetes {
 
 /// Directory with the files of all components. Its logs are kept if the start or the test fails.
 #[derive(Debug)]
-struct WorkDir {
+pub(super) struct WorkDir {
     dir: TempDir,
-    is_up: bool,
+    pub(super) is_up: bool,
 }
 
 impl WorkDir {
-    fn create() -> Result<WorkDir, Error> {
+    pub(super) fn create() -> Result<WorkDir, Error> {
         let dir = tempfile::Builder::new()
             .prefix("quorate-e2e-")
             .tempdir()
@@ -355,11 +355,11 @@ impl WorkDir {
         Ok(WorkDir { dir, is_up: false })
     }
 
-    fn path(&self) -> &Path {
+    pub(super) fn path(&self) -> &Path {
         self.dir.path()
     }
 
-    fn logs(&self) -> PathBuf {
+    pub(super) fn logs(&self) -> PathBuf {
         self.path().join("logs")
     }
 

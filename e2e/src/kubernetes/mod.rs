@@ -4,6 +4,7 @@
 //! - [`full_cluster`]: a cluster that runs pods. It has a [`datastore`], a [`control_plane`], and each [`node`] in a [`sandbox`].
 //! - [`credentials`], [`api`]: its credentials, and HTTP calls to it.
 //! - [`operator_env`], [`bucket`], [`openshift`]: add the operator, an S3 store, or OpenShift's rules for pods.
+//! - [`kubeadm`]: a control plane that kubeadm installs on a node.
 
 pub mod api;
 pub mod api_server;
@@ -13,6 +14,7 @@ pub mod credentials;
 pub mod datastore;
 mod dns;
 pub mod full_cluster;
+pub mod kubeadm;
 mod netns;
 mod network;
 pub mod node;

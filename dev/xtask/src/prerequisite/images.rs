@@ -27,7 +27,7 @@ struct Group {
     lay_out: fn(&Paths, &Path) -> Result<(), Failure>,
 }
 
-const THIRD_PARTY: [&str; 5] = ["coredns", "etcd", "etcdctl", "etcdutl", "versitygw"];
+const THIRD_PARTY: [&str; 6] = ["coredns", "etcd", "etcd-3.6", "etcdctl", "etcdutl", "versitygw"];
 
 const GROUPS: [Group; 2] = [
     Group {
@@ -42,7 +42,7 @@ const GROUPS: [Group; 2] = [
     Group {
         name: "foreign",
         dockerfile: "e2e/images/Dockerfile",
-        images: &["pause", "coredns", "upstream-etcd", "versitygw"],
+        images: &["pause", "coredns", "upstream-etcd", "etcd-3.6", "control-plane", "versitygw"],
         sources: &["e2e/images/pause.c"],
         binaries: &THIRD_PARTY,
         directory: Paths::tools,

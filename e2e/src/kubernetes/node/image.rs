@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use crate::Error;
 use crate::binaries::{self, Flavour};
+use crate::kubernetes::kubeadm::{EtcdImage, KUBERNETES_VERSION};
 
 const ETCD_VERSION_TAG: &str = "v3.7.3";
 
@@ -26,6 +27,10 @@ pub enum Image {
     Released,
     /// Upstream's etcd and etcdctl, at the same paths as in our image.
     UpstreamEtcd,
+    /// Upstream's etcd 3.6, without tools.
+    Etcd36,
+    /// The image of kubeadm's API server, controller manager and scheduler. Their pods mount the binaries.
+    ControlPlane,
     /// The pod sandbox container, which holds the pod's namespaces.
     Pause,
     /// The DNS server.
@@ -53,6 +58,8 @@ impl Image {
             Image::PreviousServer => "previous-server",
             Image::Released => "quorate",
             Image::UpstreamEtcd => "upstream-etcd",
+            Image::Etcd36 => "etcd-3.6",
+            Image::ControlPlane => "control-plane",
             Image::Pause => "pause",
             Image::Coredns => "coredns",
             Image::Versitygw => "versitygw",
@@ -67,7 +74,7 @@ impl Image {
         }
     }
 
-    /// Returns additional tags for the image: the release version, and the etcd version that the server implements.
+    /// Returns the image's other names, which the charts, the operator or kubeadm use by default.
     pub fn aliases(self) -> Vec<String> {
         let release = concat!("v", env!("CARGO_PKG_VERSION"));
         match self {
@@ -76,6 +83,10 @@ impl Image {
             }
             Image::Operator => vec![format!("ghcr.io/quorate/quorate-operator:{release}")],
             Image::UpstreamEtcd => vec![format!("quorate.test/{}:{ETCD_VERSION_TAG}", self.stem())],
+            Image::Etcd36 => vec![EtcdImage::UPSTREAM.name()],
+            Image::ControlPlane => ["apiserver", "controller-manager", "scheduler"]
+                .map(|component| format!("quorate.test/kube-{component}:{KUBERNETES_VERSION}"))
+                .into(),
             // The release archive already contains all tags.
             Image::Released => Vec::new(),
             Image::EarlierOperator | Image::PreviousOperator | Image::PreviousServer => Vec::new(),

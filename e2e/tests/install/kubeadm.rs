@@ -1,0 +1,73 @@
+//! Replaces etcd under kubeadm and goes back, with the steps in docs/migrating.md.
+
+use std::time::Duration;
+
+use hyper::Method;
+use quorate_e2e::binaries::Flavour;
+use quorate_e2e::kubernetes::Image;
+use quorate_e2e::kubernetes::api::is_true;
+use quorate_e2e::kubernetes::kubeadm::{CONFIG, EtcdImage, Host, KubeadmCluster};
+use serde_json::{Value, json};
+
+const READY_TIMEOUT: Duration = Duration::from_secs(180);
+const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
+
+const QUORATE: EtcdImage = EtcdImage { repository: "ghcr.io/quorate", tag: "3.7.3-0" };
+/// The same image under the release's own tag, which kubeadm must accept as an upgrade.
+const PINNED: EtcdImage = EtcdImage { tag: concat!("3.7.3-quorate.", env!("CARGO_PKG_VERSION")), ..QUORATE };
+
+/// Shell script that makes the kubelet stop the member, and waits for its exit. The node has its own PID namespace.
+const STOP_MEMBER: &str = "
+mv /etc/kubernetes/manifests/etcd.yaml /etc/kubernetes/
+while grep -qsx etcd /proc/[0-9]*/comm; do sleep 0.2; done
+";
+
+#[tokio::test]
+async fn control_plane_keeps_objects_from_etcd_to_quorate_and_back() {
+    let cluster = KubeadmCluster::init(Image::Released).await.unwrap();
+    let host = cluster.host();
+    let mut objects = Vec::new();
+    verify(&cluster, EtcdImage::UPSTREAM, &mut objects).await;
+
+    // In the second upgrade, kubeadm's health check and backup run against Quorate.
+    for image in [QUORATE, PINNED] {
+        select(host, image).await;
+        eprintln!("{}", host.kubeadm(&["upgrade", "node", "phase", "control-plane"]).await.unwrap());
+        verify(&cluster, image, &mut objects).await;
+    }
+
+    // `kubeadm upgrade` would skip the lower tag.
+    select(host, EtcdImage::UPSTREAM).await;
+    host.run("sh", &["-ec", STOP_MEMBER]).await.unwrap();
+    let revert = ["takeover", "revert", "--data-dir", "/var/lib/etcd", "--to", "3.6"];
+    host.run(Flavour::Quorate.etcdutl().unwrap(), &revert).await.unwrap();
+    host.kubeadm(&["init", "phase", "etcd", "local", "--config", CONFIG]).await.unwrap();
+    verify(&cluster, EtcdImage::UPSTREAM, &mut objects).await;
+}
+
+/// Sets the image in kubeadm's configuration file, and in the cluster's copy of it.
+async fn select(host: &Host, image: EtcdImage) {
+    host.configure(image).unwrap();
+    host.kubeadm(&["init", "phase", "upload-config", "kubeadm", "--config", CONFIG]).await.unwrap();
+}
+
+/// Waits until the member runs `image`, checks that `objects` are unchanged, and adds a new one.
+async fn verify(cluster: &KubeadmCluster, image: EtcdImage, objects: &mut Vec<Value>) {
+    let (api, image) = (cluster.api(), image.name());
+    let is_ready = |pod: &Value| pod["spec"]["containers"][0]["image"] == image && is_true(pod, "Ready");
+    api.until(&image, READY_TIMEOUT, "/api/v1/namespaces/kube-system/pods/etcd-node-1", is_ready).await.unwrap();
+
+    // A get without a resource version bypasses the API server's cache. The resource version is the key's revision.
+    for (index, object) in objects.iter().enumerate() {
+        let path = format!("{CONFIG_MAPS}/object-{index}");
+        assert_eq!(&api.until(&path, READY_TIMEOUT, &path, |_| true).await.unwrap(), object, "on {image}");
+    }
+    let metadata = json!({"name": format!("object-{}", objects.len()), "labels": {"test": "kubeadm"}});
+    let object = json!({"metadata": metadata, "data": {"image": image}});
+    objects.push(api.expect(Method::POST, CONFIG_MAPS, Some(&object)).await.unwrap());
+
+    // Resource version 0 reads the cache, which gets the new object only if the API server's watch has resumed.
+    let cached = format!("{CONFIG_MAPS}?labelSelector=test&resourceVersion=0");
+    let is_complete = |list: &Value| list["items"].as_array().unwrap().len() == objects.len();
+    api.until("the new object in the watch cache", READY_TIMEOUT, &cached, is_complete).await.unwrap();
+}
