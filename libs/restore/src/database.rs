@@ -18,6 +18,7 @@ use crate::{Cluster, Error};
 /// etcd's buckets that a restore rewrites.
 const REWRITTEN_BUCKETS: [&str; 5] = ["key", "lease", "meta", "members", "members_removed"];
 const KEY_BUCKET: &str = "key";
+const USER_BUCKET: &str = "authUsers";
 const MEMBERSHIP_BUCKETS: [&str; 2] = ["members", "members_removed"];
 /// Rows of the bucket `meta` with the revisions of the last scheduled and the last finished compaction.
 const COMPACTION_KEYS: [&[u8]; 2] = [b"scheduledCompactRev", b"finishedCompactRev"];
@@ -32,6 +33,8 @@ pub struct Contents<'a> {
     pub bump_revision: Option<u64>,
     /// Overrides the remaining TTL of every lease, in seconds. It counts from the first election.
     pub remaining_ttl_s: Option<i64>,
+    /// Replaces the row of the user `root`: an encoded `authpb.User`.
+    pub root_user: Option<Vec<u8>>,
 }
 
 /// Receives the rows of the new database. The rows of a bucket are contiguous and in ascending key order.
@@ -110,7 +113,7 @@ pub(crate) fn copy(
     contents: Contents<'_>,
     progress: &mut dyn FnMut(usize),
 ) -> Result<RestoreStats, Error> {
-    let Contents { last_revision, changes, bump_revision, remaining_ttl_s } = contents;
+    let Contents { last_revision, changes, bump_revision, remaining_ttl_s, root_user } = contents;
     let mut meta = all_rows(snapshot, "meta")?;
     let compacted = compacted(&meta)?;
     if let Some(wanted) = last_revision.filter(|wanted| *wanted < compacted) {
@@ -122,7 +125,14 @@ pub(crate) fn copy(
         !kept && REWRITTEN_BUCKETS.iter().any(|changed| changed.as_bytes() == name)
     };
     for name in snapshot.buckets()?.iter().filter(|name| !is_rewritten(name)) {
-        copy_bucket(snapshot, name, rows, progress)?;
+        match &root_user {
+            Some(root) if name == USER_BUCKET => {
+                let mut users = all_rows(snapshot, USER_BUCKET)?;
+                users.insert(b"root".to_vec(), root.clone());
+                put_all(rows, USER_BUCKET, users)?;
+            }
+            _ => copy_bucket(snapshot, name, rows, progress)?,
+        }
     }
 
     let mut leases = Leases::default();

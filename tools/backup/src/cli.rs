@@ -15,13 +15,13 @@ use crate::changes::ChunkStore;
 use crate::command::copy::Copy;
 use crate::command::export::Export;
 use crate::command::flags::{MemberArguments, StoreAccess};
-use crate::command::mirror::{self, Mirror};
+use crate::command::mirror::Mirror;
 use crate::command::prune::{Delete, Prune};
 use crate::command::record::Record;
 use crate::command::restore::Restore;
 use crate::command::take::Take;
 use crate::command::verify::Verify;
-use crate::report::{self, Failure, Reason};
+use crate::report::{self, Failure};
 use crate::restore::{self, SelectedBackup};
 use crate::{catalogue, layout, transfer};
 
@@ -224,6 +224,10 @@ async fn run_restore(command: FromStore<Restore>) -> Result<Value, Failure> {
 
 async fn run_copy(command: FromMembers<Copy>) -> Result<Value, Failure> {
     let FromMembers { members, command } = command;
+    // Check this first: an init container reruns after the source's credentials may have been deleted.
+    if command.member.should_skip()? {
+        return Ok(restore_report(None::<()>));
+    }
     Ok(restore_report(command.run(&members.members()?).await?))
 }
 
@@ -235,12 +239,7 @@ fn restore_report(result: Option<impl serde::Serialize>) -> Value {
 }
 
 async fn run_mirror(command: Mirror) -> Result<Value, Failure> {
-    let Err(error) = command.run().await;
-    let reason = match &error {
-        mirror::Error::Listen { .. } => Reason::InvalidArguments,
-        mirror::Error::Mirror(error) => error.reason(),
-    };
-    Err(Failure::new(reason, &error))
+    match command.run().await? {}
 }
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
 //! Connects and authenticates to cluster members.
 
-use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
+use parking_lot::Mutex;
 use quorate_format::etcd_error::EtcdError;
 use quorate_format::secret;
 use quorate_proto::etcdserverpb::AuthenticateRequest;
@@ -35,6 +37,8 @@ pub enum Error {
     Connect { endpoint: String, source: tonic::transport::Error },
     #[error("can't log in as {user}: {}", status.message())]
     Login { user: String, status: Box<Status> },
+    #[error("authentication is enabled, but no password can be read from {}", path.display())]
+    PasswordFile { path: PathBuf, source: io::Error },
 }
 
 impl Error {
@@ -43,6 +47,7 @@ impl Error {
             Self::Address { .. } | Self::Certificates(_) => Reason::InvalidArguments,
             Self::Connect { .. } => Reason::ClusterUnavailable,
             Self::Login { status, .. } => reason(status),
+            Self::PasswordFile { .. } => Reason::ClusterDenied,
         }
     }
 }
@@ -57,7 +62,10 @@ pub fn reason(status: &Status) -> Reason {
 
 /// Returns whether the auth token has expired or predates the current auth revision.
 pub fn is_token_stale(status: &Status) -> bool {
-    status.code() == Code::Unauthenticated || EtcdError::of(status.message()) == Some(EtcdError::AuthOldRevision)
+    // The Maintenance service of etcd 3.5 sends its errors with the code Unknown.
+    status.code() == Code::Unauthenticated
+        || status.message().ends_with("invalid auth token")
+        || EtcdError::of(status.message()) == Some(EtcdError::AuthOldRevision)
 }
 
 /// Returns the status message, with a hint if access was denied.
@@ -79,15 +87,32 @@ pub fn normalize_id(text: &str) -> Result<String, std::num::ParseIntError> {
 }
 
 /// Credentials of an etcd user.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     pub name: String,
-    pub password: String,
+    pub password: Password,
 }
 
-impl fmt::Debug for User {
+#[derive(Clone, PartialEq, Eq)]
+pub enum Password {
+    Literal(String),
+    /// A file that is read at each login, so that a running command survives a password rotation.
+    File(PathBuf),
+}
+
+impl fmt::Debug for Password {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("User").field("name", &self.name).finish_non_exhaustive()
+        f.debug_tuple("Password").finish_non_exhaustive()
+    }
+}
+
+/// Reads a password from a file. Ignores one trailing line break, as the operator does in a Secret.
+pub fn read_password(path: &Path) -> Result<String, Error> {
+    let to_error = |source| Error::PasswordFile { path: path.to_owned(), source };
+    let text = std::fs::read_to_string(path).map_err(to_error)?;
+    match text.strip_suffix("\r\n").or_else(|| text.strip_suffix('\n')).unwrap_or(&text) {
+        "" => Err(to_error(io::Error::other("the file is empty"))),
+        password => Ok(password.to_owned()),
     }
 }
 
@@ -104,7 +129,7 @@ pub struct ClusterAccess {
 
 impl ClusterAccess {
     /// Connects to one of the members, without logging in.
-    pub async fn connect(&self, endpoint: &str) -> Result<Channel, Error> {
+    async fn connect(&self, endpoint: &str) -> Result<Channel, Error> {
         // As in etcdctl, an address without a scheme uses TLS if a CA or client certificate is set.
         let address = Address::parse(endpoint, self.key_pair.is_some() || self.ca_file.is_some());
         let address = address.map_err(|_| Error::Address { endpoint: secret::address(endpoint) })?;
@@ -122,23 +147,24 @@ impl ClusterAccess {
 
     /// Connects to one of the members, and logs in if there is a user.
     pub async fn session(&self, endpoint: &str) -> Result<Session, Error> {
-        let channel = self.connect(endpoint).await?;
-        let mut session = Session { channel, user: self.user.clone(), token: TokenInterceptor(None) };
+        let session = Session::new(self.connect(endpoint).await?, self.user.clone());
         session.log_in().await?;
         Ok(session)
     }
 }
 
-/// A connection to a member, and the user's token.
+/// A connection to a member, and the user's token. Clones share both.
 #[derive(Clone)]
 pub struct Session {
     channel: Channel,
     user: Option<User>,
-    token: TokenInterceptor,
+    token: Arc<Mutex<TokenInterceptor>>,
 }
 
+pub type Transport = InterceptedService<Channel, TokenInterceptor>;
+
 /// Adds the token to each request.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct TokenInterceptor(Option<AsciiMetadataValue>);
 
 impl Interceptor for TokenInterceptor {
@@ -151,25 +177,38 @@ impl Interceptor for TokenInterceptor {
 }
 
 impl Session {
+    pub fn new(channel: Channel, user: Option<User>) -> Self {
+        Self { channel, user, token: Arc::default() }
+    }
+
     /// Returns the transport for a gRPC client, with the current token.
-    pub fn transport(&self) -> InterceptedService<Channel, TokenInterceptor> {
-        InterceptedService::new(self.channel.clone(), self.token.clone())
+    pub fn transport(&self) -> Transport {
+        InterceptedService::new(self.channel.clone(), self.token.lock().clone())
     }
 
     /// Fetches a new auth token; tokens expire after five minutes by default. Does nothing without a user.
-    pub async fn log_in(&mut self) -> Result<(), Error> {
+    pub async fn log_in(&self) -> Result<(), Error> {
         let Some(User { name, password }) = &self.user else { return Ok(()) };
-        let request = AuthenticateRequest { name: name.clone(), password: password.clone() };
+        let password = match password {
+            Password::Literal(password) => Ok(password.clone()),
+            Password::File(path) => read_password(path),
+        };
+        // An unreadable file matters only if authentication is enabled, which the response shows.
+        let request =
+            AuthenticateRequest { name: name.clone(), password: password.as_deref().unwrap_or_default().to_owned() };
         let mut client = AuthClient::new(self.channel.clone());
         let response = tokio::time::timeout(LOGIN_TIMEOUT, client.authenticate(request)).await;
         let timed_out = || {
             Status::deadline_exceeded("timed out; password authentication needs a quorum, a client certificate doesn't")
         };
-        self.token = match response.unwrap_or_else(|_| Err(timed_out())) {
+        *self.token.lock() = match response.unwrap_or_else(|_| Err(timed_out())) {
             Ok(response) => TokenInterceptor(response.into_inner().token.parse().ok()),
             // Continue without a token, so that the same command works before and after `etcdctl auth enable`.
             Err(status) if EtcdError::of(status.message()) == Some(EtcdError::AuthNotEnabled) => TokenInterceptor(None),
-            Err(status) => return Err(Error::Login { user: name.clone(), status: Box::new(status) }),
+            Err(status) => {
+                password?;
+                return Err(Error::Login { user: name.clone(), status: Box::new(status) });
+            }
         };
         Ok(())
     }

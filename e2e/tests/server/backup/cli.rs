@@ -94,7 +94,7 @@ async fn source_flags(cluster: &Cluster) -> String {
 }
 
 /// Returns the flags to restore into the data directory of the cluster's only member.
-fn target_flags(cluster: &Cluster) -> String {
+pub(super) fn target_flags(cluster: &Cluster) -> String {
     let member = &cluster.members()[0];
     let (dir, name, url, all) = (member.data_dir(), member.name(), member.peer_url(), cluster.initial_cluster());
     format!(

@@ -5,7 +5,7 @@ use quorate_format::bbolt::Reader;
 use serde::Serialize;
 
 use crate::etcd::ClusterAccess;
-use crate::restore::{Error, LockedDataDir, NewMember, RestoreOutcome, refuse_authentication, snapshot};
+use crate::restore::{Error, LockedDataDir, NewMember, RestoreOutcome, snapshot};
 
 /// Remaining TTL of all leases in the copy: one day. No lease may expire before the clients have migrated to the copy
 /// and renew it there.
@@ -51,10 +51,6 @@ impl Copy {
             }
         }
         let (snapshot, cluster_id, time) = last?;
-        refuse_authentication(
-            &snapshot,
-            "disable it in the source (`etcdctl auth disable`) until the new cluster has taken over",
-        )?;
         let RestoreOutcome { written, cluster_id: new_id, database_bytes, .. } =
             prepared.restore(snapshot, None, Some(REMAINING_TTL_S), None).await?;
         let revision = written.latest.max(written.compacted).max(1);

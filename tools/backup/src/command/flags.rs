@@ -8,7 +8,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use object_store::ObjectStore;
 
 use crate::codec::{DecryptionKeys, Encoding};
-use crate::etcd::{self, ClusterAccess, User};
+use crate::etcd::{self, ClusterAccess, Password, User};
 use crate::layout;
 use crate::manifest::Compression;
 use crate::report::{Failure, Reason};
@@ -38,6 +38,9 @@ pub struct MemberArguments {
     /// Password of --user. Prefer the environment variable: flags are visible in the process list
     #[arg(long, env = "ETCDCTL_PASSWORD", hide_env_values = true, allow_hyphen_values = true)]
     password: Option<String>,
+    /// File with the password of --user, read at each login; it overrides --password
+    #[arg(long, value_name = "FILE", requires = "user")]
+    password_file: Option<PathBuf>,
 }
 
 /// A path parser that accepts the empty string, which templates render for an unset value.
@@ -54,23 +57,33 @@ impl MemberArguments {
         // has no members, and that must not fall back to localhost.
         let endpoints =
             if self.endpoints.is_empty() { vec![DEFAULT_ENDPOINT.to_owned()] } else { self.endpoints.clone() };
-        Ok(ClusterAccess { endpoints, ca_file, key_pair, user: self.user()? })
+        let user = user("", self.user.as_deref(), self.password.as_deref(), self.password_file.clone())?;
+        Ok(ClusterAccess { endpoints, ca_file, key_pair, user })
     }
+}
 
-    fn user(&self) -> Result<Option<User>, Failure> {
-        // A Kubernetes Secret created from a file often ends with a newline.
-        let [user, password] =
-            [&self.user, &self.password].map(|text| text.as_deref().unwrap_or_default().trim_end_matches(['\r', '\n']));
-        if user.is_empty() {
-            return Ok(None);
-        }
-        let given = if password.is_empty() { user.split_once(':') } else { Some((user, password)) };
-        let (name, password) = given.ok_or_else(|| Failure {
-            error: Reason::InvalidArguments,
-            message: "the user has no password: set ETCDCTL_PASSWORD or --password, or use --user NAME:PASSWORD".into(),
-        })?;
-        Ok(Some(User { name: name.to_owned(), password: password.to_owned() }))
+/// Combines `--user`, `--password` and `--password-file`. `prefix` precedes the names of these flags.
+pub fn user(
+    prefix: &str,
+    user: Option<&str>,
+    password: Option<&str>,
+    file: Option<PathBuf>,
+) -> Result<Option<User>, Failure> {
+    // A Kubernetes Secret created from a file often ends with a newline.
+    let [user, password] = [user, password].map(|text| text.unwrap_or_default().trim_end_matches(['\r', '\n']));
+    if user.is_empty() {
+        return Ok(None);
     }
+    let given = if password.is_empty() { user.split_once(':') } else { Some((user, password)) };
+    let password = file.map(Password::File).or(given.map(|(_, password)| Password::Literal(password.to_owned())));
+    let password = password.ok_or_else(|| Failure {
+        error: Reason::InvalidArguments,
+        message: format!(
+            "the user has no password: set ETCDCTL_PASSWORD or --{prefix}password-file, or use --{prefix}user \
+             NAME:PASSWORD"
+        ),
+    })?;
+    Ok(Some(User { name: given.map_or(user, |(name, _)| name).to_owned(), password }))
 }
 
 /// Flags for the object store and the keys that decrypt its backups.
@@ -164,7 +177,10 @@ mod tests {
         for flags in [&["--user=root:hush:1"][..], &["--user=root", "--password=hush:1\n"]] {
             let members = members(flags).unwrap();
             assert!(!format!("{members:?}").contains("hush"));
-            assert_eq!(members.user, Some(User { name: "root".to_owned(), password: "hush:1".to_owned() }));
+            assert_eq!(
+                members.user,
+                Some(User { name: "root".to_owned(), password: Password::Literal("hush:1".to_owned()) })
+            );
         }
         assert_eq!(members(&["--user=root"]).unwrap_err().error, Reason::InvalidArguments);
     }

@@ -10,8 +10,7 @@ use serde::Serialize;
 
 use crate::changes::ChunkStore;
 use crate::restore::{
-    BackupSelector, Error, NewMember, Replay, ReplayBase, RestoreOutcome, SelectedBackup, await_recorder,
-    refuse_authentication, snapshot,
+    BackupSelector, Error, NewMember, Replay, ReplayBase, RestoreOutcome, SelectedBackup, await_recorder, snapshot,
 };
 use crate::store::ClientError;
 
@@ -41,10 +40,6 @@ pub struct Restore {
     /// Mark all revisions as compacted, which forces watchers to resync after the restore
     #[arg(long, requires = "bump_revision")]
     pub mark_compacted: bool,
-
-    /// Reject a backup with authentication enabled: without mTLS, the new members could not authenticate the operator
-    #[arg(long)]
-    pub refuse_authentication: bool,
 }
 
 /// Result of a restore.
@@ -77,13 +72,6 @@ pub struct RestoreReport {
 }
 
 impl Restore {
-    fn check_auth(&self, snapshot: &Reader) -> Result<(), Error> {
-        match self.refuse_authentication {
-            true => refuse_authentication(snapshot, "enable TLS for clients of the new cluster (spec.tls.client)"),
-            false => Ok(()),
-        }
-    }
-
     /// Restores the chosen backup. `fetch` writes the backup's database to the given path, and verifies it against the
     /// manifest.
     ///
@@ -112,7 +100,6 @@ impl Restore {
         let path = prepared.spool.join(SNAPSHOT_FILE);
         fetch(&path).await?;
         let snapshot = Reader::open(&path)?;
-        self.check_auth(&snapshot)?;
         let base = ReplayBase::from_snapshot(&snapshot)?;
         let names = objects.into_iter().map(|(name, _)| name).collect();
         let cluster_id = chunk_store.cluster_id();
@@ -145,7 +132,6 @@ impl Restore {
         let path = prepared.spool.join(SNAPSHOT_FILE);
         snapshot::download(store, name, &path).await?;
         let snapshot = Reader::open(&path)?;
-        self.check_auth(&snapshot)?;
         let RestoreOutcome { written, cluster_id: new_id, database_bytes, .. } =
             prepared.restore(snapshot, self.bump_revision, None, None).await?;
         Ok(Some(RestoreReport {

@@ -360,12 +360,13 @@ mod tests {
     use tonic::transport::Endpoint;
 
     use super::*;
+    use crate::etcd::Session;
 
     #[tokio::test]
     async fn timed_out_txn_leaves_target_state_unknown() {
         // The channel is lazy and never used, so it never connects.
-        let channel = Endpoint::from_static("http://127.0.0.1:1").connect_lazy();
-        let member = |side| Member { side, channel: channel.clone(), endpoint: String::new(), cluster_id: 7 };
+        let session = Session::new(Endpoint::from_static("http://127.0.0.1:1").connect_lazy(), None);
+        let member = |side| Member { side, session: session.clone(), endpoint: String::new(), cluster_id: 7 };
         let (_revisions, receiver) = mpsc::channel(1);
         let members = (member(Side::Source), member(Side::Target));
         let mut applier = Applier::new(members, Leases::default(), MirrorMonitor::default(), receiver, 5);

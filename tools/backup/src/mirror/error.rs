@@ -57,6 +57,9 @@ fn advice(status: &tonic::Status) -> &'static str {
             "; its NOSPACE alarm is active, perhaps copied with the source's data: raise the quota if the database is \
              full, then run `etcdctl alarm disarm`"
         }
+        Some(error) if error.is_denial() => {
+            "; the mirror needs the password (--from-user, --to-user) or client certificate of a user with the role root"
+        }
         _ => "",
     }
 }

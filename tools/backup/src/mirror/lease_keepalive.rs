@@ -26,8 +26,6 @@ pub(super) struct LeaseRenewer {
     leases: Leases,
     requests: mpsc::Sender<LeaseKeepAliveRequest>,
     responses: Streaming<LeaseKeepAliveResponse>,
-    /// Whether the request that opened the stream still waits for its response.
-    first_in_flight: bool,
 }
 
 impl LeaseRenewer {
@@ -40,35 +38,32 @@ impl LeaseRenewer {
         let mut client = target.lease();
         let responses =
             target.with_timeout(RPC_TIMEOUT, client.lease_keep_alive(ReceiverStream::new(receiver))).await?;
-        Ok(Self { target, leases, requests, responses, first_in_flight: true })
+        Ok(Self { target, leases, requests, responses })
     }
 
     /// Renews the given leases once. Returns how many of them still exist.
+    ///
+    /// Each call opens a new stream, because a stream's auth token can't be replaced when it expires.
     pub(super) async fn renew_once(target: Member, leases: Leases, ids: &[i64]) -> Result<usize, Error> {
         let Some((first, _)) = ids.split_first() else { return Ok(0) };
-        Self::open(target, leases, *first).await?.renew(ids).await
+        target.with_login(|| async { Self::open(target.clone(), leases.clone(), *first).await?.renew(ids).await }).await
     }
 
-    /// Renews leases when they are due, until the stream ends.
+    /// Renews leases when they are due, until that fails.
     pub(super) async fn run(target: Member, leases: Leases) -> Result<Infallible, Error> {
-        let mut renewer = None;
         let mut ticker = tokio::time::interval(CHECK_INTERVAL);
         ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticker.tick().await;
             let due = leases.due(Instant::now(), BATCH_MAX);
-            let Some(first) = due.first() else { continue };
-            let renewer = match &mut renewer {
-                Some(renewer) => renewer,
-                none => none.insert(Self::open(target.clone(), leases.clone(), *first).await?),
-            };
-            renewer.renew(&due).await?;
+            Self::renew_once(target.clone(), leases.clone(), &due).await?;
         }
     }
 
-    async fn renew(&mut self, ids: &[i64]) -> Result<usize, Error> {
-        let mut waiting = ids.iter().skip(usize::from(self.first_in_flight)).peekable();
-        let mut in_flight = usize::from(std::mem::take(&mut self.first_in_flight));
+    /// Renews `ids`, the first of which has opened the stream.
+    async fn renew(mut self, ids: &[i64]) -> Result<usize, Error> {
+        let mut waiting = ids.iter().skip(1).peekable();
+        let mut in_flight: usize = 1;
         let mut renewed = 0;
         while in_flight > 0 || waiting.peek().is_some() {
             while in_flight < IN_FLIGHT_MAX

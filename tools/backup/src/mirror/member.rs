@@ -11,19 +11,18 @@ use quorate_proto::etcdserverpb::{
     TxnResponse, kv_client::KvClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient,
 };
 use quorate_proto::mvccpb::KeyValue;
-use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use super::coalesce::Deletion;
 use super::error::{Error, Side};
-use crate::etcd::ClusterAccess;
+use crate::etcd::{self, ClusterAccess, Session, Transport};
 
 /// RPC timeout. etcd's own request timeout is 7 s.
-const RPC_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for `HashKV` and `Compact`.
 const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Maximum number of concurrent lease RPCs.
-const CONCURRENT_RPCS_MAX: usize = 32;
+/// Maximum number of concurrent Lease or Auth RPCs.
+pub(super) const CONCURRENT_RPCS_MAX: usize = 32;
 /// Maximum size of one response. A list of leases takes 11 bytes per lease.
 pub(super) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
@@ -31,7 +30,7 @@ pub(super) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 #[derive(Clone)]
 pub(super) struct Member {
     pub(super) side: Side,
-    pub(super) channel: Channel,
+    pub(super) session: Session,
     pub(super) endpoint: String,
     pub(super) cluster_id: u64,
 }
@@ -48,8 +47,8 @@ impl Member {
     /// Connects to the endpoint at `index`, modulo the endpoint count. Also returns the cluster's revision.
     pub(super) async fn connect(side: Side, members: &ClusterAccess, index: usize) -> Result<(Self, i64), Error> {
         let endpoint = members.endpoints.get(index % members.endpoints.len().max(1)).ok_or(Error::NoEndpoint(side))?;
-        let channel = members.connect(endpoint).await.map_err(|source| Error::Connect { side, source })?;
-        let mut member = Self { side, channel, endpoint: endpoint.clone(), cluster_id: 0 };
+        let session = members.session(endpoint).await.map_err(|source| Error::Connect { side, source })?;
+        let mut member = Self { side, session, endpoint: endpoint.clone(), cluster_id: 0 };
         let ResponseHeader { cluster_id, revision, .. } = member.header().await?;
         member.cluster_id = cluster_id;
         Ok((member, revision))
@@ -66,7 +65,7 @@ impl Member {
     }
 
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
-        self.with_timeout(RPC_TIMEOUT, self.kv().range(request)).await
+        self.call(RPC_TIMEOUT, || async { self.kv().range(request.clone()).await }).await
     }
 
     /// Returns the current number of keys in a range.
@@ -83,11 +82,12 @@ impl Member {
 
     /// Sends a transaction. Without a response, its outcome is unknown, and it may still be applied later.
     pub(super) async fn txn(self, txn: TxnRequest) -> Result<TxnResponse, Error> {
-        self.with_timeout(RPC_TIMEOUT, self.kv().txn(txn)).await
+        self.call(RPC_TIMEOUT, || async { self.kv().txn(txn.clone()).await }).await
     }
 
     pub(super) async fn leases(&self) -> Result<(Vec<i64>, i64), Error> {
-        let response = self.with_timeout(RPC_TIMEOUT, self.lease().lease_leases(LeaseLeasesRequest {})).await?;
+        let response =
+            self.call(RPC_TIMEOUT, || async { self.lease().lease_leases(LeaseLeasesRequest {}).await }).await?;
         let ids = response.leases.into_iter().map(|lease| lease.id).collect();
         Ok((ids, response.header.unwrap_or_default().revision))
     }
@@ -112,7 +112,7 @@ impl Member {
 
     async fn time_to_live(&self, id: i64, keys: bool) -> Result<LeaseTimeToLiveResponse, Error> {
         let request = LeaseTimeToLiveRequest { id, keys };
-        match self.with_timeout(RPC_TIMEOUT, self.lease().lease_time_to_live(request)).await {
+        match self.call(RPC_TIMEOUT, || async { self.lease().lease_time_to_live(request).await }).await {
             Err(Error::Rpc { status, .. }) if EtcdError::of(status.message()) == Some(EtcdError::LeaseNotFound) => {
                 Ok(LeaseTimeToLiveResponse { id, ttl: -1, ..LeaseTimeToLiveResponse::default() })
             }
@@ -122,8 +122,9 @@ impl Member {
 
     /// Grants a lease. Succeeds if it already exists.
     pub(super) async fn grant(&self, id: i64, ttl_s: i64) -> Result<(), Error> {
-        let granted =
-            self.with_timeout(RPC_TIMEOUT, self.lease().lease_grant(LeaseGrantRequest { ttl: ttl_s, id })).await;
+        let granted = self
+            .call(RPC_TIMEOUT, || async { self.lease().lease_grant(LeaseGrantRequest { ttl: ttl_s, id }).await })
+            .await;
         ignore_error(EtcdError::LeaseExist, granted)
     }
 
@@ -134,28 +135,54 @@ impl Member {
 
     /// Revokes a lease. Succeeds if it doesn't exist.
     pub(super) async fn revoke(&self, id: i64) -> Result<(), Error> {
-        let revoked = self.with_timeout(RPC_TIMEOUT, self.lease().lease_revoke(LeaseRevokeRequest { id })).await;
+        let revoked =
+            self.call(RPC_TIMEOUT, || async { self.lease().lease_revoke(LeaseRevokeRequest { id }).await }).await;
         ignore_error(EtcdError::LeaseNotFound, revoked)
     }
 
     /// Compacts up to `revision`. Succeeds if that revision is already compacted.
     pub(super) async fn compact(&self, revision: i64) -> Result<(), Error> {
         let request = CompactionRequest { revision, physical: false };
-        ignore_error(EtcdError::Compacted, self.with_timeout(MAINTENANCE_TIMEOUT, self.kv().compact(request)).await)
+        ignore_error(
+            EtcdError::Compacted,
+            self.call(MAINTENANCE_TIMEOUT, || async { self.kv().compact(request).await }).await,
+        )
     }
 
     /// Returns the KV hash up to a revision.
     pub(super) async fn hash(&self, revision: i64) -> Result<HashKvResponse, Error> {
-        let mut client = MaintenanceClient::new(self.channel.clone());
-        self.with_timeout(MAINTENANCE_TIMEOUT, client.hash_kv(HashKvRequest { revision })).await
+        let client = || MaintenanceClient::new(self.session.transport());
+        self.call(MAINTENANCE_TIMEOUT, || async { client().hash_kv(HashKvRequest { revision }).await }).await
     }
 
-    fn kv(&self) -> KvClient<Channel> {
-        KvClient::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX)
+    fn kv(&self) -> KvClient<Transport> {
+        KvClient::new(self.session.transport()).max_decoding_message_size(RESPONSE_BYTES_MAX)
     }
 
-    pub(super) fn lease(&self) -> LeaseClient<Channel> {
-        LeaseClient::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX)
+    pub(super) fn lease(&self) -> LeaseClient<Transport> {
+        LeaseClient::new(self.session.transport()).max_decoding_message_size(RESPONSE_BYTES_MAX)
+    }
+
+    /// Sends a unary RPC.
+    pub(super) async fn call<T, F>(&self, timeout: Duration, send: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        self.with_login(|| self.with_timeout(timeout, send())).await
+    }
+
+    /// Runs `attempt`, and repeats it after a new login if the auth token has expired. That is safe for writes too: a
+    /// request with a stale token has no effect.
+    pub(super) async fn with_login<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        match attempt().await {
+            Err(Error::Rpc { status, .. }) if etcd::is_token_stale(&status) => {}
+            result => return result,
+        }
+        self.session.log_in().await.map_err(|source| Error::Connect { side: self.side, source })?;
+        attempt().await
     }
 
     pub(super) async fn with_timeout<T>(

@@ -220,7 +220,14 @@ mod tests {
         let monitor = MirrorMonitor::default();
         monitor.observe_source(20);
         monitor.on_connected(20);
-        monitor.on_cutover(Cutover { revision: 20, hash: Some(7), compact_revision: 3, leases: 1, took_ms: 9 });
+        monitor.on_cutover(Cutover {
+            revision: 20,
+            hash: Some(7),
+            compact_revision: 3,
+            leases: 1,
+            took_ms: 9,
+            warning: None,
+        });
         monitor.observe_source(22);
         monitor.on_interrupted("away".into());
         let status = serde_json::to_value(monitor.status()).unwrap();

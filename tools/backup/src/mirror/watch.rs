@@ -65,7 +65,8 @@ impl RevisionFeed {
         // With `hasleader`, a member that loses its leader cancels the watch. Otherwise a partitioned member would look
         // like an idle cluster.
         request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-        let mut client = WatchClient::new(self.source.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
+        let mut client =
+            WatchClient::new(self.source.session.transport()).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let mut responses = self.source.with_timeout(RPC_TIMEOUT, client.watch(request)).await?;
         let mut assembler = RevisionAssembler::new(first);
         let mut last_response = Instant::now();

@@ -9,6 +9,7 @@ use quorate_format::bbolt::Reader;
 use quorate_restore::database::{Contents, RestoreStats};
 use quorate_restore::{Cluster, Format, Staging, TargetDirs};
 
+use super::auth::AuthOptions;
 use super::{Error, Replay, space};
 use crate::changes::RecoveryPoint;
 
@@ -43,6 +44,9 @@ pub struct NewMember {
     #[arg(long)]
     pub idempotent: bool,
 
+    #[command(flatten)]
+    pub auth: AuthOptions,
+
     /// Set by the operator: `existing` if the member has run before. An empty data directory then means data loss, and
     /// stale data must not be restored into it
     #[arg(long, env = "QUORATE_MEMBER_STATE", hide = true, value_name = "STATE")]
@@ -53,6 +57,7 @@ pub struct NewMember {
 pub struct LockedDataDir {
     data_dir: PathBuf,
     cluster: Cluster,
+    auth: AuthOptions,
     /// An empty temporary directory on the same file system as the data directory.
     pub spool: PathBuf,
     /// Holds the lock on the data directory until it is dropped or the process exits.
@@ -107,7 +112,7 @@ impl NewMember {
         let spool = data_dir.join(SPOOL_DIR);
         remove_spool(&spool).map_err(to_error)?;
         DirBuilder::new().mode(0o700).create(&spool).map_err(to_error)?;
-        Ok(Some(LockedDataDir { data_dir: data_dir.clone(), cluster, spool, dirs }))
+        Ok(Some(LockedDataDir { data_dir: data_dir.clone(), cluster, auth: self.auth.clone(), spool, dirs }))
     }
 }
 
@@ -142,12 +147,13 @@ impl LockedDataDir {
         remaining_ttl_s: Option<i64>,
         mut replay: Option<Replay>,
     ) -> Result<RestoreOutcome, Error> {
+        let root_user = self.auth.root_user(snapshot, self.cluster.id)?;
         // Use etcd's format, because the new members may run etcd instead of Quorate.
         let staging = Staging::create(&self.dirs, Format::Etcd, |path, error| {
             tracing::warn!(path = %path.display(), %error, "can't delete the incomplete data directory");
         })?;
         let changes = replay.as_mut().map(|replay| replay as &mut dyn quorate_restore::database::Changes);
-        let contents = Contents { last_revision: None, changes, bump_revision, remaining_ttl_s };
+        let contents = Contents { last_revision: None, changes, bump_revision, remaining_ttl_s, root_user };
         let written = staging.write_data(snapshot, &self.cluster, contents, &mut |_| {})?;
         let reached = replay.map(Replay::finish).transpose().map_err(Error::ChangesMissing)?;
         staging.write_wal(&self.cluster)?;
@@ -176,16 +182,6 @@ fn remove_spool(spool: &Path) -> io::Result<()> {
     }
 }
 
-/// Rejects a snapshot with authentication enabled, which would lock out an operator that has no client certificate.
-/// `hint` tells the user how to proceed.
-pub fn refuse_authentication(snapshot: &Reader, hint: &'static str) -> Result<(), Error> {
-    let Some(bucket) = snapshot.bucket(b"auth")? else { return Ok(()) };
-    match bucket.get(b"authEnabled")? {
-        Some(value) if value[..] == [1] => Err(Error::Authentication { hint }),
-        _ => Ok(()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -205,6 +201,7 @@ mod tests {
         let initial_cluster = format!("a={initial_advertise_peer_urls}");
         let member_state = None;
         NewMember {
+            auth: AuthOptions::default(),
             data_dir,
             name,
             initial_cluster,
@@ -354,22 +351,5 @@ mod tests {
         for first in ["new", ""] {
             assert!(state(first).prepare().unwrap().is_some());
         }
-    }
-
-    #[test]
-    fn snapshot_with_auth_enabled_is_rejected_to_avoid_operator_lockout() {
-        let snapshot_with_auth = |enabled: Option<&[u8]>| {
-            let mut writer = Writer::create(tempfile::tempfile().unwrap()).unwrap();
-            let mut auth = writer.bucket("auth").unwrap();
-            enabled.iter().for_each(|value| auth.put(b"authEnabled", value).unwrap());
-            auth.finish().unwrap();
-            Reader::new(writer.finish().unwrap().0).unwrap()
-        };
-        for off in [snapshot_with_auth(None), snapshot_with_auth(Some(&[0])), snapshot(4)] {
-            refuse_authentication(&off, "cure").unwrap();
-        }
-        let error = refuse_authentication(&snapshot_with_auth(Some(&[1])), "do this").unwrap_err();
-        assert_eq!(error.reason(), crate::report::Reason::InvalidArguments);
-        assert!(error.to_string().ends_with("would refuse the operator: do this"), "{error}");
     }
 }

@@ -43,8 +43,13 @@ pub enum Error {
     Rpc(tonic::Status),
     #[error("the snapshot {name} can't be read from the store")]
     File { name: String, source: ClientError },
-    #[error("authentication is enabled in the snapshot, so the new members would refuse the operator: {hint}")]
-    Authentication { hint: &'static str },
+    #[error(
+        "authentication is enabled in the snapshot, so the new members would refuse the operator: give the new cluster \
+         a root password (spec.auth.rootSecret) or TLS for clients (spec.tls.client)"
+    )]
+    Authentication,
+    #[error("the password of root can't be replaced")]
+    RootPassword(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("no complete snapshot was received")]
     Incomplete,
     #[error(
@@ -87,7 +92,7 @@ impl Error {
             Self::MemberExists(_) => Reason::MemberExists,
             Self::AmbiguousNow => Reason::InvalidArguments,
             Self::NoSpace { .. } => Reason::NoSpace,
-            Self::Authentication { .. } => Reason::InvalidArguments,
+            Self::Authentication | Self::RootPassword(_) => Reason::InvalidArguments,
             Self::Transfer(error) => error.reason(),
             Self::File { source, .. } => store::reason(&source.0),
             Self::ChangesMissing(_) | Self::Restore(quorate_restore::Error::Compacted { .. }) => Reason::ChangesMissing,

@@ -2,8 +2,10 @@
 //!
 //! - [`choose`] selects the backup, and [`Replay`] streams the changes after it.
 //! - [`NewMember`] holds the new member's flags and writes its data directory.
+//! - [`auth`] keeps the restored data from locking out the new cluster's administrator.
 //! - [`snapshot`] downloads a snapshot.
 
+mod auth;
 mod data_dir;
 mod error;
 mod replay;
@@ -11,7 +13,7 @@ mod select;
 pub mod snapshot;
 mod space;
 
-pub use data_dir::{LockedDataDir, NewMember, RestoreOutcome, refuse_authentication};
+pub use data_dir::{LockedDataDir, NewMember, RestoreOutcome};
 pub use error::Error;
 pub use replay::{Replay, ReplayBase, await_recorder, verify_replay};
 pub use select::{BackupSelector, SelectedBackup, TargetTime, choose};

@@ -1,5 +1,7 @@
 //! The cut-over (cutover, switchover) that ends a migration: lets the target catch up, verifies that it equals the
-//! source, and stops mirroring.
+//! source, and stops mirroring. [`accounts`] reports changes to users and roles, which the mirror misses.
+
+mod accounts;
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -30,6 +32,9 @@ pub struct Cutover {
     /// Number of leases. Their TTLs count from the cut-over.
     pub leases: usize,
     pub took_ms: u64,
+    /// How the target's users and roles may differ from the source's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// A retryable reason for rejecting the cut-over.
@@ -56,7 +61,9 @@ impl Applier {
             return Ok(Err(busy));
         }
         let revision = self.applied();
-        let (compared, leases) = tokio::try_join!(self.compare_hashes(revision), self.sync_and_renew_leases())?;
+        let accounts = accounts::compare(&self.source, &self.target);
+        let (compared, leases, warning) =
+            tokio::try_join!(self.compare_hashes(revision), self.sync_and_renew_leases(), accounts)?;
         let (hash, compact_revision) = match compared {
             Ok(compared) => compared,
             Err(refusal) => return Ok(Err(refusal)),
@@ -65,10 +72,13 @@ impl Applier {
         if source_revision != revision {
             return Ok(Err(CutoverRejection::Busy { lag: source_revision - revision }));
         }
+        if let Some(warning) = &warning {
+            tracing::warn!("{warning}");
+        }
         self.target.grant(marker_id(self.target.cluster_id), marker_ttl_s(revision)).await?;
         let took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
         tracing::info!(revision, hash, compact_revision, leases, took_ms, "the cut-over is done");
-        Ok(Ok(Cutover { revision, hash: Some(hash), compact_revision, leases, took_ms }))
+        Ok(Ok(Cutover { revision, hash: Some(hash), compact_revision, leases, took_ms, warning }))
     }
 
     /// Waits until the target has caught up and writes to the source have stopped.
@@ -174,5 +184,6 @@ pub(super) async fn recover(target: &Member, marker: LeaseTtl, leases: usize) ->
         Err(error) => return Err(error),
     };
     let compact_revision = hash.as_ref().map_or(0, |response| response.compact_revision);
-    Ok(Cutover { revision, hash: hash.map(|response| response.hash), compact_revision, leases, took_ms: 0 })
+    let warning = accounts::lost_comparison(target).await?;
+    Ok(Cutover { revision, hash: hash.map(|response| response.hash), compact_revision, leases, took_ms: 0, warning })
 }

@@ -1,0 +1,132 @@
+//! Migrates upstream etcd with authentication by `quorate-backup copy` and `mirror`.
+
+use std::process::Command;
+use std::time::Duration;
+
+use quorate_e2e::binaries::{self, Flavour};
+use quorate_e2e::client::ctl::Ctl;
+use quorate_e2e::client::gateway::Gateway;
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::port::Port;
+use quorate_e2e::process::Process;
+use quorate_e2e::wait::{self, Check};
+use serde_json::Value;
+
+use super::cli::target_flags;
+
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A source with the users `root` and `app`, its copy, and the mirror between them.
+struct Migration {
+    mirror: Process,
+    port: Port,
+    source: Cluster,
+    target: Cluster,
+}
+
+impl Migration {
+    async fn start() -> Migration {
+        let source = Cluster::builder(Flavour::Upstream, 1).flag("--bcrypt-cost=4").start().await.unwrap();
+        for line in [
+            "role add app",
+            "role grant-permission app --prefix readwrite app/",
+            "user add app:one",
+            "user grant-role app app",
+            "user add root:hush",
+            "auth enable",
+        ] {
+            etcdctl(&source, "root:hush", line).await;
+        }
+        let [password, token] = [("password", "hush\n"), ("token", "token")].map(|(name, contents)| {
+            let path = source.dir().join(name);
+            std::fs::write(&path, contents).unwrap();
+            path.display().to_string()
+        });
+        let mut target = Cluster::builder(Flavour::under_test(), 1).flag("--bcrypt-cost=4").prepare().unwrap();
+        let [from, to] = [&source, &target].map(|cluster| cluster.members()[0].client_url());
+        let copy = format!("copy --endpoints={from} --user=root --password-file={password} {}", target_flags(&target));
+        let copy: Vec<&str> = copy.split(' ').collect();
+        Ctl::new(binaries::backup().unwrap()).run(&copy).await.unwrap().success().unwrap();
+        target.launch_all().await.unwrap();
+
+        let port = Port::reserve().unwrap();
+        let line = format!(
+            "mirror --from={from} --from-user=root --from-password-file={password} --to={to} --token-file={token} \
+             --listen={}",
+            port.address()
+        );
+        let mut command = Command::new(binaries::backup().unwrap());
+        command.env_clear().args(line.split(' '));
+        let mut mirror = Process::start("mirror", command, &source.dir().join("mirror.log")).unwrap();
+        mirror.wait_for_log("connected to the source").await.unwrap();
+        Migration { mirror, port, source, target }
+    }
+
+    /// Writes a key with a lease to the source, and waits until `app` can read it in the target.
+    async fn replicate(&self, key: &str) {
+        let granted = etcdctl(&self.source, "app:one", "lease grant 1000").await;
+        let lease = granted.split(' ').nth(1).unwrap();
+        etcdctl(&self.source, "app:one", &format!("put {key} value --lease={lease}")).await;
+        let has_arrived = async || {
+            let found = etcdctl(&self.target, "app:one", &format!("get {key}")).await;
+            Ok(if found.is_empty() { Check::Pending(self.mirror.log()) } else { Check::Ready(()) })
+        };
+        wait::until(key, WAIT_TIMEOUT, has_arrived).await.unwrap();
+    }
+
+    async fn cut_over(&self) -> Value {
+        let mirror = Gateway::new(&self.port.address().to_string());
+        let request = async || {
+            let headers = [("authorization", "Bearer token")];
+            let response = mirror.send_with_headers("POST", "/cut-over", &headers, String::new()).await?;
+            Ok(if response.code == 200 { Check::Ready(response.body) } else { Check::Pending(response.body) })
+        };
+        serde_json::from_str(&wait::until("the cut-over", WAIT_TIMEOUT, request).await.unwrap()).unwrap()
+    }
+}
+
+fn as_user(cluster: &Cluster, user: &str) -> Ctl {
+    Ctl::etcdctl(Flavour::Upstream, &cluster.endpoints())
+        .unwrap()
+        .argument(format!("--user={user}"))
+        .argument("--dial-timeout=20s")
+        .argument("--command-timeout=20s")
+}
+
+async fn etcdctl(cluster: &Cluster, user: &str, line: &str) -> String {
+    as_user(cluster, user).run(&line.split(' ').collect::<Vec<_>>()).await.unwrap().success().unwrap()
+}
+
+async fn set_password(cluster: &Cluster, user: &str, password: &str) {
+    let (arguments, input) = (["user", "passwd", user, "--interactive=false"], format!("{password}\n"));
+    as_user(cluster, "root:hush").run_with_input(&arguments, &input).await.unwrap().success().unwrap();
+}
+
+#[tokio::test]
+async fn mirror_keeps_users_and_survives_root_password_rotation() {
+    let migration = Migration::start().await;
+    migration.replicate("app/a").await;
+    // A new password revokes the mirror's tokens, which then fail as expired tokens do.
+    std::fs::write(migration.source.dir().join("password"), "hush-2").unwrap();
+    for cluster in [&migration.source, &migration.target] {
+        set_password(cluster, "root", "hush-2").await;
+    }
+    migration.replicate("app/b").await;
+    let cut = migration.cut_over().await;
+    assert!(cut["revision"] == 3 && cut["leases"] == 2 && cut["warning"].is_null(), "{cut}");
+    let log = migration.mirror.log();
+    assert!(!log.contains("invalid auth token") && !log.contains("hush"), "{log}");
+    let denied = as_user(&migration.target, "app:one").run(&["get", "other"]).await.unwrap();
+    assert!(denied.stderr.contains("permission denied"), "{denied:?}");
+}
+
+#[tokio::test]
+async fn password_change_in_source_is_reported_at_cut_over() {
+    let migration = Migration::start().await;
+    set_password(&migration.source, "app", "two").await;
+    let cut = migration.cut_over().await;
+    assert!(
+        cut["warning"].as_str().is_some_and(|warning| warning.contains("a password has probably changed")),
+        "{cut}"
+    );
+}

@@ -1,0 +1,98 @@
+//! Handles snapshots with authentication enabled, whose root password may be unknown by now.
+
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_format::bbolt::Reader;
+use quorate_proto::authpb::{User, UserAddOptions};
+
+use super::Error;
+use crate::etcd;
+
+/// etcd's default for `--bcrypt-cost`.
+const BCRYPT_COST: u32 = 10;
+
+/// Flags that apply if authentication is enabled in the snapshot.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct AuthOptions {
+    /// Fail if authentication is enabled in the data
+    #[arg(long)]
+    refuse_authentication: bool,
+
+    /// If authentication is enabled in the data, give the user root the password in this file
+    #[arg(long, value_name = "FILE", conflicts_with = "refuse_authentication")]
+    root_password_file: Option<PathBuf>,
+}
+
+impl AuthOptions {
+    /// Returns the new row of the user `root`, or `None` to keep the snapshot's.
+    pub(super) fn root_user(&self, snapshot: &Reader, cluster_id: u64) -> Result<Option<Vec<u8>>, Error> {
+        if row(snapshot, b"auth", b"authEnabled")?[..] != [1] {
+            return Ok(None);
+        }
+        if self.refuse_authentication {
+            return Err(Error::Authentication);
+        }
+        let Some(file) = &self.root_password_file else { return Ok(None) };
+        with_password(row(snapshot, b"authUsers", b"root")?, file, cluster_id).map(Some).map_err(Error::RootPassword)
+    }
+}
+
+/// Returns the value of a row, which is empty if the row doesn't exist.
+fn row(snapshot: &Reader, bucket: &[u8], key: &[u8]) -> Result<Bytes, Error> {
+    let Some(bucket) = snapshot.bucket(bucket)? else { return Ok(Bytes::new()) };
+    Ok(bucket.get(key)?.unwrap_or_default())
+}
+
+fn with_password(
+    user: Bytes,
+    file: &Path,
+    cluster_id: u64,
+) -> Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>> {
+    // The salt isn't random, because members are restored separately and must get identical rows.
+    let salt = u128::from(cluster_id).to_be_bytes();
+    let hash = bcrypt::hash_with_salt(etcd::read_password(file)?, BCRYPT_COST, salt)?;
+    let password = hash.format_for_version(bcrypt::Version::TwoA).into();
+    Ok(User { password, options: Some(UserAddOptions { no_password: false }), ..User::decode(user)? }.encode_to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_format::bbolt::RowWriter;
+
+    use super::*;
+    use crate::report::Reason;
+
+    /// Returns a snapshot whose `root` has no password.
+    fn snapshot(is_enabled: bool) -> Reader {
+        let options = Some(UserAddOptions { no_password: true });
+        let root = User { name: "root".into(), roles: vec!["root".to_owned()], options, ..User::default() };
+        let mut rows = RowWriter::create(tempfile::tempfile().unwrap()).unwrap();
+        rows.put("auth", b"authEnabled", &[is_enabled.into()]).unwrap();
+        rows.put("authUsers", b"root", &root.encode_to_vec()).unwrap();
+        Reader::new(rows.finish().unwrap().0).unwrap()
+    }
+
+    #[test]
+    fn snapshot_with_auth_enabled_is_rejected_only_on_request() {
+        let refusing = AuthOptions { refuse_authentication: true, root_password_file: None };
+        assert_eq!(refusing.root_user(&snapshot(true), 1).unwrap_err().reason(), Reason::InvalidArguments);
+        assert_eq!(refusing.root_user(&snapshot(false), 1).unwrap(), None);
+        assert_eq!(AuthOptions::default().root_user(&snapshot(true), 1).unwrap(), None);
+    }
+
+    #[test]
+    fn all_members_get_same_root_with_new_password_and_old_roles() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let options = AuthOptions { refuse_authentication: false, root_password_file: Some(file.path().to_owned()) };
+        let root_user = || options.root_user(&snapshot(true), 1);
+        assert_eq!(root_user().unwrap_err().reason(), Reason::InvalidArguments, "the file is empty");
+        std::fs::write(&file, "new\n").unwrap();
+        let row = root_user().unwrap().unwrap();
+        let root = User::decode(&row[..]).unwrap();
+        assert!(bcrypt::verify("new", str::from_utf8(&root.password).unwrap()).unwrap());
+        assert_eq!((root.roles, root.options), (vec!["root".to_owned()], Some(UserAddOptions { no_password: false })));
+        assert_eq!(root_user().unwrap(), Some(row));
+    }
+}
