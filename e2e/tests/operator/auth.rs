@@ -19,6 +19,7 @@ use crate::support::namespace::{Namespace, condition_fields, is_current, items, 
 const API: &str = "/apis/quorate.io/v1alpha1/namespaces/default";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const PODS: &str = "/api/v1/namespaces/default/pods";
+const CLUSTER: &str = "etcdclusters/sample";
 
 fn cluster(name: &str, more: Value) -> Value {
     resource("EtcdCluster", name, single_member_spec(more))
@@ -224,14 +225,9 @@ async fn restore_keeps_users_and_secrets_override_their_passwords() {
 /// Checks that the operator can manage a cluster without client TLS after a user has enabled authentication by hand.
 /// The Helm charts of several applications expect this setup: a `root` password and no TLS.
 pub async fn plaintext_cluster_survives_manual_auth_enable(kubernetes: &Kubernetes) {
-    const CLUSTER: &str = "etcdclusters/sample";
     let namespace = Namespace::create(kubernetes, "password").await;
     let cluster = namespace.cluster("sample", json!({"tls": {"client": {"mode": "Disabled"}}})).await;
-    let endpoints = "--endpoints=http://sample-client.password.svc:2379";
-    let etcdctl = async |arguments: &[&str]| {
-        let arguments = [&[endpoints, "--dial-timeout=60s", "--command-timeout=60s"], arguments].concat();
-        kubernetes.tool("etcdctl").unwrap().run(&arguments).await.unwrap().success().unwrap()
-    };
+    let etcdctl = async |arguments: &[&str]| plain_etcdctl(namespace, "sample", arguments).await.success().unwrap();
     etcdctl(&["put", "greeting", "hello"]).await;
     etcdctl(&["user", "add", "root:secret"]).await;
     etcdctl(&["auth", "enable"]).await;
@@ -261,4 +257,75 @@ pub async fn plaintext_cluster_survives_manual_auth_enable(kubernetes: &Kubernet
     assert_eq!(namespace.back_up("now").await["status"]["revision"], 2);
     let status = etcdctl(&["--user=root:secret", "auth", "status"]).await;
     assert!(status.contains("Authentication Status: true"), "{status}");
+
+    root_password_follows_its_secret(namespace).await;
+    restore_replaces_root_password_of_backup(namespace).await;
+    migration_logs_in_by_password(namespace).await;
+    for objects in ["pods", "jobs", "events", "etcdclusters", "etcdrestores"] {
+        let list = namespace.get(objects).await;
+        assert!(!list.to_string().contains("hush"), "{list:#}");
+    }
+}
+
+async fn plain_etcdctl(namespace: Namespace<'_>, cluster: &str, arguments: &[&str]) -> Output {
+    let endpoints = format!("--endpoints=http://{cluster}-client.{}.svc:2379", namespace.name);
+    let arguments = [&[&endpoints, "--dial-timeout=60s", "--command-timeout=60s"], arguments].concat();
+    namespace.kubernetes.tool("etcdctl").unwrap().run(&arguments).await.unwrap()
+}
+
+/// Waits until `root` can read the key `greeting` with this password.
+async fn until_root_reads(namespace: Namespace<'_>, cluster: &str, password: &str) {
+    let arguments = [&format!("--user=root:{password}"), "get", "greeting"];
+    let read = async || Ok(Check::from_result(plain_etcdctl(namespace, cluster, &arguments).await.success()));
+    assert_eq!(wait::until("a login as root", CONVERGE_TIMEOUT, read).await.unwrap(), "greeting\nhello\n");
+}
+
+async fn root_password_follows_its_secret(namespace: Namespace<'_>) {
+    namespace.patch_spec(CLUSTER, json!({"auth": {"enabled": true}})).await;
+    namespace.ready(CLUSTER).await;
+
+    // Without the Secret, the operator and the plugin still know the password in effect.
+    namespace.delete("secrets/root").await;
+    namespace.patch_spec(CLUSTER, json!({"replicas": 1})).await;
+    let has_shrunk = |cluster: &Value| {
+        let status = &cluster["status"];
+        condition_fields(status, "AuthReady").1 == "PasswordMissing"
+            && status["phase"] == "Running"
+            && status["ready"] == "1/1"
+    };
+    namespace.until("one member and a missing password", CLUSTER, has_shrunk).await;
+    let plugin = namespace.kubernetes.plugin(&namespace.kubernetes.kubeconfig()).unwrap();
+    let users = plugin.run(&["--namespace", namespace.name, "ctl", "sample", "user", "list"]).await.unwrap();
+    assert_eq!(users.success().unwrap(), "root\n");
+
+    namespace.post("secrets", json!({"metadata": {"name": "root"}, "stringData": {"password": "hush:$(1)\n"}})).await;
+    namespace.ready(CLUSTER).await;
+    until_root_reads(namespace, "sample", "hush:$(1)").await;
+}
+
+async fn restore_replaces_root_password_of_backup(namespace: Namespace<'_>) {
+    let id = namespace.get(CLUSTER).await["status"]["clusterId"].take();
+    let restore = json!({"clusterName": "sample", "origin": {"backupName": "now", "bumpRevision": 0}, "confirm": id});
+    namespace.add("EtcdRestore", "back", restore).await;
+    namespace.ready("etcdrestores/back").await;
+    namespace.ready(CLUSTER).await;
+    until_root_reads(namespace, "sample", "hush:$(1)").await;
+    let refused = plain_etcdctl(namespace, "sample", &["--user=root:secret", "get", "greeting"]).await;
+    assert!(refused.stderr.contains("authentication failed"), "{refused:?}");
+}
+
+async fn migration_logs_in_by_password(namespace: Namespace<'_>) {
+    namespace.post("secrets", json!({"metadata": {"name": "moved"}, "stringData": {"password": "hush-2"}})).await;
+    let login = json!([
+        {"name": "ETCDCTL_USER", "value": "root"},
+        {"name": "ETCDCTL_PASSWORD", "valueFrom": {"secretKeyRef": {"name": "root", "key": "password"}}},
+    ]);
+    let migrate = json!({"endpoints": ["http://sample-client.password.svc:2379"], "worker": {"extraEnv": login}});
+    let spec = json!({
+        "tls": {"client": {"mode": "Disabled"}}, "auth": {"enabled": true, "rootSecret": "moved"},
+        "bootstrap": {"migrate": migrate}, "cutOver": true,
+    });
+    let moved = namespace.cluster("moved", spec).await;
+    assert_eq!(moved["status"]["migration"]["message"], "both clusters had the same data at revision 2");
+    until_root_reads(namespace, "moved", "hush-2").await;
 }

@@ -1,10 +1,15 @@
-//! Applies a change to users and roles through etcd's Auth API.
+//! Applies a change to users and roles through etcd's Auth API, and writes the login Secret.
 
+use kube::ResourceExt;
 use quorate_proto::authpb::Permission;
 use quorate_proto::authpb::permission::Type;
 
+use super::objects;
+use crate::crd::EtcdCluster;
 use crate::crd::auth::Access;
+use crate::desired;
 use crate::etcd_client::{Client, Error};
+use crate::observe::members::auth::Plaintext;
 use crate::plan::auth::Change;
 
 pub async fn change(client: &Client, change: &Change) -> Result<(), Error> {
@@ -33,4 +38,15 @@ pub async fn change(client: &Client, change: &Change) -> Result<(), Error> {
         Change::Enable => client.enable_auth().await,
         Change::Disable => client.disable_auth().await,
     }
+}
+
+/// Writes the login Secret, unless a Secret of another owner has its name.
+pub async fn save_login(
+    client: &kube::Client,
+    cluster: &EtcdCluster,
+    current: &Plaintext,
+    next: Option<&Plaintext>,
+) -> Result<(), objects::Error> {
+    let secret = desired::auth::login_secret(cluster, &current.0, next.map(|next| next.0.as_str()));
+    objects::apply_owned(client, &cluster.namespace().unwrap_or_default(), None, &secret).await
 }

@@ -13,7 +13,7 @@ pub mod pv;
 pub mod pvc_finalizer;
 mod refusal;
 
-pub use auth::change as change_auth;
+pub use auth::{change as change_auth, save_login};
 pub use ensure::{describe_pod, ensure_all, sync_pod_monitor};
 pub use membership::{Error, execute, leader_client};
 pub use objects::{

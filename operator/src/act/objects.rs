@@ -121,7 +121,7 @@ pub async fn sync_all<K: NamespacedObject>(
     Ok(())
 }
 
-async fn apply_owned<K: NamespacedObject>(
+pub async fn apply_owned<K: NamespacedObject>(
     client: &Client,
     namespace: &str,
     found: Option<&K>,

@@ -308,6 +308,14 @@ mod tests {
     }
 
     #[test]
+    fn auth_with_root_secret_is_accepted_with_and_without_tls() {
+        for client in [json!({}), json!({"mode": "Disabled"}), json!({"allowPlaintext": true})] {
+            let spec = json!({"auth": {"enabled": true, "rootSecret": "root"}, "tls": {"client": client}});
+            assert_eq!(cel_error(spec, None), None, "{client}");
+        }
+    }
+
+    #[test]
     fn invalid_auth_settings_are_rejected() {
         let role = |permission: Value| json!({"auth": {"roles": [{"name": "r", "permissions": [permission]}]}});
         for (spec, expected) in [

@@ -477,16 +477,45 @@ mod tests {
     }
 
     #[test]
-    fn restore_refuses_auth_enabled_backup_without_client_tls() {
-        let arguments = |client: &str| {
-            let cluster = cluster(json!({"tls": {"client": {"mode": client}}}));
+    fn fetched_data_with_auth_enabled_cannot_lock_out_operator() {
+        let plaintext = |auth| json!({"tls": {"client": {"mode": "Disabled"}}, "auth": auth});
+        let reset = "--root-password-file=/etc/quorate/root/password";
+        for (spec, flag, secret) in [
+            (json!({"auth": {"enabled": true, "rootSecret": "root"}}), None, None),
+            (plaintext(json!({})), Some("--refuse-authentication"), None),
+            (plaintext(json!({"rootSecret": "root"})), Some(reset), Some("root")),
+            (plaintext(json!({"enabled": true, "rootSecret": "root"})), Some(reset), Some("a-operator-login")),
+        ] {
+            let cluster = cluster(spec);
             let store = json!({"store": {"volume": {"claimName": "c"}, "prefix": ""}});
             let source =
                 origin::RestoreSource::from_origin(&serde_json::from_value(store).unwrap(), &cluster, None).unwrap();
-            origin::fetch_command(&BootstrapSource::Backup(Box::new(source)), &seed(&cluster)).unwrap().0.arguments
+            let from = BootstrapSource::Backup(Box::new(source));
+            let (command, _) = origin::fetch_command(&from, &cluster, &seed(&cluster)).unwrap();
+            let found = command.arguments.iter().find(|flag| flag.contains("password") || flag.contains("auth"));
+            let mounted = command.volumes.iter().find_map(|volume| volume.secret.as_ref()?.secret_name.as_deref());
+            assert_eq!((found.map(String::as_str), mounted), (flag, secret));
+        }
+    }
+
+    #[test]
+    fn root_password_does_not_change_member_pods() {
+        let pod = |auth| {
+            let cluster = cluster(json!({"tls": {"client": {"mode": "Disabled"}}, "auth": auth}));
+            pod::pod(&cluster, &seed(&cluster), &PARAMS)
         };
-        let flag = "--refuse-authentication".to_owned();
-        assert!(arguments("Disabled").contains(&flag) && !arguments("Auto").contains(&flag));
+        assert_eq!(pod(json!({"enabled": true, "rootSecret": "root"})), pod(json!({})));
+    }
+
+    #[test]
+    fn migration_passes_client_certificate_only_if_secret_has_one() {
+        let cluster = cluster(json!({"bootstrap": {"migrate": {"endpoints": ["https://a:1"], "tlsSecret": "tls"}}}));
+        for has_only_ca in [true, false] {
+            let source = origin::SourceEtcd { spec: cluster.spec.migrate().unwrap().clone(), has_only_ca };
+            let from = BootstrapSource::Etcd(Box::new(source));
+            let line = origin::fetch_command(&from, &cluster, &seed(&cluster)).unwrap().0.arguments.join(" ");
+            assert_eq!((line.contains("--cacert="), line.contains("--cert=")), (true, !has_only_ca), "{line}");
+        }
     }
 
     /// The init container reruns after a node reboot. The user may have deleted the Secrets by then.

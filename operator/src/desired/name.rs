@@ -103,6 +103,11 @@ pub fn root_secret(cluster: &str) -> String {
     format!("{cluster}-root")
 }
 
+/// Returns the name of the Secret with the operator's copy of the root password.
+pub fn login_secret(cluster: &str) -> String {
+    format!("{cluster}-operator-login")
+}
+
 pub fn ca_secret(cluster: &str) -> String {
     format!("{cluster}-ca")
 }

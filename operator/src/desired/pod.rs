@@ -89,7 +89,7 @@ pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -
         status: None,
     };
     if member.spec.begins == Begins::Forming
-        && let Some((command, worker)) = origin::fetch_command(params.bootstrap_source, member)
+        && let Some((command, worker)) = origin::fetch_command(params.bootstrap_source, cluster, member)
     {
         fetch::add_init_container(&mut pod, command, worker, params.worker_image);
     }

@@ -57,6 +57,8 @@ pub struct CutOverResult {
     /// Hash of the data at `revision`. `None` if it is no longer available, because the migration mirror has restarted
     /// since the cut-over and the target cluster was compacted.
     pub hash: Option<i64>,
+    /// How the users and roles of the two clusters may differ.
+    pub warning: Option<String>,
 }
 
 /// Response of a mirror that refuses to cut over.

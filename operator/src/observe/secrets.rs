@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::named;
 use crate::certificates::contents::{self, CertKind};
 use crate::crd::EtcdCluster;
-use crate::desired::name;
+use crate::desired::{auth, name};
 
 /// Bounds how long a user's change to a Secret goes unnoticed.
 const CACHE_TTL: Duration = Duration::from_secs(300);
@@ -66,6 +66,8 @@ impl SecretCache {
 /// Returns the names of the Secrets that the operator writes, and of those from which it copies certificates.
 fn names(cluster: &EtcdCluster) -> Vec<String> {
     let mut names = vec![name::ca_secret(&cluster.name_any())];
+    // The login Secret is cached only to notice when it needs adoption.
+    names.extend(auth::is_managed(cluster).then(|| name::login_secret(&cluster.name_any())));
     // Include the Secrets even if client or peer TLS is disabled, because members may still be switching.
     for kind in [CertKind::Server, CertKind::Client, CertKind::Peer] {
         names.push(contents::secret(cluster, kind));

@@ -6,11 +6,11 @@ use kube::api::Api;
 
 use super::decode::Decoded;
 use super::{Member, named};
-use crate::crd::bootstrap::Origin;
+use crate::crd::bootstrap::{Migrate, Origin};
 use crate::crd::member::Begins;
 use crate::crd::store::{Encryption, Store};
 use crate::crd::{EtcdBackup, EtcdCluster, EtcdRestore};
-use crate::desired::backup::origin::{self, BootstrapSource, MissingSource, RestoreSource};
+use crate::desired::backup::origin::{self, BootstrapSource, MissingSource, RestoreSource, SourceEtcd};
 
 /// Returns the source of the first member's data. The source is needed only until the first member has served; after
 /// that, this returns [`BootstrapSource::Empty`].
@@ -32,7 +32,7 @@ pub async fn resolve(
             let secrets = [("bootstrap.migrate.tlsSecret", migrate.tls_secret.as_deref(), &["ca.crt"][..])];
             return Ok(match missing_secret(client, &namespace, &secrets).await? {
                 Some(missing) => BootstrapSource::Missing(MissingSource::pending(missing)),
-                None => BootstrapSource::Etcd(Box::new(migrate.clone())),
+                None => BootstrapSource::Etcd(Box::new(etcd(client, &namespace, migrate).await?)),
             });
         }
         (None, None, None) => return Ok(BootstrapSource::Empty),
@@ -47,6 +47,16 @@ pub async fn resolve(
         }
         Err(unavailable) => BootstrapSource::Missing(unavailable),
     })
+}
+
+/// Resolves the source of a migration.
+pub async fn etcd(client: &Client, namespace: &str, migrate: &Migrate) -> kube::Result<SourceEtcd> {
+    let secret = match &migrate.tls_secret {
+        Some(name) => named::get(&Api::<Secret>::namespaced(client.clone(), namespace), name).await?,
+        None => None,
+    };
+    let has_only_ca = secret.and_then(|secret| secret.data).is_some_and(|data| !data.contains_key("tls.crt"));
+    Ok(SourceEtcd { spec: migrate.clone(), has_only_ca })
 }
 
 /// Returns the EtcdBackup that `origin` names. Once an EtcdRestore has started, returns the copy in its status, because

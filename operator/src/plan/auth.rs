@@ -42,10 +42,21 @@ pub enum Change {
     Disable,
 }
 
+impl Change {
+    /// Returns the password that this change gives to `root`.
+    pub fn root_password(&self) -> Option<&Plaintext> {
+        match self {
+            Self::AddUser { user, password, .. } if user == ROOT => password.as_ref(),
+            Self::ChangePassword { user, password, .. } if user == ROOT => Some(password),
+            _ => None,
+        }
+    }
+}
+
 /// Returns the Auth API calls that make etcd's users and roles match the spec.
 ///
-/// etcd requires a `root` user. If the root Secret has no password, `root` is created with the random password
-/// `fallback`, so that nobody can log in with it.
+/// etcd requires a `root` user. If the root Secret has no password, `root` is created with the password
+/// `fallback`.
 pub fn changes(wanted: &DeclaredAccounts, actual: &Accounts, known: &AuthStatus, fallback: &Plaintext) -> Vec<Change> {
     let mut changes = Vec::new();
     if !actual.roles.contains_key(ROOT) {
@@ -56,7 +67,7 @@ pub fn changes(wanted: &DeclaredAccounts, actual: &Accounts, known: &AuthStatus,
         role_changes(role, permissions, actual.roles.get(role), &mut changes, &mut surplus);
     }
     for (name, user) in &wanted.users {
-        user_changes(name, user, actual.users.get(name), known, fallback, &mut changes, &mut surplus);
+        user_changes(name, user, actual, known, fallback, &mut changes, &mut surplus);
     }
     let undeclared = known.users.iter().map(|user| &user.name).filter(|name| !wanted.users.contains_key(*name));
     let users = undeclared.filter(|name| actual.users.contains_key(*name) && *name != ROOT);
@@ -65,6 +76,8 @@ pub fn changes(wanted: &DeclaredAccounts, actual: &Accounts, known: &AuthStatus,
     let roles = undeclared.filter(|role| actual.roles.contains_key(*role) && *role != ROOT);
     surplus.extend(roles.map(|role| Change::DeleteRole { role: role.clone() }));
     changes.extend(surplus);
+    // Change root's password after the rest, because that revokes the operator's own auth token.
+    changes.sort_by_key(|change| matches!(change, Change::ChangePassword { user, .. } if user == ROOT));
     if !actual.is_enabled {
         changes.push(Change::Enable);
     }
@@ -96,7 +109,7 @@ fn role_changes(
 fn user_changes(
     name: &str,
     wanted: &User,
-    actual: Option<&BTreeSet<String>>,
+    accounts: &Accounts,
     known: &AuthStatus,
     fallback: &Plaintext,
     changes: &mut Vec<Change>,
@@ -109,9 +122,10 @@ fn user_changes(
     let (is_same, may_change) = match &wanted.password {
         Password::None => (before == Some(NO_PASSWORD), false),
         // etcd can't add a password to a user that was created without one, so that user is created again. `root`
-        // always has a password, and can't be deleted.
-        Password::Given { source, .. } => (before == Some(source), had_password || name == ROOT),
-        Password::Missing(_) => (true, false),
+        // can't be deleted while authentication is on.
+        Password::Given { source, .. } => (before == Some(source), had_password || name == ROOT && accounts.is_enabled),
+        // Enabling authentication with an unknown root password could lock out the operator.
+        Password::Missing(_) => (had_password || name != ROOT || accounts.is_enabled, false),
     };
     let add = match &wanted.password {
         Password::None => Some(Change::AddUser { user: user(), password: None, source: Some(NO_PASSWORD.to_owned()) }),
@@ -124,7 +138,7 @@ fn user_changes(
         Password::Missing(_) => None,
     };
     let none = BTreeSet::new();
-    let has = match (actual, add, &wanted.password) {
+    let has = match (accounts.users.get(name), add, &wanted.password) {
         (Some(has), _, _) if is_same => has,
         (Some(has), _, Password::Given { text, source }) if may_change => {
             changes.push(Change::ChangePassword { user: user(), password: text.clone(), source: source.clone() });
@@ -459,6 +473,30 @@ mod tests {
         sim.converge(&declared(), &SECRETS, &mut known);
         let passwords: Vec<_> = sim.passwords.iter().map(|(user, text)| (user.as_str(), text.as_deref())).collect();
         assert_eq!(passwords, [("app", Some("p")), ("robot", None), (ROOT, Some("r"))]);
+    }
+
+    #[test]
+    fn root_password_changes_last_because_it_revokes_operator_token() {
+        let (mut sim, mut known) = (FakeAuthStore::default(), AuthStatus::default());
+        sim.converge(&declared(), &SECRETS, &mut known);
+        let (auth, secrets) = (json!({"enabled": true, "users": [{"name": "zoe"}]}), [("a-root", "r2")]);
+        let all = sim.reconcile(&auth, &secrets, &mut known, 0);
+        sim.reconcile(&auth, &secrets, &mut known, all - 1);
+        assert_eq!(sim.passwords[ROOT].as_deref(), Some("r"));
+        assert_eq!(sim.reconcile(&auth, &secrets, &mut known, usize::MAX), 1);
+        assert_eq!(sim.passwords[ROOT].as_deref(), Some("r2"));
+    }
+
+    #[test]
+    fn existing_root_gets_known_password_before_auth_is_enabled() {
+        for existing in [None, Some(Plaintext("unknown".to_owned()))] {
+            for (secrets, expected) in [(&SECRETS[..], "r"), (&[], "spare")] {
+                let mut sim = FakeAuthStore::default();
+                sim.apply(&Change::AddUser { user: ROOT.to_owned(), password: existing.clone(), source: None });
+                sim.converge(&declared(), secrets, &mut AuthStatus::default());
+                assert_eq!((sim.actual.is_enabled, sim.passwords[ROOT].as_deref()), (true, Some(expected)));
+            }
+        }
     }
 
     #[test]

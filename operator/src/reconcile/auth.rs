@@ -1,6 +1,8 @@
 //! Keeps the users, roles and passwords of a cluster as declared, and enables or disables authentication.
 //!
-//! The operator authenticates as `root` by the common name of its certificate, so it needs no password.
+//! The operator authenticates as `root` by the common name of its certificate. Without client TLS it logs in by
+//! password. It then writes each new root password to the login Secret before it sets it, so that a crash can't lock it
+//! out.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -14,16 +16,19 @@ use serde_json::json;
 
 use super::Context;
 use crate::certificates::rotation;
-use crate::crd::EtcdCluster;
-use crate::crd::auth::{AuthStatus, PASSWORD, ROOT};
+use crate::crd::auth::{AuthStatus, ROOT};
 use crate::crd::condition::{self, Reason};
+use crate::crd::{EtcdCluster, restore};
+use crate::desired::auth::is_plaintext;
 use crate::desired::{self, name};
 use crate::etcd_client::{self, Client};
 use crate::observe::members::auth::{Password, Plaintext, read_accounts, read_password};
+use crate::observe::members::login::{Login, RootPasswords};
 use crate::observe::members::probe::Connections;
 use crate::observe::world::AuthOutcome;
 use crate::observe::{EtcdState, World, named};
 use crate::plan::auth::{self, Change, DeclaredAccounts};
+use crate::plan::recovery::migrate;
 use crate::{act, digest};
 
 /// Length of a generated password. It has 190 bits of randomness.
@@ -80,50 +85,89 @@ fn is_ready(cluster: &EtcdCluster) -> bool {
 pub async fn reconcile(
     world: &World,
     connections: &Connections,
+    passwords: &RootPasswords,
     context: &Context,
 ) -> kube::Result<Option<AuthOutcome>> {
     let cluster = &world.cluster;
+    if cluster.spec.paused || !desired::auth::is_managed(cluster) {
+        return Ok(None);
+    }
     let known = cluster.status.as_ref().and_then(|status| status.auth.clone()).unwrap_or_default();
-    let is_enabled = cluster.spec.auth.enabled;
+    let outcome = match sync(world, connections, passwords, context, known.clone()).await {
+        Ok(outcome) => outcome,
+        Err(act::ObjectsError::Kubernetes(error)) if !act::is_rejection(&error) => return Err(error),
+        Err(error) => Some(AuthOutcome::new(known, Reason::AuthRefused, act::format_error(&error))),
+    };
+    if outcome.as_ref().is_some_and(|outcome| !outcome.is_ready) {
+        context.auth.record_check(cluster, None);
+    }
+    Ok(outcome)
+}
+
+/// Returns whether to hold back the planned step. It might turn off client TLS while the operator still needs its
+/// certificate: to disable authentication, or because it can't log in by password.
+pub fn blocks_steps(world: &World) -> bool {
+    world.auth.as_ref().is_some_and(|auth| match world.cluster.spec.auth.enabled {
+        true => auth.reason == Reason::NotRoot && is_plaintext(&world.cluster),
+        false => !auth.is_ready,
+    })
+}
+
+async fn sync(
+    world: &World,
+    connections: &Connections,
+    passwords: &RootPasswords,
+    context: &Context,
+    known: AuthStatus,
+) -> Result<Option<AuthOutcome>, act::ObjectsError> {
+    let cluster = &world.cluster;
+    // The login Secret must exist before the first member does, because restored data gets its password.
+    let password = match is_plaintext(cluster) && cluster.spec.auth.enabled {
+        true => Some(sync_login_secret(&context.client, cluster, passwords, &connections.login).await?),
+        false => None,
+    };
     let EtcdState::Available(view) = &world.etcd else { return Ok(None) };
-    if cluster.spec.paused || !(is_enabled || known.enabled) || !context.auth.is_due(cluster) {
+    // A restore puts the current root password into its data, so the password must not change in the meantime.
+    if !context.auth.is_due(cluster) || password.is_some() && is_being_replaced(cluster, view.cluster_id, context) {
         return Ok(None);
     }
     let Ok(client) = act::leader_client(Some(view), connections) else { return Ok(None) };
-    let outcome = match is_enabled {
-        true => match (AuthSync { world, context, client, connections }).enable(known.clone(), view.cluster_id).await {
-            Err(error) if act::is_rejection(&error) => {
-                AuthOutcome::new(known, Reason::AuthRefused, act::format_error(&error))
-            }
-            outcome => outcome?,
-        },
-        false => disable(known, connections).await,
-    };
-    if !outcome.is_ready {
-        context.auth.record_check(cluster, None);
-    }
-    Ok(Some(outcome))
+    Ok(Some(match cluster.spec.auth.enabled {
+        true => AuthSync { world, context, client, connections, password }.enable(known, view.cluster_id).await?,
+        false => disable(known, client, connections).await,
+    }))
 }
 
-/// Returns the password of `root` for a cluster whose users may have enabled authentication by hand.
-pub async fn root_password(cluster: &EtcdCluster, context: &Context) -> kube::Result<Option<Plaintext>> {
-    let Some(name) = desired::auth::login_secret(cluster) else { return Ok(None) };
-    let api: Api<Secret> = Api::namespaced(context.client.clone(), &cluster.namespace().unwrap_or_default());
-    Ok(match read_password(named::get(&api, name).await?.as_slice(), name, PASSWORD) {
-        Password::Given { text, .. } => Some(text),
-        Password::None | Password::Missing(_) => None,
+/// Keeps the password that the members accept in the login Secret, and returns it.
+async fn sync_login_secret(
+    client: &kube::Client,
+    cluster: &EtcdCluster,
+    passwords: &RootPasswords,
+    login: &Login,
+) -> Result<Plaintext, act::ObjectsError> {
+    let known = login.password().or(passwords.candidates().first().copied());
+    let password = known.cloned().unwrap_or_else(|| Plaintext(random_password()));
+    if passwords.current.as_ref() != Some(&password) {
+        act::save_login(client, cluster, &password, None).await?;
+    }
+    Ok(password)
+}
+
+/// Returns whether an EtcdRestore is fetching or installing data in place of the cluster with this id.
+fn is_being_replaced(cluster: &EtcdCluster, cluster_id: u64, context: &Context) -> bool {
+    context.caches.restores.state().iter().any(|restore| {
+        let phase = restore.status.as_ref().and_then(|status| status.phase);
+        restore.namespace() == cluster.namespace()
+            && restore.spec.confirm.as_ref().is_some_and(|id| u64::from_str_radix(id, 16) == Ok(cluster_id))
+            && matches!(phase, Some(restore::Phase::Checking | restore::Phase::Restoring))
     })
 }
 
 /// Disables authentication. Users and roles stay, so that it can be enabled again.
-async fn disable(mut status: AuthStatus, connections: &Connections) -> AuthOutcome {
+async fn disable(mut status: AuthStatus, leader: &Client, connections: &Connections) -> AuthOutcome {
     let message = "spec.auth.enabled is false, and authentication is off".to_owned();
-    let Some((_, client)) = connections.clients.iter().find(|(_, client)| client.is_tls()) else {
-        let message = "authentication is still on, and the operator can't disable it: it is root only with TLS, which no member serves any \
-                     more; turn spec.tls.client on again, or run `etcdctl auth disable` as root"
-            .to_owned();
-        return AuthOutcome::new(status, Reason::AuthPending, message);
-    };
+    // Prefer a member with TLS, where the operator is root without a password.
+    let client = connections.clients.iter().map(|(_, client)| client).find(|client| client.is_tls()).unwrap_or(leader);
     match act::change_auth(client, &Change::Disable).await {
         Ok(()) => {
             auth::record_change(&mut status, &Change::Disable);
@@ -141,13 +185,25 @@ struct AuthSync<'a> {
     context: &'a Context,
     client: &'a Client,
     connections: &'a Connections,
+    /// The password in the login Secret. `None` with client TLS.
+    password: Option<Plaintext>,
 }
 
 impl AuthSync<'_> {
-    async fn enable(&self, known: AuthStatus, cluster_id: u64) -> kube::Result<AuthOutcome> {
+    async fn enable(&self, known: AuthStatus, cluster_id: u64) -> Result<AuthOutcome, act::ObjectsError> {
         let cluster = &self.world.cluster;
-        if let Some(outcome) = self.check_root_identity(&known).await? {
+        if self.password.is_none()
+            && let Some(outcome) = self.check_root_identity(&known).await?
+        {
             return Ok(outcome);
+        }
+        // The cut-over finds changes to the source's users by comparing them with these, which must stay as copied.
+        if migrate::is_in_progress(cluster)
+            && !known.enabled
+            && !self.client.auth_status().await.is_ok_and(|status| !status.enabled)
+        {
+            let message = "users and roles are those of the source etcd until the cut-over".to_owned();
+            return Ok(AuthOutcome::new(known, Reason::AuthPending, message));
         }
         let root_secret = root_secret(cluster);
         let secrets = self.secrets(&root_secret).await?;
@@ -163,7 +219,20 @@ impl AuthSync<'_> {
         };
         let missing: Vec<String> =
             wanted.users.iter().filter_map(|(name, user)| missing_password(name, &user.password)).collect();
+        let is_rejected = match self.connections.login {
+            Login::Rejected => true,
+            // No Secret had a password. That is harmless only if the operator has just chosen one itself.
+            Login::NotAttempted => applied.is_empty(),
+            Login::AuthOff | Login::Accepted { .. } | Login::Unavailable => false,
+        };
         let (reason, message) = match missing.is_empty() {
+            _ if self.password.is_some() && is_rejected => (
+                Reason::NotRoot,
+                format!(
+                    "the operator can't log in as root, which it must without client TLS: put the password of root under \
+                 the key `password` of Secret {root_secret}"
+                ),
+            ),
             true => (Reason::AuthAsDeclared, "users and roles are as declared, and authentication is on".to_owned()),
             false => (Reason::PasswordMissing, missing.join("; ")),
         };
@@ -231,7 +300,8 @@ impl AuthSync<'_> {
             return Ok(Vec::new());
         }
         let found = read_accounts(self.client, response.enabled).await?;
-        let changes = auth::changes(wanted, &found, status, &Plaintext(random_password()));
+        let fallback = self.password.clone().unwrap_or_else(|| Plaintext(random_password()));
+        let changes = auth::changes(wanted, &found, status, &fallback);
         if changes.is_empty() {
             auth::prune_status(status, wanted);
             self.context.auth.record_check(cluster, Some(key));
@@ -240,7 +310,7 @@ impl AuthSync<'_> {
         self.write_auth_status(status).await?;
         let mut applied = Vec::new();
         for change in changes {
-            let result = act::change_auth(self.client, &change).await;
+            let result = self.apply_change(&change).await;
             self.context.metrics.record_step("Auth", result.is_ok());
             result?;
             auth::record_change(status, &change);
@@ -250,6 +320,16 @@ impl AuthSync<'_> {
         auth::prune_status(status, wanted);
         self.context.auth.record_check(cluster, None);
         Ok(applied)
+    }
+
+    async fn apply_change(&self, change: &Change) -> Result<(), SyncError> {
+        let Some((current, next)) = self.password.as_ref().zip(change.root_password()) else {
+            return Ok(act::change_auth(self.client, change).await?);
+        };
+        let (client, cluster) = (&self.context.client, &self.world.cluster);
+        act::save_login(client, cluster, current, Some(next)).await.map_err(SyncError::Kubernetes)?;
+        act::change_auth(self.client, change).await?;
+        act::save_login(client, cluster, next, None).await.map_err(SyncError::Kubernetes)
     }
 
     /// Writes `status.auth` before any Auth RPC, so that after a crash the operator knows which users and roles it
@@ -267,13 +347,13 @@ impl AuthSync<'_> {
 }
 
 enum SyncError {
-    Kubernetes(kube::Error),
+    Kubernetes(act::ObjectsError),
     Etcd(etcd_client::Error),
 }
 
 impl From<kube::Error> for SyncError {
     fn from(error: kube::Error) -> Self {
-        Self::Kubernetes(error)
+        Self::Kubernetes(error.into())
     }
 }
 
@@ -296,4 +376,46 @@ fn missing_password(user: &str, password: &Password) -> Option<String> {
 
 fn random_password() -> String {
     Alphanumeric.sample_string(&mut rand::rng(), PASSWORD_LENGTH)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::fixture::Sim;
+    use crate::reconcile::fixture;
+
+    fn password(text: &str) -> Plaintext {
+        Plaintext(text.to_owned())
+    }
+
+    #[tokio::test]
+    async fn login_secret_changes_only_to_password_that_members_accept() {
+        let cluster = Sim::converged(1).cluster;
+        let accepted = |text| Login::Accepted { password: password(text), token: None };
+        for (current, login, expected) in [
+            (None, Login::NotAttempted, "declared"),
+            (Some("old"), Login::NotAttempted, "old"),
+            (Some("old"), Login::Unavailable, "old"),
+            (Some("old"), Login::Rejected, "old"),
+            (Some("old"), accepted("old"), "old"),
+            (Some("old"), accepted("declared"), "declared"),
+        ] {
+            let (client, requests) = fixture::api(|line, sent| match line.starts_with("GET") {
+                true => (404, json!({"status": "Failure", "code": 404, "reason": "NotFound"})),
+                false => (200, sent),
+            });
+            let declared = Some(password("declared"));
+            let passwords = RootPasswords { current: current.map(password), declared, ..RootPasswords::default() };
+            let saved = sync_login_secret(&client, &cluster, &passwords, &login).await.unwrap();
+            let is_written = requests.lock().iter().any(|line| line.starts_with("PATCH"));
+            assert_eq!((saved.0.as_str(), is_written), (expected, current != Some(expected)), "{login:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn foreign_secret_with_name_of_login_secret_is_not_overwritten() {
+        let (client, _) = fixture::api(|_, _| (200, json!({"metadata": {"name": "a-operator-login"}})));
+        let saved = act::save_login(&client, &Sim::converged(1).cluster, &password("new"), None).await;
+        assert!(matches!(saved, Err(act::ObjectsError::ForeignOwner { .. })), "{saved:?}");
+    }
 }

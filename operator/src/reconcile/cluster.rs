@@ -20,6 +20,7 @@ use crate::crd::status::Phase;
 use crate::crd::{EtcdBackup, EtcdCluster, EtcdRestore, backup};
 use crate::desired::name;
 use crate::observe::kubernetes::ClusterObjects;
+use crate::observe::members::login::RootPasswords;
 use crate::observe::members::probe;
 use crate::observe::members::probe::Connections;
 use crate::observe::saved::{SavedState, new_branch};
@@ -42,6 +43,7 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 struct Observation {
     world: World,
     connections: Connections,
+    passwords: RootPasswords,
     decision: Decision,
 }
 
@@ -83,18 +85,15 @@ async fn observe_and_plan(cluster: &EtcdCluster, context: &Context) -> Result<Op
 
 /// Updates users, roles, objects and the status, and then executes the planned step.
 async fn execute(
-    Observation { mut world, connections, decision }: Observation,
+    Observation { mut world, connections, passwords, decision }: Observation,
     context: &Context,
 ) -> Result<Action, Error> {
-    world.auth = auth::reconcile(&world, &connections, context).await?;
+    world.auth = auth::reconcile(&world, &connections, &passwords, context).await?;
     let cluster = &world.cluster;
     let namespace = cluster.namespace().unwrap_or_default();
     let (decision, is_refused) =
         if cluster.spec.paused { (decision, false) } else { ensure(&namespace, &world, decision, context).await? };
-    // Hold back the planned step while authentication is still being disabled. The step might turn off TLS, and the
-    // operator needs its TLS client certificate to disable authentication as root.
-    let is_auth_blocking = world.auth.as_ref().is_some_and(|auth| !auth.is_ready && !cluster.spec.auth.enabled);
-    let decision = if is_auth_blocking { decision.without_step() } else { decision };
+    let decision = if auth::blocks_steps(&world) { decision.without_step() } else { decision };
     report(&world, &decision, context).await?;
     match &decision.step {
         Some(step) => {
@@ -279,14 +278,14 @@ async fn observe(
     };
     let tls = rotation::client_tls(cluster, &secrets)?;
     context.secrets.store(cluster, secrets);
-    let (mut etcd, connections) =
-        probe::probe_cluster(&targets, tls.clone(), auth::root_password(cluster, context).await?.as_ref()).await;
+    let passwords = RootPasswords::read(&context.client, cluster, &targets).await?;
+    let (mut etcd, connections) = probe::probe_cluster(&targets, tls.clone(), &passwords).await;
     if let EtcdState::Available(view) = &mut etcd {
         view.terminating = world::terminating_ids(&members, &view.entries);
     }
     if let (EtcdState::Available(view), true) = (&mut etcd, cluster.spec.spanning().is_some()) {
         let own: Vec<u64> = members.iter().filter_map(Member::id).collect();
-        probe::probe_remote_members(view, &own, tls).await;
+        probe::probe_remote_members(view, &own, tls, connections.login.token()).await;
     }
     let mut world = World {
         cluster: cluster.clone(),
@@ -310,7 +309,7 @@ async fn observe(
         auth: None,
     };
     let decision = context.update_gate.plan(&mut world, bypass_cache);
-    Ok(Observation { world, connections, decision })
+    Ok(Observation { world, connections, passwords, decision })
 }
 
 /// Returns whether a pod is taking a backup of the cluster.

@@ -6,17 +6,18 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use kube::api::Api;
 use kube::runtime::controller::Action;
+use kube::runtime::events::EventType;
 use rand::distr::{Alphanumeric, SampleString};
 
 use super::{Context, Error, POLL_INTERVAL, sync_deployment, write_status};
-use crate::act;
 use crate::crd::member::Begins;
 use crate::crd::status::{EtcdClusterStatus, MigrationPhase, MigrationStatus};
 use crate::crd::{EtcdCluster, label};
 use crate::desired::backup::{deployment, job};
-use crate::observe::{World, follower as observed};
+use crate::observe::{World, follower as observed, source};
 use crate::plan::Step;
 use crate::plan::recovery::migrate;
+use crate::{act, events};
 
 /// Length of the token with which the operator authenticates to the mirror.
 const TOKEN_LENGTH: usize = 32;
@@ -39,10 +40,10 @@ pub async fn sync_mirror(namespace: &str, world: &World, context: &Context) -> k
     let members = world.members.iter().map(|member| member.object.clone()).collect();
     // The mirror writes to the oldest member that has served, because newer ones are more likely to be replaced.
     let target = job::candidates(members, cluster).into_iter().find(|member| member.spec.begins == Begins::Joined);
-    let wanted = target.filter(|_| migrate::is_in_progress(&world.cluster));
-    let wanted =
-        wanted.map(|target| context.platform.apply(deployment::mirror(cluster, spec, &target, &context.worker_image)));
-    if wanted.is_some() {
+    let mut wanted = None;
+    if let Some(target) = target.filter(|_| migrate::is_in_progress(cluster)) {
+        let source = source::etcd(&context.client, namespace, spec).await?;
+        wanted = Some(context.platform.apply(deployment::mirror(cluster, &source, &target, &context.worker_image)));
         let token = Alphanumeric.sample_string(&mut rand::rng(), TOKEN_LENGTH);
         let secrets: Api<Secret> = Api::namespaced(context.client.clone(), namespace);
         if secrets.get_opt(&name).await?.is_none() {
@@ -67,11 +68,15 @@ pub async fn cut_over(namespace: &str, world: &World, context: &Context) -> Resu
         _ => Err("the mirror has no running pod, or its Secret is missing".to_owned()),
     };
     context.metrics.record_step(Step::CutOver.kind(), cut.is_ok());
+    let warning = cut.as_ref().ok().and_then(|cut| cut.warning.as_deref());
+    let event = warning.map(|note| events::event(EventType::Warning, "UsersDiffer", Step::CutOver.kind(), note, None));
+    context.events.publish(cluster, event.into_iter().collect()).await;
+    let warning = warning.map(|warning| format!("; {warning}")).unwrap_or_default();
     let before = cluster.status.clone().unwrap_or_default();
     let migration = match &cut {
         Ok(cut) => MigrationStatus {
             phase: MigrationPhase::Done,
-            message: Some(format!("both clusters had the same data at revision {}", cut.revision)),
+            message: Some(format!("both clusters had the same data at revision {}{warning}", cut.revision)),
             lag: None,
             revision: Some(cut.revision),
             hash_kv: cut.hash,

@@ -1,5 +1,5 @@
-//! Connects to a cluster from this machine, by port-forward and with the cluster's client certificate, which
-//! authenticates as `root`.
+//! Connects to a cluster from this machine, by port-forward and as `root`: with the cluster's client certificate, or
+//! without client TLS by password.
 //!
 //! Running etcdctl in a pod wouldn't do: member pods have no user certificate, and a password in an exec command would
 //! appear in the API server's audit log.
@@ -10,9 +10,14 @@ use std::process::{Output, Stdio};
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Pod, Secret};
+use kube::ResourceExt;
 use quorate_format::private_file;
 use quorate_operator::crd::EtcdCluster;
+use quorate_operator::crd::auth::{PASSWORD, ROOT};
+use quorate_operator::desired::auth::{self, RootAccess};
 use quorate_operator::desired::name;
+use quorate_operator::observe::members::auth::{Plaintext, read_password};
+use quorate_operator::observe::named;
 use tempfile::TempDir;
 use tokio::process::Command;
 
@@ -23,23 +28,25 @@ use crate::tunnel::Tunnel;
 /// This binary acts as etcdctl when started with this `argv[0]`.
 pub const ETCDCTL: &str = "etcdctl";
 
-/// Returns whether authentication is enabled in the spec or in the status.
+/// Returns whether authentication is enabled by the operator, or may have been by hand with a known password.
 pub fn is_needed(cluster: &EtcdCluster) -> bool {
-    let status = cluster.status.as_ref().and_then(|status| status.auth.as_ref());
-    cluster.spec.auth.enabled || status.is_some_and(|auth| auth.enabled)
+    auth::is_managed(cluster) || matches!(RootAccess::of(cluster), RootAccess::Password { .. })
 }
 
-/// Port-forwards to the members, and the certificate files for connecting as `root`.
+/// Port-forwards to the members, and the credentials for connecting as `root`.
 pub struct RootConnection {
     tunnels: Vec<Tunnel>,
     /// Paths of the client certificate, its key and the CA. `None` without client TLS.
     pub certificates: Option<[String; 3]>,
+    /// The password of `root`. `None` if all members have client TLS.
+    pub password: Option<Plaintext>,
     _dir: TempDir,
 }
 
 impl RootConnection {
     /// Prepares the tunnels to the members in these pods.
-    pub async fn open(access: &KubeClient, cluster: &str, pods: &[Pod]) -> Result<Self, Error> {
+    pub async fn open(access: &KubeClient, resource: &EtcdCluster, pods: &[Pod]) -> Result<Self, Error> {
+        let cluster = &resource.name_any();
         let dir = tempfile::tempdir().map_err(temp_dir_error)?;
         let host = format!("{}.{}.svc", name::client(cluster), access.namespace);
         let mut tunnels = Vec::new();
@@ -54,7 +61,8 @@ impl RootConnection {
             true => Some(certificates(access, cluster, dir.path()).await?),
             false => None,
         };
-        Ok(Self { tunnels, certificates, _dir: dir })
+        let password = if tunnels.iter().all(Tunnel::is_tls) { None } else { password(access, resource).await? };
+        Ok(Self { tunnels, certificates, password, _dir: dir })
     }
 
     pub fn endpoints(&self) -> Vec<String> {
@@ -100,6 +108,9 @@ impl RootConnection {
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"ETCDCTL_")) {
             command.env_remove(name);
         }
+        if let Some(password) = &self.password {
+            command.env("ETCDCTL_USER", format!("{ROOT}:{}", password.0));
+        }
         let running = command.spawn().map_err(failed)?.wait_with_output();
         tokio::select! {
             result = self.serve_while(access, running) => result.map_err(failed),
@@ -111,6 +122,12 @@ impl RootConnection {
 
 fn temp_dir_error(source: io::Error) -> Error {
     Error::Preparation { what: "a directory for certificates and sockets".to_owned(), source }
+}
+
+async fn password(access: &KubeClient, cluster: &EtcdCluster) -> Result<Option<Plaintext>, Error> {
+    let Some(name) = auth::password_secret_name(cluster) else { return Ok(None) };
+    let secret = named::get(&access.api(), &name).await.map_err(|error| access.api_error::<Secret>("get", error))?;
+    Ok(read_password(secret.as_slice(), &name, PASSWORD).into_text())
 }
 
 /// Writes the client certificate, its key and the CA to files with mode 0600.

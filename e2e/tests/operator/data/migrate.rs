@@ -1,4 +1,4 @@
-//! Migrates an upstream etcd cluster to Quorate while clients write to it.
+//! Migrates an upstream etcd cluster with authentication to Quorate while clients write to it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -81,6 +81,9 @@ async fn migration_from_etcd_under_load_loses_no_data() {
     let lease = etcdctl(&env.kubernetes, "old", "default", &["lease", "grant", "4000"]).await;
     let lease = lease.split(' ').nth(1).unwrap().to_owned();
     etcdctl(&env.kubernetes, "old", "default", &["put", "leased", "x", &format!("--lease={lease}")]).await;
+    for command in ["user add root --no-password", "user add app:one", "user grant-role app root", "auth enable"] {
+        etcdctl(&env.kubernetes, "old", "default", &command.split(' ').collect::<Vec<_>>()).await;
+    }
 
     let (stop, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let (netns, writes) = (env.netns_runtime().unwrap(), write(old, stop.clone(), acknowledged.clone()));
@@ -103,11 +106,13 @@ async fn migration_from_etcd_under_load_loses_no_data() {
     stop.store(true, Ordering::Relaxed);
     writer.await.unwrap().unwrap();
     let last = acknowledged.load(Ordering::Relaxed);
+    etcdctl(&env.kubernetes, "old", "default", &["user", "add", "late", "--no-password"]).await;
     let stopped = Instant::now();
     env.patch_spec("new", json!({"cutOver": true})).await.unwrap();
     let done = env.until("new", "the cut", |status| status["migration"]["phase"] == "Done").await.unwrap();
     println!("cut over {:?} after the last write", stopped.elapsed());
     let migration = &done["status"]["migration"];
+    assert!(migration["message"].as_str().unwrap().contains(r#"user "late" exists only in the source"#), "{done:#}");
     let (revision, reported) = (migration["revision"].as_i64().unwrap(), migration["hashKv"].as_i64().unwrap());
     for name in ["old", "new"] {
         assert_eq!(hash(&env, name, revision).await, [reported; 3], "{name} at {revision}");
@@ -123,7 +128,10 @@ async fn migration_from_etcd_under_load_loses_no_data() {
     assert_eq!(newest.trim(), last.to_string());
     let leased = etcdctl(&env.kubernetes, "new", "default", &["lease", "timetolive", &lease, "--keys"]).await;
     assert!(leased.contains("leased"), "{leased}");
-    assert_eq!(etcdctl(&env.kubernetes, "new", "default", &["put", "after", "the cut"]).await, "OK\n");
+    assert_eq!(
+        etcdctl(&env.kubernetes, "new", "default", &["--user=app:one", "put", "after", "the cut"]).await,
+        "OK\n"
+    );
     wait::until("the deletion of the mirror", CONVERGE_TIMEOUT, async || {
         let left = env.kubernetes.api().expect(Method::GET, DEPLOYMENTS, None).await?;
         let left = left["items"].as_array().map_or(0, Vec::len);

@@ -15,8 +15,9 @@ pub struct Auth {
     #[serde(default)]
     pub enabled: bool,
 
-    /// Secret with the password of the user `root` under the key `password`. If unset, the operator creates one. If
-    /// `enabled` is false and you have enabled authentication by hand, the operator and its backups log in with it.
+    /// Secret with the password of the user `root` under the key `password`. `enabled` requires it if clients can
+    /// connect without TLS; otherwise the operator creates one by default. If `enabled` is false and you have enabled
+    /// authentication by hand, the operator and its backups log in with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub root_secret: Option<String>,

@@ -98,12 +98,14 @@ pub struct Migrate {
     #[schemars(length(min = 1, max = 16), inner(regex(pattern = r"^https?://[^/]+:[0-9]{1,5}$"), length(max = 255)))]
     pub endpoints: Vec<String>,
 
-    /// Secret with `ca.crt`, `tls.crt` and `tls.key` for connections to the source etcd.
+    /// Secret with `ca.crt` for connections to the source etcd, and optionally a client certificate in `tls.crt` and
+    /// `tls.key`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub tls_secret: Option<String>,
 
-    /// Settings of the containers that copy the data and replicate later writes.
+    /// Settings of the containers that copy the data and replicate later writes. To log in to the source etcd, set
+    /// `ETCDCTL_USER` and `ETCDCTL_PASSWORD` in `extraEnv`, the latter from a Secret.
     #[serde(default)]
     pub worker: Worker,
 }

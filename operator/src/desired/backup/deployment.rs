@@ -10,7 +10,6 @@ use kube::{Resource, ResourceExt};
 
 use super::worker::{self, BackupCommand};
 use super::{job, origin};
-use crate::crd::bootstrap::Migrate;
 use crate::crd::schedule::{EtcdBackupSchedule, Recorder};
 use crate::crd::store::Worker;
 use crate::crd::{EtcdCluster, EtcdMember, label};
@@ -47,7 +46,7 @@ pub fn recorder(
     let host = format!("{}.{namespace}.svc", name::client(&spec.cluster_name));
     let scheme = name::scheme(cluster.spec.tls.client.mode);
     command.flag("endpoints", format!("{scheme}://{host}:{}", name::CLIENT_PORT));
-    job::add_credentials(&mut command, cluster);
+    job::add_credentials(&mut command, cluster, "");
     command.store(&spec.store, &namespace, &spec.cluster_name);
     command.recipients(spec.encryption.as_ref());
     command.identity(spec.encryption.as_ref());
@@ -58,18 +57,18 @@ pub fn recorder(
 }
 
 /// Returns the Deployment that copies all writes from another etcd to this cluster.
-pub fn mirror(cluster: &EtcdCluster, migrate: &Migrate, to: &EtcdMember, image: &str) -> Deployment {
+pub fn mirror(cluster: &EtcdCluster, source: &origin::SourceEtcd, to: &EtcdMember, image: &str) -> Deployment {
     let namespace = cluster.namespace().unwrap_or_default();
     let mut command = BackupCommand::new("mirror");
-    origin::add_source_etcd(&mut command, migrate, "from", "from-");
+    origin::add_source_etcd(&mut command, source, "from", "from-");
     command.flag("to", name::client_url(cluster, to));
-    job::add_certificates(&mut command, cluster, "to-");
+    job::add_credentials(&mut command, cluster, "to-");
     let name = mirror_name(&cluster.name_any());
     command.secret("token", &name, TOKEN_DIR);
     command.flag("token-file", format!("{TOKEN_DIR}/{TOKEN_KEY}"));
     let labels = worker::labels(label::MIGRATION, &cluster.name_any());
     let owner = cluster.controller_owner_ref(&());
-    deployment(command, &migrate.worker, name, namespace, labels, owner, image)
+    deployment(command, &source.spec.worker, name, namespace, labels, owner, image)
 }
 
 /// Returns the Secret with the token that authorizes a cutover.

@@ -11,12 +11,12 @@ use kube::{Resource, ResourceExt};
 use super::fetch;
 use super::origin::{BootstrapSource, RestoreSource};
 use super::worker::{self, BackupCommand};
-use crate::crd::auth::{PASSWORD, ROOT};
+use crate::crd::auth::ROOT;
 use crate::crd::backup::{Compression, EtcdBackup};
 use crate::crd::schedule::Retention;
 use crate::crd::store::Worker;
-use crate::crd::tls::Mode;
 use crate::crd::{EtcdCluster, EtcdMember, EtcdRestore, label};
+use crate::desired::auth::RootAccess;
 use crate::desired::{member, name, pod};
 
 /// How long a finished Job and its pods' logs are retained.
@@ -46,24 +46,27 @@ fn job_name(owner: &str, work: &str) -> String {
     format!("{}-{work}", name::shortened(owner, name::MAX_LABEL_LEN - work.len() - 1))
 }
 
-/// Adds the client URLs of the members and the client certificate to the command line.
+/// Adds the client URLs of the members and the credentials to the command line.
 pub fn add_endpoints(command: &mut BackupCommand, cluster: &EtcdCluster, members: &[EtcdMember]) {
     let endpoints: Vec<String> = members.iter().map(|member| name::client_url(cluster, member)).collect();
     command.flag("endpoints", endpoints.join(","));
-    add_credentials(command, cluster);
+    add_credentials(command, cluster, "");
 }
 
-/// Adds the client certificate. Without TLS, adds the password of `root` if authentication may have been enabled by
-/// hand.
-pub fn add_credentials(command: &mut BackupCommand, cluster: &EtcdCluster) {
-    add_certificates(command, cluster, "");
-    if let Some(secret) =
-        crate::desired::auth::login_secret(cluster).filter(|_| cluster.spec.tls.client.mode == Mode::Disabled)
-    {
-        // If the Secret is missing, Kubernetes leaves `$(ROOT_PASSWORD)` unexpanded. A wrong password is harmless while
-        // authentication is off.
-        command.secret_variable("ROOT_PASSWORD", secret, PASSWORD, true);
-        command.variable("ETCDCTL_USER", format!("{ROOT}:$(ROOT_PASSWORD)"));
+/// Adds the credentials of `root`. `flag_prefix` is a prefix for the names of the flags.
+pub fn add_credentials(command: &mut BackupCommand, cluster: &EtcdCluster, flag_prefix: &str) {
+    match RootAccess::of(cluster) {
+        RootAccess::Certificate => {
+            command.secret("cluster-tls", &name::client_secret(&cluster.name_any()), CLUSTER_TLS);
+            for (flag, file) in [("cacert", "ca.crt"), ("cert", "tls.crt"), ("key", "tls.key")] {
+                command.flag(&format!("{flag_prefix}{flag}"), format!("{CLUSTER_TLS}/{file}"));
+            }
+        }
+        RootAccess::Password { secret } => {
+            command.flag(&format!("{flag_prefix}user"), ROOT);
+            command.password_file(&format!("{flag_prefix}password-file"), &secret);
+        }
+        RootAccess::None => {}
     }
 }
 
@@ -75,16 +78,6 @@ pub fn add_lineage(command: &mut BackupCommand, (cluster_id, branch): Lineage<'_
     command.flag("cluster-id", format!("{cluster_id:x}"));
     if let Some(branch) = branch {
         command.flag("branch", branch);
-    }
-}
-
-/// Adds the client certificate. `flag_prefix` is a prefix for the names of the flags.
-pub fn add_certificates(command: &mut BackupCommand, cluster: &EtcdCluster, flag_prefix: &str) {
-    if cluster.spec.tls.client.mode != Mode::Disabled {
-        command.secret("cluster-tls", &name::client_secret(&cluster.name_any()), CLUSTER_TLS);
-        for (flag, file) in [("cacert", "ca.crt"), ("cert", "tls.crt"), ("key", "tls.key")] {
-            command.flag(&format!("{flag_prefix}{flag}"), format!("{CLUSTER_TLS}/{file}"));
-        }
     }
 }
 

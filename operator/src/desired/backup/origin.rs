@@ -9,8 +9,8 @@ use super::worker::{self, BackupCommand};
 use crate::crd::backup::{EtcdBackup, EtcdBackupStatus, Phase};
 use crate::crd::bootstrap::{Migrate, Origin};
 use crate::crd::store::{Encryption, Store, Worker};
-use crate::crd::tls::Mode;
 use crate::crd::{EtcdCluster, EtcdMember, EtcdRestore};
+use crate::desired::auth::RootAccess;
 use crate::desired::pod::{DATA_MOUNT, cluster_state_env};
 
 const SOURCE_TLS_DIR: &str = "/etc/quorate/other-tls";
@@ -29,9 +29,15 @@ pub struct RestoreSource {
     /// Name of a snapshot file to restore in place of a backup.
     pub snapshot: Option<String>,
     pub bump_revision: i64,
-    /// Whether the new members serve clients in plain text.
-    pub is_plaintext: bool,
     pub worker: Worker,
+}
+
+/// The source of a migration.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SourceEtcd {
+    pub spec: Migrate,
+    /// Whether `spec.tls_secret` has no client certificate.
+    pub has_only_ca: bool,
 }
 
 /// Source of the first member's data.
@@ -41,7 +47,7 @@ pub enum BootstrapSource {
     #[default]
     Empty,
     Backup(Box<RestoreSource>),
-    Etcd(Box<Migrate>),
+    Etcd(Box<SourceEtcd>),
     Missing(MissingSource),
 }
 
@@ -139,7 +145,6 @@ impl RestoreSource {
             time: select.time.map(|time| time.0),
             snapshot: origin.snapshot.clone(),
             bump_revision: origin.bump_revision,
-            is_plaintext: cluster.spec.tls.client.mode == Mode::Disabled,
             worker: origin.worker.clone(),
         })
     }
@@ -158,7 +163,11 @@ impl RestoreSource {
 }
 
 /// Returns the command that fetches a member's data into its volume. Returns `None` if the member starts empty.
-pub fn fetch_command(from: &BootstrapSource, member: &EtcdMember) -> Option<(BackupCommand, Worker)> {
+pub fn fetch_command(
+    from: &BootstrapSource,
+    cluster: &EtcdCluster,
+    member: &EtcdMember,
+) -> Option<(BackupCommand, Worker)> {
     let (mut command, worker) = match from {
         BootstrapSource::Empty | BootstrapSource::Missing(_) => return None,
         BootstrapSource::Backup(source) => {
@@ -169,17 +178,20 @@ pub fn fetch_command(from: &BootstrapSource, member: &EtcdMember) -> Option<(Bac
                 command.flag("bump-revision", source.bump_revision);
                 command.arguments.push("--mark-compacted".to_owned());
             }
-            if source.is_plaintext {
-                command.arguments.push("--refuse-authentication".to_owned());
-            }
             (command, source.worker.clone())
         }
-        BootstrapSource::Etcd(migrate) => {
+        BootstrapSource::Etcd(source) => {
             let mut command = BackupCommand::new("copy");
-            add_source_etcd(&mut command, migrate, "endpoints", "");
-            (command, migrate.worker.clone())
+            add_source_etcd(&mut command, source, "endpoints", "");
+            (command, source.spec.worker.clone())
         }
     };
+    // The data may have authentication enabled, which must not lock out the operator.
+    match RootAccess::of(cluster) {
+        RootAccess::Certificate => {}
+        RootAccess::Password { secret } => command.password_file("root-password-file", &secret),
+        RootAccess::None => command.arguments.push("--refuse-authentication".to_owned()),
+    }
     command.flag("data-dir", format!("{DATA_MOUNT}/data"));
     command.flag("name", member.name_any());
     command.flag("initial-cluster", member.spec.initial_cluster.clone().unwrap_or_default());
@@ -197,11 +209,12 @@ pub fn fetch_command(from: &BootstrapSource, member: &EtcdMember) -> Option<(Bac
 }
 
 /// Adds the endpoints and certificates of the source etcd to the command line.
-pub fn add_source_etcd(command: &mut BackupCommand, migrate: &Migrate, endpoints: &str, flag_prefix: &str) {
-    command.flag(endpoints, migrate.endpoints.join(","));
-    if let Some(secret) = &migrate.tls_secret {
+pub fn add_source_etcd(command: &mut BackupCommand, source: &SourceEtcd, endpoints: &str, flag_prefix: &str) {
+    command.flag(endpoints, source.spec.endpoints.join(","));
+    if let Some(secret) = &source.spec.tls_secret {
         command.secret("other-tls", secret, SOURCE_TLS_DIR);
-        for (flag, file) in [("cacert", "ca.crt"), ("cert", "tls.crt"), ("key", "tls.key")] {
+        let key_pair = [("cert", "tls.crt"), ("key", "tls.key")].into_iter().filter(|_| !source.has_only_ca);
+        for (flag, file) in std::iter::once(("cacert", "ca.crt")).chain(key_pair) {
             command.flag(&format!("{flag_prefix}{flag}"), format!("{SOURCE_TLS_DIR}/{file}"));
         }
     }

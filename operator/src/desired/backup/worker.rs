@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
-    Container, EmptyDirVolumeSource, EnvVar, EnvVarSource, EphemeralVolumeSource, PersistentVolumeClaimSpec,
+    Container, EmptyDirVolumeSource, EnvVar, EnvVarSource, EphemeralVolumeSource, KeyToPath, PersistentVolumeClaimSpec,
     PersistentVolumeClaimTemplate, PersistentVolumeClaimVolumeSource, PodSpec, PodTemplateSpec, SecretKeySelector,
     SecretVolumeSource, Volume, VolumeMount, VolumeResourceRequirements,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use crate::crd::auth::PASSWORD;
 use crate::crd::label;
 use crate::crd::store::{Encryption, S3, Store, Worker};
 use crate::desired::pod::{restricted, unprivileged, variable};
@@ -21,6 +22,7 @@ pub const SPOOL_DIR: &str = "/var/lib/quorate/spool";
 const STORE_DIR: &str = "/var/lib/quorate/store";
 const STORE_CA_DIR: &str = "/etc/quorate/store-ca";
 const CREDENTIALS_DIR: &str = "/etc/quorate/store-credentials";
+const PASSWORD_DIR: &str = "/etc/quorate/root";
 const IDENTITY_DIR: &str = "/etc/quorate/identity";
 
 /// A command line, and the environment and volumes that it needs.
@@ -153,6 +155,19 @@ impl BackupCommand {
         self.volume(volume, Volume { secret: Some(source), ..Volume::default() }, path, true);
     }
 
+    /// Passes the root password as a file, which the kubelet updates after a rotation. The Secret is optional, because
+    /// no password is needed while authentication is off.
+    pub fn password_file(&mut self, flag: &str, secret: &str) {
+        let source = SecretVolumeSource {
+            secret_name: Some(secret.to_owned()),
+            items: Some(vec![KeyToPath { key: PASSWORD.to_owned(), path: PASSWORD.to_owned(), mode: None }]),
+            default_mode: Some(0o440),
+            optional: Some(true),
+        };
+        self.volume("root-password", Volume { secret: Some(source), ..Volume::default() }, PASSWORD_DIR, true);
+        self.flag(flag, format!("{PASSWORD_DIR}/{PASSWORD}"));
+    }
+
     /// Lets the pod start without the Secrets.
     pub fn make_secrets_optional(&mut self) {
         let sources = self.environment.iter_mut().filter_map(|variable| variable.value_from.as_mut());
@@ -178,11 +193,11 @@ impl BackupCommand {
         self.flag("store-option", format!("{key}={value}"));
     }
 
-    pub fn variable(&mut self, name: &str, value: String) {
+    fn variable(&mut self, name: &str, value: String) {
         self.environment.push(variable(name, value));
     }
 
-    pub fn secret_variable(&mut self, name: &str, secret: &str, key: &str, is_optional: bool) {
+    fn secret_variable(&mut self, name: &str, secret: &str, key: &str, is_optional: bool) {
         let source =
             SecretKeySelector { name: secret.to_owned(), key: key.to_owned(), optional: is_optional.then_some(true) };
         self.environment.push(EnvVar {

@@ -28,6 +28,15 @@ pub enum Password {
     Missing(String),
 }
 
+impl Password {
+    pub fn into_text(self) -> Option<Plaintext> {
+        match self {
+            Self::Given { text, .. } => Some(text),
+            Self::None | Self::Missing(_) => None,
+        }
+    }
+}
+
 /// A password. `Debug` doesn't print it.
 #[derive(Clone, PartialEq)]
 pub struct Plaintext(pub String);

@@ -6,37 +6,44 @@ use futures::future::join_all;
 use quorate_proto::etcdserverpb::{MemberListResponse, StatusResponse};
 use rustls::ClientConfig;
 
-use super::auth::Plaintext;
 use super::etcd::{Alarm, ClusterView, EndpointStatus, EtcdState, MemberEntry, ProbeFailure};
-use crate::crd::auth::ROOT;
+use super::login::{Login, RootPasswords};
+use super::scrape;
 use crate::etcd_client::{Client, Error, MemberEndpoint, Token};
 
 /// Open connections to the members that responded, with their member ids.
 #[derive(Debug, Default)]
 pub struct Connections {
     pub clients: Vec<(u64, Client)>,
+    pub login: Login,
 }
 
-/// Probes all members concurrently. Authenticates as `root` with `password` if a member requires it.
+/// Probes all members concurrently. Logs in as `root` if necessary.
 pub async fn probe_cluster(
     targets: &[MemberEndpoint],
     tls: Option<Arc<ClientConfig>>,
-    password: Option<&Plaintext>,
+    passwords: &RootPasswords,
 ) -> (EtcdState, Connections) {
     if targets.is_empty() {
         return (EtcdState::NoMembers, Connections::default());
     }
     let mut responses = probe_all(targets, tls.as_ref(), None).await;
-    if let Some(password) = password.filter(|_| any_denied(&responses)) {
-        // Try each member until one issues an auth token, then probe all members with that token. Learners reject the
-        // Authenticate RPC, but accept a token from a voter.
-        for target in targets {
-            let Some(token) = authenticate(target, tls.clone(), password).await else { continue };
-            responses = probe_all(targets, tls.as_ref(), Some(&token)).await;
-            break;
-        }
-    }
+    let is_up = |response: &Result<_, Error>| response.as_ref().err().is_none_or(Error::is_denied);
+    let up: Vec<_> =
+        targets.iter().zip(&responses).filter_map(|(target, response)| is_up(response).then_some(target)).collect();
     let mut connections = Connections::default();
+    if passwords.is_required || any_denied(&responses) {
+        connections.login = passwords.log_in(&up, tls.as_ref()).await;
+    }
+    if let Some(token) = connections.login.token() {
+        responses = probe_all(targets, tls.as_ref(), Some(token)).await;
+    }
+    // These denials are caused by quorum loss, not by a wrong password.
+    if matches!(connections.login, Login::Unavailable) && any_denied(&responses) {
+        let statuses = join_all(targets.iter().map(scrape::status)).await.into_iter().flatten().collect();
+        let errors = "no member can serve the operator's login".to_owned();
+        return (EtcdState::Unavailable(ProbeFailure { errors, statuses, ..ProbeFailure::default() }), connections);
+    }
     let mut view = ClusterView::default();
     let mut list = None;
     let mut errors = Vec::new();
@@ -80,18 +87,27 @@ pub async fn probe_cluster(
 }
 
 /// Probes the members that run in other Kubernetes clusters, at their advertised client URLs.
-pub async fn probe_remote_members(view: &mut ClusterView, own: &[u64], tls: Option<Arc<ClientConfig>>) {
+pub async fn probe_remote_members(
+    view: &mut ClusterView,
+    own: &[u64],
+    tls: Option<Arc<ClientConfig>>,
+    token: Option<&Token>,
+) {
     let entries: Vec<&MemberEntry> = view.entries.iter().filter(|entry| !own.contains(&entry.id)).collect();
-    let responses = join_all(entries.iter().map(|entry| probe_entry(entry, tls.clone()))).await;
+    let responses = join_all(entries.iter().map(|entry| probe_entry(entry, tls.clone(), token))).await;
     let responses: Vec<_> =
         entries.iter().zip(responses).filter_map(|(entry, response)| Some((entry.id, response?))).collect();
     view.statuses.extend(responses);
 }
 
-async fn probe_entry(entry: &MemberEntry, tls: Option<Arc<ClientConfig>>) -> Option<EndpointStatus> {
+async fn probe_entry(
+    entry: &MemberEntry,
+    tls: Option<Arc<ClientConfig>>,
+    token: Option<&Token>,
+) -> Option<EndpointStatus> {
     for url in &entry.client_urls {
         let Ok(client) = Client::connect_to_url(&entry.name, url, tls.clone()).await else { continue };
-        if let Ok(status) = client.status().await
+        if let Ok(status) = client.with_token(token.cloned()).status().await
             && status.header.as_ref().is_some_and(|header| header.member_id == entry.id)
         {
             return Some(convert_status(&entry.name, status));
@@ -112,11 +128,6 @@ async fn probe_all(
 
 fn any_denied(responses: &[Result<ProbeResponse, Error>]) -> bool {
     responses.iter().any(|response| response.as_ref().is_err_and(Error::is_denied))
-}
-
-async fn authenticate(target: &MemberEndpoint, tls: Option<Arc<ClientConfig>>, password: &Plaintext) -> Option<Token> {
-    let client = Client::connect(target, tls.filter(|_| target.is_tls)).await.ok()?;
-    client.authenticate(ROOT, &password.0).await.ok()?
 }
 
 async fn probe_member(
@@ -174,7 +185,7 @@ mod tests {
             is_tls: false,
             has_peer_tls: false,
         };
-        let (etcd, _) = probe_cluster(&[target], None, None).await;
+        let (etcd, _) = probe_cluster(&[target], None, &RootPasswords::default()).await;
         assert!(matches!(&etcd, EtcdState::Unavailable(failure) if !failure.is_partitioned), "{etcd:?}");
     }
 }

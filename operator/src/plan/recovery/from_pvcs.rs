@@ -127,7 +127,10 @@ pub fn wait(world: &World, why: &str) -> Option<Decision> {
 /// Returns the cluster ids that the members report.
 fn cluster_ids(world: &World) -> BTreeSet<u64> {
     match &world.etcd {
-        EtcdState::Unavailable(failure) => failure.statuses.values().map(|status| status.cluster_id).collect(),
+        // A status that was scraped from a member's metrics has no cluster id.
+        EtcdState::Unavailable(failure) => {
+            failure.statuses.values().map(|status| status.cluster_id).filter(|id| *id != 0).collect()
+        }
         EtcdState::NoMembers | EtcdState::Available(_) => BTreeSet::new(),
     }
 }

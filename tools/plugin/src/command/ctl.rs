@@ -22,7 +22,7 @@ pub async fn run(access: &KubeClient, name: &str, arguments: Vec<String>) -> Res
         return Err(Error::precondition(format!("no member of {name} serves"), hint));
     };
     let code = if as_root::is_needed(&cluster) && !has_flag(&arguments, "--user") {
-        let connection = RootConnection::open(access, name, &pods).await?;
+        let connection = RootConnection::open(access, &cluster, &pods).await?;
         let flags = connection.flags(&connection.endpoints());
         let result = connection.etcdctl(access, with_defaults(flags, arguments), Stdio::inherit).await?;
         result.status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1)

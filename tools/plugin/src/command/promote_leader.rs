@@ -63,10 +63,10 @@ impl Etcdctl<'_> {
 pub async fn run(access: &KubeClient, name: &str, member: &str) -> Result<(), Error> {
     let cluster = access.cluster(name).await?;
     let needs_root = as_root::is_needed(&cluster);
-    let transferee = transferee(&cluster.status.unwrap_or_default(), name, member)?;
+    let transferee = transferee(&cluster.status.clone().unwrap_or_default(), name, member)?;
     let pods = access.list_for_cluster::<Pod>(name).await?;
     let pod = pods.iter().find(|pod| pod.name_any() == member).ok_or_else(|| no_pod(member))?;
-    let as_root = if needs_root { Some(RootConnection::open(access, name, &pods).await?) } else { None };
+    let as_root = if needs_root { Some(RootConnection::open(access, &cluster, &pods).await?) } else { None };
     let etcdctl = Etcdctl { access, as_root };
     let before = leader(&etcdctl, pod).await?;
     if before == transferee {

@@ -1,0 +1,57 @@
+//! Reads a member's commit index from its metrics port, which needs no login.
+//!
+//! The Status RPC needs a login, and a login needs quorum. Disaster recovery must choose the survivor without either.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Bytes;
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
+
+use super::etcd::EndpointStatus;
+use crate::desired::name::METRICS_PORT;
+use crate::etcd_client::MemberEndpoint;
+
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
+
+/// Returns the member's id, and a status with only `member`, `committed` and `is_learner`.
+pub async fn status(target: &MemberEndpoint) -> Option<(u64, EndpointStatus)> {
+    let address = SocketAddr::new(target.address, METRICS_PORT.try_into().ok()?);
+    let scrape = async {
+        let client = Client::builder(TokioExecutor::new()).build_http::<Full<Bytes>>();
+        let response = client.get(format!("http://{address}/metrics").parse().ok()?).await.ok()?;
+        Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await.ok()
+    };
+    let body = tokio::time::timeout(SCRAPE_TIMEOUT, scrape).await.ok()??.to_bytes();
+    parse(&target.member, &String::from_utf8_lossy(&body))
+}
+
+fn parse(member: &str, metrics: &str) -> Option<(u64, EndpointStatus)> {
+    let after = |prefix: &str| metrics.lines().find_map(|line| line.strip_prefix(prefix));
+    let gauge = |prefix: &str| after(prefix)?.parse::<f64>().ok();
+    let (id, _) = after("etcd_server_id{server_id=\"")?.split_once('"')?;
+    let status = EndpointStatus {
+        member: member.to_owned(),
+        committed: gauge("etcd_server_proposals_committed_total ")? as u64,
+        is_learner: gauge("etcd_server_is_learner ")? > 0.0,
+        ..EndpointStatus::default()
+    };
+    Some((u64::from_str_radix(id, 16).ok()?, status))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commit_index_is_parsed_in_exponent_notation() {
+        let metrics = "# TYPE etcd_server_id gauge\netcd_server_id{server_id=\"1f\"} 1\netcd_server_is_learner 0\n";
+        assert_eq!(parse("a-1", metrics), None);
+        let (id, status) =
+            parse("a-1", &format!("{metrics}etcd_server_proposals_committed_total 1.234567e+06\n")).unwrap();
+        assert_eq!((id, status.committed, status.is_learner), (0x1f, 1_234_567, false));
+    }
+}
