@@ -25,7 +25,9 @@ pub(super) async fn track(client: &Client, namespace: &str, name: &str, owner: &
     let is_ours = |job: &Job| is_owned_by(job, Some(owner));
     let Some(job) = jobs.get_opt(name).await?.filter(is_ours) else { return Ok(TrackedJob::absent()) };
     let api: Api<Pod> = Api::namespaced(client.clone(), namespace);
-    let pods = api.list(&ListParams::default().labels(&format!("{}={name}", job::JOB_NAME_LABEL))).await?.items;
+    let mut pods = api.list(&ListParams::default().labels(&format!("{}={name}", job::JOB_NAME_LABEL))).await?.items;
+    // The pods of an earlier Job of the same name have the same label, until they are garbage-collected.
+    pods.retain(|pod| is_owned_by(pod, job.metadata.uid.as_deref()));
     let mut lingering_job = None;
     for pod in &pods {
         let has_deadline = pod.spec.as_ref().is_some_and(|spec| spec.active_deadline_seconds == Some(1));
@@ -53,5 +55,29 @@ impl TrackedJob {
         let Some(name) = self.lingering_job else { return Ok(()) };
         let jobs: Api<Job> = Api::namespaced(client.clone(), namespace);
         act::ignore_gone(jobs.delete(&name, &DeleteParams::background()).await)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::desired::backup::worker::CONTAINER;
+    use crate::reconcile::fixture;
+
+    /// The pod has reported success, and its sidecar still runs.
+    #[tokio::test]
+    async fn pod_of_earlier_job_with_same_name_is_ignored() {
+        let running = JobOutcome::Running { failed: 0, problem: None };
+        for (owner, wanted) in [("job", JobOutcome::Succeeded(None)), ("earlier-job", running)] {
+            let job = json!({"metadata": {"uid": "job", "ownerReferences": [{"uid": "backup"}]}});
+            let pod = json!({"metadata": {"ownerReferences": [{"uid": owner}]}, "status": {"containerStatuses": [
+                {"name": CONTAINER, "state": {"terminated": {"exitCode": 0}}},
+                {"name": "proxy", "state": {"running": {}}},
+            ]}});
+            let (client, _) = fixture::api(move |line, _| {
+                (200, if line.ends_with("/pods") { json!({"metadata": {}, "items": [pod]}) } else { job.clone() })
+            });
+            assert_eq!(track(&client, "ns", "b-take", "backup").await.unwrap().outcome, wanted);
+        }
     }
 }
