@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::Api;
 use parking_lot::Mutex;
 use rand::distr::{Alphanumeric, SampleString};
 use serde_json::json;
 
-use super::Context;
+use super::{Context, patch_status};
 use crate::certificates::rotation;
 use crate::crd::auth::{AuthStatus, ROOT};
 use crate::crd::condition::{self, Reason};
@@ -339,10 +339,7 @@ impl AuthSync<'_> {
         if cluster.status.as_ref().and_then(|status| status.auth.as_ref()) == Some(auth) {
             return Ok(());
         }
-        let api: Api<EtcdCluster> =
-            Api::namespaced(self.context.client.clone(), &cluster.namespace().unwrap_or_default());
-        let patch = Patch::Merge(json!({"status": {"auth": auth}}));
-        api.patch_status(&cluster.name_any(), &PatchParams::default(), &patch).await.map(drop)
+        patch_status(&self.context.client, cluster, &json!({"auth": auth})).await
     }
 }
 

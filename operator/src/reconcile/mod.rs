@@ -53,6 +53,8 @@ pub const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Time until the next reconcile after a step. Its effect should be visible by then.
 const STEP_DELAY: Duration = Duration::from_millis(200);
+/// Number of times that a status write is retried after a concurrent change of the object.
+const CONFLICT_RETRIES: u32 = 5;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -193,14 +195,32 @@ where
     if before == Some(status) {
         return Ok(());
     }
-    let api: Api<K> = Api::namespaced(client.clone(), &object.namespace().unwrap_or_default());
     let mut value = json!(status);
     null_removed_fields(&json!(before), &mut value);
-    let patch = Patch::Merge(json!({"status": value}));
-    match api.patch_status(&object.name_any(), &PatchParams::default(), &patch).await {
-        Ok(_) => Ok(()),
+    match patch_status(client, object, &value).await {
         Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
-        Err(error) => Err(error),
+        result => result,
+    }
+}
+
+/// Merges `fields` into the object's status. Fails with a conflict if the object was deleted and another has its name.
+///
+/// The precondition is the resource version, because a custom resource ignores the uid in a patch of its status.
+async fn patch_status<K>(client: &Client, object: &K, fields: &Value) -> kube::Result<()>
+where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + Debug,
+{
+    let api: Api<K> = Api::namespaced(client.clone(), &object.namespace().unwrap_or_default());
+    let (mut version, mut retries) = (object.resource_version(), 0);
+    loop {
+        let patch = Patch::Merge(json!({"metadata": {"resourceVersion": version}, "status": fields}));
+        match api.patch_status(&object.name_any(), &PatchParams::default(), &patch).await {
+            Err(kube::Error::Api(status)) if status.is_conflict() && retries < CONFLICT_RETRIES => {
+                version = refetch(client, object).await?.ok_or(kube::Error::Api(status))?.resource_version();
+                retries += 1;
+            }
+            result => return result.map(drop),
+        }
     }
 }
 
@@ -291,6 +311,29 @@ mod tests {
             assert_eq!(context.await_caches(stop).await, !stops);
             let results = tokio::time::timeout(Duration::from_secs(30), futures::future::try_join_all(reconciles));
             assert_eq!(results.await.unwrap().unwrap(), [!stops; 3]);
+        }
+    }
+
+    /// The EtcdCluster is edited, or deleted and recreated, during a reconcile.
+    #[tokio::test]
+    async fn status_is_written_to_edited_object_but_not_to_recreated_one() {
+        let cluster = |uid: &str, version: &str| json!({"metadata": {"name": "a", "namespace": "ns", "uid": uid, "resourceVersion": version}, "spec": {}});
+        let observed: EtcdCluster = serde_json::from_value(cluster("old", "1")).unwrap();
+        let status = json!({"clusterId": "c1"});
+        for (uid, wanted) in [("old", Some(&status)), ("new", None)] {
+            let (sender, written) = std::sync::mpsc::sync_channel(1);
+            let (client, _) = fixture::api(move |line, sent| {
+                if sent["metadata"]["resourceVersion"] == "1" {
+                    return (409, json!({"status": "Failure", "code": 409, "reason": "Conflict"}));
+                }
+                if line.starts_with("PATCH") {
+                    sender.try_send(sent["status"].clone()).unwrap();
+                }
+                (200, cluster(uid, "2"))
+            });
+            let result = write_status(&client, &observed, None, &status).await;
+            assert_eq!(written.try_recv().ok().as_ref(), wanted);
+            assert_eq!(result.is_ok(), wanted.is_some(), "{result:?}");
         }
     }
 
