@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use crate::Error;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Result of a check.
 pub enum Check<T> {
@@ -25,6 +26,25 @@ impl<T> Check<T> {
 pub async fn until<T>(
     what: &str,
     timeout: Duration,
+    check: impl AsyncFnMut() -> Result<Check<T>, Error>,
+) -> Result<T, Error> {
+    poll(what, timeout, POLL_INTERVAL, check).await
+}
+
+/// Like [`until`], but polls less often. It is for checks that call Kubernetes or start a process, which would
+/// otherwise keep a CPU busy.
+pub async fn slowly_until<T>(
+    what: &str,
+    timeout: Duration,
+    check: impl AsyncFnMut() -> Result<Check<T>, Error>,
+) -> Result<T, Error> {
+    poll(what, timeout, SLOW_POLL_INTERVAL, check).await
+}
+
+async fn poll<T>(
+    what: &str,
+    timeout: Duration,
+    interval: Duration,
     mut check: impl AsyncFnMut() -> Result<Check<T>, Error>,
 ) -> Result<T, Error> {
     let start = Instant::now();
@@ -36,6 +56,6 @@ pub async fn until<T>(
         if start.elapsed() >= timeout {
             return Err(Error::Timeout { what: what.to_owned(), waited_ms: start.elapsed().as_millis(), last });
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(interval).await;
     }
 }

@@ -1,6 +1,7 @@
 //! Tests the operator as a Kubernetes controller: API load when idle, drift correction and leader election.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use hyper::Method;
 use quorate_e2e::client::health;
@@ -10,6 +11,8 @@ use quorate_e2e::wait::{self, Check};
 use serde_json::{Value, json};
 
 const OPERATOR_PORT: u16 = 8080;
+/// An operator with unfinished work reconciles at least every 5 s. An idle one does so once a minute.
+const IDLE_AFTER: Duration = Duration::from_secs(15);
 
 /// Sends a request to the operator at this port, and returns the status code and body.
 async fn http_get(netns: &NetnsRuntime, port: u16, path: &'static str) -> (u16, String) {
@@ -24,10 +27,24 @@ async fn reconcile_count(netns: &NetnsRuntime) -> u64 {
     line.unwrap_or_else(|| panic!("{text}")).rsplit(' ').next().unwrap().parse().unwrap()
 }
 
+/// Waits for the end of the reconciles that follow a change.
+async fn wait_until_idle(netns: &NetnsRuntime) {
+    let (mut count, mut since) = (0, Instant::now());
+    wait::slowly_until("an idle operator", CONVERGE_TIMEOUT, async || {
+        let now = reconcile_count(netns).await;
+        if now != count {
+            (count, since) = (now, Instant::now());
+        }
+        Ok(if since.elapsed() >= IDLE_AFTER { Check::Ready(()) } else { Check::Pending(format!("{now} reconciles")) })
+    })
+    .await
+    .unwrap();
+}
+
 /// Waits for another reconcile.
 async fn wait_for_reconcile(netns: &NetnsRuntime) {
     let before = reconcile_count(netns).await;
-    wait::until("another reconcile", CONVERGE_TIMEOUT, async || {
+    wait::slowly_until("another reconcile", CONVERGE_TIMEOUT, async || {
         let now = reconcile_count(netns).await;
         Ok(if now > before { Check::Ready(()) } else { Check::Pending(format!("{now} reconciles")) })
     })
@@ -91,7 +108,7 @@ async fn idle_operator_writes_nothing_and_reverts_drift() {
     };
     let netns = env.netns_runtime().unwrap();
     assert_eq!(http_get(&netns, OPERATOR_PORT, "/readyz").await, (200, "ok".to_owned()));
-    wait_for_reconcile(&netns).await;
+    wait_until_idle(&netns).await;
     let before = by_operator(&requests(&env).await);
     wait_for_reconcile(&netns).await;
     let after = by_operator(&requests(&env).await);
@@ -137,7 +154,7 @@ async fn standby_replica_takes_over_when_leader_is_killed() {
     let first = env.replica("first", 8081).unwrap();
     until_leads(&netns, 8081).await;
     let second = env.replica("second", 8082).unwrap();
-    wait::until("a replica that stands by", CONVERGE_TIMEOUT, async || {
+    wait::slowly_until("a replica that stands by", CONVERGE_TIMEOUT, async || {
         let (code, _) = http_get(&netns, 8082, "/readyz").await;
         Ok(if code == 200 { Check::Ready(()) } else { Check::Pending(code.to_string()) })
     })
@@ -164,7 +181,7 @@ async fn is_leader(netns: &NetnsRuntime, port: u16) -> bool {
 }
 
 async fn until_leads(netns: &NetnsRuntime, port: u16) {
-    wait::until("an elected leader", CONVERGE_TIMEOUT, async || {
+    wait::slowly_until("an elected leader", CONVERGE_TIMEOUT, async || {
         Ok(if is_leader(netns, port).await { Check::Ready(()) } else { Check::Pending("it stands by".to_owned()) })
     })
     .await

@@ -51,7 +51,7 @@ async fn get(env: &OperatorEnv, name: &str, key: &str) -> String {
 async fn wait_recorded(env: &OperatorEnv, revision: i64) {
     let netns = env.netns_runtime().unwrap();
     let pods = "/api/v1/namespaces/default/pods?labelSelector=quorate.io%2Fschedule%3Doften";
-    wait::until("the recorder", CONVERGE_TIMEOUT, async || {
+    wait::slowly_until("the recorder", CONVERGE_TIMEOUT, async || {
         let pods = env.kubernetes.api().expect(Method::GET, pods, None).await?;
         let address = pods["items"][0]["status"]["podIP"].as_str().unwrap_or_default().to_owned();
         let body = netns.run(async move { recorder_status(&address).await }).await?;
@@ -117,7 +117,8 @@ async fn scheduled_backups_support_retention_pitr_and_restore() {
     let drilled = until(&env, "a restore drill", "etcdbackupschedules/often", drill_passed).await;
     let conditions = drilled["status"]["conditions"].as_array().unwrap();
     assert!(conditions.iter().any(|one| one["type"] == "Rehearsed" && one["status"] == "True"), "{drilled:#}");
-    let name = last["status"]["lastSuccess"]["name"].as_str().unwrap().to_owned();
+    // Retention may have deleted earlier backups during the drill.
+    let name = drilled["status"]["lastSuccess"]["name"].as_str().unwrap().to_owned();
     let backup = env.kubernetes.api().expect(Method::GET, &format!("{API}/etcdbackups/{name}"), None).await.unwrap();
     assert!(completed(&env).await.len() <= 3);
     check_restore_drill_cleanup(&env).await;

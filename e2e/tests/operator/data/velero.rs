@@ -33,6 +33,10 @@ struct Export(Vec<(&'static str, Value)>);
 
 impl Export {
     async fn capture(namespace: Namespace<'_>) -> Export {
+        // The operator copies a backup's status to the annotation just after it has written the status.
+        let is_saved =
+            |backup: &Value| text(&backup["metadata"]["annotations"][SAVED_STATE]).contains(r#""phase":"Completed""#);
+        namespace.until("the saved state of all backups", "etcdbackups", |list| items(list).iter().all(is_saved)).await;
         let mut objects = Vec::new();
         for plural in KINDS {
             let list = namespace.get(plural).await;

@@ -38,16 +38,18 @@ fn charts_pass_helm_lint() {
     }
 }
 
-/// Asserts that the rendered chart contains `effect` with this value, and not without it.
+/// Asserts that the rendered chart contains `effect` with this value, and that `default`, the chart rendered
+/// without values, doesn't.
 #[track_caller]
-fn assert_renders(chart: &str, value: &str, effect: &str) {
+fn assert_renders(chart: &str, default: &str, value: &str, effect: &str) {
     let rendered = template(chart, &[value]).unwrap();
     assert!(rendered.contains(effect), "{value}: no {effect:?} in {rendered}");
-    assert!(!template(chart, &[]).unwrap().contains(effect), "{effect:?} is there without {value}");
+    assert!(!default.contains(effect), "{effect:?} is there without {value}");
 }
 
 #[test]
 fn operator_chart_renders_each_value() {
+    let default = template("quorate-operator", &[]).unwrap();
     for (value, effect) in [
         ("replicas=3", "replicas: 3"),
         ("registry.mirror=r.example/copies", "image: r.example/copies/quorate/quorate-operator:v"),
@@ -95,12 +97,13 @@ fn operator_chart_renders_each_value() {
         ("metrics.dashboards.enabled=true,metrics.dashboards.annotations.grafana_folder=x", "grafana_folder: x"),
         ("networkPolicy.enabled=true", "kind: NetworkPolicy"),
     ] {
-        assert_renders("quorate-operator", value, effect);
+        assert_renders("quorate-operator", &default, value, effect);
     }
 }
 
 #[test]
 fn operator_chart_omits_disabled_parts() {
+    let default = template("quorate-operator", &[]).unwrap();
     for (value, gone) in [
         ("crds.install=false", "kind: CustomResourceDefinition"),
         ("crds.keep=false", "helm.sh/resource-policy: keep"),
@@ -110,7 +113,7 @@ fn operator_chart_omits_disabled_parts() {
         ("platformAssignsIds=true", "runAsUser: 65532"),
         ("watchNamespace=team", "kind: ClusterRole"),
     ] {
-        assert!(template("quorate-operator", &[]).unwrap().contains(gone), "{gone:?} is never there");
+        assert!(default.contains(gone), "{gone:?} is never there");
         assert!(!template("quorate-operator", &[value]).unwrap().contains(gone), "{value}: {gone:?} is still there");
     }
     // The chart detects OpenShift by its `security.openshift.io` API group.
@@ -125,6 +128,7 @@ fn operator_chart_omits_disabled_parts() {
 
 #[test]
 fn cluster_chart_renders_each_value() {
+    let default = template("etcd-cluster", &[]).unwrap();
     for (value, effect) in [
         ("name=other", "name: other"),
         ("spec.replicas=5", "replicas: 5"),
@@ -134,7 +138,7 @@ fn cluster_chart_renders_each_value() {
         ("spec.podTemplate.nodeSelector=null", "nodeSelector: null"),
         ("spec=null", "spec:\n  {}"),
     ] {
-        assert_renders("etcd-cluster", value, effect);
+        assert_renders("etcd-cluster", &default, value, effect);
     }
     // A selector without labels would allow every pod.
     let closed = template("etcd-cluster", &["networkPolicy.enabled=true", "networkPolicy.clientLabels=null"]).unwrap();
@@ -445,7 +449,7 @@ async fn check_uninstall_keeps_only_pvcs_and_crds(env: &HelmEnv) {
     env.until_none("prod", "etcdmembers", "/apis/quorate.io/v1alpha1").await;
     env.until_none("prod", "services", "/api/v1").await;
     env.until_none("prod", "secrets", "/api/v1").await;
-    assert_eq!(env.remaining("prod", "poddisruptionbudgets").await, "");
+    env.until_none("prod", "poddisruptionbudgets", "/apis/policy/v1").await;
     // PVCs are retained by default; see `storage.reclaim.onDelete`.
     assert_eq!(env.remaining("prod", "persistentvolumeclaims").await.lines().count(), 1);
     env.helm(&["uninstall", "quorate-operator", "--namespace=quorate-system", "--wait"]).await;
