@@ -94,6 +94,8 @@ impl Machines {
     /// Starts or restarts a member, without fsync latency.
     pub fn launch(&mut self, at: usize) -> Result<(), Error> {
         let mut command = self.machines[at].sandbox.command(self.flavour.etcd()?);
+        // Servers under test choose their own number of threads.
+        command.env_remove("GOMAXPROCS");
         let name = format!("m{at}");
         let [client, peer] =
             [client_address(at), SocketAddr::from((address(at), PEER_PORT))].map(|at| format!("http://{at}"));

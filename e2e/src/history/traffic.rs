@@ -80,13 +80,13 @@ impl Traffic {
         Self::start_with_pause(dial.into(), prefix, clients, keys, seed, None)
     }
 
-    /// Like [`Traffic::start`], but pauses between requests to leave CPU time for a Kubernetes cluster on the same
-    /// machine.
+    /// Like [`Traffic::start`], but pauses between requests to leave CPU time for other processes.
     pub fn start_light(dial: Dialer, prefix: &str, clients: usize, keys: u32, seed: u64) -> Traffic {
         Self::start_with_pause(dial, prefix, clients, keys, seed, Some(THINK_TIME))
     }
 
-    fn start_with_pause(
+    /// Like [`Traffic::start`], but each client pauses for this time between its requests.
+    pub fn start_with_pause(
         dial: Dialer,
         prefix: &str,
         clients: usize,

@@ -19,8 +19,6 @@ use crate::wait::{self, Check};
 
 /// Timeout for a call. It includes the time that the datastore may need to elect a leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// Each poll costs a millisecond of CPU time in the API server and its proxy.
-const POLL_INTERVAL: Duration = Duration::from_millis(230);
 
 /// The Kubernetes API, reached through a Unix socket. Its path is the same in every network namespace.
 #[derive(Clone, Debug)]
@@ -111,19 +109,39 @@ impl Api {
         path: &str,
         predicate: impl Fn(&Value) -> bool,
     ) -> Result<Value, Error> {
-        wait::until(what, timeout, async || Ok(self.poll(path, &predicate).await)).await
+        self.until_while(what, timeout, path, predicate, || Ok(())).await
     }
 
-    /// Reads an object or list once. If `predicate` returns false, waits for `POLL_INTERVAL` before it returns.
-    pub(super) async fn poll(&self, path: &str, predicate: impl Fn(&Value) -> bool) -> Check<Value> {
-        let last = match self.call(Method::GET, path, None).await {
-            Ok((200, object)) if predicate(&object) => return Check::Ready(object),
-            Ok((code, response)) => format!("{code} {response}"),
-            Err(error) => format!("{error:?}"),
-        };
-        tokio::time::sleep(POLL_INTERVAL).await;
-        Check::Pending(last)
+    /// Like [`Api::until`], but fails as soon as `check_running` does.
+    pub(super) async fn until_while(
+        &self,
+        what: &str,
+        timeout: Duration,
+        path: &str,
+        predicate: impl Fn(&Value) -> bool,
+        mut check_running: impl FnMut() -> Result<(), Error>,
+    ) -> Result<Value, Error> {
+        let mut cached: Option<String> = None;
+        wait::slowly_until(what, timeout, async || {
+            check_running()?;
+            Ok(match self.call(Method::GET, cached.take().as_deref().unwrap_or(path), None).await {
+                Ok((200, object)) if predicate(&object) => Check::Ready(object),
+                Ok((code, response)) => {
+                    cached = cached_path(path, &response);
+                    Check::Pending(format!("{code} {response}"))
+                }
+                Err(error) => Check::Pending(format!("{error:?}")),
+            })
+        })
+        .await
     }
+}
+
+/// Returns the path that reads `object`, or a later version of it, from the API server's cache. Returns `None` for a
+/// list, which comes from the cache anyway.
+fn cached_path(path: &str, object: &Value) -> Option<String> {
+    let version = object["metadata"]["resourceVersion"].as_str()?;
+    object.get("items").is_none().then(|| format!("{path}?resourceVersion={version}"))
 }
 
 /// Returns whether a condition in the object's status is true.

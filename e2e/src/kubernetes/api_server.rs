@@ -86,7 +86,7 @@ impl ApiServer {
 
     /// Waits until `/readyz` succeeds. Returns an error if the process has exited.
     pub async fn ready(&mut self) -> Result<(), Error> {
-        wait::until("readiness of kube-apiserver", READY_TIMEOUT, async || {
+        wait::slowly_until("readiness of kube-apiserver", READY_TIMEOUT, async || {
             self.check_running()?;
             Ok(match self.call(Method::GET, "/readyz?verbose", None).await {
                 Ok((200, _)) => Check::Ready(()),

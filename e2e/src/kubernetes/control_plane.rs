@@ -8,9 +8,9 @@ use super::api::Api;
 use super::credentials::{Credentials, User};
 use super::network::{self, IpFamily};
 use super::sandbox::Sandbox;
+use crate::Error;
 use crate::binaries::tool;
 use crate::process::Process;
-use crate::{Error, wait};
 
 /// Timeout for `/readyz` to succeed. kube-apiserver writes a few hundred objects at startup.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -19,6 +19,25 @@ const READY_TIMEOUT: Duration = Duration::from_secs(120);
 const NODE_GRACE_PERIOD_S: u32 = 12;
 /// Seconds after which pods are evicted from a lost node, unless they have their own toleration. The default is 300 s.
 const TOLERATION_S: u32 = 10;
+/// Controllers of kube-controller-manager that no test needs. Each costs CPU time for its service account and watches.
+const UNUSED_CONTROLLERS: [&str; 16] = [
+    "certificatesigningrequest-approving",
+    "certificatesigningrequest-cleaner",
+    "device-taint-eviction",
+    "endpoints",
+    "endpointslice-mirroring",
+    "ephemeral-volume",
+    "horizontal-pod-autoscaler",
+    "legacy-serviceaccount-token-cleaner",
+    "persistentvolume-attach-detach",
+    "podcertificaterequest-cleaner",
+    "replicationcontroller",
+    "resourceclaim",
+    "storage-version-migrator",
+    "ttl",
+    "validatingadmissionpolicy-status",
+    "volumeattributesclass-protection",
+];
 
 /// Running processes of the control plane.
 #[derive(Debug)]
@@ -52,12 +71,8 @@ impl ControlPlane {
     }
 
     async fn ready(&mut self) -> Result<(), Error> {
-        wait::until("readiness of kube-apiserver", READY_TIMEOUT, async || {
-            self.check_running()?;
-            Ok(self.api.poll("/readyz", |_| true).await)
-        })
-        .await
-        .map(drop)
+        let (api, what) = (self.api.clone(), "readiness of kube-apiserver");
+        api.until_while(what, READY_TIMEOUT, "/readyz", |_| true, || self.check_running()).await.map(drop)
     }
 
     /// Simulates a control plane reboot: kills the API server and the controller manager, and restarts them after
@@ -88,7 +103,8 @@ impl ControlPlane {
     pub(super) fn start_controllers(&mut self, sandbox: &Sandbox, credentials: &Credentials) -> Result<(), Error> {
         self.start_one("kube-controller-manager", controllers(sandbox, credentials)?)?;
         let mut scheduler = sandbox.command(tool("kube-scheduler")?);
-        scheduler.arg("--kubeconfig").arg(credentials.kubeconfig(&User::Scheduler)).arg("--leader-elect=false");
+        scheduler.arg("--kubeconfig").arg(credentials.kubeconfig(&User::Scheduler));
+        scheduler.args(["--leader-elect=false", "--secure-port=0"]);
         self.start_one("kube-scheduler", scheduler)
     }
 
@@ -136,6 +152,9 @@ fn api_server(sandbox: &Sandbox, credentials: &Credentials, endpoints: &[String]
         .arg(&credentials.service_account_key)
         .args(["--authorization-mode=Node,RBAC", "--enable-admission-plugins=NodeRestriction"])
         .arg("--allow-privileged")
+        // Compression and periodic scans of the datastore only cost CPU time here.
+        .arg("--feature-gates=APIResponseCompression=false,SizeBasedListCostEstimate=false")
+        .arg("--etcd-count-metric-poll-period=0")
         // By default, `exec` and `logs` would resolve the names of nodes, which no DNS server knows.
         .arg("--kubelet-preferred-address-types=InternalIP")
         .arg(format!("--default-not-ready-toleration-seconds={TOLERATION_S}"))
@@ -156,6 +175,10 @@ fn controllers(sandbox: &Sandbox, credentials: &Credentials) -> Result<Command, 
         .arg(format!("--service-cluster-ip-range={services}"))
         .arg(format!("--node-monitor-grace-period={NODE_GRACE_PERIOD_S}s"))
         .args(["--node-monitor-period=1s", "--use-service-account-credentials", "--leader-elect=false"])
+        .arg(format!("--controllers=*{}", UNUSED_CONTROLLERS.map(|name| format!(",-{name}-controller")).concat()))
+        .arg("--secure-port=0")
+        // After a conflict, a PVC stays unbound until the next sync. The default period is 15 s.
+        .arg("--pvclaimbinder-sync-period=2s")
         // Tests create many objects in a short time. The default limits would slow them down.
         .args(["--kube-api-qps=200", "--kube-api-burst=400"]);
     Ok(command)

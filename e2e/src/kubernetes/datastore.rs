@@ -94,7 +94,7 @@ impl Members {
     pub async fn ready(&mut self, sandbox: &Sandbox) -> Result<(), Error> {
         let etcdctl = tool("etcdctl")?;
         let endpoints = format!("--endpoints={}", self.datastore.endpoints().join(","));
-        wait::until("health of the datastore", READY_TIMEOUT, async || {
+        wait::slowly_until("health of the datastore", READY_TIMEOUT, async || {
             for process in self.processes.iter_mut().flatten() {
                 process.check_running()?;
             }

@@ -33,7 +33,6 @@ data:
   Corefile: |
     .:53 {{
       errors
-      health
       ready
       kubernetes {domain} in-addr.arpa ip6.arpa {{
         pods insecure
@@ -65,6 +64,7 @@ spec:
         image: {image}
         imagePullPolicy: Never
         args: [-conf, /etc/coredns/Corefile]
+        env: [{{name: GOGC, value: "400"}}, {{name: GOMAXPROCS, value: "1"}}]
         ports: [{{name: dns, containerPort: 53, protocol: UDP}}, {{name: dns-tcp, containerPort: 53}}]
         readinessProbe: {{httpGet: {{path: /ready, port: 8181}}, periodSeconds: 1}}
         volumeMounts: [{{name: configuration, mountPath: /etc/coredns, readOnly: true}}]

@@ -2,11 +2,13 @@
 //! temporary directory.
 
 use std::ffi::OsStr;
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use rustix::thread::set_current_timer_slack;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -21,15 +23,18 @@ use super::node::image::Image;
 use super::node::volumes::Provisioner;
 use super::node::{self, Node};
 use super::sandbox::{Sandbox, SandboxKind, run};
+use crate::Error;
 use crate::binaries::{plugin, tool};
 use crate::client::ctl::{Ctl, Output};
-use crate::{Error, wait};
 
 /// Timeout from the start of a kubelet until its node is ready, on a busy machine.
 const NODE_TIMEOUT: Duration = Duration::from_secs(120);
 const DNS_TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout for kubectl, helm and other tools. It is longer than the limits that tests give them.
 const TOOL_TIMEOUT: Duration = Duration::from_secs(300);
+/// Time by which the kernel may delay a timer, to combine wake-ups. With the default of 50 µs, the short sleeps of Go's
+/// runtime take much of the CPU time of an idle cluster.
+const TIMER_SLACK_NS: u64 = 2_000_000;
 
 /// Shell script that prepares the control plane's network. Processes in it use the same DNS server as pods.
 const SETUP_SCRIPT: &str = r#"
@@ -88,6 +93,9 @@ impl Builder {
 
     /// Starts everything, and waits until all nodes are ready and the DNS server is available.
     pub async fn start(self) -> Result<Kubernetes, Error> {
+        // All processes that this thread starts from now on inherit the slack.
+        set_current_timer_slack(NonZeroU64::new(TIMER_SLACK_NS))
+            .map_err(|errno| Error::Io { what: "setting the timer slack".into(), source: errno.into() })?;
         let dir = WorkDir::create()?;
         let logs = dir.logs();
         let resolver = dir.path().join("resolv.conf");
@@ -263,12 +271,9 @@ impl Kubernetes {
     pub async fn ready(&mut self, number: usize) -> Result<(), Error> {
         let name = node::name(number);
         let path = format!("/api/v1/nodes/{name}");
-        wait::until(&format!("readiness of {name}"), NODE_TIMEOUT, async || {
-            self.check_running()?;
-            Ok(self.api().poll(&path, |node| is_true(node, "Ready")).await)
-        })
-        .await
-        .map(drop)
+        let (api, what) = (self.api().clone(), format!("readiness of {name}"));
+        let is_ready = |node: &Value| is_true(node, "Ready");
+        api.until_while(&what, NODE_TIMEOUT, &path, is_ready, || self.check_running()).await.map(drop)
     }
 
     /// Waits until the control plane has noticed that node `number` doesn't respond.

@@ -89,7 +89,7 @@ spec: {policyName: allowed-ids, validationActions: [Deny]}
 pub async fn enforce(kubernetes: &Kubernetes) -> Result<(), Error> {
     kubernetes.apply(MANIFEST).await?;
     // Policies take effect some time after their creation.
-    wait::until("the ids that OpenShift chooses", POLICY_TIMEOUT, async || {
+    wait::slowly_until("the ids that OpenShift chooses", POLICY_TIMEOUT, async || {
         let chosen = probe(kubernetes, json!({})).await?;
         let other = probe(kubernetes, json!({"runAsUser": 65532})).await?;
         let is_enforced = chosen == Some(FIRST_ID) && other.is_none();

@@ -174,13 +174,11 @@ impl OperatorEnv {
             let status = &cluster["status"];
             status["observedGeneration"] == cluster["metadata"]["generation"] && predicate(status)
         };
-        wait::until(what, timeout, async || {
-            if let OperatorMode::Process(Some(operator)) = &mut self.operator {
-                operator.check_running()?;
-            }
-            Ok(self.kubernetes.api().poll(&path, predicate).await)
-        })
-        .await
+        let check_running = || match &mut self.operator {
+            OperatorMode::Process(Some(operator)) => operator.check_running(),
+            OperatorMode::Process(None) | OperatorMode::Pods => Ok(()),
+        };
+        self.kubernetes.api().until_while(what, timeout, &path, predicate, check_running).await
     }
 
     /// Waits until all `replicas` members are ready and the operator has nothing left to do.
@@ -239,7 +237,7 @@ impl OperatorEnv {
 
     /// Waits until an object has been deleted.
     pub async fn wait_deleted(&self, path: &str) -> Result<(), Error> {
-        wait::until(&format!("the deletion of {path}"), CONVERGE_TIMEOUT, async || {
+        wait::slowly_until(&format!("the deletion of {path}"), CONVERGE_TIMEOUT, async || {
             let (code, object) = self.kubernetes.api().call(Method::GET, path, None).await?;
             Ok(if code == 404 { Check::Ready(()) } else { Check::Pending(object.to_string()) })
         })

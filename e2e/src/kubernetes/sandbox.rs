@@ -15,6 +15,8 @@ const SANDBOX_TIMEOUT: Duration = Duration::from_secs(20);
 /// Search path with the directories of system binaries, which not every user's `PATH` contains.
 pub(super) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
+/// Settings that save CPU time in Go binaries: fewer garbage collections, and no threads that spin in search of work.
+const GO_SETTINGS: [(&str, &str); 2] = [("GOGC", "400"), ("GOMAXPROCS", "1")];
 
 /// Shell script that gives a simulated node its own cgroup namespace under cgroup v1. Without it, the node's kubelet
 /// would see the containers of other nodes and treat them as its own.
@@ -146,8 +148,7 @@ impl Sandbox {
     /// Appends the `nsenter` arguments that run `binary` in this sandbox. The last word of `command` must be `nsenter`.
     fn enter(&self, mut command: Command, more: &[&str], binary: impl AsRef<OsStr>) -> Command {
         command.args(["--target", &self.pid().as_raw_nonzero().to_string(), "--net", "--mount"]).args(more);
-        // A higher `GOGC` saves CPU time in Go binaries.
-        command.arg("--").arg(binary).env_clear().env("PATH", PATH).env("GOGC", "300");
+        command.arg("--").arg(binary).env_clear().env("PATH", PATH).envs(GO_SETTINGS);
         command
     }
 

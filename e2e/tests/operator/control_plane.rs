@@ -85,7 +85,7 @@ async fn kube_apiserver_on_etcdcluster_survives_leader_loss() {
     std::fs::create_dir(&dir).unwrap();
     write_client_certs(&env.kubernetes, &dir).await;
     let mut server = start(&env.kubernetes, &page, &dir);
-    wait::until("the tenant's API server", READY_TIMEOUT, async || {
+    wait::slowly_until("the tenant's API server", READY_TIMEOUT, async || {
         server.check_running()?;
         Ok(match tenant_kubectl(&env.kubernetes, &["get", "--raw", "/readyz"]).await {
             Ok(_) => Check::Ready(()),

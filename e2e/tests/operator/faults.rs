@@ -194,7 +194,7 @@ async fn deleted_objects_are_recreated_or_reported() {
     let remedy = format!("etcdctl member remove {id}");
     env.until("sample", "a message about the member", |status| mentions(status, &remedy)).await.unwrap();
     // etcd refuses the removal until all members have been connected for five seconds.
-    wait::until("the removal", CONVERGE_TIMEOUT, async || {
+    wait::slowly_until("the removal", CONVERGE_TIMEOUT, async || {
         let output = etcdctl::run(&env.kubernetes, "sample", "default", &["member", "remove", id]).await;
         Ok(output.success().map_or_else(|refusal| Check::Pending(refusal.to_string()), |_| Check::Ready(())))
     })

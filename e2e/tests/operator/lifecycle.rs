@@ -57,7 +57,7 @@ spec:
 /// Throttles the operator until some of its requests have been refused.
 async fn throttle(env: &OperatorEnv) {
     env.kubernetes.apply(THROTTLE).await.unwrap();
-    wait::until("requests that are refused", CONVERGE_TIMEOUT, async || {
+    wait::slowly_until("requests that are refused", CONVERGE_TIMEOUT, async || {
         let metrics = env.kubernetes.kubectl(&["get", "--raw", "/metrics"]).await?.success()?;
         let refused = metrics.lines().filter(|line| {
             line.starts_with("apiserver_flowcontrol_rejected_requests_total{")

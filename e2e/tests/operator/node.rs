@@ -137,7 +137,7 @@ async fn exec(kubernetes: &Kubernetes, pod: &str, command: &[&str]) -> String {
 async fn greeting(kubernetes: &Kubernetes, from: &str, address: &str) -> String {
     let url = format!("http://{address}/index.html");
     let arguments = ["exec", from, "--", "timeout", "3", "wget", "-qO-", &url];
-    wait::until(&format!("a response from {url}"), POD_TIMEOUT, async || {
+    wait::slowly_until(&format!("a response from {url}"), POD_TIMEOUT, async || {
         let output = kubernetes.kubectl(&arguments).await?;
         Ok(if output.code == 0 { Check::Ready(output.stdout) } else { Check::Pending(output.stderr) })
     })
@@ -157,7 +157,7 @@ async fn pods_reach_each_other(kubernetes: &Kubernetes) {
     // Uses the full name of the other pod's Service, and then the short name of the pod's own Service.
     assert_eq!(greeting(kubernetes, "one", "two.default.svc.cluster.local").await, "this is two\n");
     assert_eq!(greeting(kubernetes, "one", "one.default").await, "this is one\n");
-    let log = wait::until("the line of a log", POD_TIMEOUT, async || {
+    let log = wait::slowly_until("the line of a log", POD_TIMEOUT, async || {
         let line = kubernetes.kubectl(&["logs", "two"]).await?.success()?;
         Ok(if line.is_empty() { Check::Pending(line) } else { Check::Ready(line) })
     });
@@ -165,7 +165,7 @@ async fn pods_reach_each_other(kubernetes: &Kubernetes) {
 
     // Processes in the control plane's network can reach pods by the same names.
     let url = "http://two.default.svc.cluster.local/index.html";
-    let response = wait::until("a response in the control plane's network", POD_TIMEOUT, async || {
+    let response = wait::slowly_until("a response in the control plane's network", POD_TIMEOUT, async || {
         let mut command = kubernetes.command("curl".as_ref());
         command.args(["--silent", "--show-error", "--fail", "--max-time", "10", url]);
         let output = tokio::process::Command::from(command).output().await.unwrap();

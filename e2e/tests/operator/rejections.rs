@@ -19,7 +19,8 @@ use crate::support::etcdctl::etcdctl;
 use crate::support::namespace::condition_fields;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
-const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+/// Replacing a pod takes at least the 3 s of its preStop hook, so each replacement is in many samples.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns a cluster whose pods have a sidecar that exits immediately.
 fn manifest() -> Value {
@@ -119,7 +120,7 @@ async fn rejected_objects_are_reported_without_stopping_members() {
     let all_vote = |status: &Value| status["ready"] == "3/3";
     env.until("sample", "three members", all_vote).await.unwrap();
     let api = env.kubernetes.api().clone();
-    wait::until("three containers that crash", CONVERGE_TIMEOUT, async || {
+    wait::slowly_until("three containers that crash", CONVERGE_TIMEOUT, async || {
         let waits = |pod: &&Value| container(pod, "side")["state"]["waiting"]["reason"] == "CrashLoopBackOff";
         let crash = pods(&api).await.iter().filter(waits).count();
         Ok(if crash == 3 { Check::Ready(()) } else { Check::Pending(format!("{crash} crash")) })
@@ -144,7 +145,7 @@ async fn rejected_objects_are_reported_without_stopping_members() {
     let is_reported = |status: &Value| status["phase"] == "Invalid" && reports_rejection(status, &["Service", "foo"]);
     env.until("sample", "a message about the Service", is_reported).await.unwrap();
     env.kubernetes.kubectl(&["delete", "pods", "--all", "--wait=false"]).await.unwrap().success().unwrap();
-    wait::until("other pods", CONVERGE_TIMEOUT, async || {
+    wait::slowly_until("other pods", CONVERGE_TIMEOUT, async || {
         let pods = pods(&api).await;
         let is_new = |pod: &Value| {
             let uid = pod["metadata"]["uid"].as_str().unwrap();

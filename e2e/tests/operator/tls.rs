@@ -17,6 +17,7 @@ use quorate_e2e::kubernetes::{NetnsRuntime, OperatorEnv};
 use serde_json::{Value, json};
 
 use crate::support::namespace::condition_fields;
+use crate::support::writer::THINK_TIME;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
@@ -263,7 +264,8 @@ async fn tls_is_enabled_and_disabled_under_load() {
     env.wait_running("sample", 3).await.unwrap();
     assert_eq!(schemes(&env).await, ["http"; 3]);
     let (netns, plain) = (env.netns_runtime().unwrap(), env.plain_dial("sample").await.unwrap());
-    let traffic = netns.enter(|| Traffic::start_light(plain.clone(), "history/", 2, 4, rand::random()));
+    let traffic =
+        netns.enter(|| Traffic::start_with_pause(plain.clone(), "history/", 2, 4, rand::random(), Some(THINK_TIME)));
 
     env.patch_spec("sample", json!({"tls": {"peer": {"mode": "Auto"}}})).await.unwrap();
     tokio::time::sleep(Duration::from_millis(rand::random_range(500..20_000))).await;

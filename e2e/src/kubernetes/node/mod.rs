@@ -215,6 +215,11 @@ impl Node {
             .arg("--kubeconfig")
             .arg(credentials.kubeconfig(&User::Kubelet(name.clone())))
             .args(["--root-dir=/var/lib/kubelet", "--cert-dir=/var/lib/kubelet/pki"])
+            // Nothing verifies the kubelet's certificate. Without one, it would spend time on generating RSA keys.
+            .arg("--tls-cert-file")
+            .arg(&credentials.api_server.cert)
+            .arg("--tls-private-key-file")
+            .arg(&credentials.api_server.key)
             .arg(format!("--hostname-override={name}"))
             .arg(format!("--node-ip={addresses}"));
         let proxy = proxy(&machine.sandbox, credentials, self.number)?;

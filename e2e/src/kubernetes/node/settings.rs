@@ -47,8 +47,7 @@ pub(crate) fn cni(node: usize, stack: IpStack) -> String {
     format!(
         r#"{{"cniVersion": "0.4.0", "name": "pods", "plugins": [
   {{"type": "ptp", "ipMasq": false,
-    "ipam": {{"type": "host-local", "ranges": [{ranges}], "routes": [{routes}]}}}},
-  {{"type": "portmap", "capabilities": {{"portMappings": true}}}}
+    "ipam": {{"type": "host-local", "ranges": [{ranges}], "routes": [{routes}]}}}}
 ]}}
 "#
     )

@@ -18,12 +18,14 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Watches the status of a cluster that has already served clients. Fails if the status reports that the cluster is
 /// forming, or gives advice that could lose data.
-fn watch(env: &OperatorEnv) -> JoinHandle<()> {
+fn watch(env: &OperatorEnv, cluster: &Value) -> JoinHandle<()> {
     let api = env.kubernetes.api().clone();
+    // With a resource version, the API server answers from its cache, and with no earlier state.
+    let path = format!("{CLUSTER}?resourceVersion={}", cluster["metadata"]["resourceVersion"].as_str().unwrap());
     tokio::spawn(async move {
         let mut messages = BTreeSet::new();
         loop {
-            let status = api.expect(Method::GET, CLUSTER, None).await.unwrap()["status"].take();
+            let status = api.expect(Method::GET, &path, None).await.unwrap()["status"].take();
             let (phase, message) = (status["phase"].as_str().unwrap(), status["message"].as_str().unwrap());
             if messages.insert(format!("{phase}: {message}")) {
                 println!("{phase}: {message}");
@@ -114,9 +116,9 @@ async fn schedule_away_from_pv(env: &mut OperatorEnv) {
 async fn moving_members_with_deleted_pvcs_loses_no_acknowledged_write() {
     let mut env = OperatorEnv::start(2).await.unwrap();
     env.kubernetes.apply(crate::SINGLE).await.unwrap();
-    env.wait_running("sample", 1).await.unwrap();
+    let cluster = env.wait_running("sample", 1).await.unwrap();
     let writer = Writer::start(&env).await;
-    let watch = watch(&env);
+    let watch = watch(&env, &cluster);
 
     check_missing_image(&mut env).await;
     schedule_away_from_pv(&mut env).await;

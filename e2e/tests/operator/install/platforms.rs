@@ -95,7 +95,7 @@ async fn check_status_shows_backups_and_missing_operator(env: &HelmEnv) {
     env.helm(&["uninstall", "quorate-operator", "--namespace=quorate-system", "--wait"]).await;
     let operator = Namespace { kubernetes: &env.kubernetes, name: "quorate-system" };
     operator.until("the termination of the operator", "pods", |pods| items(pods).is_empty()).await;
-    wait::until("a message about the operator", CONVERGE_TIMEOUT, async || {
+    wait::slowly_until("a message about the operator", CONVERGE_TIMEOUT, async || {
         let status = namespace.status("sample").await;
         Ok(if status.contains("No operator") { Check::Ready(()) } else { Check::Pending(status) })
     })

@@ -179,7 +179,7 @@ async fn check_console(env: &PluginEnv) {
     };
     let entered = load(address);
     let base_path = entered.split("url=").nth(1).unwrap().split('"').next().unwrap();
-    wait::until("a console with all members", CONSOLE_TIMEOUT, async || {
+    wait::slowly_until("a console with all members", CONSOLE_TIMEOUT, async || {
         let page = load(&format!("{host}{base_path}overview"));
         let is_complete = page.contains("default/sample") && page.contains("3 of 3 members reachable");
         Ok(if is_complete { Check::Ready(()) } else { Check::Pending(page) })

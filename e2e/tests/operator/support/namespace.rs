@@ -217,7 +217,7 @@ impl<'a> Namespace<'a> {
     /// Repeats a dry run of the creation of an object until `predicate` accepts the status code and the response.
     pub async fn until_dry_run(&self, plural: &str, object: &Value, predicate: impl Fn(u16, &Value) -> bool) {
         let path = self.path(&format!("{plural}?dryRun=All"));
-        wait::until(&format!("an effect on new {plural}"), CONVERGE_TIMEOUT, async || {
+        wait::slowly_until(&format!("an effect on new {plural}"), CONVERGE_TIMEOUT, async || {
             let (code, response) = self.kubernetes.api().call(Method::POST, &path, Some(object)).await?;
             Ok(if predicate(code, &response) { Check::Ready(()) } else { Check::Pending(format!("{code} {response}")) })
         })

@@ -1,10 +1,14 @@
 //! Clients that read and write continuously, and the check of their history.
 
+use std::time::Duration;
+
 use quorate_e2e::history::{Committed, HistoryStats, Traffic, check};
 use quorate_e2e::kubernetes::operator_env::AbortOnDrop;
 use quorate_e2e::kubernetes::{NetnsRuntime, OperatorEnv};
 
 const PREFIX: &str = "history/";
+/// Pause between the requests of a client. It is short compared with an election or a restart.
+pub const THINK_TIME: Duration = Duration::from_millis(60);
 
 /// Clients of the cluster `sample`.
 pub struct Writer {
@@ -18,7 +22,7 @@ impl Writer {
     pub async fn start(env: &OperatorEnv) -> Writer {
         let netns = env.netns_runtime().unwrap();
         let (dial, reloader) = env.dial_with_reload("sample").await.unwrap();
-        let traffic = netns.enter(|| Traffic::start_light(dial, PREFIX, 3, 8, rand::random()));
+        let traffic = netns.enter(|| Traffic::start_with_pause(dial, PREFIX, 3, 8, rand::random(), Some(THINK_TIME)));
         Writer { netns, traffic, _reloader: reloader }
     }
 
