@@ -117,13 +117,16 @@ impl Host {
         });
         // With leader election, these components would restart whenever etcd is down for ten seconds.
         let no_election = json!([{"name": "leader-elect", "value": "false"}]);
+        // Before it starts a new etcd pod, the kubelet tries to delete the old mirror pod, which needs etcd. By default
+        // that request times out after 34 s.
+        let short_timeout = json!([{"name": "request-timeout", "value": "5s"}]);
         let cluster = json!({
             "apiVersion": "kubeadm.k8s.io/v1beta4",
             "kind": "ClusterConfiguration",
             "kubernetesVersion": KUBERNETES_VERSION,
             "imageRepository": "quorate.test",
             "etcd": {"local": {"imageRepository": etcd.repository, "imageTag": etcd.tag}},
-            "apiServer": {"extraVolumes": [binary_volume("kube-apiserver")?]},
+            "apiServer": {"extraVolumes": [binary_volume("kube-apiserver")?], "extraArgs": short_timeout},
             "controllerManager": {"extraVolumes": [binary_volume("kube-controller-manager")?], "extraArgs": no_election},
             "scheduler": {"extraVolumes": [binary_volume("kube-scheduler")?], "extraArgs": no_election},
             "dns": {"disabled": true},

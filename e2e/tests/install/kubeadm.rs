@@ -5,16 +5,17 @@ use std::time::Duration;
 use hyper::Method;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::kubernetes::Image;
-use quorate_e2e::kubernetes::api::is_true;
+use quorate_e2e::kubernetes::api::{Api, is_true};
 use quorate_e2e::kubernetes::kubeadm::{CONFIG, EtcdImage, Host, KubeadmCluster};
+use quorate_e2e::wait::{self, Check};
 use serde_json::{Value, json};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(180);
 const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
 
-const QUORATE: EtcdImage = EtcdImage { repository: "ghcr.io/quorate", tag: "3.7.3-0" };
-/// The same image under the release's own tag, which kubeadm must accept as an upgrade.
-const PINNED: EtcdImage = EtcdImage { tag: concat!("3.7.3-quorate.", env!("CARGO_PKG_VERSION")), ..QUORATE };
+const UPGRADE: [&str; 4] = ["upgrade", "node", "phase", "control-plane"];
+const QUORATE: EtcdImage =
+    EtcdImage { repository: "ghcr.io/quorate", tag: concat!("3.7.3-quorate.", env!("CARGO_PKG_VERSION")) };
 
 /// Shell script that makes the kubelet stop the member, and waits for its exit. The node has its own PID namespace.
 const STOP_MEMBER: &str = "
@@ -29,15 +30,15 @@ async fn control_plane_keeps_objects_from_etcd_to_quorate_and_back() {
     let mut objects = Vec::new();
     verify(&cluster, EtcdImage::UPSTREAM, &mut objects).await;
 
-    // In the second upgrade, kubeadm's health check and backup run against Quorate.
-    for image in [QUORATE, PINNED] {
-        select(host, image).await;
-        eprintln!("{}", host.kubeadm(&["upgrade", "node", "phase", "control-plane"]).await.unwrap());
-        verify(&cluster, image, &mut objects).await;
-    }
+    select(host, QUORATE).await;
+    host.kubeadm(&UPGRADE).await.unwrap();
+    verify(&cluster, QUORATE, &mut objects).await;
 
-    // `kubeadm upgrade` would skip the lower tag.
+    // kubeadm checks Quorate's health and copies its data directory, but never installs a lower tag.
     select(host, EtcdImage::UPSTREAM).await;
+    let output = host.kubeadm(&UPGRADE).await.unwrap();
+    assert!(output.contains("Skipping etcd upgrade"), "{output}");
+
     host.run("sh", &["-ec", STOP_MEMBER]).await.unwrap();
     let revert = ["takeover", "revert", "--data-dir", "/var/lib/etcd", "--to", "3.6"];
     host.run(Flavour::Quorate.etcdutl().unwrap(), &revert).await.unwrap();
@@ -57,17 +58,33 @@ async fn verify(cluster: &KubeadmCluster, image: EtcdImage, objects: &mut Vec<Va
     let is_ready = |pod: &Value| pod["spec"]["containers"][0]["image"] == image && is_true(pod, "Ready");
     api.until(&image, READY_TIMEOUT, "/api/v1/namespaces/kube-system/pods/etcd-node-1", is_ready).await.unwrap();
 
-    // A get without a resource version bypasses the API server's cache. The resource version is the key's revision.
+    // Objects include their resource version, which is the key's revision.
     for (index, object) in objects.iter().enumerate() {
-        let path = format!("{CONFIG_MAPS}/object-{index}");
-        assert_eq!(&api.until(&path, READY_TIMEOUT, &path, |_| true).await.unwrap(), object, "on {image}");
+        assert_eq!(&get(api, index).await, object, "on {image}");
     }
-    let metadata = json!({"name": format!("object-{}", objects.len()), "labels": {"test": "kubeadm"}});
-    let object = json!({"metadata": metadata, "data": {"image": image}});
-    objects.push(api.expect(Method::POST, CONFIG_MAPS, Some(&object)).await.unwrap());
+    objects.push(create(api, objects.len()).await);
 
     // Resource version 0 reads the cache, which gets the new object only if the API server's watch has resumed.
     let cached = format!("{CONFIG_MAPS}?labelSelector=test&resourceVersion=0");
     let is_complete = |list: &Value| list["items"].as_array().unwrap().len() == objects.len();
     api.until("the new object in the watch cache", READY_TIMEOUT, &cached, is_complete).await.unwrap();
+}
+
+/// Creates an object. Requests time out until the API server has reconnected, and may take effect all the same.
+async fn create(api: &Api, index: usize) -> Value {
+    let object = json!({"metadata": {"name": format!("object-{index}"), "labels": {"test": "kubeadm"}}});
+    let attempt = async || {
+        Ok(match api.call(Method::POST, CONFIG_MAPS, Some(&object)).await {
+            Ok((201 | 409, _)) => Check::Ready(()),
+            failure => Check::Pending(format!("{failure:?}")),
+        })
+    };
+    wait::until("a write", READY_TIMEOUT, attempt).await.unwrap();
+    get(api, index).await
+}
+
+/// Reads an object from the member: a get without a resource version bypasses the API server's cache.
+async fn get(api: &Api, index: usize) -> Value {
+    let path = format!("{CONFIG_MAPS}/object-{index}");
+    api.until(&path, READY_TIMEOUT, &path, |_| true).await.unwrap()
 }
