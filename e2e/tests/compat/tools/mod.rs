@@ -6,6 +6,7 @@ pub(crate) mod dump_logs;
 pub(crate) mod etcdutl;
 pub(crate) mod lock;
 pub(crate) mod mirror;
+pub(crate) mod old_client;
 pub(crate) mod reconnect;
 pub(crate) mod repair;
 pub(crate) mod snapshot;

@@ -2,8 +2,9 @@
 //!
 //! [`tls`] performs the TLS handshake, and [`san`] checks a peer certificate's SANs. [`first_request`] closes
 //! connections without a request. [`drain`] (HTTP/2) and [`linger`] (HTTP/1.1) drain the request after an early
-//! response.
+//! response. [`authority`] accepts the invalid `:authority` of old gRPC clients.
 
+pub(crate) mod authority;
 pub(crate) mod drain;
 pub(crate) mod first_request;
 pub(crate) mod linger;
@@ -16,6 +17,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use authority::LenientAuthority;
 use first_request::FirstRequestTimeout;
 use futures::future::BoxFuture;
 use http::{Extensions, Request, Response};
@@ -299,7 +301,7 @@ where
             .keep_alive_interval(options.keepalive_interval)
             .keep_alive_timeout(options.keepalive_timeout);
         let io = TokioIo::new(Metered::new(
-            Lingering::new(FirstRequestTimeout::new(stream, FIRST_REQUEST_TIMEOUT)),
+            LenientAuthority::new(Lingering::new(FirstRequestTimeout::new(stream, FIRST_REQUEST_TIMEOUT))),
             meter.clone(),
         ));
         let service = service_fn(move |mut request: Request<hyper::body::Incoming>| {
