@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use etcd_client::{CompactionOptions, PutOptions, WatchOptions};
-use quorate_e2e::binaries::{Flavour, repository};
+use quorate_e2e::binaries::{Flavour, etcd_release, repository};
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::client::health;
 use quorate_e2e::cluster::Cluster;
@@ -123,6 +123,11 @@ async fn metrics(cluster: &Cluster) -> Surface {
     metrics
 }
 
+fn assert_none_missing(theirs: &Surface, ours: &Surface) {
+    let missing: Vec<_> = theirs.keys().filter(|name| name.starts_with("etcd_") && !ours.contains_key(*name)).collect();
+    assert!(missing.is_empty(), "serve these metrics, as 0 if they have no meaning: {missing:#?}");
+}
+
 async fn paths(cluster: &Cluster) -> Surface {
     let member = &cluster.members()[0];
     let client: SocketAddr = member.endpoint().parse().unwrap();
@@ -166,11 +171,14 @@ fn check_cited_tests(page: &str) {
 #[tokio::test]
 async fn compatibility_doc_lists_exactly_all_differences_from_etcd() {
     let (theirs, ours) = (single(Flavour::Upstream).await, single(Flavour::Quorate).await);
+    // Before the paths are compared, because etcd counts `GET /raft/snapshot` as a failed snapshot from a peer.
+    let (their_metrics, our_metrics) = (metrics(&theirs).await, metrics(&ours).await);
+    assert_none_missing(&their_metrics, &our_metrics);
     let tables: [(&str, BTreeMap<String, String>); 4] = [
         ("flags", differences(&flags(Flavour::Upstream).await, &flags(Flavour::Quorate).await)),
         ("commands", differences(&commands(Flavour::Upstream).await, &commands(Flavour::Quorate).await)),
         ("paths", differences(&paths(&theirs).await, &paths(&ours).await)),
-        ("metrics", differences(&metrics(&theirs).await, &metrics(&ours).await)),
+        ("metrics", differences(&their_metrics, &our_metrics)),
     ];
     let file = repository().join("docs/compatibility.md");
     let page = std::fs::read_to_string(&file).unwrap();
@@ -192,4 +200,21 @@ async fn compatibility_doc_lists_exactly_all_differences_from_etcd() {
     let unexplained: Vec<&str> = updated.lines().filter(|line| line.ends_with(&format!("| {UNEXPLAINED} |"))).collect();
     assert!(unexplained.is_empty(), "without a reason: {unexplained:#?}");
     check_cited_tests(&updated);
+}
+
+#[tokio::test]
+#[ignore = "needs tools"]
+async fn cluster_member_serves_every_metric_of_etcd_3_5_to_3_7() {
+    let ours = metrics(&Cluster::builder(Flavour::Quorate, 2).start().await.unwrap()).await;
+    for release in ["3.5", "3.6", "3.7"] {
+        let mut cluster = Cluster::builder(Flavour::Upstream, 2).prepare().unwrap();
+        for at in 0..2 {
+            cluster.member(at).set_binary(&etcd_release(release).unwrap());
+        }
+        cluster.launch_all().await.unwrap();
+        let mut theirs = metrics(&cluster).await;
+        // In both servers, this appears only if a client's stream happens to fail before the scrape.
+        theirs.remove("etcd_network_server_stream_failures_total");
+        assert_none_missing(&theirs, &ours);
+    }
 }

@@ -225,12 +225,15 @@ pub(super) fn disk(b: &mut Builder) -> Disk {
 }
 
 pub(super) fn mvcc(b: &mut Builder) -> Mvcc {
+    let range: Counter = b.counter("etcd_mvcc_range_total", "Range requests on this member");
+    // The library appends `_total`.
+    b.add("etcd_debugging_mvcc_range", "The name of etcd_mvcc_range_total until etcd 3.5", range.clone());
     Mvcc {
         db_total_size: b.gauge("etcd_mvcc_db_total_size_in_bytes", "Size of the store on disk"),
         db_total_size_in_use: b.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Size of the store's live data"),
         db_open_read_transactions: b
             .gauge("etcd_mvcc_db_open_read_transactions", "Running reads that use a snapshot of the store"),
-        range: b.counter("etcd_mvcc_range_total", "Range requests on this member"),
+        range,
         put: b.counter("etcd_mvcc_put_total", "Puts on this member"),
         delete: b.counter("etcd_mvcc_delete_total", "Deletes on this member"),
         txn: b.counter("etcd_mvcc_txn_total", "Transactions on this member"),
@@ -292,4 +295,22 @@ pub(super) fn lease(b: &mut Builder) -> Lease {
         ttl: b.histogram("etcd_debugging_lease_ttl_total", "Time to live of granted leases", buckets(1.0, 24)),
         auth_revision: b.gauge("etcd_debugging_auth_revision", "Revision of the auth store"),
     }
+}
+
+/// Registers etcd's metrics that have no meaning in Quorate. Monitoring templates report an error if one is missing.
+pub(super) fn placeholders(b: &mut Builder) {
+    const NO_BBOLT: &str = "Always 0: Quorate doesn't use bbolt";
+    const NO_V2: &str = "Always 0: Quorate has no v2 store";
+    b.histogram("etcd_debugging_disk_backend_commit_rebalance_duration_seconds", NO_BBOLT, FROM_1_MS);
+    b.histogram("etcd_debugging_disk_backend_commit_spill_duration_seconds", NO_BBOLT, FROM_1_MS);
+    b.histogram("etcd_debugging_disk_backend_commit_write_duration_seconds", NO_BBOLT, FROM_1_MS);
+    b.histogram("etcd_debugging_snap_save_marshalling_duration_seconds", NO_V2, FROM_1_MS);
+    b.histogram("etcd_debugging_snap_save_total_duration_seconds", NO_V2, FROM_1_MS);
+    b.counter::<Counter>("etcd_debugging_store_expires_total", NO_V2);
+    b.counter::<Counter>("etcd_debugging_store_watch_requests_total", NO_V2);
+    b.gauge("etcd_debugging_store_watchers", NO_V2);
+    b.counters("etcd_debugging_store_reads_total", NO_V2).get_or_create_owned(&[("action", "get".to_owned())]);
+    b.counters("etcd_debugging_store_writes_total", NO_V2).get_or_create_owned(&[("action", "set".to_owned())]);
+    let go_version = b.gauges("etcd_server_go_version", "Always 0: Quorate isn't written in Go");
+    go_version.get_or_create_owned(&[("server_go_version", "none".to_owned())]);
 }

@@ -183,6 +183,7 @@ impl Metrics {
             Process::new(b),
         );
         let (server, network, disk, mvcc, lease, watch_send_loop, proxy, rpcs, peers, process) = metrics;
+        families::placeholders(b);
         let text = builder.finish();
         let hooks = Mutex::default();
         Self { server, network, disk, mvcc, lease, watch_send_loop, proxy, rpcs, peers, process, text, hooks }
