@@ -157,6 +157,36 @@ async fn both_survivors_log_killed_leader_as_inactive() {
     }
 }
 
+/// At each restart, Bitnami's `libetcd.sh` waits without a timeout for a line that shows whether the data directory
+/// still belongs to a member.
+#[tokio::test]
+async fn restarted_member_logs_lines_that_bitnami_waits_for() {
+    const CONNECTED: &str = "established TCP streaming connection with remote peer";
+    let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
+    let id = cluster.member(2).id().await.unwrap();
+    let offset = stop_and_read_log(&mut cluster, 2).await.len();
+    cluster.launch(2).unwrap();
+    wait_for_line(&cluster, 2, offset, &[CONNECTED, &format!(r#""local-member-id":"{id:x}","remote-peer-id""#)]).await;
+
+    let offset = stop_and_read_log(&mut cluster, 2).await.len();
+    std::fs::remove_dir_all(cluster.member(2).data_dir()).unwrap();
+    cluster.member(2).flag("--initial-cluster-token=another");
+    cluster.launch(2).unwrap();
+    wait_for_line(&cluster, 2, offset, &[r#""error":"cluster ID mismatch""#]).await;
+    assert!(!read_log(&cluster, 2)[offset..].contains(CONNECTED));
+}
+
+#[tokio::test]
+async fn member_at_address_of_another_logs_id_mismatch() {
+    let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
+    cluster.member(1).terminate().await.unwrap();
+    let offset = stop_and_read_log(&mut cluster, 2).await.len();
+    let address = cluster.member(1).peer_url();
+    cluster.member(2).flag(format!("--listen-peer-urls={address}"));
+    cluster.launch(2).unwrap();
+    wait_for_line(&cluster, 2, offset, &["ignored streaming request; ID mismatch", "remote-peer-id-header"]).await;
+}
+
 #[tokio::test]
 async fn quorum_loss_logs_member_names_and_few_campaigns() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();

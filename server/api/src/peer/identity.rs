@@ -41,19 +41,23 @@ pub fn check(metadata: &MetadataMap, local: Identity) -> Result<u64, Status> {
         }
         return Err(refusal);
     }
-    let member_id = id(metadata, TO_HEADER)?;
+    let (member_id, from) = (id(metadata, TO_HEADER)?, id(metadata, FROM_HEADER)?);
     if member_id != local.member_id {
         // Rate-limit the warning: the peer retries about ten times per second.
         if member_id != NO_MEMBER && should_warn(&LAST_MEMBER_WARNING) {
             tracing::warn!(
                 local_member_id = format!("{:x}", local.member_id),
-                wanted_member_id = format!("{member_id:x}"),
-                "rejected peer request addressed to a different member ID"
+                remote_peer_id_stream_handler = format!("{:x}", local.member_id),
+                remote_peer_id_header = format!("{member_id:x}"),
+                remote_peer_id_from = format!("{from:x}"),
+                cluster_id = format!("{cluster_id:x}"),
+                note = "rejected peer request addressed to a different member ID",
+                "ignored streaming request; ID mismatch"
             );
         }
         return Err(Status::new(Code::FailedPrecondition, format!("this is member {:x}", local.member_id)));
     }
-    id(metadata, FROM_HEADER)
+    Ok(from)
 }
 
 /// Returns the id of the member that the call claims to come from. Returns `None` for calls from other clusters.

@@ -1,4 +1,5 @@
 //! Logs `peer became active` and `peer became inactive`, on leaders and followers. Users alert on these etcd messages.
+//! Bitnami's start script waits for `established TCP streaming connection with remote peer`.
 //!
 //! Any contact with a peer counts here. Quorum decisions are stricter, and count only responses to a leader's appends.
 
@@ -12,6 +13,7 @@ use parking_lot::Mutex;
 use crate::types::TypeConfig;
 
 pub struct ActivityLog {
+    own_id: u64,
     /// How long a peer's RPCs may time out before it counts as inactive.
     timeout: Duration,
     /// The last contact with each active peer. Never locked while logging, because log output can block.
@@ -19,8 +21,8 @@ pub struct ActivityLog {
 }
 
 impl ActivityLog {
-    pub fn new(timeout: Duration) -> Self {
-        Self { timeout, last_contact: Mutex::default() }
+    pub fn new(own_id: u64, timeout: Duration) -> Self {
+        Self { own_id, timeout, last_contact: Mutex::default() }
     }
 
     /// Records a request or response from the peer.
@@ -28,6 +30,12 @@ impl ActivityLog {
         let was_active = self.last_contact.lock().insert(peer, Instant::now()).is_some();
         if !was_active {
             tracing::info!(peer_id = format!("{peer:x}"), "peer became active");
+            tracing::info!(
+                stream_reader_type = "stream Message",
+                local_member_id = format!("{:x}", self.own_id),
+                remote_peer_id = format!("{peer:x}"),
+                "established TCP streaming connection with remote peer"
+            );
         }
     }
 
@@ -61,9 +69,9 @@ mod tests {
 
     #[test]
     fn only_changes_of_peer_activity_are_logged() {
-        let log = ActivityLog::new(Duration::MAX);
+        let log = ActivityLog::new(1, Duration::MAX);
         assert!(capture::lines(|| log.on_unreachable(2, "never started")).is_empty());
-        assert_eq!(capture::lines(|| (0..2).for_each(|_| log.on_contact(2))).len(), 1);
+        assert_eq!(capture::lines(|| (0..2).for_each(|_| log.on_contact(2))).len(), 2);
         assert_eq!(capture::lines(|| (0..2).for_each(|_| log.on_unreachable(2, "refused"))).len(), 1);
     }
 
@@ -71,7 +79,7 @@ mod tests {
     fn slow_peer_becomes_inactive_only_after_timeout() {
         let error = RPCError::Network(NetworkError::from_string("timed out"));
         for (timeout, lines) in [(Duration::MAX, 0), (Duration::ZERO, 1)] {
-            let log = ActivityLog::new(timeout);
+            let log = ActivityLog::new(1, timeout);
             log.on_contact(2);
             assert_eq!(capture::lines(|| log.on_rpc_result(2, Some(&error))).len(), lines);
         }

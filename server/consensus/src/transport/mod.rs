@@ -140,7 +140,7 @@ impl Transport {
             timing,
             channels: Arc::default(),
             active: watch::Sender::default(),
-            activity_log: Arc::new(ActivityLog::new(timing.inactivity)),
+            activity_log: Arc::new(ActivityLog::new(identity.member_id, timing.inactivity)),
             addresses: Addresses::default(),
             cluster_id_mismatches: Arc::default(),
             sending: Arc::default(),
@@ -357,7 +357,9 @@ impl Transport {
                 tracing::warn!(
                     remote_peer_id = format!("{from:x}"),
                     remote_peer_cluster_id = format!("{cluster_id:x}"),
+                    local_member_id = format!("{:x}", self.identity.member_id),
                     local_member_cluster_id = format!("{:x}", self.identity.cluster_id),
+                    error = "cluster ID mismatch",
                     "request sent was ignored by remote peer due to cluster ID mismatch"
                 );
             }

@@ -15,7 +15,7 @@ pub async fn probe_members(transport: &Transport) -> Vec<u64> {
     for target in transport.peer_ids() {
         let Ok(channel) = transport.channel(target, &[], Traffic::Heartbeat) else { continue };
         match probe_peer(transport, target, channel).await {
-            Some(Ok(())) => {}
+            Some(Ok(())) => transport.activity_log().on_contact(target),
             // A status sent by the peer has no error source, whereas a transport error has one.
             Some(Err(status)) if std::error::Error::source(&status).is_none() => {
                 transport.handle_rejection(target, &status)
