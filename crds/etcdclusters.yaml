@@ -131,8 +131,9 @@ spec:
                     x-kubernetes-list-type: map
                   rootSecret:
                     description: |-
-                      Secret with the password of the user `root` under the key `password`. If unset, the operator creates one. If
-                      `enabled` is false and you have enabled authentication by hand, the operator and its backups log in with it.
+                      Secret with the password of the user `root` under the key `password`. `enabled` requires it if clients can
+                      connect without TLS; otherwise the operator creates one by default. If `enabled` is false and you have enabled
+                      authentication by hand, the operator and its backups log in with it.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -209,7 +210,9 @@ spec:
                         minItems: 1
                         type: array
                       tlsSecret:
-                        description: Secret with `ca.crt`, `tls.crt` and `tls.key` for connections to the source etcd.
+                        description: |-
+                          Secret with `ca.crt` for connections to the source etcd, and optionally a client certificate in `tls.crt` and
+                          `tls.key`.
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -217,7 +220,9 @@ spec:
                       worker:
                         default:
                           resources: {}
-                        description: Settings of the containers that copy the data and replicate later writes.
+                        description: |-
+                          Settings of the containers that copy the data and replicate later writes. To log in to the source etcd, set
+                          `ETCDCTL_USER` and `ETCDCTL_PASSWORD` in `extraEnv`, the latter from a Secret.
                         properties:
                           annotations:
                             additionalProperties:
@@ -4597,8 +4602,8 @@ spec:
               rule: self.cutOver || !has(self.bootstrap) || !has(self.bootstrap.migrate) || !has(self.etcd.autoCompaction)
             - message: replicas can't be 0 during a migration
               rule: '!has(self.bootstrap) || !has(self.bootstrap.migrate) || self.replicas > 0 || self.cutOver'
-            - message: 'auth.enabled needs tls.client with a mode other than Disabled and without allowPlaintext: the operator authenticates by its certificate, and passwords must not be sent in plain text'
-              rule: '!self.auth.enabled || (self.tls.client.mode != ''Disabled'' && !self.tls.client.allowPlaintext)'
+            - message: 'auth.enabled needs tls.client with a mode other than Disabled and without allowPlaintext, or else auth.rootSecret: name a Secret with the password of root if passwords may be sent in plain text'
+              rule: '!self.auth.enabled || has(self.auth.rootSecret) || (self.tls.client.mode != ''Disabled'' && !self.tls.client.allowPlaintext)'
             - message: bootstrap.volumes needs storage.medium Disk
               rule: '!has(self.bootstrap) || !has(self.bootstrap.volumes) || self.storage.medium == ''Disk'''
             - message: 'replicas can''t be 0 with storage.medium Memory: all data would be lost'
