@@ -32,14 +32,15 @@ async fn transcript(flavour: Flavour) -> Vec<String> {
     cluster.launch_all().await.unwrap();
 
     let port = Port::reserve().unwrap();
+    let proxy_url = format!("http://{}", port.address());
     let mut command = Command::new(flavour.etcd().unwrap());
     command.args(["grpc-proxy", "start", "--endpoints", &address, "--listen-addr", &port.address().to_string()]);
-    command.current_dir(cluster.dir());
+    command.args(["--advertise-client-url", &proxy_url]).current_dir(cluster.dir());
     let mut proxy = Process::start("grpc-proxy", command, &cluster.dir().join("proxy.log")).unwrap();
     proxy.wait_for_log("started gRPC proxy").await.unwrap();
 
     let mut lines = Vec::new();
-    for endpoint in [&address, &url, &socket, &format!("http://{}", port.address())] {
+    for endpoint in [&address, &url, &socket, &proxy_url] {
         let ctl = Ctl::new(binaries::tool("etcdctl-3.4").unwrap());
         let ctl = ctl.argument(format!("--endpoints={endpoint}")).argument("--command-timeout=30s");
         for command in COMMANDS {
