@@ -95,7 +95,7 @@ async fn assert_denied(env: &OperatorEnv, cluster: &str, user: &str, arguments: 
 
 /// Retries an etcdctl command until `predicate` accepts its output.
 async fn until(env: &OperatorEnv, cluster: &str, user: &str, arguments: &[&str], predicate: impl Fn(&Output) -> bool) {
-    wait::until(&format!("{user} {arguments:?}"), CONVERGE_TIMEOUT, async || {
+    wait::slowly_until(&format!("{user} {arguments:?}"), CONVERGE_TIMEOUT, async || {
         let output = as_user(env, cluster, user, arguments).await;
         Ok(if predicate(&output) { Check::Ready(()) } else { Check::Pending(format!("{output:?}")) })
     })
@@ -277,7 +277,7 @@ async fn plain_etcdctl(namespace: Namespace<'_>, cluster: &str, arguments: &[&st
 async fn until_root_reads(namespace: Namespace<'_>, cluster: &str, password: &str) {
     let arguments = [&format!("--user=root:{password}"), "get", "greeting"];
     let read = async || Ok(Check::from_result(plain_etcdctl(namespace, cluster, &arguments).await.success()));
-    assert_eq!(wait::until("a login as root", CONVERGE_TIMEOUT, read).await.unwrap(), "greeting\nhello\n");
+    assert_eq!(wait::slowly_until("a login as root", CONVERGE_TIMEOUT, read).await.unwrap(), "greeting\nhello\n");
 }
 
 async fn root_password_follows_its_secret(namespace: Namespace<'_>) {
@@ -308,6 +308,11 @@ async fn restore_replaces_root_password_of_backup(namespace: Namespace<'_>) {
     let restore = json!({"clusterName": "sample", "origin": {"backupName": "now", "bumpRevision": 0}, "confirm": id});
     namespace.add("EtcdRestore", "back", restore).await;
     namespace.ready("etcdrestores/back").await;
+    let has_set_passwords = |cluster: &Value| {
+        let auth = &cluster["status"]["auth"];
+        auth["clusterId"] != id && auth["users"][0]["password"].is_string()
+    };
+    namespace.until("the passwords of the restored cluster", CLUSTER, has_set_passwords).await;
     namespace.ready(CLUSTER).await;
     until_root_reads(namespace, "sample", "hush:$(1)").await;
     let refused = plain_etcdctl(namespace, "sample", &["--user=root:secret", "get", "greeting"]).await;

@@ -127,8 +127,10 @@ async fn sync(
         false => None,
     };
     let EtcdState::Available(view) = &world.etcd else { return Ok(None) };
+    // Restored data has old passwords, which must not stay valid until the next periodic check.
+    let is_due = context.auth.is_due(cluster) || known.cluster_id != Some(format!("{:x}", view.cluster_id));
     // A restore puts the current root password into its data, so the password must not change in the meantime.
-    if !context.auth.is_due(cluster) || password.is_some() && is_being_replaced(cluster, view.cluster_id, context) {
+    if !is_due || password.is_some() && is_being_replaced(cluster, view.cluster_id, context) {
         return Ok(None);
     }
     let Ok(client) = act::leader_client(Some(view), connections) else { return Ok(None) };

@@ -132,7 +132,7 @@ async fn migration_from_etcd_under_load_loses_no_data() {
         etcdctl(&env.kubernetes, "new", "default", &["--user=app:one", "put", "after", "the cut"]).await,
         "OK\n"
     );
-    wait::until("the deletion of the mirror", CONVERGE_TIMEOUT, async || {
+    wait::slowly_until("the deletion of the mirror", CONVERGE_TIMEOUT, async || {
         let left = env.kubernetes.api().expect(Method::GET, DEPLOYMENTS, None).await?;
         let left = left["items"].as_array().map_or(0, Vec::len);
         Ok(if left == 0 { Check::Ready(()) } else { Check::Pending(format!("{left} deployments")) })
