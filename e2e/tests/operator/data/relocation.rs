@@ -20,7 +20,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// forming, or gives advice that could lose data.
 fn watch(env: &OperatorEnv, cluster: &Value) -> JoinHandle<()> {
     let api = env.kubernetes.api().clone();
-    // With a resource version, the API server answers from its cache, and with no earlier state.
+    // With a resource version, the API server responds from its cache, and with no earlier state.
     let path = format!("{CLUSTER}?resourceVersion={}", cluster["metadata"]["resourceVersion"].as_str().unwrap());
     tokio::spawn(async move {
         let mut messages = BTreeSet::new();
