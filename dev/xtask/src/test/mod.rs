@@ -83,8 +83,8 @@ fn command(paths: &Paths, binary: &Path, group: Group) -> Command {
     nextest.arg(binary).args(["nextest", "run", "--workspace", "--profile", group.profile()]).args(group.arguments());
     if !matches!(group, Group::InProcess | Group::Simulation) {
         // Choose how many e2e tests run in parallel. Each starts up to three members, so three tests keep two CPUs
-        // busy. Tests of the `processes-basic` group wait more, so four fit.
-        let at_once = if group == Group::ProcessesBasic { "4" } else { "3" };
+        // busy. Tests of the groups `processes-basic` and `kubernetes` wait more, so four fit.
+        let at_once = if matches!(group, Group::ProcessesBasic | Group::Kubernetes) { "4" } else { "3" };
         nextest.arg("--test-threads").arg(std::env::var("QUORATE_E2E_AT_ONCE").unwrap_or_else(|_| at_once.to_owned()));
         // A failed test reports its error and the logs of its processes. A backtrace would add a hundred stack frames
         // of tokio.
