@@ -79,7 +79,7 @@ async fn create(api: &Api, index: usize) -> Value {
             failure => Check::Pending(format!("{failure:?}")),
         })
     };
-    wait::until("a write", READY_TIMEOUT, attempt).await.unwrap();
+    wait::slowly_until("a write", READY_TIMEOUT, attempt).await.unwrap();
     get(api, index).await
 }
 
