@@ -8,6 +8,7 @@ use std::sync::Arc;
 use quorate_config::{self as config, Command, Config, Error as ConfigError, Gate, Log, Notice, Output, Sources};
 use quorate_format::exit::Reason;
 use quorate_member::termination_log;
+use quorate_server::node::statefulset;
 use quorate_server::subcommand::{self, EtcdCommand};
 use quorate_server::{memory, node, open_files};
 use quorate_store::backend::MEMTABLE_BLOCK_BYTES;
@@ -34,7 +35,7 @@ fn main() -> ExitCode {
         // Can't fail: this is the only place that sets it.
         let _ = config::COMMIT.set(commit);
     }
-    let sources = Sources::from_process();
+    let mut sources = Sources::from_process();
     let threads = config::threads(&sources.env, std::thread::available_parallelism().map_or(1, usize::from));
     match subcommand::read(&sources.args) {
         Some(Ok(command)) => exit_now(run_subcommand(command, threads)),
@@ -42,10 +43,14 @@ fn main() -> ExitCode {
         Some(Err(error)) => error.exit(),
         None => {}
     }
+    let pod = statefulset::Arguments::read(&sources.args).transpose().unwrap_or_else(|error| error.exit());
+    if let Some(pod) = &pod {
+        sources.args.clone_from(&pod.member_flags);
+    }
     match Command::read(&sources) {
         Command::Print(output) => print(&output),
         Command::Refuse { notices, error } => report_config_error(&notices, &error),
-        Command::Serve { config, notices } => exit_now(serve(*config, &notices, threads)),
+        Command::Serve { config, notices } => exit_now(serve(*config, pod, &notices, threads)),
     }
 }
 
@@ -123,7 +128,7 @@ fn run_subcommand(command: EtcdCommand, threads: usize) -> i32 {
 }
 
 /// Runs a member. Returns the exit status.
-fn serve(config: Config, notices: &[Notice], threads: usize) -> i32 {
+fn serve(config: Config, pod: Option<statefulset::Arguments>, notices: &[Notice], threads: usize) -> i32 {
     let log = match telemetry::init(&config.log) {
         Ok(log) => log,
         Err(error) => {
@@ -145,7 +150,7 @@ fn serve(config: Config, notices: &[Notice], threads: usize) -> i32 {
             return FAILURE;
         }
     };
-    let outcome = runtime.block_on(run(config, log));
+    let outcome = runtime.block_on(run(config, pod, log));
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
     match outcome {
         Ok((node::ExitReason::Stopped, signal)) => exit_by_signal(signal),
@@ -211,13 +216,21 @@ fn report_exit_reason(reason: Reason, message: &str) {
 
 type Failure = Box<dyn std::error::Error>;
 
-async fn run(config: Config, log: telemetry::Handle) -> Result<(node::ExitReason, SignalKind), Failure> {
+async fn run(
+    config: Config,
+    pod: Option<statefulset::Arguments>,
+    log: telemetry::Handle,
+) -> Result<(node::ExitReason, SignalKind), Failure> {
     let metrics = Arc::new(Metrics::new(config.extensive_metrics));
     metrics.server.set_build_info(config::VERSION, config::git_sha());
     for gate in Gate::ALL {
         metrics.server.set_feature(gate.name(), gate.stage().as_str(), config.feature_gates.enabled(gate));
     }
-    let (outcome, signal) = until_signal(|stop| node::fallback::run(config, metrics, log, stop)).await?;
+    let member = async move |stop| match pod {
+        Some(pod) => statefulset::run(pod, config, metrics, log, stop).await.map_err(Failure::from),
+        None => node::fallback::run(config, metrics, log, stop).await.map_err(Failure::from),
+    };
+    let (outcome, signal) = until_signal(member).await?;
     Ok((outcome?, signal))
 }
 

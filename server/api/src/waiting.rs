@@ -1,5 +1,5 @@
-//! Serves clients, probes and peers while the member can't start yet, because it has lost data or still has to import
-//! an etcd data directory.
+//! Serves clients, probes and peers while the member can't start yet, because it has lost data, is joining its
+//! cluster, or still has to import an etcd data directory.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -34,6 +34,8 @@ pub enum Waiting {
     Rebuild,
     /// The member will import its etcd data directory once a quorum runs Quorate.
     Import,
+    /// The pod of a StatefulSet isn't a voter yet, or still has to enable authentication.
+    Join,
 }
 
 impl Waiting {
@@ -46,6 +48,7 @@ impl Waiting {
             }
             Self::Rebuild => "etcdserver: this member rebuilds its store from its log",
             Self::Import => "etcdserver: this member waits until a quorum of the members runs Quorate",
+            Self::Join => "etcdserver: this member is joining its cluster",
         }
     }
 }
@@ -62,6 +65,7 @@ impl admin::Probe for Waiting {
             }
             Self::Rebuild => "the member rebuilds its store from its log".to_owned(),
             Self::Import => "the member waits until a quorum of the members runs Quorate".to_owned(),
+            Self::Join => "the member is joining its cluster".to_owned(),
         })
     }
 

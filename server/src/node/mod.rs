@@ -10,6 +10,7 @@ mod open;
 mod security;
 mod settings;
 mod sockets;
+pub mod statefulset;
 #[cfg(test)]
 pub(crate) mod test_config;
 
@@ -38,6 +39,7 @@ use quorate_telemetry::traffic::Totals;
 use quorate_tls::net::dial::Dialer;
 use security::Security;
 use sockets::Sockets;
+use statefulset::Pod;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -48,6 +50,17 @@ use crate::{bootstrap, open_files};
 
 /// Runs a member until `stop` is cancelled or a component fails.
 pub async fn run(
+    config: Config,
+    metrics: Arc<Metrics>,
+    log: telemetry::Handle,
+    stop: CancellationToken,
+) -> Result<ExitReason, Error> {
+    run_in(None, config, metrics, log, stop).await
+}
+
+/// Runs a member on its own, or in the `pod` of a StatefulSet.
+async fn run_in(
+    pod: Option<&Pod>,
     config: Config,
     metrics: Arc<Metrics>,
     log: telemetry::Handle,
@@ -67,12 +80,17 @@ pub async fn run(
     let host = Host { config: &config, metrics: &metrics, disk_full_gate: &disk_full_gate, sockets: Some(&sockets) };
     let recovery = Recovery { config: &config, data_dir: &data_dir, dial: &security.peer_dialer, host: &host };
     // Boxed, so that this large future's memory is freed after startup.
-    let opening = Box::pin(open::open(&recovery, &sockets));
+    let opening = Box::pin(async {
+        match pod {
+            Some(pod) => pod.open(&recovery, &sockets).await,
+            None => open::open(&recovery, &sockets).await,
+        }
+    });
     let Some(opened) = stop.run_until_cancelled(opening).await else { return Ok(ExitReason::Stopped) };
     let Some(opened) = opened? else { return Ok(ExitReason::Removed) };
     let host = Host { config: &config, metrics: &metrics, disk_full_gate: &disk_full_gate, sockets: None };
     let recovery = Recovery { config: &config, data_dir: &data_dir, dial: &security.peer_dialer, host: &host };
-    run_opened(&recovery, log, &stop, StartupResources { sockets, disks, gateway_routes }, opened).await
+    run_opened(&recovery, pod, log, &stop, StartupResources { sockets, disks, gateway_routes }, opened).await
 }
 
 /// Resources acquired before the WAL and the store are opened.
@@ -86,13 +104,14 @@ struct StartupResources {
 /// Starts the components on an open WAL and store. Shuts them down gracefully when `stop` is cancelled or one fails.
 async fn run_opened(
     recovery: &Recovery<'_, Host<'_>>,
+    pod: Option<&Pod>,
     log: telemetry::Handle,
     stop: &CancellationToken,
     prepared: StartupResources,
     opened: OpenedMember,
 ) -> Result<ExitReason, Error> {
     let Recovery { config, data_dir, dial, host: &Host { metrics, disk_full_gate, .. } } = *recovery;
-    let StartupResources { sockets, disks, gateway_routes } = prepared;
+    let StartupResources { mut sockets, disks, gateway_routes } = prepared;
     let OpenedMember { identity, wal, store, writer, is_restart } = opened;
     let observer = Arc::new(RaftObserver::new(metrics.clone(), identity.member_id, config.warning_apply_duration));
     let options = raft_options(config, identity, data_dir, dial.clone(), observer.clone());
@@ -117,23 +136,32 @@ async fn run_opened(
     let traces = config.tracing.as_ref().map(Traces::start).transpose()?;
     let running = RunningMember::new(config, member, lessor.clone(), metrics.clone(), observer, traces.clone(), log);
 
-    // Serves peers first, because without them there is no quorum. Then serves metrics, so that a member that can't
-    // join can be observed.
-    running.serve_peers(sockets.peers, data_dir);
-    running.serve_metrics(sockets.metrics);
+    // Serves peers first, because without them there is no quorum.
+    running.serve_peers(std::mem::take(&mut sockets.peers), data_dir);
     announce::serving_peers(config, identity.member_id);
     let jobs = running.start_jobs(config, data_dir, dial, disks, disk_full_gate);
 
     let serve = async {
+        if let Some(pod) = pod {
+            sockets.serve_if_slow(config, metrics, Waiting::Join, pod.prepare(&running.member)).await;
+        }
+        // Serves metrics before clients, so that a member without a quorum can be observed.
+        running.serve_metrics(sockets.metrics);
         prepare_to_serve(config, &raft, &store, is_restart).await;
         running.serve_clients(sockets.clients, sockets.client_http, gateway_routes);
         announce::serving_clients(config);
         notify::ready();
         std::future::pending().await
     };
+    let stopped = async {
+        match pod {
+            Some(pod) => pod.run_until(stop, &running.member, dial).await,
+            None => stop.cancelled().await,
+        }
+    };
     let outcome = tokio::select! {
         outcome = serve => outcome,
-        () = stop.cancelled() => ExitReason::Stopped,
+        () = stopped => ExitReason::Stopped,
         outcome = supervisor.wait_for_exit(disk_full_gate) => outcome,
     };
     announce::shutdown(config, "closing etcd server");

@@ -3,3 +3,4 @@
 pub(crate) mod discovery;
 pub(crate) mod discovery_url;
 pub(crate) mod dns;
+pub(crate) mod statefulset;

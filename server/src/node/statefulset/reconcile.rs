@@ -1,0 +1,87 @@
+//! Makes the membership follow the StatefulSet. The leader changes it, and surplus pods wait for their removal.
+
+use std::time::Duration;
+
+use quorate_consensus as consensus;
+use quorate_member::termination_log;
+use quorate_tls::net::dial::Dialer;
+use tokio::time::Instant;
+
+use super::plan::{self, LeaderView};
+use super::{POLL_INTERVAL, Pod, scale};
+
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a terminating pod retries an unavailable API server before it shuts down as a member.
+const API_OUTAGE_TIMEOUT: Duration = Duration::from_secs(20);
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+
+impl Pod {
+    /// Changes the membership whenever this member is the leader. Never returns.
+    pub(super) async fn reconcile(&self, raft: &consensus::Handle, dial: &Dialer) {
+        let mut warnings = Warnings::default();
+        loop {
+            if raft.is_leader()
+                && let Err(error) = self.apply_next_change(raft, dial).await
+            {
+                warnings.log("cannot match the members to the StatefulSet yet", &termination_log::chain(&*error));
+            }
+            tokio::time::sleep(RECONCILE_INTERVAL).await;
+        }
+    }
+
+    async fn apply_next_change(
+        &self,
+        raft: &consensus::Handle,
+        dial: &Dialer,
+    ) -> Result<(), Box<dyn std::error::Error>> {
+        let replicas = self.scale.get().await?.spec.replicas;
+        let pods = self.probe(replicas, dial, raft.fetch_timeout()).await;
+        let members = raft.status().members;
+        let view = LeaderView { own_ordinal: self.ordinal, urls: &self.urls, members: &members, pods: &pods };
+        let mut outcome = Ok(());
+        for change in view.changes() {
+            outcome = raft.change_members(change).await;
+            // Only a rejection is certain to leave the membership as observed.
+            if !matches!(outcome, Err(consensus::Error::Change(_))) {
+                break;
+            }
+        }
+        Ok(outcome?)
+    }
+
+    /// Delays the shutdown of a pod that is scaled away. Kubernetes terminates all such pods at once, and the leader
+    /// needs their votes to remove them. The wait ends with the member's removal, or with the pod's grace period.
+    pub(super) async fn wait_while_surplus(&self) {
+        let (mut warnings, mut last_response) = (Warnings::default(), Instant::now());
+        loop {
+            let reason = match self.scale.get().await {
+                Ok(scale) if plan::is_surplus(self.ordinal, scale.spec.replicas) => {
+                    last_response = Instant::now();
+                    "the StatefulSet was scaled down, and the leader has to remove this member first".to_owned()
+                }
+                Err(error @ scale::Error::Unavailable { .. }) if last_response.elapsed() < API_OUTAGE_TIMEOUT => {
+                    termination_log::chain(&error)
+                }
+                // `helm uninstall` deletes the StatefulSet and the permission to read it.
+                Ok(_) | Err(_) => return,
+            };
+            warnings.log("delaying the shutdown", &reason);
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Rate-limits the warnings of a polling loop.
+#[derive(Default)]
+pub struct Warnings {
+    last: Option<Instant>,
+}
+
+impl Warnings {
+    pub fn log(&mut self, message: &str, reason: &str) {
+        if self.last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
+            self.last = Some(Instant::now());
+            tracing::warn!(reason, "{message}");
+        }
+    }
+}
