@@ -1,0 +1,113 @@
+{{- define "etcd.fullname" -}}
+{{- $name := .Values.nameOverride | default .Chart.Name -}}
+{{- $qualified := contains $name .Release.Name | ternary .Release.Name (print .Release.Name "-" $name) -}}
+{{- .Values.fullnameOverride | default $qualified | trunc 63 | trimSuffix "-" -}}
+{{- end -}}
+
+{{/*
+APISIX's chart finds the Secret through this template of Bitnami's library. Template names are global, so it must also
+give Bitnami's result for the parent's other subcharts.
+*/}}
+{{- define "common.names.fullname" -}}
+{{- include "etcd.fullname" . -}}
+{{- end -}}
+
+{{- define "etcd.namespace" -}}
+{{- .Values.namespaceOverride | default .Release.Namespace -}}
+{{- end -}}
+
+{{- define "etcd.headlessName" -}}
+{{- print (include "etcd.fullname" .) "-headless" | trunc 63 | trimSuffix "-" -}}
+{{- end -}}
+
+{{- define "etcd.serviceAccountName" -}}
+{{- .Values.serviceAccount.name | default (ternary (include "etcd.fullname" .) "default" .Values.serviceAccount.create) -}}
+{{- end -}}
+
+{{/* Not empty if authentication is on. Older values have `enabled` in place of `create`. */}}
+{{- define "etcd.hasPassword" -}}
+{{- if or .Values.auth.rbac.create .Values.auth.rbac.enabled }}true{{ end -}}
+{{- end -}}
+
+{{- define "etcd.secretName" -}}
+{{- tpl (.Values.auth.rbac.existingSecret | default (include "etcd.fullname" .)) . -}}
+{{- end -}}
+
+{{- define "etcd.secretPasswordKey" -}}
+{{- and .Values.auth.rbac.existingSecret .Values.auth.rbac.existingSecretPasswordKey | default "etcd-root-password" -}}
+{{- end -}}
+
+{{/* The Secret with the JWT signing key. Empty if the members use simple tokens. */}}
+{{- define "etcd.token.secretName" -}}
+{{- $token := .Values.auth.token -}}
+{{- if and $token.enabled (eq $token.type "jwt") -}}
+  {{- if $token.privateKey.existingSecret -}}
+    {{- tpl $token.privateKey.existingSecret . -}}
+  {{- else if include "etcd.hasPassword" . -}}
+    {{- print (include "etcd.fullname" .) "-jwt-token" | trunc 63 | trimSuffix "-" -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "etcd.clientProtocol" -}}
+http{{ if .Values.auth.client.secureTransport }}s{{ end }}
+{{- end -}}
+
+{{- define "etcd.peerProtocol" -}}
+http{{ if .Values.auth.peer.secureTransport }}s{{ end }}
+{{- end -}}
+
+{{- define "etcd.scrapePort" -}}
+{{- ternary "metrics" "client" .Values.metrics.useSeparateEndpoint -}}
+{{- end -}}
+
+{{/* A scalar as a string. Helm reads numbers as floats, and would print 1000000 as 1e+06. */}}
+{{- define "etcd.string" -}}
+{{- if kindIs "float64" . }}{{ toJson . }}{{ else }}{{ . }}{{ end -}}
+{{- end -}}
+
+{{/* Takes (list $ VALUE). Prints the value as YAML, and expands its templates. Prints nothing if it is empty. */}}
+{{- define "etcd.render" -}}
+{{- with last . -}}
+{{- tpl (kindIs "string" . | ternary . (toYaml .)) (first $) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Takes (list $ MAP...). Prints the union of the rendered maps. Earlier ones win. */}}
+{{- define "etcd.merge" -}}
+{{- $merged := dict -}}
+{{- range rest . -}}
+{{- $merged = merge $merged (include "etcd.render" (list (first $) .) | fromYaml) -}}
+{{- end -}}
+{{- toYaml $merged -}}
+{{- end -}}
+
+{{/* Takes (list $ MAP). Prints the rendered fields of the map that aren't empty. */}}
+{{- define "etcd.fields" -}}
+{{- range $name, $value := last . }}
+{{- if $value }}
+{{ $name }}: {{- include "etcd.render" (list (first $) $value) | nindent 2 }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{- define "etcd.selector" -}}
+{{- $custom := include "etcd.merge" (list . .Values.podLabels .Values.commonLabels) | fromYaml -}}
+{{- $name := .Values.nameOverride | default .Chart.Name | trunc 63 | trimSuffix "-" -}}
+app.kubernetes.io/name: {{ get $custom "app.kubernetes.io/name" | default $name | quote }}
+app.kubernetes.io/instance: {{ get $custom "app.kubernetes.io/instance" | default .Release.Name | quote }}
+app.kubernetes.io/component: etcd
+{{- end -}}
+
+{{/* Takes (dict "root" $), and optionally "name", "namespace", "labels" and "annotations". */}}
+{{- define "etcd.metadata" -}}
+{{- $root := .root -}}
+{{- $chart := print $root.Chart.Name "-" $root.Chart.Version | replace "+" "_" -}}
+{{- $helm := dict "app.kubernetes.io/managed-by" $root.Release.Service "helm.sh/chart" $chart -}}
+name: {{ .name | default (include "etcd.fullname" $root) | quote }}
+namespace: {{ .namespace | default (include "etcd.namespace" $root) | quote }}
+labels: {{- include "etcd.merge" (list $root .labels $root.Values.commonLabels (include "etcd.selector" $root) $helm) | nindent 2 }}
+{{- if or .annotations $root.Values.commonAnnotations }}
+annotations: {{- include "etcd.merge" (list $root .annotations $root.Values.commonAnnotations) | nindent 2 }}
+{{- end }}
+{{- end -}}

@@ -1,0 +1,107 @@
+{{/* Takes (list $ IMAGE). Prints a container's image and pull policy. */}}
+{{- define "etcd.imageFields" -}}
+{{- $root := first . -}}
+{{- with last . -}}
+{{- $name := list ($root.Values.global.imageRegistry | default .registry) .repository | compact | join "/" -}}
+{{- $tag := .tag | default (print "v" $root.Chart.Version) -}}
+image: {{ empty .digest | ternary (print $name ":" $tag) (print $name "@" .digest) | quote }}
+imagePullPolicy: {{ .pullPolicy }}
+{{- end -}}
+{{- end -}}
+
+{{/* Takes (list $ CONTEXT). Prints a security context, without the IDs that OpenShift assigns. */}}
+{{- define "etcd.securityContext" -}}
+{{- $root := first . -}}
+{{- $context := (last .).enabled | ternary (omit (last .) "enabled") (pick (last .) "runAsUser") -}}
+{{- $adapt := $root.Values.global.compatibility.openshift.adaptSecurityContext -}}
+{{- if or (eq $adapt "force") (and (eq $adapt "auto") ($root.Capabilities.APIVersions.Has "security.openshift.io/v1")) -}}
+{{- $context = omit $context "runAsUser" "runAsGroup" "fsGroup" -}}
+{{- end -}}
+{{- toYaml $context -}}
+{{- end -}}
+
+{{- define "etcd.affinityPresets" -}}
+{{- $pods := dict "matchLabels" (include "etcd.selector" . | fromYaml) -}}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $pods | toJson -}}
+{{- range $kind := list "podAffinity" "podAntiAffinity" }}
+{{- with get $.Values (print $kind "Preset") }}
+{{ $kind }}:
+  {{- if eq . "hard" }}
+  requiredDuringSchedulingIgnoredDuringExecution: [{{ $term }}]
+  {{- else }}
+  preferredDuringSchedulingIgnoredDuringExecution: [{weight: 1, podAffinityTerm: {{ $term }} }]
+  {{- end }}
+{{- end }}
+{{- end }}
+{{- $nodes := .Values.nodeAffinityPreset }}
+{{- with $nodes.type }}
+{{- $term = dict "matchExpressions" (list (dict "key" $nodes.key "operator" "In" "values" (toStrings $nodes.values))) | toJson }}
+nodeAffinity:
+  {{- if eq . "hard" }}
+  requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{{ $term }}]}
+  {{- else }}
+  preferredDuringSchedulingIgnoredDuringExecution: [{weight: 1, preference: {{ $term }} }]
+  {{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* Takes (list $ POD SIDE). Prints the "client" or "peer" URL of a pod. */}}
+{{- define "etcd.podUrl" -}}
+{{- $root := first . -}}
+{{- $host := list (index . 1) (include "etcd.headlessName" $root) (include "etcd.namespace" $root) "svc" $root.Values.clusterDomain -}}
+{{ include (print "etcd." (last .) "Protocol") $root }}://{{ join "." $host }}:{{ get $root.Values.containerPorts (last .) }}
+{{- end -}}
+
+{{- define "etcd.serviceUrl" -}}
+{{- $host := list (include "etcd.fullname" .) (include "etcd.namespace" .) "svc" .Values.clusterDomain -}}
+{{ include "etcd.clientProtocol" . }}://{{ join "." $host }}:{{ .Values.service.ports.client }}
+{{- end -}}
+
+{{/* The member's environment as a map. It doesn't depend on replicaCount, so scaling restarts no pod. */}}
+{{- define "etcd.environment" -}}
+ETCD_NAME: $(MY_POD_NAME)
+ETCD_DATA_DIR: /bitnami/etcd/data
+ETCD_LISTEN_CLIENT_URLS: {{ include "etcd.clientProtocol" . }}://0.0.0.0:{{ .Values.containerPorts.client }}
+ETCD_LISTEN_PEER_URLS: {{ include "etcd.peerProtocol" . }}://0.0.0.0:{{ .Values.containerPorts.peer }}
+ETCD_LISTEN_METRICS_URLS: http://0.0.0.0:{{ .Values.containerPorts.metrics }}
+ETCD_INITIAL_ADVERTISE_PEER_URLS: {{ include "etcd.podUrl" (list . "$(MY_POD_NAME)" "peer") }}
+ETCD_ADVERTISE_CLIENT_URLS: {{ include "etcd.podUrl" (list . "$(MY_POD_NAME)" "client") }}
+  {{- if .Values.service.enabled }},{{ include "etcd.serviceUrl" . }}{{ end }}
+ETCD_LOG_LEVEL: {{ ternary "debug" .Values.logLevel .Values.image.debug | toJson }}
+ETCD_AUTO_COMPACTION_MODE: {{ toJson .Values.autoCompactionMode }}
+ETCD_AUTO_COMPACTION_RETENTION: {{ toJson .Values.autoCompactionRetention }}
+GOMAXPROCS: {{ toJson .Values.maxProcs }}
+{{- if include "etcd.token.secretName" . }}
+{{- with .Values.auth.token }}
+ETCD_AUTH_TOKEN: jwt,priv-key=/opt/bitnami/etcd/certs/token/{{ .privateKey.filename }},sign-method={{ .signMethod }},ttl={{ .ttl }}
+{{- end }}
+{{- end }}
+{{- range $side, $prefix := dict "client" "ETCD" "peer" "ETCD_PEER" }}
+{{- $tls := get $.Values.auth $side }}
+{{- if and $tls.secureTransport $tls.useAutoTLS }}
+{{ $prefix }}_AUTO_TLS: true
+{{- else if $tls.secureTransport }}
+{{ $prefix }}_CERT_FILE: /opt/bitnami/etcd/certs/{{ $side }}/{{ $tls.certFilename }}
+{{ $prefix }}_KEY_FILE: /opt/bitnami/etcd/certs/{{ $side }}/{{ $tls.certKeyFilename }}
+{{ $prefix }}_CLIENT_CERT_AUTH: {{ $tls.enableAuthentication }}
+{{- if or $tls.enableAuthentication $tls.caFilename }}
+{{ $prefix }}_TRUSTED_CA_FILE: /opt/bitnami/etcd/certs/{{ $side }}/{{ $tls.caFilename | default "ca.crt" }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* The Secrets to mount, by volume name. Sidecars may rely on Bitnami's volume names. */}}
+{{- define "etcd.secretVolumes" -}}
+{{- if include "etcd.hasPassword" . }}
+etcd-secrets: {dir: secrets, secret: {{ include "etcd.secretName" . | quote }} }
+{{- end }}
+{{- with include "etcd.token.secretName" . }}
+etcd-jwt-token: {dir: certs/token, secret: {{ quote . }} }
+{{- end }}
+{{- range $side, $tls := pick .Values.auth "client" "peer" }}
+{{- if and $tls.secureTransport (not $tls.useAutoTLS) }}
+etcd-{{ $side }}-certs: {dir: certs/{{ $side }}, secret: {{ tpl $tls.existingSecret $ | quote }} }
+{{- end }}
+{{- end }}
+{{- end -}}

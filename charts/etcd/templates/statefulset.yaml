@@ -1,0 +1,160 @@
+{{- with include "etcd.refusals" . }}
+{{- fail (print "the etcd chart can't honour these values (see docs/bitnami.md):" .) }}
+{{- end }}
+{{- $name := include "etcd.fullname" . }}
+{{- $namespace := include "etcd.namespace" . }}
+{{- $secrets := include "etcd.secretVolumes" . | fromYaml }}
+
+{{- /* A selector is immutable, and Bitnami's has no component label before chart 9. */}}
+{{- $selector := include "etcd.selector" . }}
+{{- with lookup "apps/v1" "StatefulSet" $namespace $name }}
+{{- include "etcd.refuseRunningEtcd" . }}
+{{- $selector = toYaml .spec.selector.matchLabels }}
+{{- end }}
+
+{{- /* The signing key is generated in this file, so that the pods restart when it changes. */}}
+{{- $checksums := dict }}
+{{- $tokenSecret := include "etcd.token.secretName" . }}
+{{- if and $tokenSecret (not .Values.auth.token.privateKey.existingSecret) }}
+{{- $file := .Values.auth.token.privateKey.filename }}
+{{- $key := or (lookup "v1" "Secret" $namespace $tokenSecret | dig "data" $file "") (genPrivateKey "rsa" | b64enc) }}
+{{- $checksums = dict "checksum/token-secret" (sha256sum $key) }}
+apiVersion: v1
+kind: Secret
+metadata: {{- include "etcd.metadata" (dict "root" . "name" $tokenSecret) | nindent 2 }}
+type: Opaque
+data:
+  {{ quote $file }}: {{ $key }}
+---
+{{- end }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {{- include "etcd.metadata" (dict "root" .) | nindent 2 }}
+spec:
+  replicas: {{ .Values.replicaCount }}
+  serviceName: {{ include "etcd.headlessName" . }}
+  podManagementPolicy: Parallel
+  updateStrategy: {{- include "etcd.render" (list . .Values.updateStrategy) | nindent 4 }}
+  selector:
+    matchLabels: {{- $selector | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "etcd.merge" (list . (include "etcd.selector" .) .Values.podLabels .Values.commonLabels) | nindent 8 }}
+      {{- $scrape := and .Values.metrics.enabled .Values.metrics.podAnnotations }}
+      annotations: {{- include "etcd.merge" (list . $checksums .Values.podAnnotations $scrape) | nindent 8 }}
+    spec:
+      serviceAccountName: {{ include "etcd.serviceAccountName" . | quote }}
+      automountServiceAccountToken: {{ .Values.automountServiceAccountToken }}
+      {{- /* A Service named etcd would inject ETCD_* variables. */}}
+      enableServiceLinks: false
+      securityContext: {{- include "etcd.securityContext" (list . .Values.podSecurityContext) | nindent 8 }}
+      {{- $fields := pick .Values "hostAliases" "nodeSelector" "priorityClassName" "runtimeClassName" "schedulerName"
+        "shareProcessNamespace" "terminationGracePeriodSeconds" "tolerations" "topologySpreadConstraints" }}
+      {{- $fields = set $fields "affinity" (.Values.affinity | default (include "etcd.affinityPresets" . | fromYaml)) }}
+      {{- $pullSecrets := list }}
+      {{- range list .Values.global.imagePullSecrets .Values.image.pullSecrets .Values.volumePermissions.image.pullSecrets }}
+      {{- range . }}
+      {{- $pullSecrets = append $pullSecrets (kindIs "map" . | ternary . (dict "name" .)) }}
+      {{- end }}
+      {{- end }}
+      {{- include "etcd.fields" (list . (set $fields "imagePullSecrets" (uniq $pullSecrets))) | trim | nindent 6 }}
+      {{- if or .Values.initContainers .Values.volumePermissions.enabled }}
+      initContainers:
+        {{- include "etcd.render" (list . .Values.initContainers) | nindent 8 }}
+        {{- if .Values.volumePermissions.enabled }}
+        - name: volume-permissions
+          {{- include "etcd.imageFields" (list . .Values.volumePermissions.image) | nindent 10 }}
+          command: [chown, -R, "{{ int .Values.containerSecurityContext.runAsUser }}:{{ int .Values.podSecurityContext.fsGroup }}", /bitnami/etcd]
+          securityContext: {runAsUser: 0, runAsNonRoot: false}
+          resources: {{- toYaml .Values.volumePermissions.resources | nindent 12 }}
+          volumeMounts:
+            - {name: data, mountPath: /bitnami/etcd}
+        {{- end }}
+      {{- end }}
+      containers:
+        - name: etcd
+          {{- include "etcd.imageFields" (list . .Values.image) | nindent 10 }}
+          command:
+            - /usr/local/bin/etcd
+            - statefulset
+            - {{ quote $name }}
+            - --namespace={{ $namespace }}
+            - --peer-url-pattern={{ include "etcd.podUrl" (list . (print $name "-{ordinal}") "peer") }}
+            {{- if include "etcd.hasPassword" . }}
+            - --root-password-file=/opt/bitnami/etcd/secrets/{{ include "etcd.secretPasswordKey" . }}
+            {{- end }}
+          workingDir: /tmp
+          env:
+            - {name: MY_POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: MY_POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            {{- range $variable, $value := include "etcd.environment" . | fromYaml }}
+            {{- if $value }}
+            - {name: {{ $variable }}, value: {{ include "etcd.string" $value | quote }}}
+            {{- end }}
+            {{- end }}
+            {{- include "etcd.render" (list . .Values.extraEnvVars) | nindent 12 }}
+          {{- if or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret }}
+          envFrom:
+            {{- with .Values.extraEnvVarsCM }}
+            - configMapRef: {name: {{ tpl . $ | quote }}}
+            {{- end }}
+            {{- with .Values.extraEnvVarsSecret }}
+            - secretRef: {name: {{ tpl . $ | quote }}}
+            {{- end }}
+          {{- end }}
+          ports:
+            {{- range list "client" "peer" "metrics" }}
+            - {name: {{ . }}, containerPort: {{ get $.Values.containerPorts . }}, protocol: TCP}
+            {{- end }}
+          securityContext: {{- include "etcd.securityContext" (list . .Values.containerSecurityContext) | nindent 12 }}
+          {{- $fields = dict "resources" .Values.resources "lifecycle" .Values.lifecycleHooks }}
+          {{- range $kind, $path := dict "startupProbe" "/livez" "livenessProbe" "/livez" "readinessProbe" "/readyz" }}
+          {{- $timing := get $.Values $kind }}
+          {{- $probe := set (omit $timing "enabled") "httpGet" (dict "path" $path "port" "metrics") }}
+          {{- $fields = set $fields $kind (get $.Values (print "custom" (title $kind)) | default (and $timing.enabled $probe)) }}
+          {{- end }}
+          {{- include "etcd.fields" (list . $fields) | trim | nindent 10 }}
+          volumeMounts:
+            - {name: data, mountPath: /bitnami/etcd}
+            - {name: empty-dir, mountPath: /tmp}
+            - {name: kubernetes-api, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+            {{- range $volume, $source := $secrets }}
+            - {name: {{ $volume }}, mountPath: /opt/bitnami/etcd/{{ $source.dir }}, readOnly: true}
+            {{- end }}
+            {{- include "etcd.render" (list . .Values.extraVolumeMounts) | nindent 12 }}
+        {{- include "etcd.render" (list . .Values.sidecars) | nindent 8 }}
+      volumes:
+        - {name: empty-dir, emptyDir: {}}
+        - name: kubernetes-api
+          projected:
+            sources:
+              - serviceAccountToken: {path: token}
+              - configMap: {name: kube-root-ca.crt}
+        {{- range $volume, $source := $secrets }}
+        - {name: {{ $volume }}, secret: {secretName: {{ quote $source.secret }}}}
+        {{- end }}
+        {{- if not .Values.persistence.enabled }}
+        - {name: data, emptyDir: {}}
+        {{- end }}
+        {{- include "etcd.render" (list . .Values.extraVolumes) | nindent 8 }}
+  {{- if .Values.persistence.enabled }}
+  {{- if .Values.persistentVolumeClaimRetentionPolicy.enabled }}
+  persistentVolumeClaimRetentionPolicy: {{- omit .Values.persistentVolumeClaimRetentionPolicy "enabled" | toYaml | nindent 4 }}
+  {{- end }}
+  {{- /* Immutable, so the same values must give the same fields as in Bitnami's chart. */}}
+  volumeClaimTemplates:
+    {{- with .Values.persistence }}
+    - metadata:
+        name: data
+        {{- include "etcd.fields" (list $ (pick . "annotations" "labels")) | trim | nindent 8 }}
+      spec:
+        {{- include "etcd.fields" (list $ (pick . "accessModes" "selector")) | trim | nindent 8 }}
+        resources:
+          requests:
+            storage: {{ quote .size }}
+        {{- with coalesce $.Values.global.storageClass .storageClass $.Values.global.defaultStorageClass }}
+        storageClassName: {{ eq . "-" | ternary "" . | quote }}
+        {{- end }}
+    {{- end }}
+    {{- include "etcd.render" (list . .Values.extraVolumeClaimTemplates) | nindent 4 }}
+  {{- end }}
