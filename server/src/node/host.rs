@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorate_api::waiting::Waiting;
 use quorate_config::{Config, Gate, Url};
 use quorate_machine::disk::RealDisk;
+use quorate_member::data_dir::DataDir;
 use quorate_member::full_disk::DiskFullGate;
 use quorate_member::process_id::ProcessId;
 use quorate_store as store;
@@ -42,6 +43,10 @@ impl recovery::Host for Host<'_> {
             compaction_hashes: self.config.feature_gates.enabled(Gate::CompactHashCheck),
             ..store::Options::default()
         }
+    }
+
+    fn is_live_copy(&self, data_dir: &DataDir) -> bool {
+        recovery::RunningMarker::detect_copy(data_dir)
     }
 
     async fn listens_at(&self, url: &Url) -> bool {

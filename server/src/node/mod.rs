@@ -45,7 +45,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 pub use crate::recovery::ExitReason;
-use crate::recovery::{OpenedMember, Recovery, Supervisor};
+use crate::recovery::{OpenedMember, Recovery, RunningMarker, Supervisor};
 use crate::{bootstrap, open_files};
 
 /// Runs a member until `stop` is cancelled or a component fails.
@@ -88,6 +88,7 @@ async fn run_in(
     });
     let Some(opened) = stop.run_until_cancelled(opening).await else { return Ok(ExitReason::Stopped) };
     let Some(opened) = opened? else { return Ok(ExitReason::Removed) };
+    let _running = RunningMarker::create(&data_dir);
     let host = Host { config: &config, metrics: &metrics, disk_full_gate: &disk_full_gate, sockets: None };
     let recovery = Recovery { config: &config, data_dir: &data_dir, dial: &security.peer_dialer, host: &host };
     run_opened(&recovery, pod, log, &stop, StartupResources { sockets, disks, gateway_routes }, opened).await

@@ -44,7 +44,7 @@ fn wal_lagged_store(wal: &Wal, store: &Store) -> Result<bool, Error> {
     Ok(logged <= wal.purged().index || logged <= wal.last().index && is_same())
 }
 
-async fn fast_forward(wal: &Wal, applied: Position) -> io::Result<()> {
+pub async fn fast_forward(wal: &Wal, applied: Position) -> io::Result<()> {
     let (done, purged) = completion();
     wal.purge_through(applied, done).await.map_err(io::Error::other)?;
     purged.await

@@ -66,6 +66,8 @@ pub struct FaultState {
     pub lasted: Duration,
     /// Whether the fault was found at runtime rather than at startup.
     pub is_running: bool,
+    /// Whether the data directory was copied while its member ran.
+    pub is_live_copy: bool,
     /// Whether the WAL is intact and starts at index 1.
     pub wal_is_complete: bool,
     pub peers: PeerPresence,
@@ -81,6 +83,8 @@ pub enum RecoveryAction {
     RebuildStore,
     /// Create a new WAL from the readable entries.
     SalvageWal,
+    /// Continue without the end of the WAL, which a live copy has missed.
+    AcceptCopiedWal,
     /// Request that the cluster replace this member with a new member ID.
     Replace,
     /// Keep serving the readable data, and log repair instructions.
@@ -115,11 +119,13 @@ fn at_start(state: FaultState) -> RecoveryAction {
     let FaultState { fault, wal_is_complete, peers, force, .. } = state;
     let continues_alone =
         force == ForceNewCluster::Requested || force == ForceNewCluster::StillSet && peers == PeerPresence::Absent;
+    let accepts_copy = state.is_live_copy && peers == PeerPresence::Absent && state.on_data_loss != OnDataLoss::Stop;
     match fault {
         _ if fault.affects_store() && wal_is_complete => RecoveryAction::RebuildStore,
         _ if fault.affects_store() && continues_alone => RecoveryAction::Stop(StopReason::Fault),
         Fault::Recorded => replace(state),
         _ if continues_alone => RecoveryAction::SalvageWal,
+        Fault::WalCorrupt if accepts_copy => RecoveryAction::AcceptCopiedWal,
         Fault::WalVolumeMissing => RecoveryAction::Stop(StopReason::Fault),
         _ => replace(state),
     }
@@ -163,6 +169,7 @@ mod tests {
             fault,
             lasted: Duration::MAX,
             is_running: false,
+            is_live_copy: false,
             wal_is_complete: false,
             peers: PeerPresence::Known,
             force: ForceNewCluster::Unset,
@@ -174,6 +181,7 @@ mod tests {
         let all = FAULTS.into_iter().map(fault_state);
         let all = all.flat_map(|state| [0, 10, 59, 60].map(|s| FaultState { lasted: Duration::from_secs(s), ..state }));
         let all = all.flat_map(|state| [false, true].map(|is_running| FaultState { is_running, ..state }));
+        let all = all.flat_map(|state| [false, true].map(|is_live_copy| FaultState { is_live_copy, ..state }));
         let all = all.flat_map(|state| [false, true].map(|wal_is_complete| FaultState { wal_is_complete, ..state }));
         let all = all.flat_map(|state| {
             [PeerPresence::Absent, PeerPresence::Unknown, PeerPresence::Known]
@@ -208,6 +216,9 @@ mod tests {
                 RecoveryAction::RebuildStore => {
                     assert!(state.wal_is_complete && state.fault.affects_store(), "{state:?}")
                 }
+                RecoveryAction::AcceptCopiedWal => {
+                    assert!(state.is_live_copy && state.peers == PeerPresence::Absent && !state.is_running, "{state:?}")
+                }
                 RecoveryAction::Serve => assert!(state.is_running, "{state:?}"),
                 RecoveryAction::Wait => assert!(state.lasted < GRACE_BEFORE_REPLACEMENT, "{state:?}"),
                 RecoveryAction::Replace | RecoveryAction::Stop(_) => {}
@@ -224,6 +235,8 @@ mod tests {
         for (state, expected) in [
             (FaultState { lasted: Duration::ZERO, ..wal }, RecoveryAction::Replace),
             (alone(wal), stop),
+            (FaultState { is_live_copy: true, ..alone(wal) }, RecoveryAction::AcceptCopiedWal),
+            (FaultState { is_live_copy: true, on_data_loss: OnDataLoss::Stop, ..alone(wal) }, stop),
             (FaultState { peers: PeerPresence::Unknown, ..wal }, RecoveryAction::Stop(StopReason::PeersUnknown)),
             (FaultState { on_data_loss: OnDataLoss::Stop, ..wal }, RecoveryAction::Stop(StopReason::Policy)),
             (FaultState { force: ForceNewCluster::Requested, ..wal }, RecoveryAction::SalvageWal),

@@ -10,6 +10,7 @@
 //! | [`running`], [`scrub`] | the same loop at runtime, and the daily scrub that finds faults |
 //! | [`replace`], [`quarantine`] | request this member's replacement, and quarantine its old data |
 //! | [`force`], [`salvage`] | `--force-new-cluster`, also with a corrupt WAL |
+//! | [`live_copy`] | start on a copy that was taken while the member ran |
 //! | [`peers`] | record the peer URLs, for a start without data |
 //!
 //! Every inspection detects faults afresh, so a transient fault leaves no trace. The data directory records only what
@@ -20,6 +21,7 @@ mod decision;
 mod error;
 mod force;
 mod inspect;
+mod live_copy;
 mod peers;
 mod quarantine;
 mod replace;
@@ -31,6 +33,7 @@ mod start;
 use std::path::Path;
 
 pub use error::Error;
+pub use live_copy::RunningMarker;
 pub use peers::record_peers;
 use quorate_config::{Config, Url};
 use quorate_member::data_dir::DataDir;
@@ -50,6 +53,11 @@ pub trait Host {
     /// Opens a WAL and starts its writer.
     fn open_wal(&self, dir: &Path) -> Result<(Wal, wal::Recovered), wal::Error> {
         Wal::open(dir, self.wal_options())
+    }
+
+    /// Returns whether the data directory was copied while its member ran. Call it only before the member runs.
+    fn is_live_copy(&self, _data_dir: &DataDir) -> bool {
+        false
     }
 
     /// Chooses the ID of a replacement member.

@@ -201,6 +201,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
                 fault,
                 lasted: before + started.elapsed(),
                 is_running: true,
+                is_live_copy: false,
                 wal_is_complete: self.wal.is_complete() && !is_wal_corrupt,
                 peers: if is_alone { PeerPresence::Absent } else { PeerPresence::Known },
                 force: ForceNewCluster::Unset,
@@ -211,7 +212,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
                     return FaultOutcome::Exit(ExitReason::Lost { reason, is_replaced: false });
                 }
                 RecoveryAction::Stop(_) => return FaultOutcome::Exit(ExitReason::Failed(stopped_by_policy(&reason))),
-                RecoveryAction::Serve | RecoveryAction::SalvageWal => {
+                RecoveryAction::Serve | RecoveryAction::SalvageWal | RecoveryAction::AcceptCopiedWal => {
                     log_advice(source, &reason);
                     return FaultOutcome::Tolerated;
                 }

@@ -59,6 +59,10 @@ impl<H: Host> Recovery<'_, H> {
             self.data_dir.clear_forced()?;
         }
         self.data_dir.clean_up(consensus::clean_up_snapshots)?;
+        // Before the inspection, because opening the store deletes the SST files of its earlier states.
+        if self.host.is_live_copy(self.data_dir) {
+            self.rewind_copied_store().await?;
+        }
         let started = Instant::now();
         let (report, action) = match self.repair_locally(started).await? {
             RepairOutcome::Ready(start) => return Ok(start),
@@ -141,6 +145,7 @@ impl<H: Host> Recovery<'_, H> {
                 fault: report.fault,
                 lasted: started.elapsed(),
                 is_running: false,
+                is_live_copy: self.host.is_live_copy(self.data_dir),
                 wal_is_complete: report.wal_is_complete,
                 peers: report.peer_presence(),
                 force: self.force(),
@@ -155,6 +160,7 @@ impl<H: Host> Recovery<'_, H> {
                     self.data_dir.clear_store()?;
                 }
                 RecoveryAction::SalvageWal => self.salvage(&report).await?,
+                RecoveryAction::AcceptCopiedWal => self.accept_copied_wal(&report).await?,
                 RecoveryAction::Stop(StopReason::Fault) | RecoveryAction::Serve => return Err(report.error),
                 RecoveryAction::Stop(StopReason::PeersUnknown) => {
                     return Err(Error::PeersUnknown(quorate_member::termination_log::chain(&report.error)));

@@ -248,6 +248,8 @@ async fn randomly_corrupted_single_member_keeps_all_data_or_exits() {
     let dir = cluster.members()[0].data_dir();
     let intact = cluster.dir().join("whole");
     copy_dir(&dir, &intact);
+    // With this file, a lost end of the WAL would count as an effect of copying a running member.
+    fs::remove_file(intact.join("member/running")).unwrap();
     for _ in 0..count {
         copy_dir(&intact, &dir);
         let fault = inject_fault(&dir, None, &mut random);

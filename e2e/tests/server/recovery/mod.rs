@@ -5,6 +5,7 @@ pub(crate) mod corruption;
 pub(crate) mod data_loss;
 pub(crate) mod fatal_errors;
 pub(crate) mod full_disk;
+pub(crate) mod live_copy;
 pub(crate) mod losses;
 pub(crate) mod replacement;
 

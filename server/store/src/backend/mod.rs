@@ -1,6 +1,7 @@
 //! The storage backend interface. Its two implementations, RocksDB and in-memory, pass the same tests.
 
 mod memory;
+mod rewind;
 mod rocks;
 
 use std::{fmt, ops::ControlFlow, path::Path, sync::Arc};
@@ -9,6 +10,7 @@ use bytes::Bytes;
 use quorate_machine::disk::Disk;
 
 pub use memory::MemoryBackend;
+pub use rewind::rewind;
 pub(crate) use rocks::write_sst_file;
 pub use rocks::{MEMTABLE_BLOCK_BYTES, RocksBackend, RocksEngine};
 

@@ -133,6 +133,12 @@ impl RocksBackend {
         self.get(Family::Meta, meta::APPLIED.as_bytes())
     }
 
+    /// Returns whether every SST file has the size that the `MANIFEST` records. Opening a database may skip some files.
+    pub(crate) fn has_all_sst_files(&self) -> bool {
+        let size = |name: &str| Some(self.db.path().join(name.trim_start_matches('/')).metadata().ok()?.len());
+        self.db.live_files().is_ok_and(|files| files.iter().all(|file| size(&file.name) == Some(file.size as u64)))
+    }
+
     fn new(db: DB, dir: &Path, corruption: CorruptionTracker, disk_full_gate: DiskFullGate) -> Self {
         let mut write = WriteOptions::default();
         write.disable_wal(true);

@@ -33,6 +33,7 @@ use super::catalog::{Catalog, SeekPointSampler, Segment};
 use super::disk::{Disk, File};
 use super::entry::{HardState, Metadata};
 use super::error::Error;
+use super::handle::Wal;
 use super::options::Options;
 use super::read::FileReader;
 use super::shared::{Shared, State};
@@ -74,13 +75,25 @@ const LOST_AND_FOUND: &str = "lost+found";
 /// Read buffer size during replay.
 const SCAN_BYTES: u64 = 1 << 20;
 
+impl Wal {
+    /// Repairs a WAL that was copied while it was open. It then ends at the first unwritten bytes of its last segment,
+    /// even if they are known to have been fsynced. Returns an error for any other corruption.
+    pub fn trim_live_copy(dir: &Path, options: &Options) -> Result<(), Error> {
+        recover(dir, options, true).map(drop)
+    }
+}
+
 pub(super) fn open(dir: &Path, options: &Options) -> Result<(Recovered, Arc<Shared>, Writer), Error> {
+    recover(dir, options, false)
+}
+
+fn recover(dir: &Path, options: &Options, is_live_copy: bool) -> Result<(Recovered, Arc<Shared>, Writer), Error> {
     let disk = &*options.disk;
     // Lock the directory before modifying anything in it.
     let lock = disk.lock(dir).map_err(|_| Error::InUse(dir.to_owned()))?;
     let names = segment_names(disk, dir)?;
     let Some(first) = names.first() else { return Err(Error::Missing(dir.to_owned())) };
-    let synced = WalOffset::read(disk, dir)?;
+    let synced = WalOffset::read(disk, dir)?.filter(|_| !is_live_copy);
     let marker = RecoveryMarker::create(disk, dir)?;
 
     let mut replay = Replay::new(first.first_index, options.tail_bytes);
@@ -90,7 +103,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<(Recovered, Arc<Shar
     let metadata = replay.metadata().ok_or_else(|| Error::NoSnapshotMarker(dir.to_owned()))?;
     newest.check_size(options.segment_bytes)?;
     newest.check_end(synced)?;
-    let torn_bytes = discard_torn_write(&newest.path, &*newest.file, &newest.scanned)?;
+    let torn_bytes = discard_torn_write(&newest.path, &*newest.file, &newest.scanned, is_live_copy)?;
     newest.preallocate(options.segment_bytes);
     newest.sync(disk, dir)?;
     marker.remove(disk);
@@ -354,11 +367,12 @@ impl SegmentScan<'_> {
 /// Zeroes a torn write after the last complete record and returns its size in bytes.
 ///
 /// Returns an error if the unreadable bytes are followed by a sync marker, a record that is written only after an
-/// fsync. They were durable then, so this is corruption and not a torn write.
-fn discard_torn_write(path: &Path, file: &dyn File, scanned: &ScanResult) -> Result<u64, Error> {
+/// fsync. They were durable then, so this is corruption and not a torn write. In a live copy, the writer has overtaken
+/// the reader instead.
+fn discard_torn_write(path: &Path, file: &dyn File, scanned: &ScanResult, is_live_copy: bool) -> Result<u64, Error> {
     let ScanResult { end, size, torn, .. } = scanned;
     let trailing = TrailingBytes::find(file, *end, *size).map_err(Error::io("read", path))?;
-    if let Some(mark) = trailing.sync_marker {
+    if let Some(mark) = trailing.sync_marker.filter(|_| !is_live_copy) {
         let reason = torn.unwrap_or("its length field is zero");
         let reason = format!(
             "{reason}, and this is not a torn write: the sync marker at byte {mark} shows that the data was fsynced"
@@ -375,4 +389,29 @@ fn discard_torn_write(path: &Path, file: &dyn File, scanned: &ScanResult) -> Res
     );
     trailing.zero(file).map_err(Error::io("write", path))?;
     Ok(torn_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Entry, EntryKind};
+
+    #[tokio::test]
+    async fn live_copy_ends_where_writer_overtook_reader() {
+        let temp = tempfile::tempdir().unwrap();
+        let (dir, options) = (temp.path().join("wal"), Options { segment_bytes: 1 << 20, ..Options::default() });
+        let entry =
+            |index| Entry { kind: EntryKind::Normal, position: Position::new(1, index), data: "v".repeat(100).into() };
+        Wal::write_new(&dir, Metadata { node_id: 1, cluster_id: 2 }, &[entry(1)], &options).unwrap();
+        let (wal, _, mut writer) = Wal::open_without_thread(&dir, options.clone()).unwrap();
+        let copied = writer.active.offset;
+        wal.append((2..100).map(entry).collect(), drop).await.unwrap();
+        writer.step();
+        writer.active.file.write_all_at(&vec![0; 4096 - copied as usize], copied).unwrap();
+        drop(writer);
+
+        assert!(open(&dir, &options).is_err_and(|error| error.is_data_loss()));
+        Wal::trim_live_copy(&dir, &options).unwrap();
+        assert_eq!(open(&dir, &options).unwrap().0.last.index, 1);
+    }
 }
