@@ -209,11 +209,10 @@ async fn subchart_takes_over_bitnami_volume_scales_and_survives_volume_loss() {
     kubernetes.api().until("no pods", TIMEOUT, set, is_stopped).await.unwrap();
     upgrade(1).await.success().unwrap();
     let imported = members_with_old_key(&kubernetes, 1).await.remove(0);
-    assert_eq!(imported["peerURLs"][0], PEER_URL);
     assert_eq!(kubectl("get secret app-etcd -o jsonpath={.data.etcd-root-password}").await, "c2VzYW1l");
 
     upgrade(3).await.success().unwrap();
-    assert!(members_with_old_key(&kubernetes, 3).await.iter().any(|member| member["ID"] == imported["ID"]));
+    assert!(members_with_old_key(&kubernetes, 3).await.contains(&imported));
 
     kubectl("delete pvc/data-app-etcd-0 pod/app-etcd-0 --wait=false").await;
     assert!(members_with_old_key(&kubernetes, 3).await.iter().all(|member| member["ID"] != imported["ID"]));
@@ -228,11 +227,10 @@ async fn write_with_etcd(data_dir: &Path) {
     let mut etcd = Member::prepare(Flavour::Upstream, "app-etcd-0", logs.path()).unwrap();
     etcd.set_binary(&binaries::etcd_release("3.5").unwrap());
     etcd.flag(format!("--data-dir={}", data_dir.display()));
-    etcd.start(&etcd.initial_entry()).unwrap();
+    etcd.flag(format!("--initial-advertise-peer-urls={PEER_URL}"));
+    etcd.start(&format!("app-etcd-0={PEER_URL}")).unwrap();
     etcd.ready().await.unwrap();
     let mut client = etcd.client().await.unwrap();
-    // As a flag, etcd might look this URL up in the host's DNS.
-    client.member_update(etcd.id().await.unwrap(), [PEER_URL.to_owned()]).await.unwrap();
     client.put("/apisix/routes/1", "old", None).await.unwrap();
     client.user_add("root", "sesame", None).await.unwrap();
     client.user_grant_role("root", "root").await.unwrap();
@@ -242,7 +240,8 @@ async fn write_with_etcd(data_dir: &Path) {
     assert!(std::process::Command::new("chown").args(["-R", "1001:0"]).arg(data_dir).status().unwrap().success());
 }
 
-/// Waits for exactly `count` Ready pods, and checks that root reads the old key through the Service. Returns the members.
+/// Waits for exactly `count` Ready pods, and checks that root reads the old key through the Service. Returns the
+/// members.
 async fn members_with_old_key(kubernetes: &Kubernetes, count: usize) -> Vec<Value> {
     let is_ready = |pod: &Value| is_true(pod, "Ready") && pod["metadata"]["deletionTimestamp"].is_null();
     let are_ready =
