@@ -231,8 +231,8 @@ impl AuthSync<'_> {
             _ if self.password.is_some() && is_rejected => (
                 Reason::NotRoot,
                 format!(
-                    "the operator can't log in as root, which it must without client TLS: put the password of root under \
-                 the key `password` of Secret {root_secret}"
+                    "the operator can't log in as root, which it must without client TLS: put the password of root \
+                     under the key `password` of Secret {root_secret}"
                 ),
             ),
             true => (Reason::AuthAsDeclared, "users and roles are as declared, and authentication is on".to_owned()),
