@@ -64,15 +64,18 @@ impl RootPassword {
 
     /// Warns if root has another password, because clients that use the same Secret can't log in.
     pub async fn warn_if_rejected(&self, member: &client::Member) {
-        let mut backoff = RETRY_BACKOFF;
-        while member.raft().read_barrier().await.is_err() {
-            backoff.wait().await;
-        }
+        let (service, mut backoff) = (auth::Service::new(member.clone()), RETRY_BACKOFF);
         let request = pb::AuthenticateRequest { name: ROOT.to_owned(), password: self.0.clone() };
-        let response = auth::Service::new(member.clone()).authenticate(Request::new(request)).await;
-        if response.is_err_and(|status| status.code() == Code::InvalidArgument) {
+        let failure = loop {
+            match service.authenticate(Request::new(request.clone())).await.err().map(|status| status.code()) {
+                Some(Code::Unavailable) => backoff.wait().await,
+                failure => break failure,
+            }
+        };
+        if failure == Some(Code::InvalidArgument) {
             tracing::warn!(
-                "root's password differs from --root-password-file: correct the Secret, or run `etcdctl user passwd root`"
+                "root's password differs from --root-password-file: correct the Secret, or run \
+                 `etcdctl user passwd root`"
             );
         }
     }
