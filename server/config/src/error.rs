@@ -9,6 +9,11 @@ use super::{feature_gate, url};
 pub enum Error {
     #[error("{0:?} is not a valid flag")]
     Positional(String),
+    #[error(
+        "--data-dir isn't set, so this member would start empty, but {0} has data. Set --data-dir or ETCD_DATA_DIR to \
+         {0} to use it, or to another directory to start empty"
+    )]
+    DataElsewhere(&'static str),
     /// A flag and its variable are both set. The flag would silently override the variable, so the server refuses to
     /// start. The second `)` at the end of the message is etcd's.
     #[error(

@@ -7,6 +7,7 @@
 //! This crate is internal to Quorate's binaries.
 
 mod command;
+mod data_dir;
 mod error;
 mod feature_gate;
 pub mod flag;

@@ -66,6 +66,10 @@ pub enum Notice {
         path: String,
         default: String,
     },
+    /// The data directory is empty, but another one nearby has data.
+    DataElsewhere {
+        path: String,
+    },
     DefaultHost {
         host: String,
     },
@@ -110,6 +114,10 @@ fn log_without_effect(flag: &str, reason: &str) {
         Some(Effect::Deprecated { warning, .. }) => tracing::warn!(flag, reason, note, "{warning}"),
         _ => tracing::warn!(flag, reason, "{note}"),
     }
+}
+
+fn log_data_elsewhere(path: &str) {
+    tracing::warn!(path, "starting with an empty data directory, although another one has data; check --data-dir");
 }
 
 fn log_lost_value(line: usize) {
@@ -170,6 +178,7 @@ impl Notice {
                 "'data-dir' was empty; using the directory with this member's data, which is named after 'name' as a \
                  number. Rename it to the default, or set 'data-dir'"
             ),
+            Self::DataElsewhere { path } => log_data_elsewhere(path),
             Self::DefaultHost { host } => tracing::info!(host, "detected default host for advertise"),
             Self::Replaced { flag, given, used } => {
                 tracing::warn!(flag, given, used, "flag value is out of range; using a fallback")

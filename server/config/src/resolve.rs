@@ -1,7 +1,7 @@
 //! Turns the explicitly set flags into a [`Config`]: applies defaults, checks bounds, and validates flag combinations.
 
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::feature_gate::{FeatureGates, Gate};
@@ -10,7 +10,7 @@ use super::flag::value::{self, Value};
 use super::resolved::{Config, InitialClusterState, OnDataLoss};
 use super::source::flag_values::FlagValues;
 use super::url::{self, Url};
-use super::{Error, Notice, Sources, sections};
+use super::{Error, Notice, Sources, data_dir, sections};
 
 /// Longest election timeout that etcd accepts.
 const MAX_ELECTION_MS: u64 = 50_000;
@@ -131,7 +131,8 @@ pub fn resolve(given: &FlagValues, sources: &Sources, notices: &mut Vec<Notice>)
     let (heartbeat_interval, election_timeout) = raft_timing(&r)?;
 
     let name = read_name(&mut r)?;
-    let data_dir = read_data_dir(&mut r, &name, &*sources.exists)?;
+    let data_dir =
+        data_dir::choose(r.path("data-dir")?, &name, r.given.coerced_name.as_deref(), &*sources.exists, r.notices)?;
     let compact_hash_check_time = read_compact_hash_check_time(&r)?;
     let max_learners = read_max_learners(&r)?;
     let max_request_bytes = read_max_request_bytes(&mut r)?;
@@ -182,6 +183,7 @@ pub fn resolve(given: &FlagValues, sources: &Sources, notices: &mut Vec<Notice>)
         discovery_srv,
         discovery_srv_name: r.nonempty("discovery-srv-name")?,
         strict_reconfig_check: r.bool("strict-reconfig-check")?,
+        discard_v2_keys: r.bool("discard-v2-keys")?,
         on_data_loss: if r.text("on-data-loss")? == "stop" { OnDataLoss::Stop } else { OnDataLoss::Replace },
         max_learners,
         force_new_cluster: r.bool("force-new-cluster")?,
@@ -303,31 +305,6 @@ fn read_name(r: &mut FlagReader) -> Result<String, Error> {
         r.notices.push(Notice::DefaultName { name: name.clone() });
     }
     Ok(name)
-}
-
-fn read_data_dir(r: &mut FlagReader, name: &str, exists: &dyn Fn(&Path) -> bool) -> Result<PathBuf, Error> {
-    if let Some(path) = r.path("data-dir")? {
-        return Ok(path);
-    }
-    let path = format!("{name}.etcd");
-    if let Some(used) = coerced_data_dir(r.given, &path, exists) {
-        r.notices.push(Notice::CoercedDataDir { path: used.clone(), default: path });
-        return Ok(PathBuf::from(used));
-    }
-    r.notices.push(Notice::DefaultDataDir { path: path.clone() });
-    Ok(PathBuf::from(path))
-}
-
-/// Finds a data directory that etcd created under a different spelling of the member's name, so that the member doesn't
-/// start empty.
-///
-/// etcd reads an unquoted `name: 1.10` as a YAML number, and so keeps its data in `1.1.etcd`. Returns that path if it
-/// contains data and the directory `default` (here `1.10.etcd`) doesn't exist.
-fn coerced_data_dir(given: &FlagValues, default: &str, exists: &dyn Fn(&Path) -> bool) -> Option<String> {
-    let path = format!("{}.etcd", given.coerced_name.as_ref()?);
-    let member = Path::new(&path).join("member");
-    let has_data = ["wal", "store", "snap/db"].iter().any(|part| exists(&member.join(part)));
-    (has_data && !exists(Path::new(default))).then_some(path)
 }
 
 fn read_compact_hash_check_time(r: &FlagReader) -> Result<Duration, Error> {

@@ -90,6 +90,8 @@ pub struct Config {
     pub discovery_srv_name: Option<String>,
     /// `--strict-reconfig-check`: refuses membership changes that would lose the quorum. Default true.
     pub strict_reconfig_check: bool,
+    /// `--discard-v2-keys`: default false.
+    pub discard_v2_keys: bool,
     /// `--on-data-loss`: default `replace`.
     pub on_data_loss: OnDataLoss,
     /// `--max-learners`: maximum number of learners in the cluster. Default 1, at least 1.

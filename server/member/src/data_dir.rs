@@ -12,6 +12,7 @@ use quorate_machine::disk::{Disk, RealDisk};
 use serde::{Deserialize, Serialize};
 
 use crate::identity::Identity;
+use crate::marker;
 
 /// Name prefix of outgoing snapshots and other temporary store checkpoints. Leftovers are deleted at startup.
 pub const OUTGOING_PREFIX: &str = "outgoing-";
@@ -29,7 +30,7 @@ const PEERS_FILE: &str = "peers";
 const LOSS_FILE: &str = "lost";
 /// Contains this member's ID and the ID of its replacement.
 const SUCCESSOR_FILE: &str = "successor";
-/// Marks an import of etcd's database as in progress.
+/// Describes `snap/db` for release 90d04af5, which keeps this file during an import.
 const IMPORT_FILE: &str = "importing";
 /// Marks that `--force-new-cluster` has taken effect, and has been set on every start since.
 const FORCED_FILE: &str = "forced";
@@ -120,7 +121,6 @@ impl DataDir {
         }
         let opened = Self::open_on(Arc::new(RealDisk::default()), data_dir)?;
         let lock = lock(&member)?.ok_or_else(|| Error::InUse(data_dir.to_owned()))?;
-        // Only etcd uses this directory, but tools that inspect a data directory expect it.
         create(&member.join("snap"))?;
         Ok(Self { _lock: Some(Arc::new(lock)), ..opened })
     }
@@ -167,9 +167,16 @@ impl DataDir {
         self.member.join(format!("{OUTGOING_PREFIX}checked"))
     }
 
-    /// Returns the path of etcd's own database file. It exists only if etcd or `etcdutl` created the directory.
+    /// Returns the path of etcd's database, or of the [`marker`] that replaces it.
     pub fn etcd_database(&self) -> PathBuf {
         self.member.join(ETCD_DATABASE)
+    }
+
+    /// Returns the paths of the store and of the files that describe it. etcd has none of them.
+    pub fn state_paths(&self) -> impl Iterator<Item = PathBuf> {
+        [STORE_DIR, FORMAT, IDENTITY_FILE, PEERS_FILE, SUCCESSOR_FILE, IMPORT_FILE, FORCED_FILE, EVER_FORCED_FILE]
+            .into_iter()
+            .map(|name| self.member.join(name))
     }
 
     pub fn has_store(&self) -> bool {
@@ -320,17 +327,15 @@ impl DataDir {
         if self.was_forced() { self.remove_marker(FORCED_FILE) } else { Ok(()) }
     }
 
-    /// Records the state needed to resume an interrupted import of etcd's data.
-    pub fn write_import_marker(&self, content: &str) -> Result<(), Error> {
+    pub fn write_import_record(&self, content: &str) -> Result<(), Error> {
         self.write(IMPORT_FILE, content.as_bytes())
     }
 
-    /// Returns the record of an unfinished import, if there is one.
-    pub fn import_marker(&self) -> Option<String> {
+    pub fn import_record(&self) -> Option<String> {
         self.read_string(IMPORT_FILE).ok()?
     }
 
-    pub fn clear_import_marker(&self) -> Result<(), Error> {
+    pub fn clear_import_record(&self) -> Result<(), Error> {
         self.remove_marker(IMPORT_FILE)
     }
 
@@ -389,7 +394,8 @@ impl DataDir {
 /// nothing.
 pub fn database_to_import(data_dir: &Path) -> Option<PathBuf> {
     let member = data_dir.join(MEMBER);
-    Some(member.join(ETCD_DATABASE)).filter(|database| database.exists() && !member.join(STORE_DIR).exists())
+    Some(member.join(ETCD_DATABASE))
+        .filter(|database| marker::is_database(database) && !member.join(STORE_DIR).exists())
 }
 
 /// Deletes the old data of replaced members in the data directory `root`. Returns whether there was any.

@@ -5,6 +5,7 @@ pub mod data_dir;
 pub mod fetch;
 pub mod full_disk;
 pub mod identity;
+pub mod marker;
 pub mod notify;
 pub mod process_id;
 pub mod termination_log;

@@ -1,12 +1,9 @@
 //! Bootstrap errors.
 
 use std::io;
-use std::path::PathBuf;
 
 use quorate_consensus as consensus;
-use quorate_format::{bbolt, wal as wal_format};
 use quorate_member::data_dir;
-use quorate_store as store;
 use quorate_wal as wal;
 
 use super::{discovery, srv, static_list};
@@ -43,33 +40,8 @@ pub enum Error {
     ListDiffers { list: String, reason: String },
     #[error(transparent)]
     DataDir(#[from] data_dir::Error),
-    #[error("cannot import the data directory of etcd: {}", path.display())]
-    Import { path: PathBuf, source: io::Error },
-    #[error("cannot import the data directory of etcd: another process uses {}; stop etcd first", .0.display())]
-    EtcdRunning(PathBuf),
-    #[error(
-        "cannot import the data directory of etcd: {} isn't the database that this member has imported, and {} has \
-         what the member has written since then. Move the former away to continue with this member's data, or the \
-         latter to continue with etcd's",
-        database.display(),
-        store.display()
-    )]
-    NewDatabase { database: PathBuf, store: PathBuf },
-    #[error("cannot import the data directory of etcd: its WAL {} is corrupt; restore the member from a snapshot", path.display())]
-    ImportWal { path: PathBuf, source: wal_format::Error },
-    #[error("cannot import the data directory of etcd: its WAL {} has no metadata", .0.display())]
-    NoMetadata(PathBuf),
-    #[error("cannot import the data directory of etcd: {} names no members", .0.display())]
-    NoMembers(PathBuf),
-    #[error(
-        "cannot import the data directory of etcd: its WAL {} ends at entry {last}, but its database only has entries \
-         through {applied}. Start etcd on it again, stop all clients, and then stop etcd with SIGTERM. Or restore a \
-         snapshot of etcd by `etcdutl snapshot restore`",
-        log.display()
-    )]
-    WalAhead { log: PathBuf, last: u64, applied: u64 },
-    #[error("cannot import the data directory of etcd: its database {} can't be read", path.display())]
-    Database { path: PathBuf, source: bbolt::Error },
+    #[error("cannot import the data directory of etcd")]
+    Import(#[from] quorate_takeover::Error),
     #[error(
         "the members at {} still run etcd, and Quorate can't be in one cluster with them. Nothing was changed: start \
          etcd here again. To migrate the cluster to Quorate, stop all members, and then start Quorate on each of them",
@@ -82,6 +54,4 @@ pub enum Error {
     Wal(#[from] wal::Error),
     #[error("failed to write the initial membership to the WAL")]
     FirstEntry { source: io::Error },
-    #[error("failed to write the imported store")]
-    Store(#[from] store::Error),
 }

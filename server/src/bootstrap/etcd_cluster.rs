@@ -3,16 +3,14 @@
 //! Quorate and etcd can't share a cluster. A member migrated while its peers run etcd would never serve, and etcd could
 //! no longer start on its data directory.
 
-use std::path::Path;
 use std::time::Duration;
 
 use quorate_backoff::Backoff;
 use quorate_config::{Config, Url};
-use quorate_format::bbolt;
 use quorate_member::data_dir;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
-use quorate_store::Bucket;
+use quorate_takeover::etcd::{Cluster, Member, members_in};
 use quorate_tls::net::dial::Dialer;
 use quorate_wal::{self as wal, Wal};
 use tokio::time::Instant;
@@ -26,8 +24,8 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 pub struct EtcdCluster {
-    pub identity: Identity,
-    pub members: Vec<ListedMember>,
+    identity: Identity,
+    members: Vec<ListedMember>,
 }
 
 /// Returns an error if the data directory is etcd's, and another member of its cluster runs etcd. Changes nothing.
@@ -36,7 +34,7 @@ pub async fn reject_mixed_cluster(config: &Config, dial: &Dialer) -> Result<(), 
     // An unreadable WAL or database is reported later, by the import.
     let Some(owner) = Wal::owner(&config.wal_path(), &wal::Options::default()) else { return Ok(()) };
     let identity = Identity { cluster_id: owner.cluster_id, member_id: owner.node_id };
-    let cluster = EtcdCluster { identity, members: members_in(&database).unwrap_or_default() };
+    let cluster = EtcdCluster::new(identity, members_in(&database).unwrap_or_default());
     let own = cluster.members.iter().filter(|member| member.id == identity.member_id);
     let own = parse_urls(own.flat_map(|member| &member.peer_urls));
     let listens_at = async |url: &Url| own_address::listens_at(url, &config.listen_peer_urls).await;
@@ -49,21 +47,14 @@ pub async fn reject_mixed_cluster(config: &Config, dial: &Dialer) -> Result<(), 
     peers.reject_etcd(&cluster.fetch_member_lists(config, peers).await).await.map(drop)
 }
 
-/// Reads the member list from etcd's bbolt database.
-pub fn members_in(database: &Path) -> Result<Vec<ListedMember>, bbolt::Error> {
-    let reader = bbolt::Reader::open(database)?;
-    let mut members = Vec::new();
-    if let Some(bucket) = reader.bucket(Bucket::Members.name().as_bytes())? {
-        let mut rows = bucket.rows();
-        while let Some(row) = rows.next()? {
-            // Skip invalid rows: the import reports them later.
-            members.extend(serde_json::from_slice::<ListedMember>(&row.value));
-        }
-    }
-    Ok(members)
-}
-
 impl EtcdCluster {
+    pub fn new(identity: Identity, cluster: Cluster) -> Self {
+        let members = cluster.members.into_values().map(|Member { id, peer_urls, is_learner, name, client_urls }| {
+            ListedMember { id, peer_urls, client_urls, name, is_learner }
+        });
+        Self { identity, members: members.collect() }
+    }
+
     /// Waits until a quorum of voters runs Quorate or is also waiting to import. Fails as soon as a peer turns out to
     /// run etcd.
     pub async fn wait_for_quorum(&self, config: &Config, dial: &Dialer) -> Result<(), Error> {

@@ -14,9 +14,9 @@ pub mod static_list;
 
 pub use discovery::url as discovery_url;
 pub use error::Error;
-pub use etcd_cluster::reject_mixed_cluster;
+pub use etcd_cluster::{EtcdCluster, reject_mixed_cluster};
 pub use first_start::{BootstrapInfo, check_learners, identify};
-pub use import::Import;
+pub use import::prepare_import;
 pub use initial_entry::{ensure_first_entry, first_entry};
 pub use peers::{ListedMember, PeerHttpClient, parse_urls};
 pub use static_list::{InitialCluster, Member};

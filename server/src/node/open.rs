@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quorate_api::waiting::Waiting;
 use quorate_format::go_size::format_size;
+use quorate_member::process_id::ProcessId;
 use quorate_store::{self as store, Store};
 
 use super::Error;
@@ -11,31 +12,46 @@ use super::host::Host;
 use super::observers::StoreObserver;
 use super::sockets::Sockets;
 use crate::bootstrap;
-use crate::recovery::{self, Host as _, OpenedMember, Recovery, StartOutcome};
+use crate::recovery::{self, OpenedMember, Recovery, StartOutcome};
 
 /// Opens or creates the member's data. Returns `None` if it was removed from the cluster.
 pub async fn open(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Result<Option<OpenedMember>, Error> {
-    let Recovery { config, data_dir, dial, host } = *recovery;
-    if let Some(import) = bootstrap::Import::prepare(data_dir, &config.wal_path(), &host.wal_options())? {
-        if import.needs_quorum() && !config.force_new_cluster {
-            let process_id = import.process_id();
-            let quorum =
-                sockets.serve_if_slow(config, host.metrics, Waiting::Import, import.wait_for_quorum(config, dial));
-            sockets.serve_peers_during(process_id, quorum).await?;
-        }
-        import.complete()?;
-    }
+    let Recovery { config, data_dir, host, .. } = *recovery;
+    import(recovery, sockets).await?;
     let opened = match recovery.start().await? {
         StartOutcome::Member(opened) => *opened,
         StartOutcome::Empty => bootstrap_member(recovery).await?,
         StartOutcome::Removed => return Ok(None),
     };
+    // Best effort, because a member must start on a full disk.
+    if let Err(error) = quorate_takeover::write_marker(data_dir) {
+        tracing::warn!(error = &error as &dyn std::error::Error, "cannot write the marker member/snap/db");
+    }
     opened.store.set_observer(Arc::new(StoreObserver(host.metrics.clone())));
     if opened.is_restart {
         let defragmented = defragment_at_start(&opened.store, config.bootstrap_defrag_threshold_megabytes).await;
         defragmented.map_err(recovery::Error::from)?;
     }
     Ok(Some(opened))
+}
+
+/// Imports etcd's data, if the directory has any. A member of a cluster first waits until a quorum runs Quorate.
+/// Meanwhile etcd's files are untouched, so a rollback needs no conversion.
+async fn import(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Result<(), bootstrap::Error> {
+    let Recovery { config, data_dir, dial, host } = *recovery;
+    let work = async {
+        let Some(import) = bootstrap::prepare_import(config, data_dir).await? else { return Ok(()) };
+        let source = import.source();
+        if source.is_removed && !config.force_new_cluster {
+            return Ok(data_dir.mark_removed()?);
+        }
+        if source.has_run() && source.cluster().members.len() > 1 && !config.force_new_cluster {
+            let cluster = bootstrap::EtcdCluster::new(source.identity, source.cluster().clone());
+            sockets.serve_peers_during(ProcessId::new(source.identity), cluster.wait_for_quorum(config, dial)).await?;
+        }
+        Ok(import.complete()?)
+    };
+    sockets.serve_if_slow(config, host.metrics, Waiting::Import, work).await
 }
 
 /// Starts a new member for the first time.

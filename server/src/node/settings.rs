@@ -112,6 +112,7 @@ fn cluster(config: &Config) -> Settings {
         ("discovery-srv", config.discovery_srv.clone().unwrap_or_default().into()),
         ("discovery-srv-name", config.discovery_srv_name.clone().unwrap_or_default().into()),
         ("strict-reconfig-check", config.strict_reconfig_check.into()),
+        ("discard-v2-keys", config.discard_v2_keys.into()),
         ("on-data-loss", format!("{:?}", config.on_data_loss).to_lowercase().into()),
         ("max-learners", config.max_learners.into()),
         ("downgrade-check-interval", duration(config.downgrade_check_time.unwrap_or_default())),

@@ -32,6 +32,6 @@ pub use handle::Wal;
 pub use options::{ENTRY_OVERHEAD_BYTES, Observer, Options};
 use quorate_machine::disk;
 pub use recovery::salvage::SalvagePreview;
-pub use recovery::{PRE_IMPORT_NAME, Recovered};
+pub use recovery::{PRE_IMPORT_NAME, PRE_REVERT_NAME, Recovered};
 pub use writer::completion::completion;
 pub use writer::{Step, Writer};

@@ -6,15 +6,18 @@ use super::File;
 const LIBRARIES: &str = "proto format backoff dns tls";
 
 /// Path prefixes, each with the workspace crates that it may depend on. The first match applies.
-const ALLOWED: [(&str, &str); 10] = [
+const ALLOWED: [(&str, &str); 12] = [
     // The WAL and the store are independent, and the API writes only through consensus.
     ("server/wal/", "machine"),
     ("server/store/", "machine rocksdb"),
     ("server/api/", "config consensus jobs machine member store telemetry"),
-    ("server/", "api config consensus jobs machine member proxy server store telemetry wal"),
+    ("server/takeover/", "member store wal"),
+    ("server/", "api config consensus jobs machine member proxy server store takeover telemetry wal"),
     // Restores write the WAL and the store of a new member.
     ("libs/restore/", "wal"),
     ("tools/plugin/", "client console ctl operator"),
+    // etcdutl reads flags and data directories with the server's code.
+    ("tools/ctl/", "client config console member restore store takeover"),
     ("tools/", "client console restore store"),
     ("libs/", ""),
     ("operator/", ""),

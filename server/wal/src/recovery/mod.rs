@@ -70,6 +70,8 @@ impl Recovered {
 const MIN_HEADER_RECORDS: usize = 2;
 /// Subdirectory that keeps etcd's original WAL after a migration. etcd's database file gets this name as a suffix.
 pub const PRE_IMPORT_NAME: &str = "before-import";
+/// Subdirectory that keeps Quorate's WAL after a conversion back to etcd's format.
+pub const PRE_REVERT_NAME: &str = "before-revert";
 /// Present if the WAL directory is a mount point.
 const LOST_AND_FOUND: &str = "lost+found";
 /// Read buffer size during replay.
@@ -272,7 +274,8 @@ fn segment_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error>
             // These files have the temporary suffix, but are in use.
         } else if file.ends_with(TEMPORARY_SUFFIX) {
             disk.remove_file(&path).map_err(Error::io("remove unfinished WAL segment", &path))?;
-        } else if ![PRE_IMPORT_NAME, salvage::QUARANTINE_DIR, LOST_AND_FOUND].contains(&file.as_str()) {
+        } else if ![PRE_IMPORT_NAME, PRE_REVERT_NAME, salvage::QUARANTINE_DIR, LOST_AND_FOUND].contains(&file.as_str())
+        {
             tracing::warn!(path = %path.display(), "ignoring a file in the WAL directory that is not a WAL segment");
         }
     }

@@ -11,6 +11,7 @@ mod rewrite;
 mod snapshot;
 mod source;
 mod status;
+pub mod takeover;
 mod version;
 
 use std::ffi::OsString;
@@ -23,6 +24,7 @@ use quorate_client::go;
 use quorate_client::output::{self, Format, Output, Style};
 use quorate_restore::store;
 
+pub use self::progress::Progress;
 pub use self::repair::{Correction, RepairReport, RepairStore};
 use crate::command_line::{self, CommandLine, Help, ParseOutcome};
 use crate::completion::Completion;
@@ -62,6 +64,8 @@ enum Command {
     Completion(Completion),
     Migrate(migrate::Migrate),
     Repair(repair::Repair),
+    #[command(subcommand)]
+    Takeover(takeover::Takeover),
     Help(Help),
 }
 
@@ -83,10 +87,17 @@ impl UtlContext {
     }
 }
 
-/// Runs etcdutl. `args` starts with the binary's name. `create_store` creates the store of a restored member, and
-/// `repair_store` repairs a corrupt store.
-pub fn run(args: Vec<OsString>, create_store: store::StoreFactory, repair_store: RepairStore) -> ExitCode {
-    match parse_and_run(args, create_store, repair_store) {
+/// The functions that need RocksDB. The binary provides them, so that etcdctl doesn't link it.
+pub struct Storage {
+    /// Creates the store of a restored member.
+    pub create_store: store::StoreFactory,
+    pub repair_store: RepairStore,
+    pub takeover: fn(takeover::Takeover, Format) -> Result<(), Failure>,
+}
+
+/// Runs etcdutl. `args` starts with the binary's name.
+pub fn run(args: Vec<OsString>, storage: Storage) -> ExitCode {
+    match parse_and_run(args, storage) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }
@@ -94,8 +105,7 @@ pub fn run(args: Vec<OsString>, create_store: store::StoreFactory, repair_store:
 
 fn parse_and_run(
     args: Vec<OsString>,
-    create_store: store::StoreFactory,
-    repair_store: RepairStore,
+    Storage { create_store, repair_store, takeover }: Storage,
 ) -> Result<(), Failure> {
     let root = command_line::define(Cli::command());
     let line = match CommandLine::read(&root, args.into_iter().skip(1).collect())? {
@@ -112,6 +122,7 @@ fn parse_and_run(
         Command::Completion(completion) => completion.run(root),
         Command::Migrate(migrate) => migrate.run(&session),
         Command::Repair(repair) => repair.run(&session, repair_store),
+        Command::Takeover(command) => takeover(command, session.output()?.format),
         Command::Help(help) => help.run(&root),
     }
 }

@@ -11,6 +11,7 @@ use quorate_client::go;
 use quorate_format::bbolt::Reader;
 use quorate_format::data_dir::{self, FORMAT, MEMBER};
 use quorate_format::error_chain;
+use quorate_member::marker;
 
 use super::failed;
 
@@ -84,6 +85,11 @@ fn is_same_inode(file: &File, path: &Path) -> bool {
 }
 
 pub(super) fn open(path: &str) -> Result<File, Failure> {
+    if marker::is_marker(Path::new(path)) {
+        return Err(failed(format!(
+            "{path} is Quorate's marker file, and has no data. Take backups with `etcdctl snapshot save`"
+        )));
+    }
     File::open(Path::new(path)).map_err(|error| failed(format!("open {path}: {}", go::error_message(&error))))
 }
 

@@ -1,9 +1,13 @@
 //! The binary `etcdutl`.
 
 mod store;
+mod takeover;
 
 use std::process::ExitCode;
 
+use quorate_ctl::utl::{self, Storage};
+
 fn main() -> ExitCode {
-    quorate_ctl::utl::run(std::env::args_os().collect(), store::create, store::repair)
+    let storage = Storage { create_store: store::create, repair_store: store::repair, takeover: takeover::run };
+    utl::run(std::env::args_os().collect(), storage)
 }

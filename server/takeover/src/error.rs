@@ -1,0 +1,92 @@
+//! Errors of both conversions.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use quorate_format::go_size::format_size;
+use quorate_format::{bbolt, wal as wal_format};
+use quorate_member::data_dir;
+
+use crate::Space;
+use crate::etcd::Release;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("{}", path.display())]
+    File { path: PathBuf, source: io::Error },
+    #[error("{} has no member's data: pass the server's --data-dir, which contains member/", .0.display())]
+    NoData(PathBuf),
+    #[error("{} has no WAL: pass the same --wal-dir as before, or restore a snapshot", .0.display())]
+    NoWal(PathBuf),
+    #[error("another process uses {}; stop etcd first", .0.display())]
+    EtcdRunning(PathBuf),
+    #[error(
+        "{} isn't the database that this member has imported, and {} has what the member has written since then. Move \
+         the former away to continue with this member's data, or the latter to continue with etcd's",
+        database.display(),
+        store.display()
+    )]
+    NewDatabase { database: PathBuf, store: PathBuf },
+    #[error(
+        "{} is only Quorate's marker file, and the data is missing. Put the whole data directory back, or restore a \
+         snapshot with `etcdutl snapshot restore`",
+        .0.display()
+    )]
+    OnlyMarker(PathBuf),
+    #[error("its WAL {} is corrupt; restore the member from a snapshot", path.display())]
+    WalCorrupt { path: PathBuf, source: wal_format::Error },
+    #[error(
+        "the WAL {} lacks entry {index}. Put the missing WAL and .snap files back, or replace the member",
+        dir.display()
+    )]
+    MissingEntry { dir: PathBuf, index: u64 },
+    #[error("entry {index} of the WAL can't be converted: {reason}. Migrate with a snapshot instead")]
+    Entry { index: u64, reason: String },
+    #[error("{} names no members: the member hasn't joined a cluster yet. Remove it, and add it again", .0.display())]
+    NoMembers(PathBuf),
+    #[error("cannot use the database {}", path.display())]
+    Database { path: PathBuf, source: bbolt::Error },
+    #[error("the row {row:?} of the database {} is corrupt; restore the member from a snapshot", path.display())]
+    Row { path: PathBuf, row: String },
+    #[error("it has the format of etcd {found}, which is newer than {limit}. Downgrade etcd first")]
+    TooNew { found: Release, limit: Release },
+    #[error(
+        "it has keys of the v2 API, which Quorate doesn't serve: {examples} ({count} in all). Save them with `etcdutl \
+         takeover export-v2`, then start with --discard-v2-keys"
+    )]
+    V2Keys { count: usize, examples: String },
+    #[error(
+        "the conversion needs {} in {}, but only {} are free. Free some space, or enlarge the disk",
+        format_size(.0.needed_bytes),
+        .0.dir.display(),
+        format_size(.0.free_bytes)
+    )]
+    NoSpace(Space),
+    #[error(
+        "a membership change is in progress. Run the cluster until `etcdctl member list` shows the result, and stop it \
+         again. Or revert the other members, and replace this one"
+    )]
+    ChangeInProgress,
+    #[error("the member was removed, or has lost data. Revert the other members, and replace this one")]
+    Unusable,
+    #[error(transparent)]
+    DataDir(#[from] data_dir::Error),
+    #[error(transparent)]
+    Wal(#[from] quorate_wal::Error),
+    #[error(transparent)]
+    Store(#[from] quorate_store::Error),
+}
+
+impl Error {
+    pub(crate) fn file(path: &Path) -> impl Fn(io::Error) -> Self {
+        move |source| Self::File { path: path.to_owned(), source }
+    }
+
+    pub(crate) fn database(path: &Path) -> impl Fn(bbolt::Error) -> Self {
+        move |source| Self::Database { path: path.to_owned(), source }
+    }
+
+    pub(crate) fn entry<E: ToString>(index: u64) -> impl Fn(E) -> Self {
+        move |reason| Self::Entry { index, reason: reason.to_string() }
+    }
+}

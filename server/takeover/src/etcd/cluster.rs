@@ -1,0 +1,165 @@
+//! etcd's member list, and its rules for membership changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use quorate_format::wal::ConfState;
+use quorate_proto::membershippb::Attributes;
+use quorate_proto::peer;
+use quorate_proto::raftpb::{ConfChange, ConfChangeType};
+use quorate_store::Bucket;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Cluster {
+    pub members: BTreeMap<u64, Member>,
+    pub removed: BTreeSet<u64>,
+}
+
+/// A member in etcd's JSON encoding.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Member {
+    pub id: u64,
+    #[serde(rename = "peerURLs", deserialize_with = "null_as_empty")]
+    pub peer_urls: Vec<String>,
+    #[serde(rename = "isLearner")]
+    pub is_learner: bool,
+    pub name: String,
+    #[serde(rename = "clientURLs", deserialize_with = "null_as_empty")]
+    pub client_urls: Vec<String>,
+}
+
+/// The context of a `ConfChange` that adds, promotes or updates a member.
+#[derive(Deserialize)]
+struct Context {
+    #[serde(flatten)]
+    member: Member,
+    #[serde(rename = "isPromote", default)]
+    is_promote: bool,
+}
+
+/// Go encodes a nil slice as `null`.
+fn null_as_empty<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
+    Option::deserialize(input).map(Option::unwrap_or_default)
+}
+
+pub fn parse_id(hex: &str) -> Option<u64> {
+    u64::from_str_radix(hex, 16).ok()
+}
+
+impl Member {
+    pub(crate) fn into_attributes(self) -> Attributes {
+        Attributes { name: self.name, client_urls: self.client_urls }
+    }
+}
+
+impl Cluster {
+    /// The buckets of [`Cluster::rows`].
+    pub(crate) const BUCKETS: [Bucket; 2] = [Bucket::Members, Bucket::MembersRemoved];
+
+    /// Applies a change, and returns whether it is valid. etcd commits invalid changes too, and then skips them.
+    pub(crate) fn apply(&mut self, change: &ConfChange, max_learners: usize) -> Result<bool, serde_json::Error> {
+        let id = change.node_id();
+        if self.removed.contains(&id) {
+            return Ok(false);
+        }
+        if change.r#type() == ConfChangeType::ConfChangeRemoveNode {
+            return Ok(self.members.remove(&id).is_some() && self.removed.insert(id));
+        }
+        let Context { member, is_promote } = serde_json::from_slice(change.context())?;
+        let others = || self.members.values().filter(|other| other.id != id);
+        let has_own_urls = !others().flat_map(|other| &other.peer_urls).any(|url| member.peer_urls.contains(url));
+        let fits = !member.is_learner || others().filter(|other| other.is_learner).count() < max_learners;
+        let is_update = change.r#type() == ConfChangeType::ConfChangeUpdateNode;
+        match self.members.get_mut(&id) {
+            // Only the URLs: etcd 3.5 also clears the learner flag here, but its Raft still counts no vote.
+            Some(known) if is_update && has_own_urls => known.peer_urls = member.peer_urls,
+            Some(known) if is_promote && known.is_learner => known.is_learner = false,
+            None if !is_update && !is_promote && has_own_urls && fits => drop(self.members.insert(id, member)),
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Returns false if there is no such member.
+    pub(crate) fn set_attributes(&mut self, id: u64, Attributes { name, client_urls }: Attributes) -> bool {
+        let Some(member) = self.members.get_mut(&id) else { return false };
+        (member.name, member.client_urls) = (name, client_urls);
+        true
+    }
+
+    pub fn conf_state(&self) -> ConfState {
+        let (learners, voters) = self.members.keys().partition(|id| self.members[id].is_learner);
+        ConfState { voters, learners, ..ConfState::default() }
+    }
+
+    /// Returns the rows of etcd's database, sorted.
+    pub(crate) fn rows(&self) -> BTreeSet<(Bucket, Bytes, Bytes)> {
+        let row = |bucket, id: &u64, value: String| (bucket, format!("{id:x}").into(), value.into());
+        let members = self.members.iter().map(|(id, member)| row(Bucket::Members, id, json!(member).to_string()));
+        members.chain(self.removed.iter().map(|id| row(Bucket::MembersRemoved, id, "removed".to_owned()))).collect()
+    }
+
+    /// Encodes the members as an entry of Quorate's Raft log.
+    pub(crate) fn to_membership(&self) -> Bytes {
+        let members = self.members.iter().map(|(id, member)| peer::Member {
+            id: *id,
+            peer_urls: member.peer_urls.clone(),
+            wants_vote: !member.is_learner,
+        });
+        let configs = vec![peer::VoterSet { ids: self.conf_state().voters }];
+        peer::Membership { configs, members: members.collect() }.to_entry()
+    }
+
+    /// Returns `None` during joint consensus, which etcd doesn't support. A voter that is still catching up becomes a
+    /// learner, so that the quorum stays the same.
+    pub(crate) fn from_membership(peer::Membership { configs, members }: peer::Membership) -> Option<Self> {
+        let [voters] = &configs[..] else { return None };
+        let members = members.into_iter().map(|peer::Member { id, peer_urls, wants_vote: _ }| {
+            (id, Member { id, peer_urls, is_learner: !voters.ids.contains(&id), ..Member::default() })
+        });
+        Some(Self { members: members.collect(), removed: BTreeSet::new() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ConfChangeType::{
+        ConfChangeAddLearnerNode as AddLearner, ConfChangeAddNode as Add, ConfChangeRemoveNode as Remove,
+        ConfChangeUpdateNode as Update,
+    };
+
+    use super::*;
+    use crate::testing::conf_change;
+
+    #[test]
+    fn changes_that_etcd_skips_have_no_effect() {
+        let at = |url: &str| json!({"peerURLs": [url]});
+        let learner = |url: &str| json!({"peerURLs": [url], "isLearner": true});
+        let promote = || json!({"peerURLs": null, "isPromote": true});
+        let mut cluster = Cluster::default();
+        for (kind, id, context, is_valid) in [
+            (Add, 1, at("a"), true),
+            (Add, 1, at("b"), false),
+            (Add, 2, at("a"), false),
+            (Add, 2, promote(), false),
+            (AddLearner, 2, learner("b"), true),
+            (AddLearner, 3, learner("c"), false),
+            (Update, 2, at("a"), false),
+            (Update, 2, at("d"), true),
+            (Update, 3, at("c"), false),
+            (Add, 2, promote(), true),
+            (Add, 2, promote(), false),
+            (Remove, 3, json!({}), false),
+            (Remove, 1, json!({}), true),
+            (Add, 1, at("a"), false),
+        ] {
+            let (before, change) = (cluster.clone(), conf_change(kind, id, context));
+            assert_eq!(cluster.apply(&change, 1).unwrap(), is_valid, "{change:?}");
+            assert_eq!(cluster != before, is_valid, "{change:?}");
+        }
+        assert_eq!((cluster.conf_state().voters, cluster.removed), (vec![2], [1].into()));
+    }
+}

@@ -1,0 +1,119 @@
+//! etcd's bbolt database.
+
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use quorate_format::bbolt::Reader;
+use quorate_format::position::Position;
+use quorate_store::Bucket;
+
+use super::cluster::parse_id;
+use super::{Cluster, Member, Release};
+use crate::Error;
+
+pub const CONSISTENT_INDEX: &[u8] = b"consistent_index";
+/// Since etcd 3.5.
+pub const TERM: &[u8] = b"term";
+/// Since etcd 3.6.
+pub const STORAGE_VERSION: &[u8] = b"storageVersion";
+pub const CLUSTER_VERSION: &[u8] = b"clusterVersion";
+
+pub struct Database {
+    pub path: PathBuf,
+    reader: Reader,
+}
+
+/// Returns the members in a database, without reading the WAL. The list may be outdated.
+pub fn members_in(database: &Path) -> Result<Cluster, Error> {
+    Database::open(database)?.cluster()
+}
+
+impl Database {
+    pub fn open(path: &Path) -> Result<Self, Error> {
+        Ok(Self { path: path.to_owned(), reader: Reader::open(path).map_err(Error::database(path))? })
+    }
+
+    /// Returns whether a database has neither members nor keys. etcd leaves such a file when it fails to start on a
+    /// Quorate directory without the marker.
+    pub fn is_blank(path: &Path) -> bool {
+        let has_no_rows = |reader: &Reader, bucket: Bucket| match reader.bucket(bucket.name().as_bytes()) {
+            Ok(bucket) => bucket.is_none_or(|bucket| matches!(bucket.rows().next(), Ok(None))),
+            Err(_) => false,
+        };
+        path.metadata().is_ok_and(|file| file.len() == 0)
+            || Reader::open(path)
+                .is_ok_and(|reader| has_no_rows(&reader, Bucket::Members) && has_no_rows(&reader, Bucket::Key))
+    }
+
+    /// Returns the size, including free pages.
+    pub fn size_bytes(&self) -> u64 {
+        self.reader.size_bytes()
+    }
+
+    /// Returns the size of all rows, by reading them.
+    pub fn row_bytes(&self) -> Result<u64, Error> {
+        let mut bytes = 0;
+        for bucket in Bucket::ALL {
+            self.for_each(bucket, |key, value| {
+                bytes += (key.len() + value.len()) as u64;
+                Ok(())
+            })?;
+        }
+        Ok(bytes)
+    }
+
+    /// Returns the consistent index and its term. Each is 0 if etcd hasn't saved it.
+    pub fn applied(&self) -> Result<Position, Error> {
+        let number = |key| match self.get(Bucket::Meta, key)? {
+            Some(value) => value[..].try_into().map(u64::from_be_bytes).map_err(|_| self.corrupt(key)),
+            None => Ok(0),
+        };
+        Ok(Position::new(number(TERM)?, number(CONSISTENT_INDEX)?))
+    }
+
+    /// Returns the release whose rules the cluster follows. `None` if it hasn't agreed on one yet.
+    pub fn release(&self) -> Result<Option<Release>, Error> {
+        let parse = |value: Bytes| Release::parse(&String::from_utf8_lossy(&value));
+        let cluster = self.get(Bucket::Cluster, CLUSTER_VERSION)?.and_then(parse);
+        // The storage version is only a fallback, because 3.5 keeps that of a restored snapshot.
+        let storage = self.get(Bucket::Meta, STORAGE_VERSION)?.and_then(parse);
+        Ok(cluster.filter(|release| *release > Release::V3_0).or(storage))
+    }
+
+    pub fn cluster(&self) -> Result<Cluster, Error> {
+        let mut cluster = Cluster::default();
+        self.for_each(Bucket::Members, |key, value| {
+            let member: Member = serde_json::from_slice(value).map_err(|_| self.corrupt(key))?;
+            cluster.members.insert(member.id, member);
+            Ok(())
+        })?;
+        self.for_each(Bucket::MembersRemoved, |key, _| {
+            cluster.removed.insert(parse_id(&String::from_utf8_lossy(key)).ok_or_else(|| self.corrupt(key))?);
+            Ok(())
+        })?;
+        Ok(cluster)
+    }
+
+    pub fn for_each(
+        &self,
+        bucket: Bucket,
+        mut each: impl FnMut(&[u8], &[u8]) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let failed = Error::database(&self.path);
+        let Some(bucket) = self.reader.bucket(bucket.name().as_bytes()).map_err(&failed)? else { return Ok(()) };
+        let mut rows = bucket.rows();
+        while let Some(row) = rows.next().map_err(&failed)? {
+            each(&row.key, &row.value)?;
+        }
+        Ok(())
+    }
+
+    fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        let bucket = self.reader.bucket(bucket.name().as_bytes());
+        bucket.and_then(|bucket| bucket.map_or(Ok(None), |bucket| bucket.get(key))).map_err(Error::database(&self.path))
+    }
+
+    fn corrupt(&self, key: &[u8]) -> Error {
+        Error::Row { path: self.path.clone(), row: String::from_utf8_lossy(key).into_owned() }
+    }
+}

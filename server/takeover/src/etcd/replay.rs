@@ -1,0 +1,179 @@
+//! Follows the members and the v2 store through etcd's Raft log, and converts its entries to Quorate's.
+//!
+//! The conversion is deterministic, because members compare the entries that they share.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use prost::Message;
+use quorate_format::wal::{Entry, EntryType};
+use quorate_proto::membershippb::{ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
+use quorate_proto::raftpb::{ConfChange, ConfChangeType};
+use quorate_proto::served::etcdserverpb::InternalRaftRequest;
+use quorate_store::auth::ROOT;
+
+use super::cluster::parse_id;
+use super::v2::{self, V2Store};
+use super::{Cluster, Member};
+use crate::Error;
+
+/// etcd's default for `--bcrypt-cost`.
+const BCRYPT_COST: u32 = 10;
+/// etcd's minimum with the default election timeout. It enforces that at apply time, and Quorate before it proposes.
+const MIN_LEASE_TTL_SECONDS: i64 = 2;
+
+/// etcd's state outside the database, as of one entry.
+#[derive(Clone)]
+pub struct Replay {
+    pub cluster: Cluster,
+    pub v2: V2Store,
+    pub max_learners: usize,
+}
+
+/// What an entry does to the data that Quorate keeps.
+enum Effect {
+    None,
+    Membership,
+    Request(Box<InternalRaftRequest>),
+    /// A request that Quorate can't decode. That is harmless if etcd has applied it.
+    Unknown(prost::DecodeError),
+}
+
+impl Replay {
+    /// Follows an entry whose result the database has.
+    pub fn skip(&mut self, entry: &Entry) -> Result<(), Error> {
+        self.step(entry).map(drop)
+    }
+
+    /// Follows an entry, and returns the entry that has the same effect in Quorate.
+    pub fn convert(&mut self, entry: &Entry) -> Result<Entry, Error> {
+        let &Entry { term, index, .. } = entry;
+        let (entry_type, data) = match self.step(entry)? {
+            Effect::None => (EntryType::Normal, Bytes::new()),
+            Effect::Membership => (EntryType::ConfChangeV2, self.cluster.to_membership()),
+            Effect::Request(mut request) => {
+                adapt_caller(&mut request);
+                hash_password(&mut request, index).map_err(Error::entry(index))?;
+                if let Some(grant) = &mut request.lease_grant {
+                    grant.ttl = grant.ttl.max(MIN_LEASE_TTL_SECONDS);
+                }
+                (EntryType::Normal, request.encode_to_vec().into())
+            }
+            Effect::Unknown(error) => return Err(Error::entry(index)(error)),
+        };
+        Ok(Entry { entry_type, term, index, data })
+    }
+
+    fn step(&mut self, &Entry { entry_type, index, ref data, .. }: &Entry) -> Result<Effect, Error> {
+        match entry_type {
+            EntryType::Normal if data.is_empty() => Ok(Effect::None),
+            EntryType::Normal => match v2::Request::from_entry(data).map_err(Error::entry(index))? {
+                Some(request) => self.v2_request(&request).map_err(Error::entry(index)),
+                None => Ok(InternalRaftRequest::decode(data.clone())
+                    .map_or_else(Effect::Unknown, |request| self.request(request))),
+            },
+            EntryType::ConfChange => {
+                let change = ConfChange::decode(data.clone()).map_err(Error::entry(index))?;
+                if !self.cluster.apply(&change, self.max_learners).map_err(Error::entry(index))? {
+                    return Ok(Effect::None);
+                }
+                // In the v2 store, a removal deletes one node and creates another.
+                self.v2.index += if change.r#type() == ConfChangeType::ConfChangeRemoveNode { 2 } else { 1 };
+                Ok(Effect::Membership)
+            }
+            EntryType::ConfChangeV2 => Err(Error::entry(index)("etcd didn't write it")),
+        }
+    }
+
+    /// etcd 3.4 and 3.5 publish member attributes and the cluster version with v2 requests, even without the v2 API.
+    fn v2_request(&mut self, request: &v2::Request) -> Result<Effect, serde_json::Error> {
+        let (path, is_put) = (v2::text(&request.path), request.method == "PUT");
+        let member = path.strip_prefix(v2::MEMBERS).and_then(|rest| parse_id(rest.strip_suffix("/attributes")?));
+        let mut converted = InternalRaftRequest::default();
+        if is_put && let Some(member_id) = member {
+            let member_attributes = Some(serde_json::from_slice::<Member>(&request.value)?.into_attributes());
+            converted.cluster_member_attr_set = Some(ClusterMemberAttrSetRequest { member_id, member_attributes });
+        } else if is_put && path == v2::VERSION {
+            converted.cluster_version_set = Some(ClusterVersionSetRequest { ver: v2::text(&request.value) });
+        } else {
+            self.v2.apply(request);
+            return Ok(Effect::None);
+        }
+        Ok(self.request(converted))
+    }
+
+    fn request(&mut self, request: InternalRaftRequest) -> Effect {
+        let sets_attributes = request.cluster_member_attr_set.as_ref().is_some_and(|set| {
+            self.cluster.set_attributes(set.member_id, set.member_attributes.clone().unwrap_or_default())
+        });
+        self.v2.index += u64::from(sets_attributes || request.cluster_version_set.is_some());
+        Effect::Request(Box::new(request))
+    }
+}
+
+/// Lets a request pass the permission checks that Quorate makes at apply time, but etcd doesn't.
+fn adapt_caller(request: &mut InternalRaftRequest) {
+    let is_unchecked = request.compaction.is_some() || request.lease_grant.is_some();
+    if !is_unchecked && request.lease_revoke.is_none() {
+        return;
+    }
+    let header = request.header.get_or_insert_default();
+    if is_unchecked {
+        ROOT.clone_into(&mut header.username);
+    }
+    // root may revoke any lease, even with an old auth revision. An anonymous caller may revoke one without keys.
+    if header.username == ROOT || header.username.is_empty() {
+        header.auth_revision = u64::MAX;
+    }
+}
+
+/// etcd 3.4 logs passwords in plain text, and hashes them at apply time.
+fn hash_password(request: &mut InternalRaftRequest, index: u64) -> Result<(), bcrypt::BcryptError> {
+    let (password, hashed) = match (&mut request.auth_user_add, &mut request.auth_user_change_password) {
+        (Some(add), _) => (&mut add.password, &mut add.hashed_password),
+        (_, Some(change)) => (&mut change.password, &mut change.hashed_password),
+        _ => return Ok(()),
+    };
+    if hashed.is_empty() && !password.is_empty() {
+        // The request ID and the index make a salt that is unique, but the same on every member.
+        let id = request.header.as_ref().map_or(0, |header| header.id);
+        let salt = (u128::from(id) << 64 | u128::from(index)).to_be_bytes();
+        let hash = bcrypt::hash_with_salt(std::mem::take(password), BCRYPT_COST, salt)?;
+        *hashed = STANDARD.encode(hash.format_for_version(bcrypt::Version::TwoA));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use quorate_proto::served::etcdserverpb::AuthUserAddRequest;
+
+    use super::*;
+
+    fn convert(entry_type: EntryType, data: Vec<u8>) -> Result<Entry, Error> {
+        let mut replay = Replay { cluster: Cluster::default(), v2: V2Store::default(), max_learners: 1 };
+        replay.convert(&Entry { entry_type, term: 2, index: 5, data: data.into() })
+    }
+
+    #[test]
+    fn plain_password_gets_same_hash_on_every_member() {
+        let add = AuthUserAddRequest { name: "app".into(), password: "secret".into(), ..Default::default() };
+        let data = InternalRaftRequest { auth_user_add: Some(add), ..Default::default() }.encode_to_vec();
+        let converted = convert(EntryType::Normal, data.clone()).unwrap();
+        assert_eq!(converted, convert(EntryType::Normal, data).unwrap());
+        let add = InternalRaftRequest::decode(converted.data).unwrap().auth_user_add.unwrap();
+        assert_eq!(add.password, "");
+        assert!(bcrypt::verify("secret", &v2::text(&STANDARD.decode(add.hashed_password).unwrap())).unwrap());
+    }
+
+    proptest! {
+        #[test]
+        fn arbitrary_entry_is_converted_or_refused_by_index(data: Vec<u8>, is_normal: bool) {
+            match convert(if is_normal { EntryType::Normal } else { EntryType::ConfChange }, data) {
+                Ok(Entry { index, .. }) | Err(Error::Entry { index, .. }) => prop_assert_eq!(index, 5),
+                Err(error) => panic!("{error}"),
+            }
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! etcd's `.snap` files. Each has the v2 store as JSON: the members under `/0`, and the keys of the v2 API under `/1`.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use jiff::Timestamp;
+use prost::Message;
+use quorate_format::crc32c_append;
+use quorate_format::position::Position;
+use quorate_proto::{raftpb, snappb};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::cluster::parse_id;
+use super::v2::{self, V2Store};
+use super::{Cluster, Member, Release};
+use crate::{Error, files};
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Document {
+    root: Node,
+    current_index: u64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Node {
+    path: String,
+    modified_index: u64,
+    expire_time: Option<String>,
+    value: String,
+    /// `None` for a key.
+    children: Option<BTreeMap<String, Node>>,
+}
+
+fn path(snap_dir: &Path, Position { term, index }: Position) -> PathBuf {
+    snap_dir.join(format!("{term:016x}-{index:016x}.snap"))
+}
+
+/// Returns `None` if the file is missing or corrupt. etcd then tries an older one.
+pub(super) fn read(snap_dir: &Path, position: Position) -> Result<Option<(Cluster, V2Store)>, Error> {
+    let path = path(snap_dir, position);
+    match std::fs::read(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        content => Ok(decode(&content.map_err(Error::file(&path))?)),
+    }
+}
+
+fn decode(content: &[u8]) -> Option<(Cluster, V2Store)> {
+    let file = snappb::Snapshot::decode(content).ok().filter(|file| file.crc() == crc32c_append(0, file.data()))?;
+    let snapshot = raftpb::Snapshot::decode(file.data()).ok()?;
+    let Document { root, current_index } = serde_json::from_slice(snapshot.data()).ok()?;
+    let learners = snapshot.metadata?.conf_state?.learners;
+
+    let mut cluster = Cluster::default();
+    for (id, node) in root.get("0")?.get("members")?.children.as_ref()? {
+        let id = parse_id(id)?;
+        let part = |name| serde_json::from_str::<Member>(&node.get(name)?.value).ok();
+        let peer_urls = part("raftAttributes")?.peer_urls;
+        let attributes = part("attributes").unwrap_or_default();
+        cluster.members.insert(id, Member { id, peer_urls, is_learner: learners.contains(&id), ..attributes });
+    }
+    let removed = root.get("0")?.get("removed_members").and_then(|node| node.children.as_ref());
+    cluster.removed = removed.into_iter().flatten().map(|(id, _)| parse_id(id)).collect::<Option<_>>()?;
+
+    let (mut store, mut pending) = (V2Store::new(current_index), vec![root]);
+    while let Some(Node { path, modified_index, expire_time, value, children }) = pending.pop() {
+        // Go's zero time, in the year 1, means that the node never expires.
+        let expiration = expire_time.and_then(|time| time.parse().ok()).filter(|time| *time > Timestamp::UNIX_EPOCH);
+        store.insert(path, v2::Node { value: children.is_none().then_some(value), modified_index, expiration });
+        pending.extend(children.into_iter().flat_map(BTreeMap::into_values));
+    }
+    Some((cluster, store))
+}
+
+pub fn write(snap_dir: &Path, position: Position, cluster: &Cluster, release: Release) -> Result<(), Error> {
+    let mut root = Node { path: "/".to_owned(), ..Node::default() };
+    root.create(v2::KEYS).children = Some(BTreeMap::new());
+    root.create(v2::VERSION).value = release.version();
+    for Member { id, peer_urls, is_learner, name, client_urls } in cluster.members.values() {
+        let node = root.create(&format!("{}{id:x}", v2::MEMBERS));
+        node.create("raftAttributes").value = json!({"peerURLs": peer_urls, "isLearner": is_learner}).to_string();
+        node.create("attributes").value = json!({"name": name, "clientURLs": client_urls}).to_string();
+    }
+    for id in &cluster.removed {
+        root.create(&format!("/0/removed_members/{id:x}"));
+    }
+    let state = cluster.conf_state();
+    let conf_state = Some(raftpb::ConfState { voters: state.voters, learners: state.learners, ..Default::default() });
+    let metadata = raftpb::SnapshotMetadata { conf_state, index: Some(position.index), term: Some(position.term) };
+    let document = json!(Document { root, current_index: 0 }).to_string();
+    let data = raftpb::Snapshot { data: Some(document.into()), metadata: Some(metadata) }.encode_to_vec();
+    let file = snappb::Snapshot { crc: Some(crc32c_append(0, &data)), data: Some(data.into()) };
+    files::write(&path(snap_dir, position), &file.encode_to_vec())
+}
+
+impl Node {
+    fn get(&self, name: &str) -> Option<&Self> {
+        self.children.as_ref()?.get(name)
+    }
+
+    /// Returns the node at a path below this one, creating it and its parents if needed.
+    fn create(&mut self, path: &str) -> &mut Self {
+        path.split('/').filter(|name| !name.is_empty()).fold(self, |parent, name| {
+            let child = Self { path: format!("{}/{name}", parent.path.trim_end_matches('/')), ..Self::default() };
+            parent.children.get_or_insert_default().entry(name.to_owned()).or_insert(child)
+        })
+    }
+}

@@ -1,0 +1,242 @@
+//! Imports etcd's data directory. The database becomes the store, and the entries that etcd hasn't applied become the
+//! new WAL. The server then replays them, as after any restart.
+
+use std::fs::{File, TryLockError};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use quorate_member::data_dir::DataDir;
+use quorate_member::marker;
+use quorate_store::{self as store, Bucket};
+
+use crate::etcd::database::{self, Database};
+use crate::etcd::{Cluster, EtcdDir};
+use crate::segment::SegmentWriter;
+use crate::{Error, Layout, Space, commit, files, legacy};
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The server's flags that affect an import.
+#[derive(Debug, Clone, Copy)]
+pub struct ImportOptions {
+    pub max_learners: usize,
+    pub discard_v2_keys: bool,
+}
+
+/// A prepared import: the new files are complete under temporary names. If it is dropped, etcd can still start on the
+/// directory.
+pub struct Import {
+    data_dir: DataDir,
+    layout: Layout,
+    source: EtcdDir,
+    _lock: File,
+}
+
+impl Import {
+    /// Converts etcd's files, and leaves them unchanged. Returns `None` if there is nothing to import.
+    pub fn prepare(data_dir: DataDir, layout: Layout, options: ImportOptions) -> Result<Option<Self>, Error> {
+        let Some(_lock) = lock_etcd_database(&data_dir, &layout)? else { return Ok(None) };
+        let source = EtcdDir::read(&layout, options.max_learners)?;
+        match source.check_no_v2_keys() {
+            Err(Error::V2Keys { count, examples }) if options.discard_v2_keys => {
+                tracing::warn!(count, keys = examples, "discarding the keys of the v2 API");
+            }
+            checked => checked?,
+        }
+        source.space(&layout)?.iter().try_for_each(Space::check)?;
+        tracing::info!(
+            database = %source.database.path.display(),
+            size_bytes = source.database_bytes(),
+            applied_index = source.applied.index,
+            commit_index = source.state.commit,
+            last_log_index = source.last.index,
+            "importing the database of etcd"
+        );
+        let import = Self { data_dir, layout, source, _lock };
+        import.write_segment()?;
+        import.write_store()?;
+        Ok(Some(import))
+    }
+
+    pub fn source(&self) -> &EtcdDir {
+        &self.source
+    }
+
+    /// Replaces etcd's files by the new ones, and keeps the former under other names.
+    pub fn complete(self) -> Result<(), Error> {
+        commit::import(&self.data_dir, &self.layout)?;
+        tracing::info!("imported the database of etcd");
+        Ok(())
+    }
+
+    fn write_segment(&self) -> Result<(), Error> {
+        let Self { source, layout, .. } = self;
+        let members = source.applied_cluster().conf_state();
+        let mut segment = SegmentWriter::create(&layout.staged_segment(), source.identity, source.applied, members)?;
+        source.unapplied_entries(|entry| segment.append(entry))?;
+        segment.finish(source.state)
+    }
+
+    fn write_store(&self) -> Result<(), Error> {
+        let Self { source, layout, .. } = self;
+        let mut store = store::import(&layout.partial_store(), &store::Options::default())?;
+        let (mut copied_bytes, mut last_report) = (0, Instant::now());
+        for bucket in Bucket::ALL.into_iter().filter(|bucket| !Cluster::BUCKETS.contains(bucket)) {
+            source.database.for_each(bucket, |key, value| {
+                copied_bytes += key.len() + value.len();
+                if last_report.elapsed() >= PROGRESS_INTERVAL {
+                    last_report = Instant::now();
+                    tracing::info!(copied_bytes, size_bytes = source.database_bytes(), "import in progress");
+                }
+                Ok(store.row(bucket, key, value)?)
+            })?;
+        }
+        store.row(Bucket::Meta, database::TERM, &source.applied.term.to_be_bytes())?;
+        let cluster = source.applied_cluster();
+        cluster.rows().iter().try_for_each(|(bucket, key, value)| store.row(*bucket, key, value))?;
+        if !cluster.members.is_empty() {
+            store.set_membership(&cluster.to_membership());
+        }
+        Ok(store.finish().map(drop)?)
+    }
+}
+
+impl Drop for Import {
+    fn drop(&mut self) {
+        // Best effort: the next start removes leftovers too.
+        let _ = commit::abort(&self.layout);
+    }
+}
+
+/// Determines whose data a directory has, after resuming any interrupted conversion. Returns a lock on the database if
+/// it is etcd's, and `None` if it is Quorate's or empty.
+pub(crate) fn lock_etcd_database(data_dir: &DataDir, layout: &Layout) -> Result<Option<File>, Error> {
+    commit::resume(data_dir, layout)?;
+    let database = layout.database();
+    if !marker::is_database(&database) {
+        let is_only_marker = database.exists() && !data_dir.has_store() && !data_dir.is_initialized();
+        return if is_only_marker { Err(Error::OnlyMarker(database)) } else { Ok(None) };
+    }
+    let lock = lock(&database)?;
+    if data_dir.is_initialized() && Database::is_blank(&database) {
+        tracing::warn!(
+            database = %database.display(),
+            "etcd was started on this data directory and left an empty database: moving it aside"
+        );
+        return files::rename(&database, &database.with_added_extension("empty")).map(|()| None);
+    }
+    legacy::resume(data_dir, layout)?;
+    match (database.exists(), data_dir.has_store()) {
+        (false, _) => Ok(None),
+        (true, false) => Ok(Some(lock)),
+        (true, true) => Err(Error::NewDatabase { database, store: layout.store() }),
+    }
+}
+
+/// Locks the database as etcd does, until the returned file is dropped.
+fn lock(database: &Path) -> Result<File, Error> {
+    // On NFS, only a file that is open for writing can be locked.
+    let file = File::options().read(true).write(true).open(database).or_else(|_| File::open(database));
+    let file = file.map_err(Error::file(database))?;
+    match file.try_lock() {
+        Err(TryLockError::WouldBlock) => Err(Error::EtcdRunning(database.to_owned())),
+        // Some network file systems have no such locks.
+        Ok(()) | Err(TryLockError::Error(_)) => Ok(file),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::MetadataExt;
+
+    use quorate_format::bbolt::RowWriter;
+
+    use super::*;
+    use crate::testing::{Fixture, IDENTITY, crash_after, put, state};
+
+    fn killed_member() -> Fixture {
+        Fixture::new("3.7.0", 2, &[put(2, 2, "a"), put(2, 3, "b"), put(2, 4, "c"), put(3, 4, "d"), state(5, 9, 3)])
+    }
+
+    fn assert_imported(fixture: &Fixture) {
+        assert_eq!(fixture.quorate_log(), (state(5, 9, 3), vec![put(2, 3, "b"), put(3, 4, "d")]));
+        assert!(fixture.layout.store().exists() && marker::is_marker(&fixture.layout.database()));
+    }
+
+    #[test]
+    fn import_keeps_term_vote_and_uncommitted_entries_after_crash_at_any_rename() {
+        for renames in 0.. {
+            let fixture = killed_member();
+            let outcome = crash_after(renames, || fixture.import());
+            if marker::is_database(&fixture.layout.database()) {
+                assert_eq!(fixture.read().unwrap().last.index, 4, "etcd can start before the commit point");
+            }
+            fixture.import().unwrap();
+            assert_imported(&fixture);
+            assert!(marker::is_database(&fixture.layout.database_before_import()));
+            assert_eq!(files::list(&fixture.layout.wal_before_import()).unwrap().len(), 1);
+            if outcome.is_ok() {
+                return assert!(renames >= 5);
+            }
+        }
+    }
+
+    #[test]
+    fn dropped_import_leaves_no_files() {
+        let fixture = killed_member();
+        let layout = &fixture.layout;
+        let all = || [&layout.member(), &layout.snap_dir(), &layout.wal_dir].map(|dir| files::list(dir).unwrap());
+        drop(DataDir::open(&layout.data_dir));
+        let before = all();
+        drop(fixture.prepare().unwrap().unwrap());
+        assert_eq!(all(), before);
+    }
+
+    #[test]
+    fn import_keeps_wal_dir_that_may_be_mount_point() {
+        let fixture = killed_member();
+        let dir = &fixture.layout.wal_dir;
+        fs::create_dir(dir.join("lost+found")).unwrap();
+        let before = dir.metadata().unwrap().ino();
+        fixture.import().unwrap();
+        assert_eq!(dir.metadata().unwrap().ino(), before);
+        assert!(dir.join("lost+found").exists());
+    }
+
+    #[test]
+    fn import_fails_while_etcd_holds_database_lock() {
+        let fixture = killed_member();
+        let _held = lock(&fixture.layout.database()).unwrap();
+        assert!(matches!(fixture.import(), Err(Error::EtcdRunning(_))));
+    }
+
+    #[test]
+    fn database_next_to_store_is_refused_unless_blank() {
+        let fixture = killed_member();
+        let layout = &fixture.layout;
+        fixture.import().unwrap();
+        let data_dir = DataDir::open(&layout.data_dir).unwrap();
+        data_dir.mark_initialized(IDENTITY).unwrap();
+        commit::write_marker(&data_dir).unwrap();
+        drop(data_dir);
+        fs::copy(layout.database_before_import(), layout.database()).unwrap();
+        assert!(matches!(fixture.import(), Err(Error::NewDatabase { .. })));
+        for has_pages in [false, true] {
+            let file = File::create(layout.database()).unwrap();
+            if has_pages {
+                RowWriter::create(file).unwrap().finish().unwrap();
+            }
+            assert!(fixture.prepare().unwrap().is_none() && !layout.database().exists());
+        }
+    }
+
+    #[test]
+    fn marker_restored_as_database_is_refused() {
+        let fixture = killed_member();
+        fs::write(fixture.layout.database(), marker::CONTENT).unwrap();
+        assert!(matches!(fixture.import(), Err(Error::OnlyMarker(_))));
+        fs::remove_dir_all(&fixture.layout.wal_dir).unwrap();
+        assert!(matches!(fixture.import(), Err(Error::OnlyMarker(_))));
+    }
+}

@@ -1,0 +1,76 @@
+//! Paths of the files that a conversion reads, stages and keeps.
+
+use std::path::{Path, PathBuf};
+
+use quorate_format::data_dir::MEMBER;
+
+/// The directories of one member.
+#[derive(Debug, Clone)]
+pub struct Layout {
+    pub data_dir: PathBuf,
+    pub wal_dir: PathBuf,
+}
+
+impl Layout {
+    /// Takes the server's `--data-dir` and `--wal-dir`.
+    pub fn new(data_dir: &Path, wal_dir: Option<&Path>) -> Self {
+        let wal_dir = wal_dir.map_or_else(|| data_dir.join(MEMBER).join("wal"), Path::to_owned);
+        Self { data_dir: data_dir.to_owned(), wal_dir }
+    }
+
+    pub fn member(&self) -> PathBuf {
+        self.data_dir.join(MEMBER)
+    }
+
+    pub fn snap_dir(&self) -> PathBuf {
+        self.member().join("snap")
+    }
+
+    /// Returns the path of etcd's database, or of the marker that replaces it.
+    pub fn database(&self) -> PathBuf {
+        self.snap_dir().join("db")
+    }
+
+    pub fn store(&self) -> PathBuf {
+        self.member().join("store")
+    }
+
+    /// Returns the path of an import's store while it is written.
+    pub(crate) fn partial_store(&self) -> PathBuf {
+        self.member().join("store.importing")
+    }
+
+    pub(crate) fn staged_store(&self) -> PathBuf {
+        self.member().join("store.imported")
+    }
+
+    /// Returns the path of a revert's database while it is written.
+    pub(crate) fn partial_database(&self) -> PathBuf {
+        self.snap_dir().join("db.reverting")
+    }
+
+    pub(crate) fn staged_database(&self) -> PathBuf {
+        self.snap_dir().join("db.reverted")
+    }
+
+    /// Returns the path of the new WAL. It is inside the WAL directory, which may be a mount point.
+    pub(crate) fn staged_segment(&self) -> PathBuf {
+        self.wal_dir.join("segment.converted")
+    }
+
+    pub(crate) fn database_before_import(&self) -> PathBuf {
+        self.snap_dir().join("db.before-import")
+    }
+
+    pub(crate) fn wal_before_import(&self) -> PathBuf {
+        self.wal_dir.join(quorate_wal::PRE_IMPORT_NAME)
+    }
+
+    pub fn member_before_revert(&self) -> PathBuf {
+        self.member().join(quorate_wal::PRE_REVERT_NAME)
+    }
+
+    pub fn wal_before_revert(&self) -> PathBuf {
+        self.wal_dir.join(quorate_wal::PRE_REVERT_NAME)
+    }
+}

@@ -1,0 +1,31 @@
+//! Converts a member's data directory in place: from etcd's format to Quorate's, and back.
+//!
+//! - [`etcd`]: reads a directory of etcd 3.4 to 3.7 as that release would. It changes nothing.
+//! - [`Import`]: converts it at the server's first start.
+//! - [`revert()`]: converts it back, for `etcdutl takeover revert`.
+//! - [`commit`]: swaps the old files for the new ones, and resumes after a crash.
+//!
+//! Members stop at different points of the Raft log, and each is converted alone. So a conversion keeps the term, the
+//! vote and the position of every entry, committed or not, and appends none. To Raft, it is a restart.
+//!
+//! This crate is internal to Quorate's binaries.
+
+mod commit;
+mod error;
+pub mod etcd;
+mod files;
+mod import;
+mod layout;
+mod legacy;
+mod revert;
+mod segment;
+mod space;
+#[cfg(test)]
+mod testing;
+
+pub use commit::write_marker;
+pub use error::Error;
+pub use import::{Import, ImportOptions};
+pub use layout::Layout;
+pub use revert::{RevertOutcome, revert};
+pub use space::Space;

@@ -1,0 +1,80 @@
+//! Applies the committed entries of Quorate's WAL, and converts the others for etcd.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use prost::{DecodeError, Message};
+use quorate_format::position::Position;
+use quorate_format::wal as format;
+use quorate_proto::served::etcdserverpb::InternalRaftRequest;
+use quorate_proto::{peer, raftpb};
+use quorate_store::Writer;
+use quorate_store::apply::{self, Payload};
+use quorate_wal::{Entry, EntryKind, Wal};
+
+use crate::Error;
+
+const CHUNK_BYTES: usize = 8 << 20;
+
+/// Applies the entries through `commit`.
+pub fn apply(wal: &Wal, writer: &mut Writer, commit: u64) -> Result<(), Error> {
+    let store = writer.store();
+    for_each(wal, store.applied().index, commit, |Entry { kind, position, data }| {
+        let payload = payload(kind, data, store.membership()).map_err(Error::entry(position.index))?;
+        Ok(writer.apply(vec![apply::Entry { position, payload }]).map(drop)?)
+    })
+}
+
+fn payload(kind: EntryKind, data: Bytes, membership: Option<(Position, Bytes)>) -> Result<Payload, DecodeError> {
+    let ids = |data: &[u8]| -> Result<BTreeSet<u64>, DecodeError> {
+        Ok(decode_membership(data)?.members.iter().map(|member| member.id).collect())
+    };
+    Ok(match kind {
+        EntryKind::Normal if data.is_empty() => Payload::Blank,
+        EntryKind::Normal => Payload::Request(Box::new(InternalRaftRequest::decode(data)?)),
+        EntryKind::ConfChange | EntryKind::ConfChangeV2 => {
+            let (_, before) = membership.unwrap_or_default();
+            Payload::Membership { removed: ids(&before)?.difference(&ids(&data)?).copied().collect(), data }
+        }
+    })
+}
+
+pub fn decode_membership(data: &[u8]) -> Result<peer::Membership, DecodeError> {
+    peer::Membership::decode(raftpb::ConfChangeV2::decode(data)?.context.unwrap_or_default())
+}
+
+/// Passes the entries after `after` and through `last` to `each`, in etcd's encoding.
+pub fn convert(
+    wal: &Wal,
+    after: u64,
+    last: u64,
+    mut each: impl FnMut(format::Entry) -> Result<(), Error>,
+) -> Result<(), Error> {
+    for_each(wal, after, last, |Entry { kind, position: Position { term, index }, data }| {
+        // Quorate has counted quorums by this membership since it appended the entry. etcd would use the older one.
+        if kind != EntryKind::Normal {
+            return Err(Error::ChangeInProgress);
+        }
+        let request = InternalRaftRequest::decode(data.clone()).map_err(Error::entry(index))?;
+        // etcd exits on a cluster version above its own, and on the attributes of an unknown member. It publishes both
+        // itself.
+        let is_dropped = request.cluster_version_set.is_some()
+            || request.downgrade_info_set.is_some()
+            || request.cluster_member_attr_set.is_some();
+        each(format::Entry { entry_type: kind, term, index, data: if is_dropped { Bytes::new() } else { data } })
+    })
+}
+
+fn for_each(
+    wal: &Wal,
+    mut after: u64,
+    last: u64,
+    mut each: impl FnMut(Entry) -> Result<(), Error>,
+) -> Result<(), Error> {
+    while after < last {
+        let entries = wal.read(after + 1..last + 1, CHUNK_BYTES)?;
+        after = entries.last().ok_or(Error::Unusable)?.position.index;
+        entries.into_iter().try_for_each(&mut each)?;
+    }
+    Ok(())
+}

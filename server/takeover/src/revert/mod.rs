@@ -1,0 +1,188 @@
+//! Converts Quorate's data directory to etcd's format. The committed entries go into the database, and the uncommitted
+//! ones into the new WAL: the cluster may have acknowledged them, although this member doesn't know yet.
+
+mod export;
+mod log;
+
+use std::os::unix::fs::{MetadataExt, lchown};
+use std::path::Path;
+use std::time::Duration;
+
+use quorate_format::position::Position;
+use quorate_member::data_dir::DataDir;
+use quorate_member::identity::Identity;
+use quorate_store::{self as store, Store};
+use quorate_wal::{self as wal, Wal};
+
+use crate::etcd::database::Database;
+use crate::etcd::{Cluster, Release, snap};
+use crate::import::lock_etcd_database;
+use crate::segment::{SegmentWriter, hard_state};
+use crate::{Error, Layout, Space, commit, files};
+
+#[derive(Debug)]
+pub enum RevertOutcome {
+    Converted {
+        identity: Identity,
+        revision: i64,
+        uncommitted_entries: u64,
+        /// Includes the voters that were still catching up.
+        learners: Vec<u64>,
+    },
+    /// The directory had etcd's format already.
+    Unchanged,
+}
+
+/// Converts a stopped member's directory for the release `target`. `progress` gets the bytes written so far, and an
+/// estimate of their total.
+pub fn revert(layout: &Layout, target: Release, progress: &mut dyn FnMut(u64, u64)) -> Result<RevertOutcome, Error> {
+    let exists = |path: &Path| path.try_exists().map_err(Error::file(path));
+    if !exists(&layout.store())? && !exists(&layout.database())? {
+        return Err(Error::NoData(layout.data_dir.clone()));
+    }
+    let data_dir = DataDir::open(&layout.data_dir)?;
+    let outcome = convert(&data_dir, layout, target, progress);
+    let cleaned = commit::abort(layout).and_then(|()| restore_owner(layout));
+    outcome.and_then(|outcome| cleaned.map(|()| outcome))
+}
+
+fn convert(
+    data_dir: &DataDir,
+    layout: &Layout,
+    target: Release,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<RevertOutcome, Error> {
+    if let Some(_lock) = lock_etcd_database(data_dir, layout)? {
+        return match Database::open(&layout.database())?.release()? {
+            Some(found) if found > target => Err(Error::TooNew { found, limit: target }),
+            _ => Ok(RevertOutcome::Unchanged),
+        };
+    }
+    if data_dir.is_removed() || data_dir.loss()?.is_some() {
+        return Err(Error::Unusable);
+    }
+    let outcome = stage(layout, target, progress)?;
+    commit::revert(data_dir, layout).map(|()| outcome)
+}
+
+/// Writes etcd's files. It changes Quorate's only as a start of the server would.
+fn stage(layout: &Layout, target: Release, progress: &mut dyn FnMut(u64, u64)) -> Result<RevertOutcome, Error> {
+    if !Wal::exists(&layout.wal_dir, &wal::Options::default())? {
+        return Err(Error::NoWal(layout.wal_dir.clone()));
+    }
+    let (wal, recovered, _wal_writer) = Wal::open_without_thread(&layout.wal_dir, wal::Options::default())?;
+    let identity = Identity { cluster_id: recovered.metadata.cluster_id, member_id: recovered.metadata.node_id };
+    let options = store::Options { compaction_pause: Duration::ZERO, ..store::Options::default() };
+    let (store, mut writer) = Store::open(&layout.store(), options)?;
+    let (saved, last) = (wal.state().unwrap_or_default(), last_position(&wal, &store)?);
+    log::apply(&wal, &mut writer, saved.commit.min(last.index))?;
+    // Older etcd releases lose revisions if they start during a compaction.
+    futures::executor::block_on(store.wait_compaction(store.compact_revision()))?;
+    let (applied, cluster) = (store.applied(), cluster(&store, layout)?);
+
+    let total_bytes = store.size().in_use.unsigned_abs();
+    // Rows don't fill bbolt's pages: one that is a little larger than a page takes two.
+    Space::measure(layout, 2 * total_bytes, 0)?.iter().try_for_each(Space::check)?;
+    let mut segment = SegmentWriter::create(&layout.staged_segment(), identity, applied, cluster.conf_state())?;
+    log::convert(&wal, applied.index, last.index, |entry| segment.append(entry))?;
+    segment.finish(hard_state(saved, identity.member_id, applied, last))?;
+    let path = layout.partial_database();
+    let cluster = export::write(&store, cluster, target, &path, &mut |bytes| progress(bytes, total_bytes))?;
+    snap::write(&layout.snap_dir(), applied, &cluster, target)?;
+    let (uncommitted_entries, learners) = (last.index - applied.index, cluster.conf_state().learners);
+    Ok(RevertOutcome::Converted { identity, revision: store.revision(), uncommitted_entries, learners })
+}
+
+/// Returns the end of the Raft log. That is the store's position if a crash has left the WAL behind it.
+fn last_position(wal: &Wal, store: &Store) -> Result<Position, Error> {
+    let (applied, purged) = (store.applied(), wal.purged());
+    if applied.index == purged.index || wal.term_of(applied.index) == Some(applied.term) {
+        return Ok(wal.last());
+    }
+    let only_lags = store.wal_synced_index()? <= wal.last().index || store.installed_snapshot()? == Some(applied);
+    if applied.index > purged.index && only_lags { Ok(applied) } else { Err(Error::Unusable) }
+}
+
+fn cluster(store: &Store, layout: &Layout) -> Result<Cluster, Error> {
+    let (position, data) = store.membership().ok_or_else(|| Error::NoMembers(layout.store()))?;
+    let membership = log::decode_membership(&data).map_err(Error::entry(position.index))?;
+    let mut cluster = Cluster::from_membership(membership).ok_or(Error::ChangeInProgress)?;
+    for (id, attributes) in store.member_attributes() {
+        cluster.set_attributes(id, attributes);
+    }
+    Ok(cluster)
+}
+
+/// Gives root's files to the owner of the member directory, who runs the server.
+fn restore_owner(layout: &Layout) -> Result<(), Error> {
+    let member = layout.member();
+    let owner = member.metadata().map_err(Error::file(&member))?;
+    if !rustix::process::geteuid().is_root() || owner.uid() == 0 {
+        return Ok(());
+    }
+    let mut pending = vec![member, layout.wal_before_revert()];
+    for extension in ["wal", "tmp"] {
+        pending.extend(files::with_extension(&layout.wal_dir, extension)?);
+    }
+    while let Some(path) = pending.pop() {
+        let Ok(metadata) = path.symlink_metadata() else { continue };
+        if metadata.uid() == 0 {
+            lchown(&path, Some(owner.uid()), Some(owner.gid())).map_err(Error::file(&path))?;
+        }
+        if metadata.is_dir() {
+            pending.extend(files::list(&path)?);
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_format::wal::Record;
+    use quorate_member::marker;
+
+    use super::*;
+    use crate::testing::{Fixture, IDENTITY, add_learner, crash_after, put, state};
+
+    fn imported(records: &[Record]) -> Fixture {
+        let fixture = Fixture::new("3.7.0", 1, records);
+        fixture.import().unwrap();
+        fixture
+    }
+
+    fn revert_to_3_5(fixture: &Fixture) -> Result<RevertOutcome, Error> {
+        revert(&fixture.layout, Release::V3_5, &mut |_, _| {})
+    }
+
+    #[test]
+    fn revert_keeps_term_vote_and_uncommitted_entries_after_crash_at_any_rename() {
+        for renames in 0.. {
+            let fixture = imported(&[put(2, 2, "a"), add_learner(2, 3, 9), put(3, 4, "b"), state(5, 9, 3)]);
+            let outcome = crash_after(renames, || revert_to_3_5(&fixture));
+            assert_eq!(marker::is_database(&fixture.layout.database()), outcome.is_ok(), "{outcome:?}");
+            revert_to_3_5(&fixture).unwrap();
+            let dir = fixture.read().unwrap();
+            assert_eq!((dir.identity, dir.release, dir.applied), (IDENTITY, Some(Release::V3_5), Position::new(2, 3)));
+            assert_eq!(dir.applied_cluster().conf_state().learners, [9]);
+            fixture.import().unwrap();
+            assert_eq!(fixture.quorate_log(), (state(5, 9, 3), vec![put(3, 4, "b")]));
+            if let Ok(outcome) = outcome {
+                assert!(matches!(outcome, RevertOutcome::Converted { revision: 2, uncommitted_entries: 1, .. }));
+                return assert!(renames >= 5);
+            }
+        }
+    }
+
+    #[test]
+    fn revert_is_refused_during_membership_change() {
+        let fixture = imported(&[add_learner(2, 2, 9), state(2, 1, 1)]);
+        assert!(matches!(revert_to_3_5(&fixture), Err(Error::ChangeInProgress)));
+        assert!(!fixture.layout.staged_segment().exists());
+        assert_eq!(fixture.quorate_log().1.len(), 1);
+    }
+
+    #[test]
+    fn revert_refuses_directory_of_newer_etcd() {
+        assert!(matches!(revert_to_3_5(&Fixture::new("3.6.0", 1, &[])), Err(Error::TooNew { .. })));
+    }
+}
