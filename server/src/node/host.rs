@@ -30,6 +30,7 @@ impl recovery::Host for Host<'_> {
             observer: Arc::new(WalObserver(self.metrics.clone())),
             disk: Arc::new(RealDisk { no_fsync: self.config.unsafe_no_fsync }),
             disk_full_gate: self.disk_full_gate.clone(),
+            purge_delay: recovery::PURGE_DELAY,
             ..wal::Options::default()
         }
     }

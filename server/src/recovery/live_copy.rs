@@ -5,7 +5,7 @@
 //! | what was copied too early | remedy |
 //! |---|---|
 //! | the listing of SST files, before the `MANIFEST` | the store returns to an earlier flush, and replays the WAL |
-//! | the store, before the WAL was purged | none: the entries in between are gone |
+//! | the store, before the WAL was purged | purged segments are kept for [`PURGE_DELAY`] |
 //! | the end of the WAL, before `synced.tmp` or the store | a single member continues with the entries that it has |
 //!
 //! The last case looks exactly like a disk that has lost acknowledged writes. [`RunningMarker`] distinguishes them. A
@@ -14,7 +14,7 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use quorate_format::wal::SegmentName;
 use quorate_machine::threads;
@@ -24,6 +24,9 @@ use quorate_wal::Wal;
 
 use super::inspect::FaultReport;
 use super::{Error, Host, Recovery, consistency};
+
+/// How long a copy may take from the store to the WAL.
+pub const PURGE_DELAY: Duration = Duration::from_secs(60);
 
 const MARKER_FILE: &str = "running";
 

@@ -33,7 +33,7 @@ mod start;
 use std::path::Path;
 
 pub use error::Error;
-pub use live_copy::RunningMarker;
+pub use live_copy::{PURGE_DELAY, RunningMarker};
 pub use peers::record_peers;
 use quorate_config::{Config, Url};
 use quorate_member::data_dir::DataDir;

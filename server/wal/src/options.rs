@@ -26,6 +26,8 @@ pub struct Options {
     pub disk: Arc<dyn Disk>,
     /// Whether to wait for space when the disk is full. By default the WAL fails at once.
     pub disk_full_gate: DiskFullGate,
+    /// How long purged segments stay on disk, unless space is short or the WAL is closed. Default zero.
+    pub purge_delay: Duration,
 }
 
 /// Memory that an entry takes besides its data: its slot, its share of an allocation, and the allocator's overhead.
@@ -42,6 +44,7 @@ impl Default for Options {
             observer: Arc::new(NoopObserver),
             disk: Arc::new(RealDisk::default()),
             disk_full_gate: DiskFullGate::default(),
+            purge_delay: Duration::ZERO,
         }
     }
 }

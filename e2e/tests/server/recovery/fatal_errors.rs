@@ -63,15 +63,17 @@ async fn member_with_purged_wal() -> Cluster {
     let mut client = cluster.client().await.unwrap();
     let first = newest_segment(&cluster, 0);
     let value = vec![7_u8; 128 << 10];
-    wait::until("the removal of the first WAL segment", WAIT_TIMEOUT, async || {
+    wait::until("the purge of the first WAL segment", WAIT_TIMEOUT, async || {
         for _ in 0..100 {
             client.put("key", value.clone(), None).await.map_err(Error::client("put"))?;
         }
-        Ok(if first.exists() { Check::Pending("it exists".to_owned()) } else { Check::Ready(()) })
+        let is_purged = cluster.member(0).running()?.log().contains("purged WAL segment");
+        Ok(if is_purged { Check::Ready(()) } else { Check::Pending("it is in use".to_owned()) })
     })
     .await
     .unwrap();
     cluster.member(0).terminate().await.unwrap();
+    assert!(!first.exists());
     cluster
 }
 

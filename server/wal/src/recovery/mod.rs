@@ -152,6 +152,7 @@ fn recover(dir: &Path, options: &Options, is_live_copy: bool) -> Result<(Recover
         sealed: scanned.sealed,
         synced: SyncWatermark::open(disk, dir),
         purge_sequence: 0,
+        purges: Default::default(),
     };
     writer.finish_recovery(scanned.size)?;
     Ok((recovered, shared, writer))

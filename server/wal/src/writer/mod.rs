@@ -59,6 +59,16 @@ pub struct Writer {
     pub(super) synced: SyncWatermark,
     /// Sequence number of the segment that contains the snapshot marker written by the last purge.
     pub(super) purge_sequence: u64,
+    /// The purges within the last [`Options::purge_delay`], oldest first.
+    pub(super) purges: VecDeque<Purge>,
+}
+
+/// A durable purge whose segments aren't removed yet.
+pub(super) struct Purge {
+    at: Instant,
+    index: u64,
+    /// The segment with the purge's snapshot marker.
+    sequence: u64,
 }
 
 /// The segment that is being written.
@@ -82,6 +92,9 @@ impl ActiveSegment {
 
 /// Durable entries stay cached for one to two of these intervals, unless newer entries evict them first.
 const EVICTION_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Purged segments are kept only while this much can be written before the disk counts as full.
+const PURGE_DELAY_FREE_BYTES: u64 = 2 << 30;
 
 /// Maximum buffer capacity retained between batches.
 const MAX_RETAINED_BUFFER_BYTES: usize = 4 << 20;
@@ -118,6 +131,7 @@ impl Writer {
             }
             if last_eviction.elapsed() >= EVICTION_INTERVAL {
                 self.evict_old();
+                self.finish_purges(self.options.purge_delay);
                 last_eviction = Instant::now();
             }
         }
@@ -267,10 +281,11 @@ impl Writer {
             }
         }
         if closing {
+            self.finish_purges(Duration::ZERO);
             return Step::Stopped;
         }
         if let Some(index) = purged {
-            self.remove_segments(index);
+            self.schedule_purge(index);
         }
         let idle = self.shared.state.lock().queue.is_empty();
         if idle && let Err(failure) = self.seal() {
@@ -364,10 +379,11 @@ impl Writer {
     /// Returns the next preallocated segment. On a full disk, waits and retries, which is safe because no write has
     /// failed.
     fn next_segment(&mut self) -> Result<TempSegment, WriteFailure> {
-        let gate = &self.options.disk_full_gate;
+        let gate = self.options.disk_full_gate.clone();
         loop {
             match self.pipeline.take() {
                 Err(failure) if failure.is_out_of_space() && gate.wait() => {
+                    self.finish_purges(Duration::ZERO);
                     if !gate.is_wal_blocked() {
                         tracing::error!(error = %failure, "no space for the WAL: writes are paused until disk space is freed");
                         gate.set_wal_blocked(true);
@@ -413,17 +429,34 @@ impl Writer {
         Ok(())
     }
 
-    /// Removes old segments that have no entry after `index`. Keeps the segment with the last purge's snapshot marker,
+    fn schedule_purge(&mut self, index: u64) {
+        let sequence = self.purge_sequence;
+        self.purges.push_back(Purge { at: Instant::now(), index, sequence });
+        self.finish_purges(self.options.purge_delay);
+        let has_segments = self.shared.state.lock().catalog.oldest_below(index, sequence).is_some();
+        if has_segments && !self.purges.is_empty() {
+            // Closing the WAL removes them, so a restart couldn't rebuild the store from them.
+            self.shared.state.lock().is_complete = false;
+            tracing::info!(index, "delaying the removal of purged WAL segments, in case a copy is in progress");
+        }
+    }
+
+    /// Removes the segments that were purged at least `delay` ago, and more while space is short.
+    fn finish_purges(&mut self, delay: Duration) {
+        while let Some(&Purge { at, index, sequence }) = self.purges.front()
+            && (at.elapsed() >= delay || !self.options.disk.has_free_space(&self.dir, PURGE_DELAY_FREE_BYTES))
+        {
+            self.purges.pop_front();
+            self.remove_segments(index, sequence);
+        }
+    }
+
+    /// Removes old segments that have no entry after `index`. Keeps segment `sequence` with the purge's snapshot marker,
     /// from which replay starts. A failed removal only wastes space, and the next purge retries it.
-    fn remove_segments(&mut self, index: u64) {
+    fn remove_segments(&mut self, index: u64, sequence: u64) {
         loop {
-            let oldest = self
-                .shared
-                .state
-                .lock()
-                .catalog
-                .oldest_below(index, self.purge_sequence)
-                .map(|segment| segment.path.clone());
+            let oldest =
+                self.shared.state.lock().catalog.oldest_below(index, sequence).map(|segment| segment.path.clone());
             let Some(path) = oldest else { return };
             // Fsync each removal before the next. Otherwise a crash could leave a gap between segments, and recovery
             // would fail.
@@ -487,6 +520,18 @@ mod tests {
         let entry =
             |index| Entry { kind: EntryKind::Normal, position: Position::new(1, index), data: "v".repeat(100).into() };
         (wal, writer, (1..=count).map(entry).collect())
+    }
+
+    #[tokio::test]
+    async fn purged_segments_are_removed_after_delay() {
+        let (wal, mut writer, entries) = open(1000, 10_000);
+        writer.options.purge_delay = Duration::MAX;
+        wal.append(entries, drop).await.unwrap();
+        wal.purge_through(wal.last(), drop).await.unwrap();
+        writer.step();
+        assert_eq!(writer.shared.state.lock().catalog.segment_count(), 2);
+        writer.finish_purges(Duration::ZERO);
+        assert_eq!(writer.shared.state.lock().catalog.segment_count(), 1);
     }
 
     #[tokio::test]
