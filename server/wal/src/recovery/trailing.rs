@@ -27,11 +27,15 @@ impl TrailingBytes {
     pub(crate) fn find(file: &dyn File, start: u64, size: u64) -> io::Result<Self> {
         let mut found = Self { start, end: start, sync_marker: None };
         let mut chunk = vec![0; size.saturating_sub(start).min(CHUNK_BYTES as u64) as usize];
+        let zeros = vec![0; chunk.len()];
         let mut at = start;
         while at < size {
             let filled = fill(file, &mut chunk, at)?;
             let bytes = &chunk[..filled];
-            if let Some(last) = bytes.iter().rposition(|byte| *byte != 0) {
+            // Most chunks are unused space. Comparing slices is much faster than testing each byte.
+            if bytes != &zeros[..filled]
+                && let Some(last) = bytes.iter().rposition(|byte| *byte != 0)
+            {
                 found.end = at + last as u64 + 1;
                 if found.sync_marker.is_none() {
                     let offsets = (0..=last).step_by(ALIGNMENT).filter(|offset| at + *offset as u64 > start);
