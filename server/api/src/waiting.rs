@@ -32,7 +32,7 @@ pub enum Waiting {
     Replacement { reason: String },
     /// The member is replaying its whole Raft log into an empty store.
     Rebuild,
-    /// The member will import its etcd data directory once a quorum runs Quorate.
+    /// The member is converting its etcd data directory, or waits to complete that once a quorum runs Quorate.
     Import,
     /// The pod of a StatefulSet isn't a voter yet, or still has to enable authentication.
     Join,
@@ -47,7 +47,9 @@ impl Waiting {
                 "etcdserver: this member waits until the others have replaced it, because it has lost data"
             }
             Self::Rebuild => "etcdserver: this member rebuilds its store from its log",
-            Self::Import => "etcdserver: this member waits until a quorum of the members runs Quorate",
+            Self::Import => {
+                "etcdserver: this member imports the data of etcd, or waits until a quorum of the members runs Quorate"
+            }
             Self::Join => "etcdserver: this member is joining its cluster",
         }
     }
@@ -64,7 +66,9 @@ impl admin::Probe for Waiting {
                 format!("the member waits until the others have replaced it, because it has lost data: {reason}")
             }
             Self::Rebuild => "the member rebuilds its store from its log".to_owned(),
-            Self::Import => "the member waits until a quorum of the members runs Quorate".to_owned(),
+            Self::Import => {
+                "the member imports the data of etcd, or waits until a quorum of the members runs Quorate".to_owned()
+            }
             Self::Join => "the member is joining its cluster".to_owned(),
         })
     }

@@ -18,6 +18,8 @@ use crate::marker;
 pub const OUTGOING_PREFIX: &str = "outgoing-";
 /// Name prefix of the directories that hold a replaced member's old data.
 pub const FORMER_PREFIX: &str = "former-";
+/// Exists while the member runs, and after a crash.
+pub const RUNNING_FILE: &str = "running";
 const ETCD_DATABASE: &str = "snap/db";
 const STORE_DIR: &str = "store";
 /// Marks a member that was removed from the cluster.
@@ -174,9 +176,19 @@ impl DataDir {
 
     /// Returns the paths of the store and of the files that describe it. etcd has none of them.
     pub fn state_paths(&self) -> impl Iterator<Item = PathBuf> {
-        [STORE_DIR, FORMAT, IDENTITY_FILE, PEERS_FILE, SUCCESSOR_FILE, IMPORT_FILE, FORCED_FILE, EVER_FORCED_FILE]
-            .into_iter()
-            .map(|name| self.member.join(name))
+        [
+            STORE_DIR,
+            FORMAT,
+            IDENTITY_FILE,
+            PEERS_FILE,
+            SUCCESSOR_FILE,
+            IMPORT_FILE,
+            FORCED_FILE,
+            EVER_FORCED_FILE,
+            RUNNING_FILE,
+        ]
+        .into_iter()
+        .map(|name| self.member.join(name))
     }
 
     pub fn has_store(&self) -> bool {

@@ -12,3 +12,9 @@ pub fn ready() {
         Err(error) => tracing::error!(%error, "failed to notify systemd for readiness"),
     }
 }
+
+/// Asks systemd to wait at least another minute for [`ready`].
+pub fn extend_timeout() {
+    // If this fails, the unit's own timeout applies.
+    let _ = sd_notify::notify(&[NotifyState::ExtendTimeoutUsec(60_000_000)]);
+}

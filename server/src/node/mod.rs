@@ -80,12 +80,7 @@ async fn run_in(
     let host = Host { config: &config, metrics: &metrics, disk_full_gate: &disk_full_gate, sockets: Some(&sockets) };
     let recovery = Recovery { config: &config, data_dir: &data_dir, dial: &security.peer_dialer, host: &host };
     // Boxed, so that this large future's memory is freed after startup.
-    let opening = Box::pin(async {
-        match pod {
-            Some(pod) => pod.open(&recovery, &sockets).await,
-            None => open::open(&recovery, &sockets).await,
-        }
-    });
+    let opening = Box::pin(open::open(&recovery, &sockets, pod));
     let Some(opened) = stop.run_until_cancelled(opening).await else { return Ok(ExitReason::Stopped) };
     let Some(opened) = opened? else { return Ok(ExitReason::Removed) };
     let _running = RunningMarker::create(&data_dir);

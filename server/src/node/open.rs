@@ -11,16 +11,21 @@ use super::Error;
 use super::host::Host;
 use super::observers::StoreObserver;
 use super::sockets::Sockets;
+use super::statefulset::Pod;
 use crate::bootstrap;
 use crate::recovery::{self, OpenedMember, Recovery, StartOutcome};
 
 /// Opens or creates the member's data. Returns `None` if it was removed from the cluster.
-pub async fn open(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Result<Option<OpenedMember>, Error> {
+pub async fn open(
+    recovery: &Recovery<'_, Host<'_>>,
+    sockets: &Sockets,
+    pod: Option<&Pod>,
+) -> Result<Option<OpenedMember>, Error> {
     let Recovery { config, data_dir, host, .. } = *recovery;
     import(recovery, sockets).await?;
     let opened = match recovery.start().await? {
         StartOutcome::Member(opened) => *opened,
-        StartOutcome::Empty => bootstrap_member(recovery).await?,
+        StartOutcome::Empty => bootstrap_member(recovery, sockets, pod).await?,
         StartOutcome::Removed => return Ok(None),
     };
     // Best effort, because a member must start on a full disk.
@@ -55,8 +60,15 @@ async fn import(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Result<
 }
 
 /// Starts a new member for the first time.
-async fn bootstrap_member(recovery: &Recovery<'_, Host<'_>>) -> Result<OpenedMember, Error> {
-    let info = bootstrap::identify(recovery.config, recovery.dial).await?;
+async fn bootstrap_member(
+    recovery: &Recovery<'_, Host<'_>>,
+    sockets: &Sockets,
+    pod: Option<&Pod>,
+) -> Result<OpenedMember, Error> {
+    let info = match pod {
+        Some(pod) => pod.identify(recovery, sockets).await,
+        None => bootstrap::identify(recovery.config, recovery.dial).await?,
+    };
     if let Some(others) = &info.joined {
         recovery.data_dir.record_peers(others);
     }

@@ -18,7 +18,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use quorate_format::wal::SegmentName;
 use quorate_machine::threads;
-use quorate_member::data_dir::DataDir;
+use quorate_member::data_dir::{DataDir, RUNNING_FILE};
 use quorate_store as store;
 use quorate_wal::Wal;
 
@@ -28,15 +28,13 @@ use super::{Error, Host, Recovery, consistency};
 /// How long a copy may take from the store to the WAL.
 pub const PURGE_DELAY: Duration = Duration::from_secs(60);
 
-const MARKER_FILE: &str = "running";
-
 /// A file that exists while the member runs. It contains its own [`file_id`], which no longer matches in a copy.
 pub struct RunningMarker(PathBuf);
 
 impl RunningMarker {
     /// Only logs a failure, because a member must also run on a full disk.
     pub fn create(data_dir: &DataDir) -> Self {
-        let path = data_dir.member().join(MARKER_FILE);
+        let path = data_dir.member().join(RUNNING_FILE);
         if let Err(error) = fs::write(&path, "").and_then(|()| fs::write(&path, file_id(&path)?)) {
             tracing::warn!(path = %path.display(), %error, "cannot mark the member as running");
         }
@@ -46,7 +44,7 @@ impl RunningMarker {
     /// Returns whether the data directory has the copy of a marker. Deletes an original that a crash has left: if this
     /// start finds data loss, copying the directory mustn't hide it.
     pub fn detect_copy(data_dir: &DataDir) -> bool {
-        let path = data_dir.member().join(MARKER_FILE);
+        let path = data_dir.member().join(RUNNING_FILE);
         let (Ok(recorded), Ok(found)) = (fs::read_to_string(&path), file_id(&path)) else { return false };
         // A power failure may leave the file empty or zeroed.
         let is_copy = recorded.ends_with('\n') && recorded != found;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quorate_member::data_dir::DataDir;
-use quorate_member::marker;
+use quorate_member::{marker, notify};
 use quorate_store::{self as store, Bucket};
 
 use crate::etcd::database::{self, Database};
@@ -86,6 +86,7 @@ impl Import {
                 copied_bytes += key.len() + value.len();
                 if last_report.elapsed() >= PROGRESS_INTERVAL {
                     last_report = Instant::now();
+                    notify::extend_timeout();
                     tracing::info!(copied_bytes, size_bytes = source.database_bytes(), "import in progress");
                 }
                 Ok(store.row(bucket, key, value)?)

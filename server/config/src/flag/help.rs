@@ -35,6 +35,9 @@ Usage:
   etcd grpc-proxy
     Run a gRPC proxy that forwards client requests to members and coalesces watches.
 
+  etcd statefulset
+    Run a member as a pod of a Kubernetes StatefulSet.
+
   etcd discovery
     Run a discovery service for bootstrapping new clusters.
 

@@ -19,35 +19,18 @@ use quorate_wal::{self as wal, Wal};
 use super::plan::{self, PodState};
 use super::reconcile::Warnings;
 use super::{POLL_INTERVAL, Pod};
-use crate::bootstrap::{BootstrapInfo, PeerHttpClient, first_entry, parse_urls};
-use crate::node;
+use crate::bootstrap::{BootstrapInfo, PeerHttpClient, parse_urls};
 use crate::node::host::Host;
 use crate::node::sockets::Sockets;
-use crate::recovery::{self, OpenedMember, Recovery};
+use crate::recovery::Recovery;
 
 impl Pod {
-    /// Opens the member's data, or creates a member if there is none. Returns `None` if the member was removed.
-    pub(in crate::node) async fn open(
+    /// Waits until this empty pod has been added to the cluster, or may create it.
+    pub(in crate::node) async fn identify(
         &self,
         recovery: &Recovery<'_, Host<'_>>,
         sockets: &Sockets,
-    ) -> Result<Option<OpenedMember>, node::Error> {
-        let Recovery { config, data_dir, host, .. } = *recovery;
-        let has_wal = Wal::exists(&config.wal_path(), &wal::Options::default()).map_err(recovery::Error::from)?;
-        if has_wal || data_dir.has_store() || data_dir.is_initialized() || data_dir.etcd_database().exists() {
-            return node::open::open(recovery, sockets).await;
-        }
-        let info = self.identify(recovery, sockets).await;
-        if let Some(others) = &info.joined {
-            data_dir.record_peers(others);
-        }
-        let opened = recovery.create(info.identity(), first_entry(&info)?.as_slice()).await?;
-        opened.store.set_observer(Arc::new(node::observers::StoreObserver(host.metrics.clone())));
-        Ok(Some(opened))
-    }
-
-    /// Waits until this empty pod has been added to the cluster, or may create it.
-    async fn identify(&self, recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> BootstrapInfo {
+    ) -> BootstrapInfo {
         let Recovery { config, dial, host, .. } = *recovery;
         let process_id = ProcessId::new(self.empty_identity(self.ordinal));
         let identified = async {
