@@ -14,6 +14,8 @@ pub struct ResourceUsage {
     pub cpu_seconds: f64,
     /// Current resident memory.
     pub rss_bytes: u64,
+    /// Highest resident memory since the process started.
+    pub peak_rss_bytes: u64,
 }
 
 impl ResourceUsage {
@@ -24,8 +26,10 @@ impl ResourceUsage {
             std::fs::read_to_string(&path).map_err(Error::io(format!("reading {path}")))
         };
         let (stat, status) = (file("stat")?, file("status")?);
-        match (cpu_seconds(&stat), rss_bytes(&status)) {
-            (Some(cpu_seconds), Some(rss_bytes)) => Ok(ResourceUsage { cpu_seconds, rss_bytes }),
+        match (cpu_seconds(&stat), memory_bytes("VmRSS:", &status), memory_bytes("VmHWM:", &status)) {
+            (Some(cpu_seconds), Some(rss_bytes), Some(peak_rss_bytes)) => {
+                Ok(ResourceUsage { cpu_seconds, rss_bytes, peak_rss_bytes })
+            }
             _ => Err(Error::Unexpected { what: format!("/proc/{}", pid.as_raw_nonzero()), detail: stat + &status }),
         }
     }
@@ -40,9 +44,9 @@ fn cpu_seconds(stat: &str) -> Option<f64> {
     Some((field(14)? + field(15)?) as f64 / TICKS_PER_SECOND)
 }
 
-/// Parses `VmRSS`, which is in units of 1024 bytes despite the label `kB`. See proc_pid_status(5).
-fn rss_bytes(status: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+/// Parses a memory field, which is in units of 1024 bytes despite the label `kB`. See proc_pid_status(5).
+fn memory_bytes(field: &str, status: &str) -> Option<u64> {
+    let line = status.lines().find_map(|line| line.strip_prefix(field))?;
     line.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
 }
 
@@ -58,7 +62,7 @@ mod tests {
 
     #[test]
     fn rss_is_parsed_as_kibibytes() {
-        assert_eq!(rss_bytes("Name:\tx\nVmRSS:\t     12 kB\n"), Some(12 * 1024));
+        assert_eq!(memory_bytes("VmRSS:", "Name:\tx\nVmRSS:\t     12 kB\n"), Some(12 * 1024));
     }
 
     #[test]

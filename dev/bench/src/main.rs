@@ -20,6 +20,7 @@ mod report;
 mod restore;
 mod side_by_side;
 mod surface_marks;
+mod takeover;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -62,6 +63,7 @@ enum Bench {
     OperatorScale(operator_scale::Arguments),
     Restore(restore::Arguments),
     SideBySide(side_by_side::Arguments),
+    Takeover(takeover::Arguments),
     SurfaceMarks(surface_marks::Arguments),
 }
 
@@ -100,6 +102,7 @@ impl Bench {
             | Self::Leases(_)
             | Self::Restore(_)
             | Self::SideBySide(_)
+            | Self::Takeover(_)
             | Self::SurfaceMarks(_) => Builder::new_current_thread(),
         };
         builder.enable_all();
@@ -138,6 +141,7 @@ impl Bench {
             Self::Leases(arguments) => leases::measure(&arguments).await,
             Self::OperatorMarks(arguments) => operator_marks::measure(&arguments).await,
             Self::OperatorScale(arguments) => operator_scale::measure(&arguments).await,
+            Self::Takeover(arguments) => takeover::measure(&arguments).await,
             Self::Restore(arguments) => restore::measure(&arguments).await,
             Self::SideBySide(arguments) => {
                 side_by_side::measure(&arguments, &PUTS_AND_RANGES, "A request is a put or a range.").await

@@ -79,7 +79,8 @@ async fn restore(server: Flavour, utl: Flavour, file: &Path, flags: &[&str]) -> 
     cluster.launch(0).unwrap();
     cluster.member(0).ready().await.unwrap();
     // Quorate doesn't use etcd's bbolt file, and must not leave a stale copy where users expect current data.
-    assert_eq!(data_dir.join("member/snap/db").exists(), server == Flavour::Upstream);
+    let database = std::fs::read(data_dir.join("member/snap/db")).unwrap();
+    assert_eq!(database.starts_with(b"This file is a marker"), server == Flavour::Quorate);
     cluster
 }
 

@@ -140,13 +140,14 @@ async fn data_survives_failed_etcd_start_on_quorate_data_dir() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
     let before = start_and_fill(&mut cluster).await;
     cluster.member(0).terminate().await.unwrap();
+    let contents = DirSnapshot::capture(&cluster.members()[0].data_dir()).unwrap();
     launch_as(&mut cluster, 0, Flavour::Upstream);
     let etcd = cluster.member(0).running().unwrap();
     let status = wait::until("etcd to exit", WAIT_TIMEOUT, async || {
         Ok(etcd.try_wait()?.map_or_else(|| Check::Pending(etcd.log()), Check::Ready))
     });
     assert!(!status.await.unwrap().success());
-    assert!(cluster.members()[0].data_dir().join("member/snap/db").exists());
+    assert_eq!(contents.changes().unwrap(), []);
 
     launch_as(&mut cluster, 0, Flavour::Quorate);
     assert_recovered(&mut cluster, &before).await;

@@ -4,4 +4,5 @@ pub(crate) mod downgrade;
 pub(crate) mod earlier;
 pub(crate) mod format;
 pub(crate) mod migration;
-pub(crate) mod upgrade;
+pub(crate) mod takeover;
+mod upgrade;
