@@ -7,6 +7,7 @@
 use std::fs;
 use std::path::Path;
 
+use quorate_format::position::Position;
 use quorate_format::wal::SegmentName;
 use quorate_member::data_dir::DataDir;
 use quorate_member::marker;
@@ -28,9 +29,11 @@ pub(crate) fn import(data_dir: &DataDir, layout: &Layout) -> Result<(), Error> {
 }
 
 /// Commits a revert whose database, `.snap` file and segment are durable.
-pub(crate) fn revert(data_dir: &DataDir, layout: &Layout) -> Result<(), Error> {
+pub(crate) fn revert(data_dir: &DataDir, layout: &Layout, last: Position) -> Result<(), Error> {
     files::remove(&layout.member_before_revert())?;
     files::remove(&layout.wal_before_revert())?;
+    files::create_dir(&layout.member_before_revert())?;
+    files::write(&layout.last_reverted(), last.to_string().as_bytes())?;
     write_marker(data_dir)?;
     files::rename(&layout.partial_database(), &layout.staged_database())?;
     resume(data_dir, layout)
@@ -42,7 +45,6 @@ pub(crate) fn resume(data_dir: &DataDir, layout: &Layout) -> Result<(), Error> {
         swap_wal(layout, &layout.wal_before_revert())?;
         files::remove(&data_dir.reserve())?;
         let kept = layout.member_before_revert();
-        files::create_dir(&kept)?;
         data_dir.state_paths().filter(|path| path.exists()).try_for_each(|path| files::move_into(&path, &kept))?;
         files::rename(&layout.staged_database(), &layout.database())?;
     } else if is_committed(layout) {

@@ -63,11 +63,11 @@ pub enum Error {
     )]
     NoSpace(Space),
     #[error(
-        "a membership change is in progress. Run the cluster until `etcdctl member list` shows the result, and stop it \
-         again. Or revert the other members, and replace this one"
+        "a membership change is in progress. Start Quorate on all members, and stop it again once `etcdctl member \
+         list` shows the result"
     )]
     ChangeInProgress,
-    #[error("the member was removed, or has lost data. Revert the other members, and replace this one")]
+    #[error("the member was removed, or has lost data. Start Quorate on it to recover it, or to see the cause")]
     Unusable,
     #[error(transparent)]
     DataDir(#[from] data_dir::Error),

@@ -43,7 +43,10 @@ impl Import {
             }
             checked => checked?,
         }
-        source.space(&layout)?.iter().try_for_each(Space::check)?;
+        // The estimate ignores compression. A restored member has no etcd to fall back to, so it tries anyway.
+        if source.has_run() {
+            source.space(&layout)?.iter().try_for_each(Space::check)?;
+        }
         tracing::info!(
             database = %source.database.path.display(),
             size_bytes = source.database_bytes(),

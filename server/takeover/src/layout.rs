@@ -70,6 +70,11 @@ impl Layout {
         self.member().join(quorate_wal::PRE_REVERT_NAME)
     }
 
+    /// Returns the path of the file with the position of the last entry that a revert has passed to etcd.
+    pub(crate) fn last_reverted(&self) -> PathBuf {
+        self.member_before_revert().join("last")
+    }
+
     pub fn wal_before_revert(&self) -> PathBuf {
         self.wal_dir.join(quorate_wal::PRE_REVERT_NAME)
     }

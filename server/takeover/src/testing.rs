@@ -33,6 +33,13 @@ impl Fixture {
         files::create_dir(&layout.snap_dir()).unwrap();
         files::create_dir(&layout.wal_dir).unwrap();
         write_database(&layout.database(), version, Position::new(0, applied_index));
+        let fixture = Self { layout, _dir: dir };
+        fixture.write_wal(records);
+        fixture
+    }
+
+    /// Replaces the WAL. `records` follow the first entry.
+    pub fn write_wal(&self, records: &[Record]) {
         let first = [
             Record::Crc(0),
             Record::Metadata { node_id: IDENTITY.member_id, cluster_id: IDENTITY.cluster_id },
@@ -41,8 +48,7 @@ impl Fixture {
         ];
         let (mut encoder, mut content) = (Encoder::new(0), Vec::new());
         first.iter().chain(records).for_each(|record| encoder.append(record, &mut content));
-        files::write(&layout.wal_dir.join(SegmentName::default().to_string()), &content).unwrap();
-        Self { layout, _dir: dir }
+        files::write(&self.layout.wal_dir.join(SegmentName::default().to_string()), &content).unwrap();
     }
 
     pub fn read(&self) -> Result<EtcdDir, Error> {
@@ -90,7 +96,11 @@ pub fn add_learner(term: u64, index: u64, id: u64) -> Record {
 
 pub fn put(term: u64, index: u64, key: &str) -> Record {
     let put = Some(PutRequest { key: key.to_owned().into(), ..Default::default() });
-    entry(EntryType::Normal, term, index, &InternalRaftRequest { put, ..Default::default() })
+    request(term, index, &InternalRaftRequest { put, ..Default::default() })
+}
+
+pub fn request(term: u64, index: u64, request: &InternalRaftRequest) -> Record {
+    entry(EntryType::Normal, term, index, request)
 }
 
 pub fn state(term: u64, vote: u64, commit: u64) -> Record {

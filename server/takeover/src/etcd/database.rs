@@ -1,11 +1,15 @@
 //! etcd's bbolt database.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use prost::Message;
 use quorate_format::bbolt::Reader;
 use quorate_format::position::Position;
+use quorate_proto::authpb::User;
 use quorate_store::Bucket;
+use quorate_store::auth::ROOT;
 
 use super::cluster::parse_id;
 use super::{Cluster, Member, Release};
@@ -92,6 +96,18 @@ impl Database {
             Ok(())
         })?;
         Ok(cluster)
+    }
+
+    /// Returns the users that have the root role.
+    pub fn admins(&self) -> Result<BTreeSet<String>, Error> {
+        let mut admins = BTreeSet::new();
+        self.for_each(Bucket::AuthUsers, |name, value| {
+            if User::decode(value).map_err(|_| self.corrupt(name))?.roles.iter().any(|role| role == ROOT) {
+                admins.insert(String::from_utf8_lossy(name).into_owned());
+            }
+            Ok(())
+        })?;
+        Ok(admins)
     }
 
     pub fn for_each(

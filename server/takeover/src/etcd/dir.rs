@@ -43,10 +43,13 @@ impl EtcdDir {
             return Err(Error::TooNew { found, limit: Release::V3_7 });
         }
         let (applied, last) = bounds(stored, &wal);
-        let at_applied = match release >= Some(Release::V3_6) {
-            true => Replay { cluster: listed, v2: Default::default(), max_learners },
-            false => recover_v2_store(layout, &wal, applied, listed, max_learners)?,
+        let Replay { cluster, v2, .. } = match release >= Some(Release::V3_6) {
+            true => Replay { cluster: listed, ..Replay::default() },
+            false => recover_v2_store(layout, &wal, applied, listed)?,
         };
+        let last_reverted = std::fs::read_to_string(layout.last_reverted()).unwrap_or_default();
+        let last_reverted = last_reverted.parse().unwrap_or_default();
+        let at_applied = Replay { cluster, v2, max_learners, admins: database.admins()?, last_reverted };
         let identity = wal.identity;
         let state = hard_state(wal.state, identity.member_id, applied, last);
         let mut is_removed = at_applied.cluster.removed.contains(&identity.member_id);
@@ -149,18 +152,12 @@ fn bounds(stored: Position, wal: &EtcdWal) -> (Position, Position) {
 }
 
 /// Rebuilds the v2 store as of `applied`, from the newest `.snap` file before it and the entries between them.
-fn recover_v2_store(
-    layout: &Layout,
-    wal: &EtcdWal,
-    applied: Position,
-    listed: Cluster,
-    max_learners: usize,
-) -> Result<Replay, Error> {
+fn recover_v2_store(layout: &Layout, wal: &EtcdWal, applied: Position, listed: Cluster) -> Result<Replay, Error> {
     let mut candidates = wal.snapshots.iter().rev().filter(|snapshot| snapshot.index <= applied.index);
     let read = |at: &Position| Ok::<_, Error>(snap::read(&layout.snap_dir(), *at)?.map(|content| (at.index, content)));
     let (start, (cluster, v2)) = candidates.find_map(|at| read(at).transpose()).transpose()?.unwrap_or_default();
-    let mut replay = Replay { cluster, v2, max_learners };
-    wal.for_each(start, applied.index.min(wal.last().index), |entry| replay.skip(&entry))?;
+    let mut replay = Replay { cluster, v2, ..Replay::default() };
+    wal.for_each(start, applied.index.min(wal.last().index), |entry| replay.skip(&entry, &listed))?;
     // A restore writes the names only to the database.
     for (id, member) in listed.members {
         if replay.cluster.members.get(&id).is_some_and(|known| known.name.is_empty()) {
@@ -193,6 +190,12 @@ mod tests {
             assert_eq!(dir.cluster().conf_state().learners.len(), learners, "{version}");
         }
         assert!(matches!(Fixture::new("3.8.0", 1, &[]).read(), Err(Error::TooNew { .. })));
+    }
+
+    #[test]
+    fn rejected_learner_stays_rejected_with_higher_limit() {
+        let fixture = Fixture::new("3.5.0", 3, &[add_learner(2, 2, 8), add_learner(2, 3, 9), state(2, 1, 3)]);
+        assert_eq!(EtcdDir::read(&fixture.layout, 2).unwrap().cluster().conf_state().learners, [8]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! - [`database`]: keys, leases, users and alarms, as of the consistent index. Since 3.6, also the members.
 //! - [`wal`]: the hard state and the Raft log.
-//! - [`snap`], [`v2`]: the v2 store, from which 3.4 and 3.5 take the members. Their database may list others.
+//! - [`snap`], [`v2_store`]: the v2 store, from which 3.4 and 3.5 take the members. Their database may list others.
 //! - [`replay`], [`cluster`]: follow the members and the v2 store through the log, and convert its entries.
 
 mod cluster;
@@ -11,11 +11,11 @@ mod dir;
 mod release;
 mod replay;
 pub(crate) mod snap;
-mod v2;
+mod v2_store;
 mod wal;
 
 pub use cluster::{Cluster, Member};
 pub use database::members_in;
 pub use dir::EtcdDir;
 pub use release::Release;
-pub use v2::V2Key;
+pub use v2_store::V2Key;

@@ -2,10 +2,13 @@
 //!
 //! The conversion is deterministic, because members compare the entries that they share.
 
+use std::collections::BTreeSet;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use prost::Message;
+use quorate_format::position::Position;
 use quorate_format::wal::{Entry, EntryType};
 use quorate_proto::membershippb::{ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
 use quorate_proto::raftpb::{ConfChange, ConfChangeType};
@@ -13,7 +16,7 @@ use quorate_proto::served::etcdserverpb::InternalRaftRequest;
 use quorate_store::auth::ROOT;
 
 use super::cluster::parse_id;
-use super::v2::{self, V2Store};
+use super::v2_store::{self, V2Store};
 use super::{Cluster, Member};
 use crate::Error;
 
@@ -22,12 +25,16 @@ const BCRYPT_COST: u32 = 10;
 /// etcd's minimum with the default election timeout. It enforces that at apply time, and Quorate before it proposes.
 const MIN_LEASE_TTL_SECONDS: i64 = 2;
 
-/// etcd's state outside the database, as of one entry.
-#[derive(Clone)]
+/// The state that a conversion needs, as of one entry.
+#[derive(Clone, Default)]
 pub struct Replay {
     pub cluster: Cluster,
     pub v2: V2Store,
     pub max_learners: usize,
+    /// The users that have the root role.
+    pub admins: BTreeSet<String>,
+    /// The last entry that Quorate wrote before a revert. Members that weren't reverted still have its bytes.
+    pub last_reverted: Position,
 }
 
 /// What an entry does to the data that Quorate keeps.
@@ -40,19 +47,23 @@ enum Effect {
 }
 
 impl Replay {
-    /// Follows an entry whose result the database has.
-    pub fn skip(&mut self, entry: &Entry) -> Result<(), Error> {
-        self.step(entry).map(drop)
+    /// Follows an entry whose result the database has. `listed` are the database's members.
+    pub fn skip(&mut self, entry: &Entry, listed: &Cluster) -> Result<(), Error> {
+        // `--max-learners` may have changed since. A learner beyond the default was added only if the database has it.
+        let is_listed = |id| listed.members.contains_key(&id) || listed.removed.contains(&id);
+        self.step(entry, |id| if is_listed(id) { usize::MAX } else { 1 }).map(drop)
     }
 
     /// Follows an entry, and returns the entry that has the same effect in Quorate.
     pub fn convert(&mut self, entry: &Entry) -> Result<Entry, Error> {
         let &Entry { term, index, .. } = entry;
-        let (entry_type, data) = match self.step(entry)? {
+        let max_learners = self.max_learners;
+        let (entry_type, data) = match self.step(entry, |_| max_learners)? {
             Effect::None => (EntryType::Normal, Bytes::new()),
             Effect::Membership => (EntryType::ConfChangeV2, self.cluster.to_membership()),
+            Effect::Request(_) if Position::new(term, index) <= self.last_reverted => return Ok(entry.clone()),
             Effect::Request(mut request) => {
-                adapt_caller(&mut request);
+                adapt_caller(&mut request, &self.admins);
                 hash_password(&mut request, index).map_err(Error::entry(index))?;
                 if let Some(grant) = &mut request.lease_grant {
                     grant.ttl = grant.ttl.max(MIN_LEASE_TTL_SECONDS);
@@ -64,17 +75,22 @@ impl Replay {
         Ok(Entry { entry_type, term, index, data })
     }
 
-    fn step(&mut self, &Entry { entry_type, index, ref data, .. }: &Entry) -> Result<Effect, Error> {
+    /// `max_learners` returns the limit that applies when the member with that ID is added.
+    fn step(
+        &mut self,
+        &Entry { entry_type, index, ref data, .. }: &Entry,
+        max_learners: impl Fn(u64) -> usize,
+    ) -> Result<Effect, Error> {
         match entry_type {
             EntryType::Normal if data.is_empty() => Ok(Effect::None),
-            EntryType::Normal => match v2::Request::from_entry(data).map_err(Error::entry(index))? {
+            EntryType::Normal => match v2_store::Request::from_entry(data).map_err(Error::entry(index))? {
                 Some(request) => self.v2_request(&request).map_err(Error::entry(index)),
                 None => Ok(InternalRaftRequest::decode(data.clone())
                     .map_or_else(Effect::Unknown, |request| self.request(request))),
             },
             EntryType::ConfChange => {
                 let change = ConfChange::decode(data.clone()).map_err(Error::entry(index))?;
-                if !self.cluster.apply(&change, self.max_learners).map_err(Error::entry(index))? {
+                if !self.cluster.apply(&change, max_learners(change.node_id())).map_err(Error::entry(index))? {
                     return Ok(Effect::None);
                 }
                 // In the v2 store, a removal deletes one node and creates another.
@@ -86,15 +102,15 @@ impl Replay {
     }
 
     /// etcd 3.4 and 3.5 publish member attributes and the cluster version with v2 requests, even without the v2 API.
-    fn v2_request(&mut self, request: &v2::Request) -> Result<Effect, serde_json::Error> {
-        let (path, is_put) = (v2::text(&request.path), request.method == "PUT");
-        let member = path.strip_prefix(v2::MEMBERS).and_then(|rest| parse_id(rest.strip_suffix("/attributes")?));
+    fn v2_request(&mut self, request: &v2_store::Request) -> Result<Effect, serde_json::Error> {
+        let (path, is_put) = (v2_store::text(&request.path), request.method == "PUT");
+        let member = path.strip_prefix(v2_store::MEMBERS).and_then(|rest| parse_id(rest.strip_suffix("/attributes")?));
         let mut converted = InternalRaftRequest::default();
         if is_put && let Some(member_id) = member {
             let member_attributes = Some(serde_json::from_slice::<Member>(&request.value)?.into_attributes());
             converted.cluster_member_attr_set = Some(ClusterMemberAttrSetRequest { member_id, member_attributes });
-        } else if is_put && path == v2::VERSION {
-            converted.cluster_version_set = Some(ClusterVersionSetRequest { ver: v2::text(&request.value) });
+        } else if is_put && path == v2_store::VERSION {
+            converted.cluster_version_set = Some(ClusterVersionSetRequest { ver: v2_store::text(&request.value) });
         } else {
             self.v2.apply(request);
             return Ok(Effect::None);
@@ -107,12 +123,19 @@ impl Replay {
             self.cluster.set_attributes(set.member_id, set.member_attributes.clone().unwrap_or_default())
         });
         self.v2.index += u64::from(sets_attributes || request.cluster_version_set.is_some());
+        if let Some(grant) = request.auth_user_grant_role.as_ref().filter(|grant| grant.role == ROOT) {
+            self.admins.insert(grant.user.clone());
+        } else if let Some(revoke) = request.auth_user_revoke_role.as_ref().filter(|revoke| revoke.role == ROOT) {
+            self.admins.remove(&revoke.name);
+        } else if let Some(delete) = &request.auth_user_delete {
+            self.admins.remove(&delete.name);
+        }
         Effect::Request(Box::new(request))
     }
 }
 
 /// Lets a request pass the permission checks that Quorate makes at apply time, but etcd doesn't.
-fn adapt_caller(request: &mut InternalRaftRequest) {
+fn adapt_caller(request: &mut InternalRaftRequest, admins: &BTreeSet<String>) {
     let is_unchecked = request.compaction.is_some() || request.lease_grant.is_some();
     if !is_unchecked && request.lease_revoke.is_none() {
         return;
@@ -121,8 +144,8 @@ fn adapt_caller(request: &mut InternalRaftRequest) {
     if is_unchecked {
         ROOT.clone_into(&mut header.username);
     }
-    // root may revoke any lease, even with an old auth revision. An anonymous caller may revoke one without keys.
-    if header.username == ROOT || header.username.is_empty() {
+    // Admins may revoke any lease, even with an old auth revision. An anonymous caller may revoke one without keys.
+    if header.username == ROOT || admins.contains(&header.username) || header.username.is_empty() {
         header.auth_revision = u64::MAX;
     }
 }
@@ -147,12 +170,12 @@ fn hash_password(request: &mut InternalRaftRequest, index: u64) -> Result<(), bc
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use quorate_proto::served::etcdserverpb::AuthUserAddRequest;
+    use quorate_proto::served::etcdserverpb::{AuthUserAddRequest, RequestHeader};
 
     use super::*;
 
     fn convert(entry_type: EntryType, data: Vec<u8>) -> Result<Entry, Error> {
-        let mut replay = Replay { cluster: Cluster::default(), v2: V2Store::default(), max_learners: 1 };
+        let mut replay = Replay { admins: ["admin".to_owned()].into(), ..Replay::default() };
         replay.convert(&Entry { entry_type, term: 2, index: 5, data: data.into() })
     }
 
@@ -164,7 +187,17 @@ mod tests {
         assert_eq!(converted, convert(EntryType::Normal, data).unwrap());
         let add = InternalRaftRequest::decode(converted.data).unwrap().auth_user_add.unwrap();
         assert_eq!(add.password, "");
-        assert!(bcrypt::verify("secret", &v2::text(&STANDARD.decode(add.hashed_password).unwrap())).unwrap());
+        assert!(bcrypt::verify("secret", &v2_store::text(&STANDARD.decode(add.hashed_password).unwrap())).unwrap());
+    }
+
+    #[test]
+    fn old_auth_revision_blocks_lease_revoke_except_for_admins() {
+        for (user, expected) in [("root", u64::MAX), ("admin", u64::MAX), ("app", 3)] {
+            let header = Some(RequestHeader { id: 1, username: user.to_owned(), auth_revision: 3 });
+            let request = InternalRaftRequest { header, lease_revoke: Some(Default::default()), ..Default::default() };
+            let converted = convert(EntryType::Normal, request.encode_to_vec()).unwrap();
+            assert_eq!(InternalRaftRequest::decode(converted.data).unwrap().header.unwrap().auth_revision, expected);
+        }
     }
 
     proptest! {

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::cluster::parse_id;
-use super::v2::{self, V2Store};
+use super::v2_store::{self, V2Store};
 use super::{Cluster, Member, Release};
 use crate::{Error, files};
 
@@ -69,7 +69,7 @@ fn decode(content: &[u8]) -> Option<(Cluster, V2Store)> {
     while let Some(Node { path, modified_index, expire_time, value, children }) = pending.pop() {
         // Go's zero time, in the year 1, means that the node never expires.
         let expiration = expire_time.and_then(|time| time.parse().ok()).filter(|time| *time > Timestamp::UNIX_EPOCH);
-        store.insert(path, v2::Node { value: children.is_none().then_some(value), modified_index, expiration });
+        store.insert(path, v2_store::Node { value: children.is_none().then_some(value), modified_index, expiration });
         pending.extend(children.into_iter().flat_map(BTreeMap::into_values));
     }
     Some((cluster, store))
@@ -77,10 +77,10 @@ fn decode(content: &[u8]) -> Option<(Cluster, V2Store)> {
 
 pub fn write(snap_dir: &Path, position: Position, cluster: &Cluster, release: Release) -> Result<(), Error> {
     let mut root = Node { path: "/".to_owned(), ..Node::default() };
-    root.create(v2::KEYS).children = Some(BTreeMap::new());
-    root.create(v2::VERSION).value = release.version();
+    root.create(v2_store::KEYS).children = Some(BTreeMap::new());
+    root.create(v2_store::VERSION).value = release.version();
     for Member { id, peer_urls, is_learner, name, client_urls } in cluster.members.values() {
-        let node = root.create(&format!("{}{id:x}", v2::MEMBERS));
+        let node = root.create(&format!("{}{id:x}", v2_store::MEMBERS));
         node.create("raftAttributes").value = json!({"peerURLs": peer_urls, "isLearner": is_learner}).to_string();
         node.create("attributes").value = json!({"name": name, "clientURLs": client_urls}).to_string();
     }

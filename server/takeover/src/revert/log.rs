@@ -43,14 +43,18 @@ pub fn decode_membership(data: &[u8]) -> Result<peer::Membership, DecodeError> {
     peer::Membership::decode(raftpb::ConfChangeV2::decode(data)?.context.unwrap_or_default())
 }
 
-/// Passes the entries after `after` and through `last` to `each`, in etcd's encoding.
+/// Passes the unapplied entries through `last` to `each`, in etcd's encoding.
+///
+/// It tries each on `trial`, a copy of the store. A request that Quorate rejects becomes a blank entry: other members
+/// may have rejected it already, and etcd checks fewer permissions.
 pub fn convert(
     wal: &Wal,
-    after: u64,
+    mut trial: Writer,
     last: u64,
     mut each: impl FnMut(format::Entry) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    for_each(wal, after, last, |Entry { kind, position: Position { term, index }, data }| {
+    for_each(wal, trial.store().applied().index, last, |Entry { kind, position, data }| {
+        let Position { term, index } = position;
         // Quorate has counted quorums by this membership since it appended the entry. etcd would use the older one.
         if kind != EntryKind::Normal {
             return Err(Error::ChangeInProgress);
@@ -61,7 +65,9 @@ pub fn convert(
         let is_dropped = request.cluster_version_set.is_some()
             || request.downgrade_info_set.is_some()
             || request.cluster_member_attr_set.is_some();
-        each(format::Entry { entry_type: kind, term, index, data: if is_dropped { Bytes::new() } else { data } })
+        let outcomes = trial.apply(vec![apply::Entry { position, payload: Payload::Request(Box::new(request)) }])?;
+        let is_blank = is_dropped || outcomes.iter().any(Result::is_err);
+        each(format::Entry { entry_type: kind, term, index, data: if is_blank { Bytes::new() } else { data } })
     })
 }
 

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_format::position::Position;
-use quorate_member::data_dir::DataDir;
+use quorate_member::data_dir::{DataDir, RUNNING_FILE};
 use quorate_member::identity::Identity;
 use quorate_store::{self as store, Store};
 use quorate_wal::{self as wal, Wal};
@@ -61,18 +61,31 @@ fn convert(
     if data_dir.is_removed() || data_dir.loss()?.is_some() {
         return Err(Error::Unusable);
     }
-    let outcome = stage(layout, target, progress)?;
-    commit::revert(data_dir, layout).map(|()| outcome)
+    let scratch = data_dir.temp_checkpoint_path();
+    files::remove(&scratch)?;
+    let staged = stage(layout, &scratch, target, progress);
+    files::remove(&scratch)?;
+    let (last, outcome) = staged?;
+    commit::revert(data_dir, layout, last).map(|()| outcome)
 }
 
-/// Writes etcd's files. It changes Quorate's only as a start of the server would.
-fn stage(layout: &Layout, target: Release, progress: &mut dyn FnMut(u64, u64)) -> Result<RevertOutcome, Error> {
+/// Writes etcd's files, and returns the end of their Raft log. It changes Quorate's files only as a start would.
+fn stage(
+    layout: &Layout,
+    scratch: &Path,
+    target: Release,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<(Position, RevertOutcome), Error> {
     if !Wal::exists(&layout.wal_dir, &wal::Options::default())? {
         return Err(Error::NoWal(layout.wal_dir.clone()));
     }
     let (wal, recovered, _wal_writer) = Wal::open_without_thread(&layout.wal_dir, wal::Options::default())?;
     let identity = Identity { cluster_id: recovered.metadata.cluster_id, member_id: recovered.metadata.node_id };
     let options = store::Options { compaction_pause: Duration::ZERO, ..store::Options::default() };
+    // A copy of a running member may lack the newest SST files. Opening the store would delete the older ones.
+    if layout.member().join(RUNNING_FILE).exists() {
+        store::backend::rewind(&layout.store(), scratch, wal.first_index(), &options)?;
+    }
     let (store, mut writer) = Store::open(&layout.store(), options)?;
     let (saved, last) = (wal.state().unwrap_or_default(), last_position(&wal, &store)?);
     log::apply(&wal, &mut writer, saved.commit.min(last.index))?;
@@ -84,13 +97,17 @@ fn stage(layout: &Layout, target: Release, progress: &mut dyn FnMut(u64, u64)) -
     // Rows don't fill bbolt's pages: one that is a little larger than a page takes two.
     Space::measure(layout, 2 * total_bytes, 0)?.iter().try_for_each(Space::check)?;
     let mut segment = SegmentWriter::create(&layout.staged_segment(), identity, applied, cluster.conf_state())?;
-    log::convert(&wal, applied.index, last.index, |entry| segment.append(entry))?;
+    if last != applied {
+        store.checkpoint(scratch)?;
+        let (_, trial) = Store::open(scratch, store::Options::default())?;
+        log::convert(&wal, trial, last.index, |entry| segment.append(entry))?;
+    }
     segment.finish(hard_state(saved, identity.member_id, applied, last))?;
     let path = layout.partial_database();
     let cluster = export::write(&store, cluster, target, &path, &mut |bytes| progress(bytes, total_bytes))?;
     snap::write(&layout.snap_dir(), applied, &cluster, target)?;
     let (uncommitted_entries, learners) = (last.index - applied.index, cluster.conf_state().learners);
-    Ok(RevertOutcome::Converted { identity, revision: store.revision(), uncommitted_entries, learners })
+    Ok((last, RevertOutcome::Converted { identity, revision: store.revision(), uncommitted_entries, learners }))
 }
 
 /// Returns the end of the Raft log. That is the store's position if a crash has left the WAL behind it.
@@ -140,9 +157,10 @@ fn restore_owner(layout: &Layout) -> Result<(), Error> {
 mod tests {
     use quorate_format::wal::Record;
     use quorate_member::marker;
+    use quorate_proto::served::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest};
 
     use super::*;
-    use crate::testing::{Fixture, IDENTITY, add_learner, crash_after, put, state};
+    use crate::testing::{Fixture, IDENTITY, add_learner, crash_after, put, request, state};
 
     fn imported(records: &[Record]) -> Fixture {
         let fixture = Fixture::new("3.7.0", 1, records);
@@ -171,6 +189,18 @@ mod tests {
                 return assert!(renames >= 5);
             }
         }
+    }
+
+    /// Peers that weren't reverted compare their entries with this member's.
+    #[test]
+    fn uncommitted_requests_survive_revert_and_import_unchanged_unless_rejected() {
+        let lease_grant = Some(LeaseGrantRequest { id: 1, ttl: 1 });
+        let grant = |index| request(2, index, &InternalRaftRequest { lease_grant, ..Default::default() });
+        let fixture = imported(&[]);
+        fixture.write_wal(&[grant(2), grant(3), state(2, 1, 1)]);
+        revert_to_3_5(&fixture).unwrap();
+        fixture.import().unwrap();
+        assert_eq!(fixture.quorate_log().1, [grant(2), request(2, 3, &InternalRaftRequest::default())]);
     }
 
     #[test]

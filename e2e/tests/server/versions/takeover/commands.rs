@@ -1,7 +1,6 @@
 //! Tests what an import keeps and refuses, and the commands that prepare it.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::ctl::Ctl;
@@ -11,10 +10,8 @@ use quorate_e2e::contents::DirSnapshot;
 use quorate_e2e::wait::{self, Check};
 use serde_json::Value;
 
-use super::{QUORATE, etcdctl, select, start, takeover};
+use super::{QUORATE, TIMEOUT, etcdctl, retry, select, start, takeover};
 use crate::recovery::data_loss::failure_log;
-
-const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Collects the keys in a node of the v2 API.
 fn v2_keys(node: &Value, keys: &mut BTreeMap<String, String>) {
@@ -76,9 +73,8 @@ async fn promotion_peer_urls_and_alarm_of_etcd_3_5_are_imported() {
     cluster.member(1).flag("--initial-cluster-state=existing");
     cluster.member(1).start(&list).unwrap();
     cluster.member(1).ready().await.unwrap();
-    let promote = async || Ok(Check::from_result(client.member_promote(id).await));
-    wait::until("the promotion", TIMEOUT, promote).await.unwrap();
-    client.member_update(id, [url.replace("127.0.0.1", "localhost")]).await.unwrap();
+    retry(Some("can only promote a learner member\""), async || client.member_promote(id).await).await;
+    retry(None, async || client.member_update(id, [url.replace("127.0.0.1", "localhost")]).await).await;
     client.alarm(etcd_client::AlarmAction::Activate, etcd_client::AlarmType::Nospace, None).await.unwrap();
     let members = etcdctl(cluster.member(0), "member list").await;
     cluster.kill_all().unwrap();

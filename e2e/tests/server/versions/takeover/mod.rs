@@ -3,11 +3,15 @@
 mod commands;
 mod round_trip;
 
+use std::time::Duration;
+
 use quorate_e2e::binaries::{self, Flavour};
 use quorate_e2e::client::ctl::{Ctl, Output};
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::member::Member;
+use quorate_e2e::wait::{self, Check};
 
+const TIMEOUT: Duration = Duration::from_secs(60);
 const QUORATE: &str = "Quorate";
 
 /// Starts all members with a release of etcd, or with [`QUORATE`].
@@ -23,6 +27,15 @@ fn select(cluster: &mut Cluster, release: &str) {
             _ => cluster.member(at).set_binary(&binaries::etcd_release(release).unwrap()),
         }
     }
+}
+
+/// Repeats a request that an election may interrupt. The error `applied` shows that an earlier attempt took effect.
+async fn retry<T>(applied: Option<&str>, mut request: impl AsyncFnMut() -> Result<T, etcd_client::Error>) {
+    let check = async || match request().await.map_err(|error| error.to_string()) {
+        Err(error) if applied.is_none_or(|applied| !error.contains(applied)) => Ok(Check::Pending(error)),
+        _ => Ok(Check::Ready(())),
+    };
+    wait::until("a successful request", TIMEOUT, check).await.unwrap();
 }
 
 async fn takeover(member: &Member, command: &str, flags: &[&str]) -> Output {

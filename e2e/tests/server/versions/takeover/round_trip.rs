@@ -12,10 +12,9 @@ use quorate_e2e::wait::{self, Check};
 use rand::seq::SliceRandom;
 use tokio::task::JoinSet;
 
-use super::{QUORATE, etcdctl, start, takeover};
+use super::{QUORATE, TIMEOUT, retry, start, takeover};
 use crate::recovery::data_loss::copy_dir;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
 const PASSWORD: &str = "secret";
 
 /// The revision and the lease of each acknowledged key.
@@ -48,9 +47,10 @@ async fn round_trip(from: &str, to: &str) {
     let builder = Cluster::builder(Flavour::Upstream, 3).flag("--snapshot-count=200").flag("--bcrypt-cost=4");
     let mut cluster = builder.prepare().unwrap();
     start(&mut cluster, from).await;
-    for line in [&format!("user add root:{PASSWORD}"), "role add root", "user grant-role root root", "auth enable"] {
-        etcdctl(&cluster.members()[0], line).await;
-    }
+    let mut client = cluster.members()[0].client().await.unwrap();
+    retry(Some("already exists"), async || client.user_add("root", PASSWORD, None).await).await;
+    retry(None, async || client.user_grant_role("root", "root").await).await;
+    retry(Some("user name is empty"), async || client.auth_enable().await).await;
     let mut writes = stop_under_load(&mut cluster, "first").await;
 
     // etcd's own recovery of the same files gives the expected result.
@@ -73,7 +73,7 @@ async fn round_trip(from: &str, to: &str) {
     for member in cluster.members() {
         login(member, "first").await;
         login(member, "second").await;
-        login(member, "root").await.put("last", "value", None).await.unwrap();
+        retry(None, async || login(member, "root").await.put("last", "value", None).await).await;
         assert!(member.client().await.unwrap().get("last", None).await.is_err(), "authentication is on");
     }
 }
@@ -101,9 +101,9 @@ async fn stop_under_load(cluster: &mut Cluster, name: &str) -> Writes {
         wait::until("writes", TIMEOUT, check).await.unwrap();
     };
     wait_for_more(rand::random_range(10..400)).await;
-    root.user_add(name, PASSWORD, None).await.unwrap();
+    retry(Some("already exists"), async || root.user_add(name, PASSWORD, None).await).await;
     let revision = last_revision(&writes.lock().unwrap());
-    root.compact(revision - 1, None).await.unwrap();
+    retry(Some("compacted"), async || root.compact(revision - 1, None).await).await;
     let mut order = [0, 1, 2];
     order.shuffle(&mut rand::rng());
     for at in order {
