@@ -47,7 +47,8 @@ impl recovery::Host for Host<'_> {
     }
 
     fn is_live_copy(&self, data_dir: &DataDir) -> bool {
-        recovery::RunningMarker::detect_copy(data_dir)
+        // Without its WAL volume, the member exits and must change nothing.
+        self.config.wal_path().exists() && recovery::RunningMarker::detect_copy(data_dir)
     }
 
     async fn listens_at(&self, url: &Url) -> bool {

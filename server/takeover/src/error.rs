@@ -48,8 +48,14 @@ pub enum Error {
     Database { path: PathBuf, source: bbolt::Error },
     #[error("the row {row:?} of the database {} is corrupt; restore the member from a snapshot", path.display())]
     Row { path: PathBuf, row: String },
-    #[error("it has the format of etcd {found}, which is newer than {limit}. Downgrade etcd first")]
-    TooNew { found: Release, limit: Release },
+    #[error("it has the format of etcd {0}, which is too new. Downgrade etcd to 3.7 first")]
+    TooNew(Release),
+    #[error("it has the format of etcd {0} already. For an older release, start and stop Quorate, and revert again")]
+    NewerThanTarget(Release),
+    #[error("the WAL in {} belongs to another member, {member_id:x}: check --wal-dir", dir.display())]
+    ForeignWal { dir: PathBuf, member_id: u64 },
+    #[error("it is in use by another process: stop the member first")]
+    InUse,
     #[error(
         "it has keys of the v2 API, which Quorate doesn't serve: {examples} ({count} in all). Save them with `etcdutl \
          takeover export-v2`, then start with --discard-v2-keys"

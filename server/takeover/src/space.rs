@@ -3,7 +3,9 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::{Error, Layout, segment};
+use quorate_machine::full_disk::DiskSpace;
+
+use crate::{Error, Layout};
 
 /// The space that a conversion needs on one file system.
 #[derive(Debug, Clone)]
@@ -11,12 +13,13 @@ pub struct Space {
     pub dir: PathBuf,
     pub needed_bytes: u64,
     pub free_bytes: u64,
+    disk: DiskSpace,
 }
 
 impl Space {
-    /// Returns the need on each file system, for `data_bytes` of data and `entry_bytes` of Raft log entries.
-    pub(crate) fn measure(layout: &Layout, data_bytes: u64, entry_bytes: u64) -> Result<Vec<Self>, Error> {
-        let (member, wal_bytes) = (layout.member(), entry_bytes.max(segment::SEGMENT_BYTES));
+    /// Returns the need on each file system, for `data_bytes` of data and `wal_bytes` of WAL.
+    pub(crate) fn measure(layout: &Layout, data_bytes: u64, wal_bytes: u64) -> Result<Vec<Self>, Error> {
+        let member = layout.member();
         let device = |dir: &Path| dir.metadata().map(|metadata| metadata.dev()).map_err(Error::file(dir));
         Ok(match device(&member)? == device(&layout.wal_dir)? {
             true => vec![Self::of(&member, data_bytes + wal_bytes)?],
@@ -25,13 +28,30 @@ impl Space {
     }
 
     fn of(dir: &Path, needed_bytes: u64) -> Result<Self, Error> {
-        let stat = rustix::fs::statvfs(dir).map_err(|error| Error::file(dir)(error.into()))?;
-        // Some network file systems report no size.
-        let free_bytes = if stat.f_blocks == 0 { u64::MAX } else { stat.f_bavail.saturating_mul(stat.f_frsize) };
-        Ok(Self { dir: dir.to_owned(), needed_bytes, free_bytes })
+        let disk = DiskSpace::from_path(dir).map_err(Error::file(dir))?;
+        Ok(Self { dir: dir.to_owned(), needed_bytes, free_bytes: disk.free, disk })
+    }
+
+    /// Adds what Quorate needs to accept writes afterwards: its minimum of free space, and the reserve file.
+    pub(crate) fn with_headroom(self) -> Self {
+        let reserve_bytes = if self.dir.join("reserve").exists() { 0 } else { self.disk.reserved() };
+        Self { needed_bytes: self.needed_bytes + self.disk.min_free() + reserve_bytes, ..self }
     }
 
     pub fn check(&self) -> Result<(), Error> {
         if self.needed_bytes <= self.free_bytes { Ok(()) } else { Err(Error::NoSpace(self.clone())) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn space_that_fits_only_converted_files_is_refused() {
+        let disk = DiskSpace { size: 1 << 30, free: 200 << 20 };
+        let space = Space { dir: "member".into(), needed_bytes: 64 << 20, free_bytes: disk.free, disk };
+        assert!(space.check().is_ok());
+        assert!(matches!(space.with_headroom().check(), Err(Error::NoSpace(_))));
     }
 }

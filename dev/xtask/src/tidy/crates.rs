@@ -11,7 +11,7 @@ const ALLOWED: [(&str, &str); 12] = [
     ("server/wal/", "machine"),
     ("server/store/", "machine rocksdb"),
     ("server/api/", "config consensus jobs machine member store telemetry"),
-    ("server/takeover/", "member store wal"),
+    ("server/takeover/", "machine member store wal"),
     ("server/", "api config consensus jobs machine member proxy server store takeover telemetry wal"),
     // Restores write the WAL and the store of a new member.
     ("libs/restore/", "wal"),

@@ -8,7 +8,7 @@ use super::database::Database;
 use super::replay::Replay;
 use super::wal::EtcdWal;
 use super::{Cluster, Release, V2Key, snap};
-use crate::segment::hard_state;
+use crate::segment::{SEGMENT_BYTES, hard_state};
 use crate::{Error, Layout, Space};
 
 /// Number of v2 keys that an error names.
@@ -40,7 +40,7 @@ impl EtcdDir {
         let database = newest_database(layout, &wal)?;
         let (release, stored, listed) = (database.release()?, database.applied()?, database.cluster()?);
         if let Some(found) = release.filter(|release| *release > Release::V3_7) {
-            return Err(Error::TooNew { found, limit: Release::V3_7 });
+            return Err(Error::TooNew(found));
         }
         let (applied, last) = bounds(stored, &wal);
         let Replay { cluster, v2, .. } = match release >= Some(Release::V3_6) {
@@ -109,7 +109,12 @@ impl EtcdDir {
 
     /// Returns the space that an import needs if the data doesn't compress.
     pub fn space(&self, layout: &Layout) -> Result<Vec<Space>, Error> {
-        let measure = |data_bytes| Space::measure(layout, data_bytes + self.unapplied_bytes, self.unapplied_bytes);
+        let measure = |data_bytes| -> Result<Vec<Space>, Error> {
+            // Quorate also preallocates the next segment.
+            let wal_bytes = self.unapplied_bytes.max(SEGMENT_BYTES) + SEGMENT_BYTES;
+            let spaces = Space::measure(layout, data_bytes + self.unapplied_bytes, wal_bytes)?;
+            Ok(spaces.into_iter().map(Space::with_headroom).collect())
+        };
         let generous = measure(self.database_bytes())?;
         // Most of the file may be free pages. Only a full scan tells.
         if generous.iter().all(|space| space.check().is_ok()) {
@@ -189,7 +194,7 @@ mod tests {
             let dir = Fixture::new(version, 2, &[add_learner(2, 2, 9), state(2, 1, 2)]).read().unwrap();
             assert_eq!(dir.cluster().conf_state().learners.len(), learners, "{version}");
         }
-        assert!(matches!(Fixture::new("3.8.0", 1, &[]).read(), Err(Error::TooNew { .. })));
+        assert!(matches!(Fixture::new("3.8.0", 1, &[]).read(), Err(Error::TooNew(_))));
     }
 
     #[test]

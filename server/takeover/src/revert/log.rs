@@ -39,6 +39,15 @@ fn payload(kind: EntryKind, data: Bytes, membership: Option<(Position, Bytes)>) 
     })
 }
 
+pub fn changes_membership(wal: &Wal, after: u64, last: u64) -> Result<bool, Error> {
+    let mut found = false;
+    for_each(wal, after, last, |entry| {
+        found |= entry.kind != EntryKind::Normal;
+        Ok(())
+    })?;
+    Ok(found)
+}
+
 pub fn decode_membership(data: &[u8]) -> Result<peer::Membership, DecodeError> {
     peer::Membership::decode(raftpb::ConfChangeV2::decode(data)?.context.unwrap_or_default())
 }

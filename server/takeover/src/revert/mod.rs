@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_format::position::Position;
-use quorate_member::data_dir::{DataDir, RUNNING_FILE};
+use quorate_member::data_dir::{self, DataDir, RUNNING_FILE};
 use quorate_member::identity::Identity;
 use quorate_store::{self as store, Store};
 use quorate_wal::{self as wal, Wal};
@@ -17,7 +17,7 @@ use quorate_wal::{self as wal, Wal};
 use crate::etcd::database::Database;
 use crate::etcd::{Cluster, Release, snap};
 use crate::import::lock_etcd_database;
-use crate::segment::{SegmentWriter, hard_state};
+use crate::segment::{SEGMENT_BYTES, SegmentWriter, hard_state};
 use crate::{Error, Layout, Space, commit, files};
 
 #[derive(Debug)]
@@ -40,7 +40,10 @@ pub fn revert(layout: &Layout, target: Release, progress: &mut dyn FnMut(u64, u6
     if !exists(&layout.store())? && !exists(&layout.database())? {
         return Err(Error::NoData(layout.data_dir.clone()));
     }
-    let data_dir = DataDir::open(&layout.data_dir)?;
+    let data_dir = match DataDir::open(&layout.data_dir) {
+        Err(data_dir::Error::InUse(_)) => return Err(Error::InUse),
+        opened => opened?,
+    };
     let outcome = convert(&data_dir, layout, target, progress);
     let cleaned = commit::abort(layout).and_then(|()| restore_owner(layout));
     outcome.and_then(|outcome| cleaned.map(|()| outcome))
@@ -54,12 +57,18 @@ fn convert(
 ) -> Result<RevertOutcome, Error> {
     if let Some(_lock) = lock_etcd_database(data_dir, layout)? {
         return match Database::open(&layout.database())?.release()? {
-            Some(found) if found > target => Err(Error::TooNew { found, limit: target }),
+            Some(found) if found > target => Err(Error::NewerThanTarget(found)),
             _ => Ok(RevertOutcome::Unchanged),
         };
     }
     if data_dir.is_removed() || data_dir.loss()?.is_some() {
         return Err(Error::Unusable);
+    }
+    if let Some(wal::Metadata { node_id: member_id, cluster_id }) =
+        Wal::owner(&layout.wal_dir, &wal::Options::default())
+        && data_dir.identity()?.is_some_and(|own| own != Identity { cluster_id, member_id })
+    {
+        return Err(Error::ForeignWal { dir: layout.wal_dir.clone(), member_id });
     }
     let scratch = data_dir.temp_checkpoint_path();
     files::remove(&scratch)?;
@@ -89,13 +98,18 @@ fn stage(
     let (store, mut writer) = Store::open(&layout.store(), options)?;
     let (saved, last) = (wal.state().unwrap_or_default(), last_position(&wal, &store)?);
     log::apply(&wal, &mut writer, saved.commit.min(last.index))?;
+    // A single member is its own quorum, so all its entries are committed. Its database then suffices for a restore.
+    let is_alone = cluster(&store, layout)?.members.keys().eq([&identity.member_id]);
+    if is_alone && !log::changes_membership(&wal, store.applied().index, last.index)? {
+        log::apply(&wal, &mut writer, last.index)?;
+    }
     // Older etcd releases lose revisions if they start during a compaction.
     futures::executor::block_on(store.wait_compaction(store.compact_revision()))?;
     let (applied, cluster) = (store.applied(), cluster(&store, layout)?);
 
     let total_bytes = store.size().in_use.unsigned_abs();
     // Rows don't fill bbolt's pages: one that is a little larger than a page takes two.
-    Space::measure(layout, 2 * total_bytes, 0)?.iter().try_for_each(Space::check)?;
+    Space::measure(layout, 2 * total_bytes, SEGMENT_BYTES)?.iter().try_for_each(Space::check)?;
     let mut segment = SegmentWriter::create(&layout.staged_segment(), identity, applied, cluster.conf_state())?;
     if last != applied {
         store.checkpoint(scratch)?;
@@ -196,11 +210,26 @@ mod tests {
     fn uncommitted_requests_survive_revert_and_import_unchanged_unless_rejected() {
         let lease_grant = Some(LeaseGrantRequest { id: 1, ttl: 1 });
         let grant = |index| request(2, index, &InternalRaftRequest { lease_grant, ..Default::default() });
-        let fixture = imported(&[]);
-        fixture.write_wal(&[grant(2), grant(3), state(2, 1, 1)]);
+        let fixture = imported(&[add_learner(2, 2, 9)]);
+        let membership = fixture.quorate_log().1.remove(0);
+        fixture.write_wal(&[membership, grant(3), grant(4), state(2, 1, 2)]);
         revert_to_3_5(&fixture).unwrap();
         fixture.import().unwrap();
-        assert_eq!(fixture.quorate_log().1, [grant(2), request(2, 3, &InternalRaftRequest::default())]);
+        assert_eq!(fixture.quorate_log().1, [grant(3), request(2, 4, &InternalRaftRequest::default())]);
+    }
+
+    #[test]
+    fn database_of_single_member_gets_all_entries() {
+        let outcome = revert_to_3_5(&imported(&[put(2, 2, "a"), state(2, 1, 1)])).unwrap();
+        assert!(matches!(outcome, RevertOutcome::Converted { revision: 2, uncommitted_entries: 0, .. }));
+    }
+
+    #[test]
+    fn revert_refuses_wal_of_another_member() {
+        let fixture = imported(&[]);
+        let other = Identity { member_id: 2, ..IDENTITY };
+        DataDir::open(&fixture.layout.data_dir).unwrap().mark_initialized(other).unwrap();
+        assert!(matches!(revert_to_3_5(&fixture), Err(Error::ForeignWal { member_id: 1, .. })));
     }
 
     #[test]
@@ -213,6 +242,6 @@ mod tests {
 
     #[test]
     fn revert_refuses_directory_of_newer_etcd() {
-        assert!(matches!(revert_to_3_5(&Fixture::new("3.6.0", 1, &[])), Err(Error::TooNew { .. })));
+        assert!(matches!(revert_to_3_5(&Fixture::new("3.6.0", 1, &[])), Err(Error::NewerThanTarget(_))));
     }
 }

@@ -46,7 +46,7 @@ pub fn run(check: &Check, format: Format) -> Result<(), Failure> {
     }
     report.print(format)?;
     match report.0.iter().any(|(status, ..)| *status == Status::Failed) {
-        true => Err(Failure::error("Quorate would not start on this member: fix the failed checks")),
+        true => Err(Failure::error("this data directory can't be imported: see the failed checks")),
         false => Ok(()),
     }
 }
@@ -100,7 +100,10 @@ impl Report {
 
     fn ownership(&mut self, user: &User, layout: &Layout, config: &Config) {
         let (uid, denied) = (user.uid, user.inaccessible(layout, config));
-        if denied.is_empty() {
+        if let (0, Ok(owner @ 1..)) = (uid, layout.member().metadata().map(|dir| dir.uid())) {
+            let message = format!("as root, Quorate creates files that the owner can't use. Run it as user {owner}");
+            self.add(Status::Warning, "ownership", message);
+        } else if denied.is_empty() {
             self.add(Status::Ok, "ownership", format!("user {uid} has access"));
         }
         for (path, file) in &denied {
