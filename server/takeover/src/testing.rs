@@ -31,7 +31,6 @@ impl Fixture {
         let dir = tempfile::tempdir().unwrap();
         let layout = Layout::new(dir.path(), None);
         files::create_dir(&layout.snap_dir()).unwrap();
-        files::create_dir(&layout.wal_dir).unwrap();
         write_database(&layout.database(), version, Position::new(0, applied_index));
         let fixture = Self { layout, _dir: dir };
         fixture.write_wal(records);
@@ -40,6 +39,8 @@ impl Fixture {
 
     /// Replaces the WAL. `records` follow the first entry.
     pub fn write_wal(&self, records: &[Record]) {
+        files::remove(&self.layout.wal_dir).unwrap();
+        files::create_dir(&self.layout.wal_dir).unwrap();
         let first = [
             Record::Crc(0),
             Record::Metadata { node_id: IDENTITY.member_id, cluster_id: IDENTITY.cluster_id },

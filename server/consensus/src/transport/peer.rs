@@ -579,7 +579,8 @@ mod tests {
         assert_eq!(lines[0], r#"{"level":"info","msg":"peer became active","peer-id":"2"}"#);
         let inactive =
             r#"{"level":"warn","msg":"peer became inactive (message send to peer failed)","peer-id":"2","error":""#;
-        assert!(lines[1].starts_with(inactive), "{lines:?}");
+        assert!(lines[1].contains("established TCP streaming connection with remote peer"), "{lines:?}");
+        assert!(lines[2].starts_with(inactive), "{lines:?}");
     }
 
     /// Slow log output must not block heartbeats to other peers.
@@ -594,7 +595,7 @@ mod tests {
                 transport.record_rpc_result(PEER_ID, Some(&RPCError::Unreachable(Unreachable::from_string("refused"))));
             },
         );
-        assert_eq!(lines, 2);
+        assert_eq!(lines, 3);
     }
 
     #[test]
