@@ -29,7 +29,10 @@ impl Space {
 
     fn of(dir: &Path, needed_bytes: u64) -> Result<Self, Error> {
         let disk = DiskSpace::from_path(dir).map_err(Error::file(dir))?;
-        Ok(Self { dir: dir.to_owned(), needed_bytes, free_bytes: disk.free, disk })
+        // Reserved blocks don't count. They may belong to another user, and root in a container may not use them.
+        let blocks = rustix::fs::statvfs(dir).ok().filter(|blocks| blocks.f_blocks > 0);
+        let free_bytes = blocks.map_or(disk.free, |blocks| blocks.f_bavail.saturating_mul(blocks.f_frsize));
+        Ok(Self { dir: dir.to_owned(), needed_bytes, free_bytes, disk })
     }
 
     /// Adds what Quorate needs to accept writes afterwards: its minimum of free space, and the reserve file.
