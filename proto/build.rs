@@ -46,7 +46,7 @@ const DESCRIBED: [&str; 8] = [
     "v3lockpb/v3lock.proto",
 ];
 
-const BOTH_SIDES: [&str; 2] = ["grpc/health/v1/health.proto", "quorate/peer.proto"];
+const BOTH_SIDES: [&str; 3] = ["grpc/health/v1/health.proto", "quorate/peer.proto", "quorate/takeover.proto"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={ROOT}");

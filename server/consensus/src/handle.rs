@@ -1,7 +1,7 @@
 //! The interface to Raft for the rest of the server.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use openraft::Raft;
@@ -15,17 +15,19 @@ use quorate_store::auth::ROOT;
 use quorate_store::{self as store, Store, apply};
 use quorate_telemetry::traces;
 use quorate_wal::Wal;
-use tokio::sync::watch;
+use tokio::sync::{SetOnce, watch};
 use tonic::transport::Channel;
 
 use super::election::transfer::{LeaderTransfer, Transferee, choose_successor};
 use super::election::vote_gate::VoteGate;
 use super::integrity::heartbeat_state::HeartbeatState;
 use super::integrity::state::Integrity;
-use super::membership::reconfigure::{self, Reconfigurator};
+use super::membership::reconfigure::{self, ReconfigOptions, Reconfigurator};
 use super::membership::{convert, promotion};
+use super::mixed::MixedEngine;
 use super::observer::Observer;
 use super::request::propose::Proposals;
+use super::request::proposer::Proposer;
 use super::request::quorum::ConfirmationLimiter;
 use super::request::read::Reads;
 use super::status::{Member, Status};
@@ -90,13 +92,34 @@ pub enum Remedy {
 #[derive(Clone)]
 pub struct Handle(pub(crate) Arc<Inner>);
 
-/// The components behind a [`Handle`].
+/// The components behind a [`Handle`]. They outlast the switch from the mixed engine to openraft.
 pub(crate) struct Inner {
-    pub core: Arc<Core>,
+    pub identity: Identity,
+    pub transport: Transport,
+    pub integrity: Arc<Integrity>,
+    pub status: watch::Receiver<Status>,
+    pub applied: watch::Receiver<Position>,
+    pub store: Store,
+    pub wal: Wal,
+    pub observer: Arc<dyn Observer>,
+    /// Timeout of a client request, from arrival to response.
+    pub request_timeout: Duration,
+    pub rules: ReconfigOptions,
+    pub was_forced: bool,
+    pub leader_changes: Arc<AtomicU64>,
     pub proposals: Proposals,
     pub reads: Reads,
-    pub members: Arc<Reconfigurator>,
     pub health: Health,
+    pub mixed: Option<Arc<dyn MixedEngine>>,
+    /// Set from the start, unless there is a mixed engine.
+    pub native: SetOnce<Native>,
+}
+
+/// The components that need openraft.
+pub(crate) struct Native {
+    pub core: Arc<Core>,
+    pub proposer: Proposer,
+    pub members: Arc<Reconfigurator>,
 }
 
 /// The openraft instance with its storage and transport, shared by all other components.
@@ -111,12 +134,11 @@ pub(crate) struct Core {
     pub vote_gate: watch::Sender<VoteGate>,
     pub leader_transfer: parking_lot::Mutex<Option<LeaderTransfer>>,
     pub confirmations: ConfirmationLimiter,
-    pub was_forced: bool,
+    /// This member doesn't campaign while its log ends before this entry.
+    pub min_campaign_log: Position,
     pub applied: watch::Receiver<Position>,
     pub store: Store,
     pub wal: Wal,
-    pub observer: Arc<dyn Observer>,
-    /// Timeout of a client request, from arrival to response.
     pub request_timeout: Duration,
 }
 
@@ -135,6 +157,14 @@ impl Health {
 }
 
 impl Handle {
+    pub(crate) fn native(&self) -> Result<&Native, Error> {
+        self.0.native.get().ok_or(Error::Stopped)
+    }
+
+    pub(crate) fn core(&self) -> Result<&Core, Error> {
+        Ok(&self.native()?.core)
+    }
+
     /// Proposes a request. Returns the result of applying it on this member.
     ///
     /// A request that was passed to a leader is never proposed again. So after any error other than `Refused`,
@@ -150,7 +180,7 @@ impl Handle {
         }
         tokio::select! {
             biased;
-            outcome = self.0.proposals.propose(request.into()) => outcome,
+            outcome = self.submit(request.into()) => outcome,
             // The request may still take effect.
             _ = is_stalled.wait_for(|is_stalled| *is_stalled) => Err(Error::DiskFull),
         }
@@ -165,21 +195,21 @@ impl Handle {
     /// Proposes an internal request as `root`. Works even while this member is stalled on a full disk, because the
     /// others can still apply it: a compaction frees their space.
     pub async fn propose_as_root(&self, mut request: pb::InternalRaftRequest) -> Result<apply::Response, Error> {
-        let registry = self.0.core.store.auth();
+        let registry = self.0.store.auth();
         if registry.enabled() {
             let header = request.header.get_or_insert_default();
             header.username = ROOT.to_owned();
             header.auth_revision = registry.revision();
         }
-        self.0.proposals.propose(Box::new(request)).await
+        self.submit(Box::new(request)).await
     }
 
     /// Read barrier for linearizable reads: waits until the local store has every write acknowledged before this call.
     pub async fn read_barrier(&self) -> Result<(), Error> {
         let _span = traces::child_span("read_barrier", Vec::new);
-        let barrier = tokio::time::timeout(self.0.core.request_timeout, self.0.reads.barrier()).await;
+        let barrier = tokio::time::timeout(self.0.request_timeout, self.0.reads.barrier()).await;
         if barrier.is_err() {
-            self.0.core.observer.read_barrier_failed(true);
+            self.0.observer.read_barrier_failed(true);
         }
         match barrier.map_err(|_| Error::Timeout)? {
             Err(Error::DiskFull) => Err(self.disk_full_error()),
@@ -188,85 +218,87 @@ impl Handle {
     }
 
     pub fn status(&self) -> Status {
-        self.0.core.status.borrow().clone()
+        self.0.status.borrow().clone()
     }
 
     /// Returns the members as of the last applied entry, or the initial members if nothing has been applied yet. Unlike
     /// [`status`](Self::status), this excludes uncommitted changes, which a new leader may discard.
     pub fn applied_members(&self) -> Vec<Member> {
-        let applied = self.0.core.store.membership().and_then(|(_, data)| convert::members(&data).ok());
+        let applied = self.0.store.membership().and_then(|(_, data)| convert::members(&data).ok());
         applied.unwrap_or_else(|| self.status().members)
     }
 
     pub fn watch_status(&self) -> watch::Receiver<Status> {
-        self.0.core.status.clone()
+        self.0.status.clone()
     }
 
     /// Returns the timeout of a client request, from arrival to response.
     pub fn request_timeout(&self) -> Duration {
-        self.0.core.request_timeout
+        self.0.request_timeout
     }
 
     /// Returns the Raft term, which never decreases.
     pub fn term(&self) -> u64 {
-        self.0.core.status.borrow().term
+        self.0.status.borrow().term
     }
 
     pub fn identity(&self) -> Identity {
-        self.0.core.identity
+        self.0.identity
     }
 
     pub fn process_id(&self) -> ProcessId {
-        self.0.core.transport.process_id()
+        self.0.transport.process_id()
     }
 
     /// Returns the timeout for a request to another member on a new connection.
     pub fn fetch_timeout(&self) -> Duration {
-        self.0.core.transport.timing().fetch
+        self.0.transport.timing().fetch
     }
 
     /// Returns the members that were added as voters, but remain Raft learners until they have caught up.
     pub fn pending_voters(&self) -> Vec<u64> {
-        promotion::pending_voters(self.0.core.membership().membership()).collect()
+        let Ok(core) = self.core() else { return Vec::new() };
+        promotion::pending_voters(core.membership().membership()).collect()
     }
 
     /// Returns the leader's member ID, or 0 if no leader is known.
     pub fn leader(&self) -> u64 {
-        self.0.core.status.borrow().leader
+        self.0.status.borrow().leader
     }
 
     pub fn is_learner(&self) -> bool {
-        self.0.core.status.borrow().is_learner
+        self.0.status.borrow().is_learner
     }
 
     pub fn is_leader(&self) -> bool {
-        self.0.core.status.borrow().leader == self.0.core.identity.member_id
+        self.0.status.borrow().leader == self.0.identity.member_id
     }
 
     /// Returns the index of the newest entry that this member knows to be committed.
     pub fn committed(&self) -> u64 {
-        let metrics = self.0.core.raft.metrics();
+        let Ok(core) = self.core() else { return self.0.wal.state().map_or(0, |state| state.commit) };
+        let metrics = core.raft.metrics();
         let committed = metrics.borrow_watched().local_committed;
         types::position_or_start(committed.as_ref()).index
     }
 
     pub fn applied(&self) -> u64 {
-        self.0.core.applied.borrow().index
+        self.0.applied.borrow().index
     }
 
     /// Returns the leader's member ID and a client for its peer protocol. Returns `None` if this member leads or no
     /// leader is known.
-    pub fn leader_client(&self) -> Option<(u64, PeerClient<Channel>)> {
-        let leader = self.0.core.status.borrow().leader;
-        if leader == 0 || leader == self.0.core.identity.member_id {
+    pub(crate) fn leader_client(&self) -> Option<(u64, PeerClient<Channel>)> {
+        let leader = self.0.status.borrow().leader;
+        if leader == 0 || leader == self.0.identity.member_id {
             return None;
         }
-        Some((leader, self.0.core.transport.client(leader, Traffic::Forward).ok()?))
+        Some((leader, self.0.transport.client(leader, Traffic::Forward).ok()?))
     }
 
     /// Adds the headers that the peer protocol requires to a message.
-    pub fn peer_request<T>(&self, target: u64, message: T) -> tonic::Request<T> {
-        self.0.core.transport.request(target, message)
+    pub(crate) fn peer_request<T>(&self, target: u64, message: T) -> tonic::Request<T> {
+        self.0.transport.request(target, message)
     }
 
     /// Returns the number of proposals in flight.
@@ -281,7 +313,7 @@ impl Handle {
 
     /// Returns the number of leader changes that this member has seen.
     pub fn leader_changes(&self) -> u64 {
-        self.0.members.leader_changes.load(Ordering::Relaxed)
+        self.0.leader_changes.load(Ordering::Relaxed)
     }
 
     /// Records whether this member's disk is full. The leader learns it from the next heartbeat.
@@ -296,7 +328,7 @@ impl Handle {
     }
 
     pub fn has_full_disk(&self) -> bool {
-        self.0.health.heartbeats.is_full(self.0.core.identity.member_id)
+        self.0.health.heartbeats.is_full(self.0.identity.member_id)
     }
 
     /// Returns whether writes that grow the data are refused, because most members' disks are full.
@@ -311,28 +343,35 @@ impl Handle {
 
     /// Flushes the store and purges all applied entries from the Raft log. Lagging followers then need a snapshot.
     pub async fn purge_applied_log(&self) {
-        let mut metrics = self.0.core.raft.metrics();
+        if let Some(mixed) = self.mixed() {
+            return mixed.purge_applied_log().await;
+        }
+        let Ok(core) = self.core() else { return };
+        let mut metrics = core.raft.metrics();
         let applied = metrics.borrow_watched().last_applied;
         let Some(last) = applied.as_ref().map(|last| last.index) else { return };
         // Fails only if Raft has shut down.
-        let _ = self.0.core.raft.trigger().snapshot().await;
+        let _ = core.raft.trigger().snapshot().await;
         let snapshot_done =
             async { while metrics.borrow_and_update().snapshot < applied && metrics.changed().await.is_ok() {} };
-        if tokio::time::timeout(self.0.core.request_timeout, snapshot_done).await.is_ok() {
-            let _ = self.0.core.raft.trigger().purge_log(last).await;
+        if tokio::time::timeout(self.0.request_timeout, snapshot_done).await.is_ok() {
+            let _ = core.raft.trigger().purge_log(last).await;
         }
     }
 
     /// Returns the best target for a leadership transfer, if there is one.
     pub fn successor(&self) -> Option<u64> {
-        let metrics = self.0.core.raft.metrics();
+        if let Some(mixed) = self.mixed() {
+            return mixed.successor();
+        }
+        let metrics = self.core().ok()?.raft.metrics();
         let metrics = metrics.borrow_watched();
         let voters: std::collections::BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
-        let others = metrics.replication.as_ref()?.iter().filter(|(id, _)| **id != self.0.core.identity.member_id);
+        let others = metrics.replication.as_ref()?.iter().filter(|(id, _)| **id != self.0.identity.member_id);
         choose_successor(others.map(|(id, matched)| Transferee {
             id: *id,
             is_voter: voters.contains(id),
-            is_responsive: self.0.core.transport.is_responsive(*id),
+            is_responsive: self.0.transport.is_responsive(*id),
             has_full_disk: self.0.health.heartbeats.is_full(*id),
             matched: *matched,
         }))
@@ -340,14 +379,14 @@ impl Handle {
 
     /// Waits until this member has been removed from the cluster.
     pub async fn removed(&self) {
-        let mut removed = self.0.core.integrity.removed();
+        let mut removed = self.0.integrity.removed();
         // Can't fail, because this handle keeps the sender.
         let _ = removed.wait_for(|removed| *removed).await;
     }
 
     /// Returns a counter of this member's snapshots that their receivers rejected as corrupt.
     pub fn rejected_snapshots(&self) -> watch::Receiver<u64> {
-        self.0.core.integrity.rejected_snapshots()
+        self.0.integrity.rejected_snapshots()
     }
 
     /// Waits until this member must stop using its data.
@@ -362,7 +401,7 @@ impl Handle {
 
     /// Waits until Raft fails with a storage error or a bug. The member must then stop.
     pub async fn failed(&self) -> String {
-        let mut metrics = self.0.core.raft.metrics();
+        let mut metrics = self.0.native.wait().await.core.raft.metrics();
         loop {
             if let Err(fatal) = &metrics.borrow_and_update().running_state {
                 return fatal.to_string();
@@ -374,7 +413,13 @@ impl Handle {
     }
 
     pub async fn shutdown(&self) {
-        if let Err(error) = self.0.core.raft.shutdown().await {
+        // First, because the mixed engine may be starting openraft.
+        if let Some(mixed) = self.mixed() {
+            mixed.shutdown().await;
+        }
+        if let Ok(core) = self.core()
+            && let Err(error) = core.raft.shutdown().await
+        {
             tracing::warn!(%error, "raft did not shut down cleanly");
         }
     }

@@ -9,6 +9,7 @@
 //! - [`storage`]: openraft's log and state machine, on the WAL and the store.
 //! - [`transport`]: both sides of the peer protocol.
 //! - [`integrity`]: detection of lost entries, split brain and duplicate members.
+//! - [`mixed`]: the interface of the engine that precedes openraft in a cluster with etcd members.
 //!
 //! Background tasks collect state and leave the decisions to pure functions. The transcripts in `testdata/` show and
 //! test these decisions.
@@ -20,6 +21,7 @@ mod election;
 mod handle;
 mod integrity;
 mod membership;
+mod mixed;
 mod observer;
 mod request;
 mod snapshot;
@@ -36,17 +38,19 @@ pub use handle::{Error, FatalReason, Handle, Remedy};
 pub use integrity::acknowledged::Acknowledged;
 pub use integrity::duplicate::is_already_running;
 pub use membership::convert::{Error as MembershipError, entry as membership_entry, members as members_of};
-pub use membership::reconfigure::{Change, ReconfigOptions, Refusal as ChangeRefusal, Replacement};
+pub use membership::reconfigure::{Change, ReconfigOptions, Refusal as ChangeRefusal, Replacement, is_learner_ready};
 pub use membership::rejoin::{CommittedLost, ReplacementClient, ReplacementError};
 pub use membership::strict::Refusal as StrictRefusal;
+pub use mixed::MixedEngine;
 pub use observer::{Direction, NoopObserver, Observer, SnapshotTransfer};
 pub use quorate_member::identity::Identity;
+pub use request::lease::LeaseOp;
 pub use request::quorum::is_quorum;
 pub use snapshot::receive::{
     Error as SnapshotError, Incoming as IncomingSnapshot, clean_up as clean_up_snapshots,
     is_incoming as is_incoming_snapshot,
 };
-pub use start::{Error as StartError, Options, start};
+pub use start::{Error as StartError, Options, Startup, start};
 pub use status::{Member, Status};
 pub use timing::Timing;
 pub use transport::peer::PeerError;

@@ -72,7 +72,7 @@ pub struct SnapshotTransfer {
 }
 
 impl SnapshotTransfer {
-    pub(crate) fn start(observer: Arc<dyn Observer>, member_id: u64, direction: Direction) -> Self {
+    pub fn start(observer: Arc<dyn Observer>, member_id: u64, direction: Direction) -> Self {
         observer.snapshot_transfer_started(member_id, direction);
         Self { observer, member_id, direction, started: Instant::now(), took: None }
     }

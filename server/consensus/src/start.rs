@@ -8,26 +8,29 @@ use std::time::{Duration, Instant};
 
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use openraft::{Config, Raft, SnapshotPolicy};
+use quorate_format::position::Position;
 use quorate_member::identity::Identity;
 use quorate_store::{Store, Writer};
 use quorate_tls::net::dial::Dialer;
 use quorate_wal::Wal;
-use tokio::sync::watch;
+use tokio::sync::{SetOnce, watch};
 
 use super::election::check_quorum::CheckQuorum;
 use super::election::vote_gate::VoteGate;
 use super::election::{campaign, heartbeat};
-use super::handle::{Core, Handle, Health, Inner};
+use super::handle::{Core, Handle, Health, Inner, Native};
 use super::integrity::heartbeat_state::HeartbeatState;
 use super::integrity::state::Integrity;
 use super::membership::promotion;
 use super::membership::reconfigure::{ReconfigOptions, Reconfigurator};
+use super::mixed::MixedEngine;
 use super::observer::Observer;
 use super::request::propose::Proposals;
+use super::request::proposer::Proposer;
 use super::request::quorum::ConfirmationLimiter;
 use super::request::read::{self, Reads};
 use super::snapshot::schedule;
-use super::status;
+use super::status::{self, Status};
 use super::storage::log_store::LogStore;
 use super::storage::state_machine::{ForwardedProposals, StateMachine};
 use super::timing::Timing;
@@ -71,70 +74,120 @@ pub enum Error {
     Start(String),
 }
 
+/// Starts a member of a native cluster.
 pub async fn start(options: Options, wal: Wal, store: Store, writer: Writer) -> Result<Handle, Error> {
-    let identity = options.identity;
-    let mut log = LogStore::new(wal.clone()).with_store(store.clone());
-    let forwarded = Arc::new(ForwardedProposals::default());
-    let replayed = replay(&options, &wal, &log, store.clone(), writer, forwarded.clone()).await;
-    let machine = replayed.map_err(Error::Replay)?;
-    let applied = machine.applied();
-    let was_leader = step_down(&mut log, identity.member_id).await.map_err(Error::StepDown)?;
+    Startup::new(options, wal, store, None).start(writer, Position::default()).await
+}
 
-    let last = wal.clone();
-    let heartbeats = Arc::new(HeartbeatState::new(identity.member_id, store.clone(), move || last.last().index));
-    let integrity = Arc::new(Integrity::new(identity.member_id, wal.clone(), heartbeats.clone()));
-    let timing = Timing::new(options.heartbeat, options.election);
-    let transport = Transport::new(identity, timing, options.dial.clone(), options.observer.clone())
-        .with_integrity(integrity.clone());
-    let config = config(&options)?;
-    let raft = Raft::new(identity.member_id, Arc::new(config), transport.clone(), log, machine)
-        .await
-        .map_err(|error| Error::Start(error.to_string()))?;
-    let others = other_voters(&raft, identity.member_id).await?;
-    let leader_changes = Arc::default();
-    let last_leader_contact = Arc::new(parking_lot::Mutex::new(Instant::now()));
-    let check_quorum =
-        CheckQuorum::new(identity.member_id, raft.metrics(), last_leader_contact.clone(), options.election);
-    let status = status::spawn_tracker(identity, raft.server_metrics(), check_quorum, Arc::clone(&leader_changes));
-    transport.track_membership(status.clone());
-    let core = Arc::new(Core {
-        raft,
-        identity,
-        transport,
-        integrity,
-        status,
-        last_leader_contact,
-        vote_gate: watch::Sender::new(VoteGate::new(Instant::now(), options.election, others.keys().copied())),
-        leader_transfer: parking_lot::Mutex::default(),
-        confirmations: ConfirmationLimiter::default(),
-        was_forced: options.was_forced,
-        applied,
-        store,
-        wal,
-        observer: options.observer,
-        // etcd's limit: five seconds for queueing, computation and disk, plus two election timeouts.
-        request_timeout: Duration::from_secs(5) + 2 * options.election,
-    });
-    let health = Health::new(heartbeats);
-    let is_stalled = health.is_stalled.subscribe();
-    let (reads, waiting_reads) = Reads::new();
-    let inner = Arc::new(Inner {
-        proposals: Proposals::start(&core, forwarded, options.max_request_bytes),
-        reads,
-        members: Arc::new(Reconfigurator::new(core.clone(), options.rules, leader_changes)),
-        health,
-        core,
-    });
-    read::serve(&inner.core, is_stalled.clone(), waiting_reads);
-    promotion::start(&inner.members, is_stalled, options.seed_urls);
-    check_reported_terms(&inner);
-    let Options { election, pre_vote, .. } = options;
-    let timing = campaign::CampaignOptions { heartbeat: options.heartbeat, election, pre_vote };
-    campaign::start(Arc::downgrade(&inner.core), timing);
-    schedule::start(&inner.core, options.snapshot_count);
-    heartbeat::start(&inner.core, options.heartbeat);
-    campaign::query_peer_logs(&inner.core, others, was_leader, pre_vote);
-    Ok(Handle(inner))
+/// A member whose openraft instance hasn't started. A mixed engine holds it until the takeover is finalized.
+pub struct Startup {
+    options: Options,
+    handle: Handle,
+    status: watch::Sender<Status>,
+    applied: watch::Sender<Position>,
+}
+
+impl Startup {
+    pub fn new(options: Options, wal: Wal, store: Store, mixed: Option<Arc<dyn MixedEngine>>) -> Self {
+        let (identity, last) = (options.identity, wal.clone());
+        let heartbeats = Arc::new(HeartbeatState::new(identity.member_id, store.clone(), move || last.last().index));
+        let integrity = Arc::new(Integrity::new(identity.member_id, wal.clone(), heartbeats.clone()));
+        let timing = Timing::new(options.heartbeat, options.election);
+        let transport = Transport::new(identity, timing, options.dial.clone(), options.observer.clone())
+            .with_integrity(integrity.clone());
+        let (status, applied) = (watch::Sender::<Status>::default(), watch::Sender::new(store.applied()));
+        let (reads, waiting_reads) = Reads::new();
+        let handle = Handle(Arc::new(Inner {
+            identity,
+            transport,
+            integrity,
+            status: status.subscribe(),
+            applied: applied.subscribe(),
+            store,
+            wal,
+            observer: options.observer.clone(),
+            // etcd's limit: five seconds for queueing, computation and disk, plus two election timeouts.
+            request_timeout: Duration::from_secs(5) + 2 * options.election,
+            rules: options.rules,
+            was_forced: options.was_forced,
+            leader_changes: Arc::default(),
+            proposals: Proposals::new(identity.member_id, options.max_request_bytes),
+            reads,
+            health: Health::new(heartbeats),
+            mixed,
+            native: SetOnce::new(),
+        }));
+        read::serve(&handle, handle.0.health.is_stalled.subscribe(), waiting_reads);
+        Self { options, handle, status, applied }
+    }
+
+    pub fn handle(&self) -> &Handle {
+        &self.handle
+    }
+
+    pub fn options(&self) -> &Options {
+        &self.options
+    }
+
+    pub fn publish_status(&self, now: Status) {
+        status::update(&self.status, now, self.options.identity, &self.handle.0.leader_changes);
+    }
+
+    pub fn publish_applied(&self, applied: Position) {
+        self.applied.send_replace(applied);
+    }
+
+    /// Starts openraft. The member doesn't campaign while its log ends before `min_campaign_log`.
+    pub async fn start(self, writer: Writer, min_campaign_log: Position) -> Result<Handle, Error> {
+        let Self { options, handle, status, applied } = self;
+        let (inner, identity) = (&handle.0, options.identity);
+        let mut log = LogStore::new(inner.wal.clone()).with_store(inner.store.clone());
+        let forwarded = Arc::new(ForwardedProposals::default());
+        let replayed = replay(&options, &inner.wal, &log, writer, forwarded.clone(), applied).await;
+        let machine = replayed.map_err(Error::Replay)?;
+        let was_leader = step_down(&mut log, identity.member_id).await.map_err(Error::StepDown)?;
+
+        let raft = Raft::new(identity.member_id, Arc::new(config(&options)?), inner.transport.clone(), log, machine)
+            .await
+            .map_err(|error| Error::Start(error.to_string()))?;
+        let others = other_voters(&raft, identity.member_id).await?;
+        let last_leader_contact = Arc::new(parking_lot::Mutex::new(Instant::now()));
+        let check_quorum =
+            CheckQuorum::new(identity.member_id, raft.metrics(), last_leader_contact.clone(), options.election);
+        status::spawn_tracker(status, identity, raft.server_metrics(), check_quorum, inner.leader_changes.clone());
+        inner.transport.track_membership(inner.status.clone());
+        let core = Arc::new(Core {
+            raft,
+            identity,
+            transport: inner.transport.clone(),
+            integrity: inner.integrity.clone(),
+            status: inner.status.clone(),
+            last_leader_contact,
+            vote_gate: watch::Sender::new(VoteGate::new(Instant::now(), options.election, others.keys().copied())),
+            leader_transfer: parking_lot::Mutex::default(),
+            confirmations: ConfirmationLimiter::default(),
+            min_campaign_log,
+            applied: inner.applied.clone(),
+            store: inner.store.clone(),
+            wal: inner.wal.clone(),
+            request_timeout: inner.request_timeout,
+        });
+        let members = Arc::new(Reconfigurator::new(core.clone(), options.rules, inner.leader_changes.clone()));
+        let native =
+            Native { core: core.clone(), proposer: Proposer::start(&core, forwarded), members: members.clone() };
+        // Can't fail, because this method consumes the handle's only `Startup`.
+        let _ = inner.native.set(native);
+
+        promotion::start(&members, inner.health.is_stalled.subscribe(), options.seed_urls);
+        check_reported_terms(inner);
+        let Options { election, pre_vote, .. } = options;
+        let timing = campaign::CampaignOptions { heartbeat: options.heartbeat, election, pre_vote };
+        campaign::start(Arc::downgrade(&core), timing);
+        schedule::start(&core, options.snapshot_count);
+        heartbeat::start(&core, options.heartbeat);
+        campaign::query_peer_logs(&core, others, was_leader, pre_vote);
+        Ok(handle)
+    }
 }
 
 /// Returns the voters of the newest membership, without this member.
@@ -152,13 +205,14 @@ async fn replay(
     options: &Options,
     wal: &Wal,
     log: &LogStore,
-    store: Store,
     mut writer: Writer,
     forwarded: Arc<ForwardedProposals>,
+    applied: watch::Sender<Position>,
 ) -> io::Result<StateMachine> {
     let logged = wal.clone();
     writer.set_wal_index_source(move || logged.durable_index());
-    let mut machine = StateMachine::new(store, writer, forwarded, options.snapshot_dir.clone())?;
+    let mut machine = StateMachine::new(writer.store(), writer, forwarded, options.snapshot_dir.clone())?;
+    machine.set_applied_sender(applied);
     machine.set_observer(options.observer.clone());
     let commit = wal.state().map(|state| state.commit).unwrap_or_default();
     machine.replay(log, commit).await?;
@@ -167,7 +221,7 @@ async fn replay(
 
 /// Spawns a task that checks for data loss whenever a peer reports a term in which this member was leader.
 fn check_reported_terms(inner: &Arc<Inner>) {
-    let (mut reported, inner) = (inner.core.integrity.reported_term(), Arc::downgrade(inner));
+    let (mut reported, inner) = (inner.integrity.reported_term(), Arc::downgrade(inner));
     tokio::spawn(async move {
         while reported.changed().await.is_ok() {
             let Some(inner) = inner.upgrade() else { return };

@@ -65,16 +65,16 @@ fn log_leader(own: u64, before: u64, now: &Status) {
     }
 }
 
-/// Starts a task that updates the status from openraft's metrics, until Raft shuts down. Returns its receiver.
+/// Starts a task that updates the status from openraft's metrics, until Raft shuts down.
 pub fn spawn_tracker(
+    status: watch::Sender<Status>,
     own: Identity,
     mut metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
     check_quorum: CheckQuorum,
     leader_changes: Arc<AtomicU64>,
-) -> watch::Receiver<Status> {
-    let status = watch::Sender::new(Status::from_metrics(&metrics.borrow_and_update()));
-    logging::log_recovered(own, &status.borrow().members);
-    let receiver = status.subscribe();
+) {
+    let first = Status::from_metrics(&metrics.borrow_and_update());
+    update(&status, first, own, &leader_changes);
     tokio::spawn(async move {
         loop {
             match tokio::time::timeout(wakeups::next(check_quorum.check_interval()), metrics.changed()).await {
@@ -89,11 +89,10 @@ pub fn spawn_tracker(
             update(&status, now, own, &leader_changes);
         }
     });
-    receiver
 }
 
 /// Replaces the status, and logs what has changed.
-fn update(status: &watch::Sender<Status>, mut now: Status, own: Identity, leader_changes: &AtomicU64) {
+pub fn update(status: &watch::Sender<Status>, mut now: Status, own: Identity, leader_changes: &AtomicU64) {
     let mut before = None;
     status.send_if_modified(|known| {
         now.leader_since = if known.leader == now.leader { known.leader_since } else { Some(Instant::now()) };
@@ -111,7 +110,10 @@ fn update(status: &watch::Sender<Status>, mut now: Status, own: Identity, leader
     if before.leader != now.leader {
         log_leader(own.member_id, before.leader, &now);
     }
-    logging::log_changes(own, &before.members, &now.members);
+    match before == Status::default() {
+        true => logging::log_recovered(own, &now.members),
+        false => logging::log_changes(own, &before.members, &now.members),
+    }
 }
 
 #[cfg(test)]

@@ -9,10 +9,12 @@ use std::sync::Arc;
 use quorate_format::data_dir::{FORMAT, FORMAT_VERSION, FormatError, MEMBER, RESTORING, check_format};
 use quorate_format::position::Position;
 use quorate_machine::disk::{Disk, RealDisk};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::identity::Identity;
 use crate::marker;
+use crate::takeover::TakeoverState;
 
 /// Name prefix of outgoing snapshots and other temporary store checkpoints. Leftovers are deleted at startup.
 pub const OUTGOING_PREFIX: &str = "outgoing-";
@@ -32,6 +34,8 @@ const PEERS_FILE: &str = "peers";
 const LOSS_FILE: &str = "lost";
 /// Contains this member's ID and the ID of its replacement.
 const SUCCESSOR_FILE: &str = "successor";
+/// Contains a [`TakeoverState`] as JSON.
+const TAKEOVER_FILE: &str = "takeover";
 /// Describes `snap/db` for release 90d04af5, which keeps this file during an import.
 const IMPORT_FILE: &str = "importing";
 /// Marks that `--force-new-cluster` has taken effect, and has been set on every start since.
@@ -186,6 +190,7 @@ impl DataDir {
             FORCED_FILE,
             EVER_FORCED_FILE,
             RUNNING_FILE,
+            TAKEOVER_FILE,
         ]
         .into_iter()
         .map(|name| self.member.join(name))
@@ -280,16 +285,11 @@ impl DataDir {
 
     /// Records data loss: the member must not continue with its WAL and store.
     pub fn record_loss(&self, loss: &Loss) -> Result<(), Error> {
-        let content = serde_json::to_vec_pretty(loss);
-        self.write(
-            LOSS_FILE,
-            &content.map_err(|error| Error::Write { path: self.member.join(LOSS_FILE), source: error.into() })?,
-        )
+        self.write_json(LOSS_FILE, loss)
     }
 
     pub fn loss(&self) -> Result<Option<Loss>, Error> {
-        let loss = self.read(LOSS_FILE)?.map(|content| serde_json::from_slice(&content)).transpose();
-        loss.map_err(|error| Error::Read { path: self.member.join(LOSS_FILE), source: error.into() })
+        self.read_json(LOSS_FILE)
     }
 
     pub fn clear_loss(&self) -> Result<(), Error> {
@@ -339,6 +339,19 @@ impl DataDir {
         if self.was_forced() { self.remove_marker(FORCED_FILE) } else { Ok(()) }
     }
 
+    /// Returns `None` unless this member has joined a running etcd cluster.
+    pub fn takeover(&self) -> Result<Option<TakeoverState>, Error> {
+        self.read_json(TAKEOVER_FILE)
+    }
+
+    pub fn record_takeover(&self, state: Option<TakeoverState>) -> Result<(), Error> {
+        match state {
+            Some(state) => self.write_json(TAKEOVER_FILE, &state),
+            None if self.has(TAKEOVER_FILE) => self.remove_marker(TAKEOVER_FILE),
+            None => Ok(()),
+        }
+    }
+
     pub fn write_import_record(&self, content: &str) -> Result<(), Error> {
         self.write(IMPORT_FILE, content.as_bytes())
     }
@@ -366,6 +379,16 @@ impl DataDir {
 
     fn read_string(&self, name: &str) -> Result<Option<String>, Error> {
         Ok(self.read(name)?.map(|content| String::from_utf8_lossy(&content).into_owned()))
+    }
+
+    fn read_json<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Error> {
+        let value = self.read(name)?.map(|content| serde_json::from_slice(&content)).transpose();
+        value.map_err(|error| Error::Read { path: self.member.join(name), source: error.into() })
+    }
+
+    fn write_json(&self, name: &str, value: &impl Serialize) -> Result<(), Error> {
+        let content = serde_json::to_vec_pretty(value);
+        self.write(name, &content.map_err(|error| Error::Write { path: self.member.join(name), source: error.into() })?)
     }
 
     /// Reads a file that contains two IDs.

@@ -8,6 +8,7 @@ pub mod identity;
 pub mod marker;
 pub mod notify;
 pub mod process_id;
+pub mod takeover;
 pub mod termination_log;
 pub mod version;
 pub mod wakeups;

@@ -6,15 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use quorate_backoff::Backoff;
-use quorate_consensus as consensus;
+use quorate_consensus::{self as consensus, LeaseOp};
 use quorate_jobs::Lessor;
-use quorate_proto::peer::peer_client::PeerClient;
-use quorate_proto::peer::{self};
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::lease_server::Lease;
 use quorate_store::auth::{AuthStore, Caller};
 use quorate_store::{RequestError, Store, apply};
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::auth::Credentials;
@@ -41,22 +38,11 @@ fn lease_keys(store: &Store, lease: i64) -> Vec<Bytes> {
     store.lease(lease).map(|lease| lease.keys).unwrap_or_default()
 }
 
-/// Lease request that only the leader can serve.
-#[derive(Clone, Copy)]
-enum LeaseOp {
-    /// Renews the lease. Returns the granted TTL in seconds, or 0 if the lease doesn't exist.
-    Renew(i64),
-    /// Returns the remaining TTL in whole seconds, or -1 if the lease doesn't exist.
-    TimeToLive(i64),
-}
-
-impl LeaseOp {
-    /// Serves the request locally. This member must be the leader.
-    async fn execute(self, lessor: &Lessor) -> Result<i64, consensus::Error> {
-        match self {
-            Self::Renew(id) => Ok(lessor.renew(id).await?.unwrap_or(0)),
-            Self::TimeToLive(id) => Ok(lessor.remaining_s(id).await?.unwrap_or(-1)),
-        }
+/// Serves the request locally. This member must be the leader.
+async fn execute(op: LeaseOp, lessor: &Lessor) -> Result<i64, consensus::Error> {
+    match op {
+        LeaseOp::Renew(id) => Ok(lessor.renew(id).await?.unwrap_or(0)),
+        LeaseOp::TimeToLive(id) => Ok(lessor.remaining_s(id).await?.unwrap_or(-1)),
     }
 }
 
@@ -67,16 +53,17 @@ async fn run_on_leader(member: &Member, lessor: &Lessor, op: LeaseOp) -> Result<
         let mut backoff = RETRY_BACKOFF;
         loop {
             if lessor.is_leader() {
-                match op.execute(lessor).await {
+                match execute(op, lessor).await {
                     // This member has lost leadership. Retry with the next leader.
                     Err(consensus::Error::NotLeader) => {}
                     result => return result.map_err(status::raft),
                 }
             }
-            if let Some((leader, client)) = member.raft().leader_client() {
+            let leader = member.raft().leader();
+            if leader != 0 && leader != member.raft().identity().member_id {
                 let mut changes = member.raft().watch_status();
                 tokio::select! {
-                    result = forward(member, leader, client, op) => match result {
+                    result = member.raft().forward_lease(leader, op) => match result {
                         Ok(result) => return Ok(result),
                         Err(error) => tracing::debug!(%error, "failed to forward lease request to the leader"),
                     },
@@ -89,20 +76,6 @@ async fn run_on_leader(member: &Member, lessor: &Lessor, op: LeaseOp) -> Result<
     };
     let result = tokio::time::timeout(member.raft().request_timeout(), attempts).await;
     result.unwrap_or_else(|_| Err(status::raft(consensus::Error::Timeout)))
-}
-
-async fn forward(member: &Member, leader: u64, mut client: PeerClient<Channel>, op: LeaseOp) -> Result<i64, Status> {
-    let ttls = match op {
-        LeaseOp::Renew(id) => {
-            let request = member.raft().peer_request(leader, peer::LeaseKeepAliveRequest { ids: vec![id] });
-            client.lease_keep_alive(request).await?.into_inner().ttls
-        }
-        LeaseOp::TimeToLive(id) => {
-            let request = member.raft().peer_request(leader, peer::LeaseTimeToLiveRequest { ids: vec![id] });
-            client.lease_time_to_live(request).await?.into_inner().remaining_ttls
-        }
-    };
-    ttls.first().copied().ok_or_else(|| Status::internal("the leader's response contains no TTL for the lease"))
 }
 
 #[tonic::async_trait]

@@ -63,7 +63,7 @@ pub fn query_peer_logs(core: &Arc<Core>, others: BTreeMap<u64, Peer>, was_leader
     let core = core.clone();
     tokio::spawn(async move {
         futures::future::join_all(others.into_iter().map(|(id, peer)| core.query_last_log(id, peer))).await;
-        if was_leader && !core.has_heard_from_leader() && core.vote_delay(core.wal.last()).is_zero() {
+        if was_leader && !core.has_heard_from_leader() && core.may_campaign() {
             // Fails only if Raft has shut down.
             let _ = core.raft.trigger().elect(pre_vote).await;
         }
@@ -102,7 +102,7 @@ impl Core {
         if forget_leader {
             self.forget_leader(vote).await;
         }
-        if campaign && self.vote_delay(self.wal.last()).is_zero() {
+        if campaign && self.may_campaign() {
             log.on_campaign(self.identity.member_id, types::term(vote.leader_id.term), Instant::now());
             self.raft.trigger().elect(pre_vote).await.map_err(|_| Error::Stopped)?;
         }
@@ -178,6 +178,11 @@ impl Core {
             // Wakes early when another voter reports its last log position.
             let _ = tokio::time::timeout(delay, others.changed()).await;
         }
+    }
+
+    fn may_campaign(&self) -> bool {
+        let last = self.wal.last();
+        last >= self.min_campaign_log && self.vote_delay(last).is_zero()
     }
 
     /// Returns how much longer to withhold the vote from a candidate whose log ends at `last`.

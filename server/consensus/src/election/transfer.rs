@@ -91,19 +91,22 @@ impl Handle {
     /// unreachable, the others elect a leader after an election timeout. If they can't, this member campaigns again.
     pub async fn move_leader(&self, target: u64, timeout: Duration) -> Result<(), Error> {
         let leader = self.leader();
-        if leader != self.0.core.identity.member_id {
+        if leader != self.0.identity.member_id {
             return Err(Error::NotLeader);
         }
         if target == leader {
             return Ok(());
         }
+        if let Some(mixed) = self.mixed() {
+            return mixed.move_leader(self, target, timeout).await;
+        }
         // Check Raft's voter set, not the member list. A newly added voter is a Raft learner until it has caught up,
         // and can't win an election.
-        if !self.0.core.membership().voter_ids().any(|voter| voter == target) {
+        if !self.core()?.membership().voter_ids().any(|voter| voter == target) {
             return Err(Error::BadTransferee(target));
         }
-        let mut changes = self.0.core.status.clone();
-        let transfer = self.0.core.start_leader_transfer(target).await?;
+        let mut changes = self.0.status.clone();
+        let transfer = self.core()?.start_leader_transfer(target).await?;
         let (old, new) = (format!("{leader:x}"), format!("{target:x}"));
         tracing::info!(
             local_member_id = old,
@@ -111,7 +114,7 @@ impl Handle {
             transferee_member_id = new,
             "leadership transfer starting"
         );
-        self.0.core.raft.trigger().transfer_leader(target).await.map_err(|_| Error::Stopped)?;
+        self.core()?.raft.trigger().transfer_leader(target).await.map_err(|_| Error::Stopped)?;
         let decided = changes.wait_for(|now| transfer.outcome(now).is_some());
         match tokio::time::timeout(timeout, decided).await {
             Ok(Ok(now)) if transfer.outcome(&now) == Some(true) => {

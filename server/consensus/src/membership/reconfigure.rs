@@ -21,7 +21,7 @@ use tonic::Status as GrpcStatus;
 
 use super::logging;
 use super::strict::{self, ClusterHealth};
-use crate::handle::{Core, Error, Handle, Inner};
+use crate::handle::{Core, Error, Handle, Native};
 use crate::transport::probe;
 use crate::types::{self, Peer, StoredMembership, TypeConfig};
 
@@ -142,13 +142,20 @@ impl Handle {
     /// Changes the membership, forwarding to the leader if needed. After an error other than a rejection, the outcome
     /// is unknown.
     pub async fn change_members(&self, change: Change) -> Result<(), Error> {
-        tokio::time::timeout(self.0.core.request_timeout, self.change_with_retries(change))
+        tokio::time::timeout(self.0.request_timeout, self.change_with_retries(change))
             .await
             .map_err(|_| Error::Timeout)?
     }
 
     async fn change_with_retries(&self, change: Change) -> Result<(), Error> {
-        let before = self.0.core.membership();
+        let mut backoff = POLL_BACKOFF;
+        while let Some(mixed) = self.mixed() {
+            match mixed.change_members(self, change.clone()).await {
+                Err(Error::NotLeader) => backoff.wait().await,
+                decided => return decided,
+            }
+        }
+        let before = self.core()?.membership();
         let (mut status, mut backoff, mut is_retry) = (self.watch_status(), POLL_BACKOFF, false);
         loop {
             status.mark_unchanged();
@@ -156,7 +163,7 @@ impl Handle {
                 None if self.is_leader() => self.change_members_as_leader(change.clone()).await,
                 None => Err(Error::NotLeader),
                 Some((leader, mut client)) => {
-                    match client.change_member(self.0.core.transport.change_request(leader, change.clone())).await {
+                    match client.change_member(self.0.transport.change_request(leader, change.clone())).await {
                         Ok(_) => Ok(()),
                         Err(status) => Err(forwarding_error(status)),
                     }
@@ -184,16 +191,16 @@ impl Handle {
         let changed = Box::pin(self.execute_change(change)).await;
         if promotes {
             let refusal = changed.as_ref().err().map(ToString::to_string);
-            self.0.core.observer.promoted(refusal.as_deref());
+            self.0.observer.promoted(refusal.as_deref());
         }
         changed
     }
 
     async fn execute_change(&self, change: Change) -> Result<(), Error> {
-        let Inner { core, members, health, .. } = &*self.0;
+        let Native { core, members, .. } = self.native()?;
         let _guard = members.reconfiguring.lock().await;
         // The membership may be stale if this leader has been deposed, or hasn't committed an entry in its term yet.
-        core.catch_up_as_leader(health.is_stalled.subscribe()).await?;
+        core.catch_up_as_leader(self.0.health.is_stalled.subscribe()).await?;
         members.finish_joint_change().await?;
         let membership = core.membership();
         match change.next_step(core.identity.member_id, &membership) {

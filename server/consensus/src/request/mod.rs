@@ -2,6 +2,8 @@
 
 pub(crate) mod forward;
 pub(crate) mod id;
+pub mod lease;
 pub(crate) mod propose;
+pub mod proposer;
 pub(crate) mod quorum;
 pub(crate) mod read;

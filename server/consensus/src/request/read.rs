@@ -7,7 +7,7 @@ use quorate_format::position::Position;
 use quorate_proto::peer::ReadIndexRequest;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::handle::{Core, Error};
+use crate::handle::{Core, Error, Handle};
 use crate::status::Status;
 use crate::transport::Traffic;
 
@@ -41,26 +41,26 @@ impl Reads {
 
 /// Runs read index rounds until the last handle is dropped. Reads that arrive during a round are batched into the next
 /// one, because the current round could miss a write acknowledged just before they arrived.
-pub fn serve(core: &Arc<Core>, is_stalled: watch::Receiver<bool>, mut waiting: ReadQueue) {
-    let core = Arc::downgrade(core);
+pub fn serve(raft: &Handle, is_stalled: watch::Receiver<bool>, mut waiting: ReadQueue) {
+    let inner = Arc::downgrade(&raft.0);
     tokio::spawn(async move {
         let mut round = Vec::new();
         while waiting.0.recv_many(&mut round, QUEUE_CAPACITY).await > 0 {
-            let Some(core) = core.upgrade() else { return };
+            let Some(raft) = inner.upgrade().map(Handle) else { return };
             let mut is_slow = false;
             loop {
                 round.retain(|read: &oneshot::Sender<ReadResult>| !read.is_closed());
                 if round.is_empty() {
                     if is_slow {
                         tracing::warn!(
-                            timeout = ?core.request_timeout,
+                            timeout = ?raft.request_timeout(),
                             "timed out waiting for read index response (local node might have slow network)"
                         );
                     }
                     break;
                 }
                 let started = Instant::now();
-                let result: fn() -> ReadResult = match run_round(&core, is_stalled.clone()).await {
+                let result: fn() -> ReadResult = match run_round(&raft, is_stalled.clone()).await {
                     Ok(()) => || Ok(()),
                     // Fail fast, so that the client can try another member.
                     Err(Error::DiskFull) => || Err(Error::DiskFull),
@@ -77,8 +77,8 @@ pub fn serve(core: &Arc<Core>, is_stalled: watch::Receiver<bool>, mut waiting: R
                         } else {
                             tracing::debug!(%error, "a read-index round failed");
                         }
-                        core.observer.read_barrier_failed(false);
-                        let mut status = core.status.clone();
+                        raft.0.observer.read_barrier_failed(false);
+                        let mut status = raft.watch_status();
                         status.mark_unchanged();
                         if let Ok(Err(_)) = tokio::time::timeout(Duration::from_millis(20), status.changed()).await {
                             // Raft has shut down.
@@ -97,8 +97,8 @@ pub fn serve(core: &Arc<Core>, is_stalled: watch::Receiver<bool>, mut waiting: R
     });
 }
 
-async fn run_round(core: &Core, is_stalled: watch::Receiver<bool>) -> ReadResult {
-    let mut status = core.status.clone();
+async fn run_round(raft: &Handle, is_stalled: watch::Receiver<bool>) -> ReadResult {
+    let mut status = raft.watch_status();
     let (leader, term) =
         match tokio::time::timeout(READ_INDEX_RETRY_TIME, status.wait_for(|status| status.leader != 0)).await {
             Ok(Ok(status)) => (status.leader, status.term),
@@ -107,16 +107,20 @@ async fn run_round(core: &Core, is_stalled: watch::Receiver<bool>) -> ReadResult
         };
     let index = tokio::select! {
         biased;
-        index = request_read_index(core, leader) => index?,
+        index = request_read_index(raft, leader) => index?,
         // Retry with the new leader instead of waiting for an unresponsive one.
         changed = status.wait_for(|status| (status.leader, status.term) != (leader, term)) => {
             return Err(changed.map_or(Error::Stopped, |_| Error::LeaderFailed));
         }
     };
-    wait_applied(index, term, core.applied.clone(), status, is_stalled).await
+    wait_applied(index, term, raft.0.applied.clone(), status, is_stalled).await
 }
 
-async fn request_read_index(core: &Core, leader: u64) -> Result<u64, Error> {
+async fn request_read_index(raft: &Handle, leader: u64) -> Result<u64, Error> {
+    if let Some(mixed) = raft.mixed() {
+        return Ok(mixed.read_index(false).await?.index);
+    }
+    let core = raft.core()?;
     if leader == core.identity.member_id {
         return core.read_index().await;
     }

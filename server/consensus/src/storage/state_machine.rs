@@ -94,8 +94,9 @@ impl StateMachine {
         self.observer = Some(observer);
     }
 
-    pub fn applied(&self) -> watch::Receiver<Position> {
-        self.applied.subscribe()
+    /// Publishes the applied position through `applied`.
+    pub fn set_applied_sender(&mut self, applied: watch::Sender<Position>) {
+        self.applied = applied;
     }
 
     #[cfg(test)]

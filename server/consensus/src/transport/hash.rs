@@ -20,7 +20,6 @@ impl Handle {
     ) -> Result<peer::HashKvResponse, Status> {
         let mut client = self
             .0
-            .core
             .transport
             .client(member_id, Traffic::Forward)
             .map_err(|error| Status::unavailable(error.to_string()))?;
@@ -31,9 +30,9 @@ impl Handle {
 
     /// Waits until `index` is applied. Returns false after the request timeout.
     pub async fn catches_up(&self, index: u64) -> bool {
-        let mut applied = self.0.core.applied.clone();
+        let mut applied = self.0.applied.clone();
         let caught_up = applied.wait_for(|applied| applied.index >= index);
-        matches!(tokio::time::timeout(self.0.core.request_timeout, caught_up).await, Ok(Ok(_)))
+        matches!(tokio::time::timeout(self.0.request_timeout, caught_up).await, Ok(Ok(_)))
     }
 
     /// Stops this member, because it must not continue with its data.

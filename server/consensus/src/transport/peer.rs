@@ -10,13 +10,13 @@ use quorate_store as store;
 use tokio::sync::oneshot;
 
 use super::wire;
-use crate::handle::{Core, Error, FatalReason, Handle, Remedy};
+use crate::handle::{Core, Error, FatalReason, Handle, Inner, Remedy};
 use crate::integrity::acknowledged::Acknowledged;
 use crate::integrity::fork;
 use crate::membership::reconfigure::Change;
 use crate::membership::rejoin::CommittedLost;
 use crate::observer::{Direction, SnapshotTransfer};
-use crate::request::propose::AppendOutcome;
+use crate::request::proposer::AppendOutcome;
 use crate::snapshot::receive;
 use crate::types::{self, TypeConfig};
 
@@ -72,6 +72,7 @@ impl Handle {
         &self,
         requests: impl Stream<Item = peer::AppendRequest> + Send + 'static,
     ) -> impl Stream<Item = Result<peer::AppendResponse, PeerError>> + Send + 'static {
+        let Ok(core) = self.core() else { return futures::stream::empty().left_stream() };
         // A rejected append closes the stream. Earlier appends still get their responses.
         let requests = futures::stream::unfold((requests.boxed(), self.clone()), |(mut requests, member)| async move {
             match member.read_append(requests.next().await?).await {
@@ -82,16 +83,17 @@ impl Handle {
                 }
             }
         });
-        self.0.core.raft.stream_append(requests).map(|result| match result {
+        let responses = core.raft.stream_append(requests).map(|result| match result {
             Ok(result) => Ok(wire::append_response_to_wire(AppendEntriesResponse::from(result))),
             Err(fatal) => Err(stopped(fatal)),
-        })
+        });
+        responses.right_stream()
     }
 
     /// Decodes an append. Stops this member if its history has forked from the leader's.
     async fn read_append(&self, request: peer::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, PeerError> {
-        self.0.core.record_leader_contact(&request);
-        let Core { wal, identity, .. } = &*self.0.core;
+        self.core()?.record_leader_contact(&request);
+        let Inner { wal, identity, .. } = &*self.0;
         let forked = match fork::second_leader(wal.state().unwrap_or_default(), identity.member_id, &request) {
             Some(term) => Some(term),
             None => fork::find(wal, &request).await.map(|position| position.term),
@@ -107,7 +109,7 @@ impl Handle {
     /// Stops this member if it has lost entries that it acknowledged, or a term that it led. Otherwise it could vote
     /// for a leader without those entries.
     pub fn check_acknowledged(&self, acknowledged: Acknowledged) -> Result<(), PeerError> {
-        let Core { wal, store, .. } = &*self.0.core;
+        let Inner { wal, store, .. } = &*self.0;
         let term = wal.state().map_or(0, |state| state.term);
         // While a snapshot is being installed, the store is ahead of the WAL.
         let Some(loss) = acknowledged.describe_loss(term, wal.last().index.max(store.applied().index)) else {
@@ -126,7 +128,7 @@ impl Handle {
         let beat = request.beat;
         let request = self.read_append(request).await?;
         let (leader, is_heartbeat) = (request.vote, request.entries.is_empty());
-        let appended = self.0.core.raft.append_entries(request);
+        let appended = self.core()?.raft.append_entries(request);
         // Checks whether Raft has accepted the sender as leader, without waiting for the disk. Raft sees the append
         // before this query, because the biased `select!` below polls the append first.
         let follows = async {
@@ -135,7 +137,7 @@ impl Handle {
                 // The receiver is gone if the append has already completed.
                 let _ = sender.send(*state.vote_ref() == leader);
             };
-            self.0.core.raft.external_request(read_state).await.map_err(stopped)?;
+            self.core()?.raft.external_request(read_state).await.map_err(stopped)?;
             follows.await.map_err(stopped)
         };
         tokio::pin!(appended, follows);
@@ -159,7 +161,7 @@ impl Handle {
     /// Stops this member because the others have lost committed entries. Its data may be the only complete copy, so it
     /// is kept for manual recovery.
     fn declare_committed_lost(&self) {
-        let reason = CommittedLost(self.0.core.store.applied().index).to_string();
+        let reason = CommittedLost(self.0.store.applied().index).to_string();
         self.declare_fatal(FatalReason { reason, remedy: Remedy::Manual });
     }
 
@@ -169,16 +171,16 @@ impl Handle {
     /// needed. After `--force-new-cluster`, however, they may belong to the old cluster, so they are rejected while
     /// this member is leader and thus knows the full membership.
     pub fn check_member(&self, id: u64) -> Result<(), PeerError> {
-        if self.0.core.store.is_removed_member(id) {
+        if self.0.store.is_removed_member(id) {
             return Err(PeerError::Removed);
         }
-        if !self.0.core.was_forced {
+        if !self.0.was_forced {
             return Ok(());
         }
-        let own_id = self.0.core.identity.member_id;
+        let own_id = self.0.identity.member_id;
         // Use `status` to decide whether this member is leader: openraft's metrics still name a leader that has lost
         // its quorum.
-        let status = self.0.core.status.borrow();
+        let status = self.0.status.borrow();
         let is_alone = matches!(&status.members[..], [only] if only.id == own_id);
         let is_unknown = status.members.iter().all(|member| member.id != id);
         if is_unknown && (status.leader == own_id || is_alone) { Err(PeerError::Unknown) } else { Ok(()) }
@@ -186,26 +188,26 @@ impl Handle {
 
     /// Rejects a candidate for `term` that was already leader in that term or a later one, and so has lost data.
     pub fn check_term(&self, id: u64, term: u64) -> Result<(), PeerError> {
-        let forgotten = self.0.core.integrity.leader_terms.forgotten_by(id, term);
+        let forgotten = self.0.integrity.leader_terms.forgotten_by(id, term);
         forgotten.map_or(Ok(()), |forgotten| Err(PeerError::TermForgotten(forgotten)))
     }
 
     pub async fn vote(&self, request: peer::VoteRequest) -> Result<peer::VoteResponse, PeerError> {
-        let request = self.0.core.read_vote_request(request)?;
-        self.0.core.wait_for_vote_gate(types::position_or_start(request.last_log_id.as_ref())).await;
-        let response = self.0.core.raft.vote(request).await.map_err(stopped)?;
+        let request = self.core()?.read_vote_request(request)?;
+        self.core()?.wait_for_vote_gate(types::position_or_start(request.last_log_id.as_ref())).await;
+        let response = self.core()?.raft.vote(request).await.map_err(stopped)?;
         Ok(wire::vote_response_to_wire(response))
     }
 
     pub async fn pre_vote(&self, request: peer::VoteRequest) -> Result<peer::VoteResponse, PeerError> {
-        let request = self.0.core.read_vote_request(request)?;
-        let response = self.0.core.raft.pre_vote(request).await.map_err(stopped)?;
+        let request = self.core()?.read_vote_request(request)?;
+        let response = self.core()?.raft.pre_vote(request).await.map_err(stopped)?;
         Ok(wire::vote_response_to_wire(response))
     }
 
     pub async fn handle_transfer_leader(&self, request: peer::TransferLeaderRequest) -> Result<(), PeerError> {
         let request = wire::transfer_request_from_wire(request)?;
-        match self.0.core.raft.handle_transfer_leader(request).await.map_err(stopped)? {
+        match self.core()?.raft.handle_transfer_leader(request).await.map_err(stopped)? {
             Ok(()) => Ok(()),
             Err(refused) => Err(stopped(refused)),
         }
@@ -226,7 +228,7 @@ impl Handle {
 
     /// Starts recording metrics for an incoming snapshot.
     pub fn receiving_from(&self, member_id: u64) -> SnapshotTransfer {
-        self.0.core.transport.start_snapshot_transfer(member_id, Direction::Receive)
+        self.0.transport.start_snapshot_transfer(member_id, Direction::Receive)
     }
 
     /// Reads a snapshot's header. `dir` is the parent of the staging directories.
@@ -234,7 +236,7 @@ impl Handle {
     where
         S: Stream<Item = Result<peer::SnapshotChunk, tonic::Status>> + Unpin,
     {
-        Ok(receive::start(chunks, self.0.core.store.disk(), dir).await?)
+        Ok(receive::start(chunks, self.0.store.disk(), dir).await?)
     }
 
     /// Receives the rest of a snapshot and installs it.
@@ -243,21 +245,21 @@ impl Handle {
         S: Stream<Item = Result<peer::SnapshotChunk, tonic::Status>> + Unpin,
     {
         let received = incoming.finish().await?;
-        if let Err(error) = received.check(&self.0.core.store).await {
+        if let Err(error) = received.check(&self.0.store).await {
             if matches!(error, receive::Error::Store(store::Error::DivergedHistory)) {
                 self.declare_committed_lost();
             }
             return Err(error.into());
         }
         let response =
-            self.0.core.raft.install_full_snapshot(received.vote, received.snapshot).await.map_err(stopped)?;
+            self.core()?.raft.install_full_snapshot(received.vote, received.snapshot).await.map_err(stopped)?;
         Ok(peer::SnapshotResponse { vote: Some(wire::vote_to_wire(&response.vote)) })
     }
 
     /// Appends requests that another member has received from its clients.
     pub async fn propose_for_peer(&self, request: peer::ProposeRequest) -> Result<peer::ProposeResponse, PeerError> {
-        let decided =
-            futures::future::join_all(request.requests.into_iter().map(|data| self.0.proposals.append(data))).await;
+        let proposer = &self.native()?.proposer;
+        let decided = futures::future::join_all(request.requests.into_iter().map(|data| proposer.append(data))).await;
         let outcomes = decided
             .into_iter()
             .map(|decision| {
@@ -272,7 +274,7 @@ impl Handle {
     }
 
     pub async fn read_index_for_peer(&self) -> Result<peer::ReadIndexResponse, PeerError> {
-        Ok(peer::ReadIndexResponse { index: self.0.core.read_index().await? })
+        Ok(peer::ReadIndexResponse { index: self.core()?.read_index().await? })
     }
 }
 
@@ -421,8 +423,7 @@ mod tests {
         let without_third = membership_entry([OWN_ID, PEER_ID].map(|id| (id, vec![fixture.peer_url()], false)).into());
         let payload = Some(peer::log_entry::Payload::Membership(without_third.unwrap()));
         let entries = vec![peer::LogEntry { term: 5, index: 2, payload }];
-        let applied =
-            async |index| member.0.core.applied.clone().wait_for(|at| at.index == index).await.map(drop).unwrap();
+        let applied = async |index| member.0.applied.clone().wait_for(|at| at.index == index).await.map(drop).unwrap();
 
         let append = peer::AppendRequest { vote, prev: first, entries, committed: first, ..Default::default() };
         member.append_once(append).await.unwrap();
