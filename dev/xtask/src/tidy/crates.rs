@@ -12,7 +12,8 @@ const ALLOWED: [(&str, &str); 12] = [
     ("server/store/", "machine rocksdb"),
     ("server/api/", "config consensus jobs machine member store telemetry"),
     ("server/takeover/", "machine member store wal"),
-    ("server/", "api config consensus jobs machine member proxy server store takeover telemetry wal"),
+    ("server/mixed/", "consensus jobs machine member store takeover telemetry wal"),
+    ("server/", "api config consensus jobs machine member mixed proxy server store takeover telemetry wal"),
     // Restores write the WAL and the store of a new member.
     ("libs/restore/", "wal"),
     ("tools/plugin/", "client console ctl operator"),
