@@ -15,7 +15,7 @@ mod version;
 pub use compaction::compact_periodically;
 pub use corruption::{
     CorruptionChecker, check_compact_hashes, check_on_checksum_mismatch, initial_corruption_check,
-    periodic_corruption_check,
+    is_comparable_with_etcd, periodic_corruption_check,
 };
 pub use full_disk::{wait_for_space, watch_disks};
 pub use lease::Lessor;

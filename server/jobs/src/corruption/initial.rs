@@ -16,6 +16,10 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::fr
 ///
 /// Unreachable members are compared later in the background. etcd skips them.
 pub async fn initial_corruption_check(checker: &CorruptionChecker) {
+    if checker.raft.mixed().is_some() {
+        tracing::info!("skipped initial corruption check; during a takeover, the data is compared in the background");
+        return;
+    }
     tracing::info!(local_member_id = format!("{:x}", checker.local_id()), "starting initial corruption check");
     let pending = match compare(checker).await {
         Ok(pending) => pending,

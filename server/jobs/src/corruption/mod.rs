@@ -9,16 +9,20 @@
 //!
 //! [`checker`] collects the hashes, and [`comparison`] decides which members differ. A mismatch raises the CORRUPT
 //! alarm or stops the corrupt member.
+//!
+//! The checks need the native peer protocol, so they are off until a takeover is finalized.
 
 mod checker;
 mod checksums;
 mod compact_hash;
 mod comparison;
+mod etcd_hash;
 mod initial;
 mod periodic;
 
 pub use checker::CorruptionChecker;
 pub use checksums::check_on_checksum_mismatch;
 pub use compact_hash::check_compact_hashes;
+pub use etcd_hash::is_comparable_with_etcd;
 pub use initial::initial_corruption_check;
 pub use periodic::periodic_corruption_check;
