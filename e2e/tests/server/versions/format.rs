@@ -28,7 +28,7 @@ async fn newer_format_is_rejected_without_changing_data_or_membership() {
     let before = start_and_fill(&mut cluster).await;
     cluster.member(2).terminate().await.unwrap();
     let data = cluster.members()[2].data_dir();
-    fs::write(data.join("member/format"), "2\n").unwrap();
+    fs::write(data.join("member/format"), "3\n").unwrap();
     // A newer release's WAL records would look corrupt to this release.
     corrupt_wal(&data.join("member/wal"));
     let contents = DirSnapshot::capture(&data).unwrap();
@@ -36,7 +36,7 @@ async fn newer_format_is_rejected_without_changing_data_or_membership() {
         cluster.member(2).flag(flag);
         cluster.launch(2).unwrap();
         let log = failure_log(&mut cluster, 2).await;
-        assert!(log.lines().last().unwrap().contains("format version 2"), "{log}");
+        assert!(log.lines().last().unwrap().contains("format version 3"), "{log}");
         assert_eq!(contents.changes().unwrap(), []);
         assert_eq!(ids_from_leader(&cluster).await, before);
     }
