@@ -401,6 +401,11 @@ impl Handle {
 
     /// Waits until Raft fails with a storage error or a bug. The member must then stop.
     pub async fn failed(&self) -> String {
+        if let Some(mixed) = self.mixed()
+            && let Some(reason) = mixed.failed().await
+        {
+            return reason;
+        }
         let mut metrics = self.0.native.wait().await.core.raft.metrics();
         loop {
             if let Err(fatal) = &metrics.borrow_and_update().running_state {

@@ -44,6 +44,9 @@ pub trait MixedEngine: Send + Sync {
     /// Proposes the finalize entry. The leader drops it unless every member is connected and runs Quorate.
     async fn propose_finalize(&self);
 
+    /// Waits until the engine ends, and returns the reason if it has failed.
+    async fn failed(&self) -> Option<String>;
+
     async fn shutdown(&self);
 }
 

@@ -1,1 +1,60 @@
-pub mod message;
+//! Runs a member in a cluster with etcd members, until the takeover is finalized. docs/adr/0019 has the design. This
+//! crate is internal to Quorate's binaries.
+//!
+//! - [`raft`]: Raft with etcd's rules, as pure logic.
+//! - [`driver`]: the task that connects it to the WAL, the store and the network, and finally starts openraft.
+//! - [`engine`]: the interface through which the rest of the server uses that task.
+//! - [`rafthttp`], [`message`]: etcd's peer protocol.
+//! - [`apply`]: gives each entry the effect that it has in etcd.
+//! - [`compare`]: compares this member's data with its peers'.
+
+mod apply;
+mod compare;
+mod driver;
+mod engine;
+mod message;
+mod raft;
+mod rafthttp;
+
+use axum::Router;
+use quorate_consensus::{self as consensus, Handle, StartError};
+use quorate_format::position::Position;
+use quorate_jobs::Lessor;
+use quorate_member::data_dir::DataDir;
+use quorate_member::termination_log;
+use quorate_store::{self as store, Store, Writer};
+use quorate_wal::Wal;
+
+use crate::driver::Storage;
+use crate::rafthttp::Transport;
+
+/// Starts Raft with the engine that the data directory needs.
+pub async fn start(options: consensus::Options, data_dir: DataDir, store_options: store::Options, wal: Wal, store: Store, writer: Writer) -> Result<(Handle, PeerRoutes), StartError> {
+    let started = async {
+        let Some(state) = data_dir.takeover()? else {
+            return Ok((consensus::start(options, wal, store, writer).await?, Protocol::Native));
+        };
+        let storage = Storage::new(&options, data_dir, state, wal, writer)?;
+        Box::pin(driver::start(options, storage, store_options)).await
+    };
+    match started.await {
+        Ok((raft, protocol)) => Ok((raft, PeerRoutes(protocol))),
+        Err(driver::Error::Native(error)) => Err(error),
+        Err(error) => Err(StartError::Start(termination_log::chain(&error))),
+    }
+}
+
+/// The routes of etcd's peer protocol that a member has to serve.
+pub struct PeerRoutes(Protocol);
+
+enum Protocol { Native, Mixed(Transport), Finalized(Position), }
+
+impl PeerRoutes {
+    pub fn router(self, raft: Handle, lessor: Lessor) -> Router {
+        match self.0 {
+            Protocol::Native => Router::new(),
+            Protocol::Mixed(transport) => transport.router(raft, lessor),
+            Protocol::Finalized(entry) => rafthttp::finalized_router(raft.identity(), entry),
+        }
+    }
+}

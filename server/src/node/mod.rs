@@ -31,6 +31,7 @@ use quorate_jobs::{self as jobs, Lessor};
 use quorate_member::data_dir::DataDir;
 use quorate_member::full_disk::{DiskFullGate, DiskMonitor};
 use quorate_member::{notify, termination_log};
+use quorate_mixed::PeerRoutes;
 use quorate_store::Store;
 use quorate_telemetry as telemetry;
 use quorate_telemetry::metrics::Metrics;
@@ -45,7 +46,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 pub use crate::recovery::ExitReason;
-use crate::recovery::{OpenedMember, Recovery, RunningMarker, Supervisor};
+use crate::recovery::{Host as _, OpenedMember, Recovery, RunningMarker, Supervisor};
 use crate::{bootstrap, open_files};
 
 /// Runs a member until `stop` is cancelled or a component fails.
@@ -112,12 +113,19 @@ async fn run_opened(
     let observer = Arc::new(RaftObserver::new(metrics.clone(), identity.member_id, config.warning_apply_duration));
     let options = raft_options(config, identity, data_dir, dial.clone(), observer.clone());
     let is_rebuilt = is_restart && store.applied().index == 0;
-    let starting = consensus::start(options, wal.clone(), store.clone(), writer);
+    let starting = quorate_mixed::start(
+        options,
+        data_dir.clone(),
+        recovery.host.store_options(),
+        wal.clone(),
+        store.clone(),
+        writer,
+    );
     let started = match is_rebuilt {
         true => sockets.serve_if_slow(config, metrics, Waiting::Rebuild, starting).await,
         false => starting.await,
     };
-    let raft = match started {
+    let (raft, peer_routes) = match started {
         Err(error) if disk_full_gate.needs_restart() => {
             // Close the listeners, so that clients and peers fail fast.
             drop(sockets);
@@ -133,7 +141,7 @@ async fn run_opened(
     let running = RunningMember::new(config, member, lessor.clone(), metrics.clone(), observer, traces.clone(), log);
 
     // Serves peers first, because without them there is no quorum.
-    running.serve_peers(std::mem::take(&mut sockets.peers), data_dir);
+    running.serve_peers(std::mem::take(&mut sockets.peers), peer_routes, data_dir);
     announce::serving_peers(config, identity.member_id);
     let jobs = running.start_jobs(config, data_dir, dial, disks, disk_full_gate);
 
@@ -291,14 +299,15 @@ impl RunningMember {
         }
     }
 
-    fn serve_peers(&self, listeners: Vec<Listener>, data_dir: &DataDir) {
+    fn serve_peers(&self, listeners: Vec<Listener>, routes: PeerRoutes, data_dir: &DataDir) {
         let service = peer::Service {
             raft: self.member.raft().clone(),
             store: self.member.store().clone(),
             lessor: self.lessor.clone(),
             snapshot_dir: data_dir.member().to_owned(),
         };
-        let services = peer::services(service, self.member.clone(), self.admin.version_router());
+        let routes = routes.router(service.raft.clone(), self.lessor.clone()).merge(self.admin.version_router());
+        let services = peer::services(service, self.member.clone(), routes);
         let connections = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
         for listener in listeners {
             let services = services.clone();

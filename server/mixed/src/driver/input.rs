@@ -1,0 +1,115 @@
+//! Passes commands, network events and ticks to Raft.
+
+use bytes::Bytes;
+use quorate_member::takeover::TakeoverState;
+use quorate_wal::{Entry, EntryKind};
+use tokio::time::Instant;
+
+use super::{Command, Driver, Error, Exit, QUEUE_CAPACITY};
+use crate::message::{Kind, entry_from_wire};
+use crate::rafthttp::{Event, PeerInfo};
+
+impl Driver {
+    pub(super) fn on_command(&mut self, command: Command) {
+        let (term, is_leader) = (self.raft.term(), self.raft.is_leader());
+        match command {
+            Command::Propose(proposal, reply) => {
+                let is_allowed = proposal.in_term.is_none_or(|required| is_leader && term == required);
+                match is_allowed && self.raft.propose(proposal.kind, proposal.data.clone()) {
+                    true => self.requests.add_proposal(proposal.id, term, reply),
+                    false => Command::Propose(proposal, reply).decline(),
+                }
+            }
+            Command::ReadIndex { as_leader, reply } if is_leader || !as_leader && self.raft.leader() != 0 => {
+                let context = Bytes::copy_from_slice(&self.startup.handle().next_request_id().to_be_bytes());
+                self.requests.add_read(context.clone(), term, reply);
+                self.raft.read_index(context);
+            }
+            Command::ReadIndex { .. } => command.decline(),
+            Command::Transfer(target) => self.raft.transfer_leadership(target),
+            Command::Purge => self.start_flushing(0),
+            Command::Finalize => self.propose_finalize(),
+            Command::Stop => self.exit = Some(Exit::Stopped),
+        }
+    }
+
+    pub(super) async fn on_event(&mut self, event: Event) -> Result<(), Error> {
+        match event {
+            Event::Message(message) => match message.kind() {
+                Kind::Prop => message.entries.into_iter().for_each(|entry| self.on_proposal(entry_from_wire(entry))),
+                // Useless without its database.
+                Kind::Snap => {}
+                _ => self.raft.step(message),
+            },
+            Event::Snapshot(message, snapshot) => {
+                self.finish_applying().await?;
+                self.raft.step(message);
+                self.perform_actions(Some(snapshot.prepared)).await?;
+                drop(snapshot.dir);
+            }
+            Event::SnapshotSent { to, index } => self.raft.on_snapshot_sent(to, index),
+            Event::Unreachable(id) => self.raft.on_unreachable(id),
+            Event::Removed => self.startup.handle().mark_removed(),
+            Event::Finalized(entry) => self.exit = Some(Exit::Finalized(entry)),
+        }
+        Ok(())
+    }
+
+    pub(super) async fn on_tick(&mut self) -> Result<(), Error> {
+        self.raft.tick(rand::random());
+        let (options, log) = (self.startup.options(), self.raft.log());
+        self.requests.tick(log.term_of(log.applied()).unwrap_or_default());
+        self.deferred.retain(|(arrived, _)| arrived.elapsed() < 2 * options.election);
+        let is_due = log.applied().saturating_sub(self.snapshot_index) >= options.snapshot_count.max(1);
+        let is_log_needed = self.raft.active_followers().any(|(_, progress)| progress.is_catching_up());
+        if is_due && !is_log_needed && self.flushing.is_empty() {
+            self.start_flushing(options.catchup_entries);
+        }
+        self.follow_etcd_version().await
+    }
+
+    /// etcd drops a proposal that it can't append, and its client waits for a timeout. This member tries again.
+    fn on_proposal(&mut self, entry: Entry) {
+        if entry.kind == EntryKind::ConfChangeV2 {
+            self.propose_finalize();
+        } else if !self.raft.propose(entry.kind, entry.data.clone()) && self.deferred.len() < QUEUE_CAPACITY {
+            self.deferred.push_back((Instant::now(), entry));
+        }
+    }
+
+    pub(super) fn retry_deferred(&mut self) {
+        self.deferred.retain(|(_, entry)| !self.raft.propose(entry.kind, entry.data.clone()));
+    }
+
+    /// The leader uses its own membership, because the requester's may be stale. Raft accepts the entry only if no
+    /// change is pending. Otherwise the requester retries.
+    fn propose_finalize(&mut self) {
+        let is_ready = |peer: &PeerInfo| peer.is_quorate && peer.active_since.is_some();
+        if self.all_peers().is_some_and(|peers| peers.iter().all(is_ready))
+            && let Some((_, membership)) = self.storage.store.membership()
+        {
+            self.raft.propose(EntryKind::ConfChangeV2, membership);
+        }
+    }
+
+    /// Follows upgrades and downgrades of the etcd members. The cluster version never exceeds any member's version, so
+    /// it stays one that this member supports.
+    async fn follow_etcd_version(&self) -> Result<(), Error> {
+        let versions = self.all_peers().into_iter().flatten().filter(|peer| !peer.is_quorate).map(|peer| peer.version);
+        let state = self.storage.state();
+        if let Some(etcd_version) =
+            versions.min().filter(|lowest| lowest.is_supported() && *lowest != state.etcd_version)
+        {
+            tracing::info!(from = %state.etcd_version, to = %etcd_version, "following the version of the etcd members");
+            self.storage.save_state(TakeoverState { etcd_version, ..state }).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if a member hasn't been seen since the start.
+    fn all_peers(&self) -> Option<Vec<PeerInfo>> {
+        let (peers, own_id) = (self.transport.peers(), self.startup.options().identity.member_id);
+        let others = self.raft.members().iter().filter(|member| member.id != own_id);
+        others.map(|member| peers.get(&member.id).copied()).collect()
+    }
+}

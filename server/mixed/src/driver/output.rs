@@ -1,0 +1,133 @@
+//! Performs Raft's actions, applies its committed entries, and publishes its state.
+
+use quorate_consensus::{self as consensus, Status};
+use quorate_store::PreparedSnapshot;
+use quorate_wal::HardState;
+
+use super::storage::Outcomes;
+use super::{Driver, Error};
+use crate::message::{Message, entry_to_wire};
+use crate::raft::Action;
+
+impl Driver {
+    /// `snapshot` belongs to the message that was just stepped.
+    pub(super) async fn perform_actions(&mut self, mut snapshot: Option<PreparedSnapshot>) -> Result<(), Error> {
+        // Messages to this member itself cause further actions.
+        while let actions = self.raft.take_actions()
+            && !actions.is_empty()
+        {
+            for action in actions {
+                self.perform(action, &mut snapshot).await?;
+            }
+        }
+        self.storage.wal.save_commit_lazily(self.raft.log().commit());
+        self.publish();
+        Ok(())
+    }
+
+    async fn perform(&mut self, action: Action, snapshot: &mut Option<PreparedSnapshot>) -> Result<(), Error> {
+        let wal = &self.storage.wal;
+        match action {
+            Action::SaveVote { term, vote } => {
+                wal.save_state(HardState { term, vote, ..HardState::default() }, self.after_sync.callback()).await?;
+            }
+            Action::Append(entries) => {
+                if let Some(first) = entries.first().filter(|first| first.position.index <= wal.last().index) {
+                    wal.truncate_after(first.position.index - 1)?;
+                }
+                wal.append(entries, self.after_sync.callback()).await?;
+            }
+            Action::Install(position) => {
+                let prepared = snapshot.take().ok_or_else(|| std::io::Error::other("the snapshot has no database"))?;
+                self.storage.install(prepared, position).await?;
+                wal.purge_through(position, self.after_sync.callback()).await?;
+                // The snapshot may contain them.
+                self.requests.fail_proposals(|| consensus::Error::LeaderFailed);
+                self.on_applied(Vec::new())?;
+            }
+            Action::Send(message) => self.send(message),
+            Action::SendAfterSync(message) => self.after_sync.push(message),
+            Action::SendEntries { message, last } => {
+                let entries = self.storage.read(message.index + 1, last).await?;
+                self.send(Message { entries: entries.into_iter().map(entry_to_wire).collect(), ..message });
+            }
+            Action::SendSnapshot(message) => self.transport.send_snapshot(message),
+            Action::Read { context, index } => self.requests.resolve_read(&context, index),
+            Action::ReportLoss { acknowledged } => {
+                return Err(Error::DataLost { last: wal.last().index, acknowledged });
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn send(&mut self, message: Message) {
+        if message.to == message.from { self.raft.step(message) } else { self.transport.send(message) }
+    }
+
+    pub(super) fn start_applying(&mut self) {
+        let log = self.raft.log();
+        if self.applying.is_empty() && log.applied() < log.commit() {
+            self.applying.spawn(self.storage.clone().apply(log.commit()));
+        }
+    }
+
+    pub(super) async fn finish_applying(&mut self) -> Result<(), Error> {
+        match self.applying.join_next().await {
+            Some(outcomes) => self.on_applied(outcomes??),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn on_applied(&mut self, outcomes: Outcomes) -> Result<(), Error> {
+        let applied = self.storage.store.applied();
+        self.raft.on_applied(applied.index, self.storage.members()?);
+        // In this order, so that a caller sees the membership that results from its request.
+        self.publish();
+        self.startup.publish_applied(applied);
+        self.requests.resolve(outcomes);
+        Ok(())
+    }
+
+    /// Flushes the store, to purge all but the last `kept` applied entries afterwards.
+    pub(super) fn start_flushing(&mut self, kept: u64) {
+        self.snapshot_index = self.raft.log().applied();
+        let flush = self.storage.clone().flush();
+        self.flushing.spawn(async move { Ok(flush.await?.index.saturating_sub(kept)) });
+    }
+
+    pub(super) async fn purge(&mut self, index: u64) -> Result<(), Error> {
+        if let Some(start) = self.raft.purge(index) {
+            // Nothing waits for a purge, and a failed WAL stops the process.
+            self.storage.wal.purge_through(start, drop).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn publish(&mut self) {
+        // Nobody waits for these fields, so the change wakes no receiver.
+        self.report.send_if_modified(|report| {
+            let followers = || self.raft.active_followers();
+            report.matched = followers().map(|(id, progress)| (id, progress.matched)).collect();
+            report.voters = followers().filter(|(_, progress)| progress.is_voter).map(|(id, _)| id).collect();
+            false
+        });
+        let (leader, term, members) = (self.raft.leader(), self.raft.term(), self.raft.members());
+        let own_id = self.startup.options().identity.member_id;
+        let (is_new_leader, has_new_members) =
+            ((leader, term) != (self.status.leader, self.status.term), members != self.status.members);
+        if is_new_leader {
+            self.requests.fail_reads();
+        }
+        if has_new_members {
+            self.transport.set_members(members);
+            if self.storage.store.is_removed_member(own_id) {
+                self.startup.handle().mark_removed();
+            }
+        }
+        if is_new_leader || has_new_members {
+            let is_learner = members.iter().any(|member| member.id == own_id && member.is_learner);
+            self.status = Status { leader, leader_since: None, term, is_learner, members: members.to_vec() };
+            self.startup.publish_status(self.status.clone());
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Holds messages back until the WAL commands before them are durable.
+
+use std::collections::VecDeque;
+use std::io;
+
+use tokio::sync::watch;
+
+use crate::message::Message;
+
+/// Beyond this, each message replaces the one before it. Raft tolerates the loss.
+const MAX_WAITING: usize = 64 << 10;
+
+#[derive(Default)]
+pub struct SyncQueue {
+    /// The numbers of WAL commands so far, and of the durable ones. The WAL completes them in order.
+    issued: u64,
+    durable: watch::Sender<u64>,
+    waiting: VecDeque<(u64, Message)>,
+}
+
+impl SyncQueue {
+    /// Returns the callback for the next WAL command. It ignores a failure, because that stops the process.
+    pub fn callback(&mut self) -> impl FnOnce(io::Result<()>) + Send + use<> {
+        self.issued += 1;
+        let (number, durable) = (self.issued, self.durable.clone());
+        move |result| {
+            if result.is_ok() {
+                durable.send_replace(number);
+            }
+        }
+    }
+
+    pub fn push(&mut self, message: Message) {
+        if self.waiting.len() == MAX_WAITING {
+            self.waiting.pop_back();
+        }
+        self.waiting.push_back((self.issued, message));
+    }
+
+    /// Waits until messages may be sent, and returns them. Cancel safe.
+    pub async fn ready(&mut self) -> Vec<Message> {
+        let Some(&(first, _)) = self.waiting.front() else { return std::future::pending().await };
+        // Can't fail, because `self` keeps the sender.
+        let durable =
+            self.durable.subscribe().wait_for(|durable| *durable >= first).await.map_or(0, |durable| *durable);
+        let count = self.waiting.partition_point(|(number, _)| *number <= durable);
+        self.waiting.drain(..count).map(|(_, message)| message).collect()
+    }
+}
