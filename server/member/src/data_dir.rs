@@ -6,7 +6,9 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_format::data_dir::{FORMAT, FORMAT_VERSION, FormatError, MEMBER, RESTORING, check_format};
+use quorate_format::data_dir::{
+    FORMAT, FORMAT_VERSION, FormatError, MEMBER, MIXED_FORMAT_VERSION, RESTORING, check_format,
+};
 use quorate_format::position::Position;
 use quorate_machine::disk::{Disk, RealDisk};
 use serde::de::DeserializeOwned;
@@ -35,7 +37,7 @@ const LOSS_FILE: &str = "lost";
 /// Contains this member's ID and the ID of its replacement.
 const SUCCESSOR_FILE: &str = "successor";
 /// Contains a [`TakeoverState`] as JSON.
-const TAKEOVER_FILE: &str = "takeover";
+pub const TAKEOVER_FILE: &str = "takeover";
 /// Describes `snap/db` for release 90d04af5, which keeps this file during an import.
 const IMPORT_FILE: &str = "importing";
 /// Marks that `--force-new-cluster` has taken effect, and has been set on every start since.
@@ -238,7 +240,7 @@ impl DataDir {
     pub fn mark_initialized(&self, Identity { cluster_id, member_id }: Identity) -> Result<(), Error> {
         // Best effort: a missing format file means version 1, and a member must be able to start on a full disk.
         if !self.has(FORMAT)
-            && let Err(error) = self.write(FORMAT, format!("{FORMAT_VERSION}\n").as_bytes())
+            && let Err(error) = self.write_format(FORMAT_VERSION)
         {
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot record the format version");
         }
@@ -344,10 +346,19 @@ impl DataDir {
         self.read_json(TAKEOVER_FILE)
     }
 
+    /// Returns whether this member uses etcd's peer protocol.
+    pub fn is_mixed(&self) -> Result<bool, Error> {
+        Ok(self.takeover()?.is_some_and(|state| state.finalized.is_none()))
+    }
+
+    /// Also sets the format version, so that earlier releases refuse a WAL with etcd's entries.
     pub fn record_takeover(&self, state: Option<TakeoverState>) -> Result<(), Error> {
         match state {
-            Some(state) => self.write_json(TAKEOVER_FILE, &state),
-            None if self.has(TAKEOVER_FILE) => self.remove_marker(TAKEOVER_FILE),
+            Some(state) => self.write_format(MIXED_FORMAT_VERSION).and_then(|()| self.write_json(TAKEOVER_FILE, &state)),
+            None if self.has(TAKEOVER_FILE) => {
+                self.remove_marker(TAKEOVER_FILE)?;
+                self.write_format(FORMAT_VERSION)
+            }
             None => Ok(()),
         }
     }
@@ -362,6 +373,10 @@ impl DataDir {
 
     pub fn clear_import_record(&self) -> Result<(), Error> {
         self.remove_marker(IMPORT_FILE)
+    }
+
+    fn write_format(&self, version: u32) -> Result<(), Error> {
+        self.write(FORMAT, format!("{version}\n").as_bytes())
     }
 
     fn has(&self, name: &str) -> bool {
@@ -562,8 +577,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let member = dir.path().join(MEMBER);
         fs::create_dir(&member).unwrap();
-        fs::write(member.join(FORMAT), "2\n").unwrap();
-        assert!(matches!(DataDir::open(dir.path()), Err(Error::Format { source: FormatError::Newer(2), .. })));
+        fs::write(member.join(FORMAT), "3\n").unwrap();
+        assert!(matches!(DataDir::open(dir.path()), Err(Error::Format { source: FormatError::Newer(3), .. })));
         assert_eq!(fs::read_dir(&member).unwrap().count(), 1);
         fs::remove_file(member.join(FORMAT)).unwrap();
         DataDir::open(dir.path()).unwrap().mark_initialized(Identity { cluster_id: 1, member_id: 1 }).unwrap();
