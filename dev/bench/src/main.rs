@@ -18,6 +18,7 @@ mod operator_marks;
 mod operator_scale;
 mod report;
 mod restore;
+mod rolling_swap;
 mod side_by_side;
 mod surface_marks;
 mod takeover;
@@ -62,6 +63,7 @@ enum Bench {
     OperatorMarks(operator_marks::Arguments),
     OperatorScale(operator_scale::Arguments),
     Restore(restore::Arguments),
+    RollingSwap(rolling_swap::Arguments),
     SideBySide(side_by_side::Arguments),
     Takeover(takeover::Arguments),
     SurfaceMarks(surface_marks::Arguments),
@@ -101,6 +103,7 @@ impl Bench {
             | Self::LargeStore(_)
             | Self::Leases(_)
             | Self::Restore(_)
+            | Self::RollingSwap(_)
             | Self::SideBySide(_)
             | Self::Takeover(_)
             | Self::SurfaceMarks(_) => Builder::new_current_thread(),
@@ -143,6 +146,7 @@ impl Bench {
             Self::OperatorScale(arguments) => operator_scale::measure(&arguments).await,
             Self::Takeover(arguments) => takeover::measure(&arguments).await,
             Self::Restore(arguments) => restore::measure(&arguments).await,
+            Self::RollingSwap(arguments) => rolling_swap::measure(&arguments).await,
             Self::SideBySide(arguments) => {
                 side_by_side::measure(&arguments, &PUTS_AND_RANGES, "A request is a put or a range.").await
             }
