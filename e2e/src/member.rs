@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-use etcd_client::{Client, ConnectOptions, StatusResponse};
+use etcd_client::{Client, ConnectOptions, StatusResponse, TlsOptions};
 
 use crate::Error;
 use crate::binaries::Flavour;
@@ -39,6 +39,7 @@ pub struct Member {
     /// Port for health checks in plain text, if clients must use TLS.
     metrics: Option<Port>,
     peers_are_secured: bool,
+    connect_options: ConnectOptions,
     flags: Vec<String>,
     environment: Vec<(String, String)>,
     process: Option<Process>,
@@ -58,6 +59,7 @@ impl Member {
             link_url: None,
             metrics: None,
             peers_are_secured: false,
+            connect_options: connect_options(),
             flags: Vec::new(),
             environment: Vec::new(),
             process: None,
@@ -70,6 +72,16 @@ impl Member {
         self.flags.push(format!("--listen-metrics-urls={}", metrics.url()));
         self.metrics = Some(metrics);
         Ok(())
+    }
+
+    /// Sets the CA and the certificate of [`Member::client`].
+    pub fn set_client_tls(&mut self, tls: TlsOptions) {
+        self.connect_options = connect_options().with_tls(tls);
+    }
+
+    /// Returns the options of [`Member::client`].
+    pub fn connect_options(&self) -> ConnectOptions {
+        self.connect_options.clone()
     }
 
     /// Makes peers use TLS. The caller must add the flags for the certificate.
@@ -118,6 +130,15 @@ impl Member {
 
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    pub fn flavour(&self) -> Flavour {
+        self.flavour
+    }
+
+    /// Returns the file with the output of all starts.
+    pub fn log_file(&self) -> PathBuf {
+        self.dir.join(format!("{}.log", self.name))
     }
 
     pub fn data_dir(&self) -> PathBuf {
@@ -182,8 +203,7 @@ impl Member {
         if !initial_cluster.is_empty() {
             command.args(["--initial-cluster", initial_cluster]);
         }
-        let log = self.dir.join(format!("{}.log", self.name));
-        self.process = Some(Process::start(&format!("{} {}", self.flavour, self.name), command, &log)?);
+        self.process = Some(Process::start(&format!("{} {}", self.flavour, self.name), command, &self.log_file())?);
         Ok(())
     }
 
@@ -228,7 +248,8 @@ impl Member {
 
     /// Returns a client that uses only this member.
     pub async fn client(&self) -> Result<Client, Error> {
-        connect(&[self.endpoint()]).await
+        let connected = Client::connect([self.endpoint()], Some(self.connect_options())).await;
+        connected.map_err(Error::client(format!("connecting to {}", self.name)))
     }
 
     /// Returns the member's response to `Status`.

@@ -2,10 +2,11 @@
 //! partition.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -34,10 +35,16 @@ struct State {
     /// 0 means no limit.
     bytes_per_second: AtomicU64,
     is_cut: AtomicBool,
+    /// IDs of the members whose rafthttp connections are cut.
+    cut_dialers: Mutex<Vec<u64>>,
     forwarded_bytes: AtomicU64,
 }
 
 impl State {
+    fn is_cut(&self, dialer: Option<&u64>) -> bool {
+        self.is_cut.load(Ordering::Relaxed) || dialer.is_some_and(|id| self.cut_dialers.lock().contains(id))
+    }
+
     fn delay(&self) -> Duration {
         Duration::from_millis(self.delay_ms.load(Ordering::Relaxed))
     }
@@ -68,7 +75,14 @@ impl Link {
         self.state.is_cut.store(true, Ordering::Relaxed);
     }
 
+    /// Like [`Link::cut`], but only for the plain-text rafthttp connections that member `id` opens. Two members can
+    /// exchange Raft messages as long as either can connect to the other.
+    pub fn cut_from(&self, id: u64) {
+        self.state.cut_dialers.lock().push(id);
+    }
+
     pub fn heal(&self) {
+        self.state.cut_dialers.lock().clear();
         self.state.is_cut.store(false, Ordering::Relaxed);
     }
 
@@ -108,17 +122,21 @@ async fn forward(near: TcpStream, target: SocketAddr, state: Arc<State>) {
         return;
     }
     let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
-    tokio::join!(relay(near_in, far_out, &state), relay(far_in, near_out, &state));
+    let dialer = OnceLock::new();
+    tokio::join!(relay(near_in, far_out, &state, &dialer), relay(far_in, near_out, &state, &dialer));
 }
 
-async fn relay(mut from: OwnedReadHalf, to: OwnedWriteHalf, state: &State) {
+async fn relay(mut from: OwnedReadHalf, to: OwnedWriteHalf, state: &State, dialer: &OnceLock<u64>) {
     let (sender, receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
     let writer = deliver(receiver, to);
     let reader = async move {
         let mut chunk = vec![0; CHUNK_BYTES];
         while let Ok(length @ 1..) = from.read(&mut chunk).await {
             let due = Instant::now() + state.delay();
-            if state.is_cut.load(Ordering::Relaxed) || sender.send((due, chunk[..length].to_vec())).await.is_err() {
+            if let Some(id) = rafthttp_sender(&chunk[..length]) {
+                dialer.get_or_init(|| id);
+            }
+            if state.is_cut(dialer.get()) || sender.send((due, chunk[..length].to_vec())).await.is_err() {
                 break;
             }
             state.forwarded_bytes.fetch_add(length as u64, Ordering::Relaxed);
@@ -128,6 +146,13 @@ async fn relay(mut from: OwnedReadHalf, to: OwnedWriteHalf, state: &State) {
         }
     };
     tokio::join!(reader, writer);
+}
+
+/// Returns the sender's member ID if a rafthttp request begins in `chunk`.
+fn rafthttp_sender(chunk: &[u8]) -> Option<u64> {
+    let request = chunk.strip_prefix(b"GET /raft").or_else(|| chunk.strip_prefix(b"POST /raft"))?;
+    let request = String::from_utf8_lossy(request).to_ascii_lowercase();
+    u64::from_str_radix(request.lines().find_map(|line| line.strip_prefix("x-server-from: "))?, 16).ok()
 }
 
 async fn deliver(mut chunks: mpsc::Receiver<(Instant, Vec<u8>)>, mut to: OwnedWriteHalf) {

@@ -20,6 +20,16 @@ pub struct Event {
     pub value: Option<String>,
 }
 
+impl Event {
+    /// Returns `None` if the event has no key.
+    pub fn from_watch(event: &etcd_client::Event) -> Option<Event> {
+        let kv = event.kv()?;
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let value = (event.event_type() == EventType::Put).then(|| text(kv.value()));
+        Some(Event { revision: kv.mod_revision(), key: text(kv.key()), value })
+    }
+}
+
 /// All events in the order in which the watch returned them, and the last revision that they cover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Committed {
@@ -60,15 +70,11 @@ impl Committed {
                     detail: response.cancel_reason().to_owned(),
                 });
             }
-            for event in response.events() {
-                let Some(kv) = event.kv() else { continue };
-                let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-                let key = text(kv.key());
-                if key == marker {
+            for event in response.events().iter().filter_map(Event::from_watch) {
+                if event.key == marker {
                     return Ok(events);
                 }
-                let value = (event.event_type() == EventType::Put).then(|| text(kv.value()));
-                events.push(Event { revision: kv.mod_revision(), key, value });
+                events.push(event);
             }
         }
         Err(Error::Unexpected { what: "the watch ended early".into(), detail: format!("{} events", events.len()) })

@@ -1,0 +1,216 @@
+//! Moves a cluster from etcd to Quorate one member at a time, with TLS, authentication, leases, watches and compactions.
+
+use std::time::Duration;
+
+use etcd_client::{Client, Permission};
+use quorate_e2e::binaries::Flavour::{self, Quorate, Upstream};
+use quorate_proto::takeover::Stage;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::workload::{Workload, put_leased};
+use super::{Mixed, TIMEOUT, or_applied, retry};
+
+const USER: &str = "app";
+const PASSWORD: &str = "secret";
+const PREFIX: &str = "app/";
+const LEASE_TTL_SECONDS: i64 = 15;
+const RENEW_INTERVAL: Duration = Duration::from_secs(1);
+/// For members that live until finalization. A busy machine must not cause elections while they are counted.
+const LONG_ELECTION_TIMEOUT: &str = "--election-timeout=4000";
+
+#[tokio::test]
+#[ignore = "needs tools, time"]
+async fn etcd_3_5_members_are_swapped_in_place_under_load() {
+    swap_in_place("3.5").await;
+}
+
+#[tokio::test]
+#[ignore = "needs tools, time"]
+async fn etcd_3_6_members_are_swapped_in_place_under_load() {
+    swap_in_place("3.6").await;
+}
+
+#[tokio::test]
+async fn etcd_3_7_members_are_swapped_in_place_under_load() {
+    swap_in_place("3.7").await;
+}
+
+#[tokio::test]
+#[ignore = "needs tools, time"]
+async fn etcd_3_5_members_are_replaced_under_load() {
+    add_and_remove("3.5").await;
+}
+
+#[tokio::test]
+#[ignore = "needs tools, time"]
+async fn etcd_3_6_members_are_replaced_under_load() {
+    add_and_remove("3.6").await;
+}
+
+#[tokio::test]
+#[ignore = "needs time"]
+async fn etcd_3_7_members_are_replaced_under_load() {
+    add_and_remove("3.7").await;
+}
+
+async fn swap_in_place(release: &'static str) {
+    let mut migration = Migration::start(release, &[]).await;
+    migration.swap_all(Quorate).await;
+    migration.swap_all(Upstream).await;
+    (0..3).for_each(|at| migration.mixed.cluster.member(at).flag(LONG_ELECTION_TIMEOUT));
+    migration.swap_all(Quorate).await;
+    migration.finalize().await;
+}
+
+async fn add_and_remove(release: &'static str) {
+    // The strict check would delay each change by five seconds.
+    let mut migration = Migration::start(release, &["--strict-reconfig-check=false"]).await;
+    migration.replace_all(Quorate).await;
+    migration.replace_all(Upstream).await;
+    (0..4).for_each(|at| migration.mixed.cluster.member(at).flag(LONG_ELECTION_TIMEOUT));
+    migration.replace_all(Quorate).await;
+    migration.finalize().await;
+}
+
+/// Three members and their clients.
+struct Migration {
+    mixed: Mixed,
+    workload: Workload,
+    /// The lease of the key `renewed`.
+    lease: i64,
+    _renewals: JoinSet<()>,
+}
+
+impl Migration {
+    async fn start(release: &'static str, flags: &[&str]) -> Self {
+        // With this check, as under kubeadm, a member exits at its start if its hash differs from a peer's.
+        let corrupt_check = match release {
+            "3.5" => "--experimental-initial-corrupt-check",
+            _ => "--feature-gates=InitialCorruptCheck=true",
+        };
+        let flags = [&[corrupt_check, "--snapshot-count=100", "--bcrypt-cost=4"], flags].concat();
+        let mixed = Mixed::start_secured(release, 3, &flags).await;
+        let mut root = mixed.leader_client().await;
+        enable_auth(&mut root).await;
+        let (lease, mut renewals) = (put_leased(&mut root, "renewed", LEASE_TTL_SECONDS).await, JoinSet::new());
+        for member in mixed.cluster.members() {
+            let mut client = member.client().await.unwrap();
+            renewals.spawn(async move {
+                loop {
+                    // Opening the stream renews the lease. It fails while this member is down.
+                    let _ = client.lease_keep_alive(lease).await;
+                    tokio::time::sleep(RENEW_INTERVAL).await;
+                }
+            });
+        }
+        let options = mixed.member(0).connect_options().with_user(USER, PASSWORD);
+        Self { workload: Workload::start(&mixed, PREFIX, options).await, mixed, lease, _renewals: renewals }
+    }
+
+    /// The first member stops as the leader, and follows the old server. Then it leads while the others are killed.
+    async fn swap_all(&mut self, flavour: Flavour) {
+        for at in 0..3 {
+            self.mixed.cluster.transfer_leadership(0).await.unwrap();
+            self.workload.compact(&self.mixed).await;
+            match at {
+                0 => self.mixed.terminate(at).await,
+                _ => self.mixed.kill(at),
+            }
+            self.workload.wait_for_writes().await;
+            self.mixed.swap(at, flavour).await;
+            self.check_step().await;
+        }
+    }
+
+    /// Works like Cluster API: adds a learner, promotes it, makes it the leader, and removes the oldest member.
+    async fn replace_all(&mut self, flavour: Flavour) {
+        for _ in 0..3 {
+            let new = (0..4).find(|at| !self.mixed.ids.contains_key(at)).unwrap();
+            self.workload.compact(&self.mixed).await;
+            self.mixed.add_learner(new, flavour).await;
+            self.mixed.promote(new).await;
+            self.mixed.cluster.transfer_leadership(new).await.unwrap();
+            self.mixed.remove((new + 1) % 4).await;
+            self.check_step().await;
+        }
+    }
+
+    async fn check_step(&mut self) {
+        self.check_members().await;
+        let mixed = &self.mixed;
+        let (ours, etcd): (Vec<_>, Vec<_>) =
+            mixed.slots().into_iter().partition(|&at| mixed.member(at).flavour() == Quorate);
+        mixed.wait_for_stage(if etcd.is_empty() { Stage::Ready } else { Stage::Mixed }).await;
+        if let [last] = etcd[..] {
+            let refusal = mixed.etcdctl(ours[0], "takeover finalize").await;
+            assert!(refusal.code != 0 && refusal.stderr.contains(mixed.member(last).name()), "{refusal:?}");
+        }
+    }
+
+    /// Checks that all members agree, renew the lease, and enforce permissions.
+    async fn check_members(&mut self) {
+        self.workload.wait_for_writes().await;
+        self.mixed.assert_agreement().await;
+        for at in self.mixed.slots() {
+            let (member, mut root) = (self.mixed.member(at), self.mixed.client(at).await);
+            let found = retry("a read", async || root.get("renewed", None).await).await;
+            assert_eq!(found.kvs().first().map(|pair| pair.lease()), Some(self.lease), "the lease on m{at}");
+            retry(&format!("a renewal on m{at}"), async || root.lease_keep_alive(self.lease).await).await;
+            let lease = retry("the lease's TTL", async || root.lease_time_to_live(self.lease, None).await).await;
+            assert_eq!(lease.granted_ttl(), LEASE_TTL_SECONDS);
+
+            let options = member.connect_options().with_user(USER, PASSWORD);
+            let forbidden = async || {
+                Client::connect([member.endpoint()], Some(options.clone())).await?.delete("renewed", None).await
+            };
+            retry("a denied write", async || {
+                let error = forbidden().await.unwrap_err().to_string();
+                error.contains("permission denied").then_some(()).ok_or(error)
+            })
+            .await;
+        }
+    }
+
+    async fn finalize(mut self) {
+        let (mixed, slots) = (&self.mixed, self.mixed.slots());
+        let mut watches = Vec::new();
+        for &at in &slots {
+            let mut watch = mixed.client(at).await.watch("finalized", None).await.unwrap();
+            assert!(watch.message().await.unwrap().unwrap().created());
+            watches.push(watch);
+        }
+        let leader = mixed.cluster.leader().await.unwrap();
+        let before = mixed.member(leader).status().await.unwrap().raft_term();
+
+        let follower = slots.into_iter().find(|&at| at != leader).unwrap();
+        mixed.etcdctl(follower, "takeover finalize").await.success().unwrap();
+        mixed.wait_for_stage(Stage::Native).await;
+        let mut client = mixed.client(leader).await;
+        retry("a write", async || client.put("finalized", "", None).await).await;
+        let after = mixed.member(leader).status().await.unwrap().raft_term();
+        assert!(after <= before + 1, "the term went from {before} to {after}");
+        // An open watch also shows that its member didn't restart.
+        for mut watch in watches {
+            let response = timeout(TIMEOUT, watch.message()).await.unwrap().unwrap().unwrap();
+            assert!(!response.events().is_empty(), "{response:?}");
+        }
+
+        self.mixed.kill(follower);
+        self.mixed.launch(&[follower]).await;
+        assert_eq!(self.mixed.status(follower).await.stage(), Stage::Native);
+        self.check_members().await;
+        self.workload.finish(&self.mixed).await;
+    }
+}
+
+async fn enable_auth(root: &mut Client) {
+    for name in ["root", USER] {
+        retry("a role", async || or_applied(root.role_add(name).await, "already exists")).await;
+        retry("a user", async || or_applied(root.user_add(name, PASSWORD, None).await, "already exists")).await;
+        retry("the user's role", async || root.user_grant_role(name, name).await).await;
+    }
+    let permission = Permission::read_write(PREFIX).with_prefix();
+    retry("a permission", async || root.role_grant_permission(USER, permission.clone()).await).await;
+    retry("authentication", async || root.auth_enable().await).await;
+}
