@@ -13,6 +13,11 @@ struct VersionResponse {
     etcdserver: String,
 }
 
+/// Returns the server version that this member reports to its peers: etcd's, until a takeover is finalized.
+pub fn own(raft: &consensus::Handle) -> Version {
+    raft.mixed().and_then(|mixed| Version::parse(&mixed.etcd_version().to_string())).unwrap_or(Version::CURRENT)
+}
+
 /// Fetches all members' server versions concurrently, and lists this member's first. An unreachable member yields
 /// `None`.
 pub async fn fetch_all(raft: &consensus::Handle, dial: &Dialer) -> Vec<Option<Version>> {
@@ -22,7 +27,7 @@ pub async fn fetch_all(raft: &consensus::Handle, dial: &Dialer) -> Vec<Option<Ve
         .iter()
         .filter(|member| member.id != own_id)
         .map(|member| fetch_member(dial, &member.peer_urls, timeout));
-    let mut releases = vec![Some(Version::CURRENT)];
+    let mut releases = vec![Some(own(raft))];
     releases.extend(futures::future::join_all(others).await);
     releases
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_consensus as consensus;
+use quorate_member::takeover::EtcdVersion;
 use quorate_member::version::Version;
 use quorate_proto::membershippb;
 use quorate_proto::served::etcdserverpb as pb;
@@ -23,11 +24,12 @@ pub async fn monitor_cluster_version(raft: consensus::Handle, store: Store, dial
     loop {
         changes.mark_unchanged();
         let state = VersionState::from_store(&store);
-        let may_change = state.may_change(Version::CURRENT);
+        let may_change = state.may_change(server_versions::own(&raft));
         let mut wait = if may_change { CHECK_INTERVAL } else { SETTLED_INTERVAL };
         if raft.is_leader() && may_change {
             let releases = server_versions::fetch_all(&raft, &dial).await;
-            match state.next(&releases) {
+            let next = if raft.mixed().is_some() { state.next_with_etcd(&releases) } else { state.next(&releases) };
+            match next {
                 Some(version) => match propose(&raft, version).await {
                     Ok(()) => tracing::info!(
                         cluster_version = version.short(),
@@ -53,7 +55,8 @@ pub async fn monitor_downgrade(raft: consensus::Handle, store: Store, dial: Dial
     loop {
         tokio::time::sleep(interval).await;
         // Skip querying the others while this member itself doesn't run the target version.
-        let Some(target) = VersionState::from_store(&store).downgrade.filter(|target| *target == Version::CURRENT)
+        let Some(target) =
+            VersionState::from_store(&store).downgrade.filter(|target| *target == server_versions::own(&raft))
         else {
             continue;
         };
@@ -67,6 +70,15 @@ pub async fn monitor_downgrade(raft: consensus::Handle, store: Store, dial: Dial
             tracing::warn!(%error, "failed to cancel downgrade");
         }
     }
+}
+
+/// Returns whether this member could stay in the cluster after a downgrade to `target`.
+pub fn supports_downgrade(raft: &consensus::Handle, target: Version) -> bool {
+    raft.mixed().is_none() || is_supported_etcd(target)
+}
+
+fn is_supported_etcd(version: Version) -> bool {
+    EtcdVersion::parse(&version.to_string()).is_some_and(EtcdVersion::is_supported)
 }
 
 async fn propose(raft: &consensus::Handle, version: Version) -> Result<(), consensus::Error> {
@@ -117,6 +129,15 @@ impl VersionState {
             None => (cluster < lowest).then_some(lowest),
         }
     }
+
+    /// Like [`Self::next`], in a mixed cluster. etcd exits on a cluster version above its own, so a new cluster has
+    /// etcd's placeholder 3.0 until all server versions are known. etcd 3.5 also exits on a downgrade to 3.4.
+    fn next_with_etcd(self, releases: &[Option<Version>]) -> Option<Version> {
+        if self.cluster.is_none() && releases.contains(&None) {
+            return Version::parse("3.0");
+        }
+        self.next(releases).filter(|next| is_supported_etcd(*next))
+    }
 }
 
 #[cfg(test)]
@@ -135,6 +156,19 @@ mod tests {
         assert_eq!(state.next(&releases), version(expected));
         let own = releases.first().copied().flatten().unwrap();
         assert!(expected.is_empty() || state.may_change(own), "the leader would skip this version change");
+    }
+
+    #[test]
+    fn mixed_cluster_gets_no_version_that_etcd_exits_on() {
+        for (cluster, downgrade, releases, expected) in [
+            ("", "", ["3.6", ""], "3.0"),
+            ("3.0", "", ["3.6", "3.5"], "3.5"),
+            ("3.6", "3.5", ["3.6", "3.6"], "3.5"),
+            ("3.5", "3.4", ["3.5", "3.5"], ""),
+        ] {
+            let state = VersionState { cluster: version(cluster), downgrade: version(downgrade) };
+            assert_eq!(state.next_with_etcd(&releases.map(version)), version(expected), "{state:?}");
+        }
     }
 
     #[test]

@@ -8,16 +8,25 @@ use quorate_telemetry::command_line;
 use quorate_telemetry::gzip::gzip;
 use quorate_telemetry::metrics::CONTENT_TYPE;
 
-use super::{Admin, Probe, require_get};
+use super::{Admin, Probe, Versions, require_get};
 
 pub(super) async fn version<P: Probe>(method: Method, Extension(admin): Extension<Admin<P>>) -> Response {
-    if let Some(refusal) = require_get(&method) {
+    version_response(&method, API_VERSION, &admin.probe.versions())
+}
+
+/// An etcd leader derives the cluster version from this response.
+pub(super) async fn peer_version<P: Probe>(method: Method, Extension(admin): Extension<Admin<P>>) -> Response {
+    let imitated = admin.probe.etcd_version().map(|version| version.to_string());
+    version_response(&method, imitated.as_deref().unwrap_or(API_VERSION), &admin.probe.versions())
+}
+
+fn version_response(method: &Method, server: &str, versions: &Versions) -> Response {
+    if let Some(refusal) = require_get(method) {
         return refusal;
     }
-    let versions = admin.probe.versions();
     // Keep etcd's key order: scripts extract values from this body without a JSON parser.
     let body = format!(
-        r#"{{"etcdserver":"{API_VERSION}","etcdcluster":"{}","storage":"{}"}}"#,
+        r#"{{"etcdserver":"{server}","etcdcluster":"{}","storage":"{}"}}"#,
         versions.cluster.as_deref().unwrap_or("not_decided"),
         versions.storage.as_deref().unwrap_or("unknown"),
     );

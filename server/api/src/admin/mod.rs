@@ -21,6 +21,7 @@ use axum::routing::any;
 use futures::future::BoxFuture;
 use http::{Request, Version};
 use hyper::body::Incoming;
+use quorate_member::takeover::EtcdVersion;
 use quorate_telemetry::Handle;
 use quorate_telemetry::metrics::Metrics;
 use tonic::body::Body;
@@ -45,6 +46,11 @@ pub trait Probe: Send + Sync + 'static {
     fn is_learner(&self) -> bool;
 
     fn versions(&self) -> Versions;
+
+    /// Returns the etcd release that this member imitates on its peer port, until a takeover is finalized.
+    fn etcd_version(&self) -> Option<EtcdVersion> {
+        None
+    }
 
     /// Returns the variables of `/debug/vars` except the command line, for example `raft.status`.
     fn vars(&self) -> Vec<(&'static str, serde_json::Value)>;
@@ -118,7 +124,7 @@ impl<P: Probe> Admin<P> {
 
     /// Returns the routes for peer listeners.
     pub fn version_router(&self) -> Router {
-        Router::new().route("/version", any(info::version::<P>)).layer(axum::Extension(self.clone()))
+        Router::new().route("/version", any(info::peer_version::<P>)).layer(axum::Extension(self.clone()))
     }
 
     /// Returns the routes for `--listen-metrics-urls`: metrics and health only.

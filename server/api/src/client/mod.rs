@@ -14,6 +14,7 @@ mod probe;
 mod rpc_tracker;
 mod scrape;
 mod services;
+pub mod takeover;
 pub mod watch;
 mod watch_setup;
 

@@ -1,5 +1,6 @@
 //! Implements the member state behind health checks, `/version` and `/debug/vars`.
 
+use quorate_member::takeover::EtcdVersion;
 use quorate_proto::served::etcdserverpb as pb;
 use serde_json::json;
 
@@ -32,6 +33,10 @@ impl admin::Probe for Member {
 
     fn versions(&self) -> admin::Versions {
         admin::Versions { cluster: self.store().cluster_version(), storage: self.storage_version() }
+    }
+
+    fn etcd_version(&self) -> Option<EtcdVersion> {
+        Some(self.raft().mixed()?.etcd_version())
     }
 
     fn vars(&self) -> Vec<(&'static str, serde_json::Value)> {

@@ -19,6 +19,7 @@ use quorate_proto::served::etcdserverpb::maintenance_server::MaintenanceServer;
 use quorate_proto::served::etcdserverpb::watch_server::WatchServer;
 use quorate_proto::served::v3electionpb::election_server::ElectionServer;
 use quorate_proto::served::v3lockpb::lock_server::LockServer;
+use quorate_proto::takeover::takeover_server::TakeoverServer;
 use quorate_telemetry::metrics::Metrics;
 use quorate_telemetry::traces::{RpcSpan, Traces};
 use tonic::Status;
@@ -30,7 +31,7 @@ use super::kv::read_timer::ReadTimer;
 use super::kv::{self, large};
 use super::member::Member;
 use super::rpc_tracker::RpcTracker;
-use super::{auth, cluster, concurrency, decode_error, health, lease, maintenance, watch};
+use super::{auth, cluster, concurrency, decode_error, health, lease, maintenance, takeover, watch};
 use crate::content_type::is_grpc;
 use crate::{admin, status, timeout};
 
@@ -63,6 +64,7 @@ pub struct Services {
     lock: LockServer<concurrency::LockService>,
     election: ElectionServer<concurrency::ElectionService>,
     health: HealthServer<health::Service>,
+    takeover: TakeoverServer<takeover::Service>,
     /// Router for all requests that aren't gRPC. `None` if there are separate listeners for HTTP.
     http: Option<Router>,
 }
@@ -101,6 +103,7 @@ pub fn services(deps: Dependencies) -> Services {
         lock: bounded!(LockServer, concurrency::LockService::new(inner.clone())),
         election: bounded!(ElectionServer, concurrency::ElectionService::new(inner)),
         health: bounded!(HealthServer, health::Service::new(serving)),
+        takeover: bounded!(TakeoverServer, takeover::Service::new(member.clone())),
         member,
         http: None,
     }
@@ -161,6 +164,7 @@ impl Services {
             Some("v3lockpb.Lock") => self.lock.clone().call(request),
             Some("v3electionpb.Election") => self.election.clone().call(request),
             Some("grpc.health.v1.Health") => self.health.clone().call(request),
+            Some("quorate.takeover.Takeover") => self.takeover.clone().call(request),
             _ => {
                 let refused = Status::unimplemented(format!("unknown service {}", service.unwrap_or_default()));
                 return Box::pin(std::future::ready(Ok(refused.into_http())));
@@ -219,8 +223,9 @@ fn check_timeout(headers: &HeaderMap) -> Result<(), Status> {
     }
 }
 
-/// Returns true if learners serve this method: their own status, snapshots, and ranges. `range` then refuses ranges
-/// that aren't serializable.
+/// Returns true if learners serve this method: their own status, snapshots, ranges and the takeover. `range` then
+/// refuses ranges that aren't serializable.
 fn allowed_on_learner(path: &str) -> bool {
     matches!(path, "/etcdserverpb.Maintenance/Status" | "/etcdserverpb.Maintenance/Snapshot" | "/etcdserverpb.KV/Range")
+        || path.starts_with("/quorate.takeover.Takeover/")
 }

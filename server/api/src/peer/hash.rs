@@ -1,4 +1,4 @@
-//! HashKV on the peer port: the RPC for corruption checks, and `/members/hashkv` for tools.
+//! HashKV on the peer port: the RPC for corruption checks, and `/members/hashkv` for tools and mixed clusters.
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -11,7 +11,7 @@ use quorate_machine::background;
 use quorate_proto::peer;
 use quorate_store::{self as store, HashKv, RequestError, Store};
 use serde::{Deserialize, Serialize};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::members::with_cluster_id;
 use crate::client::Member;
@@ -94,15 +94,43 @@ async fn handle(method: Method, State(member): State<Member>, headers: HeaderMap
     let Ok(HashRequest { revision }) = serde_json::from_slice(&body) else {
         return admin::plain_error(StatusCode::BAD_REQUEST, "error unmarshalling request");
     };
-    let response = match compute_hash(member.store(), revision).await {
+    let hashed = match member.raft().mixed() {
+        Some(_) => hash_for_etcd(&member, revision).await,
+        None => compute_hash(member.store(), revision).await,
+    };
+    let response = match hashed {
         Ok(Ok(HashKv { hash, compact_revision, hash_revision, revision })) => {
             let json = HashResponse { header: Header { revision }, hash, compact_revision, hash_revision };
             axum::Json(json).into_response()
         }
         Ok(Err(error)) => admin::plain_error(StatusCode::BAD_REQUEST, error_message(&status::store(error))),
+        Err(refusal) if refusal.code() == Code::Unavailable => {
+            admin::plain_error(StatusCode::SERVICE_UNAVAILABLE, refusal.message())
+        }
         Err(failure) => admin::plain_error(StatusCode::INTERNAL_SERVER_ERROR, failure.message()),
     };
     with_cluster_id(response, &member)
+}
+
+/// Returns the hash for etcd's corruption checks, or declines with `Unavailable`. They skip a member that declines,
+/// whereas a different hash stops the cluster's writes or a member's start.
+async fn hash_for_etcd(member: &Member, revision: i64) -> Result<Result<HashKv, store::Error>, Status> {
+    let own_id = member.raft().identity().member_id;
+    // A learner that is still catching up isn't in its own member list.
+    if !member.raft().status().members.iter().any(|member| member.id == own_id && !member.is_learner) {
+        return Err(Status::unavailable("a Quorate learner takes no part in corruption checks"));
+    }
+    let store = member.store().clone();
+    let hashed = background::run("hash", move || {
+        let hash =
+            match store.compaction_hashes().into_iter().find(|hash| revision > 0 && hash.hash_revision == revision) {
+                Some(cached) => HashKv { revision: store.revision(), ..cached },
+                None => store.hash_kv(revision)?,
+            };
+        Ok(quorate_jobs::is_comparable_with_etcd(&store, &hash)?.then_some(hash))
+    });
+    let hashed = hashed.await.map_err(|error| Status::internal(error.to_string()))?;
+    hashed.transpose().ok_or_else(|| Status::unavailable("the hash of a revision without live keys is not comparable"))
 }
 
 /// Returns the error message without the `etcdserver: ` prefix, which etcd also omits on this port.

@@ -10,6 +10,7 @@ mod operations;
 mod peer;
 mod process;
 mod rpc;
+mod takeover;
 mod text;
 
 use std::sync::atomic::AtomicU64;
@@ -26,6 +27,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 pub use rpc::{Kind, Rpc, Rpcs};
+pub use takeover::Takeover;
 pub use text::CONTENT_TYPE;
 
 type Hook = Box<dyn Fn(&Metrics) + Send + Sync>;
@@ -41,6 +43,7 @@ pub struct Metrics {
     pub proxy: Proxy,
     pub rpcs: Rpcs,
     pub peers: Peers,
+    pub takeover: Takeover,
     process: Process,
     text: text::TextEncoder,
     hooks: Mutex<Vec<Hook>>,
@@ -183,10 +186,11 @@ impl Metrics {
             Process::new(b),
         );
         let (server, network, disk, mvcc, lease, watch_send_loop, proxy, rpcs, peers, process) = metrics;
+        let takeover = Takeover::new(b);
         families::placeholders(b);
         let text = builder.finish();
         let hooks = Mutex::default();
-        Self { server, network, disk, mvcc, lease, watch_send_loop, proxy, rpcs, peers, process, text, hooks }
+        Self { server, network, disk, mvcc, lease, watch_send_loop, proxy, rpcs, peers, takeover, process, text, hooks }
     }
 
     /// Runs `hook` before each scrape, to copy values that are kept elsewhere. Hooks must not block.

@@ -51,7 +51,7 @@ fn cluster_version(member: &Member) -> Result<Version, Status> {
 
 async fn validate(member: &Member, target: Version) -> Result<(), Status> {
     member.raft().read_barrier().await.map_err(status::raft)?;
-    if cluster_version(member)?.previous() != Some(target) {
+    if cluster_version(member)?.previous() != Some(target) || !quorate_jobs::supports_downgrade(member.raft(), target) {
         return Err(status::downgrade(DowngradeRefusal::Target));
     }
     if member.store().downgrade().is_some() {

@@ -20,6 +20,7 @@ use quorate_format::go_size::format_size;
 use quorate_machine::background::{self, YieldTimer};
 use quorate_member::data_dir::OUTGOING_PREFIX;
 use quorate_member::full_disk;
+use quorate_member::takeover::EtcdVersion;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::{self as store, Bucket, ExportMeta, MemberRows};
 use quorate_telemetry::metrics::Metrics;
@@ -112,6 +113,7 @@ fn export(member: &Member) -> Result<File, ExportError> {
     std::fs::remove_file(&path)?;
     let mut database = bbolt::RowWriter::create(file)?;
     let (mut next_bucket, mut slices) = (0, YieldTimer::start());
+    let etcd_version = member.raft().mixed().map(|mixed| mixed.etcd_version());
     let written = member.store().export(member_rows, |bucket, key, value| -> Result<(), ExportError> {
         // Create empty buckets, too, because etcd's tools expect them.
         while let Some(next) = Bucket::ALL.get(next_bucket).filter(|next| **next <= bucket) {
@@ -120,13 +122,27 @@ fn export(member: &Member) -> Result<File, ExportError> {
         }
         slices.maybe_yield();
         space.consume(key.len() + value.len())?;
-        Ok(database.put(bucket.name(), key, value)?)
+        match etcd_version.filter(|_| bucket == Bucket::Meta && key == b"storageVersion") {
+            None => database.put(bucket.name(), key, value)?,
+            Some(etcd) => {
+                if let Some(version) = storage_version(value, etcd) {
+                    database.put(bucket.name(), key, version.to_string().as_bytes())?;
+                }
+            }
+        }
+        Ok(())
     });
     written?;
     for bucket in &Bucket::ALL[next_bucket..] {
         database.begin(bucket.name())?;
     }
     Ok(database.finish()?.0)
+}
+
+/// Adapts the exported storage version to the etcd release of a mixed cluster. Before 3.6, databases have none.
+fn storage_version(exported: &[u8], etcd: EtcdVersion) -> Option<EtcdVersion> {
+    let version = EtcdVersion::parse(str::from_utf8(exported).ok()?)?.min(EtcdVersion { patch: 0, ..etcd });
+    (version >= EtcdVersion::new(3, 6, 0)).then_some(version)
 }
 
 /// Converts the stored Raft membership to etcd's `members` bucket and `confState`.
@@ -221,6 +237,13 @@ mod tests {
     use quorate_telemetry::capture;
 
     use super::*;
+
+    #[test]
+    fn storage_version_is_one_that_etcd_accepts() {
+        let for_3_6 = |exported: &str| storage_version(exported.as_bytes(), EtcdVersion::new(3, 6, 8));
+        assert_eq!(["3.6.0", "3.7.0"].map(for_3_6), [Some(EtcdVersion::new(3, 6, 0)); 2]);
+        assert_eq!(["3.0.0", "3.5.0"].map(for_3_6), [None; 2]);
+    }
 
     #[test]
     fn snapshot_transfer_is_logged_like_etcd() {
