@@ -1,7 +1,7 @@
-//! The unary RPCs of etcd's API, with their gRPC paths and response types.
+//! The unary RPCs of etcd's API and of the takeover, with their gRPC paths and response types.
 
 use prost::Message;
-use quorate_proto::etcdserverpb as pb;
+use quorate_proto::{etcdserverpb as pb, takeover};
 
 /// The request type of a unary RPC. Streaming RPCs use the generated clients instead.
 pub trait Call: Message + Clone + Default + 'static {
@@ -61,4 +61,16 @@ calls! {
     "Auth/RoleDelete" AuthRoleDeleteRequest -> AuthRoleDeleteResponse;
     "Auth/RoleGrantPermission" AuthRoleGrantPermissionRequest -> AuthRoleGrantPermissionResponse;
     "Auth/RoleRevokePermission" AuthRoleRevokePermissionRequest -> AuthRoleRevokePermissionResponse;
+}
+
+impl Call for takeover::StatusRequest {
+    type Response = takeover::StatusResponse;
+    const PATH: &'static str = "/quorate.takeover.Takeover/Status";
+    const IDEMPOTENT: bool = true;
+}
+
+impl Call for takeover::FinalizeRequest {
+    type Response = takeover::FinalizeResponse;
+    const PATH: &'static str = "/quorate.takeover.Takeover/Finalize";
+    const IDEMPOTENT: bool = true;
 }

@@ -10,6 +10,7 @@ mod kv;
 mod lease;
 mod member;
 mod table;
+mod takeover;
 mod text;
 mod txn;
 mod watch;
@@ -23,6 +24,7 @@ pub use json::{Json, Object};
 pub use lease::{KeepAliveOutput, LeaseGrantOutput, LeaseList, LeaseRevokeOutput, TimeToLive};
 pub use member::{MemberChange, MemberChangeOutput};
 pub use table::Table;
+pub use takeover::TakeoverStatus;
 pub use text::OutputLines;
 pub use watch::{WatchOutput, event_type_name};
 

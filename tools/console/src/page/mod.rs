@@ -12,5 +12,6 @@ pub(crate) mod leases;
 pub(crate) mod locks;
 pub(crate) mod overview;
 mod problems;
+mod takeover;
 pub(crate) mod transfer;
 pub(crate) mod watch;

@@ -1,4 +1,4 @@
-//! The Overview page: cluster health, problems, members, charts and leader history.
+//! The Overview page: cluster health, problems, a takeover, members, charts and leader history.
 
 use jiff::Timestamp;
 use quorate_client::go::format_size;
@@ -7,6 +7,7 @@ use quorate_proto::etcdserverpb::AlarmType;
 use super::chart::{Chart, Series, colour, format_compact};
 use super::components::command;
 use super::problems::{Problem, is_outage, problems, quota_bytes};
+use super::takeover::takeover;
 use crate::html::{Html, html};
 use crate::link::Link;
 use crate::read::members::{ClusterState, Member, MemberSample, Probe, ProbeError, Sample};
@@ -21,10 +22,11 @@ pub(crate) fn overview(state: &ClusterState, may_manage: bool) -> Html {
     let id = format!("{:x}", state.cluster_id);
     let id = (state.cluster_id != 0).then(|| html!("<p class=\"muted\">Cluster ID <code>{}</code></p>", id));
     html!(
-        "<div class=\"head\"><h1>Overview</h1>{}</div>{}{}{}{}{}{}",
+        "<div class=\"head\"><h1>Overview</h1>{}</div>{}{}{}{}{}{}{}",
         id,
         tiles(state, &problems, may_manage),
         problems.iter().map(|problem| problem_note(problem, may_manage)).collect::<Html>(),
+        state.takeover.as_ref().map(takeover),
         members(state, may_manage),
         charts(state),
         without_metrics(state),
@@ -266,7 +268,9 @@ fn leaders(state: &ClusterState) -> Html {
 
 #[cfg(test)]
 mod tests {
+    use quorate_client::output::TakeoverStatus;
     use quorate_proto::etcdserverpb::{ResponseHeader, StatusResponse};
+    use quorate_proto::takeover::{self as pb, Comparison, Server, Stage};
 
     use super::*;
     use crate::read::members::LeaderTerm;
@@ -327,6 +331,31 @@ mod tests {
         }
         assert!(!page.contains("<m1>"));
         assert!(!overview(&state(), false).into_string().contains("href=\"act"));
+    }
+
+    #[test]
+    fn overview_shows_takeover_instead_of_version_skew() {
+        let mut state = state();
+        state.members[0].probe.as_mut().unwrap().status.version = "3.5.16".to_owned();
+        let page = overview(&state, true).into_string();
+        assert!(page.contains("different versions") && !page.contains("Takeover"), "{page}");
+        state.takeover = Some(TakeoverStatus(pb::StatusResponse {
+            member_id: 2,
+            stage: Stage::Shadow.into(),
+            members: vec![pb::Member {
+                id: 1,
+                name: "<m1>".to_owned(),
+                server: Server::Etcd.into(),
+                ..Default::default()
+            }],
+            comparison: Some(Comparison { agreed_revision: 6, differing_revision: 7, differing_member_id: 1 }),
+            ..Default::default()
+        }));
+        let page = overview(&state, true).into_string();
+        for text in [">shadow<", "<td>&lt;m1&gt;</td><td>etcd</td>", "have different data", "at revision 7.", "Next:"] {
+            assert!(page.contains(text), "{text}: {page}");
+        }
+        assert!(!page.contains("<m1>") && !page.contains("different versions"), "{page}");
     }
 
     #[test]

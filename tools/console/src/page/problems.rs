@@ -67,7 +67,12 @@ pub(super) fn problems(state: &ClusterState) -> Vec<Problem> {
     for (member, probe) in state.reachable() {
         found.extend(member_problems(state, member, probe));
     }
-    found.extend(version_skew(state));
+    found.extend(match &state.takeover {
+        Some(status) => {
+            status.differs().then(|| Problem::new(false, "Members have different data", status.comparison()))
+        }
+        None => version_skew(state),
+    });
     found.sort_by_key(|problem| !problem.is_severe);
     found
 }

@@ -6,11 +6,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use jiff::Timestamp;
 use quorate_client::globals::Globals;
+use quorate_client::output::TakeoverStatus;
 use quorate_client::{Client, Endpoint, Error};
 use quorate_format::secret;
 use quorate_proto::etcdserverpb::{
     AlarmMember, AlarmType, Member as Listed, MemberListRequest, ResponseHeader, StatusRequest, StatusResponse,
 };
+use quorate_proto::takeover::{self, Stage};
 use tokio::time::{Instant, timeout};
 
 use super::Cluster;
@@ -113,6 +115,8 @@ pub(crate) struct ClusterState {
     /// first MemberList RPC succeeds.
     pub endpoints: Vec<(String, ProbeError)>,
     pub members: Vec<Member>,
+    /// `None` unless a takeover is in progress.
+    pub takeover: Option<TakeoverStatus>,
     /// Ordered oldest first.
     pub samples: VecDeque<Sample>,
     /// Ordered oldest first, starting with the leader at console startup.
@@ -263,8 +267,12 @@ impl Poller {
         self.endpoints.retain(|id, _| results.responses.contains_key(id));
         let unlisted = results.errors.iter().filter(|_| cluster_id == 0);
         self.state.endpoints = unlisted.map(|(address, error)| (secret::address(address), error.clone())).collect();
-        if self.polls < INITIAL_SCRAPES || self.polls.is_multiple_of(POLLS_PER_SCRAPE) {
+        let scrapes = self.polls < INITIAL_SCRAPES || self.polls.is_multiple_of(POLLS_PER_SCRAPE);
+        if scrapes {
             self.scrape_metrics().await;
+        }
+        if scrapes || self.state.takeover.is_some() {
+            self.state.takeover = self.fetch_takeover().await;
         }
         self.polls += 1;
         let member = |listed: Listed| {
@@ -318,6 +326,16 @@ impl Poller {
 
     fn client_at(&self, address: &str) -> Result<Client, Error> {
         Ok(self.cluster.client().with_endpoint(Endpoint::parse(address, &self.globals)?))
+    }
+
+    /// Returns the most relevant status of a takeover in progress. etcd members respond with an error.
+    async fn fetch_takeover(&self) -> Option<TakeoverStatus> {
+        let fetch = async |address: &String| {
+            let mut client = self.clients.get(address)?.clone().without_warnings();
+            let status = client.call_until(takeover::StatusRequest {}, Instant::now() + PROBE_TIMEOUT).await.ok()?;
+            (status.stage() != Stage::Native).then_some(TakeoverStatus(status))
+        };
+        join_all(self.endpoints.values().map(fetch)).await.into_iter().flatten().max_by_key(TakeoverStatus::relevance)
     }
 
     async fn scrape_metrics(&mut self) {

@@ -52,6 +52,8 @@ enum Command {
     Get(kv::get::Get),
     Put(kv::put::Put),
     Del(kv::del::Del),
+    // In etcd's etcdctl, which has no `takeover`, this prefix is unique.
+    #[command(alias = "t")]
     Txn(kv::txn::Txn),
     Compaction(kv::compaction::Compaction),
     /// Lists and disarms alarms
@@ -91,6 +93,9 @@ enum Command {
     /// Starts and cancels the downgrade of a cluster
     #[command(subcommand)]
     Downgrade(cluster::downgrade::Downgrade),
+    /// Shows and finalizes the takeover of a running etcd cluster
+    #[command(subcommand)]
+    Takeover(cluster::takeover::Takeover),
     Options(options::Options),
     Help(Help),
 }
@@ -163,6 +168,7 @@ fn execute(command: Command, setup: Setup, ends_in_separator: bool) -> Result<()
             Command::Role(role) => role.run(setup).await,
             Command::Check(check) => check.run(setup).await,
             Command::Downgrade(downgrade) => downgrade.run(setup).await,
+            Command::Takeover(takeover) => takeover.run(setup).await,
             Command::Console(console) => console.run(setup).await,
             // These commands don't need a cluster, and have already run.
             Command::Completion(_) | Command::Version(_) | Command::Options(_) | Command::Help(_) => Ok(()),
@@ -205,6 +211,7 @@ mod tests {
         assert!(matches!(parse("ver").command, Command::Version(_)));
         assert!(matches!(parse("compact 1").command, Command::Compaction(_)));
         assert!(matches!(parse("lease time 1").command, Command::Lease(lease::Lease::Timetolive(_))));
+        assert!(matches!(parse("t").command, Command::Txn(_)));
         assert!(read("m").is_err());
     }
 

@@ -7,3 +7,4 @@ pub(crate) mod endpoint;
 pub(crate) mod member;
 pub(crate) mod move_leader;
 pub(crate) mod snapshot;
+pub(crate) mod takeover;
