@@ -14,7 +14,7 @@ use crate::observe::{ClusterView, EtcdState, Member, World, pod};
 use crate::plan::membership::{self, quorum_rules};
 use crate::plan::readiness::{self, Readiness};
 use crate::plan::recovery::{from_pvcs, migrate, quorum_loss, restore};
-use crate::plan::rollout::{update, version};
+use crate::plan::rollout::{takeover, update, version};
 use crate::plan::storage::volume;
 use crate::plan::{self, Decision};
 use crate::quorum_size::quorum_size;
@@ -253,6 +253,7 @@ fn conditions(
     let kept =
         before.conditions.iter().filter(|condition| !has_auth_condition && condition.type_ == condition::AUTH_READY);
     conditions.extend(kept.cloned());
+    conditions.extend(takeover::condition(world, &before.conditions));
     let readiness = readiness_conditions(world, decision, &conditions, &before.conditions);
     conditions.extend(readiness);
     conditions
@@ -363,7 +364,9 @@ pub fn with_error(cluster: &EtcdCluster, message: &str, unknown: bool, now: Time
     status.message = Some(message.to_owned());
     status.phase = status.phase.or(Some(Phase::Forming));
     let known: Vec<String> = status.conditions.iter().map(|condition| condition.type_.clone()).collect();
-    let others = |type_: &String| unknown && type_ != condition::PROGRESSING && type_ != condition::READY;
+    // `Takeover` keeps its reason, because the planner needs the last known stage.
+    let exempt = [condition::PROGRESSING, condition::READY, condition::TAKEOVER];
+    let others = |type_: &String| unknown && !exempt.contains(&type_.as_str());
     let failed = known.into_iter().filter(others).map(|type_| (type_, "Unknown"));
     let ready = is_ready.map(|is_true| (condition::READY.to_owned(), is_true));
     for (type_, is_true) in failed.chain(ready).chain([(condition::PROGRESSING.to_owned(), "False")]) {

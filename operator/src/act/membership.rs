@@ -73,6 +73,7 @@ pub async fn execute(
         Step::Defragment { id, .. } => client_of(*id, connections)?.defragment().await?,
         Step::Compact { revision } => leader_client(view, connections)?.compact(*revision).await?,
         Step::DisarmAlarm { id } => leader_client(view, connections)?.disarm_nospace(*id).await?,
+        Step::FinalizeTakeover => leader_client(view, connections)?.finalize_takeover().await?,
         Step::TransferLeadership { to, .. } => leader_client(view, connections)?.move_leader(*to).await?,
         Step::DeletePod { pod, uid } => {
             delete::<Pod>(client, namespace, pod, uid).await?;

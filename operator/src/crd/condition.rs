@@ -12,6 +12,9 @@ pub const QUORUM_HEALTHY: &str = "QuorumHealthy";
 pub const TLS_READY: &str = "TLSReady";
 /// Users, roles and passwords are as declared, and authentication is on or off as declared.
 pub const AUTH_READY: &str = "AuthReady";
+/// The operator manages a takeover from etcd's image, whose stage is the reason. The condition exists only while it is
+/// true.
+pub const TAKEOVER: &str = "Takeover";
 /// The resource is fully reconciled. Every kind has this condition, and tools such as Flux and Helm wait for it.
 pub const READY: &str = "Ready";
 /// The resource can't become ready until the user changes it or creates another one. The condition exists only while it

@@ -54,6 +54,14 @@ pub struct PodParams<'a> {
     pub volume_bytes: Option<f64>,
 }
 
+/// A conversion of a member's data directory to etcd's format.
+pub struct Revert<'a> {
+    /// An image of Quorate.
+    pub image: &'a str,
+    /// The etcd release that will run, as `X.Y`.
+    pub release: String,
+}
+
 /// Builds a member's pod.
 pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -> Pod {
     let template = &cluster.spec.pod_template;
@@ -94,6 +102,29 @@ pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -
         fetch::add_init_container(&mut pod, command, worker, params.worker_image);
     }
     pod
+}
+
+/// Adds the init container that runs `revert`. It isn't part of the pod hash, so no member restarts to get rid of it.
+pub fn add_revert_container(pod: &mut Pod, Revert { image, release }: Revert<'_>) {
+    let spec = pod.spec.get_or_insert_default();
+    let server = spec.containers.first().cloned().unwrap_or_default();
+    let (data_dir, to) = (format!("--data-dir={}", data_dir()), format!("--to={release}"));
+    spec.init_containers.get_or_insert_default().push(Container {
+        name: "takeover-revert".to_owned(),
+        image: Some(image.to_owned()),
+        image_pull_policy: server.image_pull_policy,
+        command: Some(vec!["/usr/local/bin/etcdutl".to_owned()]),
+        args: Some(vec!["takeover".to_owned(), "revert".to_owned(), data_dir, to]),
+        resources: server.resources,
+        volume_mounts: server.volume_mounts,
+        security_context: server.security_context,
+        termination_message_policy: server.termination_message_policy,
+        ..Container::default()
+    });
+}
+
+fn data_dir() -> String {
+    format!("{DATA_MOUNT}/data")
 }
 
 /// Returns whether the cluster autoscaler may evict members. That is safe if their data is on PVCs, because the PDB
@@ -220,7 +251,7 @@ fn container(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>)
         image: Some(params.image.to_owned()),
         image_pull_policy: cluster.spec.image.pull_policy.map(|policy| format!("{policy:?}")),
         command: Some(vec!["/usr/local/bin/etcd".to_owned()]),
-        args: Some(flags::for_member(cluster, member, &format!("{DATA_MOUNT}/data"), params)),
+        args: Some(flags::for_member(cluster, member, &data_dir(), params)),
         env: Some(environment(cluster)).filter(|variables| !variables.is_empty()),
         ports: Some(vec![
             port("client", name::CLIENT_PORT),
@@ -373,7 +404,7 @@ pub fn image(cluster: &EtcdCluster, default: &str) -> String {
 }
 
 /// Splits the name of an image into its repository and its tag. Drops a digest. The registry may have a port.
-fn split_image(image: &str) -> (&str, Option<&str>) {
+pub fn split_image(image: &str) -> (&str, Option<&str>) {
     let named = image.split_once('@').map_or(image, |(named, _)| named);
     match named.rsplit_once(':') {
         Some((repository, tag)) if !tag.contains('/') => (repository, Some(tag)),

@@ -18,6 +18,8 @@ use quorate_proto::etcdserverpb::{
     MemberListResponse, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, MoveLeaderRequest,
     StatusRequest, StatusResponse,
 };
+use quorate_proto::takeover::takeover_client::TakeoverClient;
+use quorate_proto::takeover::{self, FinalizeRequest};
 use quorate_tls::client::Connector;
 use quorate_tls::net::address::{self, Address};
 use quorate_tls::net::dial::Dialer;
@@ -25,7 +27,7 @@ use quorate_tls::net::grpc;
 use rustls::ClientConfig;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
-use tonic::{Request, Status};
+use tonic::{Code, Request, Status};
 
 /// Timeout for connecting and for reads.
 const RPC_TIMEOUT: Duration = Duration::from_secs(3);
@@ -219,6 +221,22 @@ impl Client {
     pub async fn move_leader(&self, to: u64) -> Result<(), Error> {
         let request = self.request(PROPOSAL_TIMEOUT, MoveLeaderRequest { target_id: to });
         let call = MaintenanceClient::new(self.channel.clone()).move_leader(request).await;
+        call.map(drop).map_err(|status| self.rpc_error(status))
+    }
+
+    /// Returns the member's view of a takeover, or `None` if it runs etcd, which lacks that service.
+    pub async fn takeover_status(&self) -> Result<Option<takeover::StatusResponse>, Error> {
+        let request = self.request(RPC_TIMEOUT, takeover::StatusRequest {});
+        match TakeoverClient::new(self.channel.clone()).status(request).await {
+            Ok(response) => Ok(Some(response.into_inner())),
+            Err(status) if status.code() == Code::Unimplemented => Ok(None),
+            Err(status) => Err(self.rpc_error(status)),
+        }
+    }
+
+    pub async fn finalize_takeover(&self) -> Result<(), Error> {
+        let request = self.request(PROPOSAL_TIMEOUT, FinalizeRequest {});
+        let call = TakeoverClient::new(self.channel.clone()).finalize(request).await;
         call.map(drop).map_err(|status| self.rpc_error(status))
     }
 

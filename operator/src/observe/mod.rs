@@ -21,5 +21,5 @@ pub mod secrets;
 pub mod source;
 pub mod world;
 
-pub use members::etcd::{Alarm, ClusterView, EndpointStatus, EtcdState, MemberEntry, ProbeFailure};
+pub use members::etcd::{Alarm, ClusterView, EndpointStatus, EtcdState, MemberEntry, ProbeFailure, Server};
 pub use world::{ActiveRestore, Member, World};

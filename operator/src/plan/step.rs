@@ -52,6 +52,8 @@ pub enum Step {
     },
     /// Completes a migration: the mirror stops, and this cluster starts serving clients.
     CutOver,
+    /// Switches the members from etcd's peer protocol to Quorate's.
+    FinalizeTakeover,
     TransferLeadership {
         from: u64,
         to: u64,
@@ -126,6 +128,7 @@ impl Step {
             Self::Retire { .. } => "Retire",
             Self::Reinstate { .. } => "Reinstate",
             Self::CutOver => "CutOver",
+            Self::FinalizeTakeover => "FinalizeTakeover",
             Self::TransferLeadership { .. } => "HandOver",
             Self::RecordPeerUrl { .. } => "Readdress",
             Self::UpdatePeerUrl { .. } => "Update",
@@ -164,6 +167,7 @@ impl Step {
             // A pod has the same name as its member.
             Self::DeletePod { pod, .. } => Some(pod),
             Self::CutOver
+            | Self::FinalizeTakeover
             | Self::TransferLeadership { .. }
             | Self::DeletePvc { .. }
             | Self::ExpandPvc { .. }

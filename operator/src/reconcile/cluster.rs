@@ -280,6 +280,7 @@ async fn observe(
     context.secrets.store(cluster, secrets);
     let passwords = RootPasswords::read(&context.client, cluster, &targets).await?;
     let (mut etcd, connections) = probe::probe_cluster(&targets, tls.clone(), &passwords).await;
+    observe::members::takeover::probe(cluster, &mut etcd, &connections).await;
     if let EtcdState::Available(view) = &mut etcd {
         view.terminating = world::terminating_ids(&members, &view.entries);
     }

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_proto::takeover;
+
 /// Result of probing all members.
 #[derive(Clone, Debug, PartialEq)]
 pub enum EtcdState {
@@ -81,6 +83,15 @@ pub struct EndpointStatus {
     pub leader: u64,
     /// Active alarms, each with the id of the member that raised it.
     pub alarms: BTreeSet<(u64, Alarm)>,
+    /// Known only during a takeover from etcd's image.
+    pub server: Option<Server>,
+}
+
+/// The server that a member runs.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Server {
+    Etcd,
+    Quorate(takeover::StatusResponse),
 }
 
 /// An alarm. One member raises it, and it affects all members until it is disarmed.

@@ -161,6 +161,7 @@ fn convert_status(member: &str, status: StatusResponse) -> EndpointStatus {
         term: status.raft_term,
         is_learner: status.is_learner,
         alarms: status.errors.iter().filter_map(|error| Alarm::parse(error)).collect(),
+        server: None,
     }
 }
 

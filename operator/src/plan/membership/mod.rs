@@ -12,7 +12,7 @@ pub mod scale_down;
 pub mod scale_up;
 
 use super::recovery::{advice, from_pvcs, migrate, quorum_loss, restore};
-use super::rollout::{rolling_update, update, version, window};
+use super::rollout::{rolling_update, takeover, update, version, window};
 use super::step::{Decision, Step, Summary};
 use super::storage::{defrag, deleted_pvc, offline_expansion, quota, volume};
 use crate::crd::condition::Reason;
@@ -375,6 +375,9 @@ fn steady_state(world: &World, view: &ClusterView) -> Decision {
     }
     if let Some((alarm, id)) = view.alarms().first() {
         return handle_alarm(world, view, *alarm, *id);
+    }
+    if let Some(decision) = takeover::next(world) {
+        return decision;
     }
     if let Some(refusal) = version::choose(world).refusal {
         return Summary::new(Phase::Invalid, Reason::VersionRefused, refusal).waiting();

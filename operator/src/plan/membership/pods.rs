@@ -12,7 +12,7 @@ use crate::desired::backup::origin::{BootstrapSource, MissingSource};
 use crate::desired::pod::PodParams;
 use crate::observe::{ClusterView, EtcdState, Member, World, pod};
 use crate::plan::recovery::{from_pvcs, migrate, quorum_loss, restore};
-use crate::plan::rollout::version;
+use crate::plan::rollout::{takeover, version};
 use crate::plan::storage::{offline_expansion, volume};
 
 /// Returns whether the cluster has removed this member. Returns false if the member list isn't available: the member
@@ -58,7 +58,11 @@ pub fn missing_source<'a>(world: &'a World, member: &Member) -> Option<&'a Missi
 
 pub fn desired_pod(world: &World, member: &Member) -> Pod {
     let image = version::choose(world).image;
-    world.platform.apply(desired::pod::pod(&world.cluster, &member.object, &build_params(world, member, &image)))
+    let mut pod = desired::pod::pod(&world.cluster, &member.object, &build_params(world, member, &image));
+    if let Some(revert) = takeover::revert(world, member, &image) {
+        desired::pod::add_revert_container(&mut pod, revert);
+    }
+    world.platform.apply(pod)
 }
 
 /// Returns the spec hash of the member's desired pod.

@@ -1,6 +1,6 @@
 //! Chooses the members' image, and enforces etcd's version skew rules.
 
-use super::update;
+use super::{takeover, update};
 use crate::desired;
 use crate::observe::{EtcdState, World, pod};
 
@@ -36,6 +36,9 @@ fn most_common_image(world: &World) -> Option<String> {
 
 /// Returns why the members can't change to this image.
 pub fn rejection_reason(world: &World, image: &str) -> Option<String> {
+    if let Some(checked) = takeover::check_image(world, image) {
+        return checked.err();
+    }
     let wanted = target_version(world, image)?;
     let running = oldest_running(world)?;
     if wanted.major != running.major || wanted.minor < running.minor {
@@ -55,10 +58,17 @@ pub fn rejection_reason(world: &World, image: &str) -> Option<String> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Version {
+pub(super) struct Version {
     major: u32,
-    minor: u32,
+    pub minor: u32,
     patch: u32,
+}
+
+impl Version {
+    /// Returns `X.Y`.
+    pub fn release(self) -> String {
+        format!("{}.{}", self.major, self.minor)
+    }
 }
 
 impl std::fmt::Display for Version {
@@ -67,7 +77,7 @@ impl std::fmt::Display for Version {
     }
 }
 
-fn parse(text: &str) -> Option<Version> {
+pub(super) fn parse(text: &str) -> Option<Version> {
     let mut numbers = text.trim_start_matches('v').split('.').map(str::parse);
     let version = Version { major: numbers.next()?.ok()?, minor: numbers.next()?.ok()?, patch: numbers.next()?.ok()? };
     numbers.next().is_none().then_some(version)
@@ -75,7 +85,7 @@ fn parse(text: &str) -> Option<Version> {
 
 /// Returns the image's version, if known: from the tag if that starts with an etcd version, and otherwise from
 /// `spec.version`.
-fn target_version(world: &World, image: &str) -> Option<Version> {
+pub(super) fn target_version(world: &World, image: &str) -> Option<Version> {
     let tag = image.rsplit_once(':').and_then(|(_, tag)| parse_tag(tag)).filter(|version| version.major == 3);
     tag.or_else(|| parse(world.cluster.spec.version.as_ref()?))
 }
