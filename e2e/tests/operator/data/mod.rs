@@ -7,4 +7,5 @@ pub(crate) mod permissions;
 pub(crate) mod pvc_deletion;
 pub(crate) mod recreate;
 pub(crate) mod relocation;
+pub(crate) mod takeover;
 pub(crate) mod velero;

@@ -1,0 +1,61 @@
+//! Rolls a cluster from upstream etcd's image to Quorate's and back while clients write to it.
+
+use hyper::Method;
+use quorate_e2e::kubernetes::api::is_true;
+use quorate_e2e::kubernetes::{Image, OperatorEnv};
+use serde_json::{Value, json};
+
+use crate::support::namespace::{Namespace, condition, is_current, items, text};
+use crate::support::writer::Writer;
+
+const CLUSTER: &str = "etcdclusters/sample";
+
+#[tokio::test]
+async fn takeover_with_return_to_etcd_loses_no_acknowledged_write() {
+    let env = OperatorEnv::with_images(1, &[Image::UpstreamEtcd]).await.unwrap();
+    let namespace = Namespace { kubernetes: &env.kubernetes, name: "default" };
+    let image = Image::UpstreamEtcd.aliases().remove(0);
+    let (repository, tag) = image.rsplit_once(':').unwrap();
+    let etcd = json!({"repository": repository, "tag": tag, "pullPolicy": "Never"});
+    let quorate = json!({"repository": null, "tag": null});
+    // The short grace period shortens the preStop sleep of nine restarts.
+    let spec = json!({"image": etcd, "storage": {"size": "1Gi"}, "podTemplate": {"terminationGracePeriodSeconds": 5}});
+    namespace.add("EtcdCluster", "sample", spec).await;
+    annotate(namespace, "quorate.io/takeover-from", repository).await;
+    let members = wait_for_stage(namespace, "Etcd").await;
+
+    let writer = Writer::start(&env).await;
+    for (image, stage) in [(&quorate, "ReadyToFinalize"), (&etcd, "Etcd"), (&quorate, "ReadyToFinalize")] {
+        namespace.patch_spec(CLUSTER, json!({"image": image})).await;
+        assert_eq!(wait_for_stage(namespace, stage).await, members);
+    }
+    let pods = pod_uids(namespace).await;
+    annotate(namespace, "quorate.io/takeover-finalize", "true").await;
+    assert_eq!(wait_for_stage(namespace, "Finalized").await, members);
+
+    namespace.patch_spec(CLUSTER, json!({"image": etcd})).await;
+    let is_refused = |cluster: &Value| condition(cluster, "Stalled")["reason"] == "VersionRefused";
+    let refused = namespace.until("the refusal of etcd's image", CLUSTER, is_refused).await;
+    assert!(text(&condition(&refused, "Stalled")["message"]).contains("the takeover is finalized"), "{refused:#}");
+    let result = writer.check_history(&env).await;
+    assert!(result.writes > 100, "{result:?}");
+    assert_eq!(pod_uids(namespace).await, pods);
+}
+
+async fn annotate(namespace: Namespace<'_>, key: &str, value: &str) {
+    let patch = json!({"metadata": {"annotations": {key: value}}});
+    namespace.kubernetes.api().expect(Method::PATCH, &namespace.path(CLUSTER), Some(&patch)).await.unwrap();
+}
+
+/// Waits until the cluster is ready in this stage of the takeover, and returns its member IDs.
+async fn wait_for_stage(namespace: Namespace<'_>, stage: &str) -> Vec<Value> {
+    let is_reached = |cluster: &Value| {
+        is_current(cluster) && is_true(cluster, "Ready") && condition(cluster, "Takeover")["reason"] == stage
+    };
+    let cluster = namespace.until(&format!("the stage {stage}"), CLUSTER, is_reached).await;
+    cluster["status"]["members"].as_array().unwrap().iter().map(|member| member["id"].clone()).collect()
+}
+
+async fn pod_uids(namespace: Namespace<'_>) -> Vec<Value> {
+    items(&namespace.get("pods").await).iter().map(|pod| pod["metadata"]["uid"].clone()).collect()
+}
