@@ -56,6 +56,17 @@ impl Connector {
         Self { server_name: None, current: Box::new(move || config.clone()) }
     }
 
+    /// Returns a connector that offers no application protocol, so that servers expect HTTP/1.1.
+    pub(crate) fn without_alpn(self: Arc<Self>) -> Self {
+        let server_name = self.server_name.clone();
+        let current = move || {
+            let mut config = (self.current)();
+            Arc::make_mut(&mut config).alpn_protocols.clear();
+            config
+        };
+        Self { server_name, current: Box::new(current) }
+    }
+
     /// Performs the handshake. `host` is a name, or an IP address without brackets.
     pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(&self, host: &str, stream: S) -> io::Result<TlsStream<S>> {
         let host = self.server_name.as_deref().unwrap_or(host);

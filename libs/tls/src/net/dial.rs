@@ -81,6 +81,11 @@ impl Dialer {
         Self { network: Some(network), ..self }
     }
 
+    /// Never negotiates HTTP/2. etcd's peer port agrees to it in the TLS handshake, but then serves only HTTP/1.1.
+    pub fn with_http1(self) -> Self {
+        Self { tls: self.tls.map(|tls| Arc::new(tls.without_alpn())), ..self }
+    }
+
     /// Checks whether anything listens at `address`. Bypasses TLS and the proxy.
     pub async fn probe(&self, address: &Address) -> io::Result<()> {
         match (&address.target, &self.network) {
