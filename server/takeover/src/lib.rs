@@ -4,6 +4,7 @@
 //! - [`Import`]: converts it at the server's first start.
 //! - [`revert()`]: converts it back, for `etcdutl takeover revert`.
 //! - [`commit`]: swaps the old files for the new ones, and resumes after a crash.
+//! - [`snapshot`]: converts the Raft snapshots that the running members of a mixed cluster exchange.
 //!
 //! Members stop at different points of the Raft log, and each is converted alone. So a conversion keeps the term, the
 //! vote and the position of every entry, committed or not, and appends none. To Raft, it is a restart.
@@ -19,6 +20,7 @@ mod layout;
 mod legacy;
 mod revert;
 mod segment;
+pub mod snapshot;
 mod space;
 #[cfg(test)]
 mod testing;

@@ -1,19 +1,22 @@
 //! etcd's bbolt database.
 
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_format::bbolt::Reader;
+use quorate_format::bbolt::{Reader, RowWriter};
 use quorate_format::position::Position;
 use quorate_proto::authpb::User;
-use quorate_store::Bucket;
 use quorate_store::auth::ROOT;
+use quorate_store::{Bucket, MemberRows};
+use serde_json::json;
 
 use super::cluster::parse_id;
 use super::{Cluster, Member, Release};
-use crate::Error;
+use crate::{Error, files};
 
 pub const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 /// Since etcd 3.5.
@@ -110,11 +113,16 @@ impl Database {
         Ok(admins)
     }
 
-    pub fn for_each(
+    pub fn for_each(&self, bucket: Bucket, each: impl FnMut(&[u8], &[u8]) -> Result<(), Error>) -> Result<(), Error> {
+        self.try_for_each(bucket, each)
+    }
+
+    /// Like [`Database::for_each`], with the caller's error type.
+    pub fn try_for_each<E: From<Error>>(
         &self,
         bucket: Bucket,
-        mut each: impl FnMut(&[u8], &[u8]) -> Result<(), Error>,
-    ) -> Result<(), Error> {
+        mut each: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
         let failed = Error::database(&self.path);
         let Some(bucket) = self.reader.bucket(bucket.name().as_bytes()).map_err(&failed)? else { return Ok(()) };
         let mut rows = bucket.rows();
@@ -131,5 +139,42 @@ impl Database {
 
     fn corrupt(&self, key: &[u8]) -> Error {
         Error::Row { path: self.path.clone(), row: String::from_utf8_lossy(key).into_owned() }
+    }
+}
+
+/// Writes a new database. Each bucket's rows must come together, in key order.
+pub struct DatabaseWriter<'a> {
+    path: &'a Path,
+    rows: RowWriter<BufWriter<File>>,
+    empty: BTreeSet<Bucket>,
+}
+
+impl<'a> DatabaseWriter<'a> {
+    pub fn create(path: &'a Path) -> Result<Self, Error> {
+        let rows = RowWriter::create(BufWriter::new(files::create(path)?)).map_err(Error::database(path))?;
+        Ok(Self { path, rows, empty: Bucket::ALL.into() })
+    }
+
+    pub fn put(&mut self, bucket: Bucket, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        self.empty.remove(&bucket);
+        self.rows.put(bucket.name(), key, value).map_err(Error::database(self.path))
+    }
+
+    /// Adds the empty buckets, which etcd needs too. The file isn't fsynced.
+    pub fn finish(self) -> Result<File, Error> {
+        let Self { path, mut rows, empty } = self;
+        empty.iter().try_for_each(|bucket| rows.begin(bucket.name())).map_err(Error::database(path))?;
+        let (file, _) = rows.finish().map_err(Error::database(path))?;
+        file.into_inner().map_err(|error| Error::file(path)(error.into_error()))
+    }
+}
+
+pub fn member_rows(cluster: &Cluster) -> MemberRows {
+    let state = cluster.conf_state();
+    let conf_state = json!({"voters": state.voters, "learners": state.learners, "auto_leave": false});
+    let members = cluster.rows().into_iter().filter(|(bucket, ..)| *bucket == Bucket::Members);
+    MemberRows {
+        members: members.map(|(_, key, value)| (key, value)).collect(),
+        conf_state: Some(conf_state.to_string().into()),
     }
 }

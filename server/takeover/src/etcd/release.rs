@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use quorate_member::takeover::EtcdVersion;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Release {
     major: u32,
@@ -14,6 +16,10 @@ impl Release {
     pub const V3_5: Self = Self { major: 3, minor: 5 };
     pub const V3_6: Self = Self { major: 3, minor: 6 };
     pub const V3_7: Self = Self { major: 3, minor: 7 };
+
+    pub fn of(EtcdVersion { major, minor, patch: _ }: EtcdVersion) -> Self {
+        Self { major, minor }
+    }
 
     /// Parses a version or an image tag, such as `3.5`, `v3.5.16` or `3.5.16-0`.
     pub fn parse(text: &str) -> Option<Self> {

@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use prost::Message;
 use quorate_format::crc32c_append;
 use quorate_format::position::Position;
+use quorate_format::wal::ConfState;
 use quorate_proto::{raftpb, snappb};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -50,9 +51,13 @@ pub(super) fn read(snap_dir: &Path, position: Position) -> Result<Option<(Cluste
 
 fn decode(content: &[u8]) -> Option<(Cluster, V2Store)> {
     let file = snappb::Snapshot::decode(content).ok().filter(|file| file.crc() == crc32c_append(0, file.data()))?;
-    let snapshot = raftpb::Snapshot::decode(file.data()).ok()?;
+    from_raft(&raftpb::Snapshot::decode(file.data()).ok()?)
+}
+
+/// Returns `None` if the snapshot has no valid v2 store.
+pub(crate) fn from_raft(snapshot: &raftpb::Snapshot) -> Option<(Cluster, V2Store)> {
     let Document { root, current_index } = serde_json::from_slice(snapshot.data()).ok()?;
-    let learners = snapshot.metadata?.conf_state?.learners;
+    let learners = &snapshot.metadata.as_ref()?.conf_state.as_ref()?.learners;
 
     let mut cluster = Cluster::default();
     for (id, node) in root.get("0")?.get("members")?.children.as_ref()? {
@@ -76,9 +81,18 @@ fn decode(content: &[u8]) -> Option<(Cluster, V2Store)> {
 }
 
 pub fn write(snap_dir: &Path, position: Position, cluster: &Cluster, release: Release) -> Result<(), Error> {
+    let data = to_raft(position, cluster, Some(release)).encode_to_vec();
+    let file = snappb::Snapshot { crc: Some(crc32c_append(0, &data)), data: Some(data.into()) };
+    files::write(&path(snap_dir, position), &file.encode_to_vec())
+}
+
+/// `release` is the cluster version, if the cluster has one.
+pub(crate) fn to_raft(position: Position, cluster: &Cluster, release: Option<Release>) -> raftpb::Snapshot {
     let mut root = Node { path: "/".to_owned(), ..Node::default() };
     root.create(v2_store::KEYS).children = Some(BTreeMap::new());
-    root.create(v2_store::VERSION).value = release.version();
+    if let Some(release) = release {
+        root.create(v2_store::VERSION).value = release.version();
+    }
     for Member { id, peer_urls, is_learner, name, client_urls } in cluster.members.values() {
         let node = root.create(&format!("{}{id:x}", v2_store::MEMBERS));
         node.create("raftAttributes").value = json!({"peerURLs": peer_urls, "isLearner": is_learner}).to_string();
@@ -87,13 +101,11 @@ pub fn write(snap_dir: &Path, position: Position, cluster: &Cluster, release: Re
     for id in &cluster.removed {
         root.create(&format!("/0/removed_members/{id:x}"));
     }
-    let state = cluster.conf_state();
-    let conf_state = Some(raftpb::ConfState { voters: state.voters, learners: state.learners, ..Default::default() });
+    let ConfState { voters, learners, .. } = cluster.conf_state();
+    let conf_state = Some(raftpb::ConfState { voters, learners, auto_leave: Some(false), ..Default::default() });
     let metadata = raftpb::SnapshotMetadata { conf_state, index: Some(position.index), term: Some(position.term) };
     let document = json!(Document { root, current_index: 0 }).to_string();
-    let data = raftpb::Snapshot { data: Some(document.into()), metadata: Some(metadata) }.encode_to_vec();
-    let file = snappb::Snapshot { crc: Some(crc32c_append(0, &data)), data: Some(data.into()) };
-    files::write(&path(snap_dir, position), &file.encode_to_vec())
+    raftpb::Snapshot { data: Some(document.into()), metadata: Some(metadata) }
 }
 
 impl Node {
