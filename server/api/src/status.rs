@@ -130,6 +130,7 @@ pub fn store(error: store::Error) -> Status {
         | store::Error::Corrupt(_)
         | store::Error::OutOfOrder { .. }
         | store::Error::DivergedHistory
+        | store::Error::CrashesEtcd { .. }
         | store::Error::Dir(_) => {
             tracing::error!(error = &error as &dyn std::error::Error, "store request failed");
             Status::new(Code::Internal, "etcdserver: the store failed, see the server's log")

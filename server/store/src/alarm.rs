@@ -10,11 +10,17 @@ use quorate_proto::served::etcdserverpb as pb;
 #[derive(Debug, Default, Clone)]
 pub(super) struct Alarms {
     raised: BTreeSet<(i32, u64)>,
+    /// The kind that last appeared or disappeared. Like etcd 3.5, whose rules need it, a restart forgets it.
+    pub(super) latest: Option<pb::AlarmType>,
 }
 
 impl Alarms {
     pub(super) fn has(&self, alarm: pb::AlarmType) -> bool {
         self.raised.range((alarm as i32, 0)..=(alarm as i32, u64::MAX)).next().is_some()
+    }
+
+    pub(super) fn is_latest(&self, alarm: pb::AlarmType) -> bool {
+        self.latest.is_none_or(|latest| latest == alarm)
     }
 
     /// Returns the alarms of one kind, or all alarms if `alarm` is `NONE`.

@@ -27,6 +27,9 @@ pub enum Error {
     /// A snapshot from another member diverges from the history that this store has applied.
     #[error("the received data contradicts the data that this member has applied")]
     DivergedHistory,
+    /// Under etcd's rules, the entry has no defined effect.
+    #[error("etcd crashes on entry {index}, because {reason}")]
+    CrashesEtcd { index: u64, reason: &'static str },
     /// The directory can't be used as requested. The message names the fix.
     #[error("{0}")]
     Dir(String),
@@ -47,9 +50,12 @@ impl Error {
             Self::Database(error) => {
                 error.kind() == rocksdb::ErrorKind::Corruption || error.as_ref().contains("No such file or directory")
             }
-            Self::Rejected(_) | Self::File { .. } | Self::OutOfOrder { .. } | Self::DivergedHistory | Self::Dir(_) => {
-                false
-            }
+            Self::Rejected(_)
+            | Self::File { .. }
+            | Self::OutOfOrder { .. }
+            | Self::DivergedHistory
+            | Self::CrashesEtcd { .. }
+            | Self::Dir(_) => false,
         }
     }
 
@@ -62,6 +68,7 @@ impl Error {
             | Self::Corrupt(_)
             | Self::OutOfOrder { .. }
             | Self::DivergedHistory
+            | Self::CrashesEtcd { .. }
             | Self::Dir(_) => false,
         }
     }
@@ -73,9 +80,12 @@ impl Error {
                 error.kind() == rocksdb::ErrorKind::IOError && error.as_ref().contains("No space left on device")
             }
             Self::File { source, .. } => full_disk::is_out_of_space(source),
-            Self::Rejected(_) | Self::Corrupt(_) | Self::OutOfOrder { .. } | Self::DivergedHistory | Self::Dir(_) => {
-                false
-            }
+            Self::Rejected(_)
+            | Self::Corrupt(_)
+            | Self::OutOfOrder { .. }
+            | Self::DivergedHistory
+            | Self::CrashesEtcd { .. }
+            | Self::Dir(_) => false,
         }
     }
 

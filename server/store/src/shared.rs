@@ -11,6 +11,7 @@ use quorate_format::position::Position;
 use tokio::sync::watch;
 
 use super::alarm::Alarms;
+use super::apply::Rules;
 use super::auth::{AuthStore, Tokens};
 use super::cluster::Cluster;
 use super::error::Error;
@@ -47,6 +48,7 @@ pub(super) struct Shared {
     /// Copy of [`State::finished`] for callers that wait for a compaction.
     pub finished: watch::Sender<i64>,
     pub options: Options,
+    pub rules: Mutex<Rules>,
     observer: OnceLock<Arc<dyn Observer>>,
     /// The directory that contains the rows. `None` for a store in memory.
     pub dir: Option<Mutex<StoreDir>>,
@@ -71,6 +73,7 @@ impl Shared {
             state: RwLock::new(state),
             writing: Mutex::default(),
             options,
+            rules: Mutex::default(),
             observer: OnceLock::new(),
             dir: dir.map(Mutex::new),
         };

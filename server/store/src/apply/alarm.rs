@@ -12,6 +12,7 @@ use crate::{alarm::row_key, backend::Family};
 /// raised. The response to clearing an alarm is empty if it wasn't raised.
 pub(super) fn alarm(exec: &mut Execution<'_>, request: &pb::AlarmRequest) -> pb::AlarmResponse {
     let member = pb::AlarmMember { member_id: request.member_id, alarm: request.alarm };
+    let was_raised = exec.state.alarms.has(request.alarm());
     let alarms = match request.action() {
         AlarmAction::Get => exec.state.alarms.list(request.alarm),
         AlarmAction::Activate if request.alarm == pb::AlarmType::None as i32 => Vec::new(),
@@ -30,5 +31,8 @@ pub(super) fn alarm(exec: &mut Execution<'_>, request: &pb::AlarmRequest) -> pb:
             }
         }
     };
+    if exec.state.alarms.has(request.alarm()) != was_raised {
+        Arc::make_mut(&mut exec.state.alarms).latest = Some(request.alarm());
+    }
     pb::AlarmResponse { header: header(exec.revision()), alarms }
 }

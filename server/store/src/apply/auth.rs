@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{GeneralPurpose, PAD, STANDARD};
 use bytes::Bytes;
 use prost::Message;
+use quorate_format::bbolt::KEY_BYTES_MAX;
 use quorate_proto::authpb::{Permission, Role, User};
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::execution::Execution;
+use super::{execution::Execution, rules};
 use crate::{
     auth::{AuthError, AuthStore, ROOT, is_grantable, row},
     backend::Family,
@@ -57,7 +58,7 @@ pub(super) fn authenticate(
     if request.simple_token.is_empty() {
         return Ok(String::new());
     }
-    Ok(exec.state.tokens.assign(&request.simple_token, exec.index, &request.name))
+    Ok(exec.state.tokens.assign(&request.simple_token, exec.rules.token_index(exec.index), &request.name))
 }
 
 pub(super) fn add_user(exec: &mut Execution<'_>, request: pb::AuthUserAddRequest) -> AuthResult {
@@ -65,11 +66,12 @@ pub(super) fn add_user(exec: &mut Execution<'_>, request: pb::AuthUserAddRequest
     if name.is_empty() {
         return Err(AuthError::UserEmpty);
     }
+    check_name(exec, &name)?;
     if exec.state.auth.user(&name).is_some() {
         return Err(AuthError::UserExists);
     }
     let options = options.unwrap_or_default();
-    let password = if options.no_password { Bytes::new() } else { decode(&hashed_password)? };
+    let password = if options.no_password { Bytes::new() } else { decode(exec, &hashed_password)? };
     tracing::info!(user_name = name, "added a user");
     let user = User { name: Bytes::from(name), password, roles: Vec::new(), options: Some(options) };
     put_user(exec, user);
@@ -93,7 +95,7 @@ pub(super) fn delete_user(exec: &mut Execution<'_>, request: &pb::AuthUserDelete
 pub(super) fn change_password(exec: &mut Execution<'_>, request: &pb::AuthUserChangePasswordRequest) -> AuthResult {
     let mut user = user(exec, &request.name)?;
     if !has_no_password(&user) {
-        user.password = decode(&request.hashed_password)?;
+        user.password = decode(exec, &request.hashed_password)?;
     }
     tracing::info!(user_name = request.name, user_roles = ?user.roles, "changed a password of a user");
     put_user(exec, user);
@@ -145,6 +147,7 @@ pub(super) fn add_role(exec: &mut Execution<'_>, request: pb::AuthRoleAddRequest
     if name.is_empty() {
         return Err(AuthError::RoleEmpty);
     }
+    check_name(exec, &name)?;
     if exec.state.auth.role(&name).is_some() {
         return Err(AuthError::RoleExists);
     }
@@ -177,7 +180,7 @@ pub(super) fn delete_role(exec: &mut Execution<'_>, request: &pb::AuthRoleDelete
 pub(super) fn grant_permission(exec: &mut Execution<'_>, request: pb::AuthRoleGrantPermissionRequest) -> AuthResult {
     let pb::AuthRoleGrantPermissionRequest { name, perm } = request;
     let permission = perm.ok_or(AuthError::PermissionNotGiven)?;
-    if !is_grantable(&permission) {
+    if !is_grantable(&permission) && exec.rules.validates_permissions() {
         return Err(AuthError::InvalidManagement);
     }
     let mut role = role(exec, &name)?;
@@ -191,6 +194,7 @@ pub(super) fn grant_permission(exec: &mut Execution<'_>, request: pb::AuthRoleGr
     );
     match role.key_permission.iter_mut().find(|granted| is_same_range(granted, &permission.key, &permission.range_end))
     {
+        _ if exec.rules.is_etcd() => rules::grant::grant(&mut role.key_permission, permission),
         Some(granted) => granted.perm_type = permission.perm_type,
         None => {
             role.key_permission.push(permission);
@@ -228,8 +232,20 @@ fn has_no_password(user: &User) -> bool {
     user.options.is_some_and(|options| options.no_password)
 }
 
-fn decode(hashed_password: &str) -> Result<Bytes, AuthError> {
-    STANDARD.decode(hashed_password).map(Bytes::from).map_err(|_| AuthError::NoPasswordUser)
+/// etcd proposes names that bbolt can't store, and then exits without storing them. Quorate's API rejects them.
+fn check_name(exec: &Execution<'_>, name: &str) -> AuthResult {
+    if exec.rules.is_etcd() && name.len() > KEY_BYTES_MAX { Err(AuthError::NameTooLong) } else { Ok(()) }
+}
+
+fn decode(exec: &Execution<'_>, hashed_password: &str) -> Result<Bytes, AuthError> {
+    const LENIENT: GeneralPurpose =
+        GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
+    // Go's decoder ignores line breaks and trailing bits.
+    let decoded = match exec.rules.is_etcd() {
+        true => LENIENT.decode(hashed_password.replace(['\r', '\n'], "")),
+        false => STANDARD.decode(hashed_password),
+    };
+    decoded.map(Bytes::from).map_err(|_| AuthError::NoPasswordUser)
 }
 
 fn user(exec: &Execution<'_>, name: &str) -> Result<User, AuthError> {

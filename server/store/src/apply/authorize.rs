@@ -3,21 +3,17 @@
 use bytes::Bytes;
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::execution::Execution;
 use crate::auth::{AuthError, Caller};
+use crate::state::State;
 
 /// Returns an error if `caller` may not make this request. Requests that members propose by themselves (versions,
 /// attributes, lease checkpoints, alarms) have no caller and are always allowed.
-pub(super) fn authorize(
-    exec: &Execution<'_>,
-    caller: &Caller,
-    request: &pb::InternalRaftRequest,
-) -> Result<(), AuthError> {
-    let auth_store = &*exec.state.auth;
+pub(super) fn authorize(state: &State, caller: &Caller, request: &pb::InternalRaftRequest) -> Result<(), AuthError> {
+    let auth_store = &*state.auth;
     if !auth_store.enabled() {
         return Ok(());
     }
-    let keys_of = |lease: i64| -> Vec<Bytes> { exec.state.leases.keys(lease) };
+    let keys_of = |lease: i64| -> Vec<Bytes> { state.leases.keys(lease) };
     if let Some(request) = &request.put {
         return caller.check_put(auth_store, request, &keys_of);
     }
@@ -43,7 +39,7 @@ pub(super) fn authorize(
     Ok(())
 }
 
-fn changes_auth(request: &pb::InternalRaftRequest) -> bool {
+pub(super) fn changes_auth(request: &pb::InternalRaftRequest) -> bool {
     request.auth_enable.is_some()
         || request.auth_disable.is_some()
         || request.auth_user_add.is_some()

@@ -2,17 +2,19 @@
 
 use quorate_proto::served::etcdserverpb as pb;
 
+use super::rules::{Rules, authorize::Authorizer};
 use super::{Response, alarm, auth, authorize::authorize, cluster, compaction, execution::Execution, kv, lease, txn};
 use crate::{
+    Store,
     auth::Caller,
     error::{Error, RequestError},
     kv::range_response,
+    state::State,
 };
 
 #[allow(clippy::too_many_lines, reason = "one table of all kinds of requests")]
 pub(super) fn dispatch(exec: &mut Execution<'_>, mut request: pb::InternalRaftRequest) -> Result<Response, Error> {
-    check_alarms(exec, &request)?;
-    authorize(exec, &Caller::from_header(request.header.take()), &request)?;
+    check(exec.state, exec.rules, &Caller::from_header(request.header.take()), &request)?;
     // This pattern has no `..`, so that a new kind of request in etcd's protocol causes a compile error here.
     let pb::InternalRaftRequest {
         header: _,
@@ -130,10 +132,31 @@ pub(super) fn dispatch(exec: &mut Execution<'_>, mut request: pb::InternalRaftRe
     Ok(Response::Empty)
 }
 
+impl Store {
+    /// Checks a request against the current alarms and permissions, by the native rules.
+    pub fn check_request(&self, caller: &Caller, request: &pb::InternalRaftRequest) -> Result<(), RequestError> {
+        check(&self.shared.read(), Rules::Native, caller, request)
+    }
+}
+
+fn check(state: &State, rules: Rules, caller: &Caller, request: &pb::InternalRaftRequest) -> Result<(), RequestError> {
+    let is_raised = |alarm| state.alarms.has(alarm) && (rules.combines_alarms() || state.alarms.is_latest(alarm));
+    check_alarms(is_raised, rules, request)?;
+    if !rules.is_etcd() {
+        authorize(state, caller, request)?;
+    } else if rules.combines_alarms() || !(is_raised(pb::AlarmType::Corrupt) || is_raised(pb::AlarmType::Nospace)) {
+        Authorizer { state, rules, caller }.request(request)?;
+    }
+    Ok(())
+}
+
 /// Rejects requests that a raised alarm forbids. CORRUPT forbids all requests about keys and leases. NOSPACE forbids
 /// those that could make the store grow.
-fn check_alarms(exec: &Execution<'_>, request: &pb::InternalRaftRequest) -> Result<(), RequestError> {
-    let alarms = &exec.state.alarms;
+fn check_alarms(
+    is_raised: impl Fn(pb::AlarmType) -> bool,
+    rules: Rules,
+    request: &pb::InternalRaftRequest,
+) -> Result<(), RequestError> {
     let uses_keys = request.range.is_some()
         || request.put.is_some()
         || request.delete_range.is_some()
@@ -141,12 +164,13 @@ fn check_alarms(exec: &Execution<'_>, request: &pb::InternalRaftRequest) -> Resu
         || request.compaction.is_some()
         || request.lease_grant.is_some()
         || request.lease_revoke.is_some();
-    if uses_keys && alarms.has(pb::AlarmType::Corrupt) {
+    if uses_keys && is_raised(pb::AlarmType::Corrupt) {
         return Err(RequestError::Corrupt);
     }
-    let grows =
-        request.put.is_some() || request.lease_grant.is_some() || request.txn.as_ref().is_some_and(txn::contains_put);
-    if grows && alarms.has(pb::AlarmType::Nospace) {
+    let grows = request.put.is_some()
+        || request.lease_grant.is_some()
+        || request.txn.as_ref().is_some_and(|txn| txn::contains_put(txn, rules));
+    if grows && is_raised(pb::AlarmType::Nospace) {
         return Err(RequestError::NoSpace);
     }
     Ok(())

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::Rules;
 use crate::backend::{Batch, Family};
 use crate::error::Error;
 use crate::integrity::checksums;
@@ -21,6 +22,7 @@ use crate::watch::{Event, Frame, Kind};
 /// writes.
 pub(super) struct Execution<'a> {
     pub(super) state: &'a mut State,
+    pub(super) rules: Rules,
     /// Index of the entry that is being applied.
     pub(super) index: u64,
     pub(super) batch: Batch,
@@ -34,9 +36,10 @@ pub(super) struct Execution<'a> {
 }
 
 impl<'a> Execution<'a> {
-    pub(super) fn new(state: &'a mut State) -> Self {
+    pub(super) fn new(state: &'a mut State, rules: Rules) -> Self {
         Self {
             state,
+            rules,
             index: 0,
             batch: Batch::default(),
             frames: Vec::new(),

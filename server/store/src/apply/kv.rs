@@ -26,12 +26,16 @@ pub(super) fn check_put(exec: &Execution<'_>, request: &pb::PutRequest) -> Resul
     Ok(())
 }
 
-/// Executes a put that [`check_put`] has accepted. Only a storage error can make it fail.
+/// Executes a put that [`check_put`] has accepted. Any error is fatal.
 pub(super) fn put_checked(exec: &mut Execution<'_>, request: &pb::PutRequest) -> Result<pb::PutResponse, Error> {
     let needs_old = request.prev_kv || request.ignore_value || request.ignore_lease;
     let old = if needs_old { exec.current(&request.key)? } else { None };
     let (mut value, mut lease) = (&*request.value, request.lease);
     if request.ignore_value || request.ignore_lease {
+        if old.is_none() && exec.rules.is_etcd() {
+            let reason = "its transaction deletes a key, and then keeps that key's value or lease";
+            return Err(Error::CrashesEtcd { index: exec.index, reason });
+        }
         let pair = parse(old.as_ref())?;
         if request.ignore_value {
             value = pair.value;

@@ -1,8 +1,8 @@
 //! Applies committed log entries: turns them into rows, watch events and responses. Every write to keys passes through
 //! this module.
 //!
-//! The results depend only on the entries. Each request is checked before it changes anything, so a rejected request
-//! leaves the data unchanged. Later errors can only come from the storage, and the process must then stop.
+//! The results depend only on the entries and the [`Rules`]. Each request is checked before it changes anything, so a
+//! rejected request leaves the data unchanged. After any other error, the process must stop.
 
 mod alarm;
 mod auth;
@@ -13,6 +13,7 @@ mod dispatch;
 mod execution;
 mod kv;
 mod lease;
+mod rules;
 mod txn;
 mod writer;
 
@@ -20,6 +21,7 @@ use bytes::Bytes;
 use quorate_format::position::Position;
 use quorate_proto::served::etcdserverpb as pb;
 
+pub use rules::Rules;
 pub use writer::Writer;
 
 use super::error::RequestError;

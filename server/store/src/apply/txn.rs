@@ -3,6 +3,7 @@
 use quorate_proto::served::etcdserverpb::{self as pb, request_op::Request, response_op};
 
 use super::{
+    Rules,
     execution::Execution,
     header,
     kv::{check_put, delete_range, put_checked},
@@ -17,28 +18,33 @@ use crate::{
 /// operations in order, and each one sees the changes of those before it.
 pub(super) fn txn(exec: &mut Execution<'_>, request: &pb::TxnRequest) -> Result<pb::TxnResponse, Error> {
     let path = txn_path(exec, request)?;
-    check(exec, request, &mut path.iter())?;
+    check(exec, request, &mut path.iter(), exec.rules.checks_txn_ranges())?;
     let mut response = execute(exec, request, &mut path.iter())?;
     response.header = header(exec.revision());
     Ok(response)
 }
 
 /// Returns true if any branch contains a put, whether the branch is taken or not.
-pub(super) fn contains_put(request: &pb::TxnRequest) -> bool {
+pub(super) fn contains_put(request: &pb::TxnRequest, rules: Rules) -> bool {
     request.success.iter().chain(&request.failure).any(|op| match &op.request {
         Some(Request::RequestPut(_)) => true,
-        Some(Request::RequestTxn(nested)) => contains_put(nested),
+        Some(Request::RequestTxn(nested)) => rules.counts_nested_puts() && contains_put(nested, rules),
         _ => false,
     })
 }
 
-fn check(exec: &Execution<'_>, request: &pb::TxnRequest, path: &mut TxnPathIter<'_>) -> Result<(), RequestError> {
+fn check(
+    exec: &Execution<'_>,
+    request: &pb::TxnRequest,
+    path: &mut TxnPathIter<'_>,
+    checks_ranges: bool,
+) -> Result<(), RequestError> {
     for op in path.next_ops(request).1 {
         match &op.request {
-            Some(Request::RequestRange(range)) => check_revision(exec, range.revision)?,
+            Some(Request::RequestRange(range)) if checks_ranges => check_revision(exec, range.revision)?,
             Some(Request::RequestPut(put)) => check_put(exec, put)?,
-            Some(Request::RequestTxn(nested)) => check(exec, nested, path)?,
-            Some(Request::RequestDeleteRange(_)) | None => {}
+            Some(Request::RequestTxn(nested)) => check(exec, nested, path, true)?,
+            Some(Request::RequestRange(_) | Request::RequestDeleteRange(_)) | None => {}
         }
     }
     Ok(())
@@ -56,7 +62,10 @@ fn execute(
         let response = match &op.request {
             Some(Request::RequestRange(range)) => {
                 exec.counts.ranges += 1;
-                Some(Response::ResponseRange(range_response(exec, range)?))
+                match range_response(exec, range) {
+                    Err(Error::Rejected(_)) if !exec.rules.checks_txn_ranges() => None,
+                    response => Some(Response::ResponseRange(response?)),
+                }
             }
             Some(Request::RequestPut(put)) => Some(Response::ResponsePut(put_checked(exec, put)?)),
             Some(Request::RequestDeleteRange(range)) => Some(Response::ResponseDeleteRange(delete_range(exec, range)?)),

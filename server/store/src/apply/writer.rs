@@ -9,7 +9,9 @@ use std::{
 use quorate_format::position::Position;
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::{Entry, Outcome, Payload, Response, cluster::remove_members, dispatch::dispatch, execution::Execution};
+use super::{
+    Entry, Outcome, Payload, Response, Rules, cluster::remove_members, dispatch::dispatch, execution::Execution,
+};
 
 use crate::{
     Store,
@@ -43,6 +45,11 @@ impl Writer {
         self.logged = Box::new(logged);
     }
 
+    /// Sets the rules for the following entries. They aren't persisted.
+    pub fn set_rules(&mut self, rules: Rules) {
+        *self.shared.rules.lock() = rules;
+    }
+
     /// Returns a handle for reading.
     pub fn store(&self) -> Store {
         Store { shared: self.shared.clone(), hub: self.hub.clone() }
@@ -62,7 +69,7 @@ impl Writer {
         check_order(state.applied, &batch)?;
         let (compacted_before, revision_before) = (state.compacted, state.revision);
         let mut is_new_term = false;
-        let mut execution = Execution::new(&mut state);
+        let mut execution = Execution::new(&mut state, *self.shared.rules.lock());
         let mut outcomes = Vec::with_capacity(batch.len());
         let mut failed = Vec::new();
         for Entry { position, payload } in batch {

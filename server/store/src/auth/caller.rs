@@ -16,7 +16,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    pub(crate) fn from_header(header: Option<pb::RequestHeader>) -> Self {
+    pub fn from_header(header: Option<pb::RequestHeader>) -> Self {
         let pb::RequestHeader { username, auth_revision, id: _ } = header.unwrap_or_default();
         Self { name: username, revision: auth_revision }
     }

@@ -23,7 +23,8 @@ struct Token {
 }
 
 impl Tokens {
-    /// Returns the Raft index of the entry that assigned a token. Tokens have the format `<prefix>.<index>`.
+    /// Returns the Raft index of the entry that assigned a token, or under etcd's rules the index before it. Tokens have
+    /// the format `<prefix>.<index>`.
     pub fn index(value: &str) -> Option<u64> {
         value.rsplit_once('.')?.1.parse().ok()
     }

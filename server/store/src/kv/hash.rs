@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use quorate_format::{hash_kv::Hasher, revision::RevisionKey};
 
 use super::{
+    index::KeyRange,
     revision::Revision,
     row::{KeyValueRef, RowKey},
     span::SpanChecksum,
@@ -43,7 +44,8 @@ pub struct HashKv {
 /// only until it restarts. If `revision` is 0, the hash includes only rows that the compaction keeps, as in etcd.
 ///
 /// If no key is live, etcd also hashes compacted rows that aren't physically deleted yet. This function never does,
-/// because the hash would then depend on the time of the call.
+/// because the hash would then depend on the time of the call. Under etcd's rules, it returns what etcd does once
+/// those rows are deleted.
 pub(crate) fn hash_kv(shared: &Shared, revision: i64) -> Result<HashKv, Error> {
     let mut attempt = 1;
     loop {
@@ -65,7 +67,8 @@ fn try_hash_kv(shared: &Shared, revision: i64, hold_lock: bool) -> Result<HashKv
     let backend = state.backend.clone();
     let snapshot = backend.snapshot();
     let (mut compacted, mut span) = (compacted, None);
-    if let Some(before) = prev_compacted {
+    let hashes_all = hashes_all_retained(shared, &state, revision);
+    if let Some(before) = prev_compacted.filter(|_| !hashes_all) {
         span = SpanChecksum::find(&*snapshot, compacted, before)?;
         // The hash from before the compaction needs the compacted rows, or their stored checksum. Both are missing if
         // an older release finished the compaction. In that case, return the hash from after the compaction.
@@ -74,10 +77,11 @@ fn try_hash_kv(shared: &Shared, revision: i64, hold_lock: bool) -> Result<HashKv
         }
     }
     let held = hold_lock.then_some(state);
-    let is_stale = |state: &State| state.generation != generation || state.compacted > revision;
+    let kept_at = if hashes_all { compacted } else { revision };
+    let is_stale = |state: &State| state.generation != generation || state.compacted > kept_at;
     let hash = match &held {
-        Some(state) => hash_rows(&*snapshot, compacted, revision, span, |each| each(state))?,
-        None => hash_rows(&*snapshot, compacted, revision, span, |each| {
+        Some(state) => hash_rows(&*snapshot, compacted, revision, kept_at, span, |each| each(state))?,
+        None => hash_rows(&*snapshot, compacted, revision, kept_at, span, |each| {
             let state = shared.read();
             if is_stale(&state) {
                 return Err(RequestError::Compacted.into());
@@ -93,12 +97,13 @@ fn try_hash_kv(shared: &Shared, revision: i64, hold_lock: bool) -> Result<HashKv
 /// Only the compactor may call this. No other thread removes revisions from the index, so it still has all rows that
 /// survived the compaction at `finished`.
 pub(super) fn store_compaction_hash(shared: &Shared, finished: i64, target: i64, generation: u64) -> Result<(), Error> {
-    let (now, backend) = {
+    let (now, backend, kept_at) = {
         let state = shared.read();
-        (state.revision, state.backend.clone())
+        let kept_at = if hashes_all_retained(shared, &state, target) { finished } else { target };
+        (state.revision, state.backend.clone(), kept_at)
     };
     let snapshot = backend.snapshot();
-    let hash = hash_rows(&*snapshot, finished, target, None, |each| {
+    let hash = hash_rows(&*snapshot, finished, target, kept_at, None, |each| {
         let state = shared.read();
         if state.generation != generation { Err(RequestError::Compacted.into()) } else { each(&state) }
     });
@@ -121,20 +126,26 @@ pub(super) fn store_compaction_hash(shared: &Shared, finished: i64, target: i64,
     Ok(())
 }
 
-/// Returns the hash of the rows up to `revision`, without those that the compaction at `compacted` removes. `span` is
-/// the checksum of rows that a later compaction may have removed. `with_state` calls its argument with the locked
-/// state, or returns an error.
+/// Returns whether the hash includes every row that the last compaction has kept. etcd's does if no key is live.
+fn hashes_all_retained(shared: &Shared, state: &State, revision: i64) -> bool {
+    shared.rules.lock().is_etcd() && state.index.count_at(&KeyRange::all(), revision) == 0
+}
+
+/// Returns the hash of the rows up to `revision`. Those up to `compacted` count only if they are live at `kept_at`.
+/// `span` is the checksum of rows that a later compaction may have removed. `with_state` calls its argument with the
+/// locked state, or returns an error.
 fn hash_rows(
     rows: &dyn View,
     compacted: i64,
     revision: i64,
+    kept_at: i64,
     span: Option<SpanChecksum>,
     with_state: impl Fn(&mut dyn FnMut(&State) -> Result<(), Error>) -> Result<(), Error>,
 ) -> Result<u32, Error> {
     let mut hashing = RowHasher {
         hasher: Hasher::new(compacted, revision),
         compacted,
-        revision,
+        kept_at,
         pending: Vec::with_capacity(CHUNK_ROWS),
         with_state,
     };
@@ -153,7 +164,7 @@ fn hash_rows(
 struct RowHasher<F> {
     hasher: Hasher,
     compacted: i64,
-    revision: i64,
+    kept_at: i64,
     /// Buffered rows at or below the compact revision. Whether such a row is hashed depends on a lookup in the key
     /// index, and these lookups are batched.
     pending: Vec<(RevisionKey, Vec<u8>)>,
@@ -191,11 +202,11 @@ impl<F: Fn(&mut dyn FnMut(&State) -> Result<(), Error>) -> Result<(), Error>> Ro
     }
 
     fn flush_pending(&mut self) -> Result<(), Error> {
-        let Self { hasher, revision, pending, with_state, .. } = self;
+        let Self { hasher, kept_at, pending, with_state, .. } = self;
         with_state(&mut |state| {
             for (row, value) in pending.drain(..) {
                 let pair = KeyValueRef::parse(&value).ok_or_else(|| corrupt(row.revision))?;
-                let kept = |at| state.index.keeps(pair.key, at, *revision);
+                let kept = |at| state.index.keeps(pair.key, at, *kept_at);
                 hasher.row(row, RowKey::from(row).as_bytes(), &value, kept);
             }
             Ok(())
