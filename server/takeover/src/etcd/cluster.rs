@@ -31,6 +31,17 @@ pub struct Member {
     pub client_urls: Vec<String>,
 }
 
+/// Why etcd skips a committed change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Invalid {
+    IdRemoved,
+    IdExists,
+    NotFound,
+    NotLearner,
+    PeerUrlExists,
+    TooManyLearners,
+}
+
 /// The context of a `ConfChange` that adds, promotes or updates a member.
 #[derive(Deserialize)]
 struct Context {
@@ -59,14 +70,18 @@ impl Cluster {
     /// The buckets of [`Cluster::rows`].
     pub(crate) const BUCKETS: [Bucket; 2] = [Bucket::Members, Bucket::MembersRemoved];
 
-    /// Applies a change, and returns whether it is valid. etcd commits invalid changes too, and then skips them.
-    pub(crate) fn apply(&mut self, change: &ConfChange, max_learners: usize) -> Result<bool, serde_json::Error> {
+    /// Applies a change if it is valid. etcd commits invalid changes too, and then skips them.
+    pub fn apply(
+        &mut self,
+        change: &ConfChange,
+        max_learners: usize,
+    ) -> Result<Result<(), Invalid>, serde_json::Error> {
         let id = change.node_id();
         if self.removed.contains(&id) {
-            return Ok(false);
+            return Ok(Err(Invalid::IdRemoved));
         }
         if change.r#type() == ConfChangeType::ConfChangeRemoveNode {
-            return Ok(self.members.remove(&id).is_some() && self.removed.insert(id));
+            return Ok(self.members.remove(&id).map(|_| self.removed.extend([id])).ok_or(Invalid::NotFound));
         }
         let Context { member, is_promote } = serde_json::from_slice(change.context())?;
         let others = || self.members.values().filter(|other| other.id != id);
@@ -78,9 +93,13 @@ impl Cluster {
             Some(known) if is_update && has_own_urls => known.peer_urls = member.peer_urls,
             Some(known) if is_promote && known.is_learner => known.is_learner = false,
             None if !is_update && !is_promote && has_own_urls && fits => drop(self.members.insert(id, member)),
-            _ => return Ok(false),
+            None if is_update || is_promote => return Ok(Err(Invalid::NotFound)),
+            Some(_) if is_promote => return Ok(Err(Invalid::NotLearner)),
+            Some(_) if !is_update => return Ok(Err(Invalid::IdExists)),
+            _ if !has_own_urls => return Ok(Err(Invalid::PeerUrlExists)),
+            _ => return Ok(Err(Invalid::TooManyLearners)),
         }
-        Ok(true)
+        Ok(Ok(()))
     }
 
     /// Returns false if there is no such member.
@@ -103,7 +122,7 @@ impl Cluster {
     }
 
     /// Encodes the members as an entry of Quorate's Raft log.
-    pub(crate) fn to_membership(&self) -> Bytes {
+    pub fn to_membership(&self) -> Bytes {
         let members = self.members.iter().map(|(id, member)| peer::Member {
             id: *id,
             peer_urls: member.peer_urls.clone(),
@@ -115,7 +134,7 @@ impl Cluster {
 
     /// Returns `None` during joint consensus, which etcd doesn't support. A voter that is still catching up becomes a
     /// learner, so that the quorum stays the same.
-    pub(crate) fn from_membership(peer::Membership { configs, members }: peer::Membership) -> Option<Self> {
+    pub fn from_membership(peer::Membership { configs, members }: peer::Membership) -> Option<Self> {
         let [voters] = &configs[..] else { return None };
         let members = members.into_iter().map(|peer::Member { id, peer_urls, wants_vote: _ }| {
             (id, Member { id, peer_urls, is_learner: !voters.ids.contains(&id), ..Member::default() })
@@ -157,7 +176,7 @@ mod tests {
             (Add, 1, at("a"), false),
         ] {
             let (before, change) = (cluster.clone(), conf_change(kind, id, context));
-            assert_eq!(cluster.apply(&change, 1).unwrap(), is_valid, "{change:?}");
+            assert_eq!(cluster.apply(&change, 1).unwrap().is_ok(), is_valid, "{change:?}");
             assert_eq!(cluster != before, is_valid, "{change:?}");
         }
         assert_eq!((cluster.conf_state().voters, cluster.removed), (vec![2], [1].into()));

@@ -90,7 +90,7 @@ impl Replay {
             },
             EntryType::ConfChange => {
                 let change = ConfChange::decode(data.clone()).map_err(Error::entry(index))?;
-                if !self.cluster.apply(&change, max_learners(change.node_id())).map_err(Error::entry(index))? {
+                if self.cluster.apply(&change, max_learners(change.node_id())).map_err(Error::entry(index))?.is_err() {
                     return Ok(Effect::None);
                 }
                 // In the v2 store, a removal deletes one node and creates another.
@@ -101,20 +101,11 @@ impl Replay {
         }
     }
 
-    /// etcd 3.4 and 3.5 publish member attributes and the cluster version with v2 requests, even without the v2 API.
     fn v2_request(&mut self, request: &v2_store::Request) -> Result<Effect, serde_json::Error> {
-        let (path, is_put) = (v2_store::text(&request.path), request.method == "PUT");
-        let member = path.strip_prefix(v2_store::MEMBERS).and_then(|rest| parse_id(rest.strip_suffix("/attributes")?));
-        let mut converted = InternalRaftRequest::default();
-        if is_put && let Some(member_id) = member {
-            let member_attributes = Some(serde_json::from_slice::<Member>(&request.value)?.into_attributes());
-            converted.cluster_member_attr_set = Some(ClusterMemberAttrSetRequest { member_id, member_attributes });
-        } else if is_put && path == v2_store::VERSION {
-            converted.cluster_version_set = Some(ClusterVersionSetRequest { ver: v2_store::text(&request.value) });
-        } else {
+        let Some(converted) = to_v3(request)? else {
             self.v2.apply(request);
             return Ok(Effect::None);
-        }
+        };
         Ok(self.request(converted))
     }
 
@@ -134,6 +125,23 @@ impl Replay {
     }
 }
 
+/// etcd 3.4 and 3.5 publish member attributes and the cluster version with v2 requests, even without the v2 API.
+/// Returns `None` for other requests.
+pub fn to_v3(request: &v2_store::Request) -> Result<Option<InternalRaftRequest>, serde_json::Error> {
+    let (path, is_put) = (v2_store::text(&request.path), request.method == "PUT");
+    let member = path.strip_prefix(v2_store::MEMBERS).and_then(|rest| parse_id(rest.strip_suffix("/attributes")?));
+    let mut converted = InternalRaftRequest::default();
+    if is_put && let Some(member_id) = member {
+        let member_attributes = Some(serde_json::from_slice::<Member>(&request.value)?.into_attributes());
+        converted.cluster_member_attr_set = Some(ClusterMemberAttrSetRequest { member_id, member_attributes });
+    } else if is_put && path == v2_store::VERSION {
+        converted.cluster_version_set = Some(ClusterVersionSetRequest { ver: v2_store::text(&request.value) });
+    } else {
+        return Ok(None);
+    }
+    Ok(Some(converted))
+}
+
 /// Lets a request pass the permission checks that Quorate makes at apply time, but etcd doesn't.
 fn adapt_caller(request: &mut InternalRaftRequest, admins: &BTreeSet<String>) {
     let is_unchecked = request.compaction.is_some() || request.lease_grant.is_some();
@@ -151,7 +159,7 @@ fn adapt_caller(request: &mut InternalRaftRequest, admins: &BTreeSet<String>) {
 }
 
 /// etcd 3.4 logs passwords in plain text, and hashes them at apply time.
-fn hash_password(request: &mut InternalRaftRequest, index: u64) -> Result<(), bcrypt::BcryptError> {
+pub fn hash_password(request: &mut InternalRaftRequest, index: u64) -> Result<(), bcrypt::BcryptError> {
     let (password, hashed) = match (&mut request.auth_user_add, &mut request.auth_user_change_password) {
         (Some(add), _) => (&mut add.password, &mut add.hashed_password),
         (_, Some(change)) => (&mut change.password, &mut change.hashed_password),

@@ -1,0 +1,297 @@
+//! Applies etcd's raw entries to the store, with the effect that they have in etcd.
+//!
+//! - [`request`]: normal entries, including the v2 requests of etcd 3.5.
+//! - [`lenient`]: requests that Go decodes, but prost rejects.
+//! - [`membership`]: membership changes, and the finalize entry.
+//!
+//! The differences that depend on the data are in the store's [`Rules`].
+
+mod lenient;
+mod membership;
+mod request;
+
+use std::time::Duration;
+
+use quorate_consensus::{self as consensus, ChangeRefusal};
+use quorate_member::takeover::EtcdVersion;
+use quorate_store::apply::{Entry, Payload, Response, Rules};
+use quorate_store::auth::Caller;
+use quorate_store::{self as store, PreparedSnapshot, Store, Writer};
+use quorate_wal::{self as wal, EntryKind};
+
+pub use membership::encode_change;
+
+/// The flags that affect how etcd applies entries. They must be the same on all members.
+#[derive(Debug, Clone, Copy)]
+pub struct Settings {
+    pub max_learners: usize,
+    pub heartbeat: Duration,
+    pub election: Duration,
+}
+
+/// The ID of a request or membership change, or 0, and its result.
+pub type Applied = (u64, Result<Response, consensus::Error>);
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("can't apply entry {index} as etcd {version} does; replace this member with an etcd member")]
+    Entry { index: u64, version: EtcdVersion, source: Unsupported },
+    #[error(transparent)]
+    Store(#[from] store::Error),
+}
+
+/// Why an entry can't have the same effect here.
+#[derive(Debug, thiserror::Error)]
+pub enum Unsupported {
+    #[error("it is malformed: {0}")]
+    Malformed(String),
+    #[error("its kind of request is unknown")]
+    UnknownRequest,
+    #[error("it writes {0:?} through the v2 API, and Quorate has no v2 store")]
+    V2Write(String),
+    #[error("it nests more than {} transactions", lenient::MAX_TXN_DEPTH)]
+    TooDeep,
+    #[error("it has a user name, role name or password that isn't UTF-8")]
+    NotUtf8,
+    #[error("it makes etcd's member list and its Raft disagree on whether member {0:x} is a learner")]
+    AmbiguousLearner(u64),
+    #[error("it leaves no voter")]
+    NoVoter,
+}
+
+fn malformed(reason: impl ToString) -> Unsupported {
+    Unsupported::Malformed(reason.to_string())
+}
+
+/// What an entry does.
+enum Effect {
+    Apply(Payload),
+    /// Nothing, because etcd skips the membership change.
+    Refuse(ChangeRefusal),
+    /// It stores a string that isn't UTF-8, if this caller is an admin.
+    StoreInvalidUtf8(Caller),
+}
+
+pub struct Applier {
+    writer: Writer,
+    store: Store,
+    settings: Settings,
+}
+
+impl Applier {
+    pub fn new(mut writer: Writer, settings: Settings) -> Self {
+        // Peers may request a HashKV before the first entry. It is the same in all releases.
+        writer.set_rules(Rules::Etcd { minor: 7, patch: 0 });
+        Self { store: writer.store(), writer, settings }
+    }
+
+    /// Returns one result per entry. After an error, the member must stop.
+    pub fn apply(&mut self, version: EtcdVersion, entries: Vec<wal::Entry>) -> Result<Vec<Applied>, Error> {
+        self.writer.set_rules(rules(version));
+        let mut results = Vec::with_capacity(entries.len());
+        let mut batch = Vec::with_capacity(entries.len());
+        for wal::Entry { kind, position, data } in entries {
+            let unsupported = |source| Error::Entry { index: position.index, version, source };
+            let decoded = match kind {
+                EntryKind::Normal => request::decode(&self.store, self.settings, position.index, &data),
+                EntryKind::ConfChange => membership::change(&self.store, self.settings, version, data),
+                EntryKind::ConfChangeV2 => membership::finalize(&self.store, data).map(|effect| (0, effect)),
+            };
+            if !matches!(decoded, Ok((_, Effect::Apply(_)))) {
+                self.write(&mut batch, &mut results)?;
+            }
+            let (id, effect) = decoded.map_err(unsupported)?;
+            let (payload, refusal) = match effect {
+                Effect::Apply(payload) => (payload, None),
+                Effect::Refuse(refusal) => (Payload::Blank, Some(refusal)),
+                Effect::StoreInvalidUtf8(caller) if caller.check_admin(&self.store.auth()).is_err() => {
+                    (Payload::Blank, None)
+                }
+                Effect::StoreInvalidUtf8(_) => return Err(unsupported(Unsupported::NotUtf8)),
+            };
+            batch.push(((id, refusal), Entry { position, payload }));
+            // The next entries are validated against the store's membership.
+            if kind != EntryKind::Normal {
+                self.write(&mut batch, &mut results)?;
+            }
+        }
+        self.write(&mut batch, &mut results)?;
+        Ok(results)
+    }
+
+    fn write(&mut self, batch: &mut Batch, results: &mut Vec<Applied>) -> Result<(), Error> {
+        let (requests, entries): (Vec<_>, _) = batch.drain(..).unzip();
+        for ((id, refusal), outcome) in requests.into_iter().zip(self.writer.apply(entries)?) {
+            results.push((id, refusal.map_or(outcome.map_err(Into::into), |refusal| Err(refusal.into()))));
+        }
+        Ok(())
+    }
+
+    pub fn install_snapshot(&mut self, prepared: PreparedSnapshot) -> Result<(), Error> {
+        Ok(self.writer.install_snapshot(prepared)?)
+    }
+
+    /// Returns the writer, with the native rules.
+    pub fn into_writer(mut self) -> Writer {
+        self.writer.set_rules(Rules::Native);
+        self.writer
+    }
+}
+
+/// Decoded entries, each with its ID and the reason why it is skipped, if it is.
+type Batch = Vec<((u64, Option<ChangeRefusal>), Entry)>;
+
+fn rules(version: EtcdVersion) -> Rules {
+    Rules::Etcd { minor: version.minor, patch: version.patch }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use prost::Message;
+    use quorate_consensus::{Change, members_of, membership_entry};
+    use quorate_format::position::Position;
+    use quorate_proto::served::etcdserverpb::{self as pb, request_op::Request as Op};
+    use quorate_store::backend::MemoryBackend;
+
+    use super::lenient::{MAX_TXN_DEPTH, wrap};
+    use super::*;
+
+    struct Fixture(Applier, EtcdVersion);
+
+    impl Fixture {
+        /// Starts with voter 1 and learner 2, added in one batch.
+        fn new(version: &str) -> Self {
+            let (_, writer) = Store::open_on(Arc::new(MemoryBackend::default()), store::Options::default()).unwrap();
+            let settings =
+                Settings { max_learners: 2, heartbeat: Duration::from_millis(100), election: Duration::from_secs(1) };
+            let mut this = Self(Applier::new(writer, settings), EtcdVersion::parse(version).unwrap());
+            let entries = [1, 2].map(|id| wal::Entry {
+                kind: EntryKind::ConfChange,
+                position: Position::new(1, id),
+                data: encode_change(0, &add(id, id == 2), &[]).unwrap(),
+            });
+            this.0.apply(this.1, entries.into()).unwrap();
+            this
+        }
+
+        fn apply(&mut self, kind: EntryKind, data: impl Into<Bytes>) -> Result<Applied, Unsupported> {
+            let position = Position::new(1, self.0.store.applied().index + 1);
+            match self.0.apply(self.1, vec![wal::Entry { kind, position, data: data.into() }]) {
+                Ok(mut results) => Ok(results.remove(0)),
+                Err(Error::Entry { source, .. }) => Err(source),
+                Err(error) => panic!("{error}"),
+            }
+        }
+
+        fn request(&mut self, data: Vec<u8>) -> Result<(), Unsupported> {
+            self.apply(EntryKind::Normal, data).map(drop)
+        }
+
+        fn members(&self) -> Vec<consensus::Member> {
+            members_of(&self.0.store.membership().unwrap().1).unwrap()
+        }
+
+        fn change(&mut self, change: &Change) -> Result<Option<ChangeRefusal>, Unsupported> {
+            match self.apply(EntryKind::ConfChange, encode_change(7, change, &self.members()).unwrap())? {
+                (7, Ok(_)) => Ok(None),
+                (7, Err(consensus::Error::Change(refusal))) => Ok(Some(refusal)),
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+
+    fn urls(host: u64) -> Vec<String> {
+        vec![format!("http://m{host}:2380")]
+    }
+
+    fn add(id: u64, learner: bool) -> Change {
+        Change::Add { id, peer_urls: urls(id), learner }
+    }
+
+    #[test]
+    fn invalid_membership_changes_are_skipped_with_their_reason() {
+        let mut fixture = Fixture::new("3.5.16");
+        for (change, expected) in [
+            (add(1, false), Some(ChangeRefusal::IdExists)),
+            (add(3, true), Some(ChangeRefusal::TooManyLearners)),
+            (Change::Update { id: 2, peer_urls: urls(1) }, Some(ChangeRefusal::PeerUrlExists)),
+            (Change::Update { id: 2, peer_urls: urls(9) }, None),
+            (Change::Promote(2), None),
+            (Change::Promote(2), Some(ChangeRefusal::NotLearner)),
+            (Change::Remove(3), Some(ChangeRefusal::NotFound)),
+            (Change::Remove(1), None),
+            (add(1, false), Some(ChangeRefusal::IdRemoved)),
+        ] {
+            assert_eq!(fixture.change(&change).unwrap(), expected, "{change:?}");
+        }
+        assert_eq!(fixture.members(), [consensus::Member { id: 2, peer_urls: urls(9), is_learner: false }]);
+        assert!(matches!(fixture.change(&Change::Remove(2)), Err(Unsupported::NoVoter)));
+        assert_eq!(Fixture::new("3.6.0").change(&add(3, true)).unwrap(), None);
+    }
+
+    #[test]
+    fn update_without_learner_flag_stops_member_if_etcd_clears_the_flag() {
+        let update = encode_change(1, &Change::Update { id: 2, peer_urls: urls(9) }, &[]).unwrap();
+        let apply = |version| Fixture::new(version).apply(EntryKind::ConfChange, update.clone());
+        assert!(matches!(apply("3.6.11"), Err(Unsupported::AmbiguousLearner(2))));
+        assert!(matches!(apply("3.6.12"), Ok((1, Ok(_)))));
+    }
+
+    #[test]
+    fn finalize_entry_removes_members_that_it_lacks() {
+        let mut fixture = Fixture::new("3.7.0");
+        fixture
+            .apply(EntryKind::ConfChangeV2, membership_entry(vec![(1, urls(1), false)]).unwrap())
+            .unwrap()
+            .1
+            .unwrap();
+        assert_eq!((fixture.members().len(), fixture.0.store.is_removed_member(2)), (1, true));
+    }
+
+    #[test]
+    fn v2_requests_apply_unless_they_write_keys() {
+        let mut fixture = Fixture::new("3.5.16");
+        let mut v2 = |method: &str, path: &str, value: &str| {
+            fixture.request([(2, method), (3, path), (4, value)].map(|(tag, text)| wrap(tag, text.as_bytes())).concat())
+        };
+        v2("PUT", "/0/version", "3.5.0").unwrap();
+        v2("PUT", "/0/members/1/attributes", r#"{"name":"known"}"#).unwrap();
+        v2("PUT", "/0/members/f/attributes", r#"{"name":"unknown"}"#).unwrap();
+        v2("SYNC", "", "").unwrap();
+        v2("QGET", "/1/key", "").unwrap();
+        assert!(matches!(v2("PUT", "/1/key", "value"), Err(Unsupported::V2Write(_))));
+        let names: Vec<_> = fixture.0.store.member_attributes().into_iter().map(|(_, own)| own.name).collect();
+        assert_eq!((names, fixture.0.store.cluster_version()), (vec!["known".into()], Some("3.5.0".into())));
+    }
+
+    #[test]
+    fn nested_transactions_apply_up_to_the_limit() {
+        let nested = |depth| {
+            let put = pb::PutRequest { key: "key".into(), ..Default::default() };
+            let op = pb::RequestOp { request: Some(Op::RequestPut(put)) }.encode_to_vec();
+            wrap(6, &wrap(2, &(1..depth).fold(op, |op, _| wrap(4, &wrap(2, &op)))))
+        };
+        let mut fixture = Fixture::new("3.7.0");
+        fixture.request(nested(MAX_TXN_DEPTH)).unwrap();
+        assert_eq!(fixture.0.store.key_count(), 1);
+        assert!(matches!(fixture.request(nested(MAX_TXN_DEPTH + 1)), Err(Unsupported::TooDeep)));
+    }
+
+    #[test]
+    fn malformed_requests_stop_member_only_if_their_effect_is_unknown() {
+        let mut fixture = Fixture::new("3.7.0");
+        // A put whose lease is a string, and whose key appears again as a number and as a group.
+        fixture
+            .request(wrap(4, &[wrap(1, b"key"), wrap(3, b"lease"), vec![0x08, 1, 0x0b, 0x18, 1, 0x0c]].concat()))
+            .unwrap();
+        assert_eq!(fixture.0.store.key_count(), 1);
+        let [add_user, delete_user, unknown] = [1100, 1101, 5000].map(|tag| wrap(tag, &wrap(1, b"\xff")));
+        fixture.request(delete_user).unwrap();
+        assert!(matches!(fixture.request(add_user), Err(Unsupported::NotUtf8)));
+        assert!(matches!(fixture.request(unknown), Err(Unsupported::UnknownRequest)));
+        assert!(matches!(fixture.request(vec![0x22, 9]), Err(Unsupported::Malformed(_))));
+    }
+}

@@ -1,0 +1,67 @@
+//! Decodes normal entries.
+
+use bytes::Bytes;
+use quorate_proto::served::etcdserverpb as pb;
+use quorate_store::Store;
+use quorate_store::apply::Payload;
+use quorate_store::auth::Caller;
+use quorate_takeover::etcd::{replay, v2_store};
+
+use super::lenient::Decoder;
+use super::{Effect, Settings, Unsupported, malformed, membership};
+
+const NOTHING: Effect = Effect::Apply(Payload::Blank);
+
+/// Returns the request ID and the effect of the entry at `index`.
+pub(super) fn decode(
+    store: &Store,
+    settings: Settings,
+    index: u64,
+    data: &Bytes,
+) -> Result<(u64, Effect), Unsupported> {
+    if data.is_empty() {
+        return Ok((0, NOTHING));
+    }
+    let mut decoder = Decoder::default();
+    let mut request = match v2_store::Request::from_entry(data).map_err(malformed)? {
+        None => decoder.request(data)?,
+        // `SYNC` expires v2 keys, of which there are none.
+        Some(v2) if matches!(&v2.method[..], b"QGET" | b"SYNC") => return Ok((0, NOTHING)),
+        Some(v2) => {
+            replay::to_v3(&v2).map_err(malformed)?.ok_or_else(|| Unsupported::V2Write(v2_store::text(&v2.path)))?
+        }
+    };
+    let header = request.header.take().unwrap_or_default();
+    let id = header.id;
+    if request == (pb::InternalRaftRequest { id: request.id, ..Default::default() }) {
+        return Err(Unsupported::UnknownRequest);
+    }
+    // The other requests only look such a string up. They find nothing under the empty one either.
+    if decoder.has_dropped_string
+        && (request.auth_user_add.is_some()
+            || request.auth_role_add.is_some()
+            || request.auth_user_change_password.is_some())
+    {
+        return Ok((id, Effect::StoreInvalidUtf8(Caller::from_header(Some(header)))));
+    }
+    request.header = Some(header);
+    if let Some(set) = &request.cluster_member_attr_set
+        && !membership::applied(store)?.members.contains_key(&set.member_id)
+    {
+        return Ok((id, NOTHING));
+    }
+    if let Some(grant) = &mut request.lease_grant {
+        grant.ttl = grant.ttl.max(min_lease_ttl_s(settings));
+    }
+    if !request.auth_user_add.as_ref().and_then(|add| add.options).is_some_and(|options| options.no_password) {
+        replay::hash_password(&mut request, index).map_err(malformed)?;
+    }
+    Ok((id, Effect::Apply(Payload::Request(Box::new(request)))))
+}
+
+/// Returns 1.5 election timeouts, rounded as in etcd: down to heartbeats, then up to seconds.
+fn min_lease_ttl_s(settings: Settings) -> i64 {
+    let heartbeat_ms = settings.heartbeat.as_millis().max(1);
+    let election_ticks = settings.election.as_millis() / heartbeat_ms;
+    (3 * election_ticks / 2 * heartbeat_ms).div_ceil(1000) as i64
+}
