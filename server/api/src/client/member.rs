@@ -14,6 +14,7 @@ use tonic::Status;
 
 use super::auth::{Authenticator, Credentials};
 use super::kv::long_reads::LongReadLimiter;
+use super::kv::mixed;
 use super::kv::quota::{self, NoSpace};
 use crate::status;
 
@@ -157,16 +158,19 @@ impl Member {
     ) -> Result<apply::Response, Status> {
         const MAX_ATTEMPTS: usize = 3;
         let request: Box<pb::InternalRaftRequest> = request.into();
+        if self.0.raft.mixed().is_some() {
+            mixed::validate(&request)?;
+        }
         let mut attempt = 1;
         loop {
             let caller = self.identify(credentials).await?;
             if caller.revision == 0 {
-                return self.0.raft.propose(request).await.map_err(status::raft);
+                return self.submit(request).await.map_err(status::raft);
             }
             let (username, auth_revision) = (caller.name, caller.revision);
             let mut request = request.clone();
             request.header = Some(pb::RequestHeader { id: 0, username, auth_revision });
-            match self.0.raft.propose(request).await {
+            match self.submit(request).await {
                 // The auth revision changed before apply, so the request had no effect. Re-authenticate and retry.
                 Err(consensus::Error::Refused(store::RequestError::Auth(AuthError::OldRevision)))
                     if attempt < MAX_ATTEMPTS =>
@@ -175,6 +179,13 @@ impl Member {
                 }
                 outcome => return outcome.map_err(status::raft),
             }
+        }
+    }
+
+    async fn submit(&self, request: Box<pb::InternalRaftRequest>) -> Result<apply::Response, consensus::Error> {
+        match self.0.raft.mixed() {
+            Some(engine) => Box::pin(mixed::propose(self, engine.etcd_version(), request)).await,
+            None => self.0.raft.propose(request).await,
         }
     }
 

@@ -182,10 +182,16 @@ impl TermState<'_> {
             return IDLE_INTERVAL;
         }
         let revocation = self.deadlines.next_revocation().filter(|_| self.may_revoke());
-        let checkpoint = self.deadlines.next_checkpoint().filter(|_| !self.is_checkpointing);
+        let checkpoint =
+            self.deadlines.next_checkpoint().filter(|_| !self.is_checkpointing && self.writes_checkpoints());
         let next = revocation.into_iter().chain(checkpoint).min();
         let tick = wakeups::next(TICK_INTERVAL);
         next.map_or(tick, |next| next.saturating_sub(now).min(tick))
+    }
+
+    /// A mixed cluster gets no new checkpoints: by default, an etcd leader wouldn't clear them when it renews a lease.
+    fn writes_checkpoints(&self) -> bool {
+        self.leader.raft.mixed().is_none()
     }
 
     fn may_revoke(&self) -> bool {
@@ -232,7 +238,8 @@ impl TermState<'_> {
         }
         let renewals: Vec<Request> =
             self.awaiting_clear.drain(..self.awaiting_clear.len().min(MAX_CHECKPOINT_BATCH)).collect();
-        let due = self.deadlines.take_checkpoints(now, MAX_CHECKPOINT_BATCH - renewals.len());
+        let limit = if self.writes_checkpoints() { MAX_CHECKPOINT_BATCH - renewals.len() } else { 0 };
+        let due = self.deadlines.take_checkpoints(now, limit);
         if renewals.is_empty() && due.is_empty() {
             if self.deadlines.next_checkpoint().is_none_or(|at| at > now)
                 && let Some(request) = self.checkpoint_request.take()

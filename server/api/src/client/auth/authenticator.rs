@@ -105,8 +105,10 @@ impl Authenticator {
 
     async fn token_user(&self, token: &str, raft: &consensus::Handle, store: &Store) -> Result<Option<String>, Status> {
         let find = || store.tokens().user(token, self.now_ms());
+        // etcd's tokens have the index before that of their entry.
+        let first_unapplied = store.applied().index + u64::from(raft.mixed().is_none());
+        let is_unapplied = Tokens::index(token).is_some_and(|index| index >= first_unapplied);
         let found = find();
-        let is_unapplied = Tokens::index(token).is_some_and(|index| index > store.applied().index);
         if found.is_some() || !is_unapplied {
             return Ok(found);
         }

@@ -3,6 +3,7 @@
 pub mod check;
 pub(crate) mod large;
 pub(crate) mod long_reads;
+pub(crate) mod mixed;
 pub(crate) mod quota;
 pub(crate) mod range_stream;
 pub(crate) mod read_timer;
