@@ -28,7 +28,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(600);
 /// Publishes each result to `result`. Runs until the future is dropped.
 pub async fn run(raft: Handle, store: Store, dial: Dialer, result: watch::Sender<Option<Comparison>>) {
     let (mut pause, mut previous) = (MIN_INTERVAL / 2, 0);
-    let (mut results, mut failures) = (LogLimiter::default(), LogLimiter::default());
+    let [mut results, mut skips, mut failures] = <[LogLimiter; 3]>::default();
     loop {
         sleep(std::mem::replace(&mut pause, MIN_INTERVAL)).await;
         let Some(status) = raft.mixed().map(|mixed| mixed.takeover_status(&raft)) else { continue };
@@ -62,7 +62,12 @@ pub async fn run(raft: Handle, store: Store, dial: Dialer, result: watch::Sender
                 };
                 bisect(difference, store.compact_revision(), compare).await
             }
-            Ok((_, Verdict::Inconclusive)) => continue,
+            Ok((revision, Verdict::Inconclusive)) => {
+                if skips.allows(false) {
+                    tracing::info!(revision, "skipped a comparison of key history because of a compaction");
+                }
+                continue;
+            }
             Err(error) => {
                 if failures.allows(false) {
                     log_failure(previous, &error);

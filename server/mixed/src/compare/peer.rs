@@ -10,6 +10,7 @@ use http::{Request, Uri};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
+use quorate_consensus::transport::DEFAULT_PEER_PORT;
 use quorate_consensus::{self as consensus, CLUSTER_ID_HEADER, Handle};
 use quorate_machine::background;
 use quorate_store::{self as store, RequestError, Store};
@@ -91,13 +92,13 @@ impl Peer<'_> {
     }
 
     async fn fetch_from(&self, url: &str, revision: i64) -> Result<HashResponse, BoxError> {
-        let address = Address::parse(url, false)?;
+        let address = Address::parse(url, false)?.with_default_port(DEFAULT_PEER_PORT);
         let mut uri = address.uri().clone().into_parts();
         uri.path_and_query = Some(PathAndQuery::from_static("/members/hashkv"));
         let request = Request::get(Uri::from_parts(uri)?)
             .header(CLUSTER_ID_HEADER, format!("{:x}", self.raft.identity().cluster_id))
             .body(Full::new(Bytes::from(format!(r#"{{"revision":{revision}}}"#))))?;
-        let client = Client::builder(TokioExecutor::new()).build(self.dial.clone().connector(address));
+        let client = Client::builder(TokioExecutor::new()).build(self.dial.clone().with_http1().connector(address));
         let (head, body) = client.request(request).await?.into_parts();
         let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?.to_bytes();
         if !head.status.is_success() {

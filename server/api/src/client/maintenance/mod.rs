@@ -102,7 +102,7 @@ impl Maintenance for Service {
             pb::AlarmResponse { header: Some(self.member.header(revision)), alarms }
         } else {
             let internal = pb::InternalRaftRequest { alarm: Some(request), ..Default::default() };
-            let response = self.member.raft().propose(internal).await.map_err(status::raft)?;
+            let response = self.member.propose(&Credentials::default(), internal).await?;
             let apply::Response::Alarm(response) = response else {
                 return Err(Status::internal("etcdserver: unexpected response type for the request"));
             };
