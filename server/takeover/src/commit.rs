@@ -28,7 +28,8 @@ pub(crate) fn import(data_dir: &DataDir, layout: &Layout) -> Result<(), Error> {
     resume(data_dir, layout)
 }
 
-/// Commits a revert whose database, `.snap` file and segment are durable.
+/// Commits a revert whose database, `.snap` file and segment are durable. `last` is the last entry that follows
+/// Quorate's rules.
 pub(crate) fn revert(data_dir: &DataDir, layout: &Layout, last: Position) -> Result<(), Error> {
     files::remove(&layout.member_before_revert())?;
     files::remove(&layout.wal_before_revert())?;
@@ -86,5 +87,6 @@ pub fn write_marker(data_dir: &DataDir) -> Result<(), Error> {
     if !path.exists() {
         files::write(&path, marker::CONTENT.as_bytes())?;
     }
-    if marker::is_marker(&path) { legacy::allow_rollback(data_dir) } else { Ok(()) }
+    // Release 90d04af5 ignores the format version, so the marker has to keep it from etcd's entries.
+    if marker::is_marker(&path) && data_dir.takeover()?.is_none() { legacy::allow_rollback(data_dir) } else { Ok(()) }
 }

@@ -73,6 +73,15 @@ pub enum Error {
          list` shows the result"
     )]
     ChangeInProgress,
+    #[error("it isn't in a mixed cluster, so --to is required: 3.5, 3.6 or 3.7. Stop and convert all members")]
+    NoTarget,
+    #[error("its cluster runs etcd {0}: omit --to, or set it to that release")]
+    OtherRelease(Release),
+    #[error(
+        "the takeover is being finalized. Start Quorate on this member again, and check `etcdctl takeover status`: a \
+         finalized cluster can only be reverted as a whole"
+    )]
+    Finalizing,
     #[error("the member was removed, or has lost data. Start Quorate on it to recover it, or to see the cause")]
     Unusable,
     #[error(transparent)]

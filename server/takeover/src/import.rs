@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quorate_member::data_dir::DataDir;
+use quorate_member::takeover::TakeoverState;
 use quorate_member::{marker, notify};
 use quorate_store::{self as store, Bucket};
 
@@ -56,7 +57,7 @@ impl Import {
             "importing the database of etcd"
         );
         let import = Self { data_dir, layout, source, _lock };
-        import.write_segment()?;
+        import.write_segment(false)?;
         import.write_store()?;
         Ok(Some(import))
     }
@@ -65,18 +66,28 @@ impl Import {
         &self.source
     }
 
-    /// Replaces etcd's files by the new ones, and keeps the former under other names.
-    pub fn complete(self) -> Result<(), Error> {
+    /// Replaces etcd's files by the new ones, and keeps the former under other names. With `takeover`, the member
+    /// enters a mixed cluster, and its WAL gets etcd's entries unchanged.
+    pub fn complete(self, takeover: Option<TakeoverState>) -> Result<(), Error> {
+        if takeover.is_some() {
+            self.write_segment(true)?;
+        }
+        // Before the commit point, because the WAL is meaningless without it. `None` clears that of a crashed import.
+        self.data_dir.record_takeover(takeover)?;
         commit::import(&self.data_dir, &self.layout)?;
         tracing::info!("imported the database of etcd");
         Ok(())
     }
 
-    fn write_segment(&self) -> Result<(), Error> {
+    fn write_segment(&self, is_mixed: bool) -> Result<(), Error> {
         let Self { source, layout, .. } = self;
         let members = source.applied_cluster().conf_state();
         let mut segment = SegmentWriter::create(&layout.staged_segment(), source.identity, source.applied, members)?;
-        source.unapplied_entries(|entry| segment.append(entry))?;
+        let append = |entry| segment.append(entry);
+        match is_mixed {
+            true => source.raw_entries(append)?,
+            false => source.converted_entries(append)?,
+        }
         segment.finish(source.state)
     }
 
@@ -157,7 +168,7 @@ mod tests {
     use quorate_format::bbolt::RowWriter;
 
     use super::*;
-    use crate::testing::{Fixture, IDENTITY, crash_after, put, state};
+    use crate::testing::{Fixture, IDENTITY, MIXED, add_learner, crash_after, put, state};
 
     fn killed_member() -> Fixture {
         Fixture::new("3.7.0", 2, &[put(2, 2, "a"), put(2, 3, "b"), put(2, 4, "c"), put(3, 4, "d"), state(5, 9, 3)])
@@ -182,6 +193,25 @@ mod tests {
             assert_eq!(files::list(&fixture.layout.wal_before_import()).unwrap().len(), 1);
             if outcome.is_ok() {
                 return assert!(renames >= 5);
+            }
+        }
+    }
+
+    #[test]
+    fn takeover_state_and_format_match_entries_after_crash_at_any_rename() {
+        for renames in 0.. {
+            let fixture = Fixture::new("3.6.0", 1, &[add_learner(2, 2, 9), state(2, 1, 1)]);
+            let outcome = crash_after(renames, || fixture.import_with(Some(MIXED)));
+            let is_committed = marker::is_marker(&fixture.layout.database());
+            fixture.import().unwrap();
+            assert_eq!(fixture.quorate_log().1 == [add_learner(2, 2, 9)], is_committed);
+            let data_dir = DataDir::open(&fixture.layout.data_dir).unwrap();
+            assert_eq!(data_dir.takeover().unwrap(), is_committed.then_some(MIXED));
+            assert_eq!(fs::read(data_dir.member().join("format")).unwrap() == b"2\n", is_committed);
+            commit::write_marker(&data_dir).unwrap();
+            assert_eq!(data_dir.import_record().is_none(), is_committed);
+            if outcome.is_ok() {
+                return assert!(is_committed);
             }
         }
     }

@@ -10,6 +10,7 @@ use quorate_format::position::Position;
 use quorate_format::wal::{Encoder, Entry, EntryType, Record, SegmentName, Snapshot, State};
 use quorate_member::data_dir::DataDir;
 use quorate_member::identity::Identity;
+use quorate_member::takeover::{EtcdVersion, TakeoverState};
 use quorate_proto::raftpb::{ConfChange, ConfChangeType};
 use quorate_proto::served::etcdserverpb::{InternalRaftRequest, PutRequest};
 use quorate_wal::{self as wal, Wal};
@@ -19,6 +20,7 @@ use crate::etcd::{EtcdDir, database};
 use crate::{Error, Import, ImportOptions, Layout, files};
 
 pub const IDENTITY: Identity = Identity { cluster_id: 7, member_id: 1 };
+pub const MIXED: TakeoverState = TakeoverState { etcd_version: EtcdVersion::new(3, 6, 8), finalized: None };
 
 pub struct Fixture {
     pub layout: Layout,
@@ -62,7 +64,11 @@ impl Fixture {
     }
 
     pub fn import(&self) -> Result<(), Error> {
-        self.prepare()?.map_or(Ok(()), Import::complete)
+        self.import_with(None)
+    }
+
+    pub fn import_with(&self, takeover: Option<TakeoverState>) -> Result<(), Error> {
+        self.prepare()?.map_or(Ok(()), |import| import.complete(takeover))
     }
 
     /// Returns the hard state and the entries that the server would find.

@@ -124,10 +124,15 @@ impl EtcdDir {
         }
     }
 
-    /// Passes the entries after [`EtcdDir::applied`] to `each`, converted.
-    pub(crate) fn unapplied_entries(&self, mut each: impl FnMut(Entry) -> Result<(), Error>) -> Result<(), Error> {
+    /// Passes the entries after [`EtcdDir::applied`] to `each`, unchanged.
+    pub(crate) fn raw_entries(&self, each: impl FnMut(Entry) -> Result<(), Error>) -> Result<(), Error> {
+        self.wal.for_each(self.applied.index, self.last.index, each)
+    }
+
+    /// Passes the same entries to `each`, converted for a native cluster.
+    pub(crate) fn converted_entries(&self, mut each: impl FnMut(Entry) -> Result<(), Error>) -> Result<(), Error> {
         let mut replay = self.at_applied.clone();
-        self.wal.for_each(self.applied.index, self.last.index, |entry| each(replay.convert(&entry)?))
+        self.raw_entries(|entry| each(replay.convert(&entry)?))
     }
 }
 

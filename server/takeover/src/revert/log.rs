@@ -1,4 +1,5 @@
-//! Applies the committed entries of Quorate's WAL, and converts the others for etcd.
+//! Applies the committed entries of Quorate's WAL, and converts the others for etcd. A mixed member's
+//! entries are only copied.
 
 use std::collections::BTreeSet;
 
@@ -78,6 +79,29 @@ pub fn convert(
         let is_blank = is_dropped || outcomes.iter().any(Result::is_err);
         each(format::Entry { entry_type: kind, term, index, data: if is_blank { Bytes::new() } else { data } })
     })
+}
+
+/// Passes a mixed member's entries after `applied` to `each`, unchanged. Returns an index that they prove committed.
+///
+/// A leader appends a membership change only after the previous one is committed. etcd must know that before it
+/// campaigns, and a crash may have lost the saved commit index.
+pub fn copy(
+    wal: &Wal,
+    applied: u64,
+    last: u64,
+    mut each: impl FnMut(format::Entry) -> Result<(), Error>,
+) -> Result<u64, Error> {
+    let (mut committed, mut last_change) = (applied, applied);
+    for_each(wal, applied, last, |Entry { kind, position: Position { term, index }, data }| {
+        match kind {
+            EntryKind::Normal => {}
+            EntryKind::ConfChange => committed = std::mem::replace(&mut last_change, index),
+            // etcd panics on the finalize entry. It can't be dropped, because it may be committed.
+            EntryKind::ConfChangeV2 => return Err(Error::Finalizing),
+        }
+        each(format::Entry { entry_type: kind, term, index, data })
+    })?;
+    Ok(committed)
 }
 
 fn for_each(

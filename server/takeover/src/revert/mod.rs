@@ -1,8 +1,11 @@
 //! Converts Quorate's data directory to etcd's format. The committed entries go into the database, and the uncommitted
 //! ones into the new WAL: the cluster may have acknowledged them, although this member doesn't know yet.
+//!
+//! A mixed member's entries need etcd's rules. So its store is exported as it is, and etcd applies the rest.
 
 mod export;
 mod log;
+mod target;
 
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::Path;
@@ -14,6 +17,7 @@ use quorate_member::identity::Identity;
 use quorate_store::{self as store, Store};
 use quorate_wal::{self as wal, Wal};
 
+use self::target::Target;
 use crate::etcd::database::Database;
 use crate::etcd::{Cluster, Release, snap};
 use crate::import::lock_etcd_database;
@@ -24,6 +28,9 @@ use crate::{Error, Layout, Space, commit, files};
 pub enum RevertOutcome {
     Converted {
         identity: Identity,
+        target: Release,
+        /// Whether etcd can rejoin the running cluster. Otherwise all members must be converted.
+        is_mixed: bool,
         revision: i64,
         uncommitted_entries: u64,
         /// Includes the voters that were still catching up.
@@ -33,9 +40,13 @@ pub enum RevertOutcome {
     Unchanged,
 }
 
-/// Converts a stopped member's directory for the release `target`. `progress` gets the bytes written so far, and an
-/// estimate of their total.
-pub fn revert(layout: &Layout, target: Release, progress: &mut dyn FnMut(u64, u64)) -> Result<RevertOutcome, Error> {
+/// Converts a stopped member's directory for the release `target`, which only a mixed member may omit. `progress` gets
+/// the bytes written so far, and an estimate of their total.
+pub fn revert(
+    layout: &Layout,
+    target: Option<Release>,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<RevertOutcome, Error> {
     let exists = |path: &Path| path.try_exists().map_err(Error::file(path));
     if !exists(&layout.store())? && !exists(&layout.database())? {
         return Err(Error::NoData(layout.data_dir.clone()));
@@ -52,12 +63,12 @@ pub fn revert(layout: &Layout, target: Release, progress: &mut dyn FnMut(u64, u6
 fn convert(
     data_dir: &DataDir,
     layout: &Layout,
-    target: Release,
+    target: Option<Release>,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<RevertOutcome, Error> {
     if let Some(_lock) = lock_etcd_database(data_dir, layout)? {
         return match Database::open(&layout.database())?.release()? {
-            Some(found) if found > target => Err(Error::NewerThanTarget(found)),
+            Some(found) if target.is_some_and(|target| found > target) => Err(Error::NewerThanTarget(found)),
             _ => Ok(RevertOutcome::Unchanged),
         };
     }
@@ -72,17 +83,19 @@ fn convert(
     }
     let scratch = data_dir.temp_checkpoint_path();
     files::remove(&scratch)?;
-    let staged = stage(layout, &scratch, target, progress);
+    let staged = stage(data_dir, layout, &scratch, target, progress);
     files::remove(&scratch)?;
     let (last, outcome) = staged?;
     commit::revert(data_dir, layout, last).map(|()| outcome)
 }
 
-/// Writes etcd's files, and returns the end of their Raft log. It changes Quorate's files only as a start would.
+/// Writes etcd's files, and returns their last entry that follows Quorate's rules. It changes Quorate's files only as a
+/// start would.
 fn stage(
+    data_dir: &DataDir,
     layout: &Layout,
     scratch: &Path,
-    target: Release,
+    target: Option<Release>,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<(Position, RevertOutcome), Error> {
     if !Wal::exists(&layout.wal_dir, &wal::Options::default())? {
@@ -96,12 +109,16 @@ fn stage(
         store::backend::rewind(&layout.store(), scratch, wal.first_index(), &options)?;
     }
     let (store, mut writer) = Store::open(&layout.store(), options)?;
-    let (saved, last) = (wal.state().unwrap_or_default(), last_position(&wal, &store)?);
-    log::apply(&wal, &mut writer, saved.commit.min(last.index))?;
-    // A single member is its own quorum, so all its entries are committed. Its database then suffices for a restore.
-    let is_alone = cluster(&store, layout)?.members.keys().eq([&identity.member_id]);
-    if is_alone && !log::changes_membership(&wal, store.applied().index, last.index)? {
-        log::apply(&wal, &mut writer, last.index)?;
+    let target = Target::choose(target, data_dir.takeover()?, &store)?;
+    let (mut saved, last) = (wal.state().unwrap_or_default(), last_position(&wal, &store)?);
+    if !target.is_mixed {
+        log::apply(&wal, &mut writer, saved.commit.min(last.index))?;
+        // A single member is its own quorum, so all its entries are committed. Its database then suffices for a
+        // restore.
+        let is_alone = cluster(&store, layout)?.members.keys().eq([&identity.member_id]);
+        if is_alone && !log::changes_membership(&wal, store.applied().index, last.index)? {
+            log::apply(&wal, &mut writer, last.index)?;
+        }
     }
     // Older etcd releases lose revisions if they start during a compaction.
     futures::executor::block_on(store.wait_compaction(store.compact_revision()))?;
@@ -111,17 +128,24 @@ fn stage(
     // Rows don't fill bbolt's pages: one that is a little larger than a page takes two.
     Space::measure(layout, 2 * total_bytes, SEGMENT_BYTES)?.iter().try_for_each(Space::check)?;
     let mut segment = SegmentWriter::create(&layout.staged_segment(), identity, applied, cluster.conf_state())?;
-    if last != applied {
+    if target.is_mixed {
+        let committed = log::copy(&wal, applied.index, last.index, |entry| segment.append(entry))?;
+        saved.commit = saved.commit.max(committed).min(last.index);
+    } else if last != applied {
         store.checkpoint(scratch)?;
         let (_, trial) = Store::open(scratch, store::Options::default())?;
         log::convert(&wal, trial, last.index, |entry| segment.append(entry))?;
     }
-    segment.finish(hard_state(saved, identity.member_id, applied, last))?;
+    let state = hard_state(saved, identity.member_id, applied, last);
+    segment.finish(state)?;
     let path = layout.partial_database();
-    let cluster = export::write(&store, cluster, target, &path, &mut |bytes| progress(bytes, total_bytes))?;
-    snap::write(&layout.snap_dir(), applied, &cluster, target)?;
-    let (uncommitted_entries, learners) = (last.index - applied.index, cluster.conf_state().learners);
-    Ok((last, RevertOutcome::Converted { identity, revision: store.revision(), uncommitted_entries, learners }))
+    let cluster =
+        export::write(&store, cluster, target.cluster_version, &path, &mut |bytes| progress(bytes, total_bytes))?;
+    snap::write(&layout.snap_dir(), applied, &cluster, target.cluster_version)?;
+    let (uncommitted_entries, learners) = (last.index.saturating_sub(state.commit), cluster.conf_state().learners);
+    let (Target { release: target, is_mixed, .. }, revision) = (target, store.revision());
+    let outcome = RevertOutcome::Converted { identity, target, is_mixed, revision, uncommitted_entries, learners };
+    Ok((if is_mixed { Position::default() } else { last }, outcome))
 }
 
 /// Returns the end of the Raft log. That is the store's position if a crash has left the WAL behind it.
@@ -171,10 +195,11 @@ fn restore_owner(layout: &Layout) -> Result<(), Error> {
 mod tests {
     use quorate_format::wal::Record;
     use quorate_member::marker;
+    use quorate_member::takeover::TakeoverState;
     use quorate_proto::served::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest};
 
     use super::*;
-    use crate::testing::{Fixture, IDENTITY, add_learner, crash_after, put, request, state};
+    use crate::testing::{Fixture, IDENTITY, MIXED, add_learner, crash_after, put, request, state};
 
     fn imported(records: &[Record]) -> Fixture {
         let fixture = Fixture::new("3.7.0", 1, records);
@@ -183,7 +208,7 @@ mod tests {
     }
 
     fn revert_to_3_5(fixture: &Fixture) -> Result<RevertOutcome, Error> {
-        revert(&fixture.layout, Release::V3_5, &mut |_, _| {})
+        revert(&fixture.layout, Some(Release::V3_5), &mut |_, _| {})
     }
 
     #[test]
@@ -216,6 +241,35 @@ mod tests {
         revert_to_3_5(&fixture).unwrap();
         fixture.import().unwrap();
         assert_eq!(fixture.quorate_log().1, [grant(3), request(2, 4, &InternalRaftRequest::default())]);
+    }
+
+    #[test]
+    fn mixed_member_keeps_cluster_version_and_raw_entries() {
+        let entries = [put(2, 2, "a"), add_learner(2, 3, 8), add_learner(2, 4, 9)];
+        let fixture = Fixture::new("3.6.0", 1, &[&entries[..], &[state(5, 9, 2)]].concat());
+        fixture.import_with(Some(MIXED)).unwrap();
+        assert!(matches!(revert_to_3_5(&fixture), Err(Error::OtherRelease(Release::V3_6))));
+        let revert = || revert(&fixture.layout, None, &mut |_, _| {}).unwrap();
+        assert!(matches!(revert(), RevertOutcome::Converted { is_mixed: true, uncommitted_entries: 1, .. }));
+        assert!(matches!(revert(), RevertOutcome::Unchanged));
+        assert_eq!(fixture.read().unwrap().release, Some(Release::V3_6));
+        fixture.import_with(Some(MIXED)).unwrap();
+        // The second change proves that the first is committed.
+        assert_eq!(fixture.quorate_log(), (state(5, 9, 3), entries.to_vec()));
+    }
+
+    #[test]
+    fn single_member_revert_is_refused_from_finalize_entry_on() {
+        // A native import turns the change into a `ConfChangeV2` entry.
+        let fixture = imported(&[add_learner(2, 2, 9), state(2, 1, 1)]);
+        let refusal = |finalized| {
+            let state = Some(TakeoverState { finalized, ..MIXED });
+            DataDir::open(&fixture.layout.data_dir).unwrap().record_takeover(state).unwrap();
+            revert(&fixture.layout, None, &mut |_, _| {}).unwrap_err()
+        };
+        assert!(matches!(refusal(None), Error::Finalizing));
+        assert!(matches!(refusal(Some(Position::new(2, 5))), Error::Finalizing));
+        assert!(matches!(refusal(Some(Position::new(1, 1))), Error::NoTarget));
     }
 
     #[test]

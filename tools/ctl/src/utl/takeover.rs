@@ -38,14 +38,14 @@ pub struct ExportV2 {
 
 /// Converts a stopped member's data directory, so that etcd starts on it
 ///
-/// Stop all members, and convert each for the same release. Member IDs, the cluster ID and all writes are kept.
+/// In a mixed cluster, the other members can keep running. Otherwise stop all members, and convert each for the same release. Member IDs, the cluster ID and all writes are kept.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Revert {
     #[command(flatten)]
     pub dirs: Dirs,
-    /// Required. The etcd release that will run: 3.5, 3.6 or 3.7
+    /// The etcd release that will run: 3.5, 3.6 or 3.7. Required, except in a mixed cluster, whose release is the default
     #[arg(long, value_name = "X.Y")]
-    pub to: String,
+    pub to: Option<String>,
 }
 
 #[derive(clap::Args, Clone, Debug)]

@@ -10,7 +10,7 @@ use quorate_config::{Command, Config, Notice, Sources};
 use quorate_ctl::utl::takeover::Check;
 use quorate_format::error_chain;
 use quorate_format::go_size::format_size;
-use quorate_takeover::etcd::EtcdDir;
+use quorate_takeover::etcd::{EtcdDir, Release};
 use quorate_takeover::{Error, Layout};
 use serde_json::json;
 
@@ -149,10 +149,15 @@ impl Report {
     fn members(&mut self, dir: &EtcdDir, config: &Config) {
         let (id, cluster_id, members) = (dir.identity.member_id, dir.identity.cluster_id, &dir.cluster().members);
         let learners = dir.cluster().conf_state().learners.len();
+        let can_mix = dir.release.is_none_or(|release| release >= Release::V3_5) && dir.v2_keys().next().is_none();
         let (status, state) = match members.len() {
             _ if dir.is_removed => (Status::Failed, "was removed. Start it with an empty data directory".to_owned()),
             _ if learners > config.max_learners => (Status::Failed, format!("needs --max-learners={learners}")),
             1 => (Status::Ok, "is the only member".to_owned()),
+            count if can_mix => (
+                Status::Ok,
+                format!("is one of {count} members. Swap one at a time, then run `etcdctl takeover finalize`"),
+            ),
             count => (Status::Warning, format!("is one of {count} members. Stop etcd on all before you start Quorate")),
         };
         self.add(status, "members", format!("{id:x} in cluster {cluster_id:x} {state}"));

@@ -25,7 +25,7 @@ pub(crate) fn run(command: Takeover, format: Format) -> Result<(), Failure> {
             let dir = read(&layout(&dirs), V2_MAX_LEARNERS).map_err(Failure::error)?;
             dir.v2_keys().try_for_each(|key| output::write_line(&json!(key).to_string()))
         }
-        Takeover::Revert(Revert { dirs, to }) => revert(&layout(&dirs), &to),
+        Takeover::Revert(Revert { dirs, to }) => revert(&layout(&dirs), to.as_deref().map(parse_target).transpose()?),
     }
 }
 
@@ -46,16 +46,20 @@ fn read(layout: &Layout, max_learners: usize) -> Result<EtcdDir, String> {
     outcome.map_err(|error| format!("cannot read {shown}: {}", error_chain(&error)))
 }
 
-fn revert(layout: &Layout, to: &str) -> Result<(), Failure> {
+fn parse_target(to: &str) -> Result<Release, Failure> {
     let target = Release::parse(to).filter(|release| (Release::V3_5..=Release::V3_7).contains(release));
-    let target = target.ok_or_else(|| Failure::bad_args(format!("--to must be 3.5, 3.6 or 3.7, not {to:?}")))?;
+    target.ok_or_else(|| Failure::bad_args(format!("--to must be 3.5, 3.6 or 3.7, not {to:?}")))
+}
+
+fn revert(layout: &Layout, target: Option<Release>) -> Result<(), Failure> {
     let (shown, mut progress) = (layout.data_dir.display(), None);
     let outcome = quorate_takeover::revert(layout, target, &mut |bytes, total_bytes| {
         progress.get_or_insert_with(|| Progress::new("converting", total_bytes)).set(bytes);
     });
     drop(progress);
     let outcome = outcome.map_err(|error| Failure::error(format!("cannot revert {shown}: {}", error_chain(&error))))?;
-    let RevertOutcome::Converted { identity, revision, uncommitted_entries, learners } = outcome else {
+    let RevertOutcome::Converted { identity, target, is_mixed, revision, uncommitted_entries, learners } = outcome
+    else {
         return output::write_line(&format!("{shown} has etcd's format already."));
     };
     let mut lines = vec![format!(
@@ -65,7 +69,8 @@ fn revert(layout: &Layout, to: &str) -> Result<(), Failure> {
     )];
     lines
         .extend(learners.iter().map(|id| format!("Member {id:x} is a learner until `etcdctl member promote {id:x}`.")));
-    lines.push("Start etcd when all members are converted. Once it serves, you can delete Quorate's files:".to_owned());
+    let when = if is_mixed { "now; the other members can keep running" } else { "when all members are converted" };
+    lines.push(format!("Start etcd {when}. Once it serves, you can delete Quorate's files:"));
     lines.extend([layout.member_before_revert(), layout.wal_before_revert()].map(|dir| format!("  {}", dir.display())));
     output::write_line(&lines.join("\n"))
 }

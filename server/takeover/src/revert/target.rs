@@ -1,0 +1,42 @@
+//! Decides for which etcd release a member is converted.
+
+use quorate_member::takeover::TakeoverState;
+use quorate_store::Store;
+
+use crate::Error;
+use crate::etcd::Release;
+
+#[derive(Clone, Copy)]
+pub struct Target {
+    /// The release that will run.
+    pub release: Release,
+    /// The version in the new files.
+    pub cluster_version: Release,
+    /// Whether the member stays in a running cluster, whose replicated state it must keep.
+    pub is_mixed: bool,
+}
+
+impl Target {
+    pub fn choose(requested: Option<Release>, takeover: Option<TakeoverState>, store: &Store) -> Result<Self, Error> {
+        match takeover {
+            Some(TakeoverState { etcd_version, finalized: None }) => {
+                let agreed = store.cluster_version().and_then(|version| Release::parse(&version));
+                let cluster_version = agreed.unwrap_or(Release::V3_0);
+                // The peers are newer than the cluster version during a downgrade, and until it is first set.
+                let running = cluster_version.max(Release::of(etcd_version));
+                let release = requested.unwrap_or(running);
+                if release != running && release != cluster_version {
+                    return Err(Error::OtherRelease(running));
+                }
+                Ok(Self { release, cluster_version, is_mixed: true })
+            }
+            Some(TakeoverState { finalized: Some(entry), .. }) if store.applied().index < entry.index => {
+                Err(Error::Finalizing)
+            }
+            _ => {
+                let release = requested.ok_or(Error::NoTarget)?;
+                Ok(Self { release, cluster_version: release, is_mixed: false })
+            }
+        }
+    }
+}
