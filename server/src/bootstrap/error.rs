@@ -6,7 +6,7 @@ use quorate_consensus as consensus;
 use quorate_member::data_dir;
 use quorate_wal as wal;
 
-use super::{discovery, srv, static_list};
+use super::{Obstacle, discovery, srv, static_list};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -44,10 +44,11 @@ pub enum Error {
     Import(#[from] quorate_takeover::Error),
     #[error(
         "the members at {} still run etcd, and Quorate can't be in one cluster with them. Nothing was changed: start \
-         etcd here again. To migrate the cluster to Quorate, stop all members, and then start Quorate on each of them",
-        .0.join(", ")
+         etcd here again. To migrate the cluster to Quorate, stop all members, and then start Quorate on each of them \
+         ({obstacle})",
+        urls.join(", ")
     )]
-    PeersRunEtcd(Vec<String>),
+    PeersRunEtcd { urls: Vec<String>, obstacle: Obstacle },
     #[error("the stored list of members is invalid")]
     Membership(#[source] consensus::MembershipError),
     #[error("failed to write the WAL")]

@@ -1,7 +1,8 @@
-//! Checks the peers before an etcd data directory is migrated.
+//! Decides whether an imported member joins a mixed cluster or a native one.
 //!
-//! Quorate and etcd can't share a cluster. A member migrated while its peers run etcd would never serve, and etcd could
-//! no longer start on its data directory.
+//! One peer that uses rafthttp makes the member mixed. It becomes native only together with a quorum, and only if it
+//! finds no such peer. A rolling swap always leaves one running. Each member uses one protocol, so even if a failure
+//! splits the cluster, at most one side has a quorum.
 
 use std::time::Duration;
 
@@ -10,31 +11,49 @@ use quorate_config::{Config, Url};
 use quorate_member::data_dir;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
-use quorate_takeover::etcd::{Cluster, Member, members_in};
+use quorate_member::takeover::TakeoverState;
+use quorate_takeover::etcd::{Cluster, EtcdDir, Member, Release, members_in};
 use quorate_tls::net::dial::Dialer;
 use quorate_wal::{self as wal, Wal};
 use tokio::time::Instant;
 
-use super::peers::{ListedMember, MemberList, PeerHttpClient, parse_urls};
-use super::{Error, static_list};
+use super::peers::{ListedMember, PeerHttpClient, parse_urls};
+use super::{Error, Obstacle, PeerProtocols, static_list};
 use crate::own_address;
 
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(200));
 /// Minimum interval between warnings while waiting for a quorum.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+/// How long an [`PeerState::Unidentified`] peer delays a native import. It is bounded, because a proxy may accept the
+/// connections of a member that is down.
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub struct EtcdCluster {
+/// The cluster of a data directory that is being imported.
+pub struct EtcdCluster<'a> {
+    config: &'a Config,
+    peers: PeerHttpClient<'a>,
     identity: Identity,
     members: Vec<ListedMember>,
 }
 
-/// Returns an error if the data directory is etcd's, and another member of its cluster runs etcd. Changes nothing.
-pub async fn reject_mixed_cluster(config: &Config, dial: &Dialer) -> Result<(), Error> {
+/// What a member's peer port shows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PeerState {
+    /// It runs Quorate, and either serves or waits to import.
+    Ready,
+    /// It is down, or still converts its data.
+    Absent,
+    /// It accepts connections, but doesn't identify as Quorate. It may be a starting member of a mixed cluster.
+    Unidentified,
+}
+
+/// Fails if the data directory is etcd's, and this member can't join its peers that run etcd. Changes nothing.
+pub async fn check_etcd_peers(config: &Config, dial: &Dialer) -> Result<(), Error> {
     let Some(database) = data_dir::database_to_import(&config.data_dir) else { return Ok(()) };
     // An unreadable WAL or database is reported later, by the import.
     let Some(owner) = Wal::owner(&config.wal_path(), &wal::Options::default()) else { return Ok(()) };
     let identity = Identity { cluster_id: owner.cluster_id, member_id: owner.node_id };
-    let cluster = EtcdCluster::new(identity, members_in(&database).unwrap_or_default());
+    let cluster = EtcdCluster::new(config, dial, identity, members_in(&database).unwrap_or_default());
     let own = cluster.members.iter().filter(|member| member.id == identity.member_id);
     let own = parse_urls(own.flat_map(|member| &member.peer_urls));
     let listens_at = async |url: &Url| own_address::listens_at(url, &config.listen_peer_urls).await;
@@ -43,65 +62,93 @@ pub async fn reject_mixed_cluster(config: &Config, dial: &Dialer) -> Result<(), 
     if config.force_new_cluster && !own_address::serves_peer_urls(config, &own, listens_at).await {
         return Ok(());
     }
-    let peers = PeerHttpClient::new(config, dial);
-    peers.reject_etcd(&cluster.fetch_member_lists(config, peers).await).await.map(drop)
+    let protocols = cluster.protocols().await;
+    if config.force_new_cluster { protocols.reject_rafthttp(Obstacle::Force) } else { protocols.takeover().map(drop) }
 }
 
-impl EtcdCluster {
-    pub fn new(identity: Identity, cluster: Cluster) -> Self {
+impl<'a> EtcdCluster<'a> {
+    pub fn new(config: &'a Config, dial: &'a Dialer, identity: Identity, cluster: Cluster) -> Self {
         let members = cluster.members.into_values().map(|Member { id, peer_urls, is_learner, name, client_urls }| {
             ListedMember { id, peer_urls, client_urls, name, is_learner }
         });
-        Self { identity, members: members.collect() }
+        Self { config, peers: PeerHttpClient::new(config, dial), identity, members: members.collect() }
     }
 
-    /// Waits until a quorum of voters runs Quorate or is also waiting to import. Fails as soon as a peer turns out to
-    /// run etcd.
-    pub async fn wait_for_quorum(&self, config: &Config, dial: &Dialer) -> Result<(), Error> {
-        let (peers, mut last_warning) = (PeerHttpClient::new(config, dial), None::<Instant>);
-        let mut backoff = RETRY_BACKOFF;
+    /// Returns the state with which `source` enters a mixed cluster, if a peer uses rafthttp now.
+    pub async fn find_takeover(&self, source: &EtcdDir) -> Result<Option<TakeoverState>, Error> {
+        takeover(source, &self.protocols().await)
+    }
+
+    /// Repeats [`EtcdCluster::find_takeover`]. Returns `None` once a quorum of voters is native or also waits.
+    pub async fn wait_for_peers(&self, source: &EtcdDir) -> Result<Option<TakeoverState>, Error> {
+        let (mut backoff, mut last_warning, mut quorum_since) = (RETRY_BACKOFF, None::<Instant>, None);
         loop {
-            let running = peers.reject_etcd(&self.fetch_member_lists(config, peers).await).await?;
-            let probes = self.members.iter().map(async |member| {
-                let is_own = member.id == self.identity.member_id;
-                (is_own || self.runs_quorate(member, &running, peers).await).then_some(member.id)
-            });
-            let ready: Vec<u64> = futures::future::join_all(probes).await.into_iter().flatten().collect();
-            if ListedMember::are_quorum(&self.members, &ready) {
-                return Ok(());
+            let states = futures::future::join_all(self.members.iter().map(|member| self.state_of(member))).await;
+            // The protocols come second, because a mixed member that has just started looks ready too.
+            let protocols = self.protocols().await;
+            if let Some(state) = takeover(source, &protocols)? {
+                return Ok(Some(state));
+            }
+            // Release 90d04af5 serves no process ID.
+            let is_native =
+                |member: &ListedMember| protocols.native_urls().any(|url| parse_urls(&member.peer_urls).contains(url));
+            let ready = self.members.iter().zip(&states);
+            let ready = ready.filter(|(member, state)| **state == PeerState::Ready || is_native(member));
+            let ready: Vec<u64> = ready.map(|(member, _)| member.id).collect();
+            let has_quorum = ListedMember::are_quorum(&self.members, &ready);
+            quorum_since = has_quorum.then(|| quorum_since.unwrap_or_else(Instant::now));
+            let may_be_mixed = protocols.is_empty() && states.contains(&PeerState::Unidentified);
+            if quorum_since.is_some_and(|since| !may_be_mixed || since.elapsed() > IDENTIFY_TIMEOUT) {
+                return Ok(None);
             }
             if last_warning.is_none_or(|last_warning| last_warning.elapsed() > WARNING_INTERVAL) {
                 last_warning = Some(Instant::now());
                 let missing = self.members.iter().filter(|member| !ready.contains(&member.id));
                 tracing::warn!(
                     peer_urls = ?missing.flat_map(|member| &member.peer_urls).collect::<Vec<_>>(),
-                    "waiting to import the data directory of etcd until a quorum of the members runs Quorate; until \
-                     then, etcd can start on it again. If the others are lost for good, start this member with \
-                     --force-new-cluster"
+                    "waiting to import the data directory of etcd until a quorum of the members runs Quorate, or one \
+                     runs etcd; until then, etcd can start on it again. If the others are lost for good, start this \
+                     member with --force-new-cluster"
                 );
             }
             backoff.wait().await;
         }
     }
 
-    /// Fetches the peers' member lists. Also tries `--initial-cluster`, because the list in an etcd 3.4 database may be
-    /// stale.
-    async fn fetch_member_lists(&self, config: &Config, peers: PeerHttpClient<'_>) -> Vec<MemberList> {
+    /// Probes the peers. Also tries `--initial-cluster`, because the list in an etcd 3.4 database may be stale.
+    async fn protocols(&self) -> PeerProtocols {
         let others = self.members.iter().filter(|member| member.id != self.identity.member_id);
         let mut urls = parse_urls(others.flat_map(|member| &member.peer_urls));
-        urls.extend(static_list::other_peer_urls(config));
+        urls.extend(static_list::other_peer_urls(self.config));
         urls.sort();
         urls.dedup();
-        peers.member_lists_in(self.identity.cluster_id, &urls).await
+        PeerProtocols::probe(self.peers, &self.peers.member_lists_in(self.identity.cluster_id, &urls).await).await
     }
 
-    /// Returns whether `member` runs Quorate: it either serves at one of the `running` URLs, or is waiting to import
-    /// and serves only its process ID.
-    async fn runs_quorate(&self, member: &ListedMember, running: &[Url], peers: PeerHttpClient<'_>) -> bool {
-        if parse_urls(&member.peer_urls).iter().any(|url| running.contains(url)) {
-            return true;
+    async fn state_of(&self, member: &ListedMember) -> PeerState {
+        if member.id == self.identity.member_id {
+            return PeerState::Ready;
         }
-        let found = ProcessId::fetch_all(peers.dial, &member.peer_urls, peers.timeout).await;
-        found.iter().any(|process| process.cluster_id == self.identity.cluster_id)
+        let found = ProcessId::fetch_all(self.peers.dial, &member.peer_urls, self.peers.timeout).await;
+        let listening = member.peer_urls.iter().map(|url| self.peers.is_listening(url));
+        if found.iter().any(|process| process.cluster_id == self.identity.cluster_id) {
+            PeerState::Ready
+        } else if found.is_empty() && futures::future::join_all(listening).await.contains(&true) {
+            PeerState::Unidentified
+        } else {
+            PeerState::Absent
+        }
     }
+}
+
+fn takeover(source: &EtcdDir, protocols: &PeerProtocols) -> Result<Option<TakeoverState>, Error> {
+    // The peers may all be newer, if this is the last member of a rolling upgrade.
+    if let Some(release) = source.release.filter(|release| *release < Release::V3_5) {
+        protocols.reject_rafthttp(Obstacle::Version(release.to_string()))?;
+    }
+    // `--discard-v2-keys` doesn't help, because the peers would keep them.
+    if let Some(found) = source.v2_keys().next() {
+        protocols.reject_rafthttp(Obstacle::V2Key(found.key.to_owned()))?;
+    }
+    protocols.takeover()
 }

@@ -3,10 +3,11 @@
 use quorate_config::url::to_strings;
 use quorate_config::{Config, Discovery, InitialClusterState, Url};
 use quorate_consensus as consensus;
+use quorate_member::takeover::TakeoverState;
 use quorate_store::Store;
 use quorate_tls::net::dial::Dialer;
 
-use super::{Error, InitialCluster, PeerHttpClient, discovery, join, srv, static_list};
+use super::{Error, InitialCluster, Obstacle, PeerHttpClient, PeerProtocols, discovery, join, srv, static_list};
 
 /// The IDs and initial membership that bootstrap has determined.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,11 +18,13 @@ pub struct BootstrapInfo {
     pub initial_members: Option<Vec<(u64, Vec<String>)>>,
     /// The other members' peer URLs, if this member is joining an existing cluster.
     pub joined: Option<Vec<String>>,
+    /// Set if this member is joining a cluster that uses rafthttp.
+    pub takeover: Option<TakeoverState>,
 }
 
 impl BootstrapInfo {
     pub fn restarted(member_id: u64, cluster_id: u64) -> Self {
-        Self { member_id, cluster_id, initial_members: None, joined: None }
+        Self { member_id, cluster_id, initial_members: None, joined: None, takeover: None }
     }
 
     pub fn identity(&self) -> consensus::Identity {
@@ -62,6 +65,7 @@ pub async fn identify(config: &Config, dial: &Dialer) -> Result<BootstrapInfo, E
             cluster.members.into_iter().map(|member| (member.id, to_strings(&member.peer_urls))).collect(),
         ),
         joined: None,
+        takeover: None,
     })
 }
 
@@ -95,11 +99,10 @@ async fn ensure_not_bootstrapped(cluster: &InitialCluster, peers: PeerHttpClient
     // Ignore peers that don't respond. Use a short timeout, because peers that are also starting accept connections
     // without responding.
     let responses = PeerHttpClient { timeout: peers.timeout / 2, ..peers }.member_lists(&urls).await;
-    peers.reject_etcd(responses.iter().filter(|response| response.cluster_id == cluster.cluster_id)).await?;
-    for response in responses {
-        if response.members.iter().any(|member| member.id == cluster.own && !member.client_urls.is_empty()) {
-            return Err(Error::AlreadyBootstrapped(cluster.own));
-        }
+    let mut listed = responses.iter().flat_map(|response| &response.members);
+    if listed.any(|member| member.id == cluster.own && !member.client_urls.is_empty()) {
+        return Err(Error::AlreadyBootstrapped(cluster.own));
     }
-    Ok(())
+    let in_cluster = responses.iter().filter(|response| response.cluster_id == cluster.cluster_id);
+    PeerProtocols::probe(peers, in_cluster).await.reject_rafthttp(Obstacle::NewCluster)
 }

@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 use super::peers::{self, MemberList, PeerHttpClient};
 use super::static_list::{self, check_advertised, same_hosts};
-use super::{BootstrapInfo, Error};
+use super::{BootstrapInfo, Error, Obstacle, PeerProtocols};
 
-/// How long to retry. Peers may be electing a leader, restarting or lagging, but a wrong `--initial-cluster` should
-/// fail soon.
+/// How long to retry. Peers may be electing a leader, restarting, lagging or finalizing a takeover, but a wrong
+/// `--initial-cluster` should fail soon.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_millis(500));
 
@@ -32,9 +32,11 @@ pub async fn join(config: &Config, list: &str, dial: &Dialer) -> Result<Bootstra
     loop {
         let pause = backoff.next_delay();
         match try_join(list, PeerHttpClient::new(config, dial), &named, &own_urls, &others).await {
-            Err(error @ (Error::NoPeerResponds(_) | Error::ListDiffers { .. }))
-                if Instant::now() + pause < deadline =>
-            {
+            Err(
+                error @ (Error::NoPeerResponds(_)
+                | Error::ListDiffers { .. }
+                | Error::PeersRunEtcd { obstacle: Obstacle::NativePeer(_), .. }),
+            ) if Instant::now() + pause < deadline => {
                 tracing::warn!(%error, "cannot join yet; retrying");
                 tokio::time::sleep(pause).await;
             }
@@ -57,14 +59,18 @@ async fn try_join(
     {
         return Err(Error::SeveralClusters(first.cluster_id, other.cluster_id));
     }
-    peers.reject_etcd(&responses).await?;
+    let protocols = PeerProtocols::probe(peers, &responses).await;
+    if protocols.is_empty() {
+        return Err(Error::NoPeerResponds(list.to_owned()));
+    }
+    let takeover = protocols.takeover()?;
     // A lagging peer may not know this member yet, so one matching list is enough.
     let mut last_error = Error::NoPeerResponds(list.to_owned());
     for MemberList { cluster_id, members, .. } in responses {
         match own_id(own_urls, named, &members).await {
             Ok(member_id) => {
                 let joined = Some(to_strings(others));
-                return Ok(BootstrapInfo { member_id, cluster_id, initial_members: None, joined });
+                return Ok(BootstrapInfo { member_id, cluster_id, initial_members: None, joined, takeover });
             }
             Err(error) => last_error = error,
         }

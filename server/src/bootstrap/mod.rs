@@ -9,14 +9,16 @@ mod import;
 mod initial_entry;
 mod join;
 mod peers;
+mod protocol;
 mod srv;
 pub mod static_list;
 
 pub use discovery::url as discovery_url;
 pub use error::Error;
-pub use etcd_cluster::{EtcdCluster, reject_mixed_cluster};
+pub use etcd_cluster::{EtcdCluster, check_etcd_peers};
 pub use first_start::{BootstrapInfo, check_learners, identify};
 pub use import::prepare_import;
 pub use initial_entry::{ensure_first_entry, first_entry};
 pub use peers::{ListedMember, PeerHttpClient, parse_urls};
+pub use protocol::{Obstacle, PeerProtocols};
 pub use static_list::{InitialCluster, Member};

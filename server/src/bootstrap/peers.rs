@@ -7,10 +7,9 @@ use futures::stream::FuturesUnordered;
 use quorate_config::{Config, Url};
 use quorate_consensus::{CLUSTER_ID_HEADER, Timing, is_quorum};
 use quorate_member::fetch;
+use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
 use serde::Deserialize;
-
-use super::Error;
 
 /// HTTP client for the peers, used before this member starts Raft.
 #[derive(Clone, Copy)]
@@ -90,25 +89,10 @@ impl<'a> PeerHttpClient<'a> {
         false
     }
 
-    /// Returns whether the peer at `url` runs etcd, or `None` if it doesn't respond. Only etcd serves `/raft/probing`.
-    async fn is_etcd(self, url: &Url) -> Option<bool> {
-        let response = fetch::get(self.dial, url.as_str(), "/raft/probing", self.timeout).await?;
-        let probe = serde_json::from_slice::<serde_json::Value>(response.body());
-        Some(response.status().is_success() && probe.is_ok_and(|probe| probe.get("OK").is_some()))
-    }
-
-    /// Probes the peers that sent these member lists. Fails if any runs etcd, and otherwise returns the URLs of those
-    /// confirmed to run Quorate.
-    pub async fn reject_etcd(self, responses: impl IntoIterator<Item = &MemberList>) -> Result<Vec<Url>, Error> {
-        let probes = responses
-            .into_iter()
-            .map(|MemberList { url, .. }| async move { Some((url.clone(), self.is_etcd(url).await?)) });
-        let probed = futures::future::join_all(probes).await.into_iter().flatten();
-        let (etcd, quorate): (Vec<_>, Vec<_>) = probed.partition(|(_, is_etcd)| *is_etcd);
-        if !etcd.is_empty() {
-            return Err(Error::PeersRunEtcd(etcd.iter().map(|(url, _)| url.to_string()).collect()));
-        }
-        Ok(quorate.into_iter().map(|(url, _)| url).collect())
+    /// Returns whether a process accepts connections at `url`.
+    pub async fn is_listening(self, url: &str) -> bool {
+        let Ok(address) = Address::parse(url, false) else { return false };
+        matches!(tokio::time::timeout(self.timeout, self.dial.probe(&address)).await, Ok(Ok(())))
     }
 
     /// Fetches the client URLs of all members.

@@ -68,7 +68,7 @@ async fn run_in(
     stop: CancellationToken,
 ) -> Result<ExitReason, Error> {
     let security = Security::load(&config)?;
-    bootstrap::reject_mixed_cluster(&config, &security.peer_dialer).await?;
+    bootstrap::check_etcd_peers(&config, &security.peer_dialer).await?;
     // Binds the sockets before it creates the data directory. Scripts take an existing directory as a sign that the
     // member has run.
     let sockets = Sockets::bind(&config, &security).await?;

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use quorate_api::waiting::Waiting;
+use quorate_consensus::NO_MEMBER;
 use quorate_format::go_size::format_size;
+use quorate_member::data_dir::database_to_import;
+use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
 use quorate_store::{self as store, Store};
 
@@ -22,7 +25,7 @@ pub async fn open(
     pod: Option<&Pod>,
 ) -> Result<Option<OpenedMember>, Error> {
     let Recovery { config, data_dir, host, .. } = *recovery;
-    import(recovery, sockets).await?;
+    sockets.serve_if_slow(config, host.metrics, Waiting::Import, import(recovery, sockets)).await?;
     let opened = match recovery.start().await? {
         StartOutcome::Member(opened) => *opened,
         StartOutcome::Empty => bootstrap_member(recovery, sockets, pod).await?,
@@ -40,23 +43,31 @@ pub async fn open(
     Ok(Some(opened))
 }
 
-/// Imports etcd's data, if the directory has any. A member of a cluster first waits until a quorum runs Quorate.
-/// Meanwhile etcd's files are untouched, so a rollback needs no conversion.
+/// Imports etcd's data, if the directory has any. A member of a cluster first waits until its peers determine the peer
+/// protocol. Meanwhile etcd's files are untouched, so a rollback needs no conversion.
 async fn import(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Result<(), bootstrap::Error> {
-    let Recovery { config, data_dir, dial, host } = *recovery;
-    let work = async {
-        let Some(import) = bootstrap::prepare_import(config, data_dir).await? else { return Ok(()) };
-        let source = import.source();
-        if source.is_removed && !config.force_new_cluster {
-            return Ok(data_dir.mark_removed()?);
-        }
-        if source.has_run() && source.cluster().members.len() > 1 && !config.force_new_cluster {
-            let cluster = bootstrap::EtcdCluster::new(source.identity, source.cluster().clone());
-            sockets.serve_peers_during(ProcessId::new(source.identity), cluster.wait_for_quorum(config, dial)).await?;
-        }
-        Ok(import.complete()?)
+    let Recovery { config, data_dir, dial, .. } = *recovery;
+    // Waiting peers neither count an anonymous process toward their quorum, nor wait for it to identify.
+    let anonymous = ProcessId::new(Identity { cluster_id: 0, member_id: NO_MEMBER });
+    let preparing = bootstrap::prepare_import(config, data_dir);
+    let prepared = match database_to_import(&config.data_dir) {
+        Some(_) => sockets.serve_peers_during(anonymous, preparing).await,
+        None => preparing.await,
     };
-    sockets.serve_if_slow(config, host.metrics, Waiting::Import, work).await
+    let Some(import) = prepared? else { return Ok(()) };
+    if config.force_new_cluster {
+        return Ok(import.complete(None)?);
+    }
+    let source = import.source();
+    if source.is_removed {
+        return Ok(data_dir.mark_removed()?);
+    }
+    let cluster = bootstrap::EtcdCluster::new(config, dial, source.identity, source.cluster().clone());
+    let mut takeover = sockets.serve_peers_during(anonymous, cluster.find_takeover(source)).await?;
+    if takeover.is_none() && source.has_run() && source.cluster().members.len() > 1 {
+        takeover = sockets.serve_peers_during(ProcessId::new(source.identity), cluster.wait_for_peers(source)).await?;
+    }
+    Ok(import.complete(takeover)?)
 }
 
 /// Starts a new member for the first time.
@@ -72,6 +83,8 @@ async fn bootstrap_member(
     if let Some(others) = &info.joined {
         recovery.data_dir.record_peers(others);
     }
+    // Before the WAL exists, because a restart with a WAL doesn't probe the peers again.
+    recovery.data_dir.record_takeover(info.takeover)?;
     let opened = recovery.create(info.identity(), bootstrap::first_entry(&info)?.as_slice()).await?;
     tracing::info!(
         local_member_id = format!("{:x}", info.member_id),

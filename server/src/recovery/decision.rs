@@ -70,6 +70,8 @@ pub struct FaultState {
     pub is_live_copy: bool,
     /// Whether the WAL is intact and starts at index 1.
     pub wal_is_complete: bool,
+    /// Whether the member belongs to a mixed cluster, which has no automatic replacement.
+    pub is_mixed: bool,
     pub peers: PeerPresence,
     pub force: ForceNewCluster,
     pub on_data_loss: OnDataLoss,
@@ -101,6 +103,8 @@ pub enum StopReason {
     PeersUnknown,
     /// `--on-data-loss=stop`.
     Policy,
+    /// The takeover isn't finalized.
+    Mixed,
 }
 
 pub fn decide(state: FaultState) -> RecoveryAction {
@@ -132,9 +136,10 @@ fn at_start(state: FaultState) -> RecoveryAction {
 }
 
 fn while_running(state: FaultState) -> RecoveryAction {
+    let can_rebuild = state.fault.affects_store() && state.wal_is_complete;
     match state.peers {
-        PeerPresence::Known => replace(state),
-        _ if state.fault.affects_store() && state.wal_is_complete => RecoveryAction::RebuildStore,
+        PeerPresence::Known if !(state.is_mixed && can_rebuild) => replace(state),
+        _ if can_rebuild => RecoveryAction::RebuildStore,
         _ => RecoveryAction::Serve,
     }
 }
@@ -142,6 +147,7 @@ fn while_running(state: FaultState) -> RecoveryAction {
 fn replace(state: FaultState) -> RecoveryAction {
     match (state.peers, state.on_data_loss) {
         (PeerPresence::Absent, _) => RecoveryAction::Stop(StopReason::Fault),
+        _ if state.is_mixed => RecoveryAction::Stop(StopReason::Mixed),
         (PeerPresence::Unknown, _) => RecoveryAction::Stop(StopReason::PeersUnknown),
         (PeerPresence::Known, OnDataLoss::Stop) => RecoveryAction::Stop(StopReason::Policy),
         (PeerPresence::Known, OnDataLoss::Replace) => RecoveryAction::Replace,
@@ -171,6 +177,7 @@ mod tests {
             is_running: false,
             is_live_copy: false,
             wal_is_complete: false,
+            is_mixed: false,
             peers: PeerPresence::Known,
             force: ForceNewCluster::Unset,
             on_data_loss: OnDataLoss::Replace,
@@ -183,6 +190,7 @@ mod tests {
         let all = all.flat_map(|state| [false, true].map(|is_running| FaultState { is_running, ..state }));
         let all = all.flat_map(|state| [false, true].map(|is_live_copy| FaultState { is_live_copy, ..state }));
         let all = all.flat_map(|state| [false, true].map(|wal_is_complete| FaultState { wal_is_complete, ..state }));
+        let all = all.flat_map(|state| [false, true].map(|is_mixed| FaultState { is_mixed, ..state }));
         let all = all.flat_map(|state| {
             [PeerPresence::Absent, PeerPresence::Unknown, PeerPresence::Known]
                 .map(|peers| FaultState { peers, ..state })
@@ -202,6 +210,7 @@ mod tests {
             let is_transient = state.fault.is_io_error() || state.fault == Fault::WalEmpty;
             assert!(!is_transient || state.lasted >= GRACE_BEFORE_REPLACEMENT, "{state:?}");
             assert_eq!((state.peers, state.on_data_loss), (PeerPresence::Known, OnDataLoss::Replace), "{state:?}");
+            assert!(!state.is_mixed, "{state:?}");
             assert!(state.is_running || state.fault != Fault::WalVolumeMissing, "{state:?}");
         }
     }
@@ -252,6 +261,8 @@ mod tests {
             (running(alone(store)), RecoveryAction::Serve),
             (FaultState { wal_is_complete: true, ..running(alone(store)) }, RecoveryAction::RebuildStore),
             (running(alone(wal)), RecoveryAction::Serve),
+            (FaultState { is_mixed: true, ..running(store) }, RecoveryAction::Stop(StopReason::Mixed)),
+            (FaultState { is_mixed: true, wal_is_complete: true, ..running(store) }, RecoveryAction::RebuildStore),
         ] {
             assert_eq!(decide(state), expected, "{state:?}");
         }

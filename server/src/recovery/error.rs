@@ -63,6 +63,11 @@ pub enum Error {
     PeersUnknown(String),
     #[error("{}", stopped_by_policy(.0))]
     Policy(String),
+    #[error(
+        "this member has lost a part of its data, and a mixed cluster has no automatic replacement. Put the data back, \
+         or remove the member from the cluster and add it again with an empty data directory ({0})"
+    )]
+    Mixed(String),
     #[error("{lost} ({detail})")]
     PeersLostData { lost: consensus::CommittedLost, detail: String },
     #[error(
@@ -109,7 +114,8 @@ impl Error {
             | Self::StoreTooOld { .. }
             | Self::Recorded(_)
             | Self::PeersUnknown(_)
-            | Self::Policy(_) => true,
+            | Self::Policy(_)
+            | Self::Mixed(_) => true,
             Self::DataDir(_)
             | Self::DiskFull(_)
             | Self::PeersLostData { .. }

@@ -2,12 +2,15 @@
 //!
 //! A new membership entry removes all other members. Uncommitted entries are kept: a quorum may have acknowledged them,
 //! and no peer is left to tell. So a write that seemed to fail may still take effect.
+//!
+//! In a mixed cluster, that entry is also the finalize entry.
 
 use quorate_config::Url;
 use quorate_config::url::to_strings;
 use quorate_consensus as consensus;
 use quorate_format::position::Position;
 use quorate_member::identity::Identity;
+use quorate_member::takeover::TakeoverState;
 use quorate_wal::{self as wal, EntryKind, HardState, Wal, completion};
 
 use super::decision::ForceNewCluster;
@@ -27,6 +30,7 @@ impl<H: Host> Recovery<'_, H> {
     pub(super) async fn force_if_due(
         &self,
         wal: &Wal,
+        applied: Position,
         members: &[consensus::Member],
         identity: Identity,
     ) -> Result<(), Error> {
@@ -41,7 +45,14 @@ impl<H: Host> Recovery<'_, H> {
             );
             return Ok(());
         }
-        force_new_cluster(wal, members, identity.member_id, to_strings(&self.config.advertise_peer_urls)).await?;
+        let is_unfinished = |state: &TakeoverState| state.finalized.is_none_or(|entry| applied.index < entry.index);
+        let unfinished = self.data_dir.takeover()?.filter(is_unfinished);
+        let peer_urls = to_strings(&self.config.advertise_peer_urls);
+        force_new_cluster(wal, members, identity.member_id, peer_urls, unfinished.is_some()).await?;
+        if let Some(state) = unfinished {
+            // The WAL may lack the old cluster's finalize entry, and no peer is left to send it.
+            self.data_dir.record_takeover(Some(TakeoverState { finalized: None, ..state }))?;
+        }
         Ok(self.data_dir.mark_forced()?)
     }
 
@@ -87,12 +98,14 @@ impl<H: Host> Recovery<'_, H> {
     }
 }
 
-/// Removes all other `members`. `peer_urls` is the fallback if this member isn't in the list.
+/// Removes all other `members`. `peer_urls` is the fallback if this member isn't in the list. With `finalizes`, it
+/// appends the membership even if that is unchanged.
 async fn force_new_cluster(
     wal: &Wal,
     members: &[consensus::Member],
     member_id: u64,
     peer_urls: Vec<String>,
+    finalizes: bool,
 ) -> Result<(), Error> {
     // Write the new membership in a new term, so that it can't share its term and index with a different entry on a
     // former peer. Take the higher of two terms, because after a crash the last entry may be newer than the hard state.
@@ -100,7 +113,7 @@ async fn force_new_cluster(
     let term = state.term.max(wal.last().term) + 1;
     let state = HardState { term, vote: member_id, commit: state.commit, vote_committed: false };
     save_state(wal, state).await?;
-    if matches!(members, [only] if only.id == member_id && !only.is_learner) {
+    if !finalizes && matches!(members, [only] if only.id == member_id && !only.is_learner) {
         tracing::info!("--force-new-cluster: this member is already the only one");
     } else {
         let own = members.iter().find(|member| member.id == member_id);

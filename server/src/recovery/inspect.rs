@@ -238,7 +238,8 @@ impl<H: Host> Recovery<'_, H> {
     }
 }
 
-/// Returns the latest membership in the WAL, else the store's, else an empty list.
+/// Returns the latest membership in the WAL, else the store's, else an empty list. It skips etcd's `ConfChange`
+/// entries, whose effect is known only once they are applied.
 pub fn newest_members(wal: Option<&Wal>, store: Option<&Store>) -> Result<Vec<consensus::Member>, Error> {
     let mut newest = store.and_then(Store::membership).map(|(_, data)| data);
     let applied = store.map(Store::applied).unwrap_or_default();
@@ -255,9 +256,8 @@ fn last_membership_in_wal(wal: &Wal, first: u64) -> Result<Option<Bytes>, Error>
         let entries = wal.read(next..last + 1, CHUNK_BYTES)?;
         let Some(end) = entries.last() else { break };
         next = end.position.index + 1;
-        let changes =
-            entries.into_iter().filter(|entry| matches!(entry.kind, EntryKind::ConfChange | EntryKind::ConfChangeV2));
-        newest = changes.last().map(|entry| entry.data).or(newest);
+        let change = entries.into_iter().rfind(|entry| entry.kind == EntryKind::ConfChangeV2);
+        newest = change.map(|entry| entry.data).or(newest);
     }
     Ok(newest)
 }

@@ -4,8 +4,9 @@
 use std::io;
 use std::path::Path;
 
+use quorate_format::data_dir::FORMAT;
 use quorate_machine::disk::Disk;
-use quorate_member::data_dir::{self, DataDir, FORMER_PREFIX};
+use quorate_member::data_dir::{self, DataDir, FORMER_PREFIX, TAKEOVER_FILE};
 
 /// Moves the store and WAL files into quarantine, if there is enough free space. Idempotent, and resumes after a crash.
 ///
@@ -33,6 +34,10 @@ pub fn move_aside(data_dir: &DataDir, former_id: u64, wal_dir: &Path) -> io::Res
     if let Err(error) = move_files(disk, wal_dir, &member.join("wal"), is_wal_file) {
         // The usual cause is a WAL on a different file system.
         tracing::warn!(path = %wal_dir.display(), %error, "cannot keep the old WAL of this member; the old store is kept");
+    }
+    if disk.exists(&data_dir.member().join(TAKEOVER_FILE)) {
+        // These show that the WAL may have etcd's entries.
+        move_files(disk, data_dir.member(), &member, |name| [FORMAT, TAKEOVER_FILE].contains(&name))?;
     }
     // Make the new directory entries durable, or a power failure could lose the moved files.
     disk.sync_dir(&member)?;
@@ -123,6 +128,16 @@ mod tests {
                 assert_eq!(read_quarantined(dir.path(), "former-a", name), name, "after {moved} moves");
             }
         }
+    }
+
+    #[test]
+    fn takeover_state_moves_with_old_data() {
+        let dir = tempfile::tempdir().unwrap();
+        let data_dir = DataDir::open(dir.path()).unwrap();
+        fs::write(data_dir.member().join(TAKEOVER_FILE), "").unwrap();
+        move_aside(&data_dir, 10, &dir.path().join("member/wal")).unwrap();
+        assert!(dir.path().join("former-a/member/takeover").exists());
+        assert_eq!(data_dir.takeover().unwrap(), None);
     }
 
     #[test]

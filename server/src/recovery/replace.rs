@@ -169,6 +169,7 @@ impl<H: Host> Recovery<'_, H> {
         }
         self.data_dir.clear_store()?;
         Wal::remove(&dir, &self.host.wal_options())?;
+        self.data_dir.record_takeover(None)?;
         let opened = self.create(Identity { cluster_id: loss.cluster_id, member_id: loss.id }, &[]).await?;
         self.data_dir.clear_loss()?;
         tracing::info!(

@@ -18,7 +18,7 @@ use quorate_wal::Wal;
 use tokio::time::Instant;
 
 use super::decision::{
-    Fault, FaultState, ForceNewCluster, GRACE_BEFORE_REPLACEMENT, PeerPresence, RecoveryAction, decide,
+    Fault, FaultState, ForceNewCluster, GRACE_BEFORE_REPLACEMENT, PeerPresence, RecoveryAction, StopReason, decide,
 };
 use super::error::stopped_by_policy;
 use super::inspect::SurvivingState;
@@ -203,6 +203,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
                 is_running: true,
                 is_live_copy: false,
                 wal_is_complete: self.wal.is_complete() && !is_wal_corrupt,
+                is_mixed: self.raft.mixed().is_some(),
                 peers: if is_alone { PeerPresence::Absent } else { PeerPresence::Known },
                 force: ForceNewCluster::Unset,
                 on_data_loss: self.recovery.config.on_data_loss,
@@ -210,6 +211,9 @@ impl<'a, H: Host> Supervisor<'a, H> {
                 RecoveryAction::Wait => tokio::time::sleep(READ_RETRY_INTERVAL).await,
                 RecoveryAction::RebuildStore => {
                     return FaultOutcome::Exit(ExitReason::Lost { reason, is_replaced: false });
+                }
+                RecoveryAction::Stop(StopReason::Mixed) => {
+                    return FaultOutcome::Exit(ExitReason::Failed(Error::Mixed(reason).to_string()));
                 }
                 RecoveryAction::Stop(_) => return FaultOutcome::Exit(ExitReason::Failed(stopped_by_policy(&reason))),
                 RecoveryAction::Serve | RecoveryAction::SalvageWal | RecoveryAction::AcceptCopiedWal => {

@@ -147,6 +147,7 @@ impl<H: Host> Recovery<'_, H> {
                 is_running: false,
                 is_live_copy: self.host.is_live_copy(self.data_dir),
                 wal_is_complete: report.wal_is_complete,
+                is_mixed: self.data_dir.is_mixed()?,
                 peers: report.peer_presence(),
                 force: self.force(),
                 on_data_loss: self.config.on_data_loss,
@@ -166,6 +167,7 @@ impl<H: Host> Recovery<'_, H> {
                     return Err(Error::PeersUnknown(quorate_member::termination_log::chain(&report.error)));
                 }
                 RecoveryAction::Stop(StopReason::Policy) => return Err(Error::Policy(report.reason())),
+                RecoveryAction::Stop(StopReason::Mixed) => return Err(Error::Mixed(report.reason())),
             }
             last_repair = Some(action);
         }
@@ -199,9 +201,12 @@ impl<H: Host> Recovery<'_, H> {
             ForceNewCluster::Unset | ForceNewCluster::StillSet => self.ensure_not_running(&members, identity).await?,
         }
         let (last, commit) = (wal.last(), wal.state().unwrap_or_default().commit);
-        let info = BootstrapInfo::restarted(identity.member_id, identity.cluster_id);
-        bootstrap::ensure_first_entry(self.config, self.dial, &wal, &info).await?;
-        self.force_if_due(&wal, &members, identity).await?;
+        // A member that has joined etcd gets its first entries from the leader.
+        if self.data_dir.takeover()?.is_none() {
+            let info = BootstrapInfo::restarted(identity.member_id, identity.cluster_id);
+            bootstrap::ensure_first_entry(self.config, self.dial, &wal, &info).await?;
+        }
+        self.force_if_due(&wal, store.applied(), &members, identity).await?;
         tracing::info!(
             local_member_id = format!("{:x}", identity.member_id),
             cluster_id = format!("{:x}", identity.cluster_id),
@@ -250,6 +255,7 @@ mod tests {
     use quorate_member::data_dir::{DataDir, Loss};
     use quorate_member::full_disk::DiskFullGate;
     use quorate_member::identity::Identity;
+    use quorate_member::takeover::{EtcdVersion, TakeoverState};
     use quorate_store::apply;
     use quorate_telemetry::metrics::Metrics;
     use quorate_tls::net::dial::Dialer;
@@ -575,6 +581,45 @@ mod tests {
         // The new member ID (7) from the deleted marker is remembered, because the cluster may already have received a
         // request to replace this member with it.
         assert_eq!(data_dir.successor(member_id).unwrap(), Some(7));
+    }
+
+    const MIXED: TakeoverState = TakeoverState { etcd_version: EtcdVersion::new(3, 6, 8), finalized: None };
+
+    #[tokio::test]
+    async fn mixed_member_skips_etcds_changes_and_exits_after_data_loss() {
+        let dir = tempfile::tempdir().unwrap();
+        let (data_dir, list) = (DataDir::open(dir.path()).unwrap(), cluster_with_offline_peer(dir.path()));
+        data_dir.record_takeover(Some(MIXED)).unwrap();
+        let OpenedMember { wal, .. } = start(&data_dir, dir.path(), &list).await;
+        let change = wal::Entry { kind: wal::EntryKind::ConfChange, position: Position::new(1, 2), data: "v1".into() };
+        let (done, written) = wal::completion();
+        wal.append(vec![change], done).await.unwrap();
+        written.await.unwrap();
+        assert_eq!(newest_members(Some(&wal), None).unwrap().len(), 2);
+        wal.close().await.unwrap();
+        truncate_segments(&dir.path().join("member/wal"));
+        let refused = try_start(&data_dir, dir.path(), &list).await.err().unwrap();
+        assert!(matches!(refused, Error::Mixed(_)) && refused.is_loss(), "{refused}");
+    }
+
+    #[tokio::test]
+    async fn force_new_cluster_commits_finalize_entry_unless_one_is_applied() {
+        for (finalized_at, appends) in [(None, true), (Some(9), true), (Some(1), false)] {
+            let dir = tempfile::tempdir().unwrap();
+            let data_dir = DataDir::open(dir.path()).unwrap();
+            let OpenedMember { wal, store, mut writer, .. } = start(&data_dir, dir.path(), NO_FORCE).await;
+            let wal::Entry { position, data, .. } = wal.read(1..2, usize::MAX).unwrap().remove(0);
+            let payload = apply::Payload::Membership { removed: Vec::new(), data };
+            writer.apply(vec![apply::Entry { position, payload }]).unwrap();
+            store.flush().unwrap();
+            wal.close().await.unwrap();
+            drop((store, writer));
+            let finalized = finalized_at.map(|index| Position::new(1, index));
+            data_dir.record_takeover(Some(TakeoverState { finalized, ..MIXED })).unwrap();
+
+            let OpenedMember { wal, .. } = start(&data_dir, dir.path(), FORCE).await;
+            assert_eq!((wal.state().unwrap().commit, data_dir.is_mixed().unwrap()), (1 + u64::from(appends), appends));
+        }
     }
 
     #[tokio::test]

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use quorate_e2e::binaries::Flavour;
+use quorate_e2e::client::health;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::contents::DirSnapshot;
-use quorate_e2e::history::Traffic;
 use quorate_e2e::wait::{self, Check};
 
-use crate::cluster::{PREFIX, check_history, wait_for_progress};
+use super::takeover::{start, takeover};
 use crate::recovery::data_loss::{failure_log, put_many};
 use crate::recovery::replacement::{KEYS, assert_recovered, start_and_fill, wait_until_unready};
 
@@ -24,46 +24,40 @@ fn launch_as(cluster: &mut Cluster, at: usize, flavour: Flavour) {
     cluster.launch(at).unwrap();
 }
 
-async fn assert_rejects_etcd_peers(cluster: &mut Cluster, at: usize) {
+async fn assert_rejects_etcd_peers(cluster: &mut Cluster, at: usize, reason: &str) {
     let log = failure_log(cluster, at).await;
-    assert!(log.lines().last().unwrap().contains("still run etcd"), "{log}");
+    assert!(log.lines().last().is_some_and(|line| line.contains("still run etcd") && line.contains(reason)), "{log}");
 }
 
-/// Starts Quorate on a stopped etcd member's data directory, expects it to exit without changes, and restarts etcd.
-async fn try_migrate_and_revert(cluster: &mut Cluster, at: usize) {
-    let contents = DirSnapshot::capture(&cluster.members()[at].data_dir()).unwrap();
-    launch_as(cluster, at, Flavour::Quorate);
-    assert_rejects_etcd_peers(cluster, at).await;
-    assert_eq!(contents.changes().unwrap(), []);
-    launch_as(cluster, at, Flavour::Upstream);
-    cluster.member(at).ready().await.unwrap();
+fn has_joined_etcd(cluster: &Cluster, at: usize) -> bool {
+    cluster.members()[at].data_dir().join("member/takeover").exists()
 }
 
 #[tokio::test]
-async fn migrating_one_member_of_idle_etcd_cluster_is_rejected() {
-    let mut cluster = etcd_cluster(3);
-    let before = start_and_fill(&mut cluster).await;
-    cluster.member(2).terminate().await.unwrap();
-    try_migrate_and_revert(&mut cluster, 2).await;
-    assert_recovered(&mut cluster, &before).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn migrating_one_member_of_busy_etcd_cluster_is_rejected() {
-    let mut cluster = etcd_cluster(3);
-    cluster.launch_all().await.unwrap();
-    let traffic = Traffic::start(&cluster.endpoints(), PREFIX, 3, 12, rand::random());
-    let progress = traffic.progress();
-    for is_killed in [false, true] {
-        wait_for_progress(&progress, "the start of etcd").await;
-        match is_killed {
-            true => cluster.member(2).kill().unwrap(),
-            false => drop(cluster.member(2).terminate().await.unwrap()),
-        }
-        try_migrate_and_revert(&mut cluster, 2).await;
+#[ignore = "needs tools"]
+async fn swap_is_refused_for_etcd_3_4_v2_keys_and_forced_cluster() {
+    for (release, flag, reason) in [
+        ("3.4", "--discard-v2-keys", "not 3.4."),
+        ("3.5", "--discard-v2-keys", "/config"),
+        ("3.5", "--force-new-cluster", "--force-new-cluster"),
+    ] {
+        let mut cluster = Cluster::builder(Flavour::Upstream, 2).flag("--enable-v2").prepare().unwrap();
+        start(&mut cluster, release).await;
+        let address = cluster.member(1).endpoint().parse().unwrap();
+        let put = async || {
+            Ok(match health::send("PUT", address, "/v2/keys/config?value=1").await {
+                Ok((200 | 201, _)) => Check::Ready(()),
+                other => Check::Pending(format!("{other:?}")),
+            })
+        };
+        wait::until("a v2 key", WAIT_TIMEOUT, put).await.unwrap();
+        cluster.member(1).kill().unwrap();
+        let contents = DirSnapshot::capture(&cluster.member(1).data_dir()).unwrap();
+        cluster.member(1).flag(flag);
+        launch_as(&mut cluster, 1, Flavour::Quorate);
+        assert_rejects_etcd_peers(&mut cluster, 1, reason).await;
+        assert_eq!(contents.losses().unwrap(), []);
     }
-    wait_for_progress(&progress, "the return to etcd").await;
-    check_history(&cluster, traffic).await;
 }
 
 /// Stops all etcd members and starts Quorate on member 0's data directory, where the import waits for a quorum. Returns
@@ -94,17 +88,27 @@ async fn etcd_restarts_on_data_dir_with_pending_import() {
 }
 
 #[tokio::test]
-async fn pending_import_aborts_when_peers_restart_as_etcd() {
+async fn pending_import_joins_returning_etcd_and_recovers_when_left_behind() {
     let mut cluster = etcd_cluster(3);
     let before = start_and_fill(&mut cluster).await;
-    let contents = start_pending_import(&mut cluster).await;
-    for at in [1, 2] {
-        cluster.launch(at).unwrap();
+    start_pending_import(&mut cluster).await;
+    cluster.launch(1).unwrap();
+    cluster.member(0).ready().await.unwrap();
+    assert!(has_joined_etcd(&cluster, 0));
+
+    // While the mixed member is down, the others form a native cluster.
+    for at in [0, 1] {
+        cluster.member(at).kill().unwrap();
     }
-    assert_rejects_etcd_peers(&mut cluster, 0).await;
-    assert_eq!(contents.losses().unwrap(), []);
-    launch_as(&mut cluster, 0, Flavour::Upstream);
+    for at in [1, 2] {
+        launch_as(&mut cluster, at, Flavour::Quorate);
+    }
+    cluster.member(1).ready().await.unwrap();
+    takeover(cluster.member(0), "revert", &[]).await.success().unwrap();
+    cluster.launch(0).unwrap();
     assert_recovered(&mut cluster, &before).await;
+    assert!(!has_joined_etcd(&cluster, 0));
+    cluster.check_hashes_match().await.unwrap();
 }
 
 #[tokio::test]
@@ -123,14 +127,19 @@ async fn pending_import_completes_when_quorum_runs_quorate() {
 }
 
 #[tokio::test]
-async fn quorate_member_refuses_to_join_etcd_cluster() {
+async fn member_that_joined_etcd_is_reverted_while_its_peer_runs() {
     let mut cluster = etcd_cluster(2);
     cluster.launch_first(1).await.unwrap();
-    cluster.add(1).await.unwrap();
+    put_many(&cluster, 0, 0, KEYS).await;
+    let ids = [cluster.member(0).id().await.unwrap(), cluster.add(1).await.unwrap()].into();
     launch_as(&mut cluster, 1, Flavour::Quorate);
-    assert_rejects_etcd_peers(&mut cluster, 1).await;
+    assert_recovered(&mut cluster, &ids).await;
+    cluster.member(1).terminate().await.unwrap();
+    let advice = takeover(cluster.member(1), "revert", &[]).await.success().unwrap();
+    assert!(advice.contains("for etcd 3.7") && advice.contains("can keep running"), "{advice}");
     launch_as(&mut cluster, 1, Flavour::Upstream);
     cluster.member(1).ready().await.unwrap();
+    assert_recovered(&mut cluster, &ids).await;
 }
 
 /// An installer that rolls back a migration may start upstream etcd on Quorate's data directory. etcd fails to start,

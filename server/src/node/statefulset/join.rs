@@ -19,7 +19,7 @@ use quorate_wal::{self as wal, Wal};
 use super::plan::{self, PodState};
 use super::reconcile::Warnings;
 use super::{POLL_INTERVAL, Pod};
-use crate::bootstrap::{BootstrapInfo, PeerHttpClient, parse_urls};
+use crate::bootstrap::{BootstrapInfo, PeerHttpClient, PeerProtocols, parse_urls};
 use crate::node::host::Host;
 use crate::node::sockets::Sockets;
 use crate::recovery::Recovery;
@@ -56,14 +56,24 @@ impl Pod {
         let peers = PeerHttpClient::new(config, dial);
         let lists = peers.member_lists(&parse_urls(&others)).await;
         if let Some(list) = lists.iter().find(|list| list.members.iter().any(|member| member.id == member_id)) {
-            let cluster_id = list.cluster_id;
-            return Ok(BootstrapInfo { member_id, cluster_id, initial_members: None, joined: Some(others) });
+            let (cluster_id, protocols) = (list.cluster_id, PeerProtocols::probe(peers, [list]).await);
+            if protocols.is_empty() {
+                return Err(format!("{} has stopped responding", list.url));
+            }
+            let takeover = protocols.takeover().map_err(|error| error.to_string())?;
+            return Ok(BootstrapInfo { member_id, cluster_id, initial_members: None, joined: Some(others), takeover });
         }
         let (pods, removed) = (self.probe(count, dial, peers.timeout).await, removed_data(config));
         if plan::creates_cluster(self.ordinal, removed.exists(), &pods) {
             // The cluster ID is random, so that a leftover volume of an earlier cluster can't pass as a member.
             let initial_members = Some(vec![(member_id, vec![self.urls.url(self.ordinal)])]);
-            return Ok(BootstrapInfo { member_id, cluster_id: rand::random(), initial_members, joined: None });
+            return Ok(BootstrapInfo {
+                member_id,
+                cluster_id: rand::random(),
+                initial_members,
+                joined: None,
+                takeover: None,
+            });
         }
         Err(format!(
             "no leader has added it yet. Pod 0 creates a new cluster only if all pods are empty and it has no {}. The \

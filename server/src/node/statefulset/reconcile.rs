@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_consensus as consensus;
+use quorate_consensus::{self as consensus, Change, Replacement};
 use quorate_member::termination_log;
 use quorate_tls::net::dial::Dialer;
 use tokio::time::Instant;
@@ -40,13 +40,20 @@ impl Pod {
         let view = LeaderView { own_ordinal: self.ordinal, urls: &self.urls, members: &members, pods: &pods };
         let mut outcome = Ok(());
         for change in view.changes() {
-            outcome = raft.change_members(change).await;
-            // Only a rejection is certain to leave the membership as observed.
-            if !matches!(outcome, Err(consensus::Error::Change(_))) {
-                break;
-            }
+            outcome = match change {
+                Change::Replace(Replacement { former_id, .. }) if raft.mixed().is_some() => Err(format!(
+                    "a pod has lost its data, and a mixed cluster has no automatic replacement: run `etcdctl member \
+                     remove {former_id:x}`, and the pod joins as a new member"
+                )
+                .into()),
+                change => match raft.change_members(change).await {
+                    // Only a rejection is certain to leave the membership as observed.
+                    Err(rejection @ consensus::Error::Change(_)) => Err(rejection.into()),
+                    decided => return Ok(decided?),
+                },
+            };
         }
-        Ok(outcome?)
+        outcome
     }
 
     /// Delays the shutdown of a pod that is scaled away. Kubernetes terminates all such pods at once, and the leader

@@ -31,7 +31,7 @@ type SegmentDecoder = Decoder<BufReader<FileReader>>;
 pub struct SalvagePreview {
     /// Position of the last readable entry, or the store's applied position if there is no later one.
     pub last: Position,
-    /// Data of the last configuration change.
+    /// Data of the last `ConfChangeV2` entry. etcd's `ConfChange` entries don't list the members.
     pub members: Option<Bytes>,
 }
 
@@ -76,7 +76,7 @@ pub(crate) fn preview(
     let disk = &*options.disk;
     let salvaged = SalvagedEntries::from_segments(disk, dir, &names(disk, dir)?, owner, start)?;
     let last = salvaged.last();
-    let is_change = |entry: &Entry| matches!(entry.kind, EntryKind::ConfChange | EntryKind::ConfChangeV2);
+    let is_change = |entry: &Entry| entry.kind == EntryKind::ConfChangeV2;
     Ok(SalvagePreview { last, members: salvaged.entries.into_iter().rfind(is_change).map(|entry| entry.data) })
 }
 

@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const QUORATE: &str = "Quorate";
 
 /// Starts all members with a release of etcd, or with [`QUORATE`].
-async fn start(cluster: &mut Cluster, release: &str) {
+pub async fn start(cluster: &mut Cluster, release: &str) {
     select(cluster, release);
     cluster.launch_all().await.unwrap();
 }
@@ -38,7 +38,7 @@ async fn retry<T>(applied: Option<&str>, mut request: impl AsyncFnMut() -> Resul
     wait::until("a successful request", TIMEOUT, check).await.unwrap();
 }
 
-async fn takeover(member: &Member, command: &str, flags: &[&str]) -> Output {
+pub async fn takeover(member: &Member, command: &str, flags: &[&str]) -> Output {
     let data_dir = format!("--data-dir={}", member.data_dir().display());
     let arguments = [&["takeover", command, &data_dir], flags].concat();
     Ctl::etcdutl(Flavour::Quorate).unwrap().run(&arguments).await.unwrap()
