@@ -102,10 +102,27 @@ auth.{{ $side }}.enableAuthentication: needs secureTransport with existingSecret
 {{- end }}
 {{- end -}}
 
-{{/* Takes the live StatefulSet. Fails while it runs etcd, because a rolling update can't mix etcd and Quorate. */}}
-{{- define "etcd.refuseRunningEtcd" -}}
+{{/* Takes the chart's context and the live StatefulSet. Fails if that runs etcd, and a rolling update isn't safe. */}}
+{{- define "etcd.refuseUnsafeTakeover" -}}
+{{- $replicas := int (first .).Values.replicaCount -}}
+{{- $selector := include "etcd.selector" (first .) | fromYaml -}}
+{{- with last . -}}
 {{- $container := first .spec.template.spec.containers -}}
-{{- if and (not (has "statefulset" ($container.command | default list))) (or .spec.replicas .status.replicas) -}}
+{{- $labels := .spec.template.metadata.labels -}}
+{{- $obstacle := "" -}}
+{{- if ($container.lifecycle).preStop -}}
+{{- $obstacle = "its preStop hook may remove each member" -}}
+{{- else if not .spec.volumeClaimTemplates -}}
+{{- $obstacle = "it has no PVCs" -}}
+{{- else if ne (int .spec.replicas) $replicas -}}
+{{- $obstacle = "replicaCount changes too" -}}
+{{- end -}}
+{{- range $key, $value := $selector -}}
+{{- if ne (get $labels $key) $value -}}
+{{- $obstacle = printf "the Services would drop its pods, which lack the label %s=%s" $key $value -}}
+{{- end -}}
+{{- end -}}
+{{- if and $obstacle (not (has "statefulset" ($container.command | default list))) (or .spec.replicas .status.replicas) -}}
 {{- $steps := printf "run `kubectl scale -n %s statefulset/%s --replicas=0`, and wait until its pods are gone" .metadata.namespace .metadata.name -}}
 {{- if ($container.lifecycle).preStop -}}
 {{- $steps = print "upgrade the old chart with removeMemberOnContainerTermination=false, then " $steps -}}
@@ -113,6 +130,7 @@ auth.{{ $side }}.enableAuthentication: needs secureTransport with existingSecret
 {{- if eq (dig "persistentVolumeClaimRetentionPolicy" "whenScaled" "" .spec) "Delete" -}}
 {{- $steps = print "set persistentVolumeClaimRetentionPolicy.whenScaled=Retain to keep the PVCs, then " $steps -}}
 {{- end -}}
-{{- fail (printf "%s still runs etcd, which can't share a cluster with Quorate. First %s. See docs/bitnami.md" .metadata.name $steps) -}}
+{{- fail (printf "%s still runs etcd, and can't be upgraded one pod at a time: %s. Change that, or first %s. See docs/bitnami.md" .metadata.name $obstacle $steps) -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}

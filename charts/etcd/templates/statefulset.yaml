@@ -8,7 +8,7 @@
 {{- /* A selector is immutable, and Bitnami's has no component label before chart 9. */}}
 {{- $selector := include "etcd.selector" . }}
 {{- with lookup "apps/v1" "StatefulSet" $namespace $name }}
-{{- include "etcd.refuseRunningEtcd" . }}
+{{- include "etcd.refuseUnsafeTakeover" (list $ .) }}
 {{- $selector = toYaml .spec.selector.matchLabels }}
 {{- end }}
 
