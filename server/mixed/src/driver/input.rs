@@ -62,7 +62,7 @@ impl Driver {
         self.deferred.retain(|(arrived, _)| arrived.elapsed() < 2 * options.election);
         let is_due = log.applied().saturating_sub(self.snapshot_index) >= options.snapshot_count.max(1);
         let is_log_needed = self.raft.active_followers().any(|(_, progress)| progress.is_catching_up());
-        if is_due && !is_log_needed && self.flushing.is_empty() {
+        if (is_due || self.is_flush_due) && !is_log_needed && self.flushing.is_empty() {
             self.start_flushing(options.catchup_entries);
         }
         self.follow_etcd_version().await

@@ -109,6 +109,7 @@ struct Driver {
     flushing: JoinSet<Result<u64, Error>>,
     /// The applied index at the start of the last flush.
     snapshot_index: u64,
+    is_flush_due: bool,
     /// The status as last published.
     status: Status,
     exit: Option<Exit>,
@@ -194,6 +195,7 @@ fn spawn(
         applying: JoinSet::new(),
         flushing: JoinSet::new(),
         snapshot_index: store.flushed().index,
+        is_flush_due: false,
         status: Status::default(),
         exit: None,
     };

@@ -80,7 +80,10 @@ impl Driver {
 
     pub(super) fn on_applied(&mut self, outcomes: Outcomes) -> Result<(), Error> {
         let applied = self.storage.store.applied();
-        self.raft.on_applied(applied.index, self.storage.members()?);
+        let members = self.storage.members()?;
+        // Recovery and `etcdutl` read the members from the store alone.
+        self.is_flush_due |= members != self.raft.members();
+        self.raft.on_applied(applied.index, members);
         // In this order, so that a caller sees the membership that results from its request.
         self.publish();
         self.startup.publish_applied(applied);
@@ -90,7 +93,7 @@ impl Driver {
 
     /// Flushes the store, to purge all but the last `kept` applied entries afterwards.
     pub(super) fn start_flushing(&mut self, kept: u64) {
-        self.snapshot_index = self.raft.log().applied();
+        (self.snapshot_index, self.is_flush_due) = (self.raft.log().applied(), false);
         let flush = self.storage.clone().flush();
         self.flushing.spawn(async move { Ok(flush.await?.index.saturating_sub(kept)) });
     }
