@@ -26,7 +26,7 @@ pub trait MixedEngine: Send + Sync {
     /// Returns the leader's term and a read index. With `as_leader`, it fails on other members.
     async fn read_index(&self, as_leader: bool) -> Result<Position, Error>;
 
-    async fn change_members(&self, raft: &Handle, change: Change) -> Result<(), Error>;
+    async fn change_members(&self, raft: &Handle, change: Change, token: Option<&str>) -> Result<(), Error>;
 
     async fn move_leader(&self, raft: &Handle, target: u64, timeout: Duration) -> Result<(), Error>;
 
@@ -70,6 +70,21 @@ impl Handle {
             }
         };
         tokio::time::timeout(self.request_timeout(), attempts).await.map_err(|_| Error::Timeout)
+    }
+
+    /// Stops the mixed engine once the proposals in flight have finished. Its streams would keep the peer listeners from
+    /// draining.
+    pub async fn drain_mixed(&self) {
+        let Some(mixed) = self.mixed() else { return };
+        let timing = self.0.transport.timing();
+        let deadline = Instant::now() + timing.rpc;
+        // Always waits once, for the requests that clients sent before they saw the GOAWAY.
+        loop {
+            tokio::time::sleep(timing.heartbeat).await;
+            if self.pending_proposals() == 0 || Instant::now() >= deadline {
+                return mixed.shutdown().await;
+            }
+        }
     }
 
     /// Returns a new ID for a proposal.

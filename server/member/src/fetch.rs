@@ -17,7 +17,8 @@ pub async fn get(dial: &Dialer, url: &str, path: &'static str, timeout: Duration
 
 async fn send_get(dial: &Dialer, url: &str, path: &'static str) -> Option<Response<Bytes>> {
     let address = Address::parse(url, false).ok()?;
-    let (head, body) = dial.get(&address, path).await.ok()?.into_parts();
+    // etcd's peer port negotiates HTTP/2, but doesn't speak it.
+    let (head, body) = dial.clone().with_http1().get(&address, path).await.ok()?.into_parts();
     let body = Limited::new(body, BODY_BYTES_MAX).collect().await.ok()?;
     Some(Response::from_parts(head, body.to_bytes()))
 }

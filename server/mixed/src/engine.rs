@@ -56,13 +56,13 @@ impl MixedEngine for Engine {
         tokio::time::timeout(self.election, index).await.map_err(|_| Error::Timeout)?
     }
 
-    async fn change_members(&self, raft: &Handle, change: Change) -> Result<(), Error> {
+    async fn change_members(&self, raft: &Handle, change: Change, token: Option<&str>) -> Result<(), Error> {
         // Only the leader knows a learner's progress.
         if let Change::Promote(id) = change
             && !raft.is_leader()
         {
             let leader = Some(raft.leader()).filter(|leader| *leader != 0).ok_or(Error::NotLeader)?;
-            return self.transport.promote(leader, id).await;
+            return self.transport.promote(leader, id, token).await;
         }
         raft.read_barrier().await?;
         let connected = self.transport.peers().into_iter().filter_map(|(id, peer)| Some((id, peer.active_since?)));

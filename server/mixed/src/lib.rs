@@ -29,7 +29,14 @@ use crate::driver::Storage;
 use crate::rafthttp::Transport;
 
 /// Starts Raft with the engine that the data directory needs.
-pub async fn start(options: consensus::Options, data_dir: DataDir, store_options: store::Options, wal: Wal, store: Store, writer: Writer) -> Result<(Handle, PeerRoutes), StartError> {
+pub async fn start(
+    options: consensus::Options,
+    data_dir: DataDir,
+    store_options: store::Options,
+    wal: Wal,
+    store: Store,
+    writer: Writer,
+) -> Result<(Handle, PeerRoutes), StartError> {
     let started = async {
         let Some(state) = data_dir.takeover()? else {
             return Ok((consensus::start(options, wal, store, writer).await?, Protocol::Native));
@@ -47,14 +54,18 @@ pub async fn start(options: consensus::Options, data_dir: DataDir, store_options
 /// The routes of etcd's peer protocol that a member has to serve.
 pub struct PeerRoutes(Protocol);
 
-enum Protocol { Native, Mixed(Transport), Finalized(Position), }
+enum Protocol {
+    Native,
+    Mixed(Transport),
+    Finalized(Position, Store),
+}
 
 impl PeerRoutes {
     pub fn router(self, raft: Handle, lessor: Lessor) -> Router {
         match self.0 {
             Protocol::Native => Router::new(),
             Protocol::Mixed(transport) => transport.router(raft, lessor),
-            Protocol::Finalized(entry) => rafthttp::finalized_router(raft.identity(), entry),
+            Protocol::Finalized(entry, store) => rafthttp::finalized_router(raft.identity(), entry, store),
         }
     }
 }

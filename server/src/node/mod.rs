@@ -175,7 +175,7 @@ async fn run_opened(
     }
     disk_full_gate.shut_down();
     jobs.cancel();
-    running.stop().await;
+    tokio::join!(running.stop(), raft.drain_mixed());
     if let Some(traces) = traces {
         traces.stop().await;
     }

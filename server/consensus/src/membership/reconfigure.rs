@@ -142,15 +142,20 @@ impl Handle {
     /// Changes the membership, forwarding to the leader if needed. After an error other than a rejection, the outcome
     /// is unknown.
     pub async fn change_members(&self, change: Change) -> Result<(), Error> {
-        tokio::time::timeout(self.0.request_timeout, self.change_with_retries(change))
+        self.change_members_with_token(change, None).await
+    }
+
+    /// Like [`change_members`](Self::change_members), with the client's auth token. An etcd leader checks it again.
+    pub async fn change_members_with_token(&self, change: Change, token: Option<String>) -> Result<(), Error> {
+        tokio::time::timeout(self.0.request_timeout, self.change_with_retries(change, token.as_deref()))
             .await
             .map_err(|_| Error::Timeout)?
     }
 
-    async fn change_with_retries(&self, change: Change) -> Result<(), Error> {
+    async fn change_with_retries(&self, change: Change, token: Option<&str>) -> Result<(), Error> {
         let mut backoff = POLL_BACKOFF;
         while let Some(mixed) = self.mixed() {
-            match mixed.change_members(self, change.clone()).await {
+            match mixed.change_members(self, change.clone(), token).await {
                 Err(Error::NotLeader) => backoff.wait().await,
                 decided => return decided,
             }

@@ -49,6 +49,7 @@ impl Driver {
             }
             Event::SnapshotSent { to, index } => self.raft.on_snapshot_sent(to, index),
             Event::Unreachable(id) => self.raft.on_unreachable(id),
+            Event::Fatal(reason) => return Err(Error::Snapshot(reason)),
             Event::Removed => self.startup.handle().mark_removed(),
             Event::Finalized(entry) => self.exit = Some(Exit::Finalized(entry)),
         }

@@ -42,6 +42,8 @@ pub enum Error {
          and add it again with an empty data directory"
     )]
     DataLost { last: u64, acknowledged: u64 },
+    #[error("{0}")]
+    Snapshot(String),
     #[error("the takeover is finalized")]
     Finalized,
     #[error(transparent)]
@@ -142,7 +144,7 @@ pub async fn start(
     finalize::record(&storage, entry).await?;
     let startup = Startup::new(options, storage.wal.clone(), storage.store.clone(), None);
     let raft = finalize::start_native(startup, &storage, entry, Requests::default(), false).await?;
-    Ok((raft, Protocol::Finalized(entry)))
+    Ok((raft, Protocol::Finalized(entry, storage.store)))
 }
 
 fn spawn(
