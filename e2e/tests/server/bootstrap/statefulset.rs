@@ -62,6 +62,44 @@ async fn pods_keep_one_cluster_through_volume_loss_and_scaling() {
     assert_eq!(found.kvs()[0].value(), b"value");
 }
 
+#[tokio::test]
+async fn rolling_update_from_etcd_yields_mixed_cluster_that_admits_empty_pod() {
+    let mut set = StatefulSet::new(3).await;
+    let list = [0, 1, 2].map(|ordinal| format!("{ordinal}=http://{}", address(ordinal, &set.peer))).join(",");
+    for ordinal in 0..3 {
+        let mut command = Command::new(Flavour::Upstream.etcd().unwrap());
+        command.args(["--initial-cluster", &list]);
+        set.start_pod(ordinal, command);
+    }
+    set.wait_until_ready().await;
+    for ordinal in [2, 1, 0] {
+        set.pods.remove(&ordinal).unwrap().terminate().await.unwrap();
+        set.start(ordinal..ordinal + 1);
+        set.wait_until_ready().await;
+    }
+
+    let lost = set.as_root(2, async |client| client.status().await).await.header().unwrap().member_id();
+    set.pods.remove(&2).unwrap().terminate().await.unwrap();
+    std::fs::remove_dir_all(set.dir.path().join("2")).unwrap();
+    set.start(2..3);
+    let advice = format!("etcdctl member remove {lost:x}");
+    let is_advised = async || {
+        Ok(match set.pods.values().any(|pod| pod.log().contains(&advice)) {
+            true => Check::Ready(()),
+            false => Check::Pending("no pod has logged it".to_owned()),
+        })
+    };
+    wait::until(&advice, TIMEOUT, is_advised).await.unwrap();
+    set.as_root(0, async |client| match client.member_remove(lost).await {
+        // An earlier attempt took effect.
+        Err(error) if error.to_string().contains("member not found") => Ok(()),
+        removed => removed.map(drop),
+    })
+    .await;
+    set.wait_until_ready().await;
+    assert!(set.dir.path().join("2/member/takeover").exists());
+}
+
 /// All pods use the same ports, and pod N has the address 127.0.0.1N.
 struct StatefulSet {
     pods: BTreeMap<u8, Process>,
@@ -88,10 +126,7 @@ impl StatefulSet {
 
     fn start(&mut self, ordinals: std::ops::Range<u8>) {
         for ordinal in ordinals {
-            let (name, client) = (ordinal.to_string(), self.client_url(ordinal));
-            let peer = format!("http://{}", address(ordinal, &self.peer));
             let mut command = Command::new(Flavour::Quorate.etcd().unwrap());
-            command.env_clear().current_dir(&self.dir);
             command
                 .args([
                     "statefulset",
@@ -102,14 +137,25 @@ impl StatefulSet {
                 ])
                 .arg(format!("--api-server=http://{}", self.api_server))
                 .arg(format!("--peer-url-pattern=http://127.0.0.1{{ordinal}}:{}", self.peer.number()))
-                .args(["--", "--name", &name, "--data-dir", &name, "--bcrypt-cost=4"])
-                .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-                .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-                .arg(format!("--listen-metrics-urls=http://{}", address(ordinal, &self.metrics)));
-            let log = self.dir.path().join(format!("{name}.log"));
-            std::fs::write(&log, "").unwrap();
-            self.pods.insert(ordinal, Process::start(&name, command, &log).unwrap());
+                .arg("--");
+            self.start_pod(ordinal, command);
         }
+    }
+
+    /// Appends the member's flags to `command`, and runs it.
+    fn start_pod(&mut self, ordinal: u8, mut command: Command) {
+        let (name, client) = (ordinal.to_string(), self.client_url(ordinal));
+        let peer = format!("http://{}", address(ordinal, &self.peer));
+        command
+            .env_clear()
+            .current_dir(&self.dir)
+            .args(["--name", &name, "--data-dir", &name, "--bcrypt-cost=4"])
+            .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
+            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
+            .arg(format!("--listen-metrics-urls=http://{}", address(ordinal, &self.metrics)));
+        let log = self.dir.path().join(format!("{name}.log"));
+        std::fs::write(&log, "").unwrap();
+        self.pods.insert(ordinal, Process::start(&name, command, &log).unwrap());
     }
 
     /// Terminates all surplus pods at once, as Kubernetes does.
