@@ -1,5 +1,6 @@
 //! Membership operations shared by the gRPC Cluster service and `/v2/members`.
 
+use std::net::SocketAddr;
 use std::time::SystemTime;
 
 use quorate_config::Url;
@@ -58,7 +59,7 @@ pub async fn add(
     peer_urls: &[String],
     is_learner: bool,
 ) -> Result<(pb::Member, Vec<pb::Member>), Error> {
-    let urls = parse(peer_urls)?;
+    let urls = parse(member, peer_urls)?;
     let id = new_id(member, &urls).await?;
     let peer_urls = to_strings(&urls);
     let all = change(member, Change::Add { id, peer_urls: peer_urls.clone(), learner: is_learner }).await?;
@@ -84,7 +85,7 @@ async fn new_id(member: &Member, urls: &[Url]) -> Result<u64, Error> {
 
 /// Changes the peer URLs of a member. Returns all members after the change.
 pub async fn update(member: &Member, id: u64, peer_urls: &[String]) -> Result<Vec<pb::Member>, Error> {
-    let peer_urls = to_strings(&parse(peer_urls)?);
+    let peer_urls = to_strings(&parse(member, peer_urls)?);
     change(member, Change::Update { id, peer_urls }).await
 }
 
@@ -107,10 +108,35 @@ pub async fn change(member: &Member, change: Change) -> Result<Vec<pb::Member>, 
 }
 
 /// Parses the URLs and sorts them, as etcd does.
-fn parse(raw_urls: &[String]) -> Result<Vec<Url>, Error> {
+fn parse(member: &Member, raw_urls: &[String]) -> Result<Vec<Url>, Error> {
     let mut urls = raw_urls.iter().map(|url| Url::parse(url)).collect::<Result<Vec<_>, _>>();
     if let Ok(urls) = &mut urls {
         urls.sort();
     }
-    urls.ok().filter(|urls| !urls.is_empty()).ok_or(Error::BadUrls)
+    let is_usable = |url: &Url| member.raft().mixed().is_none() || is_safe_for_etcd(url);
+    urls.ok().filter(|urls| !urls.is_empty() && urls.iter().all(is_usable)).ok_or(Error::BadUrls)
+}
+
+/// Accepts only IPs, plain names and plain paths. Every etcd member panics on a committed URL that Go can't parse.
+fn is_safe_for_etcd(url: &Url) -> bool {
+    let address = url.as_str().split_once(':').map_or("", |(_, rest)| rest.trim_start_matches('/'));
+    let (name, port) = address.split_once(':').unwrap_or((address, "0"));
+    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "._-/".contains(c));
+    let is_ip = address.parse::<SocketAddr>().is_ok() && !address.contains('%');
+    is_ip || is_plain && port.chars().all(|c| c.is_ascii_digit())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn url_that_go_cannot_parse_is_unsafe_for_etcd() {
+        for url in ["http://10.0.0.1:1", "https://[::1]:1", "http://a-0.b_c:1", "unix://a:1", "unix:///run/a.sock"] {
+            assert!(is_safe_for_etcd(&Url::parse(url).unwrap()), "{url}");
+        }
+        for url in ["http://${host}:1", "http://a%zz:1", "http://[a]:1", "http://[fe80::1%2]:1", "unix://a:b"] {
+            assert!(!is_safe_for_etcd(&Url::parse(url).unwrap()), "{url}");
+        }
+    }
 }
