@@ -1,6 +1,5 @@
 //! etcd's Raft snapshots: a `raftpb.Snapshot` with the position, the voters and the v2 store, plus a database file.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use prost::Message;
@@ -21,10 +20,10 @@ pub enum Error {
     )]
     V2Keys { count: usize, example: String },
     #[error(
-        "it lists the members {listed:x?}, but its Raft configuration has {configured:x?}. Remove the stale members \
-         with `etcdctl member remove`, then start this member again"
+        "its member list and its Raft configuration disagree on member {0:x}. Run `etcdctl member remove {0:x}`, \
+         then start this member again"
     )]
-    MembersDiffer { listed: BTreeSet<u64>, configured: BTreeSet<u64> },
+    MembersDiffer(u64),
     #[error("it has no valid list of members")]
     NoMembers,
     #[error("it is for entry {index}, but its database already has entry {applied}")]
@@ -42,7 +41,7 @@ pub enum Error {
 impl Error {
     /// Returns whether the cluster's later snapshots would fail in the same way.
     pub fn is_permanent(&self) -> bool {
-        matches!(self, Self::V2Keys { .. } | Self::MembersDiffer { .. } | Self::Store(store::Error::DivergedHistory))
+        matches!(self, Self::V2Keys { .. } | Self::MembersDiffer(_) | Self::Store(store::Error::DivergedHistory))
     }
 }
 
@@ -105,15 +104,17 @@ impl Received {
         if applied > position.index {
             return Err(Error::DatabaseAhead { index: position.index, applied });
         }
-        let mut cluster =
-            if Release::of(sender) < Release::V3_6 { v2_cluster(snapshot)? } else { database.cluster()? };
-        // etcd counts its quorums by these, whatever the member list has.
+        let cluster = if Release::of(sender) < Release::V3_6 { v2_cluster(snapshot)? } else { database.cluster()? };
+        // etcd counts quorums by these, but validates changes by the member list. Quorate has one list for both.
         let raftpb::ConfState { voters, learners, .. } = metadata.conf_state.ok_or(Error::NoMembers)?;
-        let configured: BTreeSet<u64> = voters.iter().chain(&learners).copied().collect();
-        if !cluster.members.keys().eq(&configured) {
-            return Err(Error::MembersDiffer { listed: cluster.members.into_keys().collect(), configured });
+        let is_consistent = |id: &u64| match cluster.members.get(id) {
+            Some(member) if member.is_learner => learners.contains(id),
+            Some(_) => voters.contains(id),
+            None => false,
+        };
+        if let Some(id) = cluster.members.keys().chain(&voters).chain(&learners).find(|id| !is_consistent(id)) {
+            return Err(Error::MembersDiffer(*id));
         }
-        cluster.members.values_mut().for_each(|member| member.is_learner = learners.contains(&member.id));
         Ok(Self { position, cluster, database })
     }
 
@@ -144,9 +145,74 @@ impl Received {
 }
 
 fn v2_cluster(snapshot: &raftpb::Snapshot) -> Result<Cluster, Error> {
-    let (cluster, v2) = snap::from_raft(snapshot).ok_or(Error::NoMembers)?;
+    let (cluster, v2) = snap::parse_v2_store(snapshot.data()).ok_or(Error::NoMembers)?;
     match v2.keys().next() {
         Some(first) => Err(Error::V2Keys { count: v2.keys().count(), example: first.key.to_owned() }),
         None => Ok(cluster),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::etcd::Member;
+    use crate::testing::write_database;
+
+    const POSITION: Position = Position::new(3, 10);
+    const V3_5: EtcdVersion = EtcdVersion::new(3, 5, 16);
+    const V3_6: EtcdVersion = EtcdVersion::new(3, 6, 8);
+
+    /// Unlike the database of [`write_database`], it has a learner and a removed member.
+    fn cluster() -> Cluster {
+        let member = |id| (id, Member { id, is_learner: id == 2, name: format!("m{id}"), ..Member::default() });
+        Cluster { members: [member(1), member(2)].into(), removed: [3].into() }
+    }
+
+    fn refusal(snapshot: &raftpb::Snapshot, applied_index: u64, sender: EtcdVersion) -> Error {
+        let dir = tempfile::tempdir().unwrap();
+        write_database(&dir.path().join("db"), "3.5.0", Position::new(3, applied_index));
+        Received::open(snapshot, &dir.path().join("db"), sender).err().unwrap()
+    }
+
+    #[test]
+    fn round_trip_keeps_position_and_members_of_message() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, options) = (dir.path().join("db"), store::Options::default());
+        let (store, mut writer) = Store::open(&dir.path().join("store"), options.clone()).unwrap();
+        for (release, has_storage_version) in [(Release::V3_5, false), (Release::V3_6, true)] {
+            write_database(&path, &release.version(), Position::new(2, 8));
+            let snapshot = snap::to_raft(POSITION, &cluster(), Some(release));
+            let received = Received::open(&snapshot, &path, V3_5).unwrap();
+            let prepared = received.prepare(&store, &options, &dir.path().join(release.version()), || false);
+            writer.install_snapshot(prepared.unwrap()).unwrap();
+
+            assert_eq!(export(&store, &path, Some(V3_6), || false).unwrap(), snapshot);
+            let exported = Database::open(&path).unwrap();
+            assert_eq!((exported.applied().unwrap(), exported.cluster().unwrap()), (POSITION, cluster()));
+            assert_eq!(exported.get(Bucket::Meta, database::STORAGE_VERSION).unwrap().is_some(), has_storage_version);
+        }
+        assert!(matches!(export(&store, &path, Some(V3_5), || false), Err(Error::ReceiverTooOld { .. })));
+        assert!(matches!(export(&store, &path, None, || true), Err(Error::Cancelled)));
+    }
+
+    #[test]
+    fn inconsistent_snapshot_is_refused() {
+        let mut snapshot = snap::to_raft(POSITION, &cluster(), None);
+        assert!(matches!(refusal(&snapshot, 11, V3_5), Error::DatabaseAhead { .. }));
+        assert!(matches!(refusal(&snapshot, 10, V3_6), Error::MembersDiffer(2)));
+        let all_vote = raftpb::ConfState { voters: vec![1, 2], ..Default::default() };
+        snapshot.metadata.as_mut().unwrap().conf_state = Some(all_vote);
+        assert!(matches!(refusal(&snapshot, 10, V3_5), Error::MembersDiffer(2)));
+    }
+
+    #[test]
+    fn snapshot_with_v2_keys_is_refused() {
+        let mut snapshot = snap::to_raft(POSITION, &cluster(), None);
+        let mut document: Value = serde_json::from_slice(snapshot.data()).unwrap();
+        document["Root"]["Children"]["1"]["Children"]["a"] = json!({"Path": "/1/a", "Value": "b"});
+        snapshot.data = Some(document.to_string().into());
+        assert!(matches!(refusal(&snapshot, 10, V3_5), Error::V2Keys { count: 1, example } if example == "/a"));
     }
 }

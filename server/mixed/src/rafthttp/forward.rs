@@ -161,3 +161,22 @@ fn reject(error: consensus::Error) -> Rejection {
         (None, _) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn promotion_is_retried_only_if_it_had_no_effect() {
+        let forwarded = |error: consensus::Error| {
+            let (status, body) = reject(error);
+            promotion_error(Error::Status { status, body })
+        };
+        for (refusal, ..) in REFUSALS {
+            assert!(matches!(forwarded(refusal.into()), consensus::Error::Change(found) if found == refusal));
+        }
+        assert!(matches!(forwarded(consensus::Error::NotLeader), consensus::Error::NotLeader));
+        assert!(matches!(forwarded(consensus::Error::Timeout), consensus::Error::Leader(_)));
+        assert!(matches!(promotion_error(Error::Timeout), consensus::Error::Timeout));
+    }
+}

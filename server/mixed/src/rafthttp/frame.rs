@@ -76,3 +76,38 @@ impl Reader {
         Ok(bytes.freeze())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use quorate_telemetry::traffic::Totals;
+
+    use super::*;
+
+    fn reader(content: &[u8], chunk_bytes: usize) -> Reader {
+        let chunks: Vec<_> = content.chunks(chunk_bytes).map(|chunk| Ok::<_, Infallible>(chunk.to_vec())).collect();
+        Reader::new(Body::from_stream(futures::stream::iter(chunks)), Duration::MAX, Arc::new(Totals::default()))
+    }
+
+    #[tokio::test]
+    async fn messages_and_trailing_bytes_survive_any_chunking() {
+        let (heartbeat, mut content) = (Message { to: 1, from: 2, ..link_heartbeat() }, BytesMut::new());
+        encode(&link_heartbeat(), &mut content);
+        assert_eq!(content[..], [0, 0, 0, 0, 0, 0, 0, 2, 8, 8]);
+        encode(&heartbeat, &mut content);
+        content.put_slice(b"database");
+        for chunk_bytes in 1..=content.len() {
+            let mut reader = reader(&content, chunk_bytes);
+            assert!(is_link_heartbeat(&reader.message().await.unwrap()));
+            assert_eq!(reader.message().await.unwrap(), heartbeat);
+            assert_eq!(reader.up_to(100).await.unwrap(), "database");
+        }
+    }
+
+    #[tokio::test]
+    async fn oversized_or_truncated_message_is_an_error() {
+        assert!(matches!(reader(&[0xff; 8], 8).message().await, Err(Error::Invalid(_))));
+        assert!(matches!(reader(&[0, 0, 0, 0, 0, 0, 0, 4, 8, 8], 8).message().await, Err(Error::Ended)));
+    }
+}

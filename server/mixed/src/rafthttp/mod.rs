@@ -153,3 +153,155 @@ impl Transport {
         Ok(peer.clone())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use axum::Router;
+    use axum::body::Body;
+    use http::{Request, StatusCode};
+    use quorate_consensus::{LeaseOp, NoopObserver};
+    use quorate_proto::raftpb;
+    use quorate_store::backend::MemoryBackend;
+    use tokio::net::TcpListener;
+
+    use super::local::Server;
+    use super::*;
+    use crate::message::Kind;
+
+    const VERSION: EtcdVersion = EtcdVersion::new(3, 6, 8);
+    const TIMEOUT: Duration = Duration::from_secs(60);
+
+    struct Node {
+        member: consensus::Member,
+        transport: Transport,
+        events: mpsc::Receiver<Event>,
+        state: watch::Sender<TakeoverState>,
+    }
+
+    impl Node {
+        async fn start(cluster_id: u64, member_id: u64) -> Self {
+            let state = watch::Sender::new(TakeoverState { etcd_version: VERSION, finalized: None });
+            let (sender, events) = mpsc::channel(64);
+            let options = Options {
+                identity: Identity { cluster_id, member_id },
+                timing: Timing::new(Duration::from_millis(100), TIMEOUT),
+                dial: Dialer::default(),
+                observer: Arc::new(NoopObserver),
+                store: Store::open_on(Arc::new(MemoryBackend::default()), store::Options::default()).unwrap().0,
+                store_options: store::Options::default(),
+                snapshot_dir: PathBuf::new(),
+                state: state.subscribe(),
+            };
+            let transport = Transport::new(options, sender);
+            Self { member: serve(member_id, transport.router_with(Router::new())).await, transport, events, state }
+        }
+
+        /// Skips [`Event::Unreachable`].
+        async fn event(&mut self) -> Event {
+            loop {
+                match tokio::time::timeout(TIMEOUT, self.events.recv()).await.unwrap().unwrap() {
+                    Event::Unreachable(_) => {}
+                    event => return event,
+                }
+            }
+        }
+
+        fn add(&self, member: &consensus::Member) -> Arc<Peer> {
+            self.transport.set_members(&[self.member.clone(), member.clone()]);
+            self.transport.peer(member.id).unwrap()
+        }
+
+        async fn failed_post(&self, member: &consensus::Member) -> Error {
+            let request = client::post(routes::MESSAGE_PATH, &append(member.id)).unwrap();
+            self.add(member).client.call(request).await.unwrap_err()
+        }
+    }
+
+    async fn serve(id: u64, router: Router) -> consensus::Member {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let peer_urls = vec![format!("http://{}", listener.local_addr().unwrap())];
+        tokio::spawn(axum::serve(listener, router).into_future());
+        consensus::Member { id, peer_urls, is_learner: false }
+    }
+
+    fn append(to: u64) -> Message {
+        Message { kind: Kind::App as i32, to, ..Message::default() }
+    }
+
+    #[tokio::test]
+    async fn joiner_without_members_responds_to_its_leader() {
+        let (mut leader, mut joiner) = (Node::start(7, 1).await, Node::start(7, 2).await);
+        joiner.member.peer_urls.insert(0, "unusable://first".to_owned());
+        leader.add(&joiner.member);
+        leader.transport.send(append(2));
+        assert!(matches!(joiner.event().await, Event::Message(message) if message == append(2)));
+        joiner.transport.set_members(&[]);
+        joiner.transport.send(append(1));
+        assert!(matches!(leader.event().await, Event::Message(message) if message == append(1)));
+        assert!(matches!(joiner.transport.peers()[&1], PeerInfo { is_quorate: true, version: VERSION, .. }));
+    }
+
+    #[tokio::test]
+    async fn finalize_entry_is_streamed_only_to_quorate() {
+        let node = Node::start(7, 1).await;
+        let peer = node.add(&serve(2, Router::new()).await);
+        let entry = raftpb::Entry { r#type: Some(raftpb::EntryType::EntryConfChangeV2 as i32), ..Default::default() };
+        for is_quorate in [true, false] {
+            let stream = peer.clone().open_stream(Server { is_quorate, version: VERSION });
+            peer.send(Message { entries: vec![entry.clone()], ..append(2) });
+            peer.send(append(2));
+            let first = frame::Reader::new(stream, TIMEOUT, peer.meter.clone()).message().await.unwrap();
+            assert_eq!(first.is_quorate_only(), is_quorate);
+        }
+    }
+
+    #[tokio::test]
+    async fn finalization_reaches_only_peers_of_same_cluster() {
+        let (first, mut second, entry) = (Node::start(7, 1).await, Node::start(7, 2).await, Position::new(3, 9));
+        second.add(&first.member);
+        first.add(&second.member).send(append(2));
+        second.event().await;
+        first.state.send_modify(|state| state.finalized = Some(entry));
+        first.transport.stop();
+        assert!(matches!(second.event().await, Event::Finalized(found) if found == entry));
+
+        let foreign = Node::start(8, 2).await;
+        let probe = Request::get(routes::PROBING_PATH).body(Body::empty()).unwrap();
+        assert!(matches!(foreign.add(&first.member).client.call(probe).await, Err(Error::Native)));
+    }
+
+    #[tokio::test]
+    async fn wrong_cluster_member_or_version_is_refused() {
+        let receiver = Node::start(7, 1).await;
+        for (cluster_id, id, version) in [(8, 1, VERSION), (7, 3, VERSION), (7, 1, EtcdVersion::new(3, 4, 0))] {
+            let sender = Node::start(cluster_id, 2).await;
+            sender.state.send_modify(|state| state.etcd_version = version);
+            let error = sender.failed_post(&consensus::Member { id, ..receiver.member.clone() }).await;
+            assert!(matches!(error, Error::Status { status: StatusCode::PRECONDITION_FAILED, .. }), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn only_gone_from_own_cluster_means_removal() {
+        let cases =
+            [(StatusCode::GONE, "7", true), (StatusCode::GONE, "8", false), (StatusCode::FORBIDDEN, "7", false)];
+        for (status, cluster_id, is_removed) in cases {
+            let mut node = Node::start(7, 1).await;
+            let respond = move || std::future::ready((status, [(consensus::CLUSTER_ID_HEADER, cluster_id)]));
+            node.failed_post(&serve(2, Router::new().fallback(respond)).await).await;
+            assert_eq!(matches!(node.events.try_recv(), Ok(Event::Removed)), is_removed);
+        }
+    }
+
+    #[tokio::test]
+    async fn missing_route_does_not_mean_missing_lease() {
+        let node = Node::start(7, 1).await;
+        node.add(&serve(2, Router::new()).await);
+        assert!(node.transport.forward_lease(2, LeaseOp::Renew(5)).await.is_err());
+        node.add(&serve(3, Router::new().fallback(|| async { (StatusCode::NOT_FOUND, "lease not found\n") })).await);
+        assert_eq!(node.transport.forward_lease(3, LeaseOp::Renew(5)).await.unwrap(), 0);
+        assert_eq!(node.transport.forward_lease(3, LeaseOp::TimeToLive(5)).await.unwrap(), -1);
+    }
+}

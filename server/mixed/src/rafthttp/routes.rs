@@ -34,7 +34,7 @@ impl Transport {
         self.router_with(forward::router(raft, lessor, self.0.local.options.store.clone()))
     }
 
-    fn router_with(&self, leader_routes: Router) -> Router {
+    pub(super) fn router_with(&self, leader_routes: Router) -> Router {
         Router::new()
             .route(MESSAGE_PATH, post(receive_message))
             .route(&format!("{STREAM_PATH}/{{from}}"), get(message_stream))

@@ -73,8 +73,12 @@ async fn send(peer: &Peer, mut message: Message) -> Result<u64, Error> {
     let transfer = SnapshotTransfer::start(peer.local.options.observer.clone(), peer.id, Direction::Send);
     let (local, receiver) = (peer.local.clone(), peer.info().filter(|info| !info.is_quorate).map(|info| info.version));
     let (dir, snapshot) = run_blocking(move |cancel| {
-        let dir = TransferDir::create(&local.options.snapshot_dir)?;
-        let snapshot = snapshot::export(&local.options.store, &dir.database(), receiver, || cancel.is_cancelled())?;
+        let Options { store, snapshot_dir, .. } = &local.options;
+        if !store.disk().has_free_space(snapshot_dir, store.size().in_use.unsigned_abs()) {
+            return Err(Error::NoSpace);
+        }
+        let dir = TransferDir::create(snapshot_dir)?;
+        let snapshot = snapshot::export(store, &dir.database(), receiver, || cancel.is_cancelled())?;
         Ok((dir, snapshot))
     })
     .await?;

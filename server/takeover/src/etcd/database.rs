@@ -132,7 +132,7 @@ impl Database {
         Ok(())
     }
 
-    fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
+    pub fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let bucket = self.reader.bucket(bucket.name().as_bytes());
         bucket.and_then(|bucket| bucket.map_or(Ok(None), |bucket| bucket.get(key))).map_err(Error::database(&self.path))
     }

@@ -5,13 +5,13 @@
 //! - [`snap`], [`v2_store`]: the v2 store, from which 3.4 and 3.5 take the members. Their database may list others.
 //! - [`replay`], [`cluster`]: follow the members and the v2 store through the log, and convert its entries.
 
-mod cluster;
+pub mod cluster;
 pub(crate) mod database;
 mod dir;
 mod release;
-mod replay;
+pub mod replay;
 pub(crate) mod snap;
-mod v2_store;
+pub mod v2_store;
 mod wal;
 
 pub use cluster::{Cluster, Member};

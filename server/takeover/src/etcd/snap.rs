@@ -51,21 +51,22 @@ pub(super) fn read(snap_dir: &Path, position: Position) -> Result<Option<(Cluste
 
 fn decode(content: &[u8]) -> Option<(Cluster, V2Store)> {
     let file = snappb::Snapshot::decode(content).ok().filter(|file| file.crc() == crc32c_append(0, file.data()))?;
-    from_raft(&raftpb::Snapshot::decode(file.data()).ok()?)
+    let snapshot = raftpb::Snapshot::decode(file.data()).ok()?;
+    let (mut cluster, store) = parse_v2_store(snapshot.data())?;
+    let learners = snapshot.metadata?.conf_state?.learners;
+    cluster.members.values_mut().for_each(|member| member.is_learner = learners.contains(&member.id));
+    Some((cluster, store))
 }
 
-/// Returns `None` if the snapshot has no valid v2 store.
-pub(crate) fn from_raft(snapshot: &raftpb::Snapshot) -> Option<(Cluster, V2Store)> {
-    let Document { root, current_index } = serde_json::from_slice(snapshot.data()).ok()?;
-    let learners = &snapshot.metadata.as_ref()?.conf_state.as_ref()?.learners;
-
+pub(crate) fn parse_v2_store(json: &[u8]) -> Option<(Cluster, V2Store)> {
+    let Document { root, current_index } = serde_json::from_slice(json).ok()?;
     let mut cluster = Cluster::default();
     for (id, node) in root.get("0")?.get("members")?.children.as_ref()? {
         let id = parse_id(id)?;
         let part = |name| serde_json::from_str::<Member>(&node.get(name)?.value).ok();
-        let peer_urls = part("raftAttributes")?.peer_urls;
+        let Member { peer_urls, is_learner, .. } = part("raftAttributes")?;
         let attributes = part("attributes").unwrap_or_default();
-        cluster.members.insert(id, Member { id, peer_urls, is_learner: learners.contains(&id), ..attributes });
+        cluster.members.insert(id, Member { id, peer_urls, is_learner, ..attributes });
     }
     let removed = root.get("0")?.get("removed_members").and_then(|node| node.children.as_ref());
     cluster.removed = removed.into_iter().flatten().map(|(id, _)| parse_id(id)).collect::<Option<_>>()?;
