@@ -268,6 +268,13 @@ mod tests {
     }
 
     #[test]
+    fn short_lease_gets_minimum_ttl() {
+        let mut fixture = Fixture::new("3.7.0");
+        fixture.request(wrap(8, &pb::LeaseGrantRequest { id: 1, ttl: -1 }.encode_to_vec())).unwrap();
+        assert_eq!(fixture.0.store.lease(1).unwrap().ttl, 2);
+    }
+
+    #[test]
     fn nested_transactions_apply_up_to_the_limit() {
         let nested = |depth| {
             let put = pb::PutRequest { key: "key".into(), ..Default::default() };

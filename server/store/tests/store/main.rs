@@ -10,6 +10,7 @@ mod leases;
 mod model;
 mod repairing;
 mod replay;
+mod rules;
 mod scrubbing;
 mod snapshots;
 mod txn;
