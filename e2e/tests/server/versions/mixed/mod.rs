@@ -1,5 +1,6 @@
 //! Tests clusters in which Quorate runs beside etcd 3.5, 3.6 or 3.7.
 
+mod differential;
 mod faults;
 mod kube_apiserver;
 mod rolling;
