@@ -19,6 +19,8 @@ jobs:
         include:
           - target: simulate
             arguments: --seeds 10000 --first ${{ github.run_number }}0000
+          - target: simulate
+            arguments: --takeover --seeds 10000 --first ${{ github.run_number }}0000
           - target: mutants
           - target: fuzz
             arguments: --seconds 600

@@ -8,7 +8,8 @@
 //! - [`workload`] has the clients and the administrator.
 //! - [`faults`] has the nemesis, which injects faults during fault phases and heals them in recovery phases.
 //! - [`checks`] has the invariants: linearizability, election safety, durability, liveness and resource bounds.
-//! - [`world`] is the event loop. Some seeds run one of its scripts instead of random fault phases.
+//! - [`world`] is the event loop. Some seeds run one of its scripts instead of random fault phases. With
+//!   `--takeover`, every seed runs a script that finalizes a mixed cluster.
 //!
 //! [`trace`] records the events, and [`log_capture`] captures the members' log lines. [`simulation`] runs one seed,
 //! [`runs`] runs many in parallel, and [`summary`] aggregates their reports.

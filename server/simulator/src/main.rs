@@ -47,6 +47,9 @@ struct Arguments {
     /// this.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(20..=86_400))]
     seconds: u64,
+    /// Starts the members on etcd's peer protocol, and finalizes the takeover under faults. These runs are scripted.
+    #[arg(long)]
+    takeover: bool,
 }
 
 fn main() -> ExitCode {
@@ -61,7 +64,7 @@ fn main() -> ExitCode {
 /// Simulates one seed. Returns whether a check has failed.
 fn run_one(seed: u64, arguments: &Arguments) -> bool {
     let length = Duration::from_secs(arguments.seconds);
-    let report = simulate(Options { seed, length, is_traced: arguments.trace });
+    let report = simulate(Options { seed, length, is_takeover: arguments.takeover, is_traced: arguments.trace });
     match serde_json::to_string(&report) {
         // Ignore a closed pipe, as with `| head`.
         Ok(line) => drop(writeln!(io::stdout(), "{line}")),
@@ -72,13 +75,15 @@ fn run_one(seed: u64, arguments: &Arguments) -> bool {
 
 /// Simulates many seeds. Returns whether a check has failed.
 fn run_many(arguments: &Arguments) -> bool {
-    let Arguments { seeds, first, seconds, at_once, .. } = *arguments;
+    let Arguments { seeds, first, seconds, at_once, takeover: is_takeover, .. } = *arguments;
     let binary = std::env::current_exe().unwrap_or_else(|_| "quorate-simulator".into());
     let first = first.unwrap_or_else(|| if seeds.is_some() { 1 } else { random_seed() });
     println!("simulating from seed {first} on");
     let is_stopped = listen_for_interrupt();
     let last = seeds.map_or(u64::MAX, |count| first.saturating_add(count.get() - 1));
-    let runs = (first..=last).map(|seed| Run { seed, seconds }).take_while(|_| !is_stopped.load(Ordering::Relaxed));
+    let runs = (first..=last)
+        .map(|seed| Run { seed, seconds, is_takeover })
+        .take_while(|_| !is_stopped.load(Ordering::Relaxed));
     let progress = Mutex::new((Summary::default(), Instant::now()));
     runs::run_all(&binary, at_once.unwrap_or_else(runs::cpu_count), runs, |run, result| {
         let (summary, last_printed) = &mut *progress.lock();

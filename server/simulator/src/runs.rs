@@ -16,22 +16,24 @@ pub struct Run {
     pub seed: u64,
     /// Simulated time.
     pub seconds: u64,
+    pub is_takeover: bool,
 }
 
 impl fmt::Display for Run {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, seconds } = self;
-        write!(f, "make simulate ARGS=\"--seed {seed} --seconds {seconds} --trace\"")
+        let Self { seed, seconds, is_takeover } = self;
+        let takeover = if *is_takeover { " --takeover" } else { "" };
+        write!(f, "make simulate ARGS=\"--seed {seed} --seconds {seconds}{takeover} --trace\"")
     }
 }
 
 impl Run {
     /// Runs the seed in a child process of the simulator `binary`. Fails with `Interrupted` on Ctrl-C.
     pub fn report(self, binary: &Path) -> io::Result<Report> {
-        let Self { seed, seconds } = self;
+        let Self { seed, seconds, is_takeover } = self;
         let mut command = Command::new(binary);
         command.args(["--seed", &seed.to_string(), "--seconds", &seconds.to_string()]).stdin(Stdio::null());
-        let output = command.output()?;
+        let output = command.args(is_takeover.then_some("--takeover")).output()?;
         if output.status.signal() == Some(libc::SIGINT) {
             return Err(io::ErrorKind::Interrupted.into());
         }

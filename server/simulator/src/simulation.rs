@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::environment::{hardware, kernel};
 use crate::log_capture;
-use crate::trace::Trace;
 use crate::watchdog::Watchdog;
 use crate::world::World;
 
@@ -25,6 +24,8 @@ pub struct Options {
     pub seed: u64,
     /// Simulated time.
     pub length: Duration,
+    /// Whether the members start on etcd's peer protocol, and finalize the takeover.
+    pub is_takeover: bool,
     /// Whether to print every event.
     pub is_traced: bool,
 }
@@ -50,14 +51,14 @@ pub fn simulate(options: Options) -> Report {
     report.unwrap_or_else(|finding| Report { finding: Some(finding), ..Report::new(options.seed) })
 }
 
-fn run(Options { seed, length, is_traced }: Options) -> Report {
+fn run(options: Options) -> Report {
     // Must come first: a thread's first `HashMap` draws the random seed for all later ones.
-    kernel::simulate(seed);
+    kernel::simulate(options.seed);
     threads::simulate(hardware::blocking_task_duration);
     log_capture::install();
     let threads_before = count_threads();
-    let mut world = World::new(seed, length, Trace::new(is_traced));
-    let mut report = world.report(seed);
+    let mut world = World::new(options);
+    let mut report = world.report(options.seed);
     if report.finding.is_none() && count_threads().ok() != threads_before.ok() {
         report.finding =
             Some("a member has started a thread, so the same seed may have another result next time".to_owned());

@@ -14,6 +14,8 @@ const SIMULATOR: &str = env!("CARGO_BIN_EXE_quorate-simulator");
 const REGRESSION_SEEDS: &str = include_str!("../seeds.txt");
 /// Further seeds that every test run simulates, and their simulated time. `make simulate` tries more.
 const SMOKE_SEEDS: Range<u64> = 1..201;
+/// Two for each script that finalizes a takeover.
+const TAKEOVER_SEEDS: Range<u64> = 1..15;
 const SECONDS: u64 = 30;
 
 /// Simulates all runs and returns their summary. Panics if any of them fails.
@@ -34,12 +36,13 @@ fn check(runs: impl Iterator<Item = Run> + Send) -> Summary {
 fn parse(line: &str) -> Run {
     let mut words = line.split_whitespace();
     let mut number = || words.next().unwrap().parse().unwrap();
-    Run { seed: number(), seconds: number() }
+    Run { seed: number(), seconds: number(), is_takeover: false }
 }
 
 #[test]
 fn trace_is_determined_by_seed() {
-    let [one, same, other] = [1, 1, 2].map(|seed| Run { seed, seconds: SECONDS }.report(Path::new(SIMULATOR)).unwrap());
+    let [one, same, other] =
+        [1, 1, 2].map(|seed| Run { seed, seconds: SECONDS, is_takeover: false }.report(Path::new(SIMULATOR)).unwrap());
     assert_eq!(one, same);
     assert_ne!(one.trace, other.trace);
 }
@@ -51,6 +54,12 @@ fn regression_seeds_pass() {
 
 #[test]
 fn invariants_hold_under_random_faults() {
-    let summary = check(SMOKE_SEEDS.map(|seed| Run { seed, seconds: SECONDS }));
+    let summary = check(SMOKE_SEEDS.map(|seed| Run { seed, seconds: SECONDS, is_takeover: false }));
     assert!(summary.faults("installed snapshots") > 0, "no member needed a snapshot");
+}
+
+#[test]
+fn takeover_is_finalized_despite_faults() {
+    let summary = check(TAKEOVER_SEEDS.map(|seed| Run { seed, seconds: SECONDS, is_takeover: true }));
+    assert!(summary.faults("installed snapshots") > 0, "no member missed the finalize entry");
 }

@@ -16,6 +16,8 @@ use crate::run::Failure;
 
 /// Maximum number of characters to print of a violation.
 const FINDING_LENGTH: usize = 160;
+/// Marks the mutants of code that only a mixed cluster runs.
+const TAKEOVER_PREFIX: &str = "takeover-";
 
 /// A seed that detects a mutant, and the violation that it reports.
 struct Detection {
@@ -30,7 +32,8 @@ pub fn run(binary: &Path, names: &[String], timeout: Duration) -> Result<(), Fai
     let mut found = 0;
     for name in names {
         let started = Instant::now();
-        let trial = search(|mutant, seed| simulate(binary, mutant, seed), name, timeout);
+        let flag = name.starts_with(TAKEOVER_PREFIX).then_some("--takeover");
+        let trial = search(|mutant, seed| simulate(binary, flag, mutant, seed), name, timeout);
         let seconds = started.elapsed().as_secs();
         found += usize::from(trial.is_some());
         let (seed, finding) = match trial {
@@ -40,6 +43,7 @@ pub fn run(binary: &Path, names: &[String], timeout: Duration) -> Result<(), Fai
         println!("{name:width$}  {seed:>6}  {seconds:>7}  {finding}");
     }
     println!("to see the events of a finding: {MUTANT_ENV}=MUTANT {} --seed SEED --trace", binary.display());
+    println!("for a mutant named {TAKEOVER_PREFIX}*, add --takeover");
     println!("{found} of {} mutants found", names.len());
     if found == names.len() { Ok(()) } else { Err(Failure("the simulator has missed a mutant".into())) }
 }
@@ -74,10 +78,10 @@ fn search(
 }
 
 /// Simulates a seed and returns the violation, if any.
-fn simulate(binary: &Path, mutant: &str, seed: u64) -> io::Result<Option<String>> {
+fn simulate(binary: &Path, flag: Option<&str>, mutant: &str, seed: u64) -> io::Result<Option<String>> {
     let mut command = Command::new(binary);
     command.args(["--seed", &seed.to_string()]).env(MUTANT_ENV, mutant).stdin(Stdio::null()).stderr(Stdio::null());
-    let output = command.output()?;
+    let output = command.args(flag).output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     let report = text.lines().rev().find_map(|line| serde_json::from_str::<Value>(line).ok());
     Ok(match report {

@@ -63,13 +63,16 @@ impl Checks {
 
     /// Checks that the WAL contains every entry that it reports as durable, and that no such entry is lost in a
     /// restart.
-    fn check_wal(&mut self, member: Id, Components { raft, wal, .. }: &Components) -> Result<(), String> {
+    fn check_wal(&mut self, member: Id, components: &Components) -> Result<(), String> {
+        let Components { raft, wal, .. } = components;
+        // Such a member drops its uncommitted entries at each start.
+        let lacks_finalize_entry = || components.finalized().is_some_and(|entry| wal.last() < entry);
         let (durable, last) = (wal.durable_index(), wal.last().index);
         if durable > last {
             return Err(format!("its WAL ends at entry {last}, but reports entry {durable} as durable"));
         }
         match self.durable.insert(raft.identity().member_id, durable) {
-            Some(before) if before > last && !self.checked.contains_key(&member) => {
+            Some(before) if before > last && !self.checked.contains_key(&member) && !lacks_finalize_entry() => {
                 Err(format!("it has started with a WAL that ends at entry {last}, although entry {before} was durable"))
             }
             _ => Ok(()),

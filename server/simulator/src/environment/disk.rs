@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::executor::block_on;
 use quorate_consensus as consensus;
 use quorate_machine::disk::{self, Disk as _, Fault, MemoryDisk, Operation};
 use quorate_member::data_dir::{self, DataDir, OUTGOING_PREFIX};
@@ -129,6 +130,15 @@ impl Disk {
     pub fn new_engine(&mut self) -> FakeEngine {
         self.engine = FakeEngine::new(self.files.clone());
         self.engine.clone()
+    }
+
+    /// Saves a Raft hard state in the WAL. The process must be stopped.
+    pub fn save_state(&self, state: HardState) -> Result<(), wal::Error> {
+        let (wal, _, mut writer) =
+            Wal::open_without_thread(Path::new(WAL_DIR), wal_options(Arc::new(self.files.clone())))?;
+        block_on(wal.save_state(state, drop))?;
+        writer.step();
+        Ok(())
     }
 
     /// Returns the Raft hard state that would survive a power loss right now.
@@ -401,7 +411,6 @@ pub fn wal_options(disk: Arc<dyn disk::Disk>) -> wal::Options {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use futures::executor::block_on;
     use quorate_format::position::Position;
     use quorate_wal::EntryKind;
 

@@ -12,9 +12,10 @@ use crate::environment::network::url;
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Flags of every member. The snapshot settings are so low that a few seconds of downtime require a snapshot.
-const BASE_FLAGS: [&str; 3] =
-    ["--snapshot-count=30", "--snapshot-catchup-entries=12", "--initial-cluster-state=existing"];
+/// Flags of every member.
+const BASE_FLAGS: [&str; 2] = ["--snapshot-count=30", "--initial-cluster-state=existing"];
+/// So few that some seconds of downtime require a snapshot.
+const CATCHUP_ENTRIES: u32 = 12;
 /// Enables jobs that are off by default, with short intervals so that they overlap with faults.
 const PERIODIC_JOB_FLAGS: [&str; 4] = [
     "--auto-compaction-retention=10s",
@@ -28,6 +29,8 @@ pub struct Flags {
     pub heartbeat: Duration,
     pub election: Duration,
     pub has_periodic_jobs: bool,
+    /// Whether the member starts on etcd's peer protocol, whose snapshots can't be simulated.
+    pub is_takeover: bool,
     pub forces_new_cluster: bool,
     /// The machine whose peer URL the member advertises, if that isn't its own.
     pub advertised: Option<Id>,
@@ -39,6 +42,7 @@ impl Default for Flags {
             heartbeat: HEARTBEAT_INTERVAL,
             election: ELECTION_TIMEOUT,
             has_periodic_jobs: false,
+            is_takeover: false,
             forces_new_cluster: false,
             advertised: None,
         }
@@ -54,6 +58,7 @@ impl Flags {
             format!("--initial-advertise-peer-urls={}", url(self.advertised.unwrap_or(host))),
             format!("--heartbeat-interval={}", self.heartbeat.as_millis()),
             format!("--election-timeout={}", self.election.as_millis()),
+            format!("--snapshot-catchup-entries={}", if self.is_takeover { u32::MAX } else { CATCHUP_ENTRIES }),
             format!("--force-new-cluster={}", self.forces_new_cluster),
         ];
         let jobs = PERIODIC_JOB_FLAGS.into_iter().filter(|_| self.has_periodic_jobs);

@@ -4,6 +4,7 @@
 //! is replaced by a successor, which runs on the same machine under a new ID.
 
 pub(crate) mod flags;
+mod mixed;
 pub(crate) mod process;
 
 use std::cell::RefCell;
@@ -90,8 +91,15 @@ impl Member {
         mut random: Random,
     ) -> Result<Self, String> {
         let metadata = Metadata { node_id: id, cluster_id: CLUSTER_ID };
-        let first = if initial_members.is_empty() { Vec::new() } else { vec![first_entry(initial_members)?] };
+        let first = match initial_members {
+            [] => Vec::new(),
+            _ if flags.is_takeover => mixed::first_entries(initial_members),
+            _ => vec![first_entry(initial_members)?],
+        };
         let disk = Disk::new(random.split(), metadata, &first).map_err(|error| error.to_string())?;
+        if flags.is_takeover {
+            mixed::prepare(&disk, &first).map_err(|error| error.to_string())?;
+        }
         let dir = disk.data_dir().map_err(|error| error.to_string())?;
         dir.mark_initialized(Identity { cluster_id: CLUSTER_ID, member_id: id }).map_err(|error| error.to_string())?;
         if initial_members.is_empty() {

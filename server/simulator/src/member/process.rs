@@ -10,10 +10,12 @@ use std::time::Duration;
 use futures::FutureExt;
 use quorate_api::{admin, client, listener, peer};
 use quorate_consensus::{self as consensus, Remedy};
+use quorate_format::position::Position;
 use quorate_jobs::{self as jobs, Lessor};
 use quorate_member::data_dir::DataDir;
 use quorate_member::full_disk::{DiskFullGate, DiskStatus};
 use quorate_member::termination_log;
+use quorate_mixed::PeerRoutes;
 use quorate_server::node;
 use quorate_server::recovery::{self, OpenedMember, Recovery, StartOutcome, Supervisor};
 use quorate_store::Store;
@@ -48,6 +50,15 @@ pub struct Components {
     pub wal: Wal,
     pub store: Store,
     pub lessor: Lessor,
+    pub takeover: Arc<client::takeover::Service>,
+    data_dir: Arc<DataDir>,
+}
+
+impl Components {
+    /// Returns the finalize entry of a takeover, once the member has recorded its commit.
+    pub fn finalized(&self) -> Option<Position> {
+        self.data_dir.takeover().ok()??.finalized
+    }
 }
 
 /// Reason why a process has exited by itself.
@@ -111,13 +122,19 @@ async fn run_opened(
         (recovery, opened);
     let options = node::raft_options(config, identity, data_dir, (*dial).clone(), Arc::new(consensus::NoopObserver));
     // Purge after every entry: simulated WAL segments are so small that a single entry may free a segment.
-    let raft = consensus::start(consensus::Options { purge_batch: 1, ..options }, wal.clone(), store.clone(), writer);
-    let raft = raft.await.map_err(failed)?;
+    let options = consensus::Options { purge_batch: 1, ..options };
+    // Only snapshots in etcd's peer protocol need them.
+    let store_options = quorate_store::Options::default();
+    let starting =
+        quorate_mixed::start(options, (*data_dir).clone(), store_options, wal.clone(), store.clone(), writer);
+    let (raft, routes) = starting.await.map_err(failed)?;
     let supervisor = Supervisor::new(recovery, raft.clone(), wal.clone(), store.clone())?;
     let metrics = Arc::new(Metrics::new(false));
     let lessor = Lessor::start(raft.clone(), store.clone(), metrics.clone(), config.election_timeout);
     let member = node::client_member(config, &raft, &store, data_dir).map_err(failed)?;
-    let components = Components { raft: raft.clone(), wal, store, lessor };
+    let takeover = Arc::new(client::takeover::Service::new(member.clone()));
+    let components =
+        Components { raft: raft.clone(), wal, store, lessor, takeover, data_dir: Arc::new((*data_dir).clone()) };
     let (disk, disk_full_gate) = (host.engine.disk(), DiskFullGate::default());
     let check_space = move || {
         let has_space = disk.has_free_space(Path::new(MEMBER_DIR), 0);
@@ -131,7 +148,7 @@ async fn run_opened(
     let (Components { raft: publishing, store, .. }, name, own) =
         (components.clone(), config.name.clone(), host.interface.host_id);
     tokio::spawn(async move { jobs::publish_attributes(&publishing, &store, &name, vec![url(own)]).await });
-    let peers = serve_peers(host, &components, member, metrics);
+    let peers = serve_peers(host, &components, member, routes, metrics);
     state.borrow_mut().components = Some(components.clone());
     let exit = tokio::select! {
         exit = peers => exit,
@@ -151,7 +168,13 @@ async fn run_opened(
 }
 
 /// Serves peer RPCs until the future is dropped.
-async fn serve_peers<T>(host: &Host, components: &Components, member: client::Member, metrics: Arc<Metrics>) -> T {
+async fn serve_peers<T>(
+    host: &Host,
+    components: &Components,
+    member: client::Member,
+    routes: PeerRoutes,
+    metrics: Arc<Metrics>,
+) -> T {
     let Components { raft, store, lessor, .. } = components.clone();
     let admin = admin::Admin {
         probe: Arc::new(member.clone()),
@@ -159,8 +182,9 @@ async fn serve_peers<T>(host: &Host, components: &Components, member: client::Me
         request_timeout: host.config.request_timeout(),
         debug_log: None,
     };
+    let routes = routes.router(raft.clone(), lessor.clone()).merge(admin.version_router());
     let service = peer::Service { raft, store, lessor, snapshot_dir: MEMBER_DIR.into() };
-    let services = peer::services(service, member, admin.version_router());
+    let services = peer::services(service, member, routes);
     let handler = move |request, connection: &peer::Connection| services.serve(request, connection);
     let meter = || Arc::new(peer::Connection::new(Arc::new(consensus::NoopObserver)));
     host.accept(|socket| listener::serve_connection(socket, host::listener_options(), handler.clone(), meter())).await

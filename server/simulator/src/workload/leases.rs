@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_consensus::Error;
-use quorate_proto::peer::{LeaseKeepAliveRequest, LeaseTimeToLiveRequest};
+use quorate_consensus::{Error, Handle, LeaseOp};
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::apply;
 
@@ -166,7 +165,7 @@ impl Leases {
     fn send_rpc(&mut self, cluster: &mut Cluster, elections: &Elections, member: Id, id: i64, rpc: LeaseRpc) {
         let newest_term = elections.term();
         self.spawn_request(cluster, member, id, move |components| async move {
-            let is_local = components.raft.leader_client().is_none();
+            let is_local = is_served_locally(&components.raft);
             let response = call_leader(&components, rpc, id).await?;
             let recorded = components.store.lease(id).map_or(0, |lease| lease.remaining_ttl);
             let term = components.raft.term();
@@ -304,23 +303,18 @@ async fn call_leader(
     rpc: LeaseRpc,
     id: i64,
 ) -> Result<Option<i64>, Error> {
-    let Some((leader, mut client)) = raft.leader_client() else {
-        return match rpc {
-            LeaseRpc::Renew => lessor.renew(id).await,
-            LeaseRpc::TimeToLive => lessor.remaining_s(id).await,
-        };
+    let (op, min_ttl) = match rpc {
+        LeaseRpc::Renew if is_served_locally(raft) => return lessor.renew(id).await,
+        LeaseRpc::TimeToLive if is_served_locally(raft) => return lessor.remaining_s(id).await,
+        LeaseRpc::Renew => (LeaseOp::Renew(id), 1),
+        LeaseRpc::TimeToLive => (LeaseOp::TimeToLive(id), 0),
     };
-    let (ids, failed) = (vec![id], |_| Error::LeaderFailed);
-    match rpc {
-        LeaseRpc::Renew => {
-            let response = client.lease_keep_alive(raft.peer_request(leader, LeaseKeepAliveRequest { ids })).await;
-            Ok(response.map_err(failed)?.into_inner().ttls.first().copied().filter(|seconds| *seconds > 0))
-        }
-        LeaseRpc::TimeToLive => {
-            let response = client.lease_time_to_live(raft.peer_request(leader, LeaseTimeToLiveRequest { ids })).await;
-            Ok(response.map_err(failed)?.into_inner().remaining_ttls.first().copied().filter(|seconds| *seconds >= 0))
-        }
-    }
+    let ttl = raft.forward_lease(raft.leader(), op).await.map_err(|_| Error::LeaderFailed)?;
+    Ok((ttl >= min_ttl).then_some(ttl))
+}
+
+fn is_served_locally(raft: &Handle) -> bool {
+    raft.is_leader() || raft.leader() == 0
 }
 
 fn key(lease: i64) -> Bytes {

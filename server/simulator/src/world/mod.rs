@@ -17,7 +17,7 @@ use crate::member::flags::Flags;
 use crate::member::process::ProcessExit;
 use crate::member::{Crash, Member, machine_of};
 use crate::random::Random;
-use crate::simulation::Report;
+use crate::simulation::{Options, Report};
 use crate::trace::{Actor, Trace};
 use crate::workload::Workload;
 use crate::workload::administrator::Administrator;
@@ -50,8 +50,8 @@ pub struct World {
 }
 
 impl World {
-    /// Creates a simulation without members. It lasts `length`, unless the seed selects a script.
-    pub fn new(seed: u64, length: Duration, trace: Trace) -> Self {
+    /// Creates a simulation without members. It lasts `length`, unless it runs a script.
+    pub fn new(Options { seed, length, is_takeover, is_traced }: Options) -> Self {
         // Reordering these random draws changes the behaviour of every seed, including those in `seeds.txt`.
         let mut random = Random::new(seed);
         let network = Network::new(random.split());
@@ -64,21 +64,24 @@ impl World {
         };
         let (nemesis, rollback) = (Nemesis::new(random.split()), DiskRollback::new(random.split()));
         let snapshots = SnapshotFaults::new(random.split());
-        let flags = Flags { has_periodic_jobs: random.chance(50), ..Flags::default() };
+        let flags = Flags { has_periodic_jobs: random.chance(50), is_takeover, ..Flags::default() };
         let (is_scripted, end) = (random.chance(SCRIPT_PERCENT), length.max(WARM_UP + FINAL_PHASE));
-        let cluster = Cluster::new(network, flags, trace, random);
+        let cluster = Cluster::new(network, flags, Trace::new(is_traced), random);
         Self { cluster, workload, checks: Checks::default(), nemesis, rollback, snapshots, is_scripted, end }
     }
 
     /// Runs the simulation, and reports its result.
     pub fn report(&mut self, seed: u64) -> Report {
-        let finding = self.run().err().map(|reason| format!("after {:?}: {reason}", self.cluster.now));
+        let finding = self.run(seed).err().map(|reason| format!("after {:?}: {reason}", self.cluster.now));
         let faults = self.cluster.faults.iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect();
         Report { seed, trace: self.cluster.trace.hash(), responses: self.workload.clients.responses, faults, finding }
     }
 
     /// Runs until the end, or until a check fails.
-    fn run(&mut self) -> Result<(), String> {
+    fn run(&mut self, seed: u64) -> Result<(), String> {
+        if self.cluster.flags.is_takeover {
+            return self.run_takeover(seed);
+        }
         if self.is_scripted {
             return self.run_script();
         }
@@ -112,9 +115,14 @@ impl World {
 
     /// Runs until `end`, or until a check fails.
     fn run_until(&mut self, end: Time) -> Result<(), String> {
+        self.run_while(end, |_| true)
+    }
+
+    /// Like [`run_until`](Self::run_until), but stops at the first moment at which the condition doesn't hold.
+    fn run_while(&mut self, end: Time, holds: impl Fn(&Self) -> bool) -> Result<(), String> {
         // A script may have killed processes since the last call.
         self.notify_exits();
-        while self.cluster.now < end {
+        while self.cluster.now < end && holds(self) {
             let members = self.cluster.members.values_mut().filter_map(Member::due).min();
             let next = [members, self.cluster.network.next_arrival(), self.cluster.event_queue.next_time()]
                 .into_iter()

@@ -7,6 +7,7 @@ mod duplicate_member;
 mod force_new_cluster;
 mod membership;
 mod storage;
+mod takeover;
 mod wan;
 
 use std::sync::Arc;

@@ -21,13 +21,8 @@ const FAULTS: usize = 3;
 /// Chooses the latencies of all links, and the timing flags.
 pub(super) fn choose_latencies(cluster: &mut Cluster, random: &mut Random) {
     let max_rtt_ms = if random.chance(25) { 1 + random.below(10) } else { 1 + random.below(MAX_RTT_MS) };
-    let (max_rtt, is_uniform) = (Duration::from_millis(max_rtt_ms), random.chance(50));
-    for (one, other) in (1..=MACHINES).flat_map(|one| (1..one).map(move |other| (one, other))) {
-        let round_trip = if is_uniform { max_rtt } else { random.duration(MS, max_rtt) };
-        let outbound = random.duration(round_trip / 10, round_trip * 9 / 10);
-        cluster.network.set_latency(one, other, outbound);
-        cluster.network.set_latency(other, one, round_trip - outbound);
-    }
+    let max_rtt = Duration::from_millis(max_rtt_ms);
+    set_latencies(cluster, random, max_rtt);
     if max_rtt_ms > MAX_DEFAULT_FLAGS_RTT_MS || random.chance(60) {
         // As in etcd's tuning guide: a heartbeat interval of 0.5 to 1.5 round trips, and an election timeout of at
         // least ten.
@@ -36,6 +31,16 @@ pub(super) fn choose_latencies(cluster: &mut Cluster, random: &mut Random) {
     }
     let flags = cluster.flags;
     cluster.log_fault(format_args!("round trips take up to {max_rtt:?}; {flags:?}"));
+}
+
+pub(super) fn set_latencies(cluster: &mut Cluster, random: &mut Random, max_rtt: Duration) {
+    let is_uniform = random.chance(50);
+    for (one, other) in (1..=MACHINES).flat_map(|one| (1..one).map(move |other| (one, other))) {
+        let round_trip = if is_uniform { max_rtt } else { random.duration(MS, max_rtt) };
+        let outbound = random.duration(round_trip / 10, round_trip * 9 / 10);
+        cluster.network.set_latency(one, other, outbound);
+        cluster.network.set_latency(other, one, round_trip - outbound);
+    }
 }
 
 /// Checks that latency alone causes no election or failed request, that a new member is promoted to voter, and that the
