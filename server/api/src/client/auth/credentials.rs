@@ -10,7 +10,7 @@ use crate::listener::tls::CommonName;
 /// Auth token and client certificate CN, not yet checked against the auth store. Either may be missing.
 #[derive(Debug, Clone, Default)]
 pub struct Credentials {
-    pub(super) token: Option<String>,
+    pub(crate) token: Option<String>,
     pub(super) common_name: Option<Arc<str>>,
 }
 
