@@ -91,13 +91,22 @@ pub async fn update(member: &Member, id: u64, peer_urls: &[String]) -> Result<Ve
 
 /// Changes the membership. Returns all members after the change.
 pub async fn change(member: &Member, change: Change) -> Result<Vec<pb::Member>, Error> {
+    change_with_token(member, change, None).await
+}
+
+/// Like [`change`]. An etcd leader needs the client's auth token for a promotion.
+pub async fn change_with_token(
+    member: &Member,
+    change: Change,
+    token: Option<String>,
+) -> Result<Vec<pb::Member>, Error> {
     tracing::info!(?change, "changing the members");
     let removed = match change {
         Change::Remove(id) => Some(id),
         _ => None,
     };
     let raft = member.raft();
-    raft.change_members(change).await?;
+    raft.change_members_with_token(change, token).await?;
     // A member that has removed itself doesn't receive the change, so it can't wait for it.
     if removed != Some(raft.identity().member_id) {
         raft.read_barrier().await?;

@@ -80,8 +80,9 @@ impl Cluster for Service {
         &self,
         request: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
+        let token = Credentials::from_parts(request.metadata(), request.extensions()).token;
         let request = self.require_admin(request).await?;
-        let members = members::change(&self.member, Change::Promote(request.id)).await?;
+        let members = members::change_with_token(&self.member, Change::Promote(request.id), token).await?;
         let header = Some(self.member.header(0));
         Ok(Response::new(pb::MemberPromoteResponse { header, members }))
     }
