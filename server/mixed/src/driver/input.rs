@@ -79,6 +79,10 @@ impl Driver {
     }
 
     pub(super) fn retry_deferred(&mut self) {
+        // A change was validated against the membership before the pending one.
+        if self.raft.log().pending_change().is_some() {
+            self.deferred.retain(|(_, entry)| entry.kind == EntryKind::Normal);
+        }
         self.deferred.retain(|(_, entry)| !self.raft.propose(entry.kind, entry.data.clone()));
     }
 
@@ -87,10 +91,17 @@ impl Driver {
     fn propose_finalize(&mut self) {
         let is_ready = |peer: &PeerInfo| peer.is_quorate && peer.active_since.is_some();
         if self.all_peers().is_some_and(|peers| peers.iter().all(is_ready))
-            && let Some((_, membership)) = self.storage.store.membership()
+            && let Some((changed, membership)) = self.storage.store.membership()
+            && (!self.raft.is_leader() || self.is_replicated_to_all(changed.index))
         {
             self.raft.propose(EntryKind::ConfChangeV2, membership);
         }
+    }
+
+    /// A member learns of the finalization only from the peers that its log names.
+    fn is_replicated_to_all(&self, index: u64) -> bool {
+        self.raft.active_followers().filter(|(_, progress)| progress.matched >= index).count() + 1
+            == self.raft.members().len()
     }
 
     /// Follows upgrades and downgrades of the etcd members. The cluster version never exceeds any member's version, so

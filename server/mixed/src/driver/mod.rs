@@ -1,5 +1,5 @@
 //! The task that owns [`Raft`]. It passes messages, commands and ticks in ([`input`]), and performs the resulting I/O
-//! ([`output`]). Applying, fsyncing and flushing run concurrently, so that a slow disk delays no heartbeat.
+//! ([`output`]). Applying, fsyncing and flushing run concurrently, so that they delay no heartbeat.
 
 mod finalize;
 mod input;

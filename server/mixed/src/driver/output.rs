@@ -2,7 +2,7 @@
 
 use quorate_consensus::{self as consensus, Status};
 use quorate_store::PreparedSnapshot;
-use quorate_wal::HardState;
+use quorate_wal::{HardState, completion};
 
 use super::storage::Outcomes;
 use super::{Driver, Error};
@@ -13,15 +13,32 @@ impl Driver {
     /// `snapshot` belongs to the message that was just stepped.
     pub(super) async fn perform_actions(&mut self, mut snapshot: Option<PreparedSnapshot>) -> Result<(), Error> {
         // Messages to this member itself cause further actions.
-        while let actions = self.raft.take_actions()
-            && !actions.is_empty()
-        {
+        loop {
+            let actions = self.raft.take_actions();
+            self.save_committed_change().await?;
+            if actions.is_empty() {
+                break;
+            }
             for action in actions {
                 self.perform(action, &mut snapshot).await?;
             }
         }
         self.storage.wal.save_commit_lazily(self.raft.log().commit());
         self.publish();
+        Ok(())
+    }
+
+    /// Makes the commit of a membership change durable before others learn of it. A removed member stops for good, so a
+    /// leader that forgot the commit could wait for its vote forever.
+    async fn save_committed_change(&self) -> Result<(), Error> {
+        let (log, wal) = (self.raft.log(), &self.storage.wal);
+        if let Some(commit) = log.pending_change().filter(|index| self.raft.is_leader() && *index <= log.commit())
+            && let Some(state) = wal.state().filter(|state| state.commit < commit)
+        {
+            let (done, saved) = completion();
+            wal.save_state(HardState { commit, ..state }, done).await?;
+            saved.await?;
+        }
         Ok(())
     }
 

@@ -26,6 +26,8 @@ pub struct Leader {
     /// Read index requests, each with the first round that starts after its arrival.
     reads: VecDeque<(u64, Message)>,
     transfer: Option<Transfer>,
+    /// Ticks with a finalize entry in the log.
+    finalize_ticks: u32,
 }
 
 struct Transfer {
@@ -101,7 +103,9 @@ impl Raft {
             (transfer.ticks, transfer.is_requested) = (transfer.ticks + 1, false);
         }
         leader.transfer.take_if(|transfer| transfer.ticks >= timeout);
-        if !has_quorum || !leader.progress.contains_key(&self.settings.id) {
+        // Members that have returned to etcd never get the finalize entry. Another leader must then replace it.
+        leader.finalize_ticks += u32::from(self.log.finalize_entry().is_some());
+        if !has_quorum || leader.finalize_ticks > 3 * timeout || !leader.progress.contains_key(&self.settings.id) {
             (self.role, self.idle_ticks) = (Role::Follower { leader: 0 }, 0);
         }
     }
