@@ -4,6 +4,7 @@ mod differential;
 mod faults;
 mod kube_apiserver;
 mod rolling;
+mod shadow;
 mod workload;
 
 use std::collections::BTreeMap;
