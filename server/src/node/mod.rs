@@ -138,7 +138,7 @@ async fn run_opened(
     let lessor = Lessor::start(raft.clone(), store.clone(), metrics.clone(), config.election_timeout);
     let member = client_member(config, &raft, &store, data_dir)?;
     let traces = config.tracing.as_ref().map(Traces::start).transpose()?;
-    let running = RunningMember::new(config, member, lessor.clone(), metrics.clone(), observer, traces.clone(), log);
+    let running = RunningMember::new(config, member, lessor.clone(), metrics.clone(), observer, traces, log);
 
     // Serves peers first, because without them there is no quorum.
     running.serve_peers(std::mem::take(&mut sockets.peers), peer_routes, data_dir);
@@ -176,9 +176,6 @@ async fn run_opened(
     disk_full_gate.shut_down();
     jobs.cancel();
     tokio::join!(running.stop(), raft.drain_mixed());
-    if let Some(traces) = traces {
-        traces.stop().await;
-    }
     supervisor.finish(&outcome).await?;
     announce::shutdown(config, "closed etcd server");
     Ok(outcome)
@@ -380,6 +377,9 @@ impl RunningMember {
         self.stop.cancel();
         self.tasks.close();
         self.tasks.wait().await;
+        if let Some(traces) = self.traces {
+            traces.stop().await;
+        }
     }
 }
 
