@@ -24,7 +24,7 @@ use crate::own_address;
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(200));
 /// Minimum interval between warnings while waiting for a quorum.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
-/// How long an [`PeerState::Unidentified`] peer delays a native import. It is bounded, because a proxy may accept the
+/// How long an unidentified peer delays a native import. It is bounded, because a proxy may accept the
 /// connections of a member that is down.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use quorate_store::{Bucket, Store};
 
+use super::target::Target;
 use crate::Error;
 use crate::etcd::database::{CLUSTER_VERSION, DatabaseWriter, STORAGE_VERSION, member_rows};
 use crate::etcd::{Cluster, Release};
@@ -12,7 +13,7 @@ use crate::etcd::{Cluster, Release};
 pub fn write(
     store: &Store,
     mut cluster: Cluster,
-    target: Release,
+    target: Target,
     path: &Path,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Cluster, Error> {
@@ -22,14 +23,15 @@ pub fn write(
         progress(bytes);
         database.put(bucket, key, value)
     };
-    let version = target.version();
+    let version = target.cluster_version.version();
     put(Bucket::Cluster, CLUSTER_VERSION, version.as_bytes())?;
     let exported = store.export(
         |_| member_rows(&cluster),
         |bucket, key, value| match (bucket, key) {
-            // Besides the version, it can only have a downgrade in progress, which ends here.
-            (Bucket::Cluster, _) => Ok(()),
-            (Bucket::Meta, STORAGE_VERSION) if target < Release::V3_6 => Ok(()),
+            (Bucket::Cluster, CLUSTER_VERSION) => Ok(()),
+            // The only other row is a downgrade in progress. It ends if all members are converted.
+            (Bucket::Cluster, _) if !target.is_mixed => Ok(()),
+            (Bucket::Meta, STORAGE_VERSION) if target.cluster_version < Release::V3_6 => Ok(()),
             (Bucket::Meta, STORAGE_VERSION) => put(bucket, key, version.as_bytes()),
             _ => put(bucket, key, value),
         },

@@ -139,8 +139,7 @@ fn stage(
     let state = hard_state(saved, identity.member_id, applied, last);
     segment.finish(state)?;
     let path = layout.partial_database();
-    let cluster =
-        export::write(&store, cluster, target.cluster_version, &path, &mut |bytes| progress(bytes, total_bytes))?;
+    let cluster = export::write(&store, cluster, target, &path, &mut |bytes| progress(bytes, total_bytes))?;
     snap::write(&layout.snap_dir(), applied, &cluster, target.cluster_version)?;
     let (uncommitted_entries, learners) = (last.index.saturating_sub(state.commit), cluster.conf_state().learners);
     let (Target { release: target, is_mixed, .. }, revision) = (target, store.revision());
