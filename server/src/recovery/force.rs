@@ -10,7 +10,6 @@ use quorate_config::url::to_strings;
 use quorate_consensus as consensus;
 use quorate_format::position::Position;
 use quorate_member::identity::Identity;
-use quorate_member::takeover::TakeoverState;
 use quorate_wal::{self as wal, EntryKind, HardState, Wal, completion};
 
 use super::decision::ForceNewCluster;
@@ -45,14 +44,13 @@ impl<H: Host> Recovery<'_, H> {
             );
             return Ok(());
         }
-        let is_unfinished = |state: &TakeoverState| state.finalized.is_none_or(|entry| applied.index < entry.index);
-        let unfinished = self.data_dir.takeover()?.filter(is_unfinished);
+        // Even if a finalize entry is recorded, the WAL may lack it, and no peer is left to send it.
+        let finalizes = self
+            .data_dir
+            .takeover()?
+            .is_some_and(|state| state.finalized.is_none_or(|entry| applied.index < entry.index));
         let peer_urls = to_strings(&self.config.advertise_peer_urls);
-        force_new_cluster(wal, members, identity.member_id, peer_urls, unfinished.is_some()).await?;
-        if let Some(state) = unfinished {
-            // The WAL may lack the old cluster's finalize entry, and no peer is left to send it.
-            self.data_dir.record_takeover(Some(TakeoverState { finalized: None, ..state }))?;
-        }
+        force_new_cluster(wal, members, identity.member_id, peer_urls, finalizes).await?;
         Ok(self.data_dir.mark_forced()?)
     }
 

@@ -604,7 +604,7 @@ mod tests {
 
     #[tokio::test]
     async fn force_new_cluster_commits_finalize_entry_unless_one_is_applied() {
-        for (finalized_at, appends) in [(None, true), (Some(9), true), (Some(1), false)] {
+        for (finalized_at, commit) in [(None, 2), (Some(9), 2), (Some(1), 1)] {
             let dir = tempfile::tempdir().unwrap();
             let data_dir = DataDir::open(dir.path()).unwrap();
             let OpenedMember { wal, store, mut writer, .. } = start(&data_dir, dir.path(), NO_FORCE).await;
@@ -618,7 +618,7 @@ mod tests {
             data_dir.record_takeover(Some(TakeoverState { finalized, ..MIXED })).unwrap();
 
             let OpenedMember { wal, .. } = start(&data_dir, dir.path(), FORCE).await;
-            assert_eq!((wal.state().unwrap().commit, data_dir.is_mixed().unwrap()), (1 + u64::from(appends), appends));
+            assert_eq!(wal.state().unwrap().commit, commit, "{finalized:?}");
         }
     }
 
