@@ -106,13 +106,16 @@ impl Driver {
 
     /// Follows upgrades and downgrades of the etcd members. The cluster version never exceeds any member's version, so
     /// it stays one that this member supports.
-    async fn follow_etcd_version(&self) -> Result<(), Error> {
+    async fn follow_etcd_version(&mut self) -> Result<(), Error> {
         let versions = self.all_peers().into_iter().flatten().filter(|peer| !peer.is_quorate).map(|peer| peer.version);
         let state = self.storage.state();
         if let Some(etcd_version) =
             versions.min().filter(|lowest| lowest.is_supported() && *lowest != state.etcd_version)
         {
             tracing::info!(from = %state.etcd_version, to = %etcd_version, "following the version of the etcd members");
+            // Otherwise a crash would replay applied entries by the new rules.
+            self.finish_applying().await?;
+            self.storage.clone().flush().await?;
             self.storage.save_state(TakeoverState { etcd_version, ..state }).await?;
         }
         Ok(())
