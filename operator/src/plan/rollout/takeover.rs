@@ -340,8 +340,10 @@ mod tests {
 
     #[test]
     fn in_memory_members_return_by_replacement() {
-        let mut sim = on_quorate(3);
+        let mut sim = Sim::new(3);
         sim.cluster.spec.storage.medium = Medium::Memory;
+        sim.converge();
+        annotate(&mut sim, TAKEOVER_FROM, ETCD_REPOSITORY);
         use_etcd(&mut sim);
         converge_to(&mut sim, Stage::Etcd);
         assert!(reverts(&sim).is_empty());
@@ -405,6 +407,7 @@ mod tests {
         sim.tick();
         assert_eq!(Stage::of(&sim.world()), Some(Stage::Etcd));
         converge_to(&mut sim, Stage::Ready);
+        assert!(!sim.steps.contains(&Step::AdoptDefaults));
     }
 
     #[test]

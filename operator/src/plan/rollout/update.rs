@@ -4,13 +4,14 @@
 
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt;
 
 use super::canary::{self, is_updating};
 use super::{rolling_update, version, window};
-use crate::crd::EtcdCluster;
 use crate::crd::condition::Reason;
 use crate::crd::maintenance::{UpdatePhase, UpdateStatus, Updates};
 use crate::crd::status::Phase;
+use crate::crd::{EtcdCluster, label};
 use crate::desired::{self, member};
 use crate::observe::{Member, World, pod};
 use crate::plan::membership::pods;
@@ -37,8 +38,10 @@ fn applied_image(cluster: &EtcdCluster) -> Option<&str> {
     // Prefer `status.image`. Use the default image recorded in `status.update` only if the spec has just changed. That
     // record can be stale after a temporary operator downgrade, because release 82d7c89 doesn't write it.
     let has_changed = status.observed_generation != cluster.metadata.generation;
-    let recorded = status.update.as_ref().filter(|_| has_changed).map(|update| update.default_image.as_str());
-    recorded.or(status.image.as_deref())
+    // Until a takeover can start, `status.image` is still etcd's, which must not become the default.
+    let is_takeover = cluster.annotations().contains_key(label::TAKEOVER_FROM);
+    let recorded = status.update.as_ref().filter(|_| has_changed || is_takeover);
+    recorded.map(|update| update.default_image.as_str()).or(status.image.as_deref())
 }
 
 /// Returns the spec hash of a sample pod. The member name is fixed, so the hash depends only on the EtcdCluster and the
