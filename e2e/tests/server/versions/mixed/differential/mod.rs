@@ -175,13 +175,14 @@ async fn settled<T>(request: impl AsyncFn() -> tonic::Result<T>) -> Result<T, Co
 
 async fn hashes_agree_without_live_keys(mixed: &Mixed) {
     let root = Client::new(mixed, ETCD).logged_in("root").await;
-    retry("a compaction, then no keys", async || {
+    let deleted = retry("a compaction, then no keys", async || {
         let revision = rpc!(root, Kv.put, put())?.header.unwrap().revision;
         rpc!(root, Kv.compact, pb::CompactionRequest { revision, physical: true })?;
         rpc!(root, Kv.delete_range, delete_all())
     })
     .await;
-    let hash =
-        async |at| rpc!(root.at(mixed, at), Maintenance.hash_kv, pb::HashKvRequest { revision: 0 }).unwrap().hash;
-    retry("equal hashes", async || (hash(ETCD).await == hash(QUORATE).await).then_some(()).ok_or("different")).await;
+    // Not 0: after a compaction at revision 0, etcd would return the hash of that.
+    let request = pb::HashKvRequest { revision: deleted.header.unwrap().revision };
+    let hash = async |at| retry("a hash", async || rpc!(root.at(mixed, at), Maintenance.hash_kv, request)).await.hash;
+    assert_eq!(hash(ETCD).await, hash(QUORATE).await);
 }
