@@ -41,11 +41,12 @@ struct Cluster {
     snapshots: usize,
 }
 
-/// A change turns a learner into a voter, or a voter other than the last into a learner.
+/// A change turns a learner into a voter, or a voter into a learner. Two voters stay: as in etcd, a sole survivor that
+/// misses the commit of the other's removal has no quorum.
 fn members_after(entries: &[Entry]) -> Vec<Member> {
     let mut voters = BTreeSet::from([1, 2, 3]);
     for id in entries.iter().filter(|entry| entry.kind != EntryKind::Normal).map(|entry| u64::from(entry.data[0])) {
-        if !voters.insert(id) && voters.len() > 1 {
+        if !voters.insert(id) && voters.len() > 2 {
             voters.remove(&id);
         }
     }
@@ -152,6 +153,18 @@ impl Cluster {
         self.committed.extend(committed.iter().skip(self.committed.len()).cloned());
     }
 
+    fn describe(&self) -> Vec<String> {
+        let line = |Node { raft, .. }: &Node| {
+            let (term, leader, voters) = (raft.term, raft.leader(), raft.voters());
+            format!(
+                "term {term}, leader {leader}, voters {voters:?}, commit {}, last {}",
+                raft.log.commit(),
+                raft.log.last()
+            )
+        };
+        self.nodes.values().map(line).collect()
+    }
+
     /// Runs without faults until all members have applied a new entry.
     fn recovers(&mut self, random: &mut StdRng) -> bool {
         let before = self.committed.len() as u64;
@@ -175,7 +188,7 @@ fn committed_entries_and_read_indexes_survive_faults_and_membership_changes() {
         let nodes = (1..=MEMBERS).map(|id| (id, Node::start(id, Disk::default()))).collect();
         let mut cluster = Cluster { nodes, ..Cluster::default() };
         (0..20_000).for_each(|_| cluster.step(&mut random, true));
-        assert!(cluster.recovers(&mut random), "no progress after the faults");
+        assert!(cluster.recovers(&mut random), "no progress after the faults: {:#?}", cluster.describe());
         changes += cluster.committed.iter().filter(|entry| entry.kind != EntryKind::Normal).count();
         (reads, snapshots) = (reads + cluster.reads, snapshots + cluster.snapshots);
     }
