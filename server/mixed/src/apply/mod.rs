@@ -34,7 +34,7 @@ pub type Applied = (u64, Result<Response, consensus::Error>);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("can't apply entry {index} as etcd {version} does; replace this member with an etcd member")]
+    #[error("replace this member with etcd, because it can't apply entry {index} as etcd {version} does")]
     Entry { index: u64, version: EtcdVersion, source: Unsupported },
     #[error(transparent)]
     Store(#[from] store::Error),
@@ -43,19 +43,19 @@ pub enum Error {
 /// Why an entry can't have the same effect here.
 #[derive(Debug, thiserror::Error)]
 pub enum Unsupported {
-    #[error("it is malformed: {0}")]
+    #[error("the entry is malformed: {0}")]
     Malformed(String),
-    #[error("its kind of request is unknown")]
+    #[error("the entry has an unknown kind of request")]
     UnknownRequest,
-    #[error("it writes {0:?} through the v2 API, and Quorate has no v2 store")]
+    #[error("the entry writes {0:?} through the v2 API, and Quorate has no v2 store")]
     V2Write(String),
-    #[error("it nests more than {} transactions", lenient::MAX_TXN_DEPTH)]
+    #[error("the entry nests more than {} transactions", lenient::MAX_TXN_DEPTH)]
     TooDeep,
-    #[error("it has a user name, role name or password that isn't UTF-8")]
+    #[error("the entry has a user name, role name or password that isn't UTF-8")]
     NotUtf8,
-    #[error("it makes etcd's member list and its Raft disagree on whether member {0:x} is a learner")]
+    #[error("the entry makes etcd's member list and its Raft disagree on whether member {0:x} is a learner")]
     AmbiguousLearner(u64),
-    #[error("it leaves no voter")]
+    #[error("the entry leaves no voter")]
     NoVoter,
 }
 
