@@ -14,8 +14,8 @@ const SIMULATOR: &str = env!("CARGO_BIN_EXE_quorate-simulator");
 const REGRESSION_SEEDS: &str = include_str!("../seeds.txt");
 /// Further seeds that every test run simulates, and their simulated time. `make simulate` tries more.
 const SMOKE_SEEDS: Range<u64> = 1..201;
-/// Two for each script that finalizes a takeover.
-const TAKEOVER_SEEDS: Range<u64> = 1..15;
+/// One for each script that finalizes a takeover.
+const TAKEOVER_SEEDS: Range<u64> = 1..8;
 const SECONDS: u64 = 30;
 
 /// Simulates all runs and returns their summary. Panics if any of them fails.

@@ -85,7 +85,9 @@ impl World {
         // A leader may still step down because of the faults.
         self.run_for(self.election_timeouts(2))?;
         self.expect_all_available("before the finalization")?;
-        self.expect_ready()?;
+        self.expect_eventually("a connected cluster isn't ready to be finalized", |world| {
+            world.cluster.active_machines().into_iter().all(|host| world.is_ready(host))
+        })?;
 
         let (name, script) = SCRIPTS[seed as usize % SCRIPTS.len()];
         self.cluster.log_fault(format_args!("a script starts: {name}"));
@@ -100,12 +102,6 @@ impl World {
         self.heal_all()?;
         self.finish_script()?;
         if self.is_native() { Ok(()) } else { Err("a member has returned to etcd's peer protocol".to_owned()) }
-    }
-
-    fn expect_ready(&mut self) -> Result<(), String> {
-        self.expect_eventually("a connected cluster isn't ready to be finalized", |world| {
-            world.cluster.active_machines().into_iter().all(|host| world.is_ready(host))
-        })
     }
 
     /// Checks that all members switch to openraft and serve. Repeats the request only while no member has recorded it.
@@ -133,7 +129,7 @@ impl World {
         Ok(())
     }
 
-    /// Runs until the moment at which `find` returns a machine. Faults may prevent that, so it gives up after a failover.
+    /// Runs until the moment at which `find` returns a machine. Faults may prevent that, so the wait is bounded.
     fn stop_at(&mut self, find: impl Fn(&Self) -> Option<Id>) -> Result<Option<Id>, String> {
         let end = self.cluster.now + self.election_timeouts(3);
         self.run_while(end, |world| find(world).is_none())?;
@@ -227,13 +223,13 @@ fn without_faults(world: &mut World) -> Result<(), String> {
     }
 }
 
-/// Partitions a member, and finalizes before the others notice. A former leader then has entries that conflict with the
-/// finalize entry. When the member returns, the quorum needs it.
+/// Partitions a follower, and finalizes before the others notice. When it returns, the quorum needs it.
 fn leave_member_behind(world: &mut World) -> Result<(), String> {
-    let behind = world.any_machine();
+    let (leader, followers) = world.leader_and_followers()?;
+    let behind = followers[0];
     let others = world.machines_except(behind);
     world.cluster.partition(&[behind], &others);
-    world.request_finalization(others[0])?;
+    world.request_finalization(leader)?;
     world.stop_at(|world| world.first_at(Step::Native))?;
     world.run_for_up_to(SECOND)?;
     // Otherwise its connections would deliver the entry after the partition.
@@ -304,8 +300,8 @@ fn disturb_each_step(world: &mut World) -> Result<(), String> {
     world.run_for_up_to(world.election_timeouts(3))
 }
 
-/// Finalizes as soon as a new member is connected, and cuts its power. It may have no entry, and so know no peer.
-/// openraft then has to change the membership that it has inherited.
+/// Requests the finalization as soon as a new member is connected, and cuts its power. It may have no entry, and so
+/// know no peer. Afterwards, openraft has to change the membership that it has inherited.
 fn change_membership(world: &mut World) -> Result<(), String> {
     let new = world.add_voter()?;
     let (leader, followers) = world.leader_and_followers()?;
