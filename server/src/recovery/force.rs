@@ -69,6 +69,7 @@ impl<H: Host> Recovery<'_, H> {
         members: &[consensus::Member],
         identity: Identity,
     ) -> Result<(), Error> {
+        let members = self.with_listed_members(members, identity).await?;
         let own = members.iter().find(|member| member.id == identity.member_id);
         if !self.serves_peer_urls(own.map_or(&[], |own| &own.peer_urls)).await {
             return Ok(());
@@ -93,6 +94,25 @@ impl<H: Host> Recovery<'_, H> {
         let named =
             running.iter().map(|RunningPeer { id, urls, .. }| format!("{id:x} at {}", to_strings(urls).join(", ")));
         Err(Error::ClusterHasQuorum(named.collect::<Vec<_>>().join("; ")))
+    }
+
+    /// After a takeover, adds the members that the peers list. `members` lacks etcd's changes that the store hasn't
+    /// flushed, so it may be outdated or empty.
+    async fn with_listed_members(
+        &self,
+        members: &[consensus::Member],
+        identity: Identity,
+    ) -> Result<Vec<consensus::Member>, Error> {
+        let mut members = members.to_vec();
+        if self.data_dir.takeover()?.is_some() {
+            let urls = self.other_urls(&self.data_dir.peers().unwrap_or_default());
+            let lists = PeerHttpClient::new(self.config, self.dial).member_lists_in(identity.cluster_id, &urls).await;
+            for ListedMember { id, peer_urls, is_learner, .. } in lists.into_iter().flat_map(|list| list.members) {
+                members.retain(|member| member.id != id);
+                members.push(consensus::Member { id, peer_urls, is_learner });
+            }
+        }
+        Ok(members)
     }
 }
 

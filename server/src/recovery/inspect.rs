@@ -222,8 +222,9 @@ impl<H: Host> Recovery<'_, H> {
         let others = Some(others.flat_map(|member| member.peer_urls.clone()).collect()).filter(|_| !members.is_empty());
         // Use the peer URLs saved in the data directory if no membership is readable. Also use them after
         // `--force-new-cluster`: a corrupt WAL may have lost the entry that removed the old members, and would still
-        // list them.
-        let recorded = self.data_dir.peers().filter(|_| others.is_none() || self.data_dir.was_forced());
+        // list them. In a mixed cluster, `members` lacks the changes since the store's last flush.
+        let prefers_recorded = others.is_none() || self.data_dir.was_forced() || self.data_dir.is_mixed()?;
+        let recorded = self.data_dir.peers().filter(|_| prefers_recorded);
         let peer_urls = match recorded.or(others) {
             Some(peer_urls) if peer_urls.is_empty() => return Ok(None),
             Some(peer_urls) => peer_urls,

@@ -361,8 +361,9 @@ mod tests {
         }
     }
 
-    /// Fakes a peer whose member list includes `identity`.
+    /// Fakes a peer whose member list has `identity` and itself.
     async fn fake_peer(identity: Identity, listener: UnixListener) {
+        let url = format!("unix://{}", listener.local_addr().unwrap().as_pathname().unwrap().display());
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut request = Vec::new();
@@ -370,7 +371,11 @@ mod tests {
                 request.push(stream.read_u8().await.unwrap());
             }
             let Identity { member_id, cluster_id } = identity;
-            let body = format!(r#"[{{"id":{member_id},"peerURLs":["http://localhost:2380"]}}]"#);
+            let body = serde_json::json!([
+                {"id": member_id, "peerURLs": ["http://localhost:2380"]},
+                {"id": 2, "peerURLs": [url]},
+            ])
+            .to_string();
             let head = format!("x-etcd-cluster-id: {cluster_id:x}\r\ncontent-length: {}", body.len());
             stream.write_all(format!("HTTP/1.1 200 OK\r\n{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
         }
@@ -603,6 +608,22 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn force_new_cluster_fails_beside_quorum_even_if_mixed_store_lists_no_members() {
+        let dir = tempfile::tempdir().unwrap();
+        let (data_dir, list) = (DataDir::open(dir.path()).unwrap(), cluster_with_offline_peer(dir.path()));
+        let identity = Identity { cluster_id: 7, member_id: 1 };
+        data_dir.record_takeover(Some(MIXED)).unwrap();
+        let OpenedMember { wal, .. } =
+            with_recovery(&data_dir, dir.path(), &list, async |recovery| recovery.create(identity, &[]).await.unwrap())
+                .await;
+        wal.close().await.unwrap();
+        let other = tokio::spawn(fake_peer(identity, UnixListener::bind(dir.path().join("other")).unwrap()));
+        let refused = try_start(&data_dir, dir.path(), &format!("{list} {FORCE}")).await.err().unwrap();
+        assert!(matches!(refused, Error::ClusterHasQuorum(_)), "{refused}");
+        other.abort();
+    }
+
+    #[tokio::test]
     async fn force_new_cluster_commits_finalize_entry_unless_one_is_applied() {
         for (finalized_at, commit) in [(None, 2), (Some(9), 2), (Some(1), 1)] {
             let dir = tempfile::tempdir().unwrap();
@@ -631,6 +652,22 @@ mod tests {
         let refused = try_start(&data_dir, dir.path(), &format!("{list} --on-data-loss=stop")).await.err().unwrap();
         assert!(matches!(&refused, Error::Policy(reason) if reason.contains(".wal")), "{refused}");
         assert_eq!(data_dir.successor(identity.member_id).unwrap(), None);
+    }
+
+    #[tokio::test]
+    async fn force_new_cluster_fails_beside_quorum_even_if_mixed_store_lists_no_members() {
+        let dir = tempfile::tempdir().unwrap();
+        let (data_dir, list) = (DataDir::open(dir.path()).unwrap(), cluster_with_offline_peer(dir.path()));
+        let identity = Identity { cluster_id: 7, member_id: 1 };
+        data_dir.record_takeover(Some(MIXED)).unwrap();
+        let OpenedMember { wal, .. } =
+            with_recovery(&data_dir, dir.path(), &list, async |recovery| recovery.create(identity, &[]).await.unwrap())
+                .await;
+        wal.close().await.unwrap();
+        let other = tokio::spawn(fake_peer(identity, UnixListener::bind(dir.path().join("other")).unwrap()));
+        let refused = try_start(&data_dir, dir.path(), &format!("{list} {FORCE}")).await.err().unwrap();
+        assert!(matches!(refused, Error::ClusterHasQuorum(_)), "{refused}");
+        other.abort();
     }
 
     #[tokio::test]

@@ -82,6 +82,11 @@ pub enum Error {
          finalized cluster can only be reverted as a whole"
     )]
     Finalizing,
+    #[error(
+        "its store is still empty. Start Quorate on it, and stop it once it is healthy; or remove the member, \
+         and add it again"
+    )]
+    NotApplied,
     #[error("the member was removed, or has lost data. Start Quorate on it to recover it, or to see the cause")]
     Unusable,
     #[error(transparent)]

@@ -110,6 +110,9 @@ fn stage(
     }
     let (store, mut writer) = Store::open(&layout.store(), options)?;
     let target = Target::choose(target, data_dir.takeover()?, &store)?;
+    if target.is_mixed && store.membership().is_none() {
+        return Err(Error::NotApplied);
+    }
     let (mut saved, last) = (wal.state().unwrap_or_default(), last_position(&wal, &store)?);
     if !target.is_mixed {
         log::apply(&wal, &mut writer, saved.commit.min(last.index))?;
