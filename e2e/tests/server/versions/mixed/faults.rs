@@ -3,6 +3,8 @@
 //! By default, the three tests share the [`SCHEDULE`]. `QUORATE_E2E_ROUNDS=36` makes each run all of it with every
 //! release.
 
+use std::time::Duration;
+
 use futures::{StreamExt, stream};
 use quorate_e2e::binaries::Flavour::{self, Quorate, Upstream};
 use quorate_e2e::cluster::Cluster;
@@ -14,6 +16,7 @@ use super::{Mixed, retry};
 
 const RELEASES: [&str; 3] = ["3.5", "3.6", "3.7"];
 const DEFAULT_ROUNDS: usize = 4;
+const THINK_TIME: Duration = Duration::from_millis(40);
 
 /// Each fault with each kind of leader.
 const SCHEDULE: [(Fault, Flavour); 12] = [
@@ -98,7 +101,7 @@ impl Nemesis {
     async fn round(&mut self, prefix: &str, fault: Fault, leader: Flavour) {
         let leader = self.pick(|flavour| flavour == leader);
         self.mixed.cluster.transfer_leadership(leader).await.unwrap();
-        let workload = Workload::start(&self.mixed, prefix, self.mixed.member(0).connect_options()).await;
+        let workload = Workload::start(&self.mixed, prefix, self.mixed.member(0).connect_options(), THINK_TIME).await;
         workload.compact(&self.mixed).await;
         self.inject(fault, leader, &workload).await;
         workload.wait_for_writes().await;

@@ -169,7 +169,11 @@ impl Mixed {
     }
 
     async fn promote(&self, at: usize) {
-        let promote = async |client: &mut Client| client.member_promote(self.ids[&at]).await;
+        let promote = async |client: &mut Client| match self.tls {
+            // A follower can't forward the user of a certificate to an etcd leader.
+            Some(_) => self.leader_client().await.member_promote(self.ids[&at]).await,
+            None => client.member_promote(self.ids[&at]).await,
+        };
         self.change_member(at, promote, |member| (!member?.is_learner()).then_some(())).await;
     }
 

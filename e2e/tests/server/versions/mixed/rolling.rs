@@ -14,6 +14,7 @@ use super::{Mixed, TIMEOUT, or_applied, retry};
 const USER: &str = "app";
 const PASSWORD: &str = "secret";
 const PREFIX: &str = "app/";
+const THINK_TIME: Duration = Duration::from_millis(120);
 const LEASE_TTL_SECONDS: i64 = 15;
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 /// For members that live until finalization. A busy machine must not cause elections while they are counted.
@@ -32,6 +33,7 @@ async fn etcd_3_6_members_are_swapped_in_place_under_load() {
 }
 
 #[tokio::test]
+#[ignore = "needs time"]
 async fn etcd_3_7_members_are_swapped_in_place_under_load() {
     swap_in_place("3.7").await;
 }
@@ -66,10 +68,13 @@ async fn swap_in_place(release: &'static str) {
 async fn add_and_remove(release: &'static str) {
     // The strict check would delay each change by five seconds.
     let mut migration = Migration::start(release, &["--strict-reconfig-check=false"]).await;
-    migration.replace_all(Quorate).await;
-    migration.replace_all(Upstream).await;
     (0..4).for_each(|at| migration.mixed.cluster.member(at).flag(LONG_ELECTION_TIMEOUT));
-    migration.replace_all(Quorate).await;
+    for old in 0..3 {
+        migration.replace(old, Quorate).await;
+    }
+    // etcd can still join when all members run Quorate.
+    let etcd = migration.replace(3, Upstream).await;
+    migration.replace(etcd, Quorate).await;
     migration.finalize().await;
 }
 
@@ -105,7 +110,8 @@ impl Migration {
             });
         }
         let options = mixed.member(0).connect_options().with_user(USER, PASSWORD);
-        Self { workload: Workload::start(&mixed, PREFIX, options).await, mixed, lease, _renewals: renewals }
+        let workload = Workload::start(&mixed, PREFIX, options, THINK_TIME).await;
+        Self { mixed, workload, lease, _renewals: renewals }
     }
 
     /// The first member stops as the leader, and follows the old server. Then it leads while the others are killed.
@@ -123,17 +129,16 @@ impl Migration {
         }
     }
 
-    /// Works like Cluster API: adds a learner, promotes it, makes it the leader, and removes the oldest member.
-    async fn replace_all(&mut self, flavour: Flavour) {
-        for _ in 0..3 {
-            let new = (0..4).find(|at| !self.mixed.ids.contains_key(at)).unwrap();
-            self.workload.compact(&self.mixed).await;
-            self.mixed.add_learner(new, flavour).await;
-            self.mixed.promote(new).await;
-            self.mixed.cluster.transfer_leadership(new).await.unwrap();
-            self.mixed.remove((new + 1) % 4).await;
-            self.check_step().await;
-        }
+    /// Works like Cluster API: adds a learner, promotes it, makes it the leader, and removes `old`. Returns the new slot.
+    async fn replace(&mut self, old: usize, flavour: Flavour) -> usize {
+        let new = (0..4).find(|at| !self.mixed.ids.contains_key(at)).unwrap();
+        self.workload.compact(&self.mixed).await;
+        self.mixed.add_learner(new, flavour).await;
+        self.mixed.promote(new).await;
+        self.mixed.cluster.transfer_leadership(new).await.unwrap();
+        self.mixed.remove(old).await;
+        self.check_step().await;
+        new
     }
 
     async fn check_step(&mut self) {

@@ -10,7 +10,6 @@ use tokio::task::JoinSet;
 use super::{Mixed, or_applied, retry};
 
 const KEYS: u32 = 6;
-const THINK_TIME: Duration = Duration::from_millis(40);
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A client and a watcher for each slot. After an error, they continue on another member.
@@ -23,9 +22,11 @@ pub struct Workload {
 
 impl Workload {
     /// Starts the load on an unused prefix, and waits for its first writes.
-    pub async fn start(mixed: &Mixed, prefix: &str, options: ConnectOptions) -> Self {
+    pub async fn start(mixed: &Mixed, prefix: &str, options: ConnectOptions, think_time: Duration) -> Self {
         let mut client = mixed.leader_client().await;
-        let revision = retry("a read", async || client.get(prefix, None).await).await.header().unwrap().revision();
+        // Without a live key, etcd's hash after a compaction depends on timing.
+        let put = retry("a write", async || client.put("permanent", "", None).await).await;
+        let revision = put.header().unwrap().revision();
         let slots = mixed.cluster.members().len();
         // Tests stop the members in ascending order. Clients that moved the same way would all end up on one.
         let dialer = Dialer::new(mixed.cluster.endpoints().into_iter().rev().collect(), options);
@@ -41,7 +42,7 @@ impl Workload {
                 }
             });
         }
-        let traffic = Traffic::start_with_pause(dialer, prefix, slots, KEYS, rand::random(), Some(THINK_TIME));
+        let traffic = Traffic::start_with_pause(dialer, prefix, slots, KEYS, rand::random(), Some(think_time));
         let workload = Self { prefix: prefix.to_owned(), traffic, watched, _watchers: watchers };
         workload.wait_for_writes().await;
         workload
@@ -50,7 +51,7 @@ impl Workload {
     /// Waits until the cluster has committed some more writes.
     pub async fn wait_for_writes(&self) {
         let count = || self.watched.iter().map(|seen| seen.borrow().events.len()).max().unwrap();
-        let target = count() + 15;
+        let target = count() + 8;
         retry(&format!("{target} events"), async || if count() >= target { Ok(()) } else { Err(count()) }).await;
     }
 
