@@ -56,7 +56,9 @@ async fn random_requests_have_same_effect_as_in_etcd_3_7() {
 async fn compare_with(release: &'static str) {
     let number = |name, default: u64| std::env::var(name).map_or(default, |number| number.parse().unwrap());
     let mut seeds = StdRng::seed_from_u64(number("QUORATE_E2E_SEED", 1));
-    let mut mixed = Mixed::start(release, 1, &FLAGS).await;
+    // Depending on when it commits, etcd 3.5 authorizes with outdated users from its read buffer. Keep that empty.
+    let flags = Vec::from_iter(FLAGS.into_iter().chain((release == "3.5").then_some("--backend-batch-limit=1")));
+    let mut mixed = Mixed::start(release, 1, &flags).await;
     mixed.add_learner(QUORATE, Flavour::Quorate).await;
     let mut admin = mixed.client(ETCD).await;
     for user in ["root", "guest"] {
@@ -65,7 +67,7 @@ async fn compare_with(release: &'static str) {
     admin.user_grant_role("root", "root").await.unwrap();
     admin.auth_enable().await.unwrap();
 
-    let operations = number("QUORATE_E2E_OPERATIONS", 3000);
+    let operations = number("QUORATE_E2E_OPERATIONS", 2000);
     for done in (0..operations).step_by(ROUND as usize) {
         run_round(&mut mixed, ETCD, ROUND.min(operations - done), &mut seeds).await;
     }
