@@ -113,6 +113,8 @@ fn voter_failure(error: Error) -> Failure {
 }
 
 fn finalize_failure(error: Error) -> Failure {
-    let advice = if error.is_uncertain() { "; it may still finalize, so check `etcdctl takeover status`" } else { "" };
+    // Even a failure to connect may follow an attempt that took effect.
+    let is_refused = matches!(error, Error::Status(_)) && !error.is_uncertain();
+    let advice = if !is_refused { "; it may still finalize, so check `etcdctl takeover status`" } else { "" };
     Failure::error(format!("{}{advice}", error.explanation()))
 }
