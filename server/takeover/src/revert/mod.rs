@@ -248,13 +248,14 @@ mod tests {
     #[test]
     fn mixed_member_keeps_cluster_version_and_raw_entries() {
         let entries = [put(2, 2, "a"), add_learner(2, 3, 8), add_learner(2, 4, 9)];
-        let fixture = Fixture::new("3.6.0", 1, &[&entries[..], &[state(5, 9, 2)]].concat());
+        // The peers run 3.6, so an unapplied entry could have raised the cluster version.
+        let fixture = Fixture::new("3.5.0", 1, &[&entries[..], &[state(5, 9, 2)]].concat());
         fixture.import_with(Some(MIXED)).unwrap();
         assert!(matches!(revert_to_3_5(&fixture), Err(Error::OtherRelease(Release::V3_6))));
         let revert = || revert(&fixture.layout, None, &mut |_, _| {}).unwrap();
         assert!(matches!(revert(), RevertOutcome::Converted { is_mixed: true, uncommitted_entries: 1, .. }));
         assert!(matches!(revert(), RevertOutcome::Unchanged));
-        assert_eq!(fixture.read().unwrap().release, Some(Release::V3_6));
+        assert_eq!(fixture.read().unwrap().release, Some(Release::V3_5));
         fixture.import_with(Some(MIXED)).unwrap();
         // The second change proves that the first is committed.
         assert_eq!(fixture.quorate_log(), (state(5, 9, 3), entries.to_vec()));

@@ -22,10 +22,11 @@ impl Target {
             Some(TakeoverState { etcd_version, finalized: None }) => {
                 let agreed = store.cluster_version().and_then(|version| Release::parse(&version));
                 let cluster_version = agreed.unwrap_or(Release::V3_0);
-                // The peers are newer than the cluster version during a downgrade, and until it is first set.
+                // Unapplied entries may raise the cluster version, but not beyond the one that this member reports.
                 let running = cluster_version.max(Release::of(etcd_version));
                 let release = requested.unwrap_or(running);
-                if release != running && release != cluster_version {
+                let is_downgrade = release == cluster_version && store.downgrade().is_some();
+                if release != running && !is_downgrade {
                     return Err(Error::OtherRelease(running));
                 }
                 Ok(Self { release, cluster_version, is_mixed: true })
