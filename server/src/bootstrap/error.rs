@@ -43,9 +43,9 @@ pub enum Error {
     #[error("cannot import the data directory of etcd")]
     Import(#[from] quorate_takeover::Error),
     #[error(
-        "the members at {} still run etcd, and Quorate can't be in one cluster with them. Nothing was changed: start \
-         etcd here again. To migrate the cluster to Quorate, stop all members, and then start Quorate on each of them \
-         ({obstacle})",
+        "the members at {} still run etcd, and Quorate can't be in one cluster with them: {obstacle}. Nothing was \
+         changed: start etcd here again or, if this member is new, remove it with `etcdctl member remove`. To migrate \
+         the cluster to Quorate at once, stop all members, and then start Quorate on each of them",
         urls.join(", ")
     )]
     PeersRunEtcd { urls: Vec<String>, obstacle: Obstacle },
