@@ -169,26 +169,25 @@ impl Nemesis {
     /// Keeps `follower` down while a lease expires and the leader purges its Raft log.
     async fn force_snapshot(&mut self, leader: usize, follower: usize) {
         let mixed = &mut self.mixed;
-        let (etcd, evidence, entries) = match mixed.member(leader).flavour() {
-            Quorate => (follower, "applied snapshot", 300),
-            Upstream => (leader, "sent merged snapshot", if mixed.release == "3.5" { 5300 } else { 300 }),
-        };
-        let count = |mixed: &mut Mixed| mixed.cluster.member(etcd).running().unwrap().log().matches(evidence).count();
-        let (before, mut client) = (count(mixed), mixed.client(leader).await);
-        // An election may get in the way.
-        retry(evidence, async || {
+        // etcd 3.5 always keeps 5,000 entries.
+        let entries = if (mixed.member(leader).flavour(), mixed.release) == (Upstream, "3.5") { 5500 } else { 300 };
+        let log = mixed.member(follower).log_file();
+        let count = || std::fs::read_to_string(&log).unwrap().matches("applied snapshot").count();
+        let (before, mut client) = (count(), mixed.client(leader).await);
+        // An election may get in the way. etcd also keeps its log for 30 s after it has sent a snapshot.
+        retry("a snapshot", async || {
             mixed.cluster.transfer_leadership(leader).await.unwrap();
             put_leased(&mut client, "expiring", 2).await;
             mixed.kill(follower);
             let append = |mut client: etcd_client::Client| async move { drop(client.delete("absent", None).await) };
-            stream::repeat(client.clone()).take(entries).for_each_concurrent(30, append).await;
+            stream::repeat(client.clone()).take(entries).for_each_concurrent(100, append).await;
             retry("the lease's expiry", async || match client.get("expiring", None).await {
                 Ok(found) if found.kvs().is_empty() => Ok(()),
                 other => Err(format!("{other:?}")),
             })
             .await;
             mixed.launch(&[follower]).await;
-            (count(mixed) > before).then_some(()).ok_or("no snapshot")
+            (count() > before).then_some(()).ok_or("no snapshot")
         })
         .await;
     }

@@ -89,12 +89,13 @@ struct Migration {
 
 impl Migration {
     async fn start(release: &'static str, flags: &[&str]) -> Self {
-        // With this check, as under kubeadm, a member exits at its start if its hash differs from a peer's.
-        let corrupt_check = match release {
-            "3.5" => "--experimental-initial-corrupt-check",
-            _ => "--feature-gates=InitialCorruptCheck=true",
+        // With the corruption check, as under kubeadm, etcd exits at its start if its hash differs from a peer's.
+        let by_release: &[&str] = match release {
+            // etcd 3.5 may read a stale user if several users change in one batch.
+            "3.5" => &["--experimental-initial-corrupt-check", "--backend-batch-limit=1"],
+            _ => &["--feature-gates=InitialCorruptCheck=true"],
         };
-        let flags = [&[corrupt_check, "--snapshot-count=100", "--bcrypt-cost=4"], flags].concat();
+        let flags = [&["--snapshot-count=100", "--bcrypt-cost=4"], by_release, flags].concat();
         let mixed = Mixed::start_secured(release, 3, &flags).await;
         let mut root = mixed.leader_client().await;
         enable_auth(&mut root).await;
