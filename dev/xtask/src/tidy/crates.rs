@@ -6,7 +6,7 @@ use super::File;
 const LIBRARIES: &str = "proto format backoff dns tls";
 
 /// Path prefixes, each with the workspace crates that it may depend on. The first match applies.
-const ALLOWED: [(&str, &str); 12] = [
+const ALLOWED: [(&str, &str); 13] = [
     // The WAL and the store are independent, and the API writes only through consensus.
     ("server/wal/", "machine"),
     ("server/store/", "machine rocksdb"),
