@@ -197,7 +197,7 @@ fn spawn(
         applying: JoinSet::new(),
         flushing: JoinSet::new(),
         snapshot_index: store.flushed().index,
-        is_flush_due: false,
+        is_flush_due: store.flushed() < store.applied(),
         status: Status::default(),
         exit: None,
     };
