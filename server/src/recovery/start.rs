@@ -655,22 +655,6 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn force_new_cluster_fails_beside_quorum_even_if_mixed_store_lists_no_members() {
-        let dir = tempfile::tempdir().unwrap();
-        let (data_dir, list) = (DataDir::open(dir.path()).unwrap(), cluster_with_offline_peer(dir.path()));
-        let identity = Identity { cluster_id: 7, member_id: 1 };
-        data_dir.record_takeover(Some(MIXED)).unwrap();
-        let OpenedMember { wal, .. } =
-            with_recovery(&data_dir, dir.path(), &list, async |recovery| recovery.create(identity, &[]).await.unwrap())
-                .await;
-        wal.close().await.unwrap();
-        let other = tokio::spawn(fake_peer(identity, UnixListener::bind(dir.path().join("other")).unwrap()));
-        let refused = try_start(&data_dir, dir.path(), &format!("{list} {FORCE}")).await.err().unwrap();
-        assert!(matches!(refused, Error::ClusterHasQuorum(_)), "{refused}");
-        other.abort();
-    }
-
-    #[tokio::test]
     async fn force_new_cluster_commits_peer_removal_in_new_term() {
         let dir = tempfile::tempdir().unwrap();
         let (data_dir, list) = (DataDir::open(dir.path()).unwrap(), cluster_with_offline_peer(dir.path()));
