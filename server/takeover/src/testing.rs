@@ -51,7 +51,12 @@ impl Fixture {
         ];
         let (mut encoder, mut content) = (Encoder::new(0), Vec::new());
         first.iter().chain(records).for_each(|record| encoder.append(record, &mut content));
-        files::write(&self.layout.wal_dir.join(SegmentName::default().to_string()), &content).unwrap();
+        let path = self.layout.wal_dir.join(SegmentName::default().to_string());
+        files::write(&path, &content).unwrap();
+        if self.layout.store().exists() {
+            // Quorate treats a segment below its preallocated size as truncated.
+            std::fs::File::options().write(true).open(path).unwrap().set_len(crate::segment::SEGMENT_BYTES).unwrap();
+        }
     }
 
     pub fn read(&self) -> Result<EtcdDir, Error> {
