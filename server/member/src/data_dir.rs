@@ -354,7 +354,9 @@ impl DataDir {
     /// Also sets the format version, so that earlier releases refuse a WAL with etcd's entries.
     pub fn record_takeover(&self, state: Option<TakeoverState>) -> Result<(), Error> {
         match state {
-            Some(state) => self.write_format(MIXED_FORMAT_VERSION).and_then(|()| self.write_json(TAKEOVER_FILE, &state)),
+            Some(state) => {
+                self.write_format(MIXED_FORMAT_VERSION).and_then(|()| self.write_json(TAKEOVER_FILE, &state))
+            }
             None if self.has(TAKEOVER_FILE) => {
                 self.remove_marker(TAKEOVER_FILE)?;
                 self.write_format(FORMAT_VERSION)
