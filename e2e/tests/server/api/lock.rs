@@ -334,7 +334,14 @@ async fn lock_waiter_with_require_leader_fails_on_leader_loss() {
     let call = (Flavour::under_test() == Flavour::Quorate)
         .then(|| tokio::spawn(async move { waiting.lock("job", None).await }));
     if call.is_some() {
-        wait_for_contenders(&mut holder, "job", 2).await;
+        // The waiter's key isn't enough: the read between its put and its watch would time out instead.
+        wait::until("the waiter's watchers", WAIT_TIMEOUT, async || {
+            let (_, metrics) = cluster.members()[survivor].get("/metrics").await?;
+            let is_watching = metrics.lines().any(|line| line == "etcd_debugging_mvcc_watcher_total 2");
+            Ok(if is_watching { Check::Ready(()) } else { Check::Pending("fewer than two".to_owned()) })
+        })
+        .await
+        .unwrap();
     }
     for at in [leader, (leader + 2) % 3] {
         cluster.member(at).kill().unwrap();
