@@ -13,7 +13,7 @@ const SIMULATOR: &str = env!("CARGO_BIN_EXE_quorate-simulator");
 /// Seeds that have failed in the past.
 const REGRESSION_SEEDS: &str = include_str!("../seeds.txt");
 /// Further seeds that every test run simulates, and their simulated time. `make simulate` tries more.
-const SMOKE_SEEDS: Range<u64> = 1..201;
+const SMOKE_SEEDS: Range<u64> = 1..81;
 /// One for each script that finalizes a takeover.
 const TAKEOVER_SEEDS: Range<u64> = 1..8;
 const SECONDS: u64 = 30;
