@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use prost::Message;
 use quorate_format::position::Position;
 use quorate_member::takeover::EtcdVersion;
-use quorate_proto::{peer, raftpb};
+use quorate_proto::raftpb;
 use quorate_store::{self as store, Bucket, ExportMeta, PreparedSnapshot, Store};
 
+use crate::etcd::cluster::decode_membership;
 use crate::etcd::database::{self, Database, DatabaseWriter};
 use crate::etcd::{Cluster, Release, snap};
 use crate::files;
@@ -78,8 +78,7 @@ pub fn export(
 }
 
 fn exported_cluster(ExportMeta { applied: _, membership, attributes, removed }: &ExportMeta) -> Option<Cluster> {
-    let change = raftpb::ConfChangeV2::decode(membership.clone()?.1).ok()?;
-    let mut cluster = Cluster::from_membership(peer::Membership::decode(change.context?).ok()?)?;
+    let mut cluster = Cluster::from_membership(decode_membership(&membership.as_ref()?.1).ok()?)?;
     for (id, attributes) in attributes {
         cluster.set_attributes(*id, attributes.clone());
     }

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use prost::{DecodeError, Message};
 use quorate_format::wal::ConfState;
 use quorate_proto::membershippb::Attributes;
 use quorate_proto::peer;
-use quorate_proto::raftpb::{ConfChange, ConfChangeType};
+use quorate_proto::raftpb::{ConfChange, ConfChangeType, ConfChangeV2};
 use quorate_store::Bucket;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -54,6 +55,11 @@ struct Context {
 /// Go encodes a nil slice as `null`.
 fn null_as_empty<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
     Option::deserialize(input).map(Option::unwrap_or_default)
+}
+
+/// Decodes a membership entry of Quorate's Raft log.
+pub(crate) fn decode_membership(data: &[u8]) -> Result<peer::Membership, DecodeError> {
+    peer::Membership::decode(ConfChangeV2::decode(data)?.context.unwrap_or_default())
 }
 
 pub fn parse_id(hex: &str) -> Option<u64> {

@@ -8,12 +8,12 @@ use prost::{DecodeError, Message};
 use quorate_format::position::Position;
 use quorate_format::wal as format;
 use quorate_proto::served::etcdserverpb::InternalRaftRequest;
-use quorate_proto::{peer, raftpb};
 use quorate_store::Writer;
 use quorate_store::apply::{self, Payload};
 use quorate_wal::{Entry, EntryKind, Wal};
 
 use crate::Error;
+use crate::etcd::cluster::decode_membership;
 
 const CHUNK_BYTES: usize = 8 << 20;
 
@@ -47,10 +47,6 @@ pub fn changes_membership(wal: &Wal, after: u64, last: u64) -> Result<bool, Erro
         Ok(())
     })?;
     Ok(found)
-}
-
-pub fn decode_membership(data: &[u8]) -> Result<peer::Membership, DecodeError> {
-    peer::Membership::decode(raftpb::ConfChangeV2::decode(data)?.context.unwrap_or_default())
 }
 
 /// Passes the unapplied entries through `last` to `each`, in etcd's encoding.

@@ -18,6 +18,7 @@ use quorate_store::{self as store, Store};
 use quorate_wal::{self as wal, Wal};
 
 use self::target::Target;
+use crate::etcd::cluster::decode_membership;
 use crate::etcd::database::Database;
 use crate::etcd::{Cluster, Release, snap};
 use crate::import::lock_etcd_database;
@@ -162,7 +163,7 @@ fn last_position(wal: &Wal, store: &Store) -> Result<Position, Error> {
 
 fn cluster(store: &Store, layout: &Layout) -> Result<Cluster, Error> {
     let (position, data) = store.membership().ok_or_else(|| Error::NoMembers(layout.store()))?;
-    let membership = log::decode_membership(&data).map_err(Error::entry(position.index))?;
+    let membership = decode_membership(&data).map_err(Error::entry(position.index))?;
     let mut cluster = Cluster::from_membership(membership).ok_or(Error::ChangeInProgress)?;
     for (id, attributes) in store.member_attributes() {
         cluster.set_attributes(id, attributes);
