@@ -46,7 +46,13 @@ const DESCRIBED: [&str; 8] = [
     "v3lockpb/v3lock.proto",
 ];
 
-const BOTH_SIDES: [&str; 3] = ["grpc/health/v1/health.proto", "quorate/peer.proto", "quorate/takeover.proto"];
+const BOTH_SIDES: [&str; 5] = [
+    "grpc/health/v1/health.proto",
+    "quorate/insight.proto",
+    "quorate/peer.proto",
+    "quorate/policy.proto",
+    "quorate/takeover.proto",
+];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={ROOT}");

@@ -37,6 +37,8 @@ package!(/** Locks as a service. */ v3lockpb, "plain", "v3lockpb");
 package!(/** Records of the WAL. */ walpb, "plain", "walpb");
 package!(/** The standard health service. */ health, "both_sides", "grpc.health.v1");
 package!(/** The protocol between members. */ peer, "both_sides", "quorate.peer");
+package!(/** Usage by prefix, load by client, the audit log. */ insight, "both_sides", "quorate.insight");
+package!(/** Prefix quotas, user limits, leader priorities. */ policy, "both_sides", "quorate.policy");
 package!(/** The takeover of a running etcd cluster. */ takeover, "both_sides", "quorate.takeover");
 
 /// `FileDescriptorSet` of etcd's services. It contains the methods with their HTTP paths, the messages, and the

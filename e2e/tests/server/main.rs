@@ -9,4 +9,5 @@ mod console;
 mod process;
 mod proxy;
 mod recovery;
+mod tenants;
 mod versions;

@@ -6,11 +6,13 @@ pub(crate) mod cluster;
 mod concurrency;
 mod console;
 mod elect;
+pub(crate) mod insight;
 pub mod kv;
 mod lease;
 mod line;
 mod lock;
 mod options;
+mod policy;
 mod session;
 mod version;
 pub(crate) mod watch;
@@ -65,7 +67,8 @@ enum Command {
     Watch(watch::Watch),
     Version(version::Version),
     /// Grants, revokes and renews leases
-    #[command(subcommand)]
+    // In etcd's etcdctl, which has no `leader-priority`, these prefixes are unique.
+    #[command(subcommand, aliases = ["le", "lea"])]
     Lease(lease::Lease),
     /// Lists, adds, removes and changes members
     #[command(subcommand)]
@@ -77,7 +80,8 @@ enum Command {
     Lock(lock::Lock),
     Elect(elect::Elect),
     /// Enables and disables authentication
-    #[command(subcommand)]
+    // In etcd's etcdctl, which has no `audit`, this prefix is unique.
+    #[command(subcommand, alias = "au")]
     Auth(auth::Auth),
     /// Adds, changes and deletes users, and grants them roles
     #[command(subcommand)]
@@ -96,6 +100,18 @@ enum Command {
     /// Shows and finalizes the takeover of a running etcd cluster
     #[command(subcommand)]
     Takeover(cluster::takeover::Takeover),
+    Du(insight::du::Du),
+    Top(insight::top::Top),
+    Audit(insight::audit::Audit),
+    /// Limits the keys and bytes under a prefix
+    #[command(subcommand)]
+    Quota(policy::quota::Quota),
+    /// Limits a user's request rates and expensive ranges
+    #[command(subcommand)]
+    Limit(policy::limit::Limit),
+    /// Sets which members should lead
+    #[command(subcommand)]
+    LeaderPriority(policy::leader_priority::LeaderPriority),
     Options(options::Options),
     Help(Help),
 }
@@ -153,6 +169,12 @@ fn execute(command: Command, setup: Setup, ends_in_separator: bool) -> Result<()
             Command::Txn(txn) => txn.run(setup).await,
             Command::Compaction(compaction) => compaction.run(setup).await,
             Command::Watch(watch) => watch.run(setup, ends_in_separator).await,
+            Command::Du(du) => du.run(setup).await,
+            Command::Top(top) => top.run(setup).await,
+            Command::Audit(audit) => audit.run(setup).await,
+            Command::Quota(quota) => quota.run(setup).await,
+            Command::Limit(limit) => limit.run(setup).await,
+            Command::LeaderPriority(priority) => priority.run(setup).await,
             Command::Lease(lease) => lease.run(setup).await,
             Command::Member(member) => member.run(setup).await,
             Command::Endpoint(endpoint) => endpoint.run(setup).await,

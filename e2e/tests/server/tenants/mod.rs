@@ -1,0 +1,7 @@
+//! Clusters that several clients share: who fills and loads them, and the limits that protect the others.
+
+mod audit;
+mod du;
+mod limits;
+mod quotas;
+mod top;

@@ -1,0 +1,5 @@
+//! Commands that show what fills a cluster and who uses it.
+
+pub mod audit;
+pub mod du;
+pub mod top;
