@@ -27,6 +27,7 @@ mod journal;
 mod line;
 pub mod metrics;
 pub mod profile;
+pub mod rotation;
 mod sampler;
 mod sink;
 pub mod traces;

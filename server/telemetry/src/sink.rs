@@ -6,20 +6,17 @@ use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::SystemTime;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use jiff::tz::TimeZone;
 use parking_lot::Mutex;
 use quorate_config::{LogOutput, LogRotation};
 
 use super::Error;
 use super::journal::{self, Journal};
 use super::line::Line;
+use super::rotation::{self, GZIP_SUFFIX};
 
-/// Suffix of compressed log files.
-const GZIP_SUFFIX: &str = ".gz";
 /// How long to wait for stderr or stdout to become writable.
 const WRITE_TIMEOUT_MS: i32 = 50;
 /// Largest write that can't block once a pipe is writable (`PIPE_BUF`).
@@ -111,57 +108,13 @@ impl RotatedFile {
 
     /// Renames `name.log` to `name-<time>.log`, opens a new file, and deletes old files that exceed the limits.
     fn rotate(&mut self, rotation: LogRotation) -> io::Result<()> {
-        let (stem, extension) = self.name_parts();
-        let zone = if rotation.in_local_time { TimeZone::system() } else { TimeZone::UTC };
-        let time = jiff::Timestamp::now().to_zoned(zone).strftime("%Y-%m-%dT%H-%M-%S%.3f").to_string();
-        let rotated = self.path.with_file_name(format!("{stem}-{time}{extension}"));
-        match std::fs::rename(&self.path, &rotated) {
-            // Another process has moved the file, or an earlier rotation failed after this step.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            renamed => renamed?,
-        }
+        let rotated = rotation::rename(&self.path, rotation)?;
         *self = Self::open(&self.path, Some(rotation))?;
         if rotation.compresses && rotated.exists() {
             // Runs in the background, so that log lines don't wait.
             std::thread::Builder::new().name("log-compression".to_owned()).spawn(move || compress(&rotated))?;
         }
-        self.delete_old(rotation)
-    }
-
-    fn delete_old(&self, rotation: LogRotation) -> io::Result<()> {
-        let (stem, extension) = self.name_parts();
-        let dir = match self.path.parent() {
-            Some(dir) if !dir.as_os_str().is_empty() => dir,
-            _ => Path::new("."),
-        };
-        let prefix = format!("{stem}-");
-        let mut old: Vec<(String, PathBuf)> = std::fs::read_dir(dir)?
-            .filter_map(Result::ok)
-            .map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()))
-            .filter(|(name, _)| {
-                let name = name.strip_suffix(GZIP_SUFFIX).unwrap_or(name);
-                name.strip_prefix(&prefix).and_then(|rest| rest.strip_suffix(&extension)).is_some_and(is_timestamp)
-            })
-            .collect();
-        // The names end with the time, so the reverse order by name puts the newest first.
-        old.sort_by(|a, b| b.0.cmp(&a.0));
-        let now = SystemTime::now();
-        for (at, (_, path)) in old.iter().enumerate() {
-            // The compression may have replaced the file.
-            let Ok(age) = std::fs::metadata(path).and_then(|file| file.modified()) else { continue };
-            let age = now.duration_since(age).unwrap_or_default();
-            let too_many = rotation.max_backups.is_some_and(|max| at >= max);
-            if too_many || rotation.max_age.is_some_and(|max| age > max) {
-                std::fs::remove_file(path)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn name_parts(&self) -> (String, String) {
-        let part = |part: Option<&std::ffi::OsStr>| part.map(|text| text.to_string_lossy().into_owned());
-        let extension = part(self.path.extension()).map(|text| format!(".{text}")).unwrap_or_default();
-        (part(self.path.file_stem()).unwrap_or_default(), extension)
+        rotation::delete_old(&self.path, rotation)
     }
 }
 
@@ -184,11 +137,6 @@ fn compress(path: &Path) {
         tracing::warn!(path = %path.display(), %error, "failed to compress an old log file");
         let _ = std::fs::remove_file(&part);
     }
-}
-
-fn is_timestamp(text: &str) -> bool {
-    text.len() == "2006-01-02T15-04-05.000".len()
-        && text.bytes().all(|byte| byte.is_ascii_digit() || matches!(byte, b'-' | b'T' | b'.'))
 }
 
 #[cfg(test)]
