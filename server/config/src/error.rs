@@ -3,7 +3,7 @@
 
 use quorate_format::text_file;
 
-use super::{feature_gate, url};
+use super::{AuditLog, feature_gate, url};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -120,6 +120,14 @@ pub enum Error {
     SamplingRate(i64),
     #[error("--distributed-tracing-address must be HOST:PORT, without a scheme (set to {0:?})")]
     TracingAddress(String),
+    #[error("--{0} needs --audit-log-path: set that to a file, or to - for standard output")]
+    AuditPathMissing(&'static str),
+    #[error("--audit-log-path is also in --log-outputs: give the audit log its own file")]
+    AuditPathShared,
+    #[error("unknown kind {0:?} in --audit-log-kinds: use {kinds}", kinds = AuditLog::KINDS.join(", "))]
+    AuditKind(String),
+    #[error("--{0} has an empty item: remove the extra comma")]
+    EmptyItem(&'static str),
     #[error("--proxy is not supported by this server yet (the v2 proxy); please unset it")]
     V2Proxy,
     #[error("flag --{0} is read but not defined")]
@@ -150,6 +158,8 @@ impl Error {
             | Self::NotPositive { flag, .. }
             | Self::OutOfRange { flag, .. }
             | Self::Negative { flag, .. }
+            | Self::AuditPathMissing(flag)
+            | Self::EmptyItem(flag)
             | Self::TlsVersion { flag, .. } => *flag,
             Self::ElectionTooShort { .. } | Self::ElectionTooLong(_) => "election-timeout",
             Self::CompactionMode(_) => "auto-compaction-mode",
@@ -166,6 +176,8 @@ impl Error {
             Self::RotationConfig(_) => "log-rotation-config-json",
             Self::SamplingRate(_) => "distributed-tracing-sampling-rate",
             Self::TracingAddress(_) => "distributed-tracing-address",
+            Self::AuditPathShared => "audit-log-path",
+            Self::AuditKind(_) => "audit-log-kinds",
             _ => return None,
         })
     }

@@ -6,6 +6,7 @@
 //!
 //! This crate is internal to Quorate's binaries.
 
+mod audit;
 mod command;
 mod data_dir;
 mod error;
@@ -19,6 +20,7 @@ mod source;
 mod threads;
 pub mod url;
 
+pub use audit::AuditLog;
 pub use command::{API_VERSION, Command, Output, Sources, VERSION};
 pub use error::Error;
 pub use feature_gate::{FeatureGates, Gate, Stage};

@@ -10,7 +10,7 @@ use super::flag::value::{self, Value};
 use super::resolved::{Config, InitialClusterState, OnDataLoss};
 use super::source::flag_values::FlagValues;
 use super::url::{self, Url};
-use super::{Error, Notice, Sources, data_dir, sections};
+use super::{Error, Notice, Sources, audit, data_dir, sections};
 
 /// Longest election timeout that etcd accepts.
 const MAX_ELECTION_MS: u64 = 50_000;
@@ -66,7 +66,7 @@ impl FlagReader<'_> {
     getter!(urls, Urls, Vec<Url>);
 
     /// Returns an unsigned flag as `usize`, saturating on overflow.
-    fn size(&self, name: &'static str) -> Result<usize, Error> {
+    pub(super) fn size(&self, name: &'static str) -> Result<usize, Error> {
         Ok(usize::try_from(self.uint(name)?).unwrap_or(usize::MAX))
     }
 
@@ -213,6 +213,7 @@ pub fn resolve(given: &FlagValues, sources: &Sources, notices: &mut Vec<Notice>)
         extensive_metrics: sections::extensive_metrics(&r)?,
         enable_pprof: r.bool("enable-pprof")?,
         tracing: sections::tracing(&r)?,
+        audit_log: audit::resolve(&r)?,
         name,
         data_dir,
     };

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::audit::AuditLog;
 use super::feature_gate::FeatureGates;
 use super::url::Url;
 
@@ -157,6 +158,8 @@ pub struct Config {
     pub enable_pprof: bool,
     /// `--enable-distributed-tracing` and the flags that belong to it. `None` if off.
     pub tracing: Option<Tracing>,
+    /// `--audit-log-path` and the flags that belong to it. `None` if off.
+    pub audit_log: Option<AuditLog>,
 }
 
 /// `--initial-cluster-state`: the member starts a new cluster or joins an existing one.

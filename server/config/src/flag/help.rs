@@ -56,6 +56,7 @@ pub fn flags() -> String {
         (Group::Auth, "Auth"),
         (Group::Monitoring, "Profiling and Monitoring"),
         (Group::Logging, "Logging"),
+        (Group::Audit, "Audit log"),
         (Group::Tracing, "Distributed tracing"),
         (Group::Features, "Features"),
         (Group::Unsafe, "Unsafe feature"),

@@ -47,6 +47,7 @@ pub enum Group {
     Auth,
     Monitoring,
     Logging,
+    Audit,
     Tracing,
     Features,
     Unsafe,
@@ -148,7 +149,7 @@ const fn flag(
 }
 
 use Effect::Used;
-use Group::{Auth, Clustering, Features, Legacy, Logging, Member, Meta, Monitoring, Security, Tracing, Unsafe};
+use Group::{Audit, Auth, Clustering, Features, Legacy, Logging, Member, Meta, Monitoring, Security, Tracing, Unsafe};
 use Kind::{Bool, Choice, Duration, Gates, Int, List, Text, Uint, Uint32, Urls, UrlsOrAny};
 
 /// All flags, in the order of the help text.
@@ -257,6 +258,15 @@ pub static FLAGS: &[Flag] = &[
     flag(Logging, "enable-log-rotation", Bool, "false", Used, "Rotate the log file. --log-outputs must then contain exactly one file."),
     flag(Logging, "log-rotation-config-json", Text, r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}"#, Used, "Size in MB at which the log file is rotated, and the maximum age in days and number of old files (0 for no limit)."),
     flag(Logging, "warning-unary-request-duration", Duration, "300ms", Used, "Latency above which a unary request is logged as slow."),
+
+    flag(Audit, "audit-log-path", Text, "", Used, "File that gets one JSON line for each client request; '-' means standard output (empty disables)."),
+    flag(Audit, "audit-log-maxsize", Uint32, "100", Used, "Size in MiB at which the audit log is rotated (0 disables)."),
+    flag(Audit, "audit-log-maxbackup", Uint32, "10", Used, "Number of rotated audit log files to keep (0 for all)."),
+    flag(Audit, "audit-log-maxage", Uint32, "0", Used, "Days to keep rotated audit log files (0 for no limit)."),
+    flag(Audit, "audit-log-kinds", List, "", Used, "Kinds of requests to log: read, write, delete, watch, lease, renewal, maintenance, status (empty for all). The kinds login and admin pass every filter."),
+    flag(Audit, "audit-log-prefixes", List, "", Used, "Log only requests for keys with these prefixes (empty for all)."),
+    flag(Audit, "audit-log-users", List, "", Used, "Log only requests of these users or certificate CNs (empty for all)."),
+    flag(Audit, "audit-log-on-failure", Choice(&["drop", "refuse"]), "drop", Used, "What to do while the audit log's disk is full or stuck: 'drop' drops and counts lines, 'refuse' refuses writes."),
 
     flag(Tracing, "enable-distributed-tracing", Bool, "false", Used, "Export traces with OpenTelemetry."),
     flag(Tracing, "distributed-tracing-address", Text, "localhost:4317", Used, "Address of the OTLP collector, as HOST:PORT."),

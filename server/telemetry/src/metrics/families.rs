@@ -105,6 +105,7 @@ pub(super) fn server(b: &mut Builder) -> Server {
         quota_backend_bytes: b.gauge("etcd_server_quota_backend_bytes", "Storage quota in bytes"),
         heartbeat_send_failures: b
             .counter("etcd_server_heartbeat_send_failures_total", "Heartbeats the leader could not send in time"),
+        rate_limited: b.counter("quorate_server_rate_limited_requests_total", "Requests refused by a user's limit"),
         slow_apply: b.counter("etcd_server_slow_apply_total", "Log entries that took too long to apply"),
         slow_read_indexes: b
             .counter("etcd_server_slow_read_indexes_total", "Read index requests that did not finish in time"),

@@ -4,6 +4,7 @@
 //! handle is created, not for each request. Values that another module already keeps are copied by closures at scrape
 //! time ([`Metrics::on_scrape`]).
 
+mod audit;
 mod client_version;
 mod families;
 mod operations;
@@ -15,6 +16,7 @@ mod text;
 
 use std::sync::atomic::AtomicU64;
 
+pub use audit::Audit;
 pub use client_version::ClientVersions;
 use families::Builder;
 pub use families::{HistogramFamily, Labels};
@@ -44,6 +46,7 @@ pub struct Metrics {
     pub rpcs: Rpcs,
     pub peers: Peers,
     pub takeover: Takeover,
+    pub audit: Audit,
     process: Process,
     text: text::TextEncoder,
     hooks: Mutex<Vec<Hook>>,
@@ -64,6 +67,7 @@ pub struct Server {
     pub proposals_failed: Counter,
     pub quota_backend_bytes: Gauge,
     pub heartbeat_send_failures: Counter,
+    pub rate_limited: Counter,
     pub slow_apply: Counter,
     pub slow_read_indexes: Counter,
     pub read_indexes_failed: Counter,
@@ -187,10 +191,26 @@ impl Metrics {
         );
         let (server, network, disk, mvcc, lease, watch_send_loop, proxy, rpcs, peers, process) = metrics;
         let takeover = Takeover::new(b);
+        let audit = Audit::new(b);
         families::placeholders(b);
         let text = builder.finish();
         let hooks = Mutex::default();
-        Self { server, network, disk, mvcc, lease, watch_send_loop, proxy, rpcs, peers, takeover, process, text, hooks }
+        Self {
+            server,
+            network,
+            disk,
+            mvcc,
+            lease,
+            watch_send_loop,
+            proxy,
+            rpcs,
+            peers,
+            takeover,
+            audit,
+            process,
+            text,
+            hooks,
+        }
     }
 
     /// Runs `hook` before each scrape, to copy values that are kept elsewhere. Hooks must not block.
