@@ -254,7 +254,7 @@ async fn slow_requests_are_logged_without_values() {
     let member = cluster.member(0);
     let log = member.running().unwrap().log();
     let has_line = |parts: &[&str]| log.lines().any(|line| parts.iter().all(|part| line.contains(part)));
-    assert!(has_line(&["request stats", "/etcdserverpb.KV/Put", "time spent"]), "{log}");
+    assert!(has_line(&["request stats", "/etcdserverpb.KV/Put", "time spent", "\"remote\":\"127.", "a-key"]), "{log}");
     assert!(has_line(&["apply request took too long", "expected-duration", "\"prefix\":\"\""]), "{log}");
     assert!(has_line(&["apply request took too long", "read-only range ", "a-key"]), "{log}");
     assert!(!log.contains("a-secret-value"));

@@ -16,6 +16,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::auth::Credentials;
 use super::decode_error;
+use super::hook::{Description, PendingCall};
 use super::kv::quota;
 use super::member::Member;
 use crate::status;
@@ -78,6 +79,25 @@ async fn run_on_leader(member: &Member, lessor: &Lessor, op: LeaseOp) -> Result<
     result.unwrap_or_else(|_| Err(status::raft(consensus::Error::Timeout)))
 }
 
+async fn renew(
+    member: &Member,
+    lessor: &Lessor,
+    credentials: &Credentials,
+    id: i64,
+) -> Result<pb::LeaseKeepAliveResponse, Status> {
+    let keys = member.read_store(move |store| lease_keys(store, id)).await?;
+    let authorize = |caller: &Caller, registry: &AuthStore| {
+        caller.check_authenticated(registry)?;
+        caller.check_write_all(registry, &keys)
+    };
+    member.authorize(credentials, authorize).await?.confirm(member)?;
+    // Read the header's revision before renewing. If the lease is revoked right after the renewal, a
+    // revision read later would wrongly tell the client that the lease still existed at that revision.
+    let header = Some(member.header(member.store().revision()));
+    let ttl = run_on_leader(member, lessor, LeaseOp::Renew(id)).await?;
+    Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
+}
+
 #[tonic::async_trait]
 impl Lease for Service {
     type LeaseKeepAliveStream = Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, Status>> + Send>>;
@@ -128,18 +148,12 @@ impl Lease for Service {
         let responses = requests.then(move |request| {
             let (member, lessor, credentials) = (member.clone(), lessor.clone(), credentials.clone());
             async move {
-                let id = request.map_err(decode_error::map_status)?.id;
-                let keys = member.read_store(move |store| lease_keys(store, id)).await?;
-                let authorize = |caller: &Caller, registry: &AuthStore| {
-                    caller.check_authenticated(registry)?;
-                    caller.check_write_all(registry, &keys)
-                };
-                member.authorize(&credentials, authorize).await?.confirm(&member)?;
-                // Read the header's revision before renewing. If the lease is revoked right after the renewal, a
-                // revision read later would wrongly tell the client that the lease still existed at that revision.
-                let header = Some(member.header(member.store().revision()));
-                let ttl = run_on_leader(&member, &lessor, LeaseOp::Renew(id)).await?;
-                Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
+                let request = request.map_err(decode_error::map_status)?;
+                let description = Description::new("/etcdserverpb.Lease/LeaseKeepAlive", &request);
+                let mut call = PendingCall::start(&member, credentials.clone(), description);
+                let result = renew(&member, &lessor, &credentials, request.id).await;
+                call.observe(result.as_ref());
+                result
             }
         });
         Ok(Response::new(Box::pin(responses)))

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_activity::Client;
 use quorate_config::Config;
 use quorate_consensus as consensus;
 use quorate_machine::threads;
@@ -13,9 +14,11 @@ use quorate_store::{self as store, Store, apply};
 use tonic::Status;
 
 use super::auth::{Authenticator, Credentials};
+use super::hook::Hook;
 use super::kv::long_reads::LongReadLimiter;
 use super::kv::mixed;
 use super::kv::quota::{self, NoSpace};
+use crate::listener::Remote;
 use crate::status;
 
 /// Handle to the member, shared by the client services. Cheap to clone.
@@ -29,6 +32,7 @@ struct Inner {
     limits: Limits,
     snapshot_dir: PathBuf,
     long_reads: LongReadLimiter,
+    hook: Hook,
 }
 
 /// Limits for requests.
@@ -70,9 +74,10 @@ impl Member {
         authenticator: Authenticator,
         limits: Limits,
         snapshot_dir: PathBuf,
+        hook: Hook,
     ) -> Self {
         let long_reads = LongReadLimiter::default();
-        Self(Arc::new(Inner { raft, store, authenticator, limits, snapshot_dir, long_reads }))
+        Self(Arc::new(Inner { raft, store, authenticator, limits, snapshot_dir, long_reads, hook }))
     }
 
     pub fn raft(&self) -> &consensus::Handle {
@@ -98,6 +103,16 @@ impl Member {
 
     pub fn long_reads(&self) -> &LongReadLimiter {
         &self.0.long_reads
+    }
+
+    pub fn hook(&self) -> &Hook {
+        &self.0.hook
+    }
+
+    /// Names the sender of a request for logs and limits. Permissions need [`Member::identify`].
+    pub fn client(&self, credentials: &Credentials) -> Client {
+        let Remote { address, certificate } = credentials.remote.clone();
+        Client { user: self.0.authenticator.user_name(credentials, &self.0.store), certificate, address }
     }
 
     pub fn authenticator(&self) -> &Authenticator {

@@ -1,9 +1,9 @@
-//! Per-RPC metrics, trace span and slow request logging.
+//! Per-RPC metrics and trace span.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use http::{HeaderMap, Response};
@@ -17,19 +17,18 @@ use tonic::{Code, Status};
 pub struct RpcTracker {
     rpc: Option<Arc<Rpc>>,
     started: Instant,
-    /// Unary calls that take longer are logged.
-    slow_threshold: Duration,
+
     /// `None` if the call isn't traced.
     span: Option<RpcSpan>,
 }
 
 impl RpcTracker {
-    pub fn start(rpc: Option<&Arc<Rpc>>, slow_threshold: Duration, span: Option<RpcSpan>) -> Self {
+    pub fn start(rpc: Option<&Arc<Rpc>>, span: Option<RpcSpan>) -> Self {
         if let Some(rpc) = rpc {
             rpc.started.inc();
             rpc.msg_received.inc();
         }
-        Self { rpc: rpc.cloned(), started: Instant::now(), slow_threshold, span }
+        Self { rpc: rpc.cloned(), started: Instant::now(), span }
     }
 
     /// Records that the call has ended with this code.
@@ -38,11 +37,7 @@ impl RpcTracker {
             if code == Code::Ok {
                 rpc.msg_sent.inc();
             }
-            let took = self.started.elapsed();
-            rpc.handled(code as i32, took);
-            if took > self.slow_threshold && !rpc.streams {
-                log_slow_request(rpc, took, code);
-            }
+            rpc.handled(code as i32, self.started.elapsed());
         }
         if let Some(span) = &self.span {
             span.end(code);
@@ -59,18 +54,6 @@ impl RpcTracker {
         self.finish(failed.unwrap_or(Code::Ok));
         response
     }
-}
-
-/// Logs a slow call like etcd, but without the request.
-fn log_slow_request(rpc: &Rpc, took: Duration, code: Code) {
-    let started = jiff::Timestamp::now().saturating_sub(took).unwrap_or_default();
-    tracing::warn!(
-        "start time" = %started,
-        "time spent" = ?took,
-        "response type" = rpc.path,
-        "response code" = ?code,
-        "request stats"
-    );
 }
 
 fn status(headers: &HeaderMap) -> Option<Code> {
@@ -137,7 +120,7 @@ mod tests {
     fn stream_counts_as_cancelled_when_client_disconnects() {
         let metrics = Metrics::new(false);
         let open = http_body_util::StreamBody::new(futures::stream::pending::<Result<Frame<Bytes>, Status>>());
-        let tracker = RpcTracker::start(metrics.rpcs.get(WATCH), Duration::MAX, None);
+        let tracker = RpcTracker::start(metrics.rpcs.get(WATCH), None);
         let response = tracker.on_response(Response::new(Body::new(open)));
         assert!(!handled(&metrics, "OK") && !handled(&metrics, "Canceled"));
         drop(response);
@@ -151,7 +134,7 @@ mod tests {
         Status::unavailable("gone").add_header(&mut trailers).unwrap();
         let body = http_body_util::Empty::<Bytes>::new().with_trailers(std::future::ready(Some(Ok(trailers))));
         let response = Response::new(Body::new(body));
-        let tracked = RpcTracker::start(metrics.rpcs.get(WATCH), Duration::MAX, None).on_response(response);
+        let tracked = RpcTracker::start(metrics.rpcs.get(WATCH), None).on_response(response);
         tracked.into_body().collect().await.unwrap();
         assert!(handled(&metrics, "Unavailable") && !handled(&metrics, "Canceled"));
     }

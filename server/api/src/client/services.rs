@@ -11,6 +11,8 @@ use hyper::body::Incoming;
 use opentelemetry::context::FutureExt as _;
 use quorate_jobs::Lessor;
 use quorate_proto::health::health_server::HealthServer;
+use quorate_proto::insight::insight_server::InsightServer;
+use quorate_proto::policy::policy_server::PolicyServer;
 use quorate_proto::served::etcdserverpb::auth_server::AuthServer;
 use quorate_proto::served::etcdserverpb::cluster_server::ClusterServer;
 use quorate_proto::served::etcdserverpb::kv_server::KvServer;
@@ -27,11 +29,12 @@ use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
 use tower::Service;
 
+use super::hook::Hooked;
 use super::kv::read_timer::ReadTimer;
 use super::kv::{self, large};
 use super::member::Member;
 use super::rpc_tracker::RpcTracker;
-use super::{auth, cluster, concurrency, decode_error, health, lease, maintenance, takeover, watch};
+use super::{auth, cluster, concurrency, decode_error, health, insight, lease, maintenance, policy, takeover, watch};
 use crate::content_type::is_grpc;
 use crate::{admin, status, timeout};
 
@@ -55,16 +58,18 @@ pub struct Services {
     member: Member,
     metrics: Arc<Metrics>,
     traces: Option<Traces>,
-    kv: KvServer<kv::Service>,
+    kv: KvServer<Hooked<kv::Service>>,
     watch: WatchServer<watch::Service>,
-    lease: LeaseServer<lease::Service>,
-    cluster: ClusterServer<cluster::Service>,
-    maintenance: MaintenanceServer<maintenance::Service>,
-    auth: AuthServer<auth::Service>,
-    lock: LockServer<concurrency::LockService>,
-    election: ElectionServer<concurrency::ElectionService>,
+    lease: LeaseServer<Hooked<lease::Service>>,
+    cluster: ClusterServer<Hooked<cluster::Service>>,
+    maintenance: MaintenanceServer<Hooked<maintenance::Service>>,
+    auth: AuthServer<Hooked<auth::Service>>,
+    lock: LockServer<Hooked<concurrency::LockService>>,
+    election: ElectionServer<Hooked<concurrency::ElectionService>>,
     health: HealthServer<health::Service>,
-    takeover: TakeoverServer<takeover::Service>,
+    insight: InsightServer<Hooked<insight::Service>>,
+    policy: PolicyServer<Hooked<policy::Service>>,
+    takeover: TakeoverServer<Hooked<takeover::Service>>,
     /// Router for all requests that aren't gRPC. `None` if there are separate listeners for HTTP.
     http: Option<Router>,
 }
@@ -83,6 +88,11 @@ pub fn services(deps: Dependencies) -> Services {
                 .max_encoding_message_size(i32::MAX as usize)
         };
     }
+    macro_rules! hooked {
+        ($server:ident, $service:expr) => {
+            bounded!($server, Hooked { member: member.clone(), service: $service })
+        };
+    }
     let inner = Arc::new(concurrency::CoreServices {
         kv: kv::Service::new(member.clone(), reads.clone()),
         lease: lease::Service::new(member.clone(), lessor.clone()),
@@ -91,19 +101,21 @@ pub fn services(deps: Dependencies) -> Services {
     Services {
         metrics: metrics.clone(),
         traces,
-        kv: bounded!(KvServer, kv::Service::new(member.clone(), reads)),
+        kv: hooked!(KvServer, kv::Service::new(member.clone(), reads)),
         watch: bounded!(WatchServer, watch),
-        lease: bounded!(LeaseServer, lease::Service::new(member.clone(), lessor)),
-        cluster: bounded!(ClusterServer, cluster::Service::new(member.clone())),
-        maintenance: bounded!(
+        lease: hooked!(LeaseServer, lease::Service::new(member.clone(), lessor)),
+        cluster: hooked!(ClusterServer, cluster::Service::new(member.clone())),
+        maintenance: hooked!(
             MaintenanceServer,
             maintenance::Service::new(member.clone(), stop_grpc_on_defrag.then(|| serving.clone()), metrics)
         ),
-        auth: bounded!(AuthServer, auth::Service::new(member.clone())),
-        lock: bounded!(LockServer, concurrency::LockService::new(inner.clone())),
-        election: bounded!(ElectionServer, concurrency::ElectionService::new(inner)),
+        auth: hooked!(AuthServer, auth::Service::new(member.clone())),
+        lock: hooked!(LockServer, concurrency::LockService::new(inner.clone())),
+        election: hooked!(ElectionServer, concurrency::ElectionService::new(inner)),
         health: bounded!(HealthServer, health::Service::new(serving)),
-        takeover: bounded!(TakeoverServer, takeover::Service::new(member.clone())),
+        insight: hooked!(InsightServer, insight::Service::new(member.clone())),
+        policy: hooked!(PolicyServer, policy::Service::new(member.clone())),
+        takeover: hooked!(TakeoverServer, takeover::Service::new(member.clone())),
         member,
         http: None,
     }
@@ -146,7 +158,7 @@ impl Services {
         let span =
             self.traces.as_ref().filter(|_| rpc.is_some()).map(|traces| traces.start_rpc(path, request.headers()));
         let context = span.as_ref().map(RpcSpan::context);
-        let tracker = RpcTracker::start(rpc, self.member.limits().slow_call, span);
+        let tracker = RpcTracker::start(rpc, span);
         let admitted = check_timeout(request.headers())
             .and_then(|()| self.count_version(request.headers(), rpc.is_some_and(|rpc| rpc.streams)));
         if let Err(refused) = admitted.and_then(|()| self.admit(path, request.headers())) {
@@ -164,6 +176,8 @@ impl Services {
             Some("v3lockpb.Lock") => self.lock.clone().call(request),
             Some("v3electionpb.Election") => self.election.clone().call(request),
             Some("grpc.health.v1.Health") => self.health.clone().call(request),
+            Some("quorate.insight.Insight") => self.insight.clone().call(request),
+            Some("quorate.policy.Policy") => self.policy.clone().call(request),
             Some("quorate.takeover.Takeover") => self.takeover.clone().call(request),
             _ => {
                 let refused = Status::unimplemented(format!("unknown service {}", service.unwrap_or_default()));
@@ -223,9 +237,10 @@ fn check_timeout(headers: &HeaderMap) -> Result<(), Status> {
     }
 }
 
-/// Returns true if learners serve this method: their own status, snapshots, ranges and the takeover. `range` then
-/// refuses ranges that aren't serializable.
+/// Returns true if learners serve this method: their own status, snapshots, ranges, Takeover and Insight. `range`
+/// then refuses ranges that aren't serializable.
 fn allowed_on_learner(path: &str) -> bool {
     matches!(path, "/etcdserverpb.Maintenance/Status" | "/etcdserverpb.Maintenance/Snapshot" | "/etcdserverpb.KV/Range")
         || path.starts_with("/quorate.takeover.Takeover/")
+        || path.starts_with("/quorate.insight.Insight/")
 }

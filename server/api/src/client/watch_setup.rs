@@ -3,26 +3,39 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_activity::{Access, Call, KeyRange, Kind, top};
 use quorate_config::Config;
 use quorate_store::auth;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::auth::Credentials;
+use super::hook::PendingCall;
 use super::member::Member;
 use super::watch::{Authorizer, Options, Service, StreamContext};
 
-/// Checks read permission on the key range when a watcher is created.
+/// Checks read permission on the key range when a watcher is created, and records the request.
 struct ReadAuthorizer(Member);
 
 #[tonic::async_trait]
 impl Authorizer for ReadAuthorizer {
-    async fn check(&self, caller: &StreamContext, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
+    async fn check(&self, caller: &StreamContext, key: &[u8], range_end: &[u8]) -> Result<top::Watcher, Status> {
         let credentials = Credentials::from_parts(&caller.metadata, &caller.extensions);
-        let key = Bytes::copy_from_slice(key);
+        let range = KeyRange {
+            access: Access::Read,
+            key: Bytes::copy_from_slice(key),
+            range_end: Bytes::copy_from_slice(range_end),
+        };
+        let call =
+            Call { path: "/etcdserverpb.Watch/Watch", kind: Kind::Watch, keys: vec![range.clone()], ..Call::default() };
+        let mut call = PendingCall::start(&self.0, credentials.clone(), call.into());
         let authorize =
-            |caller: &auth::Caller, registry: &auth::AuthStore| caller.check_read(registry, &key, range_end);
-        self.0.authorize(&credentials, authorize).await?.confirm(&self.0)
+            |caller: &auth::Caller, registry: &auth::AuthStore| caller.check_read(registry, &range.key, range_end);
+        let result = self.0.authorize(&credentials, authorize).await.and_then(|permit| permit.confirm(&self.0));
+        call.observe(result.as_ref());
+        result?;
+        let client = caller.client.get_or_init(|| Arc::new(self.0.client(&credentials)));
+        Ok(self.0.hook().top.watcher(client, &range))
     }
 }
 

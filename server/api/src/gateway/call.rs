@@ -21,6 +21,7 @@ use super::objects::ObjectReader;
 use super::responses::Line;
 use super::route::Route;
 use crate::client::{InProcess, Services};
+use crate::listener::Remote;
 use crate::status;
 
 pub type Lines = Pin<Box<dyn Stream<Item = Line> + Send>>;
@@ -52,6 +53,7 @@ impl Deadline {
 pub struct Call {
     pub route: Arc<Route>,
     pub metadata: MetadataMap,
+    pub remote: Remote,
     pub objects: ObjectReader,
     pub deadline: Deadline,
 }
@@ -64,11 +66,11 @@ impl Call {
             return Ok(lines(responses, deadline));
         }
         let request = deadline.enforce(self.request()).await?;
-        let Self { route, metadata, objects, .. } = self;
+        let Self { route, metadata, remote, objects, .. } = self;
         // The call takes only one request, so drop the rest of the body.
         drop(objects);
         let requests = stream::once(std::future::ready(request));
-        let responses = deadline.enforce(send(services, &route, metadata, requests)).await;
+        let responses = deadline.enforce(send(services, &route, metadata, remote, requests)).await;
         if route.method.is_server_streaming() {
             return Ok(lines(responses, deadline));
         }
@@ -94,7 +96,7 @@ impl Call {
     /// Starts a client-streaming RPC. Requests are read from the body on demand, until the first object that can't be
     /// decoded.
     async fn open(self, services: Services) -> Result<Response<Streaming<Encoded>>, Status> {
-        let Self { route, metadata, objects, .. } = self;
+        let Self { route, metadata, remote, objects, .. } = self;
         let input = route.input();
         let requests = stream::unfold((objects, input), |(mut objects, input)| async move {
             let next = async {
@@ -111,7 +113,7 @@ impl Call {
                 }
             }
         });
-        send(services, &route, metadata, requests).await
+        send(services, &route, metadata, remote, requests).await
     }
 }
 
@@ -128,10 +130,12 @@ async fn send(
     services: Services,
     route: &Route,
     metadata: MetadataMap,
+    remote: Remote,
     requests: impl Stream<Item = DynamicMessage> + Send + 'static,
 ) -> Result<Response<Streaming<Encoded>>, Status> {
     let service = tower::service_fn(move |mut request: Request<Body>| {
         request.extensions_mut().insert(InProcess);
+        request.extensions_mut().insert(remote.clone());
         services.call(request)
     });
     let mut grpc = Grpc::new(service).max_decoding_message_size(usize::MAX);

@@ -9,6 +9,7 @@ use axum::response::Response;
 use axum::routing::{any, get};
 use bytes::Bytes;
 use futures::StreamExt;
+use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -67,10 +68,11 @@ impl Gateway {
     pub(super) async fn call(
         &self,
         method: &Method,
-        path: &str,
+        request: &Parts,
         headers: &HeaderMap,
         body: Chunks,
     ) -> Result<CallResponse, Status> {
+        let path = request.uri.path();
         let path = match path.strip_prefix(LEGACY_ROOT) {
             Some(rest) => format!("{ROOT}{rest}"),
             None => path.to_owned(),
@@ -83,6 +85,7 @@ impl Gateway {
         let call = Call {
             route: Arc::clone(route),
             metadata: headers::metadata(headers),
+            remote: request.extensions.get().cloned().unwrap_or_default(),
             objects: ObjectReader::new(body, self.object_limit_bytes()),
             deadline: Deadline(timeout.map(|timeout| Instant::now() + timeout)),
         };
@@ -119,7 +122,7 @@ async fn serve(State(gateway): State<Gateway>, request: Request) -> Response {
     }
     let (parts, body) = request.into_parts();
     let chunks = body.into_data_stream().map(|chunk| chunk.map_err(tower::BoxError::from));
-    match gateway.call(&parts.method, parts.uri.path(), &parts.headers, Box::pin(chunks)).await {
+    match gateway.call(&parts.method, &parts, &parts.headers, Box::pin(chunks)).await {
         Ok(response) => respond(response).await,
         Err(status) => responses::error_response(&status),
     }

@@ -132,7 +132,7 @@ async fn serve(gateway: Gateway, upgrade: OnUpgrade, request: &Parts) -> Result<
     let body: Chunks = Box::pin(ReceiverStream::new(body).map(Ok));
     let call = async {
         // The upgrade request is a GET, but calls are always a POST.
-        match gateway.call(&Method::POST, request.uri.path(), &headers, body).await {
+        match gateway.call(&Method::POST, request, &headers, body).await {
             Ok(response) => send(&mut outgoing, response.body).await,
             Err(status) => outgoing.send(text(responses::error_body(&status))).await,
         }

@@ -14,6 +14,7 @@ pub(crate) mod tls;
 
 use std::convert::Infallible;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -78,6 +79,14 @@ pub enum Error {
     Resolve { url: String, source: io::Error },
     #[error("cannot listen on {0}: no certificate is configured for it")]
     NoCertificate(String),
+}
+
+/// Request extension that names the other end of the connection. It grants no permissions.
+#[derive(Debug, Clone, Default)]
+pub struct Remote {
+    pub address: Option<SocketAddr>,
+    /// The CN of the client certificate.
+    pub certificate: Option<Arc<str>>,
 }
 
 /// Request handler. It also receives the connection's traffic meter.
@@ -197,8 +206,13 @@ impl Listener {
                 },
                 () = stop.cancelled() => break,
             };
-            let server =
-                Server { options: self.options.clone(), service: service.clone(), meter: meter(), stop: stop.clone() };
+            let server = Server {
+                options: self.options.clone(),
+                service: service.clone(),
+                meter: meter(),
+                remote,
+                stop: stop.clone(),
+            };
             let tls = self.tls.clone();
             let allow_plaintext = self.allow_plaintext;
             let abort = abort.clone();
@@ -260,7 +274,9 @@ where
     M: Meter + 'static,
     S: Service<M>,
 {
-    Server { options, service, meter, stop: CancellationToken::new() }.serve(stream, Extensions::new()).await;
+    Server { options, service, meter, remote: None, stop: CancellationToken::new() }
+        .serve(stream, Extensions::new())
+        .await;
 }
 
 /// Everything that is needed to serve one connection.
@@ -268,6 +284,7 @@ struct Server<S, M> {
     options: Options,
     service: S,
     meter: Arc<M>,
+    remote: Option<SocketAddr>,
     stop: CancellationToken,
 }
 
@@ -278,8 +295,11 @@ where
 {
     /// Serves the connection until it ends. Each request gets the extensions. After `stop` is cancelled, running
     /// requests may finish.
-    async fn serve(self, stream: impl Io, extensions: Extensions) {
-        let Self { options, service, meter, stop } = self;
+    async fn serve(self, stream: impl Io, mut extensions: Extensions) {
+        let Self { options, service, meter, remote, stop } = self;
+        let certificate = extensions.get::<tls::CommonName>().map(|name| name.0.clone());
+        let address = remote.map(|remote| SocketAddr::new(remote.ip().to_canonical(), remote.port()));
+        extensions.insert(Remote { address, certificate });
         let mut builder = auto::Builder::new(TokioExecutor::new());
         // Write header names in Go's title case, because scripts match on them.
         builder

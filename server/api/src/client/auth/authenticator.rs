@@ -1,5 +1,6 @@
 //! Authentication: identifies the caller of a request, and issues tokens at login.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_config::{AuthToken, Config};
@@ -101,6 +102,15 @@ impl Authenticator {
             Some(name) if self.client_cert_auth => Ok(Caller { name: name.to_string(), revision: registry.revision() }),
             Some(_) | None => Ok(Caller::default()),
         }
+    }
+
+    /// Returns the user that the credentials belong to, without waiting and without checking the auth revision.
+    pub fn user_name(&self, credentials: &Credentials, store: &Store) -> Option<Arc<str>> {
+        let Some(token) = &credentials.token else {
+            return credentials.common_name.clone().filter(|_| self.uses_cert_auth(store));
+        };
+        let Some(jwt) = &self.jwt else { return store.tokens().user(token, self.now_ms()).map(Arc::from) };
+        jwt.caller(token).map(|caller| caller.name.into())
     }
 
     async fn token_user(&self, token: &str, raft: &consensus::Handle, store: &Store) -> Result<Option<String>, Status> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request};
 
+use crate::listener::Remote;
 use crate::listener::tls::CommonName;
 
 /// Auth token and client certificate CN, not yet checked against the auth store. Either may be missing.
@@ -12,6 +13,7 @@ use crate::listener::tls::CommonName;
 pub struct Credentials {
     pub(crate) token: Option<String>,
     pub(super) common_name: Option<Arc<str>>,
+    pub(crate) remote: Remote,
 }
 
 impl Credentials {
@@ -23,6 +25,7 @@ impl Credentials {
         Self {
             token: token.map(|token| token.strip_prefix("Bearer ").unwrap_or(&token).to_owned()),
             common_name: extensions.get::<CommonName>().map(|name| name.0.clone()),
+            remote: extensions.get().cloned().unwrap_or_default(),
         }
     }
 

@@ -1,5 +1,6 @@
 //! JWT auth tokens. They are signed and stateless, so any member with the key accepts them, even after a restart.
 
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -8,6 +9,7 @@ use aws_lc_rs::signature::{
     EcdsaSigningAlgorithm, Ed25519KeyPair, KeyPair, RsaKeyPair,
 };
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, EncodingKey, Header, Validation};
+use parking_lot::Mutex;
 use quorate_store::auth::Caller;
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +17,8 @@ use super::es512;
 
 /// Default lifetime of a token; etcd's value.
 const DEFAULT_TTL: Duration = Duration::from_secs(300);
+/// Size of the cache of verified tokens.
+const MAX_VERIFIED_TOKENS: usize = 4096;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -54,7 +58,7 @@ struct IssuedClaims<'a> {
 
 /// Claims that are read from a token. The token may come from another issuer with the same key. Numbers are floats, as
 /// in etcd.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 struct Claims {
     username: String,
     revision: f64,
@@ -80,6 +84,8 @@ pub struct Jwt {
     /// Settings for the checks that `jsonwebtoken` performs.
     validation: Validation,
     ttl: Duration,
+    /// A signature check costs more than a read, and limits, permissions and the audit log each need the user.
+    verified: Mutex<HashMap<String, Claims>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,7 +132,7 @@ impl Jwt {
         validation.set_required_spec_claims::<&str>(&[]);
         validation.validate_exp = false;
         validation.validate_aud = false;
-        let jwt = Self { method: keys.method, signing_key, verifying_key, validation, ttl };
+        let jwt = Self { method: keys.method, signing_key, verifying_key, validation, ttl, verified: Mutex::default() };
         jwt.check_pair()?;
         Ok(jwt)
     }
@@ -143,16 +149,30 @@ impl Jwt {
 
     /// Returns the caller that the token names, if the signature is correct and the token is valid at this time.
     pub fn caller(&self, token: &str) -> Option<Caller> {
-        let claims: Claims = match self.method {
-            Method::Library(_) => jsonwebtoken::decode(token, &self.verifying_key, &self.validation).ok()?.claims,
-            Method::Es512 => es512::decode(token, &self.verifying_key)?,
-        };
+        let claims = self.verify(token)?;
         if !claims.is_valid_at(now()) {
             return None;
         }
         // Raise the token's auth revision to at least 1, because 0 marks an unauthenticated caller. This grants no
         // access: with auth enabled, the current auth revision is above 1, so the token is rejected as stale.
         Some(Caller { name: claims.username, revision: (claims.revision as u64).max(1) })
+    }
+
+    /// Returns the claims if the signature is correct.
+    fn verify(&self, token: &str) -> Option<Claims> {
+        if let Some(claims) = self.verified.lock().get(token) {
+            return Some(claims.clone());
+        }
+        let claims: Claims = match self.method {
+            Method::Library(_) => jsonwebtoken::decode(token, &self.verifying_key, &self.validation).ok()?.claims,
+            Method::Es512 => es512::decode(token, &self.verifying_key)?,
+        };
+        let mut verified = self.verified.lock();
+        if verified.len() == MAX_VERIFIED_TOKENS {
+            verified.clear();
+        }
+        verified.insert(token.to_owned(), claims.clone());
+        Some(claims)
     }
 
     fn check_pair(&self) -> Result<(), Error> {

@@ -9,6 +9,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, put};
 use axum::{Json, Router};
+use quorate_activity::{Call, Kind};
 use quorate_consensus::{CLUSTER_ID_HEADER, Change};
 use quorate_proto::peer::RefusalReason;
 use quorate_proto::served::etcdserverpb as pb;
@@ -19,6 +20,7 @@ use tonic::{Code, Status};
 
 use super::members;
 use crate::client::auth::Credentials;
+use crate::client::hook::PendingCall;
 use crate::client::member::Member;
 
 #[derive(Serialize)]
@@ -66,14 +68,41 @@ pub fn routes(member: Member) -> Router {
         .route("/v2/members/{id}", put(update).delete(remove).get(get_leader))
         .route("/v2/machines", get(machines))
         .layer(axum::middleware::from_fn_with_state(member.clone(), authorize))
+        .layer(axum::middleware::from_fn_with_state(member.clone(), record))
         .with_state(member)
+}
+
+fn credentials(request: &axum::extract::Request) -> Credentials {
+    Credentials::from_parts(&MetadataMap::from_headers(request.headers().clone()), request.extensions())
+}
+
+/// Passes the request through the hook, under the name of the equivalent RPC.
+async fn record(State(member): State<Member>, request: axum::extract::Request, next: Next) -> Response {
+    let (path, kind) = match *request.method() {
+        Method::POST => ("/etcdserverpb.Cluster/MemberAdd", Kind::Admin),
+        Method::PUT => ("/etcdserverpb.Cluster/MemberUpdate", Kind::Admin),
+        Method::DELETE => ("/etcdserverpb.Cluster/MemberRemove", Kind::Admin),
+        _ => ("/etcdserverpb.Cluster/MemberList", Kind::Status),
+    };
+    let call = Call { path, kind, subject: request.uri().path().to_owned(), ..Call::default() };
+    let mut call = PendingCall::start(&member, credentials(&request), call.into());
+    if let Err(status) = call.admit().await {
+        return error_response(&member, StatusCode::SERVICE_UNAVAILABLE, status.message());
+    }
+    let response = next.run(request).await;
+    let result = match response.status() {
+        code if code.is_success() => Ok(()),
+        code @ StatusCode::UNAUTHORIZED => Err(Status::permission_denied(code.to_string())),
+        code => Err(Status::unknown(code.to_string())),
+    };
+    call.observe(result.as_ref());
+    response
 }
 
 /// Checks the caller's permission. As over gRPC, all users may list the members, but only administrators may change
 /// them.
 async fn authorize(State(member): State<Member>, request: axum::extract::Request, next: Next) -> Response {
-    let metadata = MetadataMap::from_headers(request.headers().clone());
-    let credentials = Credentials::from_parts(&metadata, request.extensions());
+    let credentials = credentials(&request);
     let authorize = if request.method() == Method::GET { Caller::check_authenticated } else { Caller::check_admin };
     match member.authorize(&credentials, authorize).await.and_then(|permit| permit.confirm(&member)) {
         Ok(()) => next.run(request).await,

@@ -43,8 +43,6 @@ impl LocalClient {
         Request::from_parts(self.metadata.clone(), self.extensions.clone(), message)
     }
 
-    /// Executes a transaction. Use this for single reads, too: the KV service's `range` may return a large response in
-    /// the extensions instead of the message.
     pub(super) async fn txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
         self.services.kv.execute(self.request(request)).await
     }

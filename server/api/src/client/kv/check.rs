@@ -231,13 +231,19 @@ pub fn is_serializable(request: &pb::TxnRequest) -> bool {
 /// Maximum number of keys that a range may scan and still count as cheap.
 pub const SHORT_RANGE_KEYS: i64 = 1000;
 
-/// Returns true if the range scans only a few keys. A limit guarantees this only with key order and no revision
-/// filters; otherwise the store scans the whole range before applying it.
+/// Returns true if the range scans only a few keys.
 pub fn is_short(request: &pb::RangeRequest) -> bool {
-    let ends_at_limit = request.sort_target == SortTarget::Key as i32 && !is_filtered(request);
-    request.range_end.is_empty()
-        || request.count_only
-        || (ends_at_limit && (1..=SHORT_RANGE_KEYS).contains(&request.limit))
+    max_scanned_keys(request) <= SHORT_RANGE_KEYS as usize
+}
+
+/// Returns the most keys that the range can scan. A limit counts only with key order and no revision filters; otherwise
+/// the store scans the whole range before applying it.
+pub fn max_scanned_keys(request: &pb::RangeRequest) -> usize {
+    if request.range_end.is_empty() || request.count_only {
+        return 1;
+    }
+    let ends_at_limit = request.limit > 0 && request.sort_target == SortTarget::Key as i32 && !is_filtered(request);
+    if ends_at_limit { request.limit as usize } else { usize::MAX }
 }
 
 /// Returns true if the request filters by create or mod revision.

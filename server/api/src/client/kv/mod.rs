@@ -72,7 +72,6 @@ impl Service {
         Ok(response)
     }
 
-    /// Executes a transaction for another service, and returns even a large response as a complete message.
     pub async fn execute(&self, request: Request<pb::TxnRequest>) -> Result<pb::TxnResponse, Status> {
         let (credentials, request) = Credentials::split(request);
         let request = validate_txn(request, self.member.limits().max_txn_ops).await?;
@@ -80,7 +79,8 @@ impl Service {
         let mut response = if check::is_read_only(&request) {
             let describe = read_timer::describe_txn(&request);
             let read = pin!(self.authorized_read_txn(&credentials, request));
-            self.reads.timed(Operation::ReadonlyTxn, read, describe, read_timer::describe_txn_response).await?
+            let client = || self.member.client(&credentials);
+            self.reads.timed(Operation::ReadonlyTxn, read, client, describe, read_timer::describe_txn_response).await?
         } else {
             self.member.check_quota(quota::txn(&request)).await?;
             let request = Box::new(pb::InternalRaftRequest { txn: Some(request), ..Default::default() });
@@ -180,10 +180,11 @@ impl Kv for Service {
         }
         let ranged = pin!(self.authorized_range(&credentials, &request));
         let describe = || read_timer::describe_range(&request);
+        let client = || self.member.client(&credentials);
         let mut response =
-            self.reads.timed(Operation::Range, ranged, describe, read_timer::describe_range_response).await?;
+            self.reads.timed(Operation::Range, ranged, client, describe, read_timer::describe_range_response).await?;
         self.member.fill_header(&mut response.header);
-        large::respond(response).await
+        Ok(Response::new(response))
     }
 
     async fn range_stream(
@@ -211,7 +212,7 @@ impl Kv for Service {
         let response = self.member.propose(&credentials, request).await?;
         let apply::Response::Put(mut response) = response else { return Err(unexpected_response()) };
         self.member.fill_header(&mut response.header);
-        large::respond(response).await
+        Ok(Response::new(response))
     }
 
     async fn delete_range(
@@ -225,11 +226,11 @@ impl Kv for Service {
         let response = self.member.propose(&credentials, request).await?;
         let apply::Response::DeleteRange(mut response) = response else { return Err(unexpected_response()) };
         self.member.fill_header(&mut response.header);
-        large::respond(response).await
+        Ok(Response::new(response))
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
-        large::respond(self.execute(request).await?).await
+        self.execute(request).await.map(Response::new)
     }
 
     async fn compact(

@@ -6,14 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use prost::Message;
+use quorate_activity::{Client, slow};
 use quorate_proto::served::etcdserverpb::response_op::Response;
 use quorate_proto::served::etcdserverpb::{self as pb};
 use quorate_store::operation::Operation;
 use quorate_telemetry::metrics::Metrics;
 use tonic::Status;
-
-/// Keys are truncated to this length in log lines.
-const MAX_LOGGED_KEY_BYTES: usize = 256;
 
 /// Records read latency and logs slow reads. Cheap to clone.
 #[derive(Clone)]
@@ -36,6 +34,7 @@ impl ReadTimer {
         &self,
         operation: Operation,
         read: Pin<&mut impl Future<Output = Result<T, Status>>>,
+        client: impl FnOnce() -> Client,
         describe: impl FnOnce() -> String,
         describe_response: impl FnOnce(&T) -> String,
     ) -> Result<T, Status> {
@@ -46,9 +45,12 @@ impl ReadTimer {
         if took > self.slow_threshold {
             self.metrics.server.slow_apply.inc();
             let prefix = if operation == Operation::Range { "read-only range " } else { "read-only txn " };
+            let client = client();
             tracing::warn!(
                 ?took,
                 "expected-duration" = ?self.slow_threshold,
+                remote = slow::remote(&client),
+                user = slow::user(&client),
                 prefix,
                 request = describe(),
                 response = outcome.as_ref().map_or_else(|_| String::new(), describe_response),
@@ -73,10 +75,7 @@ impl ReadTimer {
 
 /// Describes a range for a log line.
 pub fn describe_range(request: &pb::RangeRequest) -> String {
-    let mut text = format!("key:{}", format_key(&request.key));
-    if !request.range_end.is_empty() {
-        let _ = write!(text, " range_end:{}", format_key(&request.range_end));
-    }
+    let mut text = slow::range(&request.key, &request.range_end);
     for (name, number) in [("limit", request.limit), ("revision", request.revision)] {
         if number != 0 {
             let _ = write!(text, " {name}:{number}");
@@ -109,12 +108,6 @@ pub fn describe_txn_response(response: &pb::TxnResponse) -> String {
         _ => None,
     });
     format!("responses:<{}> size:{}", counts.collect::<Vec<_>>().join(" "), response.encoded_len())
-}
-
-fn format_key(key: &[u8]) -> String {
-    let prefix = &key[..key.len().min(MAX_LOGGED_KEY_BYTES)];
-    let ellipsis = if prefix.len() < key.len() { "..." } else { "" };
-    format!("\"{}{ellipsis}\"", prefix.escape_ascii())
 }
 
 #[cfg(test)]
@@ -155,9 +148,15 @@ mod tests {
         let capture = Capture::start();
         let reads = ReadTimer::new(Arc::new(Metrics::new(false)), Duration::ZERO);
         let read = pin!(async { Ok(7) });
-        reads.timed(Operation::Range, read, || "key".to_owned(), |response| format!("size:{response}")).await.unwrap();
+        reads
+            .timed(Operation::Range, read, Client::default, || "key".to_owned(), |response| format!("size:{response}"))
+            .await
+            .unwrap();
         let refused = pin!(async { Err::<(), _>(Status::internal("no")) });
-        reads.timed(Operation::ReadonlyTxn, refused, String::new, |_| String::new()).await.unwrap_err();
+        reads
+            .timed(Operation::ReadonlyTxn, refused, Client::default, String::new, |_| String::new())
+            .await
+            .unwrap_err();
         let lines = capture.lines();
         assert!(lines[0].ends_with(r#""prefix":"read-only range ","request":"key","response":"size:7"}"#), "{lines:?}");
         assert!(

@@ -1,10 +1,11 @@
 //! The gRPC Watch service, which opens a session for each stream.
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::{Stream, stream};
+use quorate_activity::{Client, top};
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::watch_server::Watch;
 use quorate_store::watch::{Cursor, History, Hub};
@@ -26,6 +27,8 @@ pub type HeaderFn = Arc<dyn Fn(i64) -> pb::ResponseHeader + Send + Sync>;
 pub struct StreamContext {
     pub metadata: MetadataMap,
     pub extensions: Extensions,
+    /// Shared by the stream's watchers.
+    pub client: OnceLock<Arc<Client>>,
 }
 
 /// Permission check for watchers. It is called once for each watcher that is created.
@@ -33,8 +36,8 @@ pub struct StreamContext {
 pub trait Authorizer: Send + Sync + 'static {
     /// Checks whether the caller may watch a range. `key` and `range_end` come from the request, but an empty key is
     /// replaced by a zero byte. The client receives the error as the watcher's cancel reason, and the stream stays
-    /// open.
-    async fn check(&self, caller: &StreamContext, key: &[u8], range_end: &[u8]) -> Result<(), Status>;
+    /// open. The result counts the watcher in `top` until it is dropped.
+    async fn check(&self, caller: &StreamContext, key: &[u8], range_end: &[u8]) -> Result<top::Watcher, Status>;
 }
 
 #[derive(Debug, Clone)]
@@ -122,8 +125,8 @@ impl Watch for Service {
         );
         let cursor = Cursor::new(&shared.hub, Arc::clone(&shared.history));
         let send_timer = SendTimer::new(self.metrics.clone());
-        let session =
-            Session::new(shared, StreamContext { metadata, extensions }, cursor, requests, Box::pin(end), send_timer);
+        let caller = StreamContext { metadata, extensions, client: OnceLock::new() };
+        let session = Session::new(shared, caller, cursor, requests, Box::pin(end), send_timer);
         // The connection polls the session directly, without a queue, so a slow client exerts backpressure.
         let responses = stream::unfold(Box::new(session), |mut session| async move {
             session.next().await.map(|response| (response, session))

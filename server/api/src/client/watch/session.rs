@@ -1,12 +1,14 @@
 //! State of one watch stream. A single task reads requests, advances the event cursor and produces responses.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use prost::Message;
+use quorate_activity::top;
 use quorate_proto::go_status;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::watch_create_request::FilterType;
@@ -28,6 +30,8 @@ pub(super) struct Session {
     shared: Arc<Shared>,
     caller: StreamContext,
     cursor: Cursor,
+    /// Each watcher's entry in `top`, by watch ID.
+    counted: HashMap<i64, top::Watcher>,
     /// `None` once the client has half-closed the stream. Its watchers stay active.
     requests: Option<Streaming<pb::WatchRequest>>,
     /// Responses waiting to be sent. To bound memory, the next batch of events is read only when this queue is empty.
@@ -59,6 +63,7 @@ impl Session {
             shared,
             caller,
             cursor,
+            counted: HashMap::new(),
             requests: Some(requests),
             responses: VecDeque::new(),
             progress_target: None,
@@ -78,6 +83,9 @@ impl Session {
         let response = self.next_response().await.transpose();
         if let Some(Ok(response)) = &response {
             self.send_timer.start(response);
+            if let Some(watcher) = self.counted.get(&response.watch_id) {
+                watcher.sent(|| response.encoded_len());
+            }
         }
         self.ended = !matches!(response, Some(Ok(_)));
         response
@@ -155,6 +163,9 @@ impl Session {
     fn queue(&mut self, batches: Vec<WatchBatch>) {
         let limit_bytes = self.shared.options.max_request_bytes + MESSAGE_OVERHEAD_BYTES;
         for batch in batches {
+            if let WatchBatch::Compacted { watch_id, .. } = &batch {
+                self.counted.remove(watch_id);
+            }
             let responses = responses::batch(&self.shared.header, batch, limit_bytes);
             let events: usize = responses.iter().map(|response| response.events.len()).sum();
             self.cursor.hub().counters().add_pending_events(events as i64);
@@ -171,6 +182,7 @@ impl Session {
             Some(RequestUnion::CreateRequest(create)) => self.create(create).await,
             Some(RequestUnion::CancelRequest(cancel)) => {
                 if self.cursor.cancel(cancel.watch_id) {
+                    self.counted.remove(&cancel.watch_id);
                     let revision = self.cursor.hub().revision();
                     self.responses.push_back(responses::canceled(&self.shared.header, cancel.watch_id, revision));
                 }
@@ -186,12 +198,15 @@ impl Session {
 
     async fn create(&mut self, create: pb::WatchCreateRequest) {
         let response = match self.validate(create).await {
-            Ok((watch_id, interest)) => {
+            Ok((watch_id, interest, counted)) => {
                 if interest.progress_notify && self.progress_timer.is_none() {
                     self.progress_timer = Some(ProgressTimer::new(self.shared.options.progress_interval));
                 }
                 match self.cursor.watch(watch_id, interest) {
-                    Ok(created) => responses::created(&self.shared.header, created.watch_id, created.revision),
+                    Ok(created) => {
+                        self.counted.insert(created.watch_id, counted);
+                        responses::created(&self.shared.header, created.watch_id, created.revision)
+                    }
                     Err(refusal) => self.reject(&refusal),
                 }
             }
@@ -208,13 +223,13 @@ impl Session {
     }
 
     /// Checks a request in etcd's order. The error is the cancel reason for the watcher.
-    async fn validate(&mut self, create: pb::WatchCreateRequest) -> Result<(i64, WatchSpec), String> {
+    async fn validate(&mut self, create: pb::WatchCreateRequest) -> Result<(i64, WatchSpec, top::Watcher), String> {
         if create.start_revision < 0 {
             return Err("etcdserver: mvcc: required revision has been compacted".to_owned());
         }
         let key = if create.key.is_empty() { Bytes::from_static(&[0]) } else { create.key };
         let allowed = self.shared.authorizer.check(&self.caller, &key, &create.range_end).await;
-        allowed.map_err(|status| go_status::describe(&status))?;
+        let counted = allowed.map_err(|status| go_status::describe(&status))?;
         let Some(range) = Range::from_request(key, create.range_end) else {
             return Err("mvcc: watcher range is empty".to_owned());
         };
@@ -227,7 +242,7 @@ impl Session {
             fragment: create.fragment,
             progress_notify: create.progress_notify,
         };
-        Ok((create.watch_id, interest))
+        Ok((create.watch_id, interest, counted))
     }
 
     /// Responds to a progress request after all events up to its revision were sent. The request is dropped without a

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use quorate_activity::top::{Top, Watcher};
+use quorate_activity::{Access, KeyRange};
 use quorate_proto::etcdserverpb as client;
 use quorate_proto::etcdserverpb::watch_client::WatchClient;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
@@ -23,11 +25,12 @@ struct NoSecrets;
 
 #[tonic::async_trait]
 impl Authorizer for NoSecrets {
-    async fn check(&self, _: &StreamContext, key: &[u8], _: &[u8]) -> Result<(), Status> {
+    async fn check(&self, _: &StreamContext, key: &[u8], _: &[u8]) -> Result<Watcher, Status> {
         if key.starts_with(b"secret") {
             Err(Status::permission_denied("etcdserver: permission denied"))
         } else {
-            Ok(())
+            let range = KeyRange { access: Access::Read, key: key.to_vec().into(), range_end: Default::default() };
+            Ok(Top::default().watcher(&Arc::default(), &range))
         }
     }
 }

@@ -8,14 +8,17 @@ mod reader;
 mod sections;
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use http::HeaderMap;
 use http_body::{Body, Frame};
+use quorate_activity::rate::RangePermit;
 use quorate_machine::threads;
 pub use reader::Reader;
-use sections::{KvResponse, Sections};
+pub use sections::KvResponse;
+use sections::Sections;
 use tokio::runtime::Handle;
 use tonic::{Response, Status};
 
@@ -33,12 +36,17 @@ const MAX_MESSAGE_BYTES: usize = i32::MAX as usize;
 const MANY_PAIRS: usize = 10_000;
 
 /// Wraps a message in a tonic response. A large message is moved into the extensions for [`stream_body`], leaving an
-/// empty placeholder.
-pub async fn respond<R: KvResponse>(response: R) -> Result<Response<R>, Status> {
-    if response.pairs() <= MANY_PAIRS {
-        return prepare(response);
+/// empty placeholder. Its body holds `permit` until it has been sent.
+pub async fn respond<R: KvResponse>(response: R, permit: Option<Arc<RangePermit>>) -> Result<Response<R>, Status> {
+    let mut response = if response.pairs() <= MANY_PAIRS {
+        prepare(response)?
+    } else {
+        threads::spawn_blocking(|| prepare(response)).await.map_err(|error| Status::internal(error.to_string()))??
+    };
+    if let Some(permit) = permit {
+        response.extensions_mut().insert(permit);
     }
-    threads::spawn_blocking(|| prepare(response)).await.map_err(|error| Status::internal(error.to_string()))?
+    Ok(response)
 }
 
 fn prepare<R: KvResponse>(response: R) -> Result<Response<R>, Status> {
@@ -61,7 +69,7 @@ fn prepare<R: KvResponse>(response: R) -> Result<Response<R>, Status> {
 pub fn stream_body(response: http::Response<tonic::body::Body>) -> http::Response<tonic::body::Body> {
     let (mut head, body) = response.into_parts();
     let body = match head.extensions.remove::<LargeMessage>() {
-        Some(LargeMessage(sections)) => tonic::body::Body::new(Frames::new(sections)),
+        Some(LargeMessage(sections)) => tonic::body::Body::new(Frames::new(sections, head.extensions.remove())),
         None => body,
     };
     http::Response::from_parts(head, body)
@@ -94,14 +102,15 @@ struct Frames {
     /// Whether to yield to other tasks before the next frame.
     should_yield: bool,
     ended: bool,
+    _permit: Option<Arc<RangePermit>>,
 }
 
 impl Frames {
-    fn new(sections: Sections) -> Self {
+    fn new(sections: Sections, permit: Option<Arc<RangePermit>>) -> Self {
         let mut next = BytesMut::with_capacity(GRPC_HEADER_BYTES + FRAME_BYTES);
         next.put_u8(0);
         next.put_u32(sections.bytes() as u32);
-        Self { next, sections, should_yield: false, ended: false }
+        Self { next, sections, should_yield: false, ended: false, _permit: permit }
     }
 }
 
@@ -171,9 +180,9 @@ mod tests {
     }
 
     async fn check<R: KvResponse + PartialEq + std::fmt::Debug>(original: R) {
-        let large = respond(original.clone()).await.unwrap().extensions_mut().remove::<LargeMessage>().unwrap();
+        let large = respond(original.clone(), None).await.unwrap().extensions_mut().remove::<LargeMessage>().unwrap();
         assert_eq!(R::decode(large.clone().into_reader()).unwrap(), original);
-        let mut frames = Frames::new(large.0);
+        let mut frames = Frames::new(large.0, None);
         let (mut count, mut message, mut trailers) = (0, BytesMut::new(), HeaderMap::new());
         while let Some(frame) = frames.frame().await {
             match frame.unwrap().into_data() {
@@ -223,6 +232,6 @@ mod tests {
     #[tokio::test]
     async fn small_response_is_passed_through() {
         let small = range(pairs(10, 100));
-        assert_eq!(respond(small.clone()).await.unwrap().into_inner(), small);
+        assert_eq!(respond(small.clone(), None).await.unwrap().into_inner(), small);
     }
 }

@@ -1,0 +1,77 @@
+//! Decides which requests count against a user's limit, and refuses those above it.
+
+use std::time::{Duration, Instant};
+
+use quorate_activity::rate::{Cost, RangePermit};
+use quorate_activity::{Call, Kind};
+use quorate_store::Store;
+use tonic::Status;
+
+use super::request::Description;
+use crate::client::auth::Credentials;
+use crate::client::member::Member;
+
+/// A request is expensive if its ranges read more keys than this.
+const EXPENSIVE_KEYS: usize = 100;
+/// Slows down clients that retry at once. Their refusals would otherwise use as much CPU as their requests.
+const REFUSAL_DELAY: Duration = Duration::from_millis(200);
+
+pub async fn admit(
+    member: &Member,
+    credentials: &Credentials,
+    request: &Description,
+) -> Result<Option<RangePermit>, Status> {
+    let policy = member.store().policy();
+    if !policy.has_user_limits() {
+        return Ok(None);
+    }
+    let Some(limit) = policy.user_limit(member.client(credentials).name()) else { return Ok(None) };
+    let Some(cost) = cost(member.store(), &request.call) else { return Ok(None) };
+    let is_expensive = limit.max_expensive_ranges > 0 && is_expensive(member, request).await?;
+    match member.hook().rates.admit(limit, cost, is_expensive, Instant::now()) {
+        Ok(permit) => Ok(permit),
+        Err(exceeded) => {
+            member.hook().rate_limited.inc();
+            tokio::time::sleep(REFUSAL_DELAY).await;
+            Err(exceeded.status(cost))
+        }
+    }
+}
+
+/// Returns `None` for a request that is never limited.
+fn cost(store: &Store, call: &Call) -> Option<Cost> {
+    match call.kind {
+        Kind::Read if is_health_check(store, call) => None,
+        Kind::Read => Some(Cost::Read),
+        // kube-apiserver compacts only after it has written this key.
+        Kind::Write
+            if !call.keys.is_empty()
+                && call.keys.iter().all(|range| range.key == "compact_rev_key" && range.range_end.is_empty()) =>
+        {
+            None
+        }
+        Kind::Write | Kind::Delete | Kind::Lease => Some(Cost::Write),
+        // etcd's client doesn't create a refused watcher again.
+        Kind::Watch => None,
+        Kind::Renewal | Kind::Login | Kind::Admin | Kind::Maintenance | Kind::Status => None,
+    }
+}
+
+/// `etcdctl endpoint health` reads `health`, and kube-apiserver the missing key `PREFIX/health`.
+fn is_health_check(store: &Store, call: &Call) -> bool {
+    let [range] = &call.keys[..] else { return false };
+    let is_missing = || store.try_count(&range.key, &[]) != Some(1);
+    range.range_end.is_empty() && (range.key == "health" || (range.key.ends_with(b"/health") && is_missing()))
+}
+
+async fn is_expensive(member: &Member, request: &Description) -> Result<bool, Status> {
+    if request.scans.is_empty() {
+        return Ok(false);
+    }
+    let scans = request.scans.clone();
+    let count = move |store: &Store| {
+        let counts = scans.iter().map(|(range, limit)| store.count(&range.key, &range.range_end).min(*limit));
+        counts.sum::<usize>()
+    };
+    Ok(member.read_store(count).await? > EXPENSIVE_KEYS)
+}

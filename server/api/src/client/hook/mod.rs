@@ -1,0 +1,151 @@
+//! The hook that sees each request's client, keys, sizes and outcome, and passes them to [`quorate_activity`].
+//!
+//! [`services`] routes every RPC through a [`PendingCall`]. [`request`] and [`response`] describe the messages, and
+//! [`admission`] applies the user's limit.
+
+mod admission;
+mod request;
+mod response;
+mod services;
+
+use std::time::Instant;
+
+use quorate_activity::audit::Audit;
+use quorate_activity::holders::Holders;
+use quorate_activity::rate::{RangePermit, RateLimiter};
+use quorate_activity::top::Top;
+use quorate_activity::{Access, Call, KeyRange, Kind, slow};
+use quorate_telemetry::metrics::Counter;
+pub use request::Description;
+pub use services::Hooked;
+use tonic::{Code, Status};
+
+use self::response::Summarize;
+use super::auth::Credentials;
+use super::member::Member;
+
+/// A member's consumers of [`Call`]s.
+#[derive(Default)]
+pub struct Hook {
+    pub audit: Audit,
+    pub top: Top,
+    pub holders: Holders,
+    rates: RateLimiter,
+    rate_limited: Counter,
+}
+
+impl Hook {
+    pub fn new(audit: Audit, rate_limited: Counter) -> Self {
+        Self { audit, rate_limited, ..Self::default() }
+    }
+
+    /// Returns false for the puts and reads that nobody looks at. They skip most of the hook's work.
+    fn records(&self, kind: Kind) -> bool {
+        !matches!(kind, Kind::Read | Kind::Write | Kind::Status) || self.audit.has_log() || self.top.is_measuring()
+    }
+}
+
+/// A request in progress. Dropping it records the request, so a client can't escape the audit log by disconnecting.
+pub struct PendingCall {
+    member: Member,
+    credentials: Credentials,
+    request: Description,
+    started: Instant,
+    is_recorded: bool,
+    /// Whether the latency is compared with `--warning-unary-request-duration`.
+    may_be_slow: bool,
+    /// The keys that a lease revocation will delete.
+    lease_keys: Vec<KeyRange>,
+    permit: Option<RangePermit>,
+}
+
+impl PendingCall {
+    pub fn start(member: &Member, credentials: Credentials, mut request: Description) -> Self {
+        let is_recorded = member.hook().records(request.call.kind) || request.acquires_lock;
+        if is_recorded {
+            // The request may end the client's own session, as a password change does.
+            request.call.client = member.client(&credentials);
+        }
+        Self {
+            member: member.clone(),
+            credentials,
+            request,
+            started: Instant::now(),
+            is_recorded,
+            may_be_slow: false,
+            lease_keys: Vec::new(),
+            permit: None,
+        }
+    }
+
+    /// Fails if the user is above its limit, or if the audit log can't record the request.
+    pub async fn admit(&mut self) -> Result<(), Status> {
+        self.try_admit().await.inspect_err(|status| self.fail(status))
+    }
+
+    async fn try_admit(&mut self) -> Result<(), Status> {
+        self.permit = admission::admit(&self.member, &self.credentials, &self.request).await?;
+        if self.request.revokes_lease {
+            let id = self.request.call.lease;
+            let lease = self.member.read_store(move |store| store.lease(id)).await?;
+            let deleted = |key| KeyRange { access: Access::Delete, key, range_end: Default::default() };
+            self.lease_keys = lease.into_iter().flat_map(|lease| lease.keys).map(deleted).collect();
+        }
+        self.member.hook().audit.admit(&self.request.call)
+    }
+
+    /// Notes the response, or one message of a response stream.
+    pub fn observe(&mut self, result: Result<&impl Summarize, &Status>) {
+        match result {
+            Ok(response) => self.succeed(response),
+            Err(status) => self.fail(status),
+        }
+    }
+
+    fn succeed(&mut self, response: &dyn Summarize) {
+        if !self.is_recorded && !self.is_slow() {
+            self.may_be_slow = false;
+            return;
+        }
+        let call = &mut self.request.call;
+        call.outcome.code = Code::Ok;
+        call.outcome.response_bytes += response.encoded_len();
+        // Only now is it known that the client may access these keys.
+        call.outcome.deleted += self.lease_keys.len() as i64;
+        call.keys.append(&mut self.lease_keys);
+        response.summarize(&mut self.request);
+    }
+
+    fn fail(&mut self, status: &Status) {
+        self.request.call.outcome.code = status.code();
+        self.request.call.outcome.error = status.message().to_owned();
+    }
+
+    fn is_slow(&self) -> bool {
+        self.may_be_slow && self.started.elapsed() > self.member.limits().slow_call
+    }
+}
+
+impl Drop for PendingCall {
+    fn drop(&mut self) {
+        let is_slow = self.is_slow();
+        if !self.is_recorded && !is_slow {
+            return;
+        }
+        let (hook, call) = (self.member.hook(), &mut self.request.call);
+        call.outcome.latency = self.started.elapsed();
+        // At the start, this member may not yet have applied the client's login.
+        if !self.is_recorded || (call.client.user.is_none() && self.credentials.token.is_some()) {
+            call.client = self.member.client(&self.credentials);
+        }
+        if is_slow {
+            slow::log(call);
+        }
+        hook.audit.record(call);
+        hook.top.record(call);
+        if matches!(call.kind, Kind::Lease | Kind::Renewal) || self.request.revokes_lease || self.request.acquires_lock
+        {
+            hook.holders.record(call);
+        }
+    }
+}
