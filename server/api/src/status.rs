@@ -73,7 +73,8 @@ pub fn refusal(refusal: RequestError) -> Status {
         RequestError::LeaseNotFound => (Code::NotFound, "etcdserver: requested lease not found"),
         RequestError::LeaseExists => (Code::FailedPrecondition, "etcdserver: lease already exists"),
         RequestError::LeaseTtlTooLarge => (Code::OutOfRange, "etcdserver: too large lease TTL"),
-        RequestError::NoSpace => return no_space(),
+        RequestError::NoSpace | RequestError::QuotaExceeded => return no_space(),
+        RequestError::PolicyTooLarge => return Status::invalid_argument(format!("etcdserver: {refusal}")),
         RequestError::Corrupt => (Code::DataLoss, "etcdserver: corrupt cluster"),
         RequestError::Auth(reason) => return auth(reason),
         RequestError::NotSupported(what) => {

@@ -297,8 +297,14 @@ impl Handle {
     }
 
     /// Adds the headers that the peer protocol requires to a message.
-    pub(crate) fn peer_request<T>(&self, target: u64, message: T) -> tonic::Request<T> {
+    pub fn peer_request<T>(&self, target: u64, message: T) -> tonic::Request<T> {
         self.0.transport.request(target, message)
+    }
+
+    /// Returns the channel for Insight RPCs to another member. In a mixed cluster, only the caller knows `peer_urls`.
+    pub fn insight_channel(&self, target: u64, peer_urls: &[String]) -> Result<Channel, tonic::Status> {
+        let channel = self.0.transport.channel(target, peer_urls, Traffic::Insight);
+        channel.map_err(|error| tonic::Status::unavailable(error.to_string()))
     }
 
     /// Returns the number of proposals in flight.

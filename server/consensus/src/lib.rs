@@ -54,6 +54,7 @@ pub use start::{Error as StartError, Options, Startup, start};
 pub use status::{Member, Status};
 pub use timing::Timing;
 pub use transport::peer::PeerError;
+pub use transport::probe::probe_response;
 pub use transport::wire::MAX_MESSAGE_BYTES;
 pub use transport::{
     ACKNOWLEDGED_HEADER, CLUSTER_ID_HEADER, FROM_HEADER, NO_MEMBER, PROCESS_HEADER, REASON_HEADER, REMOVED_HEADER,

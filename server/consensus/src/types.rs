@@ -48,8 +48,8 @@ pub type Entry = openraft::alias::EntryOf<TypeConfig>;
 pub type Membership = openraft::Membership<u64, Peer>;
 pub type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 
-/// The data of a normal entry: an encoded `etcdserverpb.InternalRaftRequest`. The log, the network and the store share
-/// its bytes.
+/// The data of a normal entry: an encoded `etcdserverpb.InternalRaftRequest` or policy update. The log, the network and
+/// the store share its bytes.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proposal(pub Bytes);
 

@@ -6,6 +6,7 @@ use quorate_format::position::Position;
 use quorate_machine::full_disk;
 
 use super::auth;
+use super::policy::MAX_POLICY_BYTES;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -120,6 +121,14 @@ pub enum RequestError {
     /// A NOSPACE alarm is raised.
     #[error("database space exceeded")]
     NoSpace,
+    /// The request would exceed the quota of a prefix.
+    #[error("prefix quota exceeded")]
+    QuotaExceeded,
+    #[error(
+        "quotas, limits and leader priorities would exceed {} KiB in total: delete some, or use shorter prefixes",
+        MAX_POLICY_BYTES >> 10
+    )]
+    PolicyTooLarge,
     /// A CORRUPT alarm is raised.
     #[error("corrupt cluster")]
     Corrupt,

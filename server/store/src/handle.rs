@@ -8,6 +8,7 @@ use bytes::Bytes;
 use quorate_format::position::Position;
 use quorate_machine::disk::Disk;
 use quorate_proto::membershippb::Attributes;
+use quorate_proto::policy::QuotaStatus;
 use quorate_proto::served::etcdserverpb::response_op::Response;
 use quorate_proto::served::etcdserverpb::{self as pb};
 
@@ -23,6 +24,7 @@ use super::kv::hash::HashKv;
 use super::lease::LeaseView;
 use super::observer::Observer;
 use super::options::Options;
+use super::policy::Policy;
 use super::shared::Shared;
 use super::size::Size;
 use super::snapshot::store_dir::StoreDir;
@@ -313,6 +315,16 @@ impl Store {
     /// Returns the users and roles as of the last applied entry.
     pub fn auth(&self) -> Arc<AuthStore> {
         self.shared.auth()
+    }
+
+    /// Returns the policy as of the last applied entry. Never blocks on the writer.
+    pub fn policy(&self) -> Arc<Policy> {
+        self.shared.policy()
+    }
+
+    /// Returns the prefix quotas with their usage, ordered by prefix.
+    pub fn quotas(&self) -> Vec<QuotaStatus> {
+        self.shared.read().quotas.statuses()
     }
 
     pub fn tokens(&self) -> &Tokens {

@@ -6,7 +6,7 @@
 //! - [`Writer`] writes: [`apply`] changes the index in [`kv`], writes one batch to the [`backend`], and publishes
 //!   events to [`watch`].
 //! - [`Store`] reads: [`kv`] finds the rows in the index, and the [`backend`] returns them.
-//! - [`lease`], [`auth`], [`alarm`], [`cluster`]: the state besides keys.
+//! - [`lease`], [`auth`], [`alarm`], [`cluster`], [`policy`]: the state besides keys.
 //! - [`snapshot`]: checkpoints, import and export. [`integrity`]: detects corruption. [`repair`]: corrects flipped bits offline.
 //!
 //! This crate is internal to Quorate's binaries.
@@ -26,6 +26,7 @@ mod observer;
 mod open;
 pub mod operation;
 mod options;
+pub mod policy;
 pub mod repair;
 mod shared;
 mod size;
@@ -45,6 +46,6 @@ pub use lease::LeaseView;
 pub use observer::{Observer, OpCounts};
 pub use options::Options;
 pub use size::Size;
-pub use snapshot::export::{Bucket, ExportMeta, MemberRows};
+pub use snapshot::export::{Bucket, ExportMeta, MemberRows, POLICY_KEY};
 pub use snapshot::import::{Import, ImportMeta, import};
 pub use snapshot::replace::PreparedSnapshot;

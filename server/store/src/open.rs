@@ -18,6 +18,7 @@ use super::error::Error;
 use super::integrity::terms::TermHistory;
 use super::kv::index::{RestoredRow, Version};
 use super::kv::row::{KeyValueRef, RowKey};
+use super::policy::Policy;
 use super::size::row_bytes;
 use super::state::{State, meta};
 
@@ -30,6 +31,9 @@ pub(super) fn restore(backend: Arc<dyn Backend>) -> Result<State, Error> {
     restore_keys(&mut state, &*backend)?;
     restore_cluster(&mut state, &*backend)?;
     restore_auth(&mut state, &*backend)?;
+    if let Some(row) = backend.get(Family::Meta, meta::POLICY.as_bytes())? {
+        state.set_policy(Policy::decode(&row).map_err(|_| meta::corrupt(meta::POLICY))?);
+    }
     state.partly_compacted = state.finished < state.compacted;
     // The newest revisions may have no rows left, because compaction removes tombstones.
     state.revision = state.revision.max(state.compacted).max(applied.map_or(1, |applied| applied.revision));

@@ -65,5 +65,6 @@ operations! {
     ;
     // Read-only transactions don't go through Raft.
     ReadonlyTxn = "ReadonlyTxn",
+    PolicyUpdate = "PolicyUpdate",
     Unknown = "unknown",
 }

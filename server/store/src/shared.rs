@@ -19,6 +19,7 @@ use super::integrity::checksums::Checksums;
 use super::kv::hash::HashKv;
 use super::observer::Observer;
 use super::options::Options;
+use super::policy::Policy;
 use super::size::Size;
 use super::snapshot::store_dir::StoreDir;
 use super::state::State;
@@ -39,6 +40,7 @@ pub(super) struct Shared {
     alarms: ArcSwap<Alarms>,
     cluster: ArcSwap<Cluster>,
     auth: ArcSwap<AuthStore>,
+    policy: ArcSwap<Policy>,
     pub tokens: Arc<Tokens>,
     /// Position of the last applied entry that is known to be on disk.
     pub flushed: Mutex<Position>,
@@ -65,6 +67,7 @@ impl Shared {
             alarms: ArcSwap::new(state.alarms.clone()),
             cluster: ArcSwap::new(state.cluster.clone()),
             auth: ArcSwap::new(state.auth.clone()),
+            policy: ArcSwap::new(state.policy.clone()),
             tokens: state.tokens.clone(),
             flushed: Mutex::new(state.applied),
             compaction_hashes: Mutex::default(),
@@ -133,6 +136,7 @@ impl Shared {
         store_if_changed(&state.alarms, &self.alarms);
         store_if_changed(&state.cluster, &self.cluster);
         store_if_changed(&state.auth, &self.auth);
+        store_if_changed(&state.policy, &self.policy);
         self.revision.store(state.revision, Ordering::Release);
     }
 
@@ -166,6 +170,10 @@ impl Shared {
 
     pub(super) fn auth(&self) -> Arc<AuthStore> {
         self.auth.load_full()
+    }
+
+    pub(super) fn policy(&self) -> Arc<Policy> {
+        self.policy.load_full()
     }
 
     pub(super) fn compacted(&self) -> i64 {

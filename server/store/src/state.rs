@@ -16,6 +16,7 @@ use super::integrity::checksums::Checksum;
 use super::integrity::terms::TermHistory;
 use super::kv::index::Index;
 use super::lease::Leases;
+use super::policy::{FENCE, Policy, quotas::Quotas};
 use super::size::{self, Size};
 
 /// All state that log entries read or change. Readers share its lock. The writer locks it exclusively while it applies
@@ -45,6 +46,8 @@ pub(super) struct State {
     pub cluster: Arc<Cluster>,
     pub auth: Arc<AuthStore>,
     pub tokens: Arc<Tokens>,
+    pub policy: Arc<Policy>,
+    pub quotas: Quotas,
     /// Sum of [`size::row_bytes`] over all rows.
     pub rows_bytes: i64,
     /// Value of [`Size::total`].
@@ -80,6 +83,8 @@ impl State {
             cluster: Arc::default(),
             auth: Arc::default(),
             tokens: Arc::default(),
+            policy: Arc::default(),
+            quotas: Quotas::default(),
             rows_bytes: 0,
             total_bytes: 0,
             generation: 0,
@@ -102,6 +107,12 @@ impl State {
             self.compactions.pop_front();
         }
         self.compactions.push_back(revision);
+        self.quotas.compact(&self.index, revision);
+    }
+
+    pub(super) fn set_policy(&mut self, policy: Policy) {
+        self.quotas = self.quotas.updated(&policy, &self.index, self.compacted);
+        self.policy = Arc::new(policy);
     }
 
     /// Updates the store's size after its rows have grown by `change_bytes`.
@@ -126,7 +137,10 @@ pub(super) mod meta {
     /// Contains an [`Applied`]. Written with every batch.
     pub const APPLIED: &str = "applied";
     /// Contains the position of the last membership entry (term and index) and the membership in `raft`'s encoding.
+    /// While the row [`POLICY`] exists, [`FENCE`] is between them.
     pub const MEMBERSHIP: &str = "membership";
+    /// Contains the [`Policy`], unless it is empty.
+    pub const POLICY: &str = "policy";
     /// Contains [`super::State::compacted`] in 8 bytes.
     pub const COMPACTED: &str = "compacted";
     /// Contains the latest and the previous compact revision, in 8 bytes each. The row is stale, and ignored, if its
@@ -174,14 +188,16 @@ pub(super) mod meta {
         }
     }
 
-    pub fn encode_membership(position: Position, membership: &[u8]) -> Bytes {
-        [&position.term.to_be_bytes(), &position.index.to_be_bytes(), membership].concat().into()
+    pub fn encode_membership(position: Position, membership: &[u8], has_policy: bool) -> Bytes {
+        let fence = if has_policy { FENCE } else { &[] };
+        [&position.term.to_be_bytes(), &position.index.to_be_bytes(), fence, membership].concat().into()
     }
 
     pub fn decode_membership(row: &Bytes) -> Result<(Position, Bytes), Error> {
         match row.as_chunks() {
             ([term, index, ..], _) => {
-                Ok((Position::new(u64::from_be_bytes(*term), u64::from_be_bytes(*index)), row.slice(16..)))
+                let membership = row[16..].strip_prefix(FENCE).unwrap_or(&row[16..]);
+                Ok((Position::new(u64::from_be_bytes(*term), u64::from_be_bytes(*index)), row.slice_ref(membership)))
             }
             _ => Err(corrupt(MEMBERSHIP)),
         }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use quorate_member::data_dir::DataDir;
 use quorate_member::takeover::TakeoverState;
 use quorate_member::{marker, notify};
-use quorate_store::{self as store, Bucket};
+use quorate_store::{self as store, Bucket, POLICY_KEY};
 
 use crate::etcd::database::{self, Database};
 use crate::etcd::{Cluster, EtcdDir};
@@ -58,7 +58,7 @@ impl Import {
         );
         let import = Self { data_dir, layout, source, _lock };
         import.write_segment(false)?;
-        import.write_store()?;
+        import.write_store(false)?;
         Ok(Some(import))
     }
 
@@ -71,6 +71,10 @@ impl Import {
     pub fn complete(self, takeover: Option<TakeoverState>) -> Result<(), Error> {
         if takeover.is_some() {
             self.write_segment(true)?;
+            if !self.source.has_run() && self.source.database.has_policy()? {
+                files::remove(&self.layout.partial_store())?;
+                self.write_store(true)?;
+            }
         }
         // Before the commit point, because the WAL is meaningless without it. `None` clears that of a crashed import.
         self.data_dir.record_takeover(takeover)?;
@@ -91,12 +95,17 @@ impl Import {
         segment.finish(source.state)
     }
 
-    fn write_store(&self) -> Result<(), Error> {
+    fn write_store(&self, is_mixed: bool) -> Result<(), Error> {
         let Self { source, layout, .. } = self;
+        // etcd ignores the policy of a restored snapshot. A quota must not refuse entries that etcd accepts.
+        let drops_policy = is_mixed || source.has_run();
         let mut store = store::import(&layout.partial_store(), &store::Options::default())?;
         let (mut copied_bytes, mut last_report) = (0, Instant::now());
         for bucket in Bucket::ALL.into_iter().filter(|bucket| !Cluster::BUCKETS.contains(bucket)) {
             source.database.for_each(bucket, |key, value| {
+                if drops_policy && (bucket, key) == (Bucket::Cluster, POLICY_KEY) {
+                    return Ok(());
+                }
                 copied_bytes += key.len() + value.len();
                 if last_report.elapsed() >= PROGRESS_INTERVAL {
                     last_report = Instant::now();

@@ -5,7 +5,7 @@ use std::path::Path;
 use quorate_format::position::Position;
 use quorate_member::takeover::EtcdVersion;
 use quorate_proto::raftpb;
-use quorate_store::{self as store, Bucket, ExportMeta, PreparedSnapshot, Store};
+use quorate_store::{self as store, Bucket, ExportMeta, POLICY_KEY, PreparedSnapshot, Store};
 
 use crate::etcd::cluster::decode_membership;
 use crate::etcd::database::{self, Database, DatabaseWriter};
@@ -130,6 +130,8 @@ impl Received {
         for bucket in Bucket::ALL.into_iter().filter(|bucket| !Cluster::BUCKETS.contains(bucket)) {
             database.try_for_each(bucket, |key, value| match is_cancelled() {
                 true => Err(Error::Cancelled),
+                // etcd has ignored the policy since it was restored from Quorate's snapshot.
+                false if (bucket, key) == (Bucket::Cluster, POLICY_KEY) => Ok(()),
                 false => Ok(import.row(bucket, key, value)?),
             })?;
         }

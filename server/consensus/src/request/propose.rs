@@ -9,10 +9,12 @@ use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use prost::Message;
 use quorate_format::position::Position;
+use quorate_proto::policy::Change;
 use quorate_proto::served::etcdserverpb as pb;
-use quorate_store::apply;
-use quorate_store::auth::ROOT;
+use quorate_store::auth::{Caller, ROOT};
 use quorate_store::operation::Operation;
+use quorate_store::policy::Update;
+use quorate_store::{RequestError, apply};
 
 use super::id::RequestIds;
 use crate::handle::{Error, Handle};
@@ -43,6 +45,19 @@ impl Handle {
             Some(mixed) => self.timed(operation, pin!(mixed.propose(id, data, Some(term)))).await,
             None => self.timed(operation, pin!(self.native()?.proposer.append_in_term(term, data))).await,
         }
+    }
+
+    /// Proposes a policy update. Members that can't apply it exit, so check [`Handle::supports_policy`] first.
+    pub async fn update_policy(&self, caller: Caller, changes: Vec<Change>) -> Result<(), Error> {
+        if self.mixed().is_some() {
+            return Err(RequestError::NotSupported("a policy in a mixed cluster").into());
+        }
+        let id = self.0.proposals.request_ids.next();
+        let header = Some(pb::RequestHeader { id, username: caller.name, auth_revision: caller.revision });
+        let data = Update { header, changes }.to_entry();
+        // Exempt from backpressure, because the update may be what ends the overload.
+        self.check_size(data.len())?;
+        self.timed(Operation::PolicyUpdate, pin!(self.submit_encoded(id, data))).await.map(drop)
     }
 
     /// Confirms with a quorum that this member leads, and waits until its store has every write that was acknowledged
@@ -147,14 +162,16 @@ impl Handle {
         Ok(())
     }
 
+    fn check_size(&self, size: usize) -> Result<(), Error> {
+        let limit = self.0.proposals.max_request_bytes;
+        if size > limit { Err(Error::TooLarge { size, limit }) } else { Ok(()) }
+    }
+
     fn prepare(&self, request: &mut pb::InternalRaftRequest) -> Result<EncodedRequest, Error> {
         self.check_load()?;
         let id = self.0.proposals.request_ids.next();
         request.header.get_or_insert_default().id = id;
-        let size = request.encoded_len();
-        if size > self.0.proposals.max_request_bytes {
-            return Err(Error::TooLarge { size, limit: self.0.proposals.max_request_bytes });
-        }
+        self.check_size(request.encoded_len())?;
         Ok(EncodedRequest {
             id,
             operation: Operation::from_request(request),

@@ -11,10 +11,8 @@ use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
-use prost::Message;
 use quorate_format::position::Position;
 use quorate_machine::threads::DedicatedThread;
-use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::{Store, Writer, apply};
 use tokio::sync::{oneshot, watch};
 
@@ -151,23 +149,19 @@ impl StateMachine {
 /// membership entry also updates `members`, the current member IDs.
 fn decode(entry: Entry, members: &mut BTreeSet<u64>) -> io::Result<(u64, apply::Entry)> {
     let position = types::position(&entry.log_id);
-    let (id, payload) = match entry.payload {
-        EntryPayload::Blank => (0, apply::Payload::Blank),
+    let payload = match entry.payload {
+        EntryPayload::Blank => apply::Payload::Blank,
         EntryPayload::Membership(membership) => {
             let now: BTreeSet<u64> = membership.nodes().map(|(id, _)| *id).collect();
             let removed = members.difference(&now).copied().collect();
             *members = now;
-            (0, apply::Payload::Membership { data: convert::encode(&membership), removed })
+            apply::Payload::Membership { data: convert::encode(&membership), removed }
         }
-        EntryPayload::Normal(Proposal(data)) => {
-            let request = pb::InternalRaftRequest::decode(data).map_err(|error| {
-                io::Error::other(format!("entry {position} of the log is not a request this server knows: {error}"))
-            })?;
-            let id = request.header.as_ref().map(|header| header.id).unwrap_or_default();
-            (id, apply::Payload::Request(Box::new(request)))
-        }
+        EntryPayload::Normal(Proposal(data)) => apply::Payload::decode(data).map_err(|error| {
+            io::Error::other(format!("entry {position} of the log is not a request this server knows: {error}"))
+        })?,
     };
-    Ok((id, apply::Entry { position, payload }))
+    Ok((payload.request_id(), apply::Entry { position, payload }))
 }
 
 fn members(store: &Store) -> io::Result<BTreeSet<u64>> {

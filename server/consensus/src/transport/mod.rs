@@ -130,6 +130,7 @@ pub enum Traffic {
     Heartbeat,
     Snapshot,
     Forward,
+    Insight,
 }
 
 impl Transport {

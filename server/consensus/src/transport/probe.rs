@@ -2,12 +2,41 @@
 
 use quorate_proto::peer::peer_client::PeerClient;
 use quorate_proto::peer::presence_client::PresenceClient;
-use quorate_proto::peer::{ProbeRequest, VoteRequest};
+use quorate_proto::peer::{ProbeRequest, ProbeResponse, VoteRequest};
 use tokio::time::timeout;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
 use super::{NO_MEMBER, REMOVED_HEADER, Traffic, Transport};
+use crate::Handle;
+
+/// Set on the probe response of a member that can apply policy entries.
+const POLICY_HEADER: &str = "x-quorate-policy";
+
+/// Returns this member's response to a probe.
+pub fn probe_response() -> Response<ProbeResponse> {
+    let mut response = Response::new(ProbeResponse {});
+    response.metadata_mut().insert(POLICY_HEADER, 1_u32.into());
+    response
+}
+
+impl Handle {
+    /// Returns whether another member can apply policy entries. `None` if it is unreachable.
+    pub async fn supports_policy(&self, target: u64) -> Option<bool> {
+        let transport = &self.0.transport;
+        let mut client = PresenceClient::new(transport.channel(target, &[], Traffic::Heartbeat).ok()?);
+        let probe = client.probe(transport.request(target, ProbeRequest {}));
+        match timeout(transport.timing().rpc, probe).await.ok()? {
+            Ok(response) => Some(response.metadata().contains_key(POLICY_HEADER)),
+            Err(status) => lacks_probe(&status).then_some(false),
+        }
+    }
+}
+
+/// Release 90d04af5 lacks the probe service and returns a 404 page, which tonic reports as `Internal`.
+fn lacks_probe(status: &Status) -> bool {
+    matches!(status.code(), Code::Unimplemented | Code::Internal)
+}
 
 /// Probes all peers and handles their rejections, such as "member removed". Returns the peers that don't respond.
 pub async fn probe_members(transport: &Transport) -> Vec<u64> {
@@ -53,8 +82,7 @@ pub async fn has_acknowledged_entries(transport: &Transport, target: u64) -> boo
 pub async fn probe_peer(transport: &Transport, target: u64, channel: Channel) -> Option<Result<(), Status>> {
     let (mut client, rpc_timeout) = (PresenceClient::new(channel.clone()), transport.timing().rpc);
     match timeout(rpc_timeout, client.probe(transport.request(target, ProbeRequest {}))).await.ok()? {
-        // Release 90d04af5 lacks this service and returns a 404 page, which tonic reports as `Internal`.
-        Err(status) if matches!(status.code(), Code::Unimplemented | Code::Internal) => {}
+        Err(status) if lacks_probe(&status) => {}
         response => return Some(response.map(drop)),
     }
     // The peer runs release 90d04af5, which has no probe RPC, so send it an empty pre-vote instead. It validates the

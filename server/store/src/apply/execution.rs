@@ -14,8 +14,9 @@ use crate::kv::revision::Revision;
 use crate::kv::row::{KeyValueRef, RowKey, key_range};
 use crate::kv::{ReadSource, Selection};
 use crate::observer::OpCounts;
+use crate::policy::quotas::Exceeded;
 use crate::size::row_bytes;
-use crate::state::State;
+use crate::state::{State, meta};
 use crate::watch::{Event, Frame, Kind};
 
 /// Write transaction for one batch of Raft entries: the locked state and the pending writes. Reads see the pending
@@ -31,6 +32,8 @@ pub(super) struct Execution<'a> {
     pub(super) counts: OpCounts,
     /// Index and row checksum ([`checksums::hash_rows`]) of each applied entry.
     pub(super) checksums: Vec<(u64, u64)>,
+    /// The quotas that have refused requests of this batch, for the log.
+    pub(super) exceeded: Vec<Exceeded>,
     /// Events of the entry that is being applied. They share one main revision.
     events: Vec<Event>,
 }
@@ -45,6 +48,7 @@ impl<'a> Execution<'a> {
             frames: Vec::new(),
             counts: OpCounts::default(),
             checksums: Vec::new(),
+            exceeded: Vec::new(),
             events: Vec::new(),
         }
     }
@@ -75,7 +79,8 @@ impl<'a> Execution<'a> {
     /// Writes a new version of a key.
     pub(super) fn put_key(&mut self, key: &[u8], value: &[u8], lease: i64) {
         let at = self.next_revision();
-        let (version, replaced) = self.state.index.put(key, at);
+        self.state.quotas.record(&self.state.index, key, Some(value.len() as u64));
+        let (version, replaced) = self.state.index.put(key, at, value.len());
         let prev = self.prev_revision(key, replaced);
         let pair = KeyValueRef {
             key,
@@ -96,6 +101,7 @@ impl<'a> Execution<'a> {
     /// Deletes a key. Returns false if the key doesn't exist.
     pub(super) fn delete_key(&mut self, key: &[u8]) -> bool {
         let at = self.next_revision();
+        self.state.quotas.record(&self.state.index, key, None);
         let Some(deleted) = self.state.index.delete(key, at) else {
             return false;
         };
@@ -133,6 +139,14 @@ impl<'a> Execution<'a> {
 
     pub(super) fn write_meta(&mut self, name: &'static str, value: Option<Bytes>) {
         self.write_row(Family::Meta, Bytes::from_static(name.as_bytes()), value, None);
+    }
+
+    /// Writes the membership row, which also depends on the policy.
+    pub(super) fn write_membership(&mut self) {
+        if let Some((position, data)) = &self.state.membership {
+            let row = meta::encode_membership(*position, data, !self.state.policy.is_empty());
+            self.write_meta(meta::MEMBERSHIP, Some(row));
+        }
     }
 
     /// Returns the stored row of a key's current version.

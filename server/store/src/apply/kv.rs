@@ -3,14 +3,16 @@
 use bytes::Bytes;
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::{execution::Execution, header};
+use super::{execution::Execution, header, policy::check_quotas};
 use crate::{
     error::{Error, RequestError},
     kv::{ReadSource, Selection, row::KeyValueRef},
+    policy::quotas::Write,
 };
 
 pub(super) fn put(exec: &mut Execution<'_>, request: &pb::PutRequest) -> Result<pb::PutResponse, Error> {
     check_put(exec, request)?;
+    check_quotas(exec, &[Write::Put(request)])?;
     put_checked(exec, request)
 }
 

@@ -13,11 +13,13 @@ mod dispatch;
 mod execution;
 mod kv;
 mod lease;
+mod policy;
 mod rules;
 mod txn;
 mod writer;
 
 use bytes::Bytes;
+use prost::{DecodeError, Message};
 use quorate_format::position::Position;
 use quorate_proto::served::etcdserverpb as pb;
 
@@ -25,6 +27,7 @@ pub use rules::Rules;
 pub use writer::Writer;
 
 use super::error::RequestError;
+use super::policy::{FENCE, Update};
 
 /// A committed log entry.
 #[derive(Debug, Clone)]
@@ -38,6 +41,7 @@ pub enum Payload {
     /// An entry without a request. Only its position is recorded.
     Blank,
     Request(Box<pb::InternalRaftRequest>),
+    Policy(Box<Update>),
     /// A membership change. It carries the complete new membership.
     Membership {
         /// The membership in `raft`'s encoding. It is stored unchanged, together with its position.
@@ -45,6 +49,26 @@ pub enum Payload {
         /// IDs of the members that this entry removes.
         removed: Vec<u64>,
     },
+}
+
+impl Payload {
+    /// Decodes the data of a normal entry.
+    pub fn decode(data: Bytes) -> Result<Self, DecodeError> {
+        Ok(match data.strip_prefix(FENCE) {
+            Some(update) => Self::Policy(Box::new(Update::decode(update)?)),
+            None => Self::Request(Box::new(pb::InternalRaftRequest::decode(data)?)),
+        })
+    }
+
+    /// Returns the ID by which the proposer awaits the outcome, or 0 if there is none.
+    pub fn request_id(&self) -> u64 {
+        let header = match self {
+            Self::Request(request) => request.header.as_ref(),
+            Self::Policy(update) => update.header.as_ref(),
+            Self::Blank | Self::Membership { .. } => None,
+        };
+        header.map_or(0, |header| header.id)
+    }
 }
 
 /// The result of applying one entry.

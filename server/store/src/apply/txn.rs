@@ -7,10 +7,12 @@ use super::{
     execution::Execution,
     header,
     kv::{check_put, delete_range, put_checked},
+    policy::check_quotas,
 };
 use crate::{
     error::{Error, RequestError},
     kv::{TxnPathIter, check_revision, range_response, txn_path},
+    policy::quotas::Write,
 };
 
 /// Applies a transaction in three steps. First it evaluates all compares, including those of nested transactions, on
@@ -19,6 +21,9 @@ use crate::{
 pub(super) fn txn(exec: &mut Execution<'_>, request: &pb::TxnRequest) -> Result<pb::TxnResponse, Error> {
     let path = txn_path(exec, request)?;
     check(exec, request, &mut path.iter(), exec.rules.checks_txn_ranges())?;
+    if !exec.state.quotas.is_empty() {
+        check_quotas(exec, &writes(request, &mut path.iter()))?;
+    }
     let mut response = execute(exec, request, &mut path.iter())?;
     response.header = header(exec.revision());
     Ok(response)
@@ -48,6 +53,20 @@ fn check(
         }
     }
     Ok(())
+}
+
+/// Returns the writes of the branches that are taken, in execution order.
+fn writes<'a>(request: &'a pb::TxnRequest, path: &mut TxnPathIter<'_>) -> Vec<Write<'a>> {
+    let mut found = Vec::new();
+    for op in path.next_ops(request).1 {
+        match &op.request {
+            Some(Request::RequestPut(put)) => found.push(Write::Put(put)),
+            Some(Request::RequestDeleteRange(delete)) => found.push(Write::Delete(delete)),
+            Some(Request::RequestTxn(nested)) => found.extend(writes(nested, path)),
+            Some(Request::RequestRange(_)) | None => {}
+        }
+    }
+    found
 }
 
 fn execute(

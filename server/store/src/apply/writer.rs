@@ -10,7 +10,7 @@ use quorate_format::position::Position;
 use quorate_proto::served::etcdserverpb as pb;
 
 use super::{
-    Entry, Outcome, Payload, Response, Rules, cluster::remove_members, dispatch::dispatch, execution::Execution,
+    Entry, Outcome, Payload, Response, Rules, cluster::remove_members, dispatch::dispatch, execution::Execution, policy,
 };
 
 use crate::{
@@ -18,6 +18,7 @@ use crate::{
     error::{Error, RequestError},
     kv::compactor::Compactor,
     operation::Operation,
+    policy::refusal_log::RefusalLog,
     shared::Shared,
     snapshot::replace::{self, PreparedSnapshot},
     state::meta,
@@ -29,13 +30,14 @@ pub struct Writer {
     shared: Arc<Shared>,
     hub: Hub,
     compactor: Compactor,
+    refusal_log: RefusalLog,
     /// Returns the index of the last entry that is fsynced to the WAL.
     logged: Box<dyn Fn() -> u64 + Send + Sync>,
 }
 
 impl Writer {
     pub(crate) fn new(shared: Arc<Shared>, hub: Hub, compactor: Compactor) -> Self {
-        Self { shared, hub, compactor, logged: Box::new(|| u64::MAX) }
+        Self { shared, hub, compactor, refusal_log: RefusalLog::default(), logged: Box::new(|| u64::MAX) }
     }
 
     /// Sets the callback that returns the last Raft index fsynced to this member's WAL. The store may apply an entry
@@ -81,14 +83,15 @@ impl Writer {
                     let outcome = execute(&mut execution, operation, *request)?;
                     let (success, took) = (is_success(&outcome), started.elapsed());
                     self.shared.notify(|observer| observer.on_request(operation, success, took));
-                    if !success {
+                    if !success && !matches!(outcome, Err(RequestError::QuotaExceeded)) {
                         failed.push((outcomes.len(), operation, took));
                     }
                     outcome
                 }
+                Payload::Policy(update) => policy::update(&mut execution, *update),
                 Payload::Membership { data, removed } => {
-                    execution.write_meta(meta::MEMBERSHIP, Some(meta::encode_membership(position, &data)));
                     execution.state.membership = Some((position, data));
+                    execution.write_membership();
                     remove_members(&mut execution, &removed);
                     Ok(Response::Empty)
                 }
@@ -101,17 +104,8 @@ impl Writer {
             let terms = execution.state.terms.encode();
             execution.write_meta(meta::TERMS, Some(terms));
         }
-        let applied = execution.state.position_row();
-        execution.write_meta(meta::APPLIED, Some(applied));
-        let last = execution.state.applied.index;
-        execution.write_meta(meta::LOGGED, Some(meta::encode_pair(last as i64, (self.logged)().min(last) as i64)));
-        let checksum = {
-            let mut checksums = self.shared.checksums.lock();
-            execution.checksums.iter().for_each(|(index, rows)| checksums.add(*index, *rows));
-            checksums.last()
-        };
-        execution.write_meta(meta::CHECKSUM, Some(meta::encode_checksum(checksum)));
-        let Execution { batch, frames, counts, .. } = execution;
+        self.write_progress(&mut execution);
+        let Execution { batch, frames, counts, exceeded, .. } = execution;
         debug_assert!(
             frames.iter().map(|frame| frame.revision).eq(revision_before + 1..=state.revision),
             "each new revision is published once and completely"
@@ -129,7 +123,22 @@ impl Writer {
         }
         drop(guard);
         log_failures(&failed, &outcomes);
+        exceeded.into_iter().for_each(|exceeded| self.refusal_log.log(exceeded));
         Ok(outcomes)
+    }
+
+    /// Adds the rows that every batch ends with.
+    fn write_progress(&self, execution: &mut Execution<'_>) {
+        let applied = execution.state.position_row();
+        execution.write_meta(meta::APPLIED, Some(applied));
+        let last = execution.state.applied.index;
+        execution.write_meta(meta::LOGGED, Some(meta::encode_pair(last as i64, (self.logged)().min(last) as i64)));
+        let checksum = {
+            let mut checksums = self.shared.checksums.lock();
+            execution.checksums.iter().for_each(|(index, rows)| checksums.add(*index, *rows));
+            checksums.last()
+        };
+        execution.write_meta(meta::CHECKSUM, Some(meta::encode_checksum(checksum)));
     }
 
     /// Installs a prepared snapshot from another member. Its directory is renamed, not copied, so it must be on the

@@ -20,6 +20,9 @@ use crate::{
 /// 3.7.
 pub const STORAGE_VERSION: &str = "3.7.0";
 
+/// Key of the policy in [`Bucket::Cluster`]. etcd keeps this row, but never reads it.
+pub const POLICY_KEY: &[u8] = b"quoratePolicy";
+
 /// A bucket of etcd's database. The variants are sorted by the bucket's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Bucket {
@@ -131,6 +134,9 @@ impl Store {
             let target = meta::decode_string(meta::DOWNGRADE, &target)?;
             let json = serde_json::json!({ "target-version": target, "enabled": true });
             row(Bucket::Cluster, b"downgrade", json.to_string().as_bytes())?;
+        }
+        if let Some(policy) = get_meta(meta::POLICY)? {
+            row(Bucket::Cluster, POLICY_KEY, &policy)?;
         }
         copy(&*snapshot, Family::Key, Bucket::Key, &mut row)?;
         copy(&*snapshot, Family::Lease, Bucket::Lease, &mut row)?;

@@ -7,7 +7,11 @@ use quorate_format::position::Position;
 use quorate_proto::membershippb::Attributes;
 use serde::Deserialize;
 
-use super::{export::Bucket, sst_writer::SstWriter, store_dir::StoreDir};
+use super::{
+    export::{Bucket, POLICY_KEY},
+    sst_writer::SstWriter,
+    store_dir::StoreDir,
+};
 
 use crate::{
     backend::{Backend, Batch, Engine, Family, RocksBackend, RocksEngine},
@@ -15,6 +19,7 @@ use crate::{
     error::Error,
     kv::row::{KeyValueRef, RowKey},
     options::Options,
+    policy::Policy,
     state::meta,
 };
 
@@ -28,6 +33,7 @@ pub struct Import {
     batch: Batch,
     batch_bytes: usize,
     newest: i64,
+    has_policy: bool,
     metadata: ImportMeta,
 }
 
@@ -78,6 +84,7 @@ pub fn import(dir: &Path, options: &Options) -> Result<Import, Error> {
         batch: Batch::default(),
         batch_bytes: 0,
         newest: 1,
+        has_policy: false,
         // etcd 3.4 doesn't store the term.
         metadata: ImportMeta { applied: Position::new(1, 0), ..ImportMeta::default() },
     })
@@ -119,7 +126,7 @@ impl Import {
 
     /// Sets the membership as of the last applied entry, in `raft`'s encoding. Must be called after the last row.
     pub fn set_membership(&mut self, membership: &[u8]) {
-        self.put_meta(meta::MEMBERSHIP, meta::encode_membership(self.metadata.applied, membership));
+        self.put_meta(meta::MEMBERSHIP, meta::encode_membership(self.metadata.applied, membership, self.has_policy));
     }
 
     /// Completes the import and makes the store durable.
@@ -149,6 +156,10 @@ impl Import {
     fn cluster(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         match key {
             b"clusterVersion" => self.put_meta(meta::CLUSTER_VERSION, Bytes::copy_from_slice(value)),
+            POLICY_KEY => {
+                self.has_policy = !Policy::decode(value).map_err(|_| corrupt_row(key))?.is_empty();
+                self.put_meta(meta::POLICY, Bytes::copy_from_slice(value));
+            }
             b"downgrade" => {
                 let Downgrade { target_version, enabled } = json("cluster/downgrade", value)?;
                 if enabled {

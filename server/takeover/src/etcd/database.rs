@@ -11,7 +11,7 @@ use quorate_format::bbolt::{Reader, RowWriter};
 use quorate_format::position::Position;
 use quorate_proto::authpb::User;
 use quorate_store::auth::ROOT;
-use quorate_store::{Bucket, MemberRows};
+use quorate_store::{Bucket, MemberRows, POLICY_KEY};
 use serde_json::json;
 
 use super::cluster::parse_id;
@@ -99,6 +99,11 @@ impl Database {
             Ok(())
         })?;
         Ok(cluster)
+    }
+
+    /// Returns whether the database comes from a Quorate snapshot with a policy.
+    pub fn has_policy(&self) -> Result<bool, Error> {
+        Ok(self.get(Bucket::Cluster, POLICY_KEY)?.is_some())
     }
 
     /// Returns the users that have the root role.

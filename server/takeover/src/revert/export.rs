@@ -29,7 +29,7 @@ pub fn write(
         |_| member_rows(&cluster),
         |bucket, key, value| match (bucket, key) {
             (Bucket::Cluster, CLUSTER_VERSION) => Ok(()),
-            // The only other row is a downgrade in progress. It ends if all members are converted.
+            // The other rows are the policy and a downgrade in progress. They end if all members are converted.
             (Bucket::Cluster, _) if !target.is_mixed => Ok(()),
             (Bucket::Meta, STORAGE_VERSION) if target.cluster_version < Release::V3_6 => Ok(()),
             (Bucket::Meta, STORAGE_VERSION) => put(bucket, key, version.as_bytes()),

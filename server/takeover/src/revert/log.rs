@@ -4,10 +4,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use prost::{DecodeError, Message};
+use prost::DecodeError;
 use quorate_format::position::Position;
 use quorate_format::wal as format;
-use quorate_proto::served::etcdserverpb::InternalRaftRequest;
 use quorate_store::Writer;
 use quorate_store::apply::{self, Payload};
 use quorate_wal::{Entry, EntryKind, Wal};
@@ -32,7 +31,7 @@ fn payload(kind: EntryKind, data: Bytes, membership: Option<(Position, Bytes)>) 
     };
     Ok(match kind {
         EntryKind::Normal if data.is_empty() => Payload::Blank,
-        EntryKind::Normal => Payload::Request(Box::new(InternalRaftRequest::decode(data)?)),
+        EntryKind::Normal => Payload::decode(data)?,
         EntryKind::ConfChange | EntryKind::ConfChangeV2 => {
             let (_, before) = membership.unwrap_or_default();
             Payload::Membership { removed: ids(&before)?.difference(&ids(&data)?).copied().collect(), data }
@@ -52,7 +51,7 @@ pub fn changes_membership(wal: &Wal, after: u64, last: u64) -> Result<bool, Erro
 /// Passes the unapplied entries through `last` to `each`, in etcd's encoding.
 ///
 /// It tries each on `trial`, a copy of the store. A request that Quorate rejects becomes a blank entry: other members
-/// may have rejected it already, and etcd checks fewer permissions.
+/// may have rejected it already, and etcd checks fewer permissions and no prefix quotas.
 pub fn convert(
     wal: &Wal,
     mut trial: Writer,
@@ -65,16 +64,21 @@ pub fn convert(
         if kind != EntryKind::Normal {
             return Err(Error::ChangeInProgress);
         }
-        let request = InternalRaftRequest::decode(data.clone()).map_err(Error::entry(index))?;
-        // etcd exits on a cluster version above its own, and on the attributes of an unknown member. It publishes both
-        // itself.
-        let is_dropped = request.cluster_version_set.is_some()
-            || request.downgrade_info_set.is_some()
-            || request.cluster_member_attr_set.is_some();
-        let outcomes = trial.apply(vec![apply::Entry { position, payload: Payload::Request(Box::new(request)) }])?;
+        let payload = Payload::decode(data.clone()).map_err(Error::entry(index))?;
+        let is_dropped = !suits_etcd(&payload);
+        let outcomes = trial.apply(vec![apply::Entry { position, payload }])?;
         let is_blank = is_dropped || outcomes.iter().any(Result::is_err);
         each(format::Entry { entry_type: kind, term, index, data: if is_blank { Bytes::new() } else { data } })
     })
+}
+
+fn suits_etcd(payload: &Payload) -> bool {
+    let Payload::Request(request) = payload else { return false };
+    // etcd exits on a cluster version above its own, and on the attributes of an unknown member. It publishes both
+    // itself.
+    request.cluster_version_set.is_none()
+        && request.downgrade_info_set.is_none()
+        && request.cluster_member_attr_set.is_none()
 }
 
 /// Passes a mixed member's entries after `applied` to `each`, unchanged. Returns an index that they prove committed.

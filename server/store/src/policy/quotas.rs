@@ -1,0 +1,215 @@
+//! Tracks the usage of each prefix with a quota, and decides whether a request fits.
+//!
+//! The usage isn't stored. It always equals [`Index::usage`], which depends only on the applied entries, so members
+//! agree on it whenever they restart, install a snapshot or remove compacted rows.
+
+use std::collections::BTreeMap;
+use std::iter;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use quorate_format::prefix_end;
+use quorate_proto::policy::{Quota, QuotaStatus};
+use quorate_proto::served::etcdserverpb::{DeleteRangeRequest, PutRequest};
+
+use super::Policy;
+use crate::kv::index::{Index, KeyRange, Order, Usage};
+
+/// The quotas, sorted by prefix.
+#[derive(Default)]
+pub(crate) struct Quotas(Vec<Tracked>);
+
+struct Tracked {
+    quota: Quota,
+    usage: Usage,
+    /// Position of the innermost quota that encloses this one.
+    parent: Option<usize>,
+}
+
+/// An operation of a request that changes keys.
+#[derive(Clone, Copy)]
+pub(crate) enum Write<'a> {
+    Put(&'a PutRequest),
+    Delete(&'a DeleteRangeRequest),
+}
+
+/// The maximum that a request would exceed.
+pub(crate) struct Exceeded {
+    pub prefix: Bytes,
+    /// The name of the maximum, as in the flags of `etcdctl quota set`.
+    pub name: &'static str,
+    pub maximum: u64,
+    /// The usage that the request would result in.
+    pub needed: u64,
+}
+
+impl Quotas {
+    /// Returns the quotas of `policy`. Scans only the prefixes that had no quota.
+    pub fn updated(&self, policy: &Policy, index: &Index, compacted: i64) -> Self {
+        let mut updated = Self::default();
+        for (prefix, quota) in &policy.quotas {
+            let usage = match self.0.binary_search_by_key(&prefix, |tracked| &tracked.quota.prefix) {
+                Ok(at) => self.0[at].usage,
+                Err(_) => scan(index, prefix, compacted),
+            };
+            let parent = updated.innermost(prefix);
+            updated.0.push(Tracked { quota: quota.clone(), usage, parent });
+        }
+        updated
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn statuses(&self) -> Vec<QuotaStatus> {
+        let status = |Tracked { quota, usage, .. }: &Tracked| QuotaStatus {
+            quota: Some(quota.clone()),
+            keys: usage.keys,
+            bytes: usage.live_bytes,
+            history_bytes: usage.history_bytes,
+        };
+        self.0.iter().map(status).collect()
+    }
+
+    /// Checks the net effect of a request's writes on the quotas under which it puts a key.
+    pub fn check(&self, index: &Index, writes: &[Write<'_>]) -> Result<(), Exceeded> {
+        let mut trial =
+            Trial { quotas: self, index, usages: BTreeMap::new(), puts: BTreeMap::new(), deletes: Vec::new() };
+        for write in writes {
+            if let Write::Put(put) = write {
+                trial.usages.extend(self.covering(&put.key).map(|at| (at, self.0[at].usage)));
+            }
+        }
+        if trial.usages.is_empty() {
+            return Ok(());
+        }
+        for write in writes {
+            match write {
+                Write::Put(put) => trial.put(put),
+                Write::Delete(delete) => trial.delete(KeyRange::new(&delete.key, &delete.range_end)),
+            }
+        }
+        trial.usages.into_iter().try_for_each(|(at, after)| self.0[at].check(after))
+    }
+
+    /// Counts a write that `index` doesn't have yet. `value_bytes` is `None` for a delete.
+    pub fn record(&mut self, index: &Index, key: &[u8], value_bytes: Option<u64>) {
+        let mut next = self.innermost(key);
+        let old = next.and_then(|_| current_value_bytes(index, key));
+        while let Some(at) = next {
+            count(&mut self.0[at].usage, key, old, value_bytes);
+            next = self.0[at].parent;
+        }
+    }
+
+    /// Releases the history that a compaction has made unreachable.
+    pub fn compact(&mut self, index: &Index, compacted: i64) {
+        for tracked in self.0.iter_mut().filter(|tracked| tracked.usage.history_bytes > 0) {
+            tracked.usage = scan(index, &tracked.quota.prefix, compacted);
+        }
+    }
+
+    /// Returns the positions of all quotas that apply to `key`.
+    fn covering(&self, key: &[u8]) -> impl Iterator<Item = usize> {
+        self.with_parents(self.innermost(key))
+    }
+
+    fn innermost(&self, key: &[u8]) -> Option<usize> {
+        // Whatever sorts between a prefix of `key` and `key` has that prefix too.
+        let preceding = self.0.partition_point(|tracked| &tracked.quota.prefix[..] <= key).checked_sub(1);
+        self.with_parents(preceding).find(|at| key.starts_with(&self.0[*at].quota.prefix))
+    }
+
+    fn with_parents(&self, first: Option<usize>) -> impl Iterator<Item = usize> {
+        iter::successors(first, |at| self.0[*at].parent)
+    }
+}
+
+impl Tracked {
+    fn check(&self, after: Usage) -> Result<(), Exceeded> {
+        let Quota { ref prefix, max_keys, max_bytes, max_history_bytes } = self.quota;
+        for (name, maximum, needed, grows) in [
+            ("max-keys", max_keys, after.keys, after.keys > self.usage.keys),
+            ("max-bytes", max_bytes, after.live_bytes, after.live_bytes > self.usage.live_bytes),
+            // Even a new key counts as growth, because the delete that turns it into history is never refused.
+            ("max-history-bytes", max_history_bytes, after.history_bytes, true),
+        ] {
+            if let Some(maximum) = maximum.filter(|maximum| grows && needed > *maximum) {
+                return Err(Exceeded { prefix: prefix.clone(), name, maximum, needed });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A dry run of one request.
+struct Trial<'a> {
+    quotas: &'a Quotas,
+    index: &'a Index,
+    /// The usage so far of the quotas to check, by position.
+    usages: BTreeMap<usize, Usage>,
+    /// The value sizes of the keys that the request has put, and not deleted since. It can write a key twice.
+    puts: BTreeMap<&'a [u8], u64>,
+    deletes: Vec<KeyRange>,
+}
+
+impl<'a> Trial<'a> {
+    fn put(&mut self, put: &'a PutRequest) {
+        let key = &put.key[..];
+        let old =
+            if self.has_written(key) { self.puts.get(key).copied() } else { current_value_bytes(self.index, key) };
+        let new = if put.ignore_value { old.unwrap_or(0) } else { put.value.len() as u64 };
+        self.count(key, old, Some(new));
+        self.puts.insert(key, new);
+    }
+
+    fn delete(&mut self, range: KeyRange) {
+        let index = self.index;
+        index.visit(&range, None, Order::Ascending, |key, version| {
+            if !self.has_written(key) {
+                self.count(key, Some(version.value_bytes as u64), None);
+            }
+            ControlFlow::Continue(())
+        });
+        let own_keys: Vec<&[u8]> = self.puts.keys().copied().filter(|key| range.contains(key)).collect();
+        for key in own_keys {
+            let old = self.puts.remove(key);
+            self.count(key, old, None);
+        }
+        self.deletes.push(range);
+    }
+
+    fn has_written(&self, key: &[u8]) -> bool {
+        self.puts.contains_key(key) || self.deletes.iter().any(|range| range.contains(key))
+    }
+
+    fn count(&mut self, key: &[u8], old: Option<u64>, new: Option<u64>) {
+        for at in self.quotas.covering(key) {
+            self.usages.entry(at).and_modify(|usage| count(usage, key, old, new));
+        }
+    }
+}
+
+/// Counts a write that changes the size of a key's value from `old` to `new`. `None` means that the key doesn't exist.
+fn count(usage: &mut Usage, key: &[u8], old: Option<u64>, new: Option<u64>) {
+    let key_bytes = key.len() as u64;
+    if let Some(old) = old {
+        let tombstone_bytes = if new.is_none() { key_bytes } else { 0 };
+        usage.keys -= 1;
+        usage.live_bytes -= key_bytes + old;
+        usage.history_bytes += key_bytes + old + tombstone_bytes;
+    }
+    if let Some(new) = new {
+        usage.keys += 1;
+        usage.live_bytes += key_bytes + new;
+    }
+}
+
+fn current_value_bytes(index: &Index, key: &[u8]) -> Option<u64> {
+    index.get(key, i64::MAX).map(|version| version.value_bytes as u64)
+}
+
+fn scan(index: &Index, prefix: &[u8], compacted: i64) -> Usage {
+    index.usage(&KeyRange::new(prefix, &prefix_end(prefix)), compacted)
+}

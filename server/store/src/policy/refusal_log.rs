@@ -1,0 +1,47 @@
+//! Logs which quota has refused a write. The client's error can't say, because clients match on etcd's message.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::quotas::Exceeded;
+
+/// Each prefix is logged once per window, so that a flood under one prefix hides no other.
+const WINDOW: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub(crate) struct RefusalLog {
+    window_start: Option<Instant>,
+    logged: HashSet<Bytes>,
+}
+
+impl RefusalLog {
+    pub fn log(&mut self, Exceeded { prefix, name, maximum, needed }: Exceeded) {
+        if self.admits(&prefix, Instant::now()) {
+            let prefix = prefix.escape_ascii();
+            tracing::warn!(%prefix, exceeded = name, maximum, needed, "prefix quota exceeded; see `etcdctl quota list`");
+        }
+    }
+
+    fn admits(&mut self, prefix: &Bytes, now: Instant) -> bool {
+        if self.window_start.is_none_or(|start| now - start >= WINDOW) {
+            self.window_start = Some(now);
+            self.logged.clear();
+        }
+        self.logged.insert(prefix.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_prefix_is_logged_once_per_window() {
+        let (mut log, start) = (RefusalLog::default(), Instant::now());
+        for now in [start, start + WINDOW] {
+            assert_eq!(["a", "a", "b", "a"].map(|prefix| log.admits(&prefix.into(), now)), [true, false, true, false]);
+        }
+    }
+}
