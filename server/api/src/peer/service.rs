@@ -27,7 +27,7 @@ pub struct Service {
 impl Service {
     /// Checks that a call comes from a current member of this cluster and is meant for this member. Returns the
     /// caller's id.
-    fn admit(&self, headers: &MetadataMap) -> Result<u64, Status> {
+    pub(super) fn admit(&self, headers: &MetadataMap) -> Result<u64, Status> {
         // Check whether the caller was removed before checking the destination member ID, as etcd does. A removed
         // member's view of the cluster is stale, so it could otherwise get an ID mismatch instead of the removal error.
         if let Some(from) = identity::caller(headers.as_ref(), self.raft.identity()) {

@@ -9,37 +9,40 @@ use axum::{Json, Router};
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
-use quorate_consensus::{Handle, MAX_MESSAGE_BYTES};
+use quorate_consensus::MAX_MESSAGE_BYTES;
 use quorate_member::process_id::{self, ProcessId};
+use quorate_proto::insight::insight_server::InsightServer;
 use quorate_proto::peer::peer_server::PeerServer;
 use quorate_proto::peer::presence_server::PresenceServer;
 use tonic::body::Body;
+use tonic::metadata::MetadataMap;
 use tower::Service as _;
 
 use super::{Connection, Service, downgrade, hash, members};
 use crate::admin;
-use crate::client::Member;
+use crate::client::{Member, insight};
 
 /// Services of the peer port. Cheap to clone.
 #[derive(Clone)]
 pub struct Services {
-    raft: Handle,
+    service: Arc<Service>,
     peer: PeerServer<Service>,
     presence: PresenceServer<Service>,
+    insight: InsightServer<insight::PeerService>,
     http: Router,
 }
 
 /// Creates the peer services. `version` is the router for `/version`.
 pub fn services(service: Service, member: Member, version: Router) -> Services {
-    let raft = service.raft.clone();
     let service = Arc::new(service);
     let presence = PresenceServer::from_arc(service.clone());
-    let peer = PeerServer::from_arc(service)
+    let peer = PeerServer::from_arc(service.clone())
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let insight = InsightServer::new(insight::PeerService::new(member.clone()));
     let http = members::routes(member.clone()).merge(hash::routes(member.clone()));
-    let http = http.merge(downgrade::routes(member)).merge(version).merge(process_route(raft.process_id()));
-    Services { raft, peer, presence, http: http.fallback(admin::not_found) }
+    let http = http.merge(downgrade::routes(member)).merge(version).merge(process_route(service.raft.process_id()));
+    Services { service, peer, presence, insight, http: http.fallback(admin::not_found) }
 }
 
 /// Returns the route that serves this process's [`ProcessId`], so that peers can tell which process listens on a peer
@@ -55,11 +58,17 @@ impl Services {
         connection: &Connection,
     ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
         if request.uri().path().starts_with("/quorate.peer.Peer/") {
-            connection.identify_peer(request.headers(), &self.raft);
+            connection.identify_peer(request.headers(), &self.service.raft);
             self.peer.clone().call(request)
         } else if request.uri().path().starts_with("/quorate.peer.Presence/") {
-            connection.identify_peer(request.headers(), &self.raft);
+            connection.identify_peer(request.headers(), &self.service.raft);
             self.presence.clone().call(request)
+        } else if request.uri().path().starts_with("/quorate.insight.Insight/") {
+            connection.identify_peer(request.headers(), &self.service.raft);
+            match self.service.admit(&MetadataMap::from_headers(request.headers().clone())) {
+                Ok(_) => self.insight.clone().call(request),
+                Err(refused) => Box::pin(std::future::ready(Ok(refused.into_http()))),
+            }
         } else {
             admin::serve(self.http.clone(), request)
         }
