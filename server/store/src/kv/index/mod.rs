@@ -3,7 +3,7 @@
 //! ```text
 //! Index ── tree/      a B+tree that counts: inner nodes know the number of live keys below, leaves hold up to 64 keys
 //!          ├─ packed_keys   the keys of a node, with their common prefix stored once
-//!          ├─ packed_rows   versions in 16 bytes each: revision, creation revision and number of puts
+//!          ├─ packed_rows   versions in 20 bytes each: revision, creation revision, number of puts and value size
 //!          └─ older         earlier versions, only of keys that have changed since the last compaction
 //! ```
 //!
@@ -11,6 +11,7 @@
 //! value, look it up in the backend at the revision that the index returns.
 
 mod growth;
+mod key_rows;
 #[cfg(test)]
 mod model;
 mod older;
@@ -22,6 +23,8 @@ mod tree;
 
 use std::ops::ControlFlow;
 
+pub use key_rows::KeyRows;
+pub use quorate_usage::Usage;
 pub use range::KeyRange;
 pub use row::{RestoredRow, Row, Version};
 use tree::{Bounds, Node, WriteEffect};
@@ -50,14 +53,14 @@ impl Index {
 
     /// Records a put at `at`, which must be after every row of the key. Returns the new version, and the revision of
     /// the version that it replaces.
-    pub fn put(&mut self, key: &[u8], at: Revision) -> (Version, Option<Revision>) {
+    pub fn put(&mut self, key: &[u8], at: Revision, value_bytes: usize) -> (Version, Option<Revision>) {
         let mut put = None;
         self.write(key, |before| {
-            let version = Row::put_after(before, at);
+            let version = Row::put_after(before, at, value_bytes);
             put = Some((version, before.and_then(|row| row.live()).map(|live| live.modified)));
             Some(Row::Put(version))
         });
-        put.unwrap_or((Row::put_after(None, at), None))
+        put.unwrap_or((Row::put_after(None, at, value_bytes), None))
     }
 
     /// Records a deletion at `at`, which must be after every row of the key. Returns the revision of the deleted
@@ -108,6 +111,28 @@ impl Index {
             None if range.is_empty() => ControlFlow::Continue(()),
             None => self.root.visit(bounds(range), at, order, &mut Vec::new(), &mut f),
         };
+    }
+
+    /// Calls `f` in ascending order for each key in the range, including deleted keys, until `f` returns `Break`.
+    pub fn visit_rows(&self, range: &KeyRange, mut f: impl FnMut(KeyRows<'_>) -> ControlFlow<()>) {
+        // The caller already knows whether `f` has returned `Break`.
+        let _ = match range.single() {
+            Some(key) => {
+                self.root.find(key).map_or(ControlFlow::Continue(()), |(leaf, slot)| f(leaf.key_rows(slot, key)))
+            }
+            None if range.is_empty() => ControlFlow::Continue(()),
+            None => self.root.visit_rows(bounds(range), &mut f),
+        };
+    }
+
+    /// Returns the sum of [`KeyRows::usage`] at the newest revision. Visits every row in the range.
+    pub fn usage(&self, range: &KeyRange, compacted: i64) -> Usage {
+        let mut usage = Usage::default();
+        self.visit_rows(range, |rows| {
+            usage += rows.usage(LATEST, compacted);
+            ControlFlow::Continue(())
+        });
+        usage
     }
 
     /// Returns the first main revision `>= from` that changed a key in the range, or `i64::MAX`. `from` must be after
@@ -249,7 +274,8 @@ mod tests {
         }
 
         fn put(&mut self, key: &[u8]) {
-            assert_eq!(self.index.put(key, self.now), self.model.put(key, self.now));
+            let value_bytes = self.rows.len();
+            assert_eq!(self.index.put(key, self.now, value_bytes), self.model.put(key, self.now, value_bytes));
             self.rows.push((key.to_vec(), self.now));
             self.now.sub += 1;
         }
@@ -300,6 +326,7 @@ mod tests {
             let mut keys: Vec<_> = self.rows.iter().map(|(key, _)| key.clone()).collect();
             keys.sort();
             keys.dedup();
+            let usage_before_removal = self.index.usage(&KeyRange::all(), revision);
             let mut all = Vec::new();
             for key in keys {
                 let (mut dropped, mut expected) = (Vec::new(), Vec::new());
@@ -308,6 +335,7 @@ mod tests {
                 assert_eq!(dropped, expected);
                 all.extend(dropped);
             }
+            assert_eq!(usage_before_removal, self.model.usage(&KeyRange::all()));
             all.sort();
             self.rows.retain(|(_, row)| all.binary_search(row).is_err());
             self.compacted = revision;
@@ -325,6 +353,7 @@ mod tests {
             assert_eq!(self.index.get(&from, at), self.model.get(&from, at));
             assert_eq!(self.index.count(&range), self.model.count(&range));
             assert_eq!(self.index.count_at(&range, at), self.model.count_at(&range, at));
+            assert_eq!(self.index.usage(&range, self.compacted), self.model.usage(&range));
             let next = self.model.next_change(&range, at + 1);
             assert_eq!(self.index.next_change(&range, at + 1, usize::MAX), Some(next));
             for order in [Order::Ascending, Order::Descending] {
@@ -392,11 +421,14 @@ mod tests {
     #[test]
     fn recreated_key_restarts_at_version_1() {
         let mut index = Index::new();
-        index.put(b"a", at(2, 0));
-        assert_eq!(index.put(b"a", at(3, 0)).0.version, 2);
+        index.put(b"a", at(2, 0), 0);
+        assert_eq!(index.put(b"a", at(3, 0), 0).0.version, 2);
         assert_eq!(index.delete(b"a", at(4, 0)), Some(at(3, 0)));
         assert_eq!(index.delete(b"a", at(5, 0)), None);
-        assert_eq!(index.put(b"a", at(5, 0)), (Version { modified: at(5, 0), created: 5, version: 1 }, None));
+        assert_eq!(
+            index.put(b"a", at(5, 0), 0),
+            (Version { modified: at(5, 0), created: 5, version: 1, value_bytes: 0 }, None)
+        );
         assert_eq!(index.get(b"a", 3).map(|v| (v.created, v.version)), Some((2, 2)));
         assert_eq!(index.get(b"a", 4), None);
         assert_eq!(index.get(b"a", 1), None);
@@ -405,14 +437,14 @@ mod tests {
     #[test]
     fn key_can_be_deleted_and_recreated_in_one_revision() {
         let mut index = Index::new();
-        index.put(b"a", at(2, 0));
+        index.put(b"a", at(2, 0), 0);
         index.delete(b"a", at(3, 0));
-        index.put(b"a", at(3, 1));
+        index.put(b"a", at(3, 1), 0);
         index.delete(b"a", at(4, 0));
-        index.put(b"a", at(4, 1));
-        index.put(b"a", at(4, 2));
-        assert_eq!(index.get(b"a", 3), Some(Version { modified: at(3, 1), created: 3, version: 1 }));
-        assert_eq!(index.get(b"a", 4), Some(Version { modified: at(4, 2), created: 4, version: 2 }));
+        index.put(b"a", at(4, 1), 0);
+        index.put(b"a", at(4, 2), 0);
+        assert_eq!(index.get(b"a", 3), Some(Version { modified: at(3, 1), created: 3, version: 1, value_bytes: 0 }));
+        assert_eq!(index.get(b"a", 4), Some(Version { modified: at(4, 2), created: 4, version: 2, value_bytes: 0 }));
         assert_eq!([1, 2, 3, 4].map(|at| index.count_at(&KeyRange::all(), at)), [0, 1, 1, 1]);
         let mut dropped = Vec::new();
         index.compact_key(b"a", 3, |row| dropped.push(row));
@@ -421,9 +453,27 @@ mod tests {
     }
 
     #[test]
+    fn history_has_versions_and_tombstones_that_survive_compaction() {
+        let mut index = Index::new();
+        index.put(b"a", at(2, 0), 1000);
+        index.put(b"a", at(3, 0), 100);
+        index.delete(b"a", at(4, 0));
+        index.put(b"a", at(5, 0), 10);
+        let usage = [-1, 2, 3, 4, 5].map(|compacted| index.usage(&KeyRange::all(), compacted));
+        assert_eq!(
+            usage,
+            [1103, 1103, 102, 0, 0].map(|history_bytes| Usage { keys: 1, live_bytes: 11, history_bytes })
+        );
+
+        let (leaf, slot) = index.root.find(b"a").unwrap();
+        let earlier = [1, 3, 4].map(|revision| leaf.key_rows(slot, b"a").usage(revision, -1));
+        assert_eq!(earlier.map(|usage| (usage.live_bytes, usage.history_bytes)), [(0, 0), (101, 1001), (0, 1103)]);
+    }
+
+    #[test]
     fn compacting_tombstone_removes_key() {
         let mut index = Index::new();
-        index.put(b"a", at(2, 0));
+        index.put(b"a", at(2, 0), 0);
         index.delete(b"a", at(3, 0));
         index.compact_key(b"a", 2, |_| unreachable!("the put is still readable at 2"));
         assert_eq!((index.len_keys(), index.count(&KeyRange::all())), (1, 0));
@@ -436,17 +486,17 @@ mod tests {
     fn sequential_inserts_keep_leaves_full() {
         let mut index = Index::new();
         for i in 0..100_000 {
-            index.put(format!("{i:064}").as_bytes(), at(i + 2, 0));
+            index.put(format!("{i:064}").as_bytes(), at(i + 2, 0), 0);
         }
         index.root.check(Bounds { from: None, to: None });
-        assert!(index.memory_bytes() < 32 * 100_000, "{} bytes", index.memory_bytes());
+        assert!(index.memory_bytes() < 36 * 100_000, "{} bytes", index.memory_bytes());
     }
 
     #[test]
     fn chunked_scan_is_unaffected_by_interleaved_writes() {
         let mut index = Index::new();
         for i in 0..1000 {
-            index.put(&key(i), at(2, i.into()));
+            index.put(&key(i), at(2, i.into()), 0);
         }
         for order in [Order::Ascending, Order::Descending] {
             let mut expected = Vec::new();
@@ -460,7 +510,7 @@ mod tests {
                 };
                 range = if order == Order::Ascending { range.after(last) } else { range.before(last) };
                 for i in 0..50 {
-                    index.put(&key(i * 13 + before as u16), at(revision, i.into()));
+                    index.put(&key(i * 13 + before as u16), at(revision, i.into()), 0);
                 }
                 index.delete(&key(before as u16), at(revision + 1, 0));
                 revision += 2;
@@ -476,7 +526,7 @@ mod tests {
         // 7919 and `count` are coprime, so this yields each key once, in scattered order.
         let name = |i: i64| format!("/registry/{:06}", i * 7919 % count).into_bytes();
         let mut index = Index::new();
-        (0..count).for_each(|i| assert_eq!(index.put(&name(i), at(i + 2, 0)).1, None));
+        (0..count).for_each(|i| assert_eq!(index.put(&name(i), at(i + 2, 0), 0).1, None));
         assert_eq!(index.root.check(Bounds { from: None, to: None }), 3);
         let mut revision = count + 2;
         for step in 0..25 {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use super::{KeyRange, Order, Row, Version};
+use super::{KeyRange, Order, Row, Usage, Version};
 use crate::kv::revision::Revision;
 
 #[derive(Debug, Default)]
@@ -12,10 +12,10 @@ pub struct Model {
 }
 
 impl Model {
-    pub fn put(&mut self, key: &[u8], at: Revision) -> (Version, Option<Revision>) {
+    pub fn put(&mut self, key: &[u8], at: Revision, value_bytes: usize) -> (Version, Option<Revision>) {
         let rows = self.keys.entry(key.to_vec()).or_default();
         let before = rows.last().copied();
-        let version = Row::put_after(before, at);
+        let version = Row::put_after(before, at, value_bytes);
         rows.push(Row::Put(version));
         (version, before.and_then(|row| row.live()).map(|live| live.modified))
     }
@@ -51,6 +51,14 @@ impl Model {
             live.reverse();
         }
         let _ = live.into_iter().try_for_each(|(key, version)| f(key, version));
+    }
+
+    /// Sums up the rows that are present.
+    pub fn usage(&self, range: &KeyRange) -> Usage {
+        let inside = self.keys.iter().filter(|(key, _)| range.contains(key));
+        let all: usize = inside.flat_map(|(key, rows)| rows.iter().map(move |row| key.len() + row.value_bytes())).sum();
+        let live: usize = self.live(range, i64::MAX).map(|(key, version)| key.len() + version.value_bytes).sum();
+        Usage { keys: self.count(range) as u64, live_bytes: live as u64, history_bytes: (all - live) as u64 }
     }
 
     pub fn next_change(&self, range: &KeyRange, from: i64) -> i64 {

@@ -1,4 +1,4 @@
-//! Bit-packed index rows, 16 bytes each.
+//! Bit-packed index rows, 20 bytes each.
 
 use std::ops::Range;
 
@@ -11,16 +11,26 @@ const MAIN_BITS: u32 = 48;
 const VERSION_BITS: u32 = 24;
 const AGE_BITS: u32 = 40;
 
-/// A list of rows. If all rows fit into the bit fields, each takes 16 bytes (`Narrow`). Otherwise, all of them are
+/// A list of rows. If all rows fit into the bit fields, each takes 20 bytes (`Narrow`). Otherwise, all of them are
 /// stored in full (`Wide`).
 ///
-/// The bit fields are `main:48 sub:16` and `main-created:40 version:24`. Version 0 means a tombstone. A row doesn't fit
-/// if a transaction has more than 65,536 changes, or if a key has over 16 million versions. The list can become narrow
-/// again when its node is split.
+/// A row doesn't fit if a transaction has more than 65,536 changes, or if a key has over 16 million versions. The list
+/// can become narrow again when its node is split.
 #[derive(Debug)]
 pub enum PackedRows {
-    Narrow(Vec<[u64; 2]>),
+    Narrow(Vec<PackedRow>),
     Wide(Vec<Row>),
+}
+
+/// The alignment of `u64` would pad this to 24 bytes.
+#[derive(Debug, Clone, Copy)]
+#[repr(C, packed(4))]
+pub struct PackedRow {
+    /// `main:48 sub:16`
+    revision_bits: u64,
+    /// `main-created:40 version:24`. Version 0 means a tombstone.
+    version_bits: u64,
+    value_bytes: u32,
 }
 
 impl Default for PackedRows {
@@ -39,7 +49,7 @@ impl PackedRows {
 
     pub fn heap_bytes(&self) -> usize {
         match self {
-            PackedRows::Narrow(rows) => rows.capacity() * size_of::<[u64; 2]>(),
+            PackedRows::Narrow(rows) => rows.capacity() * size_of::<PackedRow>(),
             PackedRows::Wide(rows) => rows.capacity() * size_of::<Row>(),
         }
     }
@@ -51,7 +61,7 @@ impl PackedRows {
         }
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = Row> {
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = Row> {
         (0..self.len()).map(|i| self.get(i))
     }
 
@@ -118,9 +128,7 @@ impl PackedRows {
     /// Returns the number of rows at or before the main revision `at`. The list must be in the order of revisions.
     pub fn up_to(&self, at: i64) -> usize {
         match self {
-            PackedRows::Narrow(rows) => {
-                rows.partition_point(|&[revision_bits, _]| (revision_bits >> SUB_BITS) as i64 <= at)
-            }
+            PackedRows::Narrow(rows) => rows.partition_point(|row| (row.revision_bits >> SUB_BITS) as i64 <= at),
             PackedRows::Wide(rows) => rows.partition_point(|row| row.at().main <= at),
         }
     }
@@ -142,7 +150,7 @@ fn shrink<T>(items: &mut Vec<T>) {
     }
 }
 
-fn pack(row: Row) -> Option<[u64; 2]> {
+fn pack(row: Row) -> Option<PackedRow> {
     let Revision { main, sub } = row.at();
     let revision_bits = fit(main, MAIN_BITS)? << SUB_BITS | fit(sub, SUB_BITS)?;
     let version_bits = match row {
@@ -152,16 +160,17 @@ fn pack(row: Row) -> Option<[u64; 2]> {
             fit(main.checked_sub(created)?, AGE_BITS)? << VERSION_BITS | fit(version, VERSION_BITS)?
         }
     };
-    Some([revision_bits, version_bits])
+    Some(PackedRow { revision_bits, version_bits, value_bytes: row.value_bytes().try_into().ok()? })
 }
 
-fn unpack([revision_bits, version_bits]: [u64; 2]) -> Row {
+fn unpack(PackedRow { revision_bits, version_bits, value_bytes }: PackedRow) -> Row {
     let modified =
         Revision { main: (revision_bits >> SUB_BITS) as i64, sub: (revision_bits & ((1 << SUB_BITS) - 1)) as i64 };
     match (version_bits & ((1 << VERSION_BITS) - 1)) as i64 {
         0 => Row::Tombstone(modified),
         version => {
-            Row::Put(Version { modified, created: modified.main - (version_bits >> VERSION_BITS) as i64, version })
+            let created = modified.main - (version_bits >> VERSION_BITS) as i64;
+            Row::Put(Version { modified, created, version, value_bytes: value_bytes as usize })
         }
     }
 }
@@ -175,7 +184,7 @@ mod tests {
     use super::*;
 
     fn put(main: i64, sub: i64, created: i64, version: i64) -> Row {
-        Row::Put(Version { modified: Revision { main, sub }, created, version })
+        Row::Put(Version { modified: Revision { main, sub }, created, version, value_bytes: u32::MAX as usize })
     }
 
     #[test]

@@ -34,6 +34,11 @@ impl KeyRange {
         Self { start: Box::default(), end: End::Unbounded }
     }
 
+    /// Returns the range of the keys that start with `prefix`.
+    pub fn with_prefix(prefix: &[u8]) -> Self {
+        Self::new(prefix, &quorate_format::prefix_end(prefix))
+    }
+
     /// Returns the key if the range is a single key.
     pub fn single(&self) -> Option<&[u8]> {
         matches!(self.end, End::Single).then_some(&*self.start)

@@ -11,6 +11,7 @@ pub struct Version {
     pub created: i64,
     /// The number of puts since the key was created, including this one. 1 for the first put.
     pub version: i64,
+    pub value_bytes: usize,
 }
 
 /// A row of the history: one put or one deletion of a key.
@@ -38,6 +39,10 @@ impl Row {
         }
     }
 
+    pub(super) fn value_bytes(&self) -> usize {
+        self.live().map_or(0, |version| version.value_bytes)
+    }
+
     /// Returns the main revision at which the key was created or, if this row is a tombstone, deleted.
     pub(super) fn liveness_revision(&self) -> i64 {
         match self {
@@ -47,10 +52,10 @@ impl Row {
     }
 
     /// Returns the version that a put at `at` creates if the newest row of the key is `before`.
-    pub(super) fn put_after(before: Option<Row>, at: Revision) -> Version {
+    pub(super) fn put_after(before: Option<Row>, at: Revision, value_bytes: usize) -> Version {
         match before.and_then(|row| row.live()) {
-            Some(before) => Version { modified: at, version: before.version + 1, ..before },
-            None => Version { modified: at, created: at.main, version: 1 },
+            Some(before) => Version { modified: at, version: before.version + 1, value_bytes, ..before },
+            None => Version { modified: at, created: at.main, version: 1, value_bytes },
         }
     }
 }

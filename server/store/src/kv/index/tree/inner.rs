@@ -2,10 +2,10 @@
 
 use std::ops::ControlFlow;
 
-use super::super::Order;
 use super::super::growth;
 use super::super::packed_keys::PackedKeys;
 use super::super::row::{Row, Version};
+use super::super::{KeyRows, Order};
 use super::leaf::MIN_KEYS;
 use super::{Bounds, Node, Split, WriteEffect};
 use crate::kv::revision::Revision;
@@ -84,6 +84,15 @@ impl Inner {
             Order::Ascending => (first..=last).try_for_each(&mut visit),
             Order::Descending => (first..=last).rev().try_for_each(&mut visit),
         }
+    }
+
+    pub fn visit_rows(
+        &self,
+        bounds: Bounds<'_>,
+        f: &mut impl FnMut(KeyRows<'_>) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        let (first, last) = self.span(bounds);
+        (first..=last).try_for_each(|i| self.children[i].visit_rows(self.clip(bounds, i, first, last), f))
     }
 
     pub fn next_change(&self, bounds: Bounds<'_>, from: i64, left: &mut usize) -> Option<i64> {

@@ -2,11 +2,11 @@
 
 use std::ops::{ControlFlow, Range};
 
-use super::super::Order;
 use super::super::older::OlderVersions;
 use super::super::packed_keys::{PackedKeys, separator};
 use super::super::packed_rows::PackedRows;
 use super::super::row::{Row, Version};
+use super::super::{KeyRows, Order};
 use super::{Bounds, Node, Split, WriteEffect};
 use crate::kv::revision::Revision;
 
@@ -97,6 +97,25 @@ impl Leaf {
             Order::Ascending => self.slots(bounds).try_for_each(&mut visit),
             Order::Descending => self.slots(bounds).rev().try_for_each(&mut visit),
         }
+    }
+
+    pub fn visit_rows(
+        &self,
+        bounds: Bounds<'_>,
+        f: &mut impl FnMut(KeyRows<'_>) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        let shared = self.keys.shared();
+        let mut key = shared.to_vec();
+        self.slots(bounds).try_for_each(|slot| {
+            key.truncate(shared.len());
+            key.extend_from_slice(self.keys.suffix(slot));
+            f(self.key_rows(slot, &key))
+        })
+    }
+
+    /// Returns the rows of `key`, which is at `slot`.
+    pub fn key_rows<'a>(&'a self, slot: usize, key: &'a [u8]) -> KeyRows<'a> {
+        KeyRows { key, older: self.older.rows(slot), newest: self.rows.get(slot) }
     }
 
     pub fn next_change(&self, bounds: Bounds<'_>, from: i64, left: &mut usize) -> Option<i64> {

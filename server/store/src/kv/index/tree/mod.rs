@@ -7,8 +7,8 @@ mod leaf;
 
 use std::ops::ControlFlow;
 
-use super::Order;
 use super::row::{Row, Version};
+use super::{KeyRows, Order};
 use crate::kv::revision::Revision;
 
 use inner::Inner;
@@ -95,6 +95,18 @@ impl Node {
         match self {
             Node::Inner(inner) => inner.visit(bounds, at, order, key, f),
             Node::Leaf(leaf) => leaf.visit(bounds, at, order, key, f),
+        }
+    }
+
+    /// Calls `f` for each key within `bounds`, including deleted keys.
+    pub fn visit_rows(
+        &self,
+        bounds: Bounds<'_>,
+        f: &mut impl FnMut(KeyRows<'_>) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        match self {
+            Node::Inner(inner) => inner.visit_rows(bounds, f),
+            Node::Leaf(leaf) => leaf.visit_rows(bounds, f),
         }
     }
 
