@@ -186,6 +186,7 @@ impl Client {
         loop {
             let error = match self.attempt_until(&request, false, deadline).await {
                 Ok(response) => return Ok(response),
+                Err(error) if C::IS_EXTENSION && error.is_unimplemented() => return Err(Error::Unsupported),
                 Err(error) => error,
             };
             if let Some(attempt) = failures.add(&error) {

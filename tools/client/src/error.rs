@@ -19,6 +19,12 @@ pub enum Error {
     Deadline(Option<String>),
     #[error("rpc error: code = ResourceExhausted desc = trying to send message larger than max ({bytes} vs. {limit})")]
     TooLarge { bytes: usize, limit: usize },
+    /// The server doesn't have one of Quorate's own RPCs.
+    #[error(
+        "the server doesn't have this feature, because it is etcd, an older Quorate or a gRPC proxy: connect to a \
+         member that runs this release of Quorate"
+    )]
+    Unsupported,
     /// Logging in with the user's password failed.
     #[error("{0}")]
     Login(Box<Error>),
@@ -72,6 +78,14 @@ impl Error {
     /// Returns whether the member rejected the RPC because it has no leader.
     pub fn is_no_leader(&self) -> bool {
         self.message() == Some("etcdserver: no leader")
+    }
+
+    /// Returns whether the server doesn't have the RPC.
+    pub fn is_unimplemented(&self) -> bool {
+        match self {
+            Self::Status(status) => status.code() == Code::Unimplemented,
+            other => matches!(other, Self::Unsupported),
+        }
     }
 
     /// Returns whether the RPC timed out or the member was unavailable, so that a later attempt may succeed.
@@ -132,7 +146,7 @@ impl Error {
             Self::Login(_) | Self::NoEndpoint | Self::Limits { .. } => ExitKind::BadConnection,
             Self::IncompleteKeyPair { .. } | Self::Tls(_) | Self::EmptyFlag(_) | Self::BadToken => ExitKind::BadArgs,
             Self::Discovery { .. } => ExitKind::Error,
-            Self::Status(_) | Self::Deadline(_) | Self::TooLarge { .. } | Self::Password(_) => exit,
+            Self::Status(_) | Self::Deadline(_) | Self::TooLarge { .. } | Self::Unsupported | Self::Password(_) => exit,
         };
         Failure::new(exit, self)
     }

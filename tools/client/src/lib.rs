@@ -3,6 +3,7 @@
 //! - [`Client`] sends RPCs ([`call`]) over a [`connection`], configured by [`globals`] and [`Credentials`].
 //! - [`watch_stream`] and [`KeepAliveStream`]: watch and lease keepalive streams that reconnect.
 //! - [`output`], [`log`] and [`go`] format output like etcd's tools. [`key_range`]: key ranges.
+//! - [`usage`]: the space that keys use, by prefix.
 //! - [`Error`]: RPC errors. [`failure`]: a command's error message and exit code.
 //!
 //! This crate is internal to Quorate's binaries.
@@ -19,6 +20,8 @@ mod keepalive;
 pub mod key_range;
 pub mod log;
 pub mod output;
+mod size;
+pub mod usage;
 pub mod watch_stream;
 
 pub use call::metadata::CallMetadata;
@@ -30,3 +33,4 @@ pub use connection::fetch::fetch;
 pub use credentials::{Credentials, complete_user, prompt_password, trim_password};
 pub use error::Error;
 pub use keepalive::{KeepAliveStream, keep_alive};
+pub use size::parse_size;

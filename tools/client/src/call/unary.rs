@@ -1,7 +1,7 @@
-//! The unary RPCs of etcd's API and of the takeover, with their gRPC paths and response types.
+//! The unary RPCs of etcd's API and of Quorate's own services, with their gRPC paths and response types.
 
 use prost::Message;
-use quorate_proto::{etcdserverpb as pb, takeover};
+use quorate_proto::{etcdserverpb as pb, insight, policy, takeover};
 
 /// The request type of a unary RPC. Streaming RPCs use the generated clients instead.
 pub trait Call: Message + Clone + Default + 'static {
@@ -9,6 +9,8 @@ pub trait Call: Message + Clone + Default + 'static {
     const PATH: &'static str;
     /// Whether the RPC is idempotent, and therefore safe to retry.
     const IDEMPOTENT: bool;
+    /// Whether only Quorate has the RPC.
+    const IS_EXTENSION: bool = false;
 }
 
 macro_rules! calls {
@@ -63,14 +65,24 @@ calls! {
     "Auth/RoleRevokePermission" AuthRoleRevokePermissionRequest -> AuthRoleRevokePermissionResponse;
 }
 
-impl Call for takeover::StatusRequest {
-    type Response = takeover::StatusResponse;
-    const PATH: &'static str = "/quorate.takeover.Takeover/Status";
-    const IDEMPOTENT: bool = true;
+macro_rules! extensions {
+    ($($package:ident $path:literal $request:ident -> $response:ident $(, $repeatable:ident)?;)*) => {
+        $(impl Call for $package::$request {
+            type Response = $package::$response;
+            const PATH: &'static str = concat!("/quorate.", stringify!($package), ".", $path);
+            const IDEMPOTENT: bool = calls!(@ $($repeatable)?);
+            const IS_EXTENSION: bool = true;
+        })*
+    };
 }
 
-impl Call for takeover::FinalizeRequest {
-    type Response = takeover::FinalizeResponse;
-    const PATH: &'static str = "/quorate.takeover.Takeover/Finalize";
-    const IDEMPOTENT: bool = true;
+extensions! {
+    insight "Insight/Usage" UsageRequest -> UsageResponse, repeatable;
+    insight "Insight/Top" TopRequest -> TopResponse, repeatable;
+    insight "Insight/Audit" AuditRequest -> AuditResponse, repeatable;
+    insight "Insight/LeaseHolders" LeaseHoldersRequest -> LeaseHoldersResponse, repeatable;
+    policy "Policy/Get" GetRequest -> GetResponse, repeatable;
+    policy "Policy/Update" UpdateRequest -> UpdateResponse;
+    takeover "Takeover/Status" StatusRequest -> StatusResponse, repeatable;
+    takeover "Takeover/Finalize" FinalizeRequest -> FinalizeResponse, repeatable;
 }

@@ -1,6 +1,7 @@
 //! Prints responses in the five formats of `--write-out`. Each file defines these formats for one kind of response.
 
 mod alarm;
+pub mod audit;
 mod auth;
 mod downgrade;
 mod endpoint;
@@ -25,7 +26,7 @@ pub use lease::{KeepAliveOutput, LeaseGrantOutput, LeaseList, LeaseRevokeOutput,
 pub use member::{MemberChange, MemberChangeOutput};
 pub use table::Table;
 pub use takeover::TakeoverStatus;
-pub use text::OutputLines;
+pub use text::{OutputLines, counted, grouped, is_invisible, printable};
 pub use watch::{WatchOutput, event_type_name};
 
 use crate::failure::{ExitKind, Failure};

@@ -11,7 +11,6 @@ use quorate_client::{Client, Endpoint, Error};
 use quorate_format::secret;
 use quorate_proto::etcdserverpb::MemberListRequest;
 use quorate_proto::takeover::{FinalizeRequest, StatusRequest, StatusResponse};
-use tonic::Code;
 
 use crate::command::Setup;
 
@@ -93,7 +92,7 @@ async fn fetch_statuses(
     for (endpoint, result) in endpoints.iter().zip(join_all(endpoints.iter().map(fetch)).await) {
         match result {
             Ok(member) => found.push(member),
-            Err(Error::Status(status)) if status.code() == Code::Unimplemented => has_etcd = true,
+            Err(Error::Unsupported) => has_etcd = true,
             Err(error) => {
                 let (endpoint, reason) = (secret::address(endpoint), secret::urls(&error.explanation()));
                 eprintln!("Failed to get the takeover status of endpoint {endpoint} ({reason})");
