@@ -84,6 +84,8 @@ impl PendingCall {
     }
 
     async fn try_admit(&mut self) -> Result<(), Status> {
+        // The audit log comes first: while it is stuck, it has no room for other refusals.
+        self.member.hook().audit.admit(&self.request.call)?;
         self.permit = admission::admit(&self.member, &self.credentials, &self.request).await?;
         if self.request.revokes_lease {
             let id = self.request.call.lease;
@@ -91,7 +93,7 @@ impl PendingCall {
             let deleted = |key| KeyRange { access: Access::Delete, key, range_end: Default::default() };
             self.lease_keys = lease.into_iter().flat_map(|lease| lease.keys).map(deleted).collect();
         }
-        self.member.hook().audit.admit(&self.request.call)
+        Ok(())
     }
 
     /// Notes the response, or one message of a response stream.
