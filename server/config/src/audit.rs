@@ -89,7 +89,7 @@ mod tests {
             (["--audit-log-path=a", "--audit-log-prefixes=/a,"], "remove the extra comma"),
             (["--audit-log-path=a", "--log-outputs=a"], "its own file"),
         ] {
-            let line = error_line(&args);
+            let line = error_line(read(&args, &[], &[]));
             assert!(line.contains(fix), "{line}");
         }
     }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use quorate_activity::audit;
 use quorate_api::client::auth;
 use quorate_api::{gateway, listener};
 use quorate_consensus as consensus;
@@ -31,6 +32,8 @@ pub enum Error {
     #[error(transparent)]
     Traces(#[from] traces::Error),
     #[error(transparent)]
+    Audit(#[from] audit::Error),
+    #[error(transparent)]
     Raft(#[from] consensus::StartError),
     #[error("cannot read or write {}, which records that this server is a proxy", path.display())]
     Proxy { path: PathBuf, source: std::io::Error },
@@ -55,7 +58,8 @@ mod tests {
     const MAIN: &str = include_str!("../main.rs");
 
     /// The error types that can be a member's top-level exit reason, each with its source file.
-    const ERRORS: [(&str, &str); 14] = [
+    const ERRORS: [(&str, &str); 15] = [
+        ("audit::Error", include_str!("../../activity/src/audit/mod.rs")),
         ("auth::Error", include_str!("../../api/src/client/auth/jwt.rs")),
         ("bootstrap::Error", include_str!("../bootstrap/error.rs")),
         ("data_dir::Error", include_str!("../../member/src/data_dir.rs")),

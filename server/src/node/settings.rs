@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_config::url::to_strings;
 use quorate_config::{
-    AuthToken, AutoCompaction, Config, Discovery, Gate, InitialClusterState, Log, LogFormat, LogOutput, Tls,
+    AuditLog, AuthToken, AutoCompaction, Config, Discovery, Gate, InitialClusterState, Log, LogFormat, LogOutput, Tls,
     TlsVersion, Tracing,
 };
 use quorate_format::go_value::format_duration;
@@ -31,6 +31,7 @@ pub(super) fn settings(config: &Config) -> Map<String, Value> {
         history(config),
         security(config),
         log(&config.log),
+        audit_log(config.audit_log.as_ref()),
         monitoring(config),
         tracing(config.tracing.as_ref()),
     ];
@@ -238,6 +239,22 @@ fn log(log: &Log) -> Settings {
     ]
 }
 
+fn audit_log(log: Option<&AuditLog>) -> Settings {
+    let Some(log) = log else { return vec![("audit-log-path", path(None))] };
+    let rotation = log.rotation;
+    let max_age = rotation.and_then(|rotation| rotation.max_age).unwrap_or_default();
+    vec![
+        ("audit-log-path", path(Some(&log.path))),
+        ("audit-log-maxsize", rotation.map_or(0, |rotation| rotation.max_size_bytes >> 20).into()),
+        ("audit-log-maxbackup", rotation.and_then(|rotation| rotation.max_backups).unwrap_or_default().into()),
+        ("audit-log-maxage", (max_age.as_secs() / 86_400).into()),
+        ("audit-log-kinds", log.kinds.clone().into()),
+        ("audit-log-prefixes", log.prefixes.clone().into()),
+        ("audit-log-users", log.users.clone().into()),
+        ("audit-log-on-failure", if log.refuses_writes { "refuse" } else { "drop" }.into()),
+    ]
+}
+
 fn monitoring(config: &Config) -> Settings {
     vec![
         ("metrics", if config.extensive_metrics { "extensive" } else { "basic" }.into()),
@@ -307,6 +324,7 @@ mod tests {
         let flags = help.stdout.lines().filter_map(|line| line.strip_prefix("  --")?.split_once(' '));
         let mut logged = settings_of(&["--discovery=http://example.com/token", "--enable-distributed-tracing"]);
         logged.extend(settings_of(&["--discovery-endpoints=http://example.com", "--discovery-token=t"]));
+        logged.extend(settings_of(&["--audit-log-path=-"]));
         let mut count = 0;
         for (flag, _) in flags.filter(|(flag, _)| !WITHOUT_SETTING.contains(flag)) {
             let name = RENAMED.iter().find(|(renamed, _)| *renamed == flag).map_or(flag, |(_, name)| name);
