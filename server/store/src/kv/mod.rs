@@ -13,6 +13,7 @@ mod selection;
 mod source;
 mod span;
 mod txn;
+pub mod usage;
 
 pub(super) use pinned::{range, try_range};
 pub(super) use response::range_response;

@@ -8,6 +8,8 @@ use crate::go::format_size;
 use crate::output::{Json, Object, OutputLines, Printable, Style, Table, counted, grouped, printable};
 
 const HEADER: &[&str] = &["total", "live", "history", "keys", "prefix"];
+/// Longer prefixes are complete only in JSON.
+const MAX_SHOWN_BYTES: usize = 400;
 
 /// A tree of prefixes.
 #[derive(Clone, Debug, PartialEq)]
@@ -49,7 +51,7 @@ impl Report {
         out.line(format_args!("\nBytes of keys and values at revision {}.", self.revision));
         if let Some(node) = self.dominant() {
             let [bytes, total] = [node, &self.root].map(|node| format_size(Usage::from(node).total_bytes()));
-            let (prefix, keys) = (printable(&node.prefix), counted(node.keys, "key"));
+            let (prefix, keys) = (shortened(&node.prefix), counted(node.keys, "key"));
             out.line(format_args!("{prefix} uses {bytes} of {total}, with {keys}."));
         }
         if self.root.history_bytes > self.root.live_bytes {
@@ -112,10 +114,18 @@ impl Report {
 
 /// Returns a node's prefix, and its Kubernetes resource unless the parent's row has named it.
 fn label(node: &UsageNode, parent_prefix: &[u8]) -> String {
-    let (prefix, inherited) = (printable(&node.prefix), kubernetes_resource(parent_prefix));
+    let (prefix, inherited) = (shortened(&node.prefix), kubernetes_resource(parent_prefix));
     match kubernetes_resource(&node.prefix).filter(|resource| Some(resource) != inherited.as_ref()) {
         Some(resource) => format!("{prefix}  (Kubernetes {resource})"),
         None => prefix,
+    }
+}
+
+fn shortened(prefix: &[u8]) -> String {
+    if prefix.len() > MAX_SHOWN_BYTES {
+        format!("{}…", printable(&prefix[..MAX_SHOWN_BYTES]))
+    } else {
+        printable(prefix)
     }
 }
 

@@ -52,8 +52,10 @@ impl CommandLine {
         if wants_help || command.has_subcommands() {
             return Ok(ParseOutcome::Help(help::render(command)));
         }
-        let expected = command.get_positionals().filter(|arg| arg.is_required_set()).count();
-        if expected > 0 && args.len() != expected {
+        let min = command.get_positionals().filter(|arg| arg.is_required_set()).count();
+        let max = command.get_positionals().count();
+        if min > 0 && !(min..=max).contains(&args.len()) {
+            let expected = if min == max { min.to_string() } else { format!("between {min} and {max}") };
             return refuse(format!("accepts {expected} arg(s), received {}", args.len()));
         }
         let required = command.get_opts().filter(|flag| flag.is_required_set()).filter_map(Arg::get_long);

@@ -1,6 +1,7 @@
 //! The commands of etcdutl, one per module. They work on files while no server is running.
 
 mod defrag;
+mod du;
 mod hash_kv;
 pub(crate) mod legacy_etcdctl;
 mod migrate;
@@ -24,6 +25,7 @@ use quorate_client::go;
 use quorate_client::output::{self, Format, Output, Style};
 use quorate_restore::store;
 
+pub use self::du::{ReadUsage, UsageSource};
 pub use self::progress::Progress;
 pub use self::repair::{Correction, RepairReport, RepairStore};
 use crate::command_line::{self, CommandLine, Help, ParseOutcome};
@@ -66,6 +68,7 @@ enum Command {
     Repair(repair::Repair),
     #[command(subcommand)]
     Takeover(takeover::Takeover),
+    Du(du::Du),
     Help(Help),
 }
 
@@ -92,6 +95,7 @@ pub struct Storage {
     /// Creates the store of a restored member.
     pub create_store: store::StoreFactory,
     pub repair_store: RepairStore,
+    pub read_usage: ReadUsage,
     pub takeover: fn(takeover::Takeover, Format) -> Result<(), Failure>,
 }
 
@@ -105,7 +109,7 @@ pub fn run(args: Vec<OsString>, storage: Storage) -> ExitCode {
 
 fn parse_and_run(
     args: Vec<OsString>,
-    Storage { create_store, repair_store, takeover }: Storage,
+    Storage { create_store, repair_store, read_usage, takeover }: Storage,
 ) -> Result<(), Failure> {
     let root = command_line::define(Cli::command());
     let line = match CommandLine::read(&root, args.into_iter().skip(1).collect())? {
@@ -123,6 +127,7 @@ fn parse_and_run(
         Command::Migrate(migrate) => migrate.run(&session),
         Command::Repair(repair) => repair.run(&session, repair_store),
         Command::Takeover(command) => takeover(command, session.output()?.format),
+        Command::Du(du) => du.run(&session, read_usage),
         Command::Help(help) => help.run(&root),
     }
 }

@@ -21,7 +21,7 @@ impl Progress {
         Self { bar, done_bytes: 0 }
     }
 
-    pub(super) fn add(&mut self, bytes: usize) {
+    pub fn add(&mut self, bytes: usize) {
         self.set(self.done_bytes + bytes as u64);
     }
 

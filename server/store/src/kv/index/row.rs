@@ -1,6 +1,7 @@
 //! The change that one revision made to one key.
 
 use crate::kv::revision::Revision;
+use crate::kv::row::{KeyValueRef, RowKey};
 
 /// One version of an existing key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,6 +26,18 @@ pub enum Row {
 pub type RestoredRow = Row;
 
 impl Row {
+    pub fn from_stored(key: RowKey, pair: &KeyValueRef<'_>) -> Self {
+        if key.is_tombstone() {
+            return Row::Tombstone(key.revision());
+        }
+        Row::Put(Version {
+            modified: key.revision(),
+            created: pair.create_revision,
+            version: pair.version,
+            value_bytes: pair.value.len(),
+        })
+    }
+
     pub fn at(&self) -> Revision {
         match self {
             Row::Put(version) => version.modified,
