@@ -336,7 +336,12 @@ impl Store {
         &self.hub
     }
 
-    /// Returns the number of keys in a range at the current revision. `None` if a large write keeps the store locked.
+    /// Returns the number of keys in a range at the current revision.
+    pub fn count(&self, key: &[u8], range_end: &[u8]) -> usize {
+        self.shared.read().index.count(&kv::index::KeyRange::new(key, range_end))
+    }
+
+    /// Like [`Store::count`], but returns `None` if a large write keeps the store locked.
     pub fn try_count(&self, key: &[u8], range_end: &[u8]) -> Option<usize> {
         let range = kv::index::KeyRange::new(key, range_end);
         Some(self.shared.try_read()?.index.count(&range))

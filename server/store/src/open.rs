@@ -16,7 +16,7 @@ use super::backend::{Backend, Family, View};
 use super::cluster::Downgrade;
 use super::error::Error;
 use super::integrity::terms::TermHistory;
-use super::kv::index::{RestoredRow, Version};
+use super::kv::index::RestoredRow;
 use super::kv::row::{KeyValueRef, RowKey};
 use super::policy::Policy;
 use super::size::row_bytes;
@@ -86,14 +86,8 @@ fn restore_keys(state: &mut State, backend: &dyn Backend) -> Result<(), Error> {
             return Err(corrupt(Family::Key));
         };
         state.rows_bytes += row_bytes(Family::Key, key.len(), value.len());
-        let at = row.revision();
-        state.revision = at.main;
-        if row.is_tombstone() {
-            state.index.restore(pair.key, RestoredRow::Tombstone(at));
-        } else {
-            let version = Version { modified: at, created: pair.create_revision, version: pair.version };
-            state.index.restore(pair.key, RestoredRow::Put(version));
-        }
+        state.revision = row.revision().main;
+        state.index.restore(pair.key, RestoredRow::from_stored(row, &pair));
         if !row.is_tombstone() && pair.lease != 0 {
             leased.insert(Bytes::copy_from_slice(pair.key), pair.lease);
         } else if !leased.is_empty() {

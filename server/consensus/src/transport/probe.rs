@@ -26,7 +26,7 @@ impl Handle {
         let transport = &self.0.transport;
         let mut client = PresenceClient::new(transport.channel(target, &[], Traffic::Heartbeat).ok()?);
         let probe = client.probe(transport.request(target, ProbeRequest {}));
-        match timeout(transport.timing().rpc, probe).await.ok()? {
+        match timeout(transport.timing().fetch, probe).await.ok()? {
             Ok(response) => Some(response.metadata().contains_key(POLICY_HEADER)),
             Err(status) => lacks_probe(&status).then_some(false),
         }

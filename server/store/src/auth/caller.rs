@@ -6,6 +6,7 @@ use quorate_proto::served::etcdserverpb::{self as pb, request_op::Request as Op}
 use super::error::AuthError;
 use super::permissions::Permissions;
 use super::store::AuthStore;
+use crate::kv::index::KeyRange;
 
 /// The user that makes a request. The name is empty if the request has no credentials.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -44,6 +45,16 @@ impl Caller {
 
     pub fn check_read(&self, auth_store: &AuthStore, key: &Bytes, range_end: &[u8]) -> Result<(), AuthError> {
         self.check(auth_store, |permissions| permissions.read.cover(key, range_end))
+    }
+
+    /// Returns the parts of a range that the caller may read, in ascending order. Fails if there are none.
+    pub fn readable(&self, auth_store: &AuthStore, key: &Bytes, range_end: &[u8]) -> Result<Vec<KeyRange>, AuthError> {
+        let mut parts = vec![KeyRange::new(key, range_end)];
+        self.check(auth_store, |permissions| {
+            parts = permissions.read.intersect(key, range_end);
+            !parts.is_empty()
+        })?;
+        Ok(parts)
     }
 
     pub fn check_write(&self, auth_store: &AuthStore, key: &Bytes, range_end: &[u8]) -> Result<(), AuthError> {

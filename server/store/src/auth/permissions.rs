@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::kv::index::KeyRange;
+
 use bytes::Bytes;
 use quorate_proto::authpb::{Permission, Role, User, permission::Type};
 
@@ -93,6 +95,16 @@ impl Ranges {
         let before = self.0.partition_point(|range| range.start <= requested.start);
         let Some(range) = before.checked_sub(1).and_then(|index| self.0.get(index)) else { return false };
         range.end.as_ref().is_none_or(|end| *end > requested.start) && range.reaches(requested.end.as_ref())
+    }
+
+    /// Returns the parts of a request's range that these ranges contain.
+    pub fn intersect(&self, key: &Bytes, range_end: &[u8]) -> Vec<KeyRange> {
+        let requested = Range::new(key, range_end);
+        let parts = self.0.iter().map(|range| {
+            let end = if range.reaches(requested.end.as_ref()) { &requested.end } else { &range.end };
+            KeyRange::new(std::cmp::max(&range.start[..], &key[..]), end.as_deref().unwrap_or(&[0]))
+        });
+        parts.filter(|part| !part.is_empty()).collect()
     }
 }
 

@@ -8,7 +8,6 @@ use std::iter;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use quorate_format::prefix_end;
 use quorate_proto::policy::{Quota, QuotaStatus};
 use quorate_proto::served::etcdserverpb::{DeleteRangeRequest, PutRequest};
 
@@ -50,7 +49,7 @@ impl Quotas {
         for (prefix, quota) in &policy.quotas {
             let usage = match self.0.binary_search_by_key(&prefix, |tracked| &tracked.quota.prefix) {
                 Ok(at) => self.0[at].usage,
-                Err(_) => scan(index, prefix, compacted),
+                Err(_) => index.usage(&KeyRange::with_prefix(prefix), compacted),
             };
             let parent = updated.innermost(prefix);
             updated.0.push(Tracked { quota: quota.clone(), usage, parent });
@@ -106,7 +105,7 @@ impl Quotas {
     /// Releases the history that a compaction has made unreachable.
     pub fn compact(&mut self, index: &Index, compacted: i64) {
         for tracked in self.0.iter_mut().filter(|tracked| tracked.usage.history_bytes > 0) {
-            tracked.usage = scan(index, &tracked.quota.prefix, compacted);
+            tracked.usage = index.usage(&KeyRange::with_prefix(&tracked.quota.prefix), compacted);
         }
     }
 
@@ -208,8 +207,4 @@ fn count(usage: &mut Usage, key: &[u8], old: Option<u64>, new: Option<u64>) {
 
 fn current_value_bytes(index: &Index, key: &[u8]) -> Option<u64> {
     index.get(key, i64::MAX).map(|version| version.value_bytes as u64)
-}
-
-fn scan(index: &Index, prefix: &[u8], compacted: i64) -> Usage {
-    index.usage(&KeyRange::new(prefix, &prefix_end(prefix)), compacted)
 }

@@ -32,7 +32,7 @@ impl StoreDir {
     pub(crate) fn open(disk: Arc<dyn Disk>, root: &Path) -> Result<Self, Error> {
         disk.create_dir(root).map_err(Error::file(root))?;
         let names = disk.list(root).map_err(Error::file(root))?;
-        let numbers: Vec<u64> = names.iter().filter_map(|name| name.strip_prefix(PREFIX)?.parse().ok()).collect();
+        let numbers = numbers(&names);
         let newest = numbers.iter().copied().max();
         if newest.is_none() && names.iter().any(|name| name == "CURRENT") {
             return Ok(Self { disk, root: root.to_owned(), number: None });
@@ -54,6 +54,12 @@ impl StoreDir {
             dir.disk.remove_dir_all(&old).map_err(Error::file(old))?;
         }
         Ok(dir)
+    }
+
+    /// Returns the directory of the current database in `root`. Unlike [`StoreDir::open`], changes nothing.
+    pub(crate) fn find_db_path(disk: Arc<dyn Disk>, root: &Path) -> Result<PathBuf, Error> {
+        let number = numbers(&disk.list(root).map_err(Error::file(root))?).into_iter().max();
+        Ok(Self { disk, root: root.to_owned(), number }.db_path())
     }
 
     /// Returns the directory of the current database.
@@ -97,4 +103,8 @@ impl StoreDir {
     fn sync(&self, dir: &Path) -> Result<(), Error> {
         self.disk.sync_dir(dir).map_err(Error::file(dir))
     }
+}
+
+fn numbers(names: &[String]) -> Vec<u64> {
+    names.iter().filter_map(|name| name.strip_prefix(PREFIX)?.parse().ok()).collect()
 }
