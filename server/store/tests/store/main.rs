@@ -8,6 +8,7 @@ mod concurrency;
 mod kv;
 mod leases;
 mod model;
+mod quotas;
 mod repairing;
 mod replay;
 mod rules;

@@ -1,0 +1,172 @@
+//! Prefix quotas, and the policy across restores and releases.
+
+use std::path::Path;
+
+use quorate_e2e::binaries::{self, Flavour};
+use quorate_e2e::client::ctl::{Ctl, Output};
+use quorate_e2e::cluster::Cluster;
+use serde_json::{Value, json};
+
+const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
+
+/// Runs etcdctl against one member.
+struct Etcdctl(Ctl);
+
+impl Etcdctl {
+    fn new(cluster: &Cluster, at: usize) -> Self {
+        Self(Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()[at..=at]).unwrap().argument("--command-timeout=30s"))
+    }
+
+    async fn run(&self, line: &str) -> Output {
+        self.0.run(&line.split(' ').collect::<Vec<_>>()).await.unwrap()
+    }
+
+    async fn ok(&self, line: &str) -> String {
+        self.run(line).await.success().unwrap()
+    }
+
+    async fn fails(&self, line: &str, reason: &str) {
+        let output = self.run(line).await;
+        assert!(output.code != 0 && output.stderr.contains(reason), "{line}: {output:?}");
+    }
+
+    async fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.ok(&format!("{line} -w json")).await).unwrap()
+    }
+}
+
+#[tokio::test]
+async fn quota_stops_only_its_prefix_and_changes_while_a_member_is_down() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    let (follower, down) = ((leader + 1) % 3, (leader + 2) % 3);
+    let ctl = Etcdctl::new(&cluster, follower);
+    ctl.ok("quota set /a/ --max-keys 1 --max-bytes 1Ki").await;
+    ctl.ok("put /a/1 x").await;
+    for at in 0..3 {
+        Etcdctl::new(&cluster, at).fails("put /a/2 x", NO_SPACE).await;
+    }
+    ctl.ok("put /b/1 x").await;
+    assert_eq!(ctl.ok("alarm list").await, "");
+    cluster.member(follower).running().unwrap().wait_for_log("prefix quota exceeded").await.unwrap();
+    cluster.check_hashes_match().await.unwrap();
+
+    cluster.member(down).terminate().await.unwrap();
+    let quota = &ctl.json("quota set /a/ --max-keys none").await[0];
+    assert_eq!(json!([quota["max_keys"], quota["max_bytes"], quota["bytes"]]), json!([null, 1024, 5]));
+    ctl.ok("put /a/2 x").await;
+    ctl.ok("quota delete /a/").await;
+    ctl.fails("quota set /a/ --max-keys 1", "is unreachable").await;
+}
+
+#[tokio::test]
+async fn tenant_sees_only_its_own_rules_and_changes_none() {
+    let cluster = Cluster::builder(Flavour::Quorate, 1).flag("--bcrypt-cost=4").start().await.unwrap();
+    let ctl = Etcdctl::new(&cluster, 0);
+    for line in [
+        "quota set /a/ --max-keys 1",
+        "quota set /b/ --max-keys 2",
+        "limit set a --reads-per-second 100",
+        "limit set b --reads-per-second 200",
+        "user add a:a",
+        "role add a",
+        "role grant-permission a read /a/ --prefix",
+        "user grant-role a a",
+        "user add root:root",
+        "auth enable",
+    ] {
+        ctl.ok(line).await;
+    }
+    for kind in ["quota", "limit"] {
+        let all = ctl.json(&format!("--user root:root {kind} list")).await;
+        assert_eq!(ctl.json(&format!("--user a:a {kind} list")).await, json!([all[0]]));
+    }
+    ctl.fails("quota list", "user name is empty").await;
+    ctl.fails("--user a:a quota delete /a/", "permission denied").await;
+    ctl.ok("--user root:root quota delete /b/").await;
+}
+
+async fn restore(flavour: Flavour, snapshot: &Path) -> Cluster {
+    let mut cluster = Cluster::builder(flavour, 1).prepare().unwrap();
+    let member = &cluster.members()[0];
+    let arguments = [
+        "snapshot",
+        "restore",
+        snapshot.to_str().unwrap(),
+        &format!("--data-dir={}", member.data_dir().display()),
+        &format!("--name={}", member.name()),
+        &format!("--initial-advertise-peer-urls={}", member.peer_url()),
+        &format!("--initial-cluster={}", cluster.initial_cluster()),
+    ];
+    Ctl::etcdutl(flavour).unwrap().run(&arguments).await.unwrap().success().unwrap();
+    cluster.launch_all().await.unwrap();
+    cluster
+}
+
+#[tokio::test]
+async fn restore_keeps_rules_unless_etcd_runs_on_the_data() {
+    let source = Cluster::single(Flavour::Quorate).await.unwrap();
+    let (ctl, snapshot) = (Etcdctl::new(&source, 0), source.dir().join("snapshot.db"));
+    ctl.ok("put /a/1 x").await;
+    let rules = [
+        ("quota list", ctl.json("quota set /a/ --max-keys 1").await),
+        ("limit list", ctl.json("limit set a --writes-per-second 5").await),
+        ("leader-priority list", ctl.json(&format!("leader-priority set {} 2", source.members()[0].name())).await),
+    ];
+    ctl.0.run(&["snapshot", "save", snapshot.to_str().unwrap()]).await.unwrap().success().unwrap();
+
+    let (quorate, mut etcd) = tokio::join!(restore(Flavour::Quorate, &snapshot), restore(Flavour::Upstream, &snapshot));
+    let ctl = Etcdctl::new(&quorate, 0);
+    for (list, rule) in rules {
+        assert_eq!(ctl.json(list).await, rule);
+    }
+    ctl.fails("put /a/2 x", NO_SPACE).await;
+
+    let ctl = Etcdctl::new(&etcd, 0);
+    ctl.fails("quota list", "Quorate").await;
+    ctl.ok("put /a/2 x").await;
+    etcd.member(0).kill().unwrap();
+    etcd.member(0).set_flavour(Flavour::Quorate);
+    etcd.launch_all().await.unwrap();
+    assert_eq!(ctl.json("quota list").await, json!([]));
+    assert_eq!(ctl.json("get /a/ --prefix").await["count"], 2);
+}
+
+#[tokio::test]
+#[ignore = "needs history"]
+async fn first_rule_is_refused_while_a_member_is_too_old() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 2).prepare().unwrap();
+    cluster.member(1).set_binary(&binaries::from_history("previous/etcd").unwrap());
+    cluster.launch_all().await.unwrap();
+    let output = Etcdctl::new(&cluster, 0).run("quota set /a/ --max-keys 1").await;
+    let id = format!("{:x}", cluster.members()[1].id().await.unwrap());
+    assert!(output.stderr.contains(&id) && output.stderr.contains("so upgrade it"), "{output:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs history"]
+async fn previous_release_exits_with_data_intact_until_rules_are_deleted() {
+    let previous = binaries::from_history("previous/etcd").unwrap();
+    let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
+    let ctl = Etcdctl::new(&cluster, 0);
+    ctl.ok("quota set /a/ --max-keys 1").await;
+    ctl.ok("put /a/1 x").await;
+    ctl.fails("put /a/2 x", NO_SPACE).await;
+    // After the kill, the rule is only in the WAL. After the graceful stop, it is in the store.
+    cluster.member(0).kill().unwrap();
+    for line in ["quota list", "quota delete /a/"] {
+        cluster.member(0).set_binary(&previous);
+        cluster.launch(0).unwrap();
+        let process = cluster.member(0).running().unwrap();
+        assert!(!process.wait_for_exit().await.unwrap().success());
+        assert!(process.log().contains("invalid tag value: 0"), "{}", process.log());
+        cluster.member(0).kill().unwrap();
+        cluster.member(0).set_flavour(Flavour::Quorate);
+        cluster.launch_all().await.unwrap();
+        assert!(ctl.ok(line).await.contains("/a/"));
+        cluster.member(0).terminate().await.unwrap();
+    }
+    cluster.member(0).set_binary(&previous);
+    cluster.launch_all().await.unwrap();
+    assert_eq!(ctl.ok("get /a/ --prefix").await, "/a/1\nx\n");
+}
