@@ -61,8 +61,7 @@ impl Top {
     }
 
     pub fn record(&self, call: &Call) {
-        // Other measurements take seconds, which would distort the latencies.
-        if self.is_measuring() && call.path != "/quorate.insight.Insight/Top" {
+        if self.is_measuring() {
             self.0.add(&call.client, call.method(), &call.keys, load::of_call(call));
         }
     }

@@ -40,7 +40,7 @@ impl Service {
 #[tonic::async_trait]
 impl Presence for Service {
     async fn probe(&self, request: Request<peer::ProbeRequest>) -> Result<Response<peer::ProbeResponse>, Status> {
-        self.admit(request.metadata()).map(|_| Response::new(peer::ProbeResponse {}))
+        self.admit(request.metadata()).map(|_| quorate_consensus::probe_response())
     }
 }
 

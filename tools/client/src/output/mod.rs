@@ -13,6 +13,7 @@ mod member;
 mod table;
 mod takeover;
 mod text;
+pub mod top;
 mod txn;
 mod watch;
 
