@@ -18,7 +18,8 @@ use quorate_wal::Wal;
 use tokio::sync::{SetOnce, watch};
 use tonic::transport::Channel;
 
-use super::election::transfer::{LeaderTransfer, Transferee, choose_successor};
+use super::election::preference::Preference;
+use super::election::transfer::LeaderTransfer;
 use super::election::vote_gate::VoteGate;
 use super::integrity::heartbeat_state::HeartbeatState;
 use super::integrity::state::Integrity;
@@ -133,6 +134,7 @@ pub(crate) struct Core {
     pub last_leader_contact: Arc<parking_lot::Mutex<Instant>>,
     pub vote_gate: watch::Sender<VoteGate>,
     pub leader_transfer: parking_lot::Mutex<Option<LeaderTransfer>>,
+    pub preference: parking_lot::Mutex<Preference>,
     pub confirmations: ConfirmationLimiter,
     /// This member doesn't campaign while its log ends before this entry.
     pub min_campaign_log: Position,
@@ -363,24 +365,6 @@ impl Handle {
         if tokio::time::timeout(self.0.request_timeout, snapshot_done).await.is_ok() {
             let _ = core.raft.trigger().purge_log(last).await;
         }
-    }
-
-    /// Returns the best target for a leadership transfer, if there is one.
-    pub fn successor(&self) -> Option<u64> {
-        if let Some(mixed) = self.mixed() {
-            return mixed.successor();
-        }
-        let metrics = self.core().ok()?.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let voters: std::collections::BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
-        let others = metrics.replication.as_ref()?.iter().filter(|(id, _)| **id != self.0.identity.member_id);
-        choose_successor(others.map(|(id, matched)| Transferee {
-            id: *id,
-            is_voter: voters.contains(id),
-            is_responsive: self.0.transport.is_responsive(*id),
-            has_full_disk: self.0.health.heartbeats.is_full(*id),
-            matched: *matched,
-        }))
     }
 
     /// Waits until this member has been removed from the cluster.

@@ -16,8 +16,9 @@ use quorate_wal::Wal;
 use tokio::sync::{SetOnce, watch};
 
 use super::election::check_quorum::CheckQuorum;
+use super::election::preference::Preference;
 use super::election::vote_gate::VoteGate;
-use super::election::{campaign, heartbeat};
+use super::election::{campaign, heartbeat, priority};
 use super::handle::{Core, Handle, Health, Inner, Native};
 use super::integrity::heartbeat_state::HeartbeatState;
 use super::integrity::state::Integrity;
@@ -165,6 +166,7 @@ impl Startup {
             last_leader_contact,
             vote_gate: watch::Sender::new(VoteGate::new(Instant::now(), options.election, others.keys().copied())),
             leader_transfer: parking_lot::Mutex::default(),
+            preference: parking_lot::Mutex::new(Preference::new(identity.member_id, options.election)),
             confirmations: ConfirmationLimiter::default(),
             min_campaign_log,
             applied: inner.applied.clone(),
@@ -185,6 +187,7 @@ impl Startup {
         campaign::start(Arc::downgrade(&core), timing);
         schedule::start(&core, options.snapshot_count);
         heartbeat::start(&core, options.heartbeat);
+        priority::start(&handle, election);
         campaign::query_peer_logs(&core, others, was_leader, pre_vote);
         Ok(handle)
     }

@@ -4,6 +4,7 @@ pub(crate) mod crashes;
 pub(crate) mod faults;
 pub(crate) mod latency;
 pub(crate) mod members;
+pub(crate) mod priority;
 pub(crate) mod removal;
 
 use std::net::SocketAddr;

@@ -119,12 +119,12 @@ impl Core {
 
     /// Returns this member's rank among the voters, or `None` if it isn't a voter.
     fn voter_rank(&self) -> Option<VoterRank> {
-        let own = self.identity.member_id;
+        let (own, priorities) = (self.identity.member_id, self.priorities());
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         // A voter that is being removed starts elections too, because its vote may be needed to commit its removal.
-        VoterRank::new(own, &metrics.membership_config)
-            .or_else(|| VoterRank::new(own, &metrics.committed_membership_config))
+        VoterRank::new(own, &metrics.membership_config, &priorities)
+            .or_else(|| VoterRank::new(own, &metrics.committed_membership_config, &priorities))
     }
 
     /// Drops the leader lease, so that this member can vote for another candidate immediately.

@@ -1,8 +1,10 @@
-//! Leader election: campaigns, heartbeats, CheckQuorum and leadership transfer.
+//! Leader election: campaigns, heartbeats, CheckQuorum, leadership transfer and leader priorities.
 
 pub(crate) mod campaign;
 pub(crate) mod check_quorum;
 pub(crate) mod heartbeat;
 pub(crate) mod policy;
+pub(crate) mod preference;
+pub(crate) mod priority;
 pub(crate) mod transfer;
 pub(crate) mod vote_gate;

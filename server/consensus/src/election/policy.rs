@@ -4,13 +4,16 @@
 //! candidate and voters to fsync their votes, and for the winner's first heartbeat. Jitter prevents split votes. It is
 //! small after the loss of a leader, for fast failover, and as large as etcd's when candidates compete.
 //!
-//! If the leader's process has exited, followers skip the timeout and campaign in time slots ordered by member ID.
+//! If the leader's process has exited, followers skip the timeout and campaign in time slots ordered by leader
+//! priority and member ID.
 //!
 //! A leader campaigns only after a failed leadership transfer: openraft can't cancel a transfer, and the other members
 //! may be unable to win.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
+use super::preference::Priorities;
 use crate::types::{self, StoredMembership, Vote};
 
 /// Number of rapid campaigns after the leader exits. If all fail, there is no quorum, and normal timeouts apply.
@@ -46,29 +49,33 @@ impl ElectionState {
     }
 }
 
-/// This member's position among the voters, ordered by ID. It determines the member's campaign slot in a failover.
+/// This member's position among the voters, ordered by priority and ID. It determines the member's campaign slot in a
+/// failover.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoterRank {
     voters: u32,
     rank: u32,
-    /// The voters with lower IDs.
-    lower_ids: Vec<u64>,
+    /// The voters that campaign earlier.
+    earlier: Vec<u64>,
+    /// Whether this member has priority 0, and another voter hasn't.
+    avoids_leading: bool,
 }
 
 impl VoterRank {
     /// Returns `None` if the member isn't a voter.
-    pub fn new(member: u64, members: &StoredMembership) -> Option<Self> {
+    pub fn new(member: u64, members: &StoredMembership, priorities: &Priorities) -> Option<Self> {
         let mut voters: Vec<u64> = members.voter_ids().collect();
-        voters.sort_unstable();
+        voters.sort_unstable_by_key(|id| (Reverse(priorities.of(*id)), *id));
         let rank = voters.iter().position(|id| *id == member)?;
         let count = u32::try_from(voters.len()).ok()?;
         voters.truncate(rank);
-        Some(Self { voters: count, rank: u32::try_from(rank).ok()?, lower_ids: voters })
+        let avoids_leading = priorities.of(member) == 0 && voters.iter().any(|id| priorities.of(*id) > 0);
+        Some(Self { voters: count, rank: u32::try_from(rank).ok()?, earlier: voters, avoids_leading })
     }
 
     /// Returns this member's zero-based rank among the voters, excluding `leader`.
     fn rank_without(&self, leader: u64) -> u32 {
-        self.rank - u32::from(self.lower_ids.contains(&leader))
+        self.rank - u32::from(self.earlier.contains(&leader))
     }
 }
 
@@ -137,6 +144,8 @@ impl ElectionPolicy {
         let timer = self
             .timer
             .get_or_insert_with(|| ElectionTimer::new(self.election, voter_rank.voters == 1, self.initial_jitter));
+        // Longer than the jitter after the loss of a leader, so that all other voters campaign first.
+        timer.extra_delay = if voter_rank.avoids_leading { self.election / 4 } else { Duration::ZERO };
         if leader_exited {
             self.exited_leader = Some(view.vote);
             let rank = voter_rank.rank_without(view.vote.leader_id.voted_for);
@@ -162,6 +171,8 @@ impl ElectionPolicy {
 struct ElectionTimer {
     election: Duration,
     timeout: Duration,
+    /// Added to `timeout`, except in a fast failover, whose slots already order the voters.
+    extra_delay: Duration,
     last_elapsed: Duration,
     failover: Option<FastFailover>,
 }
@@ -181,7 +192,7 @@ impl ElectionTimer {
     /// `immediate` is for a sole voter and for a leader that has stepped down.
     fn new(election: Duration, immediate: bool, random: Jitter) -> Self {
         let timeout = if immediate { Duration::ZERO } else { election.mul_f64(0.4 + 0.2 * random) };
-        Self { election, timeout, last_elapsed: Duration::ZERO, failover: None }
+        Self { election, timeout, extra_delay: Duration::ZERO, last_elapsed: Duration::ZERO, failover: None }
     }
 
     /// Schedules a campaign after `slot` instead of the election timeout, because the leader has exited.
@@ -198,7 +209,7 @@ impl ElectionTimer {
             self.failover = None;
         }
         self.last_elapsed = since_contact;
-        if since_contact < self.timeout {
+        if !self.remaining().is_zero() {
             return false;
         }
         // Retrying soon is harmless: members that still hear from a leader reject the pre-vote.
@@ -215,6 +226,7 @@ impl ElectionTimer {
 
     /// Returns the time until the next campaign, assuming no leader contact.
     fn remaining(&self) -> Duration {
-        self.timeout.saturating_sub(self.last_elapsed)
+        let extra_delay = if self.failover.is_some() { Duration::ZERO } else { self.extra_delay };
+        (self.timeout + extra_delay).saturating_sub(self.last_elapsed)
     }
 }

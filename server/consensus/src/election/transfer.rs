@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::VoteRequest;
 use quorate_format::position::Position;
 
@@ -16,14 +17,21 @@ pub struct Transferee {
     pub is_voter: bool,
     pub is_responsive: bool,
     pub has_full_disk: bool,
+    /// Whether the member was caught up and without faults at the last check. Checked only if there are priorities.
+    pub is_healthy: bool,
+    pub priority: u32,
     /// The last entry known to be replicated to the member (Raft's match index).
     pub matched: Option<LogId>,
 }
 
-/// Chooses the responsive voter with the most up-to-date log, preferring voters whose disk isn't full.
+/// Chooses a responsive voter. Prefers free disk space, then the highest priority among the healthy voters, then the
+/// most up-to-date log.
 pub fn choose_successor(transferees: impl IntoIterator<Item = Transferee>) -> Option<u64> {
     let eligible = transferees.into_iter().filter(|transferee| transferee.is_voter && transferee.is_responsive);
-    eligible.max_by_key(|transferee| (!transferee.has_full_disk, transferee.matched)).map(|transferee| transferee.id)
+    let rank = |&Transferee { has_full_disk, is_healthy, priority, matched, .. }: &Transferee| {
+        (!has_full_disk, is_healthy.then_some(priority), matched, priority)
+    };
+    eligible.max_by_key(rank).map(|transferee| transferee.id)
 }
 
 /// A leadership transfer that this member has started.
@@ -56,6 +64,7 @@ impl Core {
             return Err(Error::NotLeader);
         }
         let transfer = LeaderTransfer { vote, target, started: Instant::now() };
+        self.current_preference().on_transfer(target, transfer.started);
         let mut first = self.leader_transfer.lock();
         if first.is_none_or(|first| first.vote != vote) {
             *first = Some(transfer);
@@ -85,6 +94,26 @@ impl Core {
 }
 
 impl Handle {
+    /// Returns the best target for a leadership transfer, if there is one.
+    pub fn successor(&self) -> Option<u64> {
+        if let Some(mixed) = self.mixed() {
+            return mixed.successor();
+        }
+        let core = self.core().ok()?;
+        let matched = core.raft.metrics().borrow_watched().replication.clone()?;
+        let (members, preference) = (core.membership(), core.current_preference());
+        let others = matched.into_iter().filter(|(id, _)| *id != self.0.identity.member_id);
+        choose_successor(others.map(|(id, matched)| Transferee {
+            id,
+            is_voter: members.voter_ids().any(|voter| voter == id),
+            is_responsive: self.0.transport.is_responsive(id),
+            has_full_disk: self.0.health.heartbeats.is_full(id),
+            is_healthy: preference.is_healthy(id),
+            priority: preference.priorities().of(id),
+            matched,
+        }))
+    }
+
     /// Transfers leadership to a voter, and waits up to `timeout` for it to become leader.
     ///
     /// Once a transfer starts, an openraft leader accepts no requests and sends no heartbeats. If the target is down or

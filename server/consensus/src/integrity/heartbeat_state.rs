@@ -1,6 +1,6 @@
 //! State piggybacked on heartbeats: disk-full flags, the applied index, and a running checksum of the store.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -39,6 +39,8 @@ pub struct HeartbeatReports {
     mismatched: HashSet<u64>,
     /// Members that have applied entries after the end of the leader's log.
     ahead: HashSet<u64>,
+    /// The followers' applied indexes.
+    applied: BTreeMap<u64, u64>,
 }
 
 /// Divergence that the leader has newly detected in a heartbeat response.
@@ -70,6 +72,7 @@ impl HeartbeatReports {
             *self = Self { leader: status.leader, full, ..Self::new(self.own_id) };
         }
         self.voters = status.members.iter().filter(|member| !member.is_learner).map(|member| member.id).collect();
+        self.applied.retain(|id, _| self.voters.contains(id));
         self.full.retain(|id| *id == self.own_id || status.members.iter().any(|member| member.id == *id));
     }
 
@@ -85,6 +88,7 @@ impl HeartbeatReports {
     /// Processes a follower's response. `last_index` is the last entry in this leader's log.
     pub fn on_response(&mut self, from: u64, response: &peer::BeatAnswer, last_index: u64) -> Divergence {
         self.set_disk_full(from, response.disk_is_full);
+        self.applied.insert(from, response.applied);
         // Applied entries are committed, and a leader has all committed entries. So a follower can only be ahead of its
         // leader after data loss.
         let is_ahead = response.applied > last_index && self.ahead.insert(from);
@@ -124,6 +128,16 @@ impl HeartbeatState {
 
     pub fn is_full(&self, member: u64) -> bool {
         self.reports.lock().full.contains(&member)
+    }
+
+    /// Returns whether a follower's store checksum differs from this leader's.
+    pub fn has_mismatch(&self, member: u64) -> bool {
+        self.reports.lock().mismatched.contains(&member)
+    }
+
+    /// Returns the applied index that a follower last reported to this leader.
+    pub fn applied(&self, member: u64) -> Option<u64> {
+        self.reports.lock().applied.get(&member).copied()
     }
 
     pub fn on_status(&self, status: &Status) {

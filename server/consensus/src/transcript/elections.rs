@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{Scenario, duration, number, timed};
+use super::{Scenario, duration, number, priorities, timed};
 use crate::election::policy::{ElectionAction, ElectionPolicy, ElectionState, Jitter, VoterRank};
+use crate::election::preference::Priorities;
 use crate::types::{self, Membership, StoredMembership, Vote};
 
 const HEARTBEAT: Duration = Duration::from_millis(100);
@@ -15,6 +16,7 @@ pub struct Elections {
     now: Duration,
     term: u64,
     members: BTreeMap<u64, Member>,
+    priorities: Priorities,
 }
 
 struct Member {
@@ -52,6 +54,7 @@ impl Scenario for Elections {
                 let vote = types::vote(self.term + 1, number(candidate), false).unwrap();
                 ids.iter().for_each(|id| self.set_vote(number(id), vote));
             }
+            ["priorities", values @ ..] => self.priorities = priorities(values),
             ["member", winner, "wins"] => {
                 self.term += 1;
                 let vote = types::vote(self.term, number(winner), true).unwrap();
@@ -146,7 +149,7 @@ impl Elections {
             own_id: id,
             vote: member.vote,
             since_contact,
-            voter_rank: VoterRank::new(id, &members),
+            voter_rank: VoterRank::new(id, &members, &self.priorities),
             transfer_elapsed,
         };
         let leader_exited = member.policy.suspected_leader(&view).is_some() && is_leader_dead;

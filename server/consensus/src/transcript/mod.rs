@@ -7,6 +7,7 @@
 //! - [`elections`] drives `election::policy`
 //! - [`changes`] drives `reconfigure`, `strict`, `promotion` and `removal`
 //! - [`transfers`] drives `transfer`
+//! - [`preferences`] drives `preference`
 //! - [`snapshots`] drives `snapshot::schedule`
 //! - [`losses`] drives `acknowledged` and `heartbeat_state`
 //! - [`restarts`] drives `vote_gate`
@@ -14,12 +15,15 @@
 mod changes;
 mod elections;
 mod losses;
+mod preferences;
 mod restarts;
 mod snapshots;
 mod transfers;
 
 use std::path::Path;
 use std::time::Duration;
+
+use crate::election::preference::Priorities;
 
 /// A model of one aspect of a cluster. Time advances and messages arrive only through transcript commands.
 trait Scenario {
@@ -29,7 +33,7 @@ trait Scenario {
 
 #[test]
 fn decisions_match_golden_transcripts() {
-    let scenarios: [(&str, Box<dyn Scenario>); 10] = [
+    let scenarios: [(&str, Box<dyn Scenario>); 11] = [
         ("first_election", Box::new(elections::Elections::default())),
         ("dead_leader", Box::new(elections::Elections::default())),
         ("paused_leader", Box::new(elections::Elections::default())),
@@ -37,6 +41,7 @@ fn decisions_match_golden_transcripts() {
         ("learner", Box::new(changes::Changes::new())),
         ("removed_member", Box::new(changes::Changes::new())),
         ("failed_handover", Box::new(transfers::Transfers::default())),
+        ("priority", Box::new(preferences::Preferences::new())),
         ("snapshots", Box::new(snapshots::Snapshots::new())),
         ("lost_data", Box::new(losses::Losses::default())),
         ("restart", Box::new(restarts::Restarts::new())),
@@ -70,6 +75,11 @@ fn replay(transcript: &str, scenario: &mut dyn Scenario) -> String {
 
 fn number(word: &str) -> u64 {
     word.parse().unwrap()
+}
+
+/// Reads the priorities of the members 1, 2 and so on.
+fn priorities(words: &[&str]) -> Priorities {
+    (1..).zip(words.iter().map(|word| word.parse::<u32>().unwrap())).collect()
 }
 
 fn duration(word: &str) -> Duration {

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use quorate_format::position::Position;
 
-use super::{Scenario, number};
+use super::{Scenario, number, priorities};
 use crate::election::transfer::{LeaderTransfer, Transferee, choose_successor};
 use crate::{Status, types};
 
@@ -21,8 +21,15 @@ impl Scenario for Transfers {
     fn execute(&mut self, command: &[&str]) -> Vec<String> {
         let decision = match command {
             ["voters", "1", others @ ..] => {
-                let transferee =
-                    |id| Transferee { id, is_voter: true, is_responsive: true, has_full_disk: false, matched: None };
+                let transferee = |id| Transferee {
+                    id,
+                    is_voter: true,
+                    is_responsive: true,
+                    has_full_disk: false,
+                    is_healthy: true,
+                    priority: 1,
+                    matched: None,
+                };
                 self.others = others.iter().map(|id| (number(id), transferee(number(id)))).collect();
                 (self.leader, self.term, self.transfer) = (1, 1, None);
                 None
@@ -33,6 +40,14 @@ impl Scenario for Transfers {
             }
             ["member", id, "has", "a", "full", "disk"] => {
                 self.other(id).has_full_disk = true;
+                None
+            }
+            ["priorities", values @ ..] => {
+                self.others.values_mut().for_each(|other| other.priority = priorities(values).of(other.id));
+                None
+            }
+            ["member", id, "lags"] => {
+                self.other(id).is_healthy = false;
                 None
             }
             ["member", id, "exits"] => {

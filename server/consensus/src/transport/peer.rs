@@ -207,6 +207,7 @@ impl Handle {
 
     pub async fn handle_transfer_leader(&self, request: peer::TransferLeaderRequest) -> Result<(), PeerError> {
         let request = wire::transfer_request_from_wire(request)?;
+        self.core()?.current_preference().on_transfer(*request.to_node_id(), Instant::now());
         match self.core()?.raft.handle_transfer_leader(request).await.map_err(stopped)? {
             Ok(()) => Ok(()),
             Err(refused) => Err(stopped(refused)),
