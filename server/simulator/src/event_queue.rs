@@ -18,6 +18,8 @@ pub enum Event {
     Watch(usize),
     /// A client performs a random lease operation.
     Lease,
+    /// A tenant writes, or its quota changes.
+    Tenant,
     /// The administrator requests a random membership change.
     ChangeMembership,
     /// The administrator starts newly added members.
@@ -76,7 +78,7 @@ impl Event {
             | Self::StartRecoveryPhase => true,
             Self::CheckWrites(_) | Self::SendReads | Self::CheckLeaderRead | Self::CheckReads => true,
             Self::Restart(_) | Self::Resume(_) | Self::HealDisk(_) | Self::HealLink(..) => true,
-            Self::Request(_) | Self::RequestTimeout(..) | Self::Watch(_) | Self::Lease => false,
+            Self::Request(_) | Self::RequestTimeout(..) | Self::Watch(_) | Self::Lease | Self::Tenant => false,
             Self::ChangeMembership | Self::StartNewMembers | Self::Replace(..) | Self::Maintain => false,
             Self::StartFinalPhase
             | Self::CopyDisk

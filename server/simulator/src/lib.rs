@@ -7,7 +7,7 @@
 //! - [`cluster`] holds the machines, the network and the [`event_queue`].
 //! - [`workload`] has the clients and the administrator.
 //! - [`faults`] has the nemesis, which injects faults during fault phases and heals them in recovery phases.
-//! - [`checks`] has the invariants: linearizability, election safety, durability, liveness and resource bounds.
+//! - [`checks`] has the invariants: linearizability, election safety, durability, quotas, liveness and resource bounds.
 //! - [`world`] is the event loop. Some seeds run one of its scripts instead of random fault phases. With
 //!   `--takeover`, every seed runs a script that finalizes a mixed cluster.
 //!

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use prost::Message;
 use quorate_proto::mvccpb::KeyValue;
+use quorate_proto::policy::{Quota, QuotaStatus};
 use quorate_store::watch::{Event, Frame, Kind, Range};
 
 /// A change of a key.
@@ -125,6 +126,22 @@ impl History {
         let versions = self.keys.get(key)?;
         let count = versions.partition_point(|(at, _)| *at <= revision);
         versions[..count].last()?.1.as_ref()
+    }
+
+    /// Returns the usage of a quota's prefix at `revision`, after a compaction at `compacted`.
+    pub fn recount(&self, quota: Quota, compacted: i64, revision: i64) -> QuotaStatus {
+        let (mut keys, mut bytes, mut all_bytes) = (0, 0, 0);
+        for (key, versions) in self.keys.iter().filter(|(key, _)| key.starts_with(&quota.prefix)) {
+            let size = |pair: &KeyValue| (key.len() + pair.value.len()) as u64;
+            let later = versions.iter().filter(|(at, _)| (compacted + 1..=revision).contains(at));
+            all_bytes += self.at(key, compacted).map_or(0, size);
+            all_bytes += later.map(|(_, pair)| pair.as_ref().map_or(key.len() as u64, size)).sum::<u64>();
+            if let Some(pair) = self.at(key, revision) {
+                keys += 1;
+                bytes += size(pair);
+            }
+        }
+        QuotaStatus { quota: Some(quota), keys, bytes, history_bytes: all_bytes - bytes }
     }
 
     /// Checks an acknowledged write: `revision` must set exactly `keys` to `value`, which is `None` for a deletion.

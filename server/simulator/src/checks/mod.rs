@@ -4,6 +4,7 @@ pub(crate) mod bounds;
 pub(crate) mod elections;
 pub(crate) mod history;
 pub(crate) mod liveness;
+mod quotas;
 
 use std::collections::BTreeMap;
 
@@ -19,6 +20,7 @@ pub struct Checks {
     pub history: History,
     pub elections: elections::Elections,
     pub liveness: liveness::Liveness,
+    quotas: quotas::Quotas,
     /// Running checksums of the store's writes, by applied index.
     checksums: BTreeMap<u64, Checksum>,
     /// How far each machine's current process has been checked.
@@ -56,6 +58,9 @@ impl Checks {
         }
         self.compare_revisions(store, before.revision, revision)?;
         self.compare_checksums(store, before.index, applied)?;
+        if before.index != applied {
+            self.quotas.check_store(store, &self.history)?;
+        }
         self.history.record_compaction(store.compact_revision());
         self.checked.insert(member, CheckedUpTo { revision, index: applied });
         Ok(())

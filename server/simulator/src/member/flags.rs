@@ -49,11 +49,16 @@ impl Default for Flags {
     }
 }
 
+/// Returns the name of the members on a machine.
+pub fn name(host: Id) -> String {
+    format!("member-{host}")
+}
+
 impl Flags {
     /// Returns the configuration of a member on a machine.
     pub fn config(self, host: Id) -> Result<Config, String> {
         let mut args = vec![
-            format!("--name=member-{host}"),
+            format!("--name={}", name(host)),
             format!("--data-dir={DATA_DIR}"),
             format!("--initial-advertise-peer-urls={}", url(self.advertised.unwrap_or(host))),
             format!("--heartbeat-interval={}", self.heartbeat.as_millis()),

@@ -101,7 +101,7 @@ impl Clients {
         self.send_one_shot(cluster, history, id, Operation::Get { key: None, is_serializable: false });
     }
 
-    fn send_one_shot(&mut self, cluster: &mut Cluster, history: &History, id: Id, operation: Operation) {
+    pub fn send_one_shot(&mut self, cluster: &mut Cluster, history: &History, id: Id, operation: Operation) {
         self.clients.push(Client::default());
         self.send_request(cluster, history, self.clients.len() - 1, 1, id, operation);
     }

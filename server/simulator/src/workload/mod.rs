@@ -1,10 +1,11 @@
-//! The workload: KV, watch and lease clients, and an administrator.
+//! The workload: KV, watch and lease clients, tenants with quotas, and an administrator.
 
 pub(crate) mod administrator;
 pub(crate) mod clients;
 pub(crate) mod leases;
 pub(crate) mod maintenance;
 pub(crate) mod operation;
+pub(crate) mod tenants;
 pub(crate) mod voters;
 pub(crate) mod watch_stream;
 pub(crate) mod watchers;
@@ -13,6 +14,7 @@ pub struct Workload {
     pub clients: clients::Clients,
     pub watchers: watchers::Watchers,
     pub leases: leases::Leases,
+    pub tenants: tenants::Tenants,
     pub administrator: administrator::Administrator,
     pub maintenance: maintenance::Maintenance,
 }

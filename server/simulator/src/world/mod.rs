@@ -24,6 +24,7 @@ use crate::workload::administrator::Administrator;
 use crate::workload::clients::Clients;
 use crate::workload::leases::Leases;
 use crate::workload::maintenance::Maintenance;
+use crate::workload::tenants::Tenants;
 use crate::workload::watchers::Watchers;
 use crate::{Id, Time, log_capture};
 
@@ -59,6 +60,7 @@ impl World {
             clients: Clients::new(random.split()),
             watchers: Watchers::new(random.split()),
             leases: Leases::new(random.split()),
+            tenants: Tenants::new(Random::new(!seed)),
             administrator: Administrator::new(random.split()),
             maintenance: Maintenance::new(random.split()),
         };
@@ -103,6 +105,7 @@ impl World {
 
     fn schedule_phases(&mut self) {
         self.cluster.event_queue.schedule(Time::ZERO, Event::Lease);
+        self.cluster.event_queue.schedule(Time::ZERO, Event::Tenant);
         self.cluster.event_queue.schedule(WARM_UP, Event::ChangeMembership);
         self.cluster.event_queue.schedule(WARM_UP, Event::Maintain);
         self.cluster.event_queue.schedule(WARM_UP, Event::CheckWrites(Time::ZERO));
@@ -153,6 +156,10 @@ impl World {
             }
             Event::Watch(watcher) => self.workload.watchers.watch(&mut self.cluster, &self.checks.history, watcher),
             Event::Lease => self.workload.leases.run_random_operation(&mut self.cluster, &self.checks.elections),
+            Event::Tenant => {
+                let Workload { tenants, clients, .. } = &mut self.workload;
+                tenants.run_random_operation(&mut self.cluster, clients, &self.checks.history);
+            }
             Event::ChangeMembership => self.workload.administrator.change_membership(&mut self.cluster),
             Event::StartNewMembers => self.workload.administrator.start_new_members(&mut self.cluster)?,
             Event::Replace(old, new) => self.workload.administrator.replace(&mut self.cluster, old, new),

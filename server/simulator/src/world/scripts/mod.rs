@@ -6,6 +6,7 @@
 mod duplicate_member;
 mod force_new_cluster;
 mod membership;
+mod priorities;
 mod storage;
 mod takeover;
 mod wan;
@@ -20,7 +21,7 @@ use quorate_consensus::Change;
 use crate::Id;
 use crate::environment::network::url;
 use crate::member::process::Components;
-use crate::member::{Member, machine_of};
+use crate::member::{Crash, Member, machine_of};
 use crate::workload::operation::{KEYS, Operation};
 use crate::world::World;
 
@@ -32,7 +33,7 @@ const RECOVERY_ELECTION_TIMEOUTS: u32 = 12;
 type Script = fn(&mut World) -> Result<(), String>;
 
 /// Each script with its name in reports.
-const SCRIPTS: [(&str, Script); 7] = [
+const SCRIPTS: [(&str, Script); 8] = [
     ("faults over a WAN", wan::survive_faults),
     ("faults over a WAN", wan::survive_faults),
     ("storage faults of all members", storage::cluster_wide_outage),
@@ -40,6 +41,7 @@ const SCRIPTS: [(&str, Script); 7] = [
     ("forced recoveries in partitions", force_new_cluster::recover_in_partition),
     ("copied data directories", duplicate_member::start_duplicate),
     ("changes while a member catches up", membership::remove_during_catch_up),
+    ("leader priorities", priorities::follow_priorities),
 ];
 
 impl World {
@@ -143,6 +145,20 @@ impl World {
             |host: &Id| self.cluster.members.get(host).is_some_and(|member| member.is_running() && !member.is_forked);
         let hosts: Vec<Id> = self.cluster.active_machines().into_iter().filter(is_running).collect();
         hosts.into_iter().try_for_each(|host| self.expect_available(host, when))
+    }
+
+    /// Partitions or crashes a member, and checks that all others serve requests.
+    fn fail_member(&mut self, host: Id) -> Result<(), String> {
+        let others: Vec<Id> = self.cluster.active_machines().into_iter().filter(|other| *other != host).collect();
+        match self.nemesis.random.below(3) {
+            0 => self.cluster.partition(&[host], &others),
+            kind => {
+                let crash = if kind == 1 { Crash::Killed } else { Crash::PowerLoss };
+                self.cluster.log_fault(format_args!("member {host}: {crash:?}"));
+                self.cluster.crash(host, crash);
+            }
+        }
+        others.iter().try_for_each(|other| self.expect_available(*other, "while one member is unavailable"))
     }
 
     /// Returns the machine of the leader, and those of the other voters in a random order.

@@ -5,7 +5,6 @@ use std::time::Duration;
 use crate::Id;
 use crate::cluster::Cluster;
 use crate::faults::nemesis::MS;
-use crate::member::Crash;
 use crate::member::flags::{ELECTION_TIMEOUT, HEARTBEAT_INTERVAL};
 use crate::random::Random;
 use crate::world::World;
@@ -66,16 +65,7 @@ pub fn survive_faults(world: &mut World) -> Result<(), String> {
     for _ in 0..FAULTS {
         let (leader, followers) = world.leader_and_followers()?;
         let host = if world.nemesis.random.chance(50) { leader } else { followers.first().copied().unwrap_or(leader) };
-        let others: Vec<Id> = world.cluster.active_machines().into_iter().filter(|other| *other != host).collect();
-        match world.nemesis.random.below(3) {
-            0 => world.cluster.partition(&[host], &others),
-            kind => {
-                let crash = if kind == 1 { Crash::Killed } else { Crash::PowerLoss };
-                world.cluster.log_fault(format_args!("member {host}: {crash:?}"));
-                world.cluster.crash(host, crash);
-            }
-        }
-        others.iter().try_for_each(|other| world.expect_available(*other, "while one member is unavailable"))?;
+        world.fail_member(host)?;
         world.cluster.network.heal();
         world.cluster.restart(host)?;
         world.expect_all_available("after a member has returned")?;
