@@ -22,6 +22,7 @@ mod rolling_swap;
 mod side_by_side;
 mod surface_marks;
 mod takeover;
+mod tenants;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -66,6 +67,7 @@ enum Bench {
     RollingSwap(rolling_swap::Arguments),
     SideBySide(side_by_side::Arguments),
     Takeover(takeover::Arguments),
+    Tenants(tenants::Arguments),
     SurfaceMarks(surface_marks::Arguments),
 }
 
@@ -106,6 +108,7 @@ impl Bench {
             | Self::RollingSwap(_)
             | Self::SideBySide(_)
             | Self::Takeover(_)
+            | Self::Tenants(_)
             | Self::SurfaceMarks(_) => Builder::new_current_thread(),
         };
         builder.enable_all();
@@ -145,6 +148,7 @@ impl Bench {
             Self::OperatorMarks(arguments) => operator_marks::measure(&arguments).await,
             Self::OperatorScale(arguments) => operator_scale::measure(&arguments).await,
             Self::Takeover(arguments) => takeover::measure(&arguments).await,
+            Self::Tenants(arguments) => tenants::measure(&arguments).await,
             Self::Restore(arguments) => restore::measure(&arguments).await,
             Self::RollingSwap(arguments) => rolling_swap::measure(&arguments).await,
             Self::SideBySide(arguments) => {

@@ -42,9 +42,9 @@ pub struct Arguments {
 
 /// Result of one run of a workload against one cluster.
 #[derive(Clone, Copy)]
-struct Sample {
+pub struct Sample {
     summary: Summary,
-    cpu_seconds_per_1000: f64,
+    pub cpu_seconds_per_1000: f64,
     /// Resident memory of all three members together, right after the run.
     rss_mib: f64,
 }
@@ -97,7 +97,7 @@ pub async fn measure(arguments: &Arguments, workloads: &[Workload], meaning: &st
     publish(&table, arguments.output.as_deref())
 }
 
-async fn run(workload: &Workload, cluster: &mut Cluster, scale: f64) -> Result<Sample, Error> {
+pub async fn run(workload: &Workload, cluster: &mut Cluster, scale: f64) -> Result<Sample, Error> {
     let min = MIN_REQUESTS.div_ceil(workload.responses_per_call);
     let total = ((workload.total as f64 * scale) as u64).max(min);
     let mut arguments = vec![format!("--endpoints={}", cluster.endpoints().join(","))];

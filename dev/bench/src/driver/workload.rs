@@ -38,6 +38,15 @@ const PUT_FROM_1000: &[&str] = &[
     "--key-space-size=100000",
 ];
 
+pub const PUTS_TO_LEADER: Workload =
+    Workload { name: "put, 1000 clients, 100 connections, to the leader", arguments: PUT_FROM_1000, ..DEFAULTS };
+
+pub const LINEARIZABLE_RANGES: Workload = Workload {
+    name: "range of one key, linearizable, 1000 clients, to the leader",
+    arguments: &["--conns=100", "--clients=1000", "range", KEY, "--consistency=l"],
+    ..DEFAULTS
+};
+
 /// Puts and ranges. Puts use the keys of a limited key space in sequence, so they both create and overwrite keys.
 pub const PUTS_AND_RANGES: [Workload; 5] = [
     Workload {
@@ -54,18 +63,14 @@ pub const PUTS_AND_RANGES: [Workload; 5] = [
         total: 3_000,
         ..DEFAULTS
     },
-    Workload { name: "put, 1000 clients, 100 connections, to the leader", arguments: PUT_FROM_1000, ..DEFAULTS },
+    PUTS_TO_LEADER,
     Workload {
         name: "put, 1000 clients, 100 connections, over all members",
         to_leader: false,
         arguments: PUT_FROM_1000,
         ..DEFAULTS
     },
-    Workload {
-        name: "range of one key, linearizable, 1000 clients, to the leader",
-        arguments: &["--conns=100", "--clients=1000", "range", KEY, "--consistency=l"],
-        ..DEFAULTS
-    },
+    LINEARIZABLE_RANGES,
     Workload {
         name: "range of one key, serializable, 1000 clients, to the leader",
         arguments: &["--conns=100", "--clients=1000", "range", KEY, "--consistency=s"],
