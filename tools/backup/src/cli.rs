@@ -12,6 +12,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use crate::changes::ChunkStore;
+use crate::command::changes::Changes;
 use crate::command::copy::Copy;
 use crate::command::export::Export;
 use crate::command::flags::{MemberArguments, StoreAccess};
@@ -20,6 +21,7 @@ use crate::command::prune::{Delete, Prune};
 use crate::command::record::Record;
 use crate::command::restore::Restore;
 use crate::command::take::Take;
+use crate::command::undo::Undo;
 use crate::command::verify::Verify;
 use crate::report::{self, Failure};
 use crate::restore::{self, SelectedBackup};
@@ -66,6 +68,13 @@ enum Command {
     Copy(FromMembers<Copy>),
     /// Continuously records all writes for point-in-time recovery (PITR)
     Record(Record),
+    /// Lists the newest recorded changes of a prefix
+    Changes(Changes),
+    /// Brings an earlier state of one prefix back into the running cluster
+    ///
+    /// --at or --at-revision names the last good state. Without them, it is the state in the backup. The differences
+    /// are shown first, and written after your confirmation. It is safe to run the command again.
+    Undo(Box<Undo>),
     /// Replicates all writes of an etcd cluster to a copy of it, until the cut-over
     Mirror(Mirror),
 }
@@ -168,6 +177,8 @@ async fn run(command: Command, is_operator: bool, stop: CancellationToken) -> Re
         Command::Export(command) => stop.run_until_cancelled(run_export(command)).await,
         Command::Restore(command) => stop.run_until_cancelled(run_restore(command)).await,
         Command::Copy(command) => stop.run_until_cancelled(run_copy(command)).await,
+        Command::Changes(changes) => stop.run_until_cancelled(changes.run()).await,
+        Command::Undo(undo) => stop.run_until_cancelled(Box::pin(undo.run())).await,
         Command::Mirror(mirror) => stop.run_until_cancelled(run_mirror(mirror)).await,
     };
     result.unwrap_or_else(|| Err(Failure::stopped()))

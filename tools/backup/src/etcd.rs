@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_format::etcd_error::EtcdError;
 use quorate_format::secret;
-use quorate_proto::etcdserverpb::AuthenticateRequest;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
+use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use quorate_proto::etcdserverpb::{AuthenticateRequest, Compare};
 use quorate_tls::client::{Connector, Settings};
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
@@ -22,6 +24,8 @@ use tonic::{Code, Request, Status};
 
 use crate::report::Reason;
 
+/// etcd's default for `--max-txn-ops`.
+pub const OPERATIONS_MAX: usize = 128;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(8);
 /// Hint appended to authentication and permission errors.
@@ -66,6 +70,42 @@ pub fn is_token_stale(status: &Status) -> bool {
     status.code() == Code::Unauthenticated
         || status.message().ends_with("invalid auth token")
         || EtcdError::of(status.message()) == Some(EtcdError::AuthOldRevision)
+}
+
+/// Returns whether a transaction was refused because it has too many operations.
+pub fn has_too_many_operations(status: &Status) -> bool {
+    status.code() == Code::InvalidArgument && EtcdError::of(status.message()) == Some(EtcdError::TooManyOps)
+}
+
+/// Returns whether a request exceeded the server's `--max-request-bytes` or gRPC's message size limit.
+pub fn is_too_large(status: &Status) -> bool {
+    let by_grpc =
+        status.code() == Code::ResourceExhausted && status.message().contains("received message larger than max");
+    by_grpc
+        || status.code() == Code::InvalidArgument && EtcdError::of(status.message()) == Some(EtcdError::RequestTooLarge)
+}
+
+/// Returns whether a request was refused by a user limit or by backpressure. It had no effect.
+pub fn is_rate_limited(status: &Status) -> bool {
+    status.message().contains("too many requests")
+}
+
+/// Builds a txn compare for one key.
+pub fn compare(key: &Bytes, result: CompareResult, wanted: TargetUnion) -> Compare {
+    let target = match wanted {
+        TargetUnion::Version(_) => CompareTarget::Version,
+        TargetUnion::CreateRevision(_) => CompareTarget::Create,
+        TargetUnion::ModRevision(_) => CompareTarget::Mod,
+        TargetUnion::Value(_) => CompareTarget::Value,
+        TargetUnion::Lease(_) => CompareTarget::Lease,
+    };
+    Compare {
+        result: result.into(),
+        target: target.into(),
+        key: key.clone(),
+        target_union: Some(wanted),
+        ..Compare::default()
+    }
 }
 
 /// Returns the status message, with a hint if access was denied.

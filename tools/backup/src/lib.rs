@@ -7,6 +7,7 @@
 //! - [`store`]: object store access. [`codec`]: compression and encryption. [`transfer`]: upload and download.
 //! - [`changes`]: the change log for PITR. [`record`]: the recorder that writes it.
 //! - [`restore`]: creates data directories. [`mirror`]: replicates a running cluster to a copy of it.
+//! - [`undo`]: reverts one prefix in a running cluster.
 //! - [`etcd`]: connections to cluster members.
 //!
 //! This crate is internal to Quorate's binaries.
@@ -30,3 +31,4 @@ pub mod retention;
 pub mod store;
 pub mod take;
 pub mod transfer;
+pub mod undo;

@@ -40,10 +40,16 @@ pub enum Reason {
     HashMismatch,
     /// The data is encrypted, and no matching key was given.
     KeyMissing,
-    /// A disk or the store is full.
+    /// A disk or the store is full, or a quota is reached.
     NoSpace,
     /// The target of a mirror can't become equal to its source.
     Diverged,
+    /// The prefix had no keys, or no changes, at the chosen time.
+    NothingToUndo,
+    /// The user didn't confirm an undo.
+    NotConfirmed,
+    /// An undo has left keys alone that need the user's decision.
+    Incomplete,
     /// A signal stopped the run.
     Stopped,
     Other,

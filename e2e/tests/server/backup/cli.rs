@@ -17,13 +17,13 @@ use tempfile::TempDir;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// `quorate-backup` with an empty backup store in a temporary directory.
-struct Fixture {
+pub(super) struct Fixture {
     dir: TempDir,
-    cli: Ctl,
+    pub(super) cli: Ctl,
 }
 
 impl Fixture {
-    fn new() -> Fixture {
+    pub(super) fn new() -> Fixture {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("store")).unwrap();
         let cli = Ctl::new(binaries::backup().unwrap()).variable("TMPDIR", dir.path().to_str().unwrap());
@@ -41,7 +41,7 @@ impl Fixture {
     }
 
     /// Splits a command line into arguments and adds `--store`. `@` expands to the temporary directory.
-    fn args(&self, line: &str) -> Vec<String> {
+    pub(super) fn args(&self, line: &str) -> Vec<String> {
         let store = if line.starts_with("copy") { "" } else { "--store=file://@/store" };
         let line = format!("{line} {store}").replace('@', self.dir.path().to_str().unwrap());
         line.split_whitespace().map(str::to_owned).collect()
@@ -55,19 +55,19 @@ impl Fixture {
         serde_json::from_str(stdout.lines().last().unwrap()).unwrap()
     }
 
-    async fn succeeds(&self, line: &str) -> Value {
+    pub(super) async fn succeeds(&self, line: &str) -> Value {
         self.run(line, 0).await
     }
 
     /// Asserts that the command fails with `reason`, and returns the error message.
-    async fn fails(&self, line: &str, reason: &str) -> String {
+    pub(super) async fn fails(&self, line: &str, reason: &str) -> String {
         let report = self.run(line, 1).await;
         assert_eq!(report["error"], reason, "{line}: {report}");
         report["message"].as_str().unwrap().to_owned()
     }
 
     /// Starts `quorate-backup record` and waits until its watch is open. Its last log line will be its result.
-    async fn record(&self, flags: &str) -> Process {
+    pub(super) async fn record(&self, flags: &str) -> Process {
         let mut command = Command::new(binaries::backup().unwrap());
         command.env_clear().args(self.args(&format!("record {flags}")));
         let mut recorder = Process::start("recorder", command, &self.path("recorder.log")).unwrap();
@@ -76,7 +76,7 @@ impl Fixture {
     }
 
     /// Waits until `verify` succeeds with these flags.
-    async fn wait_for_verify(&self, flags: &str) {
+    pub(super) async fn wait_for_verify(&self, flags: &str) {
         let line = self.args(&format!("verify {flags}"));
         let verify = async || {
             let Output { stdout, code, .. } = self.cli.run(&line).await?;

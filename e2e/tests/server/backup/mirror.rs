@@ -1,4 +1,4 @@
-//! Migrates upstream etcd with authentication by `quorate-backup copy` and `mirror`.
+//! Migrates a cluster by `quorate-backup copy` and `mirror`.
 
 use std::process::Command;
 use std::time::Duration;
@@ -13,10 +13,12 @@ use quorate_e2e::wait::{self, Check};
 use serde_json::Value;
 
 use super::cli::target_flags;
+use super::policy::{max_keys, set_max_keys};
+use super::undo::write;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A source with the users `root` and `app`, its copy, and the mirror between them.
+/// A source, its copy, and the mirror between them.
 struct Migration {
     mirror: Process,
     port: Port,
@@ -25,6 +27,7 @@ struct Migration {
 }
 
 impl Migration {
+    /// The source is etcd, with the users `root` and `app`.
     async fn start() -> Migration {
         let source = Cluster::builder(Flavour::Upstream, 1).flag("--bcrypt-cost=4").start().await.unwrap();
         for line in [
@@ -37,12 +40,16 @@ impl Migration {
         ] {
             etcdctl(&source, "root:hush", line).await;
         }
+        Self::between(source, Flavour::under_test()).await
+    }
+
+    async fn between(source: Cluster, target: Flavour) -> Migration {
         let [password, token] = [("password", "hush\n"), ("token", "token")].map(|(name, contents)| {
             let path = source.dir().join(name);
             std::fs::write(&path, contents).unwrap();
             path.display().to_string()
         });
-        let mut target = Cluster::builder(Flavour::under_test(), 1).flag("--bcrypt-cost=4").prepare().unwrap();
+        let mut target = Cluster::builder(target, 1).flag("--bcrypt-cost=4").prepare().unwrap();
         let [from, to] = [&source, &target].map(|cluster| cluster.members()[0].client_url());
         let copy = format!("copy --endpoints={from} --user=root --password-file={password} {}", target_flags(&target));
         let copy: Vec<&str> = copy.split(' ').collect();
@@ -129,4 +136,15 @@ async fn password_change_in_source_is_reported_at_cut_over() {
         cut["warning"].as_str().is_some_and(|warning| warning.contains("a password has probably changed")),
         "{cut}"
     );
+}
+
+#[tokio::test]
+async fn copied_quota_refuses_no_mirrored_write_and_is_updated_at_cut_over() {
+    let source = Cluster::single(Flavour::Quorate).await.unwrap();
+    set_max_keys(&source, 1).await;
+    let migration = Migration::between(source, Flavour::Quorate).await;
+    set_max_keys(&migration.source, 2).await;
+    write(&mut migration.source.client().await.unwrap(), "app/a=1 app/b=1").await;
+    assert_eq!(migration.cut_over().await["revision"], 3);
+    assert_eq!(max_keys(&migration.target).await, Some(2));
 }

@@ -3,4 +3,6 @@
 pub(crate) mod buckets;
 pub(crate) mod cli;
 pub(crate) mod mirror;
+pub(crate) mod policy;
+pub(crate) mod undo;
 pub(crate) mod workload_identity;

@@ -94,6 +94,11 @@ impl ChunkChain {
         RecoveryPoint { revision: self.last_complete, unix_ms: self.last_watermark.map(|watermark| watermark.unix_ms) }
     }
 
+    /// Returns the digest of the last row of the revision reached, if it is known.
+    pub fn link(&self) -> Option<RowDigest> {
+        self.links[0].clone()
+    }
+
     pub fn relevance(&self, name: &ChunkName) -> ChunkRelevance {
         if name.after > self.last_complete {
             return ChunkRelevance::AfterGap;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::TryStreamExt;
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use object_store::{ObjectStore, ObjectStoreExt, path::Path};
 use prost::Message;
 use sha2::{Digest, Sha256};
@@ -20,6 +20,8 @@ const CHUNK_BYTES_MAX: u64 = 256 << 20;
 /// Maximum number of chunks in one restore. Their names take 48 bytes each. At the operator's shortest
 /// interval of half a second, a recorder stores 5 million in a month.
 const NAMES_MAX: usize = 6_000_000;
+/// Maximum number of concurrent chunk downloads.
+const FETCHES_MAX: usize = 3;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ChunkStoreError {
@@ -193,6 +195,18 @@ impl ChunkStore {
             .decode(self.encoding.compression, encryption, bytes.as_ref(), &mut decoded)
             .map_err(|source| ChunkStoreError::Codec { name: name.to_string(), source })?;
         Chunk::parse(decoded.into()).map_err(|source| ChunkStoreError::Chunk { name: *name, source })
+    }
+
+    /// Reads chunks in order, with prefetching.
+    pub fn read_all(
+        self,
+        names: Vec<ChunkName>,
+    ) -> impl Stream<Item = Result<(ChunkName, Chunk), ChunkStoreError>> + Send {
+        let fetches = stream::iter(names).map(move |name| {
+            let chunk_store = self.clone();
+            async move { chunk_store.read(&name).await.map(|chunk| (name, chunk)) }
+        });
+        fetches.buffered(FETCHES_MAX)
     }
 
     /// Reads a chunk, or returns `None` if it is corrupt or can't be decrypted. The recorder may hold only the public

@@ -5,15 +5,18 @@
 //! - [`Chunk`] is an object's content before compression and encryption, and [`ChunkName`] is its name.
 //! - [`ChunkStore`] reads and writes chunks.
 //! - [`ChunkChain`] selects the rows to replay.
+//! - [`Query`] finds the revisions that changed a prefix.
 
 mod chain;
 mod chunk;
 mod chunk_builder;
 mod chunk_store;
+mod history;
 mod name;
 
 pub use chain::{ChunkChain, ChunkRelevance, RecoveryPoint, RecoveryTarget};
 pub use chunk::{CHUNK_BYTES, Chunk, ChunkError, Lease, Row, RowDigest, Watermark};
 pub use chunk_builder::{ChunkBuilder, WatchError, WatchStart};
 pub use chunk_store::{ChunkStore, ChunkStoreError};
+pub use history::{History, Query, RevisionSummary};
 pub use name::ChunkName;

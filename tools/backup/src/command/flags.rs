@@ -1,8 +1,10 @@
 //! Flags that several commands share.
 
+use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use object_store::ObjectStore;
@@ -16,6 +18,8 @@ use crate::store::{self, IfMissing, StoreArguments};
 
 /// etcdctl's default endpoint.
 const DEFAULT_ENDPOINT: &str = "127.0.0.1:2379";
+/// Default directory for temporary files. Unlike /tmp, /var/tmp is rarely a tmpfs.
+const DEFAULT_SPOOL: &str = "/var/tmp";
 
 /// Cluster connection flags, with the same names and environment variables as in etcdctl.
 #[derive(Args)]
@@ -46,6 +50,17 @@ pub struct MemberArguments {
 /// A path parser that accepts the empty string, which templates render for an unset value.
 fn path_parser() -> impl TypedValueParser<Value = PathBuf> {
     OsStringValueParser::new().map(PathBuf::from)
+}
+
+/// A parser for keys, which needn't be UTF-8.
+pub fn key_parser() -> impl TypedValueParser<Value = Bytes> {
+    OsStringValueParser::new().map(|key| Bytes::from(key.into_vec()))
+}
+
+/// Returns the value of `--spool`, or its default.
+pub fn spool_dir(flag: Option<PathBuf>) -> PathBuf {
+    let temporary = || std::env::var_os("TMPDIR").filter(|dir| !dir.is_empty()).map(PathBuf::from);
+    flag.or_else(temporary).unwrap_or_else(|| DEFAULT_SPOOL.into())
 }
 
 impl MemberArguments {
@@ -104,6 +119,10 @@ impl StoreAccess {
     pub fn open_or_create(&self, may_create: bool) -> Result<Arc<dyn ObjectStore>, Failure> {
         let if_missing = if may_create { IfMissing::Create } else { IfMissing::Fail };
         store::open(&self.store, if_missing).map_err(|error| Failure::new(error.reason(), &error))
+    }
+
+    pub fn redacted_url(&self) -> String {
+        quorate_format::secret::urls(self.store.store.as_str())
     }
 
     pub fn keys(&self) -> Result<DecryptionKeys, Failure> {

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use super::flags::BackupArguments;
+use super::flags::{self, BackupArguments};
 use super::prune;
 use crate::catalogue::{self, Scope};
 use crate::layout;
@@ -14,9 +14,6 @@ use crate::manifest::Compression;
 use crate::report::Failure;
 use crate::retention::Retention;
 use crate::take::{self, BackupSpec, CompletedBackup, Origin};
-
-/// Default directory for the temporary snapshot file. Unlike /tmp, /var/tmp is rarely a tmpfs.
-const DEFAULT_SPOOL: &str = "/var/tmp";
 
 /// Takes a backup, then deletes old backups that --keep-last and --keep-for don't keep
 #[derive(clap::Args)]
@@ -54,7 +51,6 @@ impl Take {
     pub async fn run(self, is_operator: bool, stop: CancellationToken) -> Result<Value, Failure> {
         let Self { target, id, idempotent, allow_no_quorum, spool, compression, retention } = self;
         let id = id.unwrap_or_else(|| layout::id(Timestamp::now(), &format!("{:08x}", rand::random::<u32>())));
-        let temporary = || std::env::var_os("TMPDIR").filter(|dir| !dir.is_empty()).map(PathBuf::from);
         let spec = BackupSpec {
             members: &target.members.members()?,
             cluster_id: target.cluster_id,
@@ -63,7 +59,7 @@ impl Take {
             branch: target.branch.as_deref(),
             is_idempotent: idempotent || is_operator,
             allows_no_quorum: allow_no_quorum,
-            spool: &spool.or_else(temporary).unwrap_or_else(|| DEFAULT_SPOOL.into()),
+            spool: &flags::spool_dir(spool),
             encoding: target.encoding(compression)?,
             keys: target.access.keys()?,
         };

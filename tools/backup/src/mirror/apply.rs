@@ -14,13 +14,12 @@ use super::coalesce::{CoalesceError, Coalescer, Deletion};
 use super::divergence::Divergence;
 use super::error::{Error, Side};
 use super::lease::{FALLBACK_TTL_S, Leases};
-use super::member::{Member, has_too_many_operations, is_too_large};
+use super::member::Member;
 use super::request::{self, AppliedGuard, PRECONDITIONS_MAX, Step};
 use super::revision::SourceRevision;
 use super::status::MirrorMonitor;
+use crate::etcd::{OPERATIONS_MAX, has_too_many_operations, is_too_large};
 
-/// etcd's default for `--max-txn-ops`.
-const OPERATIONS_MAX: usize = 128;
 /// Maximum number of queued revisions. Their leases are looked up in one batch.
 const QUEUED_MAX: usize = 128;
 /// Maximum number of puts, and of deletes, that are checked against the target when mirroring resumes.

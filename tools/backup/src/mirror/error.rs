@@ -55,7 +55,7 @@ fn advice(status: &tonic::Status) -> &'static str {
     match EtcdError::of(status.message()) {
         Some(EtcdError::NoSpace) => {
             "; its NOSPACE alarm is active, perhaps copied with the source's data: raise the quota if the database is \
-             full, then run `etcdctl alarm disarm`"
+             full, then run `etcdctl alarm disarm`; without an alarm, see `etcdctl quota list`"
         }
         Some(error) if error.is_denial() => {
             "; the mirror needs the password (--from-user, --to-user) or client certificate of a user with the role root"

@@ -148,6 +148,7 @@ impl Mirror {
         if revision > now {
             return Err(Divergence::Ahead { target: revision, source_revision: now }.into());
         }
+        cutover::policy::suspend(&source, target).await?;
         tracing::info!(endpoint = source.endpoint, source = now, target = revision, "connected to the source");
         self.monitor.on_connected(revision);
         let (feed, revisions) = RevisionFeed::new(source.clone(), self.monitor.clone());

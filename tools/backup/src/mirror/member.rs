@@ -1,9 +1,10 @@
 //! The mirror's RPCs to a member of either cluster.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use quorate_backoff::Backoff;
 use quorate_format::etcd_error::EtcdError;
 use quorate_proto::etcdserverpb::{
     CompactionRequest, HashKvRequest, HashKvResponse, LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest,
@@ -11,7 +12,7 @@ use quorate_proto::etcdserverpb::{
     TxnResponse, kv_client::KvClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient,
 };
 use quorate_proto::mvccpb::KeyValue;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 use super::coalesce::Deletion;
 use super::error::{Error, Side};
@@ -21,6 +22,7 @@ use crate::etcd::{self, ClusterAccess, Session, Transport};
 pub(super) const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for `HashKV` and `Compact`.
 const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(120);
+const RATE_LIMIT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// Maximum number of concurrent Lease or Auth RPCs.
 pub(super) const CONCURRENT_RPCS_MAX: usize = 32;
 /// Maximum size of one response. A list of leases takes 11 bytes per lease.
@@ -163,12 +165,19 @@ impl Member {
         LeaseClient::new(self.session.transport()).max_decoding_message_size(RESPONSE_BYTES_MAX)
     }
 
-    /// Sends a unary RPC.
+    /// Sends a unary RPC. Retries it for up to `timeout` while it is rate-limited.
     pub(super) async fn call<T, F>(&self, timeout: Duration, send: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.with_login(|| self.with_timeout(timeout, send())).await
+        let (started, mut backoff) = (Instant::now(), RATE_LIMIT_BACKOFF);
+        loop {
+            match self.with_login(|| self.with_timeout(timeout, send())).await {
+                Err(Error::Rpc { status, .. }) if etcd::is_rate_limited(&status) && started.elapsed() < timeout => {}
+                result => return result,
+            }
+            backoff.wait().await;
+        }
     }
 
     /// Runs `attempt`, and repeats it after a new login if the auth token has expired. That is safe for writes too: a
@@ -205,17 +214,4 @@ fn ignore_error<T>(expected: EtcdError, response: Result<T, Error>) -> Result<()
         Err(Error::Rpc { status, .. }) if EtcdError::of(status.message()) == Some(expected) => Ok(()),
         response => response.map(drop),
     }
-}
-
-/// Returns whether a transaction was refused because it has too many operations.
-pub(super) fn has_too_many_operations(status: &Status) -> bool {
-    status.code() == Code::InvalidArgument && EtcdError::of(status.message()) == Some(EtcdError::TooManyOps)
-}
-
-/// Returns whether a request exceeded the target's `--max-request-bytes` or gRPC's message size limit.
-pub(super) fn is_too_large(status: &Status) -> bool {
-    let by_grpc =
-        status.code() == Code::ResourceExhausted && status.message().contains("received message larger than max");
-    by_grpc
-        || status.code() == Code::InvalidArgument && EtcdError::of(status.message()) == Some(EtcdError::RequestTooLarge)
 }

@@ -8,8 +8,7 @@
 //! else …
 //! ```
 
-use bytes::Bytes;
-use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use quorate_proto::etcdserverpb::compare::{CompareResult, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::etcdserverpb::{
@@ -18,6 +17,7 @@ use quorate_proto::etcdserverpb::{
 
 use super::coalesce::{Deletion, single};
 use super::revision::{Operation, SourceRevision};
+use crate::etcd::compare;
 
 /// Maximum number of puts, and of deletes, per revision whose key version is checked by a txn compare. These compares
 /// prevent a revision from being applied twice. Checking more keys would only add latency.
@@ -141,23 +141,6 @@ fn preconditions(revision: &SourceRevision) -> impl Iterator<Item = Compare> {
     let deletions =
         revision.delete_runs().map(|run| compare(&run.first, CompareResult::Greater, TargetUnion::Version(0)));
     puts.take(COMPARES_MAX).chain(deletions.take(COMPARES_MAX))
-}
-
-fn compare(key: &Bytes, result: CompareResult, wanted: TargetUnion) -> Compare {
-    let target = match wanted {
-        TargetUnion::Version(_) => CompareTarget::Version,
-        TargetUnion::CreateRevision(_) => CompareTarget::Create,
-        TargetUnion::ModRevision(_) => CompareTarget::Mod,
-        TargetUnion::Value(_) => CompareTarget::Value,
-        TargetUnion::Lease(_) => CompareTarget::Lease,
-    };
-    Compare {
-        result: result.into(),
-        target: target.into(),
-        key: key.clone(),
-        target_union: Some(wanted),
-        ..Compare::default()
-    }
 }
 
 /// Returns the number of deleted keys, according to the responses.

@@ -2,9 +2,10 @@
 
 use std::collections::VecDeque;
 use std::error::Error as StdError;
+use std::pin::pin;
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
+use futures::StreamExt;
 use jiff::Timestamp;
 use quorate_format::bbolt::{self, Reader};
 use quorate_format::revision::RevisionKey;
@@ -17,9 +18,7 @@ use crate::changes::{
     RowDigest,
 };
 
-/// Maximum numbers of concurrent chunk downloads and of chunks queued for replay. A chunk holds at most 4 MiB, unless a
-/// single watch response was larger.
-const FETCHES_MAX: usize = 3;
+/// Maximum number of chunks queued for replay. A chunk holds at most 4 MiB, unless a single watch response was larger.
 const QUEUED_MAX: usize = 1;
 
 /// Fallback TTL for a lease that was gone before the recorder could query it. Its keys are deleted when it expires.
@@ -92,13 +91,9 @@ impl Replay {
     ) -> Self {
         let ReplayBase { revision, link } = base.clone();
         let (sender, chunks) = mpsc::channel(QUEUED_MAX);
-        let wanted = names.into_iter().filter(move |name| target.may_need(name, revision));
+        let wanted: Vec<_> = names.into_iter().filter(move |name| target.may_need(name, revision)).collect();
         tokio::spawn(async move {
-            let fetches = wanted.map(|name| {
-                let chunk_store = chunk_store.clone();
-                async move { chunk_store.read(&name).await.map(|chunk| (name, chunk)) }
-            });
-            let mut fetched = stream::iter(fetches).buffered(FETCHES_MAX);
+            let mut fetched = pin!(chunk_store.read_all(wanted));
             while let Some(chunk) = fetched.next().await {
                 if sender.send(chunk).await.is_err() {
                     break;
@@ -111,6 +106,18 @@ impl Replay {
             ready: VecDeque::new(),
             has_ended: false,
         }
+    }
+
+    /// Lists the chunks that are needed, and starts their replay.
+    pub async fn open(chunk_store: ChunkStore, base: &ReplayBase, target: RecoveryTarget) -> Result<Self, Error> {
+        let objects = chunk_store.objects(base.revision, target).await?;
+        let (names, cluster_id) = (objects.into_iter().map(|(name, _)| name).collect(), chunk_store.cluster_id());
+        Ok(Self::start(chunk_store, names, cluster_id, base, target))
+    }
+
+    /// Returns the base for a replay that continues this one. Must be called after the last change.
+    pub fn next_base(&self) -> ReplayBase {
+        ReplayBase { revision: self.chain.reached().revision, link: self.chain.link() }
     }
 
     /// Returns the point reached, as an error if it falls short of the target. Must be called after the last change.
@@ -126,9 +133,7 @@ pub async fn verify_replay(
     base: &ReplayBase,
     target: RecoveryTarget,
 ) -> Result<RecoveryPoint, Error> {
-    let objects = chunk_store.objects(base.revision, target).await?;
-    let (names, cluster_id) = (objects.into_iter().map(|(name, _)| name).collect(), chunk_store.cluster_id());
-    let mut replay = Replay::start(chunk_store, names, cluster_id, base, target);
+    let mut replay = Replay::open(chunk_store, base, target).await?;
     let read = tokio::task::spawn_blocking(move || {
         while replay.next().map_err(Error::Change)?.is_some() {}
         replay.finish().map_err(Error::ChangesMissing)

@@ -1,7 +1,9 @@
 //! The cut-over (cutover, switchover) that ends a migration: lets the target catch up, verifies that it equals the
 //! source, and stops mirroring. [`accounts`] reports changes to users and roles, which the mirror misses.
+//! [`policy`] copies quotas and user limits.
 
 mod accounts;
+pub(super) mod policy;
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -32,7 +34,7 @@ pub struct Cutover {
     /// Number of leases. Their TTLs count from the cut-over.
     pub leases: usize,
     pub took_ms: u64,
-    /// How the target's users and roles may differ from the source's.
+    /// How the target's users, roles, quotas and user limits may differ from the source's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }
@@ -68,8 +70,11 @@ impl Applier {
             Ok(compared) => compared,
             Err(refusal) => return Ok(Err(refusal)),
         };
+        let policy_warning = policy::copy(&self.source, &self.target).await?;
+        let warning = warning.into_iter().chain(policy_warning).reduce(|first, second| format!("{first}; {second}"));
         let source_revision = self.source.revision().await?;
         if source_revision != revision {
+            policy::suspend(&self.source, &self.target).await?;
             return Ok(Err(CutoverRejection::Busy { lag: source_revision - revision }));
         }
         if let Some(warning) = &warning {

@@ -1,0 +1,124 @@
+//! `quorate-backup changes`
+
+use bytes::Bytes;
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use super::flags::{self, StoreAccess};
+use super::listing::{Listing, escape, shell_word};
+use crate::changes::{ChunkStore, History, Query, RevisionSummary};
+use crate::manifest::Manifest;
+use crate::report::{Failure, Reason};
+use crate::restore::{self, BackupSelector, TargetTime};
+use crate::{catalogue, etcd, layout};
+
+/// Maximum number of gaps in the result, which must fit into [`crate::report::BYTES_MAX`].
+const GAPS_MAX: usize = 50;
+
+/// Lists the newest recorded changes of a prefix
+#[derive(clap::Args)]
+pub struct Changes {
+    /// The keys whose changes are listed; default: all
+    #[arg(long, value_parser = flags::key_parser())]
+    prefix: Option<Bytes>,
+    /// Only changes at or after this time, such as 2026-11-28T05:00:00Z
+    #[arg(long, value_name = "TIME")]
+    since: Option<TargetTime>,
+    /// Only changes at or before this time
+    #[arg(long, value_name = "TIME")]
+    until: Option<TargetTime>,
+    /// Only revisions that deleted keys
+    #[arg(long)]
+    deletes: bool,
+    #[command(flatten)]
+    listing: Listing,
+    /// List the changes of this cluster (ID in hexadecimal), if the store has several
+    #[arg(long, value_name = "HEX", value_parser = etcd::normalize_id)]
+    cluster_id: Option<String>,
+    /// List the changes of this backup's cluster and branch, if the store has several
+    #[arg(long, value_name = "ID", value_parser = layout::parse_id)]
+    id: Option<String>,
+    #[command(flatten)]
+    access: StoreAccess,
+}
+
+impl Changes {
+    pub async fn run(self) -> Result<Value, Failure> {
+        let query = Query {
+            prefix: self.prefix.clone().unwrap_or_default(),
+            since: self.since.map_or(Timestamp::MIN, |since| since.time),
+            until: self.until.map_or(Timestamp::MAX, |until| until.time),
+            deletes_only: self.deletes,
+            limit: self.listing.limit.get(),
+        };
+        if query.since > query.until {
+            return Err(Failure { error: Reason::InvalidArguments, message: "--since is after --until".to_owned() });
+        }
+        let (store, keys) = (self.access.open()?, self.access.keys()?);
+        let choice =
+            BackupSelector { id: self.id.clone(), cluster_id: self.cluster_id.clone(), ..BackupSelector::default() };
+        let chosen = restore::choose(&*store, &choice).await?.manifest;
+        let listed = catalogue::list(&*store, Some(&chosen.cluster_id)).await?;
+        let backups = listed.entries.iter().map(|entry| &entry.manifest);
+        let backups: Vec<_> = backups.filter(|backup| backup.history() == chosen.history()).collect();
+        let history = query.run(&ChunkStore::for_backup(&chosen, store, keys), &backups).await;
+        let History { revisions, has_more, gaps, recorded_to } = history.map_err(restore::Error::from)?;
+        let recorded_to = recorded_to.ok_or_else(|| Failure {
+            error: Reason::ChangesMissing,
+            message: "this store has no recorded changes of the cluster: `quorate-backup record` records them, and \
+                      `quorate-backup undo` also works with a backup alone"
+                .to_owned(),
+        })?;
+
+        let listing = self.listing;
+        listing.note(line(["TIME", "REVISION", "CREATED", "UPDATED", "DELETED", "KEYS"]));
+        revisions.iter().for_each(|summary| self.show(summary));
+        listing.note(format!("\nChanges are recorded up to revision {recorded_to}."));
+        for (first, last) in &gaps {
+            listing.note(format!("Revisions {first} to {last} are not recorded."));
+        }
+        if has_more {
+            listing.note("There are older changes: raise --limit, or use --until or --deletes.");
+        }
+        if let Some(largest) = revisions.iter().max_by_key(|summary| (summary.deleted, summary.updated)) {
+            self.show_undo(&query.prefix, largest.revision, &backups);
+        }
+        Ok(json!({"changes": {
+            "clusterId": chosen.cluster_id, "count": revisions.len(), "more": has_more, "recordedTo": recorded_to,
+            "gaps": gaps[gaps.len().saturating_sub(GAPS_MAX)..],
+        }}))
+    }
+
+    fn show(&self, summary: &RevisionSummary) {
+        let RevisionSummary { revision, time, created, updated, deleted, first_key } = summary;
+        let key = escape(first_key);
+        let json = json!({
+            "time": time, "revision": revision, "created": created, "updated": updated, "deleted": deleted,
+            "firstKey": key,
+        });
+        let keys = match created + updated + deleted - 1 {
+            0 => key,
+            more => format!("{key} and {more} more"),
+        };
+        let [created, updated, deleted] = [created, updated, deleted].map(usize::to_string);
+        self.listing
+            .row(line([&format!("{time:.3}"), &revision.to_string(), &created, &updated, &deleted, &keys]), &json);
+    }
+
+    fn show_undo(&self, prefix: &[u8], revision: i64, backups: &[&Manifest]) {
+        let store = shell_word(self.access.redacted_url().as_bytes());
+        let prefix = if prefix.is_empty() { "PREFIX".to_owned() } else { shell_word(prefix) };
+        let is_chosen = self.id.is_some() || self.cluster_id.is_some();
+        let backup = backups.iter().find(|backup| is_chosen && backup.revision < revision);
+        let id = backup.map(|backup| format!(" --id={}", backup.id)).unwrap_or_default();
+        self.listing.note(format!(
+            "\nTo undo revision {revision}, for example, run this with your connection and store flags:\n  \
+             quorate-backup undo --store={store}{id} --prefix={prefix} --at-revision={} --until-revision={revision}\n",
+            revision - 1
+        ));
+    }
+}
+
+fn line([time, revision, created, updated, deleted, keys]: [&str; 6]) -> String {
+    format!("{time:<24}  {revision:>10}  {created:>7}  {updated:>7}  {deleted:>7}  {keys}")
+}

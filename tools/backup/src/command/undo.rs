@@ -1,0 +1,207 @@
+//! `quorate-backup undo`
+
+use std::io::{self, IsTerminal, Write};
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use clap::ArgGroup;
+use clap::builder::TypedValueParser;
+use object_store::ObjectStore;
+use serde_json::{Value, json};
+
+use super::flags::{self, MemberArguments, StoreAccess};
+use super::listing::{Listing, escape};
+use crate::changes::{ChunkStore, RecoveryTarget};
+use crate::report::{Failure, Reason};
+use crate::restore::{self, BackupSelector, SelectedBackup, TargetTime};
+use crate::transfer;
+use crate::undo::{self, Action, Cluster, Counts, Difference, End, Error, Past, Plan, Rules, Source, Spool};
+
+/// Brings an earlier state of one prefix back into the running cluster
+#[derive(clap::Args)]
+#[command(group(ArgGroup::new("recorded").args(["at", "at_revision"])))]
+pub struct Undo {
+    /// The keys to bring back
+    #[arg(long, value_parser = flags::key_parser().try_map(not_empty))]
+    prefix: Bytes,
+    #[command(flatten)]
+    choice: BackupSelector,
+    /// End of the mistake: changes up to this time are reverted. Without an end, only missing keys are recreated
+    #[arg(long, value_name = "TIME", requires = "recorded")]
+    until: Option<TargetTime>,
+    /// End of the mistake: changes up to and including this revision are reverted
+    #[arg(long, value_name = "REVISION", conflicts_with = "until")]
+    until_revision: Option<i64>,
+    #[command(flatten)]
+    rules: Rules,
+    /// Accept a backup with another cluster ID, such as one from before a restore
+    #[arg(long)]
+    allow_other_cluster: bool,
+    /// Write without asking for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    /// Only show the differences
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+    #[command(flatten)]
+    listing: Listing,
+    /// Directory for temporary files, with space for a snapshot and the prefix's values; default: $TMPDIR or /var/tmp
+    #[arg(long, value_name = "DIR")]
+    spool: Option<PathBuf>,
+    #[command(flatten)]
+    access: StoreAccess,
+    #[command(flatten)]
+    members: MemberArguments,
+}
+
+/// An unset shell variable must not select all keys.
+fn not_empty(prefix: Bytes) -> Result<Bytes, &'static str> {
+    if prefix.is_empty() { Err("the prefix is empty; `restore` brings back all keys") } else { Ok(prefix) }
+}
+
+impl Undo {
+    pub async fn run(self) -> Result<Value, Failure> {
+        if self.until.zip(self.choice.at).is_some_and(|(until, at)| until.time <= at.time)
+            || self.until_revision.zip(self.choice.at_revision).is_some_and(|(until, at)| until <= at)
+        {
+            return Err(Error::EndsTooEarly.into());
+        }
+        let mut cluster = Cluster::connect(self.members.members()?).await?;
+        let (SelectedBackup { manifest, warning }, past) = self.read_past(cluster.id).await?;
+        let (revision, until_revision) = (past.revision, past.until_revision.or(self.until_revision));
+        let end = self.end(&past)?;
+        let plan = Plan::new(&mut cluster, &self.prefix, past, self.rules, end).await?;
+        let Plan { mut counts, cluster_revision, .. } = plan;
+        let (prefix, id) = (escape(&self.prefix), cluster.id);
+        self.listing.note(format!("Bringing {prefix} in cluster {id:x} back to revision {revision}.\n"));
+        self.show(&plan, end);
+        if !self.dry_run {
+            if counts.writes() > 0 {
+                if !self.yes && !confirm().await {
+                    return Err(Error::NotConfirmed.into());
+                }
+                counts = undo::apply(&mut cluster, plan).await?;
+            }
+            if let Some(unresolved) = counts.unresolved(self.rules, end) {
+                return Err(Error::Incomplete { counts, unresolved }.into());
+            }
+        }
+        let mut report = json!({"undo": counts});
+        let undo = &mut report["undo"];
+        undo["dryRun"] = json!(self.dry_run);
+        undo["backup"] = json!(manifest.id);
+        undo["clusterId"] = json!(manifest.cluster_id);
+        undo["revision"] = json!(revision);
+        undo["untilRevision"] = json!(until_revision);
+        undo["clusterRevision"] = json!(cluster_revision);
+        if let Some(warning) = warning {
+            report["warning"] = json!(warning);
+        }
+        Ok(report)
+    }
+
+    async fn read_past(&self, cluster_id: u64) -> Result<(SelectedBackup, Past), Failure> {
+        let (store, keys) = (self.access.open()?, self.access.keys()?);
+        let backup = self.choose(&*store, cluster_id).await?;
+        let dir = flags::spool_dir(self.spool.clone());
+        let spool = Spool::create(&dir).map_err(Error::Spool)?;
+        let file = tempfile::tempfile_in(&dir).map_err(Error::Spool)?;
+        let snapshot =
+            transfer::download(&*store, &backup.manifest, &keys, file).await.map_err(restore::Error::from)?;
+        let at = self.choice.recovery_target();
+        let until = self.until.map(|until| RecoveryTarget::UnixMs(until.time.as_millisecond()));
+        let source = Source {
+            prefix: self.prefix.clone(),
+            chunk_store: ChunkStore::for_backup(&backup.manifest, store, keys),
+            at,
+            // A backup alone must work without a change log.
+            until: at.and(until.or(self.until_revision.map(RecoveryTarget::Revision))),
+        };
+        Ok((backup, Past::read(source, snapshot, spool).await?))
+    }
+
+    /// Prefers the running cluster's backups, because a store also has those from before a restore.
+    async fn choose(&self, store: &dyn ObjectStore, live: u64) -> Result<SelectedBackup, Failure> {
+        let own_id = format!("{live:x}");
+        let mut preferred = self.choice.clone();
+        preferred.cluster_id.get_or_insert_with(|| own_id.clone());
+        let backup = match restore::choose(store, &preferred).await {
+            Err(Failure { error: Reason::BackupMissing, .. }) => restore::choose(store, &self.choice).await?,
+            result => result?,
+        };
+        if backup.manifest.cluster_id != own_id && !self.allow_other_cluster {
+            return Err(Error::OtherCluster { backup: backup.manifest.cluster_id, live }.into());
+        }
+        Ok(backup)
+    }
+
+    /// Fails if the flags select nothing, so that a wrong prefix or time doesn't look like a success.
+    fn end(&self, past: &Past) -> Result<End, Error> {
+        match (past.until_revision, self.until_revision) {
+            (Some(until), _) if past.is_empty() => Err(Error::NoChanges(past.revision, until)),
+            (Some(_), _) => Ok(End::Recorded),
+            (None, _) if past.is_empty() && !self.rules.delete_added => Err(Error::NoKeys(past.revision)),
+            (None, Some(until)) if until <= past.revision && !self.allow_other_cluster => Err(Error::EndsTooEarly),
+            (None, until) => Ok(until.map_or(End::Unknown, End::Revision)),
+        }
+    }
+
+    fn show(&self, plan: &Plan, end: End) {
+        let listing = self.listing;
+        let line = |[action, then, now, revision, key]: [&str; 5]| {
+            format!("{action:<16}  {then:>10}  {now:>9}  {revision:>12}  {key}")
+        };
+        listing.note(line(["ACTION", "BYTES THEN", "BYTES NOW", "MOD REVISION", "KEY"]));
+        for difference in plan.differences.iter().take(listing.limit.get()) {
+            let Difference { action, good_bytes, live_bytes, mod_revision, .. } = *difference;
+            let (key, revision) = (escape(&difference.key), live_bytes.and(Some(mod_revision)));
+            listing.row(
+                line([label(action), &cell(good_bytes), &cell(live_bytes), &cell(revision), &key]),
+                &json!({
+                    "action": action, "key": key, "bytesThen": good_bytes, "bytesNow": live_bytes,
+                    "modRevision": revision,
+                }),
+            );
+        }
+        if let more @ 1.. = plan.differences.len().saturating_sub(listing.limit.get()) {
+            listing.note(format!("... and {more} more; raise --limit to see them"));
+        }
+        let Counts { recreated, reverted, deleted, unchanged, newer, added, expired, .. } = plan.counts;
+        listing.note(format!("\nTo write: {recreated} to recreate, {reverted} to revert, {deleted} to delete."));
+        listing.note(format!(
+            "Left alone: {unchanged} unchanged, {newer} newer, {added} added later, {expired} whose lease is gone."
+        ));
+        if let Some(unresolved) = plan.counts.unresolved(self.rules, end) {
+            listing.note(format!("The undo will be incomplete, because of {unresolved}."));
+        }
+    }
+}
+
+fn cell(number: Option<impl ToString>) -> String {
+    number.map_or_else(|| "-".to_owned(), |number| number.to_string())
+}
+
+fn label(action: Action) -> &'static str {
+    match action {
+        Action::Delete => "delete",
+        Action::Revert => "revert",
+        Action::Recreate => "recreate",
+        Action::KeepNewer => "keep: newer",
+        Action::KeepChanged => "keep: changed",
+        Action::KeepAdded => "keep: added",
+        Action::SkipExpired => "skip: lease gone",
+        Action::Unchanged => "unchanged",
+    }
+}
+
+/// Reads the reply on a blocking thread, so that a signal still stops the command.
+async fn confirm() -> bool {
+    let prompt = || {
+        let mut reply = String::new();
+        io::stdin().is_terminal()
+            && write!(io::stderr(), "Write these changes? [y/N] ").is_ok()
+            && io::stdin().read_line(&mut reply).is_ok()
+            && matches!(reply.trim().to_lowercase().as_str(), "y" | "yes")
+    };
+    tokio::task::spawn_blocking(prompt).await.unwrap_or(false)
+}

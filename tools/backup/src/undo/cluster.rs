@@ -1,0 +1,161 @@
+//! The RPCs of an undo, with failover and retries. All of them are reads or guarded writes, so a retry is safe.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_backoff::Backoff;
+use quorate_format::etcd_error::EtcdError;
+use quorate_format::{prefix_end, short_error_chain};
+use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
+use quorate_proto::etcdserverpb::kv_client::KvClient;
+use quorate_proto::etcdserverpb::lease_client::LeaseClient;
+use quorate_proto::etcdserverpb::{LeaseTimeToLiveRequest, MemberListRequest, RangeRequest, RangeResponse, TxnRequest};
+use quorate_proto::mvccpb::KeyValue;
+use tokio::time::Instant;
+use tonic::{Code, Response, Status};
+
+use super::Error;
+use crate::etcd::{self, ClusterAccess, Session, Transport};
+use crate::report::Reason;
+
+/// etcd's own request timeout is 7 s.
+const RPC_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long one request is retried while the cluster is unavailable, or rate-limits the user.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+
+/// A range can only be limited by its number of keys, so that number is adapted to get pages of this size.
+const PAGE_BYTES: usize = 2 << 20;
+const PAGE_KEYS_MAX: usize = 2048;
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
+
+/// A connection to one member at a time.
+pub struct Cluster {
+    pub id: u64,
+    /// The first endpoint is the one in use.
+    access: ClusterAccess,
+    session: Session,
+}
+
+impl Cluster {
+    /// Tries each endpoint once.
+    pub async fn connect(mut access: ClusterAccess) -> Result<Self, Error> {
+        let mut last_error = Error::NoEndpoint;
+        for _ in 0..access.endpoints.len() {
+            match open(&access).await {
+                Ok((session, id)) => return Ok(Self { id, access, session }),
+                Err(error) if error.reason() == Reason::ClusterUnavailable => last_error = error,
+                Err(error) => return Err(error),
+            }
+            access.endpoints.rotate_left(1);
+        }
+        Err(last_error)
+    }
+
+    /// Calls `each` for every key of the prefix, and returns the revision of the first page. Each page is read at the
+    /// latest revision, so that a compaction can't abort the scan.
+    pub(super) async fn scan(&mut self, prefix: &Bytes, mut each: impl FnMut(&KeyValue)) -> Result<i64, Error> {
+        let mut request =
+            RangeRequest { key: prefix.clone(), range_end: prefix_end(prefix), limit: 8, ..RangeRequest::default() };
+        let mut revision = i64::MAX;
+        loop {
+            let page = match self.range(&request).await {
+                Err(Error::Rpc(status)) if status.code() == Code::OutOfRange && request.limit > 1 => {
+                    // The page exceeds `RESPONSE_BYTES_MAX`.
+                    request.limit = 1;
+                    continue;
+                }
+                page => page?,
+            };
+            revision = revision.min(page.header.as_ref().map_or(0, |header| header.revision));
+            page.kvs.iter().for_each(&mut each);
+            let Some(last) = page.kvs.last().filter(|_| page.more) else { return Ok(revision) };
+            request.key = [&last.key[..], &[0]].concat().into();
+            let fitting = page.kvs.len() * PAGE_BYTES / page.encoded_len();
+            request.limit = fitting.min(4 * page.kvs.len()).clamp(1, PAGE_KEYS_MAX) as i64;
+        }
+    }
+
+    pub(super) async fn get(&mut self, key: &Bytes) -> Result<Option<KeyValue>, Error> {
+        Ok(self.range(&RangeRequest { key: key.clone(), ..RangeRequest::default() }).await?.kvs.pop())
+    }
+
+    async fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, Error> {
+        self.call(|transport| async move {
+            KvClient::new(transport).max_decoding_message_size(RESPONSE_BYTES_MAX).range(request.clone()).await
+        })
+        .await
+    }
+
+    /// Returns whether the compares held.
+    pub(super) async fn txn(&mut self, request: &TxnRequest) -> Result<bool, Error> {
+        Ok(self.call(|transport| async move { KvClient::new(transport).txn(request.clone()).await }).await?.succeeded)
+    }
+
+    pub(super) async fn has_lease(&mut self, id: i64) -> Result<bool, Error> {
+        let request = LeaseTimeToLiveRequest { id, keys: false };
+        match self.call(|transport| async move { LeaseClient::new(transport).lease_time_to_live(request).await }).await
+        {
+            Err(Error::Rpc(status)) if EtcdError::of(status.message()) == Some(EtcdError::LeaseNotFound) => Ok(false),
+            response => Ok(response?.ttl >= 0),
+        }
+    }
+
+    async fn call<T, F>(&mut self, send: impl Fn(Transport) -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let (deadline, mut backoff) = (Instant::now() + RETRY_TIMEOUT, BACKOFF);
+        loop {
+            let result = with_timeout(send(self.session.transport())).await;
+            match &result {
+                _ if Instant::now() > deadline => return result,
+                Err(Error::Rpc(status)) if etcd::is_rate_limited(status) => {}
+                Err(Error::Rpc(status)) if etcd::is_token_stale(status) || is_transient(status) => {
+                    tracing::warn!(error = status.message(), "a request failed, and is retried on a new connection");
+                    self.reconnect().await?;
+                }
+                _ => return result,
+            }
+            backoff.wait().await;
+        }
+    }
+
+    /// Logs in at the next reachable member. Keeps the old connection if there is none.
+    async fn reconnect(&mut self) -> Result<(), Error> {
+        self.access.endpoints.rotate_left(1);
+        match Self::connect(self.access.clone()).await {
+            Ok(next) if next.id == self.id => *self = next,
+            Ok(other) => return Err(Error::MixedEndpoints(self.id, other.id)),
+            Err(error) if error.reason() == Reason::ClusterUnavailable => {
+                tracing::warn!(error = short_error_chain(&error), "no member is available");
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}
+
+/// Connects to the first endpoint, and also returns its cluster ID.
+async fn open(access: &ClusterAccess) -> Result<(Session, u64), Error> {
+    let session = access.session(access.endpoints.first().ok_or(Error::NoEndpoint)?).await?;
+    let members =
+        with_timeout(ClusterClient::new(session.transport()).member_list(MemberListRequest::default())).await?;
+    Ok((session, members.header.unwrap_or_default().cluster_id))
+}
+
+async fn with_timeout<T>(response: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Error> {
+    match tokio::time::timeout(RPC_TIMEOUT, response).await {
+        Ok(Ok(response)) => Ok(response.into_inner()),
+        Ok(Err(status)) => Err(Error::Rpc(Box::new(status))),
+        Err(_) => Err(Error::Rpc(Box::new(Status::deadline_exceeded("the member doesn't respond")))),
+    }
+}
+
+/// tonic reports a broken connection as Unknown, Cancelled or Internal.
+fn is_transient(status: &Status) -> bool {
+    use Code::{Cancelled, DeadlineExceeded, Internal, Unavailable, Unknown};
+    matches!(status.code(), Unavailable | DeadlineExceeded | Unknown | Cancelled | Internal)
+        && EtcdError::of(status.message()).is_none()
+}

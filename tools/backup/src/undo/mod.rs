@@ -1,0 +1,23 @@
+//! Reverts the keys of one prefix in a running cluster.
+//!
+//! 1. [`Past`] reads the keys before and after the mistake, from a backup and the change log.
+//! 2. [`Plan`] compares them with the [`Cluster`]. [`Rules`] decides about each key, as in a three-way merge.
+//! 3. [`apply`] writes the plan with compare-and-swap transactions.
+//!
+//! Only keys are held in memory. Values stay in a [`Spool`] file. No state outlives a run, so a rerun is safe.
+
+mod cluster;
+mod error;
+mod past;
+mod plan;
+mod rules;
+mod spool;
+mod write;
+
+pub use cluster::Cluster;
+pub use error::Error;
+pub use past::{Past, Source};
+pub use plan::{Counts, Difference, Plan};
+pub use rules::{Action, End, ExpiredLeases, Newer, Rules};
+pub use spool::Spool;
+pub use write::apply;

@@ -1,0 +1,151 @@
+//! Reads the keys of a prefix before and after a mistake.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_format::bbolt::Reader;
+use quorate_format::revision::RevisionKey;
+use quorate_proto::mvccpb::KeyValue;
+use quorate_restore::database::{Change, Changes};
+use tokio::runtime::Handle;
+
+use super::rules::{After, Version};
+use super::{Error, Spool};
+use crate::changes::{ChunkStore, RecoveryTarget};
+use crate::restore::{self, Replay, ReplayBase};
+
+/// The keys that an undo may write.
+pub struct Past {
+    pub(super) keys: BTreeMap<Bytes, PastKey>,
+    pub(super) spool: Spool,
+    /// The last good revision.
+    pub revision: i64,
+    /// The mistake's last revision, if it was replayed. `keys` then has only the keys that the mistake changed.
+    pub until_revision: Option<i64>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct PastKey {
+    /// The last good version. `None` if the key didn't exist.
+    pub(super) good: Option<Version>,
+    /// Offset of the good value in the spool.
+    pub(super) offset: u64,
+    pub(super) after: After,
+}
+
+/// Where a [`Past`] is read from.
+pub struct Source {
+    pub prefix: Bytes,
+    pub chunk_store: ChunkStore,
+    /// The last good state. `None` means the snapshot.
+    pub at: Option<RecoveryTarget>,
+    pub until: Option<RecoveryTarget>,
+}
+
+impl Past {
+    pub async fn read(source: Source, snapshot: File, spool: Spool) -> Result<Self, Error> {
+        let read = tokio::task::spawn_blocking(move || {
+            let mut past = Self { keys: BTreeMap::new(), spool, revision: 0, until_revision: None };
+            let mut base = past.read_snapshot(&source, snapshot)?;
+            if let Some(at) = source.at {
+                base = source.replay(&base, at, |key, pair| past.set_good(key, pair))?;
+            }
+            past.revision = base.revision;
+            if let Some(until) = source.until {
+                past.read_mistake(&source, &base, until)?;
+            }
+            Ok(past)
+        });
+        read.await.map_err(|_| restore::Error::TaskFailed)?
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    fn read_snapshot(&mut self, source: &Source, file: File) -> Result<ReplayBase, Error> {
+        let snapshot = Reader::new(file).map_err(restore::Error::Snapshot)?;
+        if let Some(bucket) = snapshot.bucket(b"key").map_err(restore::Error::Snapshot)? {
+            let mut rows = bucket.rows();
+            while let Some(row) = rows.next().map_err(restore::Error::Snapshot)? {
+                if let Some((key, pair)) = source.decode(&row.key, row.value)? {
+                    self.set_good(key, pair)?;
+                }
+            }
+        }
+        Ok(ReplayBase::from_snapshot(&snapshot).map_err(restore::Error::Snapshot)?)
+    }
+
+    fn set_good(&mut self, key: Bytes, pair: Option<KeyValue>) -> Result<(), Error> {
+        let Some(pair) = pair else {
+            self.keys.remove(&key);
+            return Ok(());
+        };
+        let offset = self.spool.append(&pair.value)?;
+        self.keys.insert(key, PastKey { good: Some(Version::of(&pair)), offset, after: After::Unknown });
+        Ok(())
+    }
+
+    fn read_mistake(&mut self, source: &Source, base: &ReplayBase, until: RecoveryTarget) -> Result<(), Error> {
+        let end = source.replay(base, until, |key, pair| {
+            self.keys.entry(key).or_default().after =
+                pair.map_or(After::Deleted, |pair| After::Put(Version::of(&pair)));
+            Ok(())
+        })?;
+        self.until_revision = Some(end.revision);
+        self.keys.retain(|_, key| match key.after {
+            After::Unknown => false,
+            After::Deleted | After::Recreated => key.good.is_some(),
+            After::Put(bad) => key.good.is_none_or(|good| !good.has_contents_of(&bad)),
+        });
+        if !self.keys.values().any(|key| key.after == After::Deleted) {
+            return Ok(());
+        }
+        // The cluster can't tell whether a missing key was recreated and deleted again. Only the change log can.
+        let rest = source.replay(&end, RecoveryTarget::Revision(i64::MAX), |key, _| {
+            if let Some(key) = self.keys.get_mut(&key).filter(|key| key.after == After::Deleted) {
+                key.after = After::Recreated;
+            }
+            Ok(())
+        });
+        match rest {
+            Ok(_) | Err(Error::NotRecorded(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl Source {
+    /// Calls `each` for every write to the prefix, and returns the point reached. Blocks.
+    fn replay(
+        &self,
+        base: &ReplayBase,
+        target: RecoveryTarget,
+        mut each: impl FnMut(Bytes, Option<KeyValue>) -> Result<(), Error>,
+    ) -> Result<ReplayBase, Error> {
+        let mut replay = Handle::current().block_on(async {
+            restore::await_recorder(&self.chunk_store, base.revision, target).await;
+            Replay::open(self.chunk_store.clone(), base, target).await
+        })?;
+        while let Some(change) = replay.next().map_err(restore::Error::Change)? {
+            if let Change::Row { key, value } = change
+                && let Some((key, pair)) = self.decode(&key, value)?
+            {
+                each(key, pair)?;
+            }
+        }
+        let reached = replay.next_base();
+        replay.finish().map_err(|reached| Error::NotRecorded(restore::Error::ChangesMissing(reached)))?;
+        Ok(reached)
+    }
+
+    /// Decodes an MVCC row if its key has the prefix. A tombstone has no pair.
+    fn decode(&self, revision: &[u8], row: Bytes) -> Result<Option<(Bytes, Option<KeyValue>)>, Error> {
+        let is_put = !RevisionKey::parse(revision).map_err(|_| Error::Row)?.tombstone;
+        let pair = KeyValue::decode(row).map_err(|_| Error::Row)?;
+        // The key is copied, because a slice would keep its whole page or chunk in memory.
+        Ok(pair.key.starts_with(&self.prefix).then(|| (Bytes::copy_from_slice(&pair.key), is_put.then_some(pair))))
+    }
+}
