@@ -23,7 +23,7 @@ pub(crate) const FENCE: &[u8] = &[0];
 pub(crate) const MAX_POLICY_BYTES: usize = 512 << 10;
 
 /// The priority of a member without a rule.
-const DEFAULT_LEADER_PRIORITY: u32 = 1;
+pub const DEFAULT_LEADER_PRIORITY: u32 = 1;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Policy {
