@@ -3,7 +3,6 @@
 use std::io;
 use std::sync::Arc;
 
-use quorate_activity::audit::Audit;
 use quorate_api::client;
 use quorate_api::client::auth::{self, Authenticator};
 use quorate_config::{Config, Gate};
@@ -49,12 +48,11 @@ pub fn client_member(
     raft: &consensus::Handle,
     store: &Store,
     data_dir: &DataDir,
-    audit: Audit,
+    hook: client::Hook,
 ) -> Result<client::Member, auth::Error> {
     let authenticator = Authenticator::new(&auth::Settings::from_config(config))?;
     let limits = client::Limits::from_config(config);
-    let (snapshot_dir, hook) = (data_dir.member().to_owned(), client::Hook::new(audit));
-    Ok(client::Member::with_hook(raft.clone(), store.clone(), authenticator, limits, snapshot_dir, hook))
+    Ok(client::Member::new(raft.clone(), store.clone(), authenticator, limits, data_dir.member().to_owned(), hook))
 }
 
 /// Returns a future that runs all background jobs of a member. `check_space` checks the free space.

@@ -78,7 +78,7 @@ async fn run_in(
     // Must come before anything is written: on a full disk, this frees the reserved space.
     let disks = check_disks(&config, &data_dir);
     let disk_full_gate = DiskFullGate::new();
-    let audit = Audit::open(&config, &metrics)?;
+    let hook = client::Hook::new(Audit::open(&config, &metrics)?, metrics.server.rate_limited.clone());
     let gateway_routes = config.enable_grpc_gateway.then(gateway::Routes::load).transpose()?;
     let host = Host { config: &config, metrics: &metrics, disk_full_gate: &disk_full_gate, sockets: Some(&sockets) };
     let recovery = Recovery { config: &config, data_dir: &data_dir, dial: &security.peer_dialer, host: &host };
@@ -89,14 +89,14 @@ async fn run_in(
     let _running = RunningMarker::create(&data_dir);
     let host = Host { config: &config, metrics: &metrics, disk_full_gate: &disk_full_gate, sockets: None };
     let recovery = Recovery { config: &config, data_dir: &data_dir, dial: &security.peer_dialer, host: &host };
-    run_opened(&recovery, pod, log, &stop, StartupResources { sockets, disks, audit, gateway_routes }, opened).await
+    run_opened(&recovery, pod, log, &stop, StartupResources { sockets, disks, hook, gateway_routes }, opened).await
 }
 
 /// Resources acquired before the WAL and the store are opened.
 struct StartupResources {
     sockets: Sockets,
     disks: DiskMonitor,
-    audit: Audit,
+    hook: client::Hook,
     /// `None` if the JSON gateway is disabled.
     gateway_routes: Option<gateway::Routes>,
 }
@@ -111,7 +111,7 @@ async fn run_opened(
     opened: OpenedMember,
 ) -> Result<ExitReason, Error> {
     let Recovery { config, data_dir, dial, host: &Host { metrics, disk_full_gate, .. } } = *recovery;
-    let StartupResources { mut sockets, disks, audit, gateway_routes } = prepared;
+    let StartupResources { mut sockets, disks, hook, gateway_routes } = prepared;
     let OpenedMember { identity, wal, store, writer, is_restart } = opened;
     let observer = Arc::new(RaftObserver::new(metrics.clone(), identity.member_id, config.warning_apply_duration));
     let options = raft_options(config, identity, data_dir, dial.clone(), observer.clone());
@@ -139,7 +139,7 @@ async fn run_opened(
     disk_full_gate.enable_restarts();
     let supervisor = Supervisor::new(recovery, raft.clone(), wal, store.clone())?;
     let lessor = Lessor::start(raft.clone(), store.clone(), metrics.clone(), config.election_timeout);
-    let member = client_member(config, &raft, &store, data_dir, audit)?;
+    let member = client_member(config, &raft, &store, data_dir, hook)?;
     let traces = config.tracing.as_ref().map(Traces::start).transpose()?;
     let running = RunningMember::new(config, member, lessor.clone(), metrics.clone(), observer, traces, log);
 

@@ -24,7 +24,7 @@ pub use operations::OpHistograms;
 use parking_lot::Mutex;
 pub use peer::{Peer, Peers};
 use process::Process;
-use prometheus_client::metrics::counter::Counter;
+pub use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;

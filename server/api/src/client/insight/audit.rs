@@ -56,8 +56,7 @@ fn query(member: &Member, request: &AuditRequest) -> Result<Arc<Query>, Status> 
     Query::new(request, visible_part).map(Arc::new)
 }
 
-/// Returns what a user without the role root may see: its own requests, and requests for keys that it may read. Other
-/// keys are removed even from its own, because a refused `LeaseRevoke` lists the keys of somebody else's lease.
+/// Returns what a user without the role root may see: its own requests, and requests for keys that it may read.
 fn redact(
     mut record: AuditRecord,
     user: &str,
@@ -65,7 +64,9 @@ fn redact(
     may_read: impl Fn(&AuditedRange) -> bool,
 ) -> Option<AuditRecord> {
     let is_own = record.client.as_ref().is_some_and(|client| client.user == user);
-    if !record.keys.iter().all(&may_read) {
+    // A user knows the keys that it has sent. Those of a lease come from the store.
+    let knows_keys = is_own && record.method != "LeaseRevoke";
+    if !knows_keys && !record.keys.iter().all(&may_read) {
         // The deletion of a wider range concerns the owner of the prefix too.
         let narrow = |range| if may_read(&range) { Some(range) } else { clip(range, prefix).filter(&may_read) };
         record.keys = record.keys.into_iter().filter_map(narrow).collect();
@@ -103,6 +104,7 @@ mod tests {
     #[test]
     fn tenant_sees_only_own_requests_and_readable_keys() {
         let may_read = |range: &AuditedRange| range.key.starts_with(b"b") && range.range_end <= "c";
+        let revocation = |record| AuditRecord { method: "LeaseRevoke".into(), ..record };
         for (logged, visible) in [
             (record("root", "delete", &[("b", "c")], 5), Some(record("root", "delete", &[("b", "c")], 5))),
             (record("root", "delete", &[("\0", "\0")], 5), Some(record("root", "delete", &[("b", "c")], 0))),
@@ -110,7 +112,8 @@ mod tests {
             (record("root", "delete", &[("a", "b"), ("c", "\0")], 5), None),
             (record("root", "admin", &[("b", "c")], 0), None),
             (record("root", "login", &[], 0), None),
-            (record("bob", "delete", &[("a", "")], 0), Some(record("bob", "delete", &[], 0))),
+            (record("bob", "delete", &[("a", "")], 0), Some(record("bob", "delete", &[("a", "")], 0))),
+            (revocation(record("bob", "delete", &[("a", "")], 1)), Some(revocation(record("bob", "delete", &[], 0)))),
         ] {
             assert_eq!(redact(logged, "bob", &Bytes::from("b"), may_read), visible);
         }

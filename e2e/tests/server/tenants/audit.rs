@@ -1,0 +1,171 @@
+//! The audit log and `etcdctl audit`.
+
+use std::fs;
+use std::time::Duration;
+
+use etcd_client::{Client, Compare, CompareOp, MemberAddOptions, Permission, PutOptions, Txn, TxnOp};
+use quorate_e2e::binaries::Flavour;
+use quorate_e2e::client::ctl::Ctl;
+use quorate_e2e::client::gateway::Gateway;
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::member::Member;
+use quorate_e2e::wait::{self, Check};
+use serde_json::{Value, json};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Every value and password.
+const SECRET: &str = "secret";
+const SECRET_BASE64: &str = "c2VjcmV0";
+const TENANT: &str = "a\"\n\x1b[2J\u{9b}\u{202e}z";
+
+/// Lets [`TENANT`] use `/app/a/`.
+async fn enable_auth(client: &mut Client) {
+    for (user, role) in [("root", "root"), (TENANT, "a")] {
+        client.user_add(user, SECRET, None).await.unwrap();
+        client.role_add(role).await.unwrap();
+        client.user_grant_role(user, role).await.unwrap();
+    }
+    client.role_grant_permission("a", Permission::read_write("/app/a/").with_prefix()).await.unwrap();
+    client.auth_enable().await.unwrap();
+}
+
+fn etcdctl(member: &Member) -> Ctl {
+    Ctl::etcdctl(Flavour::Quorate, &[member.endpoint()]).unwrap().argument("--command-timeout=60s")
+}
+
+fn etcdctl_as(member: &Member, user: &str) -> Ctl {
+    etcdctl(member).argument(format!("--user={user}:{SECRET}"))
+}
+
+/// Repeats the search until no member has timed out.
+async fn search(ctl: &Ctl, arguments: &[&str]) -> Vec<Value> {
+    let complete = async || {
+        let text = ctl.run(&[&["audit", "-w", "json"], arguments].concat()).await?.success()?;
+        let found: Value = serde_json::from_str(&text).unwrap();
+        let records = found["records"].as_array().unwrap().clone();
+        Ok(if found["missing"] == json!([]) { Check::Ready(records) } else { Check::Pending(text) })
+    };
+    wait::slowly_until("a complete search", TIMEOUT, complete).await.unwrap()
+}
+
+#[track_caller]
+fn assert_has(records: &[Value], fields: Value) {
+    let is_match = |record: &Value| fields.as_object().unwrap().iter().all(|(name, value)| record[name] == *value);
+    assert!(records.iter().any(is_match), "{fields} in {}", json!(records));
+}
+
+#[tokio::test]
+async fn any_member_tells_who_deleted_a_prefix_without_an_audit_log() {
+    let cluster = Cluster::builder(Flavour::Quorate, 2).flag("--bcrypt-cost=4").start().await.unwrap();
+    let (used, searched) = (&cluster.members()[0], &cluster.members()[1]);
+    let mut client = used.client().await.unwrap();
+    for key in ["/app/a/1", "/app/b/1", "/app/b/2", "/other"] {
+        client.put(key, SECRET, None).await.unwrap();
+    }
+    enable_auth(&mut client).await;
+    for prefix in ["/app/", "/app/", "/other"] {
+        etcdctl_as(used, "root").run(&["del", "--prefix", prefix]).await.unwrap().success().unwrap();
+    }
+
+    let records = search(&etcdctl_as(searched, "root"), &["/app/a/", "--kind=delete", "--since=1h"]).await;
+    assert_eq!(records.len(), 1, "{records:?}");
+    assert_has(&records, json!({"member": used.name(), "user": "root", "deleted": 3, "revision": 6}));
+
+    let tenant = etcdctl_as(searched, TENANT);
+    let own_part = json!([{"access": "delete", "key": "/app/a/", "range_end": "/app/a0"}]);
+    assert_has(&search(&tenant, &["/app/a/"]).await, json!({"user": "root", "keys": own_part, "deleted": null}));
+    assert!(search(&tenant, &["/app/b/"]).await.is_empty());
+    assert!(search(&tenant, &[]).await.is_empty());
+    assert!(etcdctl(searched).run(&["audit"]).await.unwrap().stderr.contains("user name is empty"));
+
+    let shown = etcdctl_as(used, "root").run(&["audit"]).await.unwrap();
+    assert!(shown.stdout.contains("deleted 3 keys  delete prefix /app/\n"), "{shown:?}");
+    assert!(shown.stdout.contains("UserAdd") && !shown.stdout.contains(['\x1b', '\u{9b}', '\u{202e}']), "{shown:?}");
+    assert!(shown.stderr.contains("--audit-log-path"), "{shown:?}");
+}
+
+#[tokio::test]
+async fn audit_log_has_every_kind_of_request_but_no_values_or_passwords() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 1).flag("--bcrypt-cost=4").prepare().unwrap();
+    let path = cluster.dir().join("audit.log");
+    cluster.member(0).flag(format!("--audit-log-path={}", path.display()));
+    cluster.launch_all().await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+
+    let lease = client.lease_grant(600, None).await.unwrap().id();
+    client.put(b"\xff".to_vec(), SECRET, Some(PutOptions::new().with_lease(lease))).await.unwrap();
+    client.lease_keep_alive(lease).await.unwrap();
+    client.lease_revoke(lease).await.unwrap();
+    let txn = Txn::new().when([Compare::value("if", CompareOp::Equal, SECRET)]);
+    client.txn(txn.and_then([TxnOp::delete("then", None)]).or_else([TxnOp::put("else", SECRET, None)])).await.unwrap();
+    let learner = Member::prepare(Flavour::Quorate, "learner", cluster.dir()).unwrap();
+    let added = client.member_add([learner.peer_url()], Some(MemberAddOptions::new().with_is_learner())).await.unwrap();
+    let id = added.member().unwrap().id();
+    client.member_remove(id).await.unwrap();
+    enable_auth(&mut client).await;
+
+    let gateway = Gateway::new(&cluster.member(0).endpoint());
+    let log_in = |password: &str| {
+        gateway.send("POST", "/v3/auth/authenticate", json!({"name": TENANT, "password": password}).to_string())
+    };
+    log_in("wrong secret").await.unwrap();
+    let login: Value = serde_json::from_str(&log_in(SECRET).await.unwrap().body).unwrap();
+    let token = login["token"].as_str().unwrap();
+    let put = json!({"key": "eA==", "value": SECRET_BASE64}).to_string();
+    gateway.send_with_headers("POST", "/v3/kv/put", &[("authorization", token)], put).await.unwrap();
+    let root = etcdctl_as(cluster.member(0), "root");
+    assert_has(&search(&root, &["x", "--by-user", TENANT]).await, json!({"result": "PermissionDenied"}));
+    root.run(&["get", "last"]).await.unwrap().success().unwrap();
+    drop(client);
+    cluster.member(0).terminate().await.unwrap();
+
+    let text = fs::read_to_string(path).unwrap();
+    assert!(text.is_ascii() && [SECRET, SECRET_BASE64, token, "\x1b"].iter().all(|bad| !text.contains(bad)), "{text}");
+    let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    assert!(lines.iter().all(|line| line["address"].is_string()), "{text}");
+    let key = |access: &str, key: &str| json!({"access": access, "key": key});
+    let binary = json!({"access": "delete", "key": "\u{fffd}", "key_base64": "/w=="});
+    for fields in [
+        json!({"kind": "renewal", "lease": format!("{lease:016x}")}),
+        json!({"method": "LeaseRevoke", "kind": "delete", "keys": [binary], "deleted": 1, "revision": 3}),
+        json!({"method": "Txn", "kind": "write", "keys": [key("read", "if"), key("put", "else")], "revision": 4}),
+        json!({"method": "MemberRemove", "kind": "admin", "subject": format!("{id:x}")}),
+        json!({"method": "UserAdd", "kind": "admin", "subject": TENANT}),
+        json!({"kind": "login", "subject": TENANT, "result": "InvalidArgument"}),
+        json!({"kind": "login", "subject": TENANT, "result": "OK"}),
+        json!({"method": "Put", "user": TENANT, "keys": [key("put", "x")], "result": "PermissionDenied"}),
+        json!({"method": "Range", "user": "root", "keys": [key("read", "last")]}),
+    ] {
+        assert_has(&lines, fields);
+    }
+}
+
+#[tokio::test]
+async fn member_refuses_only_writes_while_its_audit_log_fails() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 1).flag("--audit-log-on-failure=refuse").prepare().unwrap();
+    let path = cluster.dir().join("audit.log");
+    cluster.member(0).flag(format!("--audit-log-path={}", path.display()));
+    cluster.launch_all().await.unwrap();
+    // The writer is idle until the first request.
+    fs::remove_file(&path).unwrap();
+    fs::create_dir(&path).unwrap();
+
+    let mut client = cluster.client().await.unwrap();
+    let lease = client.lease_grant(600, None).await.unwrap().id();
+    let refused = async || Ok(Check::from_result(client.put("k", "", None).await.err().ok_or("accepted")));
+    let refusal = wait::until("a refusal", TIMEOUT, refused).await.unwrap();
+    assert!(refusal.to_string().contains("--audit-log-path"), "{refusal}");
+    client.get("k", None).await.unwrap();
+    client.lease_keep_alive(lease).await.unwrap();
+    cluster.member(0).ready().await.unwrap();
+    assert!(cluster.member(0).get("/metrics").await.unwrap().1.contains("\nquorate_audit_stalled 1\n"));
+
+    fs::remove_dir(&path).unwrap();
+    let accepted = async || Ok(Check::from_result(client.put("k", "", None).await));
+    let last = wait::until("the recovery", TIMEOUT, accepted).await.unwrap().header().unwrap().revision();
+    let records = search(&etcdctl(cluster.member(0)), &["--kind=write,lease", "--limit=10000"]).await;
+    assert_has(&records, json!({"method": "LeaseGrant", "result": "OK"}));
+    for revision in 2..=last {
+        assert_has(&records, json!({"method": "Put", "revision": revision}));
+    }
+}

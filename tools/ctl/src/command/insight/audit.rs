@@ -1,0 +1,106 @@
+//! `etcdctl audit`
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+
+use bytes::Bytes;
+use jiff::Timestamp;
+use quorate_client::failure::Failure;
+use quorate_client::output::audit::{KINDS, notes};
+use quorate_format::go_value;
+use quorate_proto::insight::AuditRequest;
+
+use crate::command::Setup;
+
+/// Shows who deleted or changed what, and when, on all members
+#[derive(clap::Args, Clone, Debug)]
+#[command(override_usage = "etcdctl audit [OPTIONS] [PREFIX]")]
+pub(crate) struct Audit {
+    /// Show only these kinds: read, write, delete, watch, lease, renewal, login, admin, maintenance, status
+    #[arg(long, value_delimiter = ',')]
+    kind: Vec<String>,
+    /// Show only requests of this user or certificate CN
+    #[arg(long)]
+    by_user: Option<String>,
+    /// Show only requests newer than a duration (1h) or a time (2026-01-02T15:04:05Z)
+    #[arg(long)]
+    since: Option<String>,
+    /// Maximum number of requests, up to 10000
+    #[arg(long, default_value_t = 50)]
+    limit: u32,
+    #[arg(hide = true)]
+    args: Vec<OsString>,
+}
+
+impl Audit {
+    pub(crate) async fn run(self, setup: Setup) -> Result<(), Failure> {
+        let request = self.request()?;
+        let (session, mut client) = setup.open().await?;
+        let response = client.call(request).await?;
+        session.output.print(&response)?;
+        if response.more {
+            eprintln!("Older requests match too. Raise --limit, or narrow the search by prefix, --kind or --by-user.");
+        } else if response.records.is_empty() {
+            eprintln!("No request that you may see matches.");
+            if self.kind.is_empty() || self.kind.iter().any(|kind| kind == "delete") {
+                eprintln!(
+                    "An expired lease deletes its keys without a request. A key had a lease if `etcdctl get KEY --rev \
+                     OLD_REVISION -w json` shows one."
+                );
+            }
+        }
+        for note in notes(&response) {
+            eprintln!("{note}");
+        }
+        Ok(())
+    }
+
+    fn request(&self) -> Result<AuditRequest, Failure> {
+        let prefix = match self.args.as_slice() {
+            [] => Bytes::new(),
+            [prefix] => Bytes::copy_from_slice(prefix.as_bytes()),
+            _ => return Err(Failure::bad_args("audit command takes at most one argument, a prefix")),
+        };
+        if let Some(kind) = self.kind.iter().find(|kind| !KINDS.contains(&kind.as_str())) {
+            return Err(Failure::bad_args(format!("unknown --kind {kind:?}: use {}", KINDS.join(", "))));
+        }
+        if !(1..=10_000).contains(&self.limit) {
+            return Err(Failure::bad_args("--limit must be from 1 to 10000"));
+        }
+        let since = self.since.as_deref().map(|text| parse_since(text, Timestamp::now())).transpose()?;
+        Ok(AuditRequest {
+            prefix,
+            user: self.by_user.clone().unwrap_or_default(),
+            kinds: self.kind.clone(),
+            since_unix_ms: since.map_or(0, Timestamp::as_millisecond),
+            limit: self.limit,
+            ..Default::default()
+        })
+    }
+}
+
+fn parse_since(text: &str, now: Timestamp) -> Result<Timestamp, Failure> {
+    let time = go_value::duration(text).map_or_else(|| text.parse(), |age| now.checked_sub(age));
+    time.ok().filter(|time| *time <= now).ok_or_else(|| {
+        Failure::bad_args(format!(
+            "invalid --since {text:?}: use a duration such as 30m or 48h, or a past time such as 2026-01-02T15:04:05Z"
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn since_is_a_duration_or_a_past_time() {
+        let since = |text| parse_since(text, Timestamp::from_second(7200).unwrap()).ok().map(Timestamp::as_second);
+        assert_eq!(["90m", "1970-01-01T01:30:00+01:00"].map(since), [Some(1800); 2]);
+        assert_eq!(["", "5", "-1h", "1970-01-01T00:30:00", "1971-01-01T00:00:00Z"].map(since), [None; 5]);
+    }
+
+    #[test]
+    fn client_and_server_know_the_same_kinds() {
+        assert_eq!(KINDS, quorate_config::AuditLog::KINDS);
+    }
+}
