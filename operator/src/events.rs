@@ -82,6 +82,14 @@ pub fn for_auth(auth: &AuthOutcome) -> Option<Event> {
     (!auth.changes.is_empty()).then(|| event(EventType::Normal, "AuthChanged", "Auth", &note, None))
 }
 
+/// Returns a warning if `spec.policy` can't be applied for a new cause.
+pub fn for_policy(world: &World) -> Option<Event> {
+    let failed = world.policy_ready.as_ref().filter(|condition| condition.status == "False")?;
+    let mut before = world.cluster.status.iter().flat_map(|status| &status.conditions);
+    let is_known = before.any(|known| known.type_ == failed.type_ && known.message == failed.message);
+    (!is_known).then(|| event(EventType::Warning, &failed.reason, "Policy", &failed.message, None))
+}
+
 pub fn event(type_: EventType, reason: &str, action: &str, note: &str, secondary: Option<ObjectReference>) -> Event {
     // The Events API limits a note to 1024 bytes.
     let note = note[..note.floor_char_boundary(1024)].to_owned();

@@ -253,6 +253,7 @@ fn conditions(
     let kept =
         before.conditions.iter().filter(|condition| !has_auth_condition && condition.type_ == condition::AUTH_READY);
     conditions.extend(kept.cloned());
+    conditions.extend(world.policy_ready.clone());
     conditions.extend(takeover::condition(world, &before.conditions));
     let readiness = readiness_conditions(world, decision, &conditions, &before.conditions);
     conditions.extend(readiness);

@@ -16,6 +16,8 @@ use tokio::sync::{OnceCell, SetOnce};
 use crate::act;
 use crate::backoff::Backoffs;
 use crate::certificates::rotation;
+use crate::crd::policy::ClusterPolicy;
+use crate::crd::undo::AnyRestore;
 use crate::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdRestore, label};
 use crate::desired::defaults;
 use crate::desired::platform::Platform;
@@ -76,11 +78,12 @@ pub async fn run(
     let (backups, backup_events) = watches.cached::<EtcdBackup>(cache::all_objects());
     let scheduled_backup_events = watches.changes::<EtcdBackup>(cache::managed_objects());
     let (schedules, schedule_events) = watches.cached::<EtcdBackupSchedule>(cache::all_objects());
-    let (restores, restore_events) = watches.cached::<EtcdRestore>(cache::all_objects());
+    let (restores, restore_events) = watches.cached::<AnyRestore>(cache::all_objects());
     let restores_of_clusters = watches.changes::<EtcdRestore>(cache::all_objects());
     let job_events = watches.changes::<Job>(cache::managed_objects());
     let (clusters, cluster_events) = watches.clusters();
-    let caches = Caches { members, pods, pvcs, services, pdbs, backups, restores, faults };
+    let (policies, policy_events) = watches.policies();
+    let caches = Caches { members, pods, pvcs, services, pdbs, backups, restores, policies, faults };
     let context = Arc::new(new_context(requests, settings, caches, clusters.clone(), schedules.clone(), metrics));
     let stop = stop.shared();
     let ready = context.await_caches(stop.clone());
@@ -95,6 +98,7 @@ pub async fn run(
         .watches_stream(restores_of_clusters, |restore: EtcdRestore| {
             Some(ObjectRef::new(&restore.spec.cluster_name).within(&restore.namespace()?))
         })
+        .watches_stream(policy_events, cluster_of_policy)
         .reconcile_on(rollout_triggers(context.clone()))
         .graceful_shutdown_on(stop.clone())
         .run(|object, context| no_panic(reconcile::cluster::reconcile(object, context)), error_policy, context.clone())
@@ -216,6 +220,10 @@ async fn cleanup_loop(context: &Context) {
 fn cluster_of<K: Resource<DynamicType = ()>>(object: K) -> Option<ObjectRef<EtcdCluster>> {
     let cluster = object.labels().get(label::CLUSTER)?;
     Some(ObjectRef::new(cluster).within(&object.namespace()?))
+}
+
+fn cluster_of_policy(policy: ClusterPolicy) -> Option<ObjectRef<EtcdCluster>> {
+    Some(ObjectRef::new(&policy.name_any()).within(&policy.namespace()?))
 }
 
 /// Returns a reference to the object named by the label `key`.

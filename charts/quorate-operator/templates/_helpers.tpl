@@ -97,6 +97,10 @@ runbook_url: {{ include "operator.runbookBase" (first .) }}/{{ $page }}
 - apiGroups: [""]
   resources: [persistentvolumes]
   verbs: [get, patch]
+# Finds the zones of members, for leader priorities.
+- apiGroups: [""]
+  resources: [nodes]
+  verbs: [get]
 {{- end }}
 - apiGroups: [""]
   resources: [secrets]

@@ -15,6 +15,7 @@ mod rejections;
 mod scenarios;
 mod spanning;
 mod support;
+mod tenants;
 mod tls;
 
 /// Manifest of a cluster with three members.

@@ -6,7 +6,7 @@ use quorate_e2e::kubernetes::{OperatorEnv, bucket};
 
 use crate::data::{admission, permissions, recreate, velero};
 use crate::support::namespace::{Namespace, side_by_side};
-use crate::{auth, manifests};
+use crate::{auth, manifests, tenants};
 
 /// Starts a Kubernetes cluster with the operator and the bucket.
 pub async fn start() -> OperatorEnv {
@@ -26,6 +26,7 @@ async fn deleted_clusters_and_namespaces_are_restored_with_their_data() {
         velero::copy_in_other_kubernetes_cluster_keeps_source_backups,
         recreate::pvs_survive_cluster_deletion_but_not_namespace_deletion,
         recreate::restore_from_shared_prefix_requires_selection,
+        tenants::policy_and_undo_apply_without_restart,
     )
     .await;
 }

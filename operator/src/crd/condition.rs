@@ -12,6 +12,8 @@ pub const QUORUM_HEALTHY: &str = "QuorumHealthy";
 pub const TLS_READY: &str = "TLSReady";
 /// Users, roles and passwords are as declared, and authentication is on or off as declared.
 pub const AUTH_READY: &str = "AuthReady";
+/// Quotas, user limits and leader priorities are as declared. The condition exists only with `spec.policy`.
+pub const POLICY_READY: &str = "PolicyReady";
 /// The operator manages a takeover from etcd's image, whose stage is the reason. The condition exists only while it is
 /// true.
 pub const TAKEOVER: &str = "Takeover";

@@ -5,6 +5,10 @@
 //! - [`EtcdBackup`], [`EtcdBackupSchedule`] and [`EtcdRestore`], with their [`store`] and [`rehearsal`].
 //! - [`EtcdMember`]: the operator's own record of one member.
 //! - [`schema`]: completes the CRDs' schemas, and generates documents from them.
+//!
+//! Applications build the released structs with literals, so those get no new fields. Newer fields are in a second view
+//! of the same resource: [`policy::ClusterPolicy`] and [`undo::AnyRestore`]. Only [`definitions`] has the complete CRDs.
+//! Change resources with patches, because replacing one through a view drops the fields that the view lacks.
 
 #![allow(clippy::duplicated_attributes, reason = "columns of a kind may have one type")]
 
@@ -18,6 +22,7 @@ pub mod condition;
 pub mod label;
 pub use spec::maintenance;
 pub mod member;
+pub mod policy;
 pub use schema::reference;
 pub use spec::pod;
 pub mod rehearsal;
@@ -28,6 +33,7 @@ pub use spec::{services, settings};
 pub mod status;
 pub use spec::storage;
 pub mod store;
+pub mod undo;
 pub use backup::{EtcdBackup, EtcdBackupSpec};
 pub use cluster::{EtcdCluster, EtcdClusterSpec};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
@@ -46,11 +52,11 @@ pub const GROUP: &str = "quorate.io";
 /// Returns the CRDs, each with the name of its file in `crds/`.
 pub fn definitions() -> [(&'static str, CustomResourceDefinition); 5] {
     let mut definitions = [
-        ("etcdclusters.yaml", EtcdCluster::crd()),
+        ("etcdclusters.yaml", schema::view::merged::<EtcdCluster, policy::ClusterPolicy>()),
         ("etcdmembers.yaml", EtcdMember::crd()),
         ("etcdbackups.yaml", EtcdBackup::crd()),
         ("etcdbackupschedules.yaml", EtcdBackupSchedule::crd()),
-        ("etcdrestores.yaml", EtcdRestore::crd()),
+        ("etcdrestores.yaml", schema::view::merged::<EtcdRestore, undo::AnyRestore>()),
     ];
     let versions = definitions.iter_mut().flat_map(|(_, crd)| &mut crd.spec.versions);
     for schema in versions.filter_map(|version| version.schema.as_mut()?.open_api_v3_schema.as_mut()) {

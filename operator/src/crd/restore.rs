@@ -13,7 +13,7 @@ use super::storage::Policy;
 pub const RESTORED: &str = "Restored";
 
 /// Restores a cluster in place: new members with the backup's data replace all current members. Writes after the backup
-/// survive only in the old members' PVCs.
+/// survive only in the old members' PVCs. With `undo` instead of `origin`, the members keep running.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "quorate.io",
@@ -26,15 +26,15 @@ pub const RESTORED: &str = "Restored";
     status = "EtcdRestoreStatus",
     derive = "PartialEq",
     cel,
-    doc = "Restores an EtcdCluster in place from a backup.",
+    doc = "Restores an EtcdCluster in place from a backup, or brings one prefix back.",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.clusterName"),
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message")
 )]
 #[x_kube(
-    validation = Rule::new("!has(self.origin.snapshot)").message("origin.snapshot: a snapshot file can't be checked beforehand; create another cluster from it, and take a backup of that"),
-    validation = Rule::new("self.clusterName == oldSelf.clusterName && self.origin == oldSelf.origin").message("an EtcdRestore's cluster and origin can't be changed: delete it and create a new one")
+    validation = Rule::new("!has(self.origin) || !has(self.origin.snapshot)").message("origin.snapshot: a snapshot file can't be checked beforehand; create another cluster from it, and take a backup of that"),
+    validation = Rule::new("self.clusterName == oldSelf.clusterName && has(self.origin) == has(oldSelf.origin) && (!has(self.origin) || self.origin == oldSelf.origin)").message("an EtcdRestore's cluster and origin can't be changed: delete it and create a new one")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdRestoreSpec {
@@ -42,7 +42,7 @@ pub struct EtcdRestoreSpec {
     #[schemars(length(min = 1, max = 40))]
     pub cluster_name: String,
 
-    /// The backup to restore.
+    /// The backup that replaces all data. Required unless `undo` is given.
     pub origin: Origin,
 
     /// Set this to the cluster's `status.clusterId` to confirm that its data may be replaced. The restore waits until
@@ -56,7 +56,7 @@ pub struct EtcdRestoreSpec {
     pub old_volumes: Policy,
 }
 
-fn retain() -> Policy {
+pub(super) fn retain() -> Policy {
     Policy::Retain
 }
 
@@ -84,11 +84,11 @@ pub struct EtcdRestoreStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
 
-    /// Time at which the shutdown of the old members started.
+    /// Time at which the shutdown of the old members started, or an undo started to write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<Time>,
 
-    /// Time at which all new members were ready.
+    /// Time at which all new members were ready, or an undo was complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finished: Option<Time>,
 
@@ -102,11 +102,11 @@ pub struct EtcdRestoreStatus {
 pub enum Phase {
     /// The restore hasn't started, and the cluster is unchanged. `message` gives the reason.
     Pending,
-    /// The backup is being downloaded to a new PVC. The cluster is unchanged.
+    /// The backup is being downloaded to a new PVC, or compared with the prefix of an undo. The cluster is unchanged.
     Checking,
-    /// New members replace the old ones.
+    /// New members replace the old ones, or an undo writes its keys.
     Restoring,
     Completed,
-    /// The restore failed. The cluster is unchanged, unless it was deleted meanwhile.
+    /// The restore failed. The cluster is unchanged, unless it was deleted meanwhile or an undo had started to write.
     Failed,
 }

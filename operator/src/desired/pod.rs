@@ -34,6 +34,8 @@ const PRE_STOP_SECONDS: i64 = 3;
 pub const NEW: &str = "new";
 pub const EXISTING: &str = "existing";
 const SKIP_SAN_VERIFICATION: &str = "ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION";
+/// Label with the zone of a node.
+pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// Directory in which the data volume is mounted.
 pub const DATA_MOUNT: &str = "/var/lib/etcd";
 
@@ -373,7 +375,7 @@ fn affinity(cluster: &EtcdCluster) -> Option<Affinity> {
         ..PodAffinityTerm::default()
     };
     let preferred = |key: &str, weight| WeightedPodAffinityTerm { weight, pod_affinity_term: term(key) };
-    let (node, zone) = ("kubernetes.io/hostname", "topology.kubernetes.io/zone");
+    let (node, zone) = ("kubernetes.io/hostname", ZONE_LABEL);
     let anti = match cluster.spec.pod_template.anti_affinity {
         AntiAffinity::Disabled => return None,
         AntiAffinity::Preferred => PodAntiAffinity {

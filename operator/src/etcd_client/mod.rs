@@ -18,6 +18,9 @@ use quorate_proto::etcdserverpb::{
     MemberListResponse, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, MoveLeaderRequest,
     StatusRequest, StatusResponse,
 };
+use quorate_proto::policy;
+use quorate_proto::policy::change::Change;
+use quorate_proto::policy::policy_client::PolicyClient;
 use quorate_proto::takeover::takeover_client::TakeoverClient;
 use quorate_proto::takeover::{self, FinalizeRequest};
 use quorate_tls::client::Connector;
@@ -237,6 +240,24 @@ impl Client {
     pub async fn finalize_takeover(&self) -> Result<(), Error> {
         let request = self.request(PROPOSAL_TIMEOUT, FinalizeRequest {});
         let call = TakeoverClient::new(self.channel.clone()).finalize(request).await;
+        call.map(drop).map_err(|status| self.rpc_error(status))
+    }
+
+    /// Returns the quotas, user limits and leader priorities, or `None` if the member lacks that service.
+    pub async fn policy(&self) -> Result<Option<policy::GetResponse>, Error> {
+        let request = self.request(RPC_TIMEOUT, policy::GetRequest {});
+        match PolicyClient::new(self.channel.clone()).get(request).await {
+            Ok(response) => Ok(Some(response.into_inner())),
+            Err(status) if status.code() == Code::Unimplemented => Ok(None),
+            Err(status) => Err(self.rpc_error(status)),
+        }
+    }
+
+    /// Applies all changes or none.
+    pub async fn update_policy(&self, changes: Vec<Change>) -> Result<(), Error> {
+        let changes = changes.into_iter().map(|change| policy::Change { change: Some(change) }).collect();
+        let request = self.request(PROPOSAL_TIMEOUT, policy::UpdateRequest { changes });
+        let call = PolicyClient::new(self.channel.clone()).update(request).await;
         call.map(drop).map_err(|status| self.rpc_error(status))
     }
 

@@ -2,7 +2,7 @@
 //!
 //! - [`kubernetes`]: its objects, from a [`cache`] or the API server. [`decode`] and [`faults`] track read failures.
 //! - [`members`]: etcd's member list and status. [`fleet`]: the other clusters.
-//! - [`secrets`]: certificates. [`named`]: objects that a spec references.
+//! - [`secrets`]: certificates. [`named`]: objects that a spec references. [`zone`]: where members run.
 //! - [`pod`], [`job`], [`follower`]: member pods, backup Jobs, and the PITR recorder and migration mirror.
 //! - [`source`]: the bootstrap source. [`saved`]: state that survives a Kubernetes backup.
 
@@ -20,6 +20,7 @@ pub mod saved;
 pub mod secrets;
 pub mod source;
 pub mod world;
+pub mod zone;
 
 pub use members::etcd::{Alarm, ClusterView, EndpointStatus, EtcdState, MemberEntry, ProbeFailure, Server};
 pub use world::{ActiveRestore, Member, World};

@@ -1,10 +1,12 @@
 //! The observed state of a cluster: the planner's only input.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
 
 use super::fleet::Fleet;
@@ -15,6 +17,7 @@ use crate::certificates::Certificates;
 use crate::crd::auth::AuthStatus;
 use crate::crd::condition::Reason;
 use crate::crd::member::Leaves;
+use crate::crd::policy::ClusterPolicy;
 use crate::crd::status::{EtcdClusterStatus, RestoredStatus};
 use crate::crd::storage::{Medium, Policy};
 use crate::crd::{EtcdCluster, EtcdMember, label};
@@ -60,6 +63,10 @@ pub struct World {
     pub new_member_name: String,
     /// Result of this reconcile's check of users and roles. `None` if nothing was checked.
     pub auth: Option<AuthOutcome>,
+    /// The cluster's policy, if the operator manages one.
+    pub policy: Option<Arc<ClusterPolicy>>,
+    /// The condition `PolicyReady` after this reconcile.
+    pub policy_ready: Option<Condition>,
 }
 
 /// State of users, roles and authentication.
@@ -157,6 +164,14 @@ impl World {
     pub fn describe_member(&self, entry: &MemberEntry) -> String {
         let blocker = self.member_of(entry).map(|member| member.blocked_suffix(self.now));
         entry.name.clone() + &blocker.unwrap_or_default()
+    }
+
+    /// Returns the leader priority that `spec.policy` gives a member, or the server's default.
+    pub fn leader_priority(&self, entry: &MemberEntry) -> i32 {
+        self.policy
+            .as_ref()
+            .and_then(|policy| policy.managed()?.leader_priorities.get(&entry.name).copied())
+            .unwrap_or(1)
     }
 
     pub fn has_volumes(&self) -> bool {

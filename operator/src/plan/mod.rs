@@ -6,7 +6,7 @@
 //! - [`storage`]: PVCs, PVs, the backend quota and defragmentation.
 //! - [`recovery`]: disaster recovery, restores and migration.
 //! - [`backup`]: backups and their [`cron`] schedules.
-//! - [`auth`]: users and roles.
+//! - [`auth`]: users and roles. [`policy`]: quotas, user limits and leader priorities.
 //! - [`warnings`]: likely misconfigurations.
 //! - [`readiness`]: the conditions that all kinds share.
 
@@ -14,6 +14,7 @@ pub mod auth;
 pub mod backup;
 pub mod cron;
 pub mod membership;
+pub mod policy;
 pub mod readiness;
 pub mod recovery;
 pub mod rollout;

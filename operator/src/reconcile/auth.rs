@@ -157,7 +157,7 @@ async fn sync_login_secret(
 
 /// Returns whether an EtcdRestore is fetching or installing data in place of the cluster with this id.
 fn is_being_replaced(cluster: &EtcdCluster, cluster_id: u64, context: &Context) -> bool {
-    context.caches.restores.state().iter().any(|restore| {
+    context.caches.full_restores().iter().any(|restore| {
         let phase = restore.status.as_ref().and_then(|status| status.phase);
         restore.namespace() == cluster.namespace()
             && restore.spec.confirm.as_ref().is_some_and(|id| u64::from_str_radix(id, 16) == Ok(cluster_id))

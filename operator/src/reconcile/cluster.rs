@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::{
     Context, Error, POLL_INTERVAL, RETRY_INTERVAL, STEP_DELAY, active_restore, adopt, auth, backups_of, migration,
-    refetch, saved, write_status,
+    policy, refetch, saved, write_status,
 };
 use crate::act::{self, Refusals};
 use crate::certificates::{Certificates, cert_manager, rotation};
@@ -83,21 +83,24 @@ async fn observe_and_plan(cluster: &EtcdCluster, context: &Context) -> Result<Op
     observe(&cluster, objects, context, true).await.map(Some)
 }
 
-/// Updates users, roles, objects and the status, and then executes the planned step.
+/// Updates users, roles, the policy, objects and the status, and then executes the planned step.
 async fn execute(
     Observation { mut world, connections, passwords, decision }: Observation,
     context: &Context,
 ) -> Result<Action, Error> {
     world.auth = auth::reconcile(&world, &connections, &passwords, context).await?;
-    let cluster = &world.cluster;
-    let namespace = cluster.namespace().unwrap_or_default();
-    let (decision, is_refused) =
-        if cluster.spec.paused { (decision, false) } else { ensure(&namespace, &world, decision, context).await? };
+    let namespace = world.cluster.namespace().unwrap_or_default();
+    let (decision, is_refused) = if world.cluster.spec.paused {
+        (decision, false)
+    } else {
+        ensure(&namespace, &world, decision, context).await?
+    };
     let decision = if auth::blocks_steps(&world) { decision.without_step() } else { decision };
+    world.policy_ready = policy::reconcile(&world, &decision, &connections, context).await;
     report(&world, &decision, context).await?;
     match &decision.step {
         Some(step) => {
-            log_step(cluster, step, &decision.summary.message);
+            log_step(&world.cluster, step, &decision.summary.message);
             execute_step(step, &namespace, &world, &connections, context).await
         }
         None => Ok(Action::requeue(delay_without_step(&world, &decision, is_refused))),
@@ -108,8 +111,10 @@ async fn execute(
 fn delay_without_step(world: &World, decision: &Decision, is_refused: bool) -> Duration {
     let is_steady =
         matches!(decision.summary.phase, Phase::Running | Phase::Hibernated | Phase::Paused | Phase::Invalid);
-    let is_blocked =
-        world.certificates.user_error.is_some() || is_refused || world.auth.as_ref().is_some_and(|auth| !auth.is_ready);
+    let is_blocked = world.certificates.user_error.is_some()
+        || is_refused
+        || world.auth.as_ref().is_some_and(|auth| !auth.is_ready)
+        || world.policy_ready.as_ref().is_some_and(|condition| condition.status == "False");
     let delay = match (is_blocked, is_steady) {
         (true, _) => RETRY_INTERVAL,
         (false, true) => RESYNC_INTERVAL,
@@ -232,7 +237,7 @@ async fn find_restore(
     bypass_cache: bool,
 ) -> kube::Result<Option<Arc<EtcdRestore>>> {
     let (namespace, name) = (cluster.namespace(), cluster.name_any());
-    let all = context.caches.restores.state();
+    let all = context.caches.full_restores();
     let is_match = |restore: &Arc<EtcdRestore>| restore.namespace() == namespace && restore.spec.cluster_name == name;
     let is_known = all.iter().any(is_match);
     if !bypass_cache || !(is_known || has_retired) {
@@ -308,6 +313,8 @@ async fn observe(
         default_image: context.image.clone(),
         certificates,
         auth: None,
+        policy: context.caches.policy(cluster),
+        policy_ready: None,
     };
     let decision = context.update_gate.plan(&mut world, bypass_cache);
     Ok(Observation { world, connections, passwords, decision })
@@ -392,6 +399,7 @@ async fn report(world: &World, decision: &Decision, context: &Context) -> Result
     context.metrics.record_cluster(&world.cluster, &status);
     let mut events = events::for_decision(&world.cluster, decision, &status);
     events.extend(world.auth.as_ref().and_then(events::for_auth));
+    events.extend(events::for_policy(world));
     events.extend(events::for_warnings(world, decision));
     context.events.publish(&world.cluster, events).await;
     let cluster = &world.cluster;

@@ -75,6 +75,7 @@ pub(super) fn starting_context(client: Client, clusters: Store<EtcdCluster>) -> 
         pdbs: cache(Vec::new()),
         backups: cache(Vec::new()),
         restores: cache(Vec::new()),
+        policies: cache(Vec::new()),
         faults: Arc::default(),
     };
     Arc::new(Context {

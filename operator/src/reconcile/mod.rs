@@ -11,10 +11,12 @@ mod drill;
 pub(crate) mod fixture;
 mod job;
 mod migration;
+mod policy;
 pub mod restore_request;
 mod saved;
 pub mod schedule;
 pub mod undecodable;
+mod undo;
 mod update_gate;
 
 use std::collections::HashSet;
@@ -127,7 +129,7 @@ impl Context {
     /// Reconciles can't call kube's `wait_until_ready` themselves: each is a separate task, and kube wakes only the
     /// last task that called it. kube's controllers call it too, so this function must run in their task.
     pub async fn await_caches(&self, stop: impl Future<Output = ()>) -> bool {
-        let Caches { members, pods, pvcs, services, pdbs, backups, restores, faults: _ } = &self.caches;
+        let Caches { members, pods, pvcs, services, pdbs, backups, restores, policies, faults: _ } = &self.caches;
         let all = async {
             tokio::try_join!(
                 self.clusters.wait_until_ready(),
@@ -139,6 +141,7 @@ impl Context {
                 pdbs.wait_until_ready(),
                 backups.wait_until_ready(),
                 restores.wait_until_ready(),
+                policies.wait_until_ready(),
             )
         };
         let is_synced = tokio::select! {

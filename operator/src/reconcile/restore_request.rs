@@ -13,9 +13,11 @@ use kube::{Client, Resource, ResourceExt};
 
 use super::job::track;
 use super::saved::{original_status, write_and_save};
-use super::{Context, Error, POLL_INTERVAL, RETRY_INTERVAL, refetch};
+use super::{Context, Error, POLL_INTERVAL, RETRY_INTERVAL, refetch, undo};
+use crate::crd::bootstrap::Origin;
 use crate::crd::restore::{EtcdRestore, EtcdRestoreStatus, Phase};
 use crate::crd::storage::Medium;
+use crate::crd::undo::AnyRestore;
 use crate::crd::{EtcdBackup, EtcdCluster};
 use crate::desired::backup::origin::{MissingSource, RestoreSource};
 use crate::desired::backup::{job, origin};
@@ -24,13 +26,19 @@ use crate::observe::{Member, cache, source};
 use crate::plan::recovery::restore_request::{self, FetchAction, ObservedRestore, RestoreDecision, TargetPvc};
 use crate::{act, events};
 
-pub async fn reconcile(restore: Arc<EtcdRestore>, context: Arc<Context>) -> Result<Action, Error> {
+pub async fn reconcile(restore: Arc<AnyRestore>, context: Arc<Context>) -> Result<Action, Error> {
     if restore.metadata.deletion_timestamp.is_some() || !context.caches_synced().await {
         return Ok(Action::await_change());
     }
     let namespace = restore.namespace().unwrap_or_default();
     let Some(restore) = refetch(&context.client, &*restore).await? else { return Ok(Action::await_change()) };
-    if let Some(status) = restore_request::final_status(&restore, original_status(&restore), Timestamp::now()) {
+    if let Some(spec) = &restore.spec.undo {
+        return undo::reconcile(&restore, spec, &context).await;
+    }
+    // An undo has neither form if an older CRD has pruned it.
+    let Some(restore) = restore.to_full() else { return Ok(Action::await_change()) };
+    let saved = original_status(&restore);
+    if let Some(status) = restore_request::final_status(&restore, restore.status.clone(), saved, Timestamp::now()) {
         write_and_save(&context, &restore, restore.status.as_ref(), &status).await?;
         return Ok(Action::await_change());
     }
@@ -48,7 +56,7 @@ async fn advance(restore: EtcdRestore, namespace: &str, context: &Context) -> Re
     }
     let cluster = context.cluster(namespace, cluster_name);
     let backup = source::find_backup(&context.client, namespace, &restore.spec.origin, Some(&restore)).await?;
-    let (found, missing) = find_source(&restore, cluster.as_deref(), backup.as_ref(), context).await?;
+    let (found, missing) = find_source(&restore.spec.origin, cluster.as_deref(), backup.as_ref(), context).await?;
     let tracked = track(&context.client, namespace, &job::fetch_job_name(&name), &uid).await?;
     let members = cluster.as_deref().map(|cluster| context.caches.objects(cluster).members).unwrap_or_default();
     let target_pvc = match &cluster {
@@ -93,16 +101,20 @@ async fn advance(restore: EtcdRestore, namespace: &str, context: &Context) -> Re
     if status.phase == Some(Phase::Restoring) {
         tracked.clean_up(&context.client, namespace).await?;
     }
-    Ok(match status.phase {
+    Ok(next_reconcile(status.phase))
+}
+
+pub(super) fn next_reconcile(phase: Option<Phase>) -> Action {
+    match phase {
         Some(Phase::Completed | Phase::Failed) => Action::await_change(),
         Some(Phase::Pending) | None => Action::requeue(RETRY_INTERVAL),
         Some(Phase::Checking | Phase::Restoring) => Action::requeue(POLL_INTERVAL),
-    })
+    }
 }
 
 /// Resolves the backup to restore, and reports any missing EtcdBackup, Secret or PVC.
-async fn find_source(
-    restore: &EtcdRestore,
+pub(super) async fn find_source(
+    origin: &Origin,
     cluster: Option<&EtcdCluster>,
     backup: Option<&EtcdBackup>,
     context: &Context,
@@ -110,7 +122,7 @@ async fn find_source(
     let Some(cluster) = cluster else {
         return Ok((None, Some(MissingSource::pending("the cluster is missing".to_owned()))));
     };
-    let found = match RestoreSource::from_origin(&restore.spec.origin, cluster, backup) {
+    let found = match RestoreSource::from_origin(origin, cluster, backup) {
         Ok(found) => found,
         Err(unavailable) => return Ok((None, Some(unavailable))),
     };
@@ -142,7 +154,7 @@ fn find_preceding(restore: &EtcdRestore, context: &Context) -> Option<String> {
             && (restore_request::is_in_progress(other)
                 || is_waiting(other) && restore_request::comes_before(other, restore))
     };
-    context.caches.restores.state().iter().find(goes_first).map(|other| other.name_any())
+    context.caches.full_restores().iter().find(goes_first).map(|other| other.name_any())
 }
 
 /// Creates the PVC for the first new member, and the Job that fetches the backup's data into it.
@@ -190,7 +202,12 @@ fn unused_pvcs(cluster: &EtcdCluster, members: &[Member], context: &Context) -> 
     unused.map(|pvc| pvc.name_any()).collect()
 }
 
-async fn publish_event(restore: &EtcdRestore, phase: Option<Phase>, message: &str, context: &Context) {
+pub(super) async fn publish_event(
+    restore: &impl Resource<DynamicType = ()>,
+    phase: Option<Phase>,
+    message: &str,
+    context: &Context,
+) {
     let (type_, reason) = match phase {
         Some(Phase::Completed) => (EventType::Normal, "RestoreCompleted"),
         Some(Phase::Failed) => (EventType::Warning, "RestoreFailed"),
@@ -218,7 +235,7 @@ mod tests {
         let spec = json!({"clusterName": "a", "origin": {"backupName": "b"}, "confirm": "c1"});
         let object = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdRestore",
             "metadata": {"name": "r", "namespace": "ns", "uid": "r-uid"}, "spec": spec, "status": {"phase": "Restoring"}});
-        let restore: EtcdRestore = serde_json::from_value(object.clone()).unwrap();
+        let restore: AnyRestore = serde_json::from_value(object.clone()).unwrap();
         let (client, requests) = fixture::api(move |_, _| (200, object.clone()));
         let (clusters, _writer) = reflector::store();
         let reconciling = reconcile(Arc::new(restore), fixture::starting_context(client, clusters));

@@ -1,4 +1,4 @@
-//! Jobs that take, delete and fetch backups.
+//! Jobs that take, delete and fetch backups, and that bring a prefix back.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +15,7 @@ use crate::crd::auth::ROOT;
 use crate::crd::backup::{Compression, EtcdBackup};
 use crate::crd::schedule::Retention;
 use crate::crd::store::Worker;
+use crate::crd::undo::{AnyRestore, ExpiredLeases, Newer, Undo};
 use crate::crd::{EtcdCluster, EtcdMember, EtcdRestore, label};
 use crate::desired::auth::RootAccess;
 use crate::desired::{member, name, pod};
@@ -157,6 +158,67 @@ pub fn fetch(
     let meta = JobMeta { name: fetch_job_name(&restore.name_any()), namespace, owner, label: label::RESTORE };
     let pod = fetch::standalone_pod(pod::pod(cluster, member, &params), meta.labels());
     job_from_pod(pod, meta, FETCH_RETRIES, FETCH_DEADLINE_SECONDS)
+}
+
+/// One of the two Jobs of an undo.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UndoStage {
+    Preview,
+    Write,
+}
+
+impl UndoStage {
+    pub fn job_name(self, restore: &str) -> String {
+        job_name(restore, if self == Self::Preview { "preview" } else { "undo" })
+    }
+}
+
+/// Somebody waits for a preview, and its usual failure is a wrong prefix or time.
+const PREVIEW_RETRIES: i32 = 1;
+/// Maximum number of differences in a pod's log.
+const LISTED_KEYS: usize = 1000;
+
+/// Returns the Job that shows or writes the differences between a prefix and its last good state.
+pub fn undo(
+    restore: &AnyRestore,
+    spec: &Undo,
+    stage: UndoStage,
+    mut source: RestoreSource,
+    cluster: &EtcdCluster,
+    members: &[EtcdMember],
+    image: &str,
+) -> Job {
+    let mut command = BackupCommand::new("undo");
+    // Write what the user has confirmed, even if the store or the cluster has changed since.
+    if let Some(previewed) = restore.status.as_ref().and_then(|status| status.undo.as_ref()) {
+        source.id = Some(previewed.backup.clone());
+        source.revision = source.time.take().map(|_| previewed.revision).or(source.revision);
+        command.flag("previewed-revision", previewed.cluster_revision);
+    }
+    command.flag("limit", LISTED_KEYS);
+    // The kubelet expands `$(NAME)` and `$$` in arguments.
+    command.flag("prefix", spec.prefix.replace('$', "$$"));
+    source.add_store_args(&mut command);
+    source.add_selection_args(&mut command);
+    if let Some(until) = &spec.until {
+        until.revision.iter().for_each(|revision| command.flag("until-revision", revision));
+        until.time.iter().for_each(|time| command.flag("until", time.0));
+    }
+    command.flag("newer", if spec.newer == Newer::Overwrite { "overwrite" } else { "keep" });
+    command.flag("expired-leases", if spec.expired_leases == ExpiredLeases::Detach { "detach" } else { "skip" });
+    command.arguments.extend(spec.delete_added.then(|| "--delete-added".to_owned()));
+    command.arguments.extend(spec.allow_other_cluster.then(|| "--allow-other-cluster".to_owned()));
+    let (mode, retries) = match stage {
+        UndoStage::Preview => ("--dry-run", PREVIEW_RETRIES),
+        UndoStage::Write => ("--yes", FETCH_RETRIES),
+    };
+    command.arguments.push(mode.to_owned());
+    add_endpoints(&mut command, cluster, members);
+    command.spool(&source.worker);
+    command.flag("spool", worker::SPOOL_DIR);
+    let (name, owner) = (stage.job_name(&restore.name_any()), restore.controller_owner_ref(&()));
+    let meta = JobMeta { name, namespace: source.namespace, owner, label: label::RESTORE };
+    job(command, &source.worker, meta, image, retries, FETCH_DEADLINE_SECONDS)
 }
 
 struct JobMeta {

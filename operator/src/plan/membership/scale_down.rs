@@ -107,7 +107,7 @@ pub fn remove_marked(world: &World, view: &ClusterView) -> Option<Decision> {
         return Some(removing(why, message).waiting());
     }
     if view.leader() == entry.id
-        && let Some(transferee) = transferee(view, entry.id)
+        && let Some(transferee) = transferee(world, view, entry.id)
     {
         let step = Step::TransferLeadership { from: entry.id, to: transferee };
         return Some(
@@ -138,10 +138,13 @@ pub fn before_hibernation(world: &World) -> Option<Decision> {
     Some(removing(Leaves::Replaced, message).with_step(Step::MarkForRemoval { member: name, reason: Leaves::Replaced }))
 }
 
-/// Returns the target for a leadership transfer: the ready voter with the highest applied index.
-pub fn transferee(view: &ClusterView, except: u64) -> Option<u64> {
+/// Returns the target for a leadership transfer: the ready voter with the highest leader priority among those that
+/// have caught up, and then with the highest applied index.
+pub fn transferee(world: &World, view: &ClusterView, except: u64) -> Option<u64> {
     let applied = |id: u64| view.statuses.get(&id).map(|status| status.applied);
-    view.ready_voters().into_iter().filter(|id| *id != except).max_by_key(|id| applied(*id))
+    let priority =
+        |id: u64| view.entry(id).filter(|_| view.has_caught_up(id)).map(|entry| world.leader_priority(entry));
+    view.ready_voters().into_iter().filter(|id| *id != except).max_by_key(|id| (priority(*id), applied(*id)))
 }
 
 /// Marks the lowest-priority voter for removal if there are more voters than desired.

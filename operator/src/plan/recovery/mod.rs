@@ -6,6 +6,7 @@
 //! - [`adopt`]: resumes after a restore from a Kubernetes backup.
 //! - [`migrate`]: migrates from another etcd cluster.
 //! - [`restore`]: restores a backup in place. [`restore_request`]: the `EtcdRestore` that drives it.
+//! - [`undo`]: brings one prefix back while the cluster serves.
 
 pub mod adopt;
 pub mod advice;
@@ -14,3 +15,4 @@ pub mod migrate;
 pub mod quorum_loss;
 pub mod restore;
 pub mod restore_request;
+pub mod undo;

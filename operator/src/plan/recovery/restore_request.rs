@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::ResourceExt;
+use kube::{Resource, ResourceExt};
 
 use crate::crd::bootstrap::Origin;
 use crate::crd::restore::{EtcdRestore, EtcdRestoreStatus, Phase, RESTORED};
@@ -84,7 +84,7 @@ pub fn next(observed: &ObservedRestore<'_>) -> RestoreDecision {
     let before = observed.restore.status.clone().unwrap_or_default();
     match before.phase {
         Some(Phase::Completed | Phase::Failed) => {
-            RestoreDecision { fetch: FetchAction::Nothing, status: keep_result(observed.restore, observed.now) }
+            RestoreDecision { fetch: FetchAction::Nothing, status: keep_result(observed.restore, before, observed.now) }
         }
         Some(Phase::Restoring) => track_progress(observed, before),
         None | Some(Phase::Pending | Phase::Checking) => prepare(observed, before),
@@ -96,17 +96,16 @@ pub fn next(observed: &ObservedRestore<'_>) -> RestoreDecision {
 /// If a tool such as Velero recreated this EtcdRestore, `saved` is the status of the original resource. The recreated
 /// restore runs only if the original never started.
 pub fn final_status(
-    restore: &EtcdRestore,
+    restore: &impl Resource,
+    own: Option<EtcdRestoreStatus>,
     saved: Option<EtcdRestoreStatus>,
     now: Timestamp,
 ) -> Option<EtcdRestoreStatus> {
-    let own = restore.status.clone().filter(|status| status.phase.is_some());
+    let own = own.filter(|status| status.phase.is_some());
     let is_own = own.is_some();
     let status = own.or(saved)?;
     match status.phase? {
-        Phase::Completed | Phase::Failed => {
-            Some(keep_result(&EtcdRestore { status: Some(status), ..restore.clone() }, now))
-        }
+        Phase::Completed | Phase::Failed => Some(keep_result(restore, status, now)),
         Phase::Checking | Phase::Restoring if !is_own => {
             let message = "create another EtcdRestore: this one was restored from a Kubernetes backup while it ran";
             Some(build_status(restore, status, now, Phase::Failed, ("ResultUnknown", message.to_owned())))
@@ -116,8 +115,7 @@ pub fn final_status(
 }
 
 /// Keeps the result of a finished restore, but updates `observedGeneration`, because some spec fields are mutable.
-fn keep_result(restore: &EtcdRestore, now: Timestamp) -> EtcdRestoreStatus {
-    let status = restore.status.clone().unwrap_or_default();
+fn keep_result(restore: &impl Resource, status: EtcdRestoreStatus, now: Timestamp) -> EtcdRestoreStatus {
     let Some(phase) = status.phase else { return status };
     let restored = status.conditions.iter().find(|condition| condition.type_ == RESTORED);
     let reason = restored.map_or_else(|| format!("{phase:?}"), |restored| restored.reason.clone());
@@ -135,15 +133,15 @@ fn prepare(observed: &ObservedRestore<'_>, before: EtcdRestoreStatus) -> Restore
 }
 
 /// Why a restore can't start.
-struct Blocker {
+pub(super) struct Blocker {
     /// `Pending` if the restore starts once the cause is fixed. `Failed` if the user must create another EtcdRestore.
-    phase: Phase,
-    reason: &'static str,
-    message: String,
+    pub(super) phase: Phase,
+    pub(super) reason: &'static str,
+    pub(super) message: String,
 }
 
 impl Blocker {
-    fn pending(reason: &'static str, message: String) -> Self {
+    pub(super) fn pending(reason: &'static str, message: String) -> Self {
         Self { phase: Phase::Pending, reason, message }
     }
 
@@ -153,19 +151,25 @@ impl Blocker {
 }
 
 fn check_preconditions(observed: &ObservedRestore<'_>) -> Result<(), Blocker> {
-    let (cluster, id) = find_cluster(observed)?;
+    let ObservedRestore { restore, cluster, now, .. } = *observed;
+    let (cluster, id) = find_cluster(restore, &restore.spec.cluster_name, cluster, now)?;
     check_supported(observed, cluster)?;
     check_confirmation(observed, &id)?;
-    check_idle(observed, cluster)?;
-    check_backup(observed)
+    check_idle(observed.other.as_deref(), cluster)?;
+    // Check the EtcdBackup and the Secrets only until the fetch Job exists.
+    check_backup(restore, observed.missing.as_ref().filter(|_| observed.fetch == JobOutcome::Absent), now)
 }
 
 /// Returns the cluster and its id.
-fn find_cluster<'a>(observed: &ObservedRestore<'a>) -> Result<(&'a EtcdCluster, String), Blocker> {
-    let name = &observed.restore.spec.cluster_name;
-    let Some(cluster) = observed.cluster else {
+pub(super) fn find_cluster<'a>(
+    restore: &impl Resource,
+    name: &str,
+    cluster: Option<&'a EtcdCluster>,
+    now: Timestamp,
+) -> Result<(&'a EtcdCluster, String), Blocker> {
+    let Some(cluster) = cluster else {
         let unavailable = MissingSource::not_found(format!("there is no EtcdCluster {name} in this namespace"));
-        if !unavailable.is_final(observed.restore.metadata.creation_timestamp.as_ref(), observed.now) {
+        if !unavailable.is_final(restore.meta().creation_timestamp.as_ref(), now) {
             return Err(Blocker::pending("ClusterMissing", unavailable.why));
         }
         let message = format!(
@@ -211,8 +215,8 @@ fn check_confirmation(observed: &ObservedRestore<'_>, id: &str) -> Result<(), Bl
 }
 
 /// Checks that the cluster isn't paused, hibernated, migrating or being restored by another EtcdRestore.
-fn check_idle(observed: &ObservedRestore<'_>, cluster: &EtcdCluster) -> Result<(), Blocker> {
-    if let Some(other) = &observed.other {
+pub(super) fn check_idle(other: Option<&str>, cluster: &EtcdCluster) -> Result<(), Blocker> {
+    if let Some(other) = other {
         let message = format!("EtcdRestore {other} is in progress for this cluster");
         return Err(Blocker::pending("WaitingForAnother", message));
     }
@@ -228,12 +232,13 @@ fn check_idle(observed: &ObservedRestore<'_>, cluster: &EtcdCluster) -> Result<(
     Ok(())
 }
 
-fn check_backup(observed: &ObservedRestore<'_>) -> Result<(), Blocker> {
-    // Check the EtcdBackup and the Secrets only until the fetch Job exists.
-    let Some(unavailable) = observed.missing.as_ref().filter(|_| observed.fetch == JobOutcome::Absent) else {
-        return Ok(());
-    };
-    if !unavailable.is_final(observed.restore.metadata.creation_timestamp.as_ref(), observed.now) {
+pub(super) fn check_backup(
+    restore: &impl Resource,
+    missing: Option<&MissingSource>,
+    now: Timestamp,
+) -> Result<(), Blocker> {
+    let Some(unavailable) = missing else { return Ok(()) };
+    if !unavailable.is_final(restore.meta().creation_timestamp.as_ref(), now) {
         return Err(Blocker::pending("BackupMissing", unavailable.why.clone()));
     }
     let message = format!(
@@ -380,8 +385,8 @@ fn set_phase(
     }
 }
 
-fn build_status(
-    restore: &EtcdRestore,
+pub(super) fn build_status(
+    restore: &impl Resource,
     mut status: EtcdRestoreStatus,
     now: Timestamp,
     phase: Phase,
@@ -392,7 +397,7 @@ fn build_status(
         Phase::Failed => Readiness::Stalled,
         Phase::Pending | Phase::Checking | Phase::Restoring => Readiness::InProgress,
     };
-    let (before, generation) = (std::mem::take(&mut status.conditions), restore.metadata.generation);
+    let (before, generation) = (std::mem::take(&mut status.conditions), restore.meta().generation);
     status.conditions =
         readiness::one_shot_conditions(&before, RESTORED, readiness, (reason, &message), generation, now);
     status.observed_generation = generation;
@@ -699,7 +704,13 @@ mod tests {
     fn restore_resource_from_kubernetes_backup_never_reruns() {
         let phase = |own: Value, saved: Value| {
             let restore = restore_with(json!({"confirm": "c1"}), own);
-            final_status(&restore, serde_json::from_value(saved).unwrap(), Timestamp::UNIX_EPOCH)?.phase
+            final_status(
+                &restore,
+                restore.status.clone(),
+                serde_json::from_value(saved).unwrap(),
+                Timestamp::UNIX_EPOCH,
+            )?
+            .phase
         };
         assert_eq!(phase(json!({}), json!({"phase": "Completed"})), Some(Phase::Completed));
         assert_eq!(phase(json!({}), json!({"phase": "Restoring"})), Some(Phase::Failed));

@@ -92,7 +92,7 @@ pub fn next(world: &World, view: &ClusterView) -> Option<Decision> {
         );
     }
     if view.leader() == id
-        && let Some(to) = scale_down::transferee(view, id)
+        && let Some(to) = scale_down::transferee(world, view, id)
     {
         let message = format!("{name} is the leader, and transfers leadership before it restarts");
         return Some(rolling(message).with_step(Step::TransferLeadership { from: id, to }));

@@ -168,7 +168,7 @@ fn defragment(
     }
     let name = &entry.name;
     if entry.id == view.leader()
-        && let Some(to) = scale_down::transferee(view, entry.id)
+        && let Some(to) = scale_down::transferee(world, view, entry.id)
     {
         let what = format!("{name} is the leader, and transfers leadership before it is defragmented");
         return Some((Step::TransferLeadership { from: entry.id, to }, what));

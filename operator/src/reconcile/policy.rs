@@ -1,0 +1,120 @@
+//! Keeps the quotas, user limits and leader priorities of a cluster as declared. A failure shows only in the condition
+//! `PolicyReady`, and holds nothing else back.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::runtime::events::EventType;
+use quorate_proto::policy::GetResponse;
+
+use super::{Context, refetch, write_status};
+use crate::crd::condition::POLICY_READY;
+use crate::crd::policy::{ClusterPolicy, ClusterPolicyStatus, ManagedRules, Rules};
+use crate::etcd_client::{self, Client};
+use crate::observe::members::probe::Connections;
+use crate::observe::zone::{self, Zone};
+use crate::observe::{EtcdState, World};
+use crate::plan::policy::{self, PolicyDecision};
+use crate::plan::recovery::migrate;
+use crate::plan::{Decision, readiness};
+use crate::{act, events};
+
+/// Bounds the delay of the next reconcile, which may have a member to repair.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error(
+        "{0} runs etcd or an older Quorate, which can't apply spec.policy: update the image, or remove spec.policy"
+    )]
+    Unsupported(String),
+    #[error("spec.policy is applied, except for the leader priority of {member}: {why}")]
+    ZoneUnknown { member: String, why: String },
+    #[error("spec.policy can't be applied")]
+    Etcd(#[from] etcd_client::Error),
+    #[error("status.policy can't be read or written")]
+    Kubernetes(#[from] kube::Error),
+    #[error("applying spec.policy timed out, and is retried")]
+    Timeout,
+}
+
+impl Error {
+    fn reason(&self) -> &'static str {
+        match self {
+            Self::Unsupported(_) => "PolicyUnsupported",
+            Self::ZoneUnknown { .. } => "ZoneUnknown",
+            Self::Etcd(_) | Self::Kubernetes(_) | Self::Timeout => "PolicyRefused",
+        }
+    }
+}
+
+/// Applies `spec.policy` if possible, and returns the condition `PolicyReady`. A cluster without a policy gets no
+/// condition and no request.
+pub(super) async fn reconcile(
+    world: &World,
+    decision: &Decision,
+    connections: &Connections,
+    context: &Context,
+) -> Option<Condition> {
+    let cached = world.policy.as_deref()?;
+    let before = world.cluster.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
+    let generation = world.cluster.metadata.generation;
+    let condition = |what: (&str, &str, &str)| readiness::condition(before, POLICY_READY, what, generation, world.now);
+    let Some(client) = idle_client(world, decision, connections) else {
+        let current = before.iter().find(|one| one.type_ == POLICY_READY && one.observed_generation == generation);
+        let message =
+            "spec.policy is checked once a quorum responds, and no pause, step, restore or migration is under way";
+        return Some(current.cloned().unwrap_or_else(|| condition(("Unknown", "PolicyPending", message))));
+    };
+    let result = tokio::time::timeout(SYNC_TIMEOUT, sync(cached, world, client, context)).await;
+    Some(match result.unwrap_or(Err(Error::Timeout)) {
+        Ok(()) => condition(("True", "PolicyAsDeclared", "quotas, user limits and leader priorities are as declared")),
+        Err(error) => condition(("False", error.reason(), &act::format_error(&error))),
+    })
+}
+
+/// Returns a connection if rules may change now. Steps go first, and a quota must not refuse a migration's writes.
+fn idle_client<'a>(world: &World, decision: &Decision, connections: &'a Connections) -> Option<&'a Client> {
+    let EtcdState::Available(view) = &world.etcd else { return None };
+    let is_busy = decision.step.is_some() || world.restore.is_some() || migrate::is_in_progress(&world.cluster);
+    act::leader_client(Some(view), connections).ok().filter(|_| !is_busy && !world.cluster.spec.paused)
+}
+
+async fn sync(cached: &ClusterPolicy, world: &World, client: &Client, context: &Context) -> Result<(), Error> {
+    let Some(mut cluster) = refetch(&context.client, cached).await? else { return Ok(()) };
+    let rules = cluster.spec.policy.clone().unwrap_or_default();
+    let found = match client.policy().await? {
+        Some(found) => found,
+        None if rules == Rules::default() => GetResponse::default(),
+        None => return Err(Error::Unsupported(client.member().to_owned())),
+    };
+    let mut zones = BTreeMap::new();
+    if !rules.leader_priorities.is_empty() {
+        for member in &world.members {
+            zones.insert(member.name(), zone::read(&context.client, member.pod.as_ref()).await);
+        }
+    }
+    let before = cluster.managed().cloned().unwrap_or_default();
+    let PolicyDecision { changes, managed } = policy::next(&rules, &zones, &before, &found);
+    if !changes.is_empty() {
+        record(&mut cluster, policy::write_ahead(&before, &managed), context).await?;
+        let note = changes.iter().map(policy::describe).collect::<Vec<_>>().join("; ");
+        client.update_policy(changes).await?;
+        let event = events::event(EventType::Normal, "PolicyChanged", "Policy", &note, None);
+        context.events.publish(&world.cluster, vec![event]).await;
+    }
+    record(&mut cluster, managed, context).await?;
+    zones.into_iter().try_for_each(|(member, zone)| match zone {
+        Zone::Unknown(why) => Err(Error::ZoneUnknown { member, why }),
+        Zone::Known(_) | Zone::Unscheduled => Ok(()),
+    })
+}
+
+/// Writes `status.policy`, or removes it if no rule is managed.
+async fn record(cluster: &mut ClusterPolicy, managed: ManagedRules, context: &Context) -> kube::Result<()> {
+    let status = ClusterPolicyStatus { policy: (managed != ManagedRules::default()).then_some(managed) };
+    write_status(&context.client, &*cluster, cluster.status.as_ref(), &status).await?;
+    cluster.status = Some(status);
+    Ok(())
+}
