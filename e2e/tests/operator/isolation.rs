@@ -17,8 +17,8 @@ const OBJECTS_PER_KIND: usize = 16;
 /// Maximum number of extreme values per object. With more, the first value that the operator rejects would mask the
 /// others.
 const MAX_EXTREME_VALUES: usize = 4;
-/// Maximum number of mutations tried per object.
-const ATTEMPTS: usize = 40;
+/// Maximum number of mutations tried per object. Half of an EtcdRestore's fields belong to its other form.
+const ATTEMPTS: usize = 120;
 
 /// Returns resources that the previous release's CRDs accept but its operator can't deserialize, each with the
 /// offending field.
