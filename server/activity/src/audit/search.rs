@@ -15,7 +15,7 @@ use tonic::Status;
 use super::filter::{Filter, allows};
 use super::{Audit, files, line};
 
-/// A member responds within this time even if its disk is stuck. etcdctl waits 5 s by default.
+/// A member responds within this time even if its disk is stuck.
 pub const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// After this time, a search returns what it has found.
 const SCAN_TIMEOUT: Duration = Duration::from_millis(2500);

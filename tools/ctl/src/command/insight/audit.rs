@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
 
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -11,6 +12,9 @@ use quorate_format::go_value;
 use quorate_proto::insight::AuditRequest;
 
 use crate::command::Setup;
+
+/// Added to `--command-timeout`, so that one hung member doesn't fail the search of the others.
+const SEARCH_TIME: Duration = Duration::from_secs(5);
 
 /// Shows who deleted or changed what, and when, on all members
 #[derive(clap::Args, Clone, Debug)]
@@ -36,7 +40,7 @@ impl Audit {
     pub(crate) async fn run(self, setup: Setup) -> Result<(), Failure> {
         let request = self.request()?;
         let (session, mut client) = setup.open().await?;
-        let response = client.call(request).await?;
+        let response = client.call_until(request, client.deadline() + SEARCH_TIME).await?;
         session.output.print(&response)?;
         if response.more {
             eprintln!("Older requests match too. Raise --limit, or narrow the search by prefix, --kind or --by-user.");
