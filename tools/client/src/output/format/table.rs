@@ -2,6 +2,8 @@
 
 use comfy_table::{Cell, CellAlignment, ContentArrangement, ContentLineStyle, LineStyle, TableStyle};
 
+use super::text::OutputLines;
+
 const BOX: TableStyle = TableStyle::new()
     .top_border(LineStyle::new('┌', '─', '┬', '┐'))
     .header_lines(ContentLineStyle::new('│', '│', '│'))
@@ -35,8 +37,8 @@ impl Table {
     }
 
     /// Returns the rows in the simple format.
-    pub fn lines(&self) -> super::OutputLines {
-        let mut text = super::OutputLines::new();
+    pub fn lines(&self) -> OutputLines {
+        let mut text = OutputLines::new();
         for row in &self.rows {
             text.line(row.join(", "));
         }
@@ -44,10 +46,10 @@ impl Table {
     }
 
     /// Returns the header and the rows without borders. All columns but the last are aligned to the right.
-    pub fn columns(&self) -> super::OutputLines {
+    pub fn columns(&self) -> OutputLines {
         let header: Vec<String> = self.header.iter().copied().map(title).collect();
         let widths: Vec<usize> = (0..header.len()).map(|column| self.width(column)).collect();
-        let mut text = super::OutputLines::new();
+        let mut text = OutputLines::new();
         for (last, cells) in std::iter::once(&header).chain(&self.rows).filter_map(|row| row.split_last()) {
             let mut line = String::new();
             for (cell, width) in cells.iter().zip(&widths) {
