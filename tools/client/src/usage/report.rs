@@ -61,15 +61,22 @@ impl Report {
                 self.revision
             ));
         }
+        self.caveats().into_iter().for_each(|caveat| out.line(caveat));
+        out
+    }
+
+    /// Returns a sentence for each thing that the figures lack.
+    pub fn caveats(&self) -> Vec<&'static str> {
+        let mut caveats = Vec::new();
         if !self.has_history {
-            out.line(
+            caveats.push(
                 "History is unknown: the server is etcd or an older Quorate. `etcdutl du` shows it for a snapshot.",
             );
         }
         if self.is_partial {
-            out.line("Only the keys that you may read are counted.");
+            caveats.push("Only the keys that you may read are counted.");
         }
-        out
+        caveats
     }
 
     fn rows(&self) -> Table {
