@@ -18,6 +18,21 @@ pub(crate) fn for_lease(subcommand: &str, id: i64) -> String {
     format!("etcdctl lease {subcommand}{end_of_flags} {}", text::lease_id(id))
 }
 
+/// Returns a command with the flags that have a value, or `None` if a shell can't pass one.
+pub(crate) fn with_flags(command: &str, flags: &[(&str, &[u8])]) -> Option<String> {
+    let mut given = flags.iter().filter(|(_, value)| !value.is_empty());
+    given.try_fold(command.to_owned(), |line, (name, value)| {
+        (!value.contains(&0)).then(|| format!("{line} --{name}={}", shell_quote(value)))
+    })
+}
+
+/// Returns the command that restores a prefix from a backup. Revision 0 leaves the time to the user.
+pub(crate) fn undo(prefix: &[u8], revision: i64) -> Option<String> {
+    let (flag, at) = if revision > 0 { ("at-revision", revision.to_string()) } else { ("at", "TIME".to_owned()) };
+    let prefix = if prefix.is_empty() { &b"PREFIX"[..] } else { prefix };
+    with_flags("quorate-backup undo --store=URL", &[("prefix", prefix), (flag, at.as_bytes())])
+}
+
 /// Quotes `bytes` as one shell word.
 fn shell_quote(bytes: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-:@%+=,".contains(byte);

@@ -17,6 +17,16 @@ impl Link {
         Self { text: page.to_owned(), has_fields: false }
     }
 
+    /// Links to the audit records of deletions under a prefix.
+    pub(crate) fn deletions(prefix: &[u8]) -> Self {
+        Self::to("audit").with("prefix", prefix).with("kind", "delete")
+    }
+
+    /// Links to the plan that restores a prefix as of a revision. 0 selects the one before the last deletion.
+    pub(crate) fn restore(prefix: &[u8], from: i64) -> Self {
+        Self::to("act").with("do", "restore").with("prefix", prefix).with("from", from.to_string())
+    }
+
     /// Appends a query parameter.
     pub(crate) fn with(mut self, name: &'static str, value: impl AsRef<[u8]>) -> Self {
         self.text.push(if self.has_fields { '&' } else { '?' });
@@ -75,7 +85,9 @@ impl Fields {
         let mut fields = Self::parse(query.as_bytes());
         if fields.has("escaped") {
             for (name, value) in &mut fields.0 {
-                if let (b"prefix" | b"key" | b"name", Ok(typed)) = (name.as_slice(), std::str::from_utf8(value)) {
+                if let (b"prefix" | b"key" | b"name" | b"caller", Ok(typed)) =
+                    (name.as_slice(), std::str::from_utf8(value))
+                {
                     *value = parse_key(typed);
                 }
             }

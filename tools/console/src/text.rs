@@ -1,9 +1,9 @@
 //! Formats keys, numbers and times for display.
 
-use std::fmt::{Display, Write};
-
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use quorate_client::Error;
+pub(crate) use quorate_client::output::{counted, grouped, is_invisible, printable};
 
 /// Number of characters that a list shows from the start of a long key, and from its end.
 const KEY_HEAD_CHARS: usize = 120;
@@ -73,32 +73,6 @@ fn parse_escape(text: &str) -> Option<(Vec<u8>, &str)> {
     })
 }
 
-/// Formats bytes on one line, escaping invalid UTF-8, invisible characters and bidi controls.
-pub(crate) fn printable(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        for ch in chunk.valid().chars() {
-            if is_invisible(ch) {
-                text.extend(ch.escape_default());
-            } else {
-                text.push(ch);
-            }
-        }
-        for byte in chunk.invalid() {
-            // Writing to a string can't fail.
-            let _ = write!(text, "\\x{byte:02x}");
-        }
-    }
-    text
-}
-
-/// Returns whether a character has no glyph. Such characters could make one key look like another.
-pub(crate) fn is_invisible(ch: char) -> bool {
-    ch.is_control()
-        || matches!(ch, '\u{ad}' | '\u{61c}' | '\u{200b}'..='\u{200f}')
-        || matches!(ch, '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
-}
-
 /// Returns the key as a string for an input field, or `None` if it has invalid UTF-8 or invisible characters.
 pub(crate) fn as_input(key: &[u8]) -> Option<&str> {
     std::str::from_utf8(key).ok().filter(|text| !text.chars().any(is_invisible))
@@ -113,27 +87,6 @@ pub(crate) fn truncated(bytes: &[u8], length: usize) -> String {
     }
 }
 
-/// Formats an integer with thousands separators: `1,204,331`.
-pub(crate) fn grouped(number: impl Display) -> String {
-    let number = number.to_string();
-    let (sign, digits) = number.split_at(usize::from(number.starts_with('-')));
-    let mut text = sign.to_owned();
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
-}
-
-/// Formats a count with its pluralised noun: `1 key`, `1,204 keys`.
-pub(crate) fn counted(number: impl Display, noun: &str) -> String {
-    let number = grouped(number);
-    let ending = if number == "1" { "" } else { "s" };
-    format!("{number} {noun}{ending}")
-}
-
 /// Formats a lease ID like Go's `%016x` in etcdctl. A minus sign counts towards the width.
 pub(crate) fn lease_id(id: i64) -> String {
     if id < 0 { format!("-{:015x}", id.unsigned_abs()) } else { format!("{id:016x}") }
@@ -142,6 +95,15 @@ pub(crate) fn lease_id(id: i64) -> String {
 /// Formats the local time of day.
 pub(crate) fn local_time(time: Timestamp) -> String {
     time.to_zoned(TimeZone::system()).strftime("%H:%M:%S").to_string()
+}
+
+pub(crate) fn local_date_time(time: Timestamp) -> String {
+    time.to_zoned(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S %Z").to_string()
+}
+
+/// Formats an error as a sentence.
+pub(crate) fn cause(error: &Error) -> String {
+    format!("Cause: {}.", error.explanation())
 }
 
 /// Returns a number of seconds in its two largest units: `3 h 12 min`.

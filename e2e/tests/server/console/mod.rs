@@ -2,7 +2,9 @@
 //!
 //! With `QUORATE_WRITE_SCREENSHOTS` set, the tests write the screenshots for docs/console.md.
 
+mod incidents;
 mod outage;
+mod session;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -154,6 +156,8 @@ async fn recovers_from_nospace(flavour: Flavour) {
     .unwrap();
     let console = Console::for_cluster(&cluster).await;
     console.shows("has a NOSPACE alarm: the cluster rejects writes").await;
+    console.click("What fills the database?").await;
+    console.shows("Bytes of keys and values").await;
     // Compacting to the same revision again must succeed too.
     for _ in 0..2 {
         console.confirm("Compact", "Compacted up to revision").await;
@@ -509,7 +513,8 @@ async fn console_uses_mtls_and_respects_permissions() {
 /// `<h1>` elements.
 const AUDIT_SCRIPT: &str = "
     const isNamed = (control) => control.innerText.trim() || control.ariaLabel || control.labels?.length;
-    const nameless = [...document.querySelectorAll('a, button, input, textarea')].filter((control) => !isNamed(control));
+    const nameless = [...document.querySelectorAll('a, button, input:not([type=hidden]), select, textarea')]
+        .filter((control) => !isNamed(control));
     const { scrollWidth } = document.documentElement;
     return [scrollWidth - innerWidth, nameless.map((control) => control.outerHTML), document.querySelectorAll('h1').length]";
 
@@ -530,7 +535,10 @@ async fn pages_fit_phone_label_controls_and_support_dark_mode() {
         let mark = if page.contains('?') { '&' } else { '?' };
         format!("{page}{mark}key={key}")
     });
-    for page in pages.into_iter().chain(key_pages.iter().map(String::as_str)) {
+    client.put(format!("{key}/gone"), "1", None).await.unwrap();
+    client.delete(format!("{key}/gone"), None).await.unwrap();
+    let pages = pages.into_iter().chain(["usage", "load", "audit", "act?do=restore&prefix=/app/"]);
+    for page in pages.chain(key_pages.iter().map(String::as_str)) {
         console.open(page).await;
         assert_eq!(console.browser.run(AUDIT_SCRIPT).await.unwrap(), json!([0, [], 1]), "{page}");
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::components::command;
+use super::components::{button, command, hidden_field};
 use crate::html::{Html, html};
 use crate::link::Link;
 use crate::text;
@@ -12,7 +12,9 @@ use crate::text;
 pub(crate) struct Plan {
     pub title: String,
     pub effects: Vec<String>,
-    /// The first keys that the action deletes. `key_count` is the total.
+    /// A form that changes the plan.
+    pub options: Option<Html>,
+    /// The first keys that the action affects. `key_count` is the total.
     pub keys: Vec<Bytes>,
     pub key_count: i64,
     /// The equivalent etcdctl command, if any.
@@ -42,25 +44,39 @@ pub(crate) fn plan(plan: &Plan) -> Html {
     let keys = plan.keys.iter().map(|key| html!("<li class=\"key\">{}</li>", text::short_key(key)));
     let keys = (!plan.keys.is_empty()).then(|| {
         html!(
-            "<section class=\"card\"><header><h2>Keys to delete</h2><span class=\"muted\">{}</span></header><ul>\
+            "<section class=\"card\"><header><h2>Affected keys</h2><span class=\"muted\">{}</span></header><ul>\
              {}{}</ul></section>",
             text::grouped(plan.key_count),
             keys.collect::<Html>(),
             more
         )
     });
-    let button = plan.button.map(|name| html!("<button class=\"primary danger\">{}</button>", name));
+    let confirm = plan.button.map(|name| html!("<button class=\"primary danger\">{}</button>", name));
     html!(
         "<div class=\"head\"><h1>{}</h1></div><section class=\"note warn\"><h2>What will happen</h2><ul>{}</ul>\
-         </section>{}{}<form class=\"row\" method=\"post\" action=\"{}\">{}<a class=\"button\" href=\"{}\" data-first>\
+         </section>{}{}{}<form class=\"row\" method=\"post\" action=\"{}\">{}<a class=\"button\" href=\"{}\" data-first>\
          Cancel</a></form>",
         plan.title,
         effects.collect::<Html>(),
+        plan.options,
         keys,
         plan.command.as_deref().map(command),
         plan.target,
-        button,
+        confirm,
         plan.back
+    )
+}
+
+/// Renders the choice of the revision to restore from. `earlier` is the one before the previous deletion.
+pub(crate) fn restore_options(prefix: &[u8], from: i64, earlier: Option<i64>) -> Html {
+    html!(
+        "<form class=\"row\" action=\"act\">{}{}<label class=\"check\">As of revision <input type=\"number\" \
+         name=\"from\" min=\"1\" value=\"{}\"></label><button name=\"escaped\" value=\"1\">Preview</button>{}{}</form>",
+        hidden_field("do", "restore"),
+        hidden_field("prefix", &text::key(prefix)),
+        (from > 0).then_some(from),
+        earlier.map(|earlier| button(Link::restore(prefix, earlier), "Include the previous deletion")),
+        button(Link::deletions(prefix), "Who deleted keys?")
     )
 }
 
@@ -86,6 +102,7 @@ mod tests {
         let planned = Plan {
             title: "Delete /a/".to_owned(),
             effects: vec!["Two keys are deleted.".to_owned()],
+            options: None,
             keys: vec!["/a/<1>".into()],
             key_count: 2000,
             command: Some("etcdctl del --prefix /a/".to_owned()),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_client::go::format_size;
 use quorate_proto::mvccpb::KeyValue;
 
-use super::components::{breadcrumbs, command, note};
+use super::components::{breadcrumbs, button, command, note};
 use crate::command::for_key;
 use crate::html::{Html, html};
 use crate::link::Link;
@@ -163,8 +163,9 @@ fn history(view: &KeyView<'_>, format: Format) -> Html {
         }
     };
     html!(
-        "<section class=\"card\"><header><h2>History</h2></header><div class=\"scroll\"><table><tbody>{}</tbody>\
-         </table></div>{}</section>",
+        "<section class=\"card\"><header><h2>History</h2><a href=\"{}\">Who changed it?</a></header>\
+         <div class=\"scroll\"><table><tbody>{}</tbody></table></div>{}</section>",
+        Link::to("audit").with("prefix", view.key).with("kind", "write"),
         view.history.versions.iter().map(row).collect::<Html>(),
         end
     )
@@ -179,21 +180,21 @@ fn missing(view: &KeyView<'_>) -> Html {
             link
         )
     });
-    let button = |page, title: &str| {
-        html!("<p><a class=\"button\" href=\"{}\">{}</a></p>", Link::to(page).with("key", view.key), title)
-    };
+    let of_key = |page, title: &str| button(Link::to(page).with("key", view.key), title);
     let (title, next) = match view.history.end {
-        HistoryEnd::Compacted => ("This version has been compacted", Some(button("key", "Show the current version"))),
+        HistoryEnd::Compacted => ("This version has been compacted", Some(of_key("key", "Show the current version"))),
         HistoryEnd::Created | HistoryEnd::More(_) => {
-            ("This key doesn't exist", view.may_write.then(|| button("edit", "Create it")))
+            ("This key doesn't exist", view.may_write.then(|| of_key("edit", "Create it")))
         }
     };
     html!(
-        "<div class=\"head\"><div>{}</div></div><section class=\"note\"><h2>{}</h2>{}{}</section>",
+        "<div class=\"head\"><div>{}</div></div><section class=\"note\"><h2>{}</h2>{}<div class=\"row\">{}{}</div>\
+         </section>",
         breadcrumbs(view.key),
         title,
         last,
-        next
+        next,
+        (view.history.end != HistoryEnd::Compacted).then(|| button(Link::deletions(view.key), "Who deleted it?"))
     )
 }
 

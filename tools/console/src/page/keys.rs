@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_client::key_range::KeyRange;
 
-use super::components::{breadcrumbs, command, note, number};
+use super::components::{breadcrumbs, button, command, note, number, prefix_search};
 use crate::command::for_key;
 use crate::html::{Html, html};
 use crate::link::Link;
@@ -18,14 +18,16 @@ pub(crate) fn keys(listing: &Listing, may_write: bool) -> Html {
     let title = if prefix.is_empty() { html!("<h1>Keys</h1>") } else { breadcrumbs(prefix) };
     let suffix = if is_first { "" } else { " from here on" };
     html!(
-        "<div class=\"head\"><div>{}<p class=\"muted\">{}{} at revision {}</p></div>{}</div>{}{}{}{}",
+        "<div class=\"head\"><div>{}<p class=\"muted\">{}{} at revision {} · <a href=\"{}\">Show \
+         their size and history</a></p></div>{}</div>{}{}{}{}",
         title,
         text::counted(listing.keys, "key"),
         suffix,
         text::grouped(listing.current_revision),
+        Link::to("usage").with("prefix", prefix),
         actions(prefix, listing, may_write),
-        search(prefix),
-        table(listing),
+        prefix_search("keys", prefix),
+        table(listing, may_write),
         pagination(listing, is_first),
         for_key("get --prefix --keys-only --limit=100", prefix).as_deref().map(command),
     )
@@ -44,7 +46,7 @@ pub(crate) fn denied(prefix: &Bytes, readable: &[KeyRange]) -> Html {
     html!(
         "<div class=\"head\"><div>{}</div></div>{}{}{}",
         title,
-        search(prefix),
+        prefix_search("keys", prefix),
         note("warn", heading, "Search for a prefix that you may read."),
         links
     )
@@ -67,37 +69,30 @@ fn permitted(range: &KeyRange) -> Html {
 }
 
 fn actions(prefix: &Bytes, listing: &Listing, may_write: bool) -> Html {
-    let button = |class: &str, link: Link, title: &str| html!("<a class=\"{}\" href=\"{}\">{}</a>", class, link, title);
     let of_prefix = |page| Link::to(page).with("prefix", prefix);
     let changes = may_write.then(|| {
-        let new = button("button", Link::to("edit").with("key", prefix).with("new", "1"), "New key");
+        let new = button(Link::to("edit").with("key", prefix).with("new", "1"), "New key");
         let remove = Link::to("act").with("do", "remove").with("prefix", prefix);
         let is_possible = listing.keys > 0 && !prefix.is_empty();
-        let remove = is_possible.then(|| button("button danger", remove, "Delete all…"));
-        html!("{}{}{}", new, button("button", of_prefix("import"), "Import"), remove)
+        let remove = is_possible.then(|| html!("<a class=\"button danger\" href=\"{}\">Delete all…</a>", remove));
+        html!("{}{}{}", new, button(of_prefix("import"), "Import"), remove)
     });
     html!(
-        "<div class=\"row\">{}{}{}</div>",
-        button("button", of_prefix("watch"), "Watch"),
-        button("button", of_prefix("export"), "Export"),
+        "<div class=\"row\">{}{}{}{}</div>",
+        button(of_prefix("audit"), "Audit"),
+        button(of_prefix("watch"), "Watch"),
+        button(of_prefix("export"), "Export"),
         changes
     )
 }
 
-/// Renders the prefix search form.
-fn search(prefix: &Bytes) -> Html {
-    html!(
-        "<form class=\"search\" role=\"search\" action=\"keys\"><input type=\"search\" name=\"prefix\" value=\"{}\" \
-         placeholder=\"key prefix\" aria-label=\"Key prefix\" autocomplete=\"off\" \
-         spellcheck=\"false\" data-search><button \
-         name=\"escaped\" value=\"1\">Show</button></form>",
-        text::key(prefix)
-    )
-}
-
-fn table(listing: &Listing) -> Html {
+fn table(listing: &Listing, may_write: bool) -> Html {
     if listing.children.is_empty() {
-        return html!("<section class=\"card\"><p class=\"empty\">No keys with this prefix.</p></section>");
+        return html!(
+            "<section class=\"note\"><p>No keys with this prefix.</p><div class=\"row\">{}{}</div></section>",
+            button(Link::deletions(&listing.prefix), "Who deleted keys?"),
+            may_write.then(|| button(Link::restore(&listing.prefix, 0), "Restore deleted keys…"))
+        );
     }
     let dir_len = listing.dir_len();
     html!(

@@ -4,9 +4,12 @@ use crate::command::ConnectionFlags;
 use crate::html::{Html, html};
 
 /// Navigation entries: URL, title, and the shortcut key that follows `g`.
-const PAGES: [(&str, &str, &str); 6] = [
+const PAGES: [(&str, &str, &str); 9] = [
     ("overview", "Overview", "o"),
     ("keys", "Keys", "k"),
+    ("usage", "Usage", "u"),
+    ("load", "Load", "t"),
+    ("audit", "Audit", "d"),
     ("watch", "Watch", "w"),
     ("leases", "Leases", "l"),
     ("locks", "Locks", "c"),

@@ -1,9 +1,10 @@
-//! The Leases page: each lease's TTL and attached keys.
+//! The Leases page: each lease's client, TTL and attached keys.
 
-use super::components::{command, note};
+use super::components::{command, note, remarks};
 use crate::command::for_lease;
 use crate::html::{Html, html};
 use crate::link::Link;
+use crate::read::holders::Holders;
 use crate::read::leases::{Lease, Leases};
 use crate::text;
 
@@ -12,7 +13,7 @@ const KEYS_PER_ROW: usize = 3;
 /// Maximum number of keys shown on the page of a single lease.
 const KEYS_MAX: usize = 500;
 
-pub(crate) fn leases(leases: &Leases, may_write: bool) -> Html {
+pub(crate) fn leases(leases: &Leases, holders: &Holders, may_write: bool) -> Html {
     let next = leases.next.map(|next| {
         let link = Link::to("leases").with("after", next.to_string());
         html!(
@@ -21,7 +22,7 @@ pub(crate) fn leases(leases: &Leases, may_write: bool) -> Html {
             link
         )
     });
-    let rows = leases.rows.iter().map(|lease| row(lease, KEYS_PER_ROW, may_write));
+    let rows = leases.rows.iter().map(|lease| row(lease, KEYS_PER_ROW, holders, may_write));
     let table = if leases.rows.is_empty() {
         html!("<section class=\"card\"><p class=\"empty\">There are no leases.</p></section>")
     } else {
@@ -29,9 +30,10 @@ pub(crate) fn leases(leases: &Leases, may_write: bool) -> Html {
     };
     html!(
         "<div class=\"head\"><div><h1>Leases</h1><p class=\"muted\">{}. The keys of a lease are deleted when \
-         it expires.</p></div></div>{}{}{}",
+         it expires.</p></div></div>{}{}{}{}",
         text::counted(leases.count, "lease"),
         table,
+        remarks(&holders.remark),
         next,
         command("etcdctl lease list")
     )
@@ -45,27 +47,29 @@ pub(crate) fn denied() -> Html {
 }
 
 /// Shows one lease with its keys.
-pub(crate) fn lease(lease: &Lease, may_write: bool) -> Html {
+pub(crate) fn lease(lease: &Lease, holders: &Holders, may_write: bool) -> Html {
     let id = text::lease_id(lease.id);
     html!(
         "<div class=\"head\"><div><h1 class=\"crumbs\"><a href=\"leases\">leases</a> <span class=\"muted\">›</span> <b>\
-         {}</b></h1></div></div>{}{}",
+         {}</b></h1></div></div>{}{}{}",
         id,
-        table(row(lease, KEYS_MAX, may_write)),
+        table(row(lease, KEYS_MAX, holders, may_write)),
+        remarks(&holders.remark),
         command(&for_lease("timetolive --keys", lease.id))
     )
 }
 
 fn table(rows: Html) -> Html {
     html!(
-        "<section class=\"card\"><div class=\"scroll\"><table><thead><tr><th>Lease</th><th class=\"number\">\
-         Remaining TTL</th><th class=\"number wide\">Granted TTL</th><th class=\"number wide\">Keys</th><th></th><th><span \
+        "<section class=\"card\"><div class=\"scroll\"><table><thead><tr><th>Lease and client</th>\
+         <th class=\"number\">Remaining TTL</th><th class=\"number wide\">Granted TTL</th>\
+         <th class=\"number wide\">Keys</th><th></th><th><span \
          class=\"hidden\">Actions</span></th></tr></thead><tbody>{}</tbody></table></div></section>",
         rows
     )
 }
 
-fn row(lease: &Lease, max_keys: usize, may_write: bool) -> Html {
+fn row(lease: &Lease, max_keys: usize, holders: &Holders, may_write: bool) -> Html {
     let id = text::lease_id(lease.id);
     let remaining = if lease.ttl_s > 0 {
         html!("<span data-seconds=\"{}\">{}</span>", lease.ttl_s, text::seconds(lease.ttl_s))
@@ -85,10 +89,12 @@ fn row(lease: &Lease, max_keys: usize, may_write: bool) -> Html {
         html!("<a class=\"danger\" href=\"{}\">Revoke…</a>", Link::to("act").with("do", "revoke").with("lease", &id))
     });
     html!(
-        "<tr><td><a class=\"mono\" href=\"{}\" data-row>{}</a></td><td class=\"number\">{}</td><td class=\"number wide\">\
+        "<tr><td><a class=\"mono\" href=\"{}\" data-row>{}</a><div class=\"text\">{}</div></td>\
+         <td class=\"number\">{}</td><td class=\"number wide\">\
          {}</td><td class=\"number wide\">{}</td><td>{}{}</td><td class=\"number\">{}</td></tr>",
         link,
         id,
+        holders.client(lease.id),
         remaining,
         text::seconds(lease.granted_s),
         text::grouped(lease.keys.len()),
@@ -107,15 +113,15 @@ mod tests {
         let keys = ["/a", "/b", "/c", "/<d>"].map(bytes::Bytes::from).to_vec();
         let one = Lease { id: 0x1f, ttl_s: 90, granted_s: 120, keys };
         let all = Leases { count: 60, rows: vec![one.clone()], next: Some(0x1f) };
-        let page = leases(&all, true).into_string();
+        let page = leases(&all, &Holders::default(), true).into_string();
         for text in ["data-seconds=\"90\">1 min 30 s<", ">1 more</a>", "href=\"leases?after=31\"", "Revoke…"] {
             assert!(page.contains(text), "{text}: {page}");
         }
         assert!(page.contains(">60 leases. ") && !page.contains("&lt;d&gt;"));
-        let page = lease(&one, false).into_string();
+        let page = lease(&one, &Holders::default(), false).into_string();
         assert!(page.contains("&lt;d&gt;") && !page.contains("Revoke…"));
         let many = Lease { id: -0x1f, keys: vec!["/k".into(); KEYS_MAX + 1], ..one };
-        let page = lease(&many, false).into_string();
+        let page = lease(&many, &Holders::default(), false).into_string();
         assert!(page.contains("and 1 more") && page.contains("href=\"leases?id=-00000000000001f\""), "{page}");
     }
 }

@@ -2,15 +2,16 @@
 
 use quorate_proto::mvccpb::KeyValue;
 
-use super::components::{command, note};
+use super::components::{command, note, remarks};
 use crate::command::for_key;
 use crate::html::{Html, html};
 use crate::link::Link;
+use crate::read::holders::Holders;
 use crate::read::locks::{Lock, Locks};
 use crate::text;
 
 /// Renders the page. `name` is the search term.
-pub(crate) fn locks(locks: &Locks, name: &[u8]) -> Html {
+pub(crate) fn locks(locks: &Locks, holders: &Holders, name: &[u8]) -> Html {
     let truncated = locks
         .is_truncated
         .then(|| html!("<p class=\"muted\">There are too many leases to scan. Search for the name of a lock.</p>"));
@@ -20,7 +21,8 @@ pub(crate) fn locks(locks: &Locks, name: &[u8]) -> Html {
              here.</p></section>"
         )
     });
-    with_search(html!("{}{}{}", truncated, locks.locks.iter().map(lock).collect::<Html>(), empty), name)
+    let cards: Html = locks.locks.iter().map(|found| lock(found, holders)).collect();
+    with_search(html!("{}{}{}{}", truncated, cards, empty, remarks(&holders.remark)), name)
 }
 
 /// Renders the permission-denied page.
@@ -50,7 +52,7 @@ fn with_search(content: Html, name: &[u8]) -> Html {
     )
 }
 
-fn lock(lock: &Lock) -> Html {
+fn lock(lock: &Lock, holders: &Holders) -> Html {
     if lock.is_too_large() {
         let title = format!("{}/ has {}", text::short_key(&lock.name), text::counted(lock.count, "key"));
         return note("warn", &title, "That is too many to sort safely. Search for the full name of a lock.");
@@ -63,18 +65,20 @@ fn lock(lock: &Lock) -> Html {
         Link::to("locks").with("name", &lock.name),
         text::short_key(&lock.name),
         waiting,
-        lock.contenders.iter().enumerate().map(contender).collect::<Html>()
+        lock.contenders.iter().enumerate().map(|(index, kv)| contender(index, kv, holders)).collect::<Html>()
     )
 }
 
-fn contender((index, kv): (usize, &KeyValue)) -> Html {
+fn contender(index: usize, kv: &KeyValue, holders: &Holders) -> Html {
     let (class, state) = if index == 0 { ("badge accent", "holder") } else { ("badge", "waiter") };
     html!(
-        "<tr><td class=\"nowrap\"><span class=\"{}\">{}</span></td><td class=\"key\"><a href=\"{}\" data-row>{}</a>\
+        "<tr><td class=\"nowrap\"><span class=\"{}\">{}</span></td><td class=\"key\"><b>{}</b><br>\
+         <a href=\"{}\" data-row>{}</a>\
          </td><td><span class=\"value\">{}</span></td><td class=\"number wide\">since revision {}</td><td class=\"number\">\
          <a href=\"{}\">lease</a></td></tr>",
         class,
         state,
+        holders.client(kv.lease),
         Link::to("key").with("key", &kv.key),
         text::short_key(&kv.key),
         text::truncated(&kv.value, 60),
@@ -97,7 +101,7 @@ mod tests {
             ..Default::default()
         };
         let lock = Lock { name: "jobs".into(), contenders: vec![kv("jobs/1f", 5), kv("jobs/20", 9)], count: 2 };
-        let page = locks(&Locks { locks: vec![lock], is_truncated: false }, b"").into_string();
+        let page = locks(&Locks { locks: vec![lock], is_truncated: false }, &Holders::default(), b"").into_string();
         let holder = page.find("holder").unwrap();
         let waiting = page.find(">waiter<").unwrap();
         assert!(holder < page.find("jobs/1f").unwrap() && waiting > holder && waiting < page.rfind("jobs/20").unwrap());

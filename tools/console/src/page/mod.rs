@@ -5,6 +5,7 @@ pub(crate) mod action;
 mod chart;
 mod components;
 pub(crate) mod edit;
+pub(crate) mod insight;
 pub(crate) mod key;
 pub(crate) mod keys;
 pub(crate) mod layout;

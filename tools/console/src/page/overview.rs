@@ -5,7 +5,7 @@ use quorate_client::go::format_size;
 use quorate_proto::etcdserverpb::AlarmType;
 
 use super::chart::{Chart, Series, colour, format_compact};
-use super::components::command;
+use super::components::{button, command, meter};
 use super::problems::{Problem, is_outage, problems, quota_bytes};
 use super::takeover::takeover;
 use crate::html::{Html, html};
@@ -70,10 +70,11 @@ fn tiles(state: &ClusterState, problems: &[Problem], may_manage: bool) -> Html {
     let members = format!("{reachable} of {} reachable", text::counted(state.members.len(), "member"));
     let members = if state.members.is_empty() { "members unknown".to_owned() } else { members };
     let compact = may_manage.then(|| html!(" · <a href=\"{}\">Compact…</a>", Link::to("act").with("do", "compact")));
+    let writes = html!("{} writes per second{}<br><a href=\"load\">Who causes the load?</a>", writes, compact);
     [
         tile("Status", health, html!("{}", members)),
         tile("Leader", html!("{}", leader), html!("{}", since)),
-        tile("Revision", html!("{}", revision), html!("{} writes per second{}", writes, compact)),
+        tile("Revision", html!("{}", revision), writes),
         database(state, tile),
     ]
     .into_iter()
@@ -88,25 +89,16 @@ fn database(state: &ClusterState, tile: impl Fn(&str, Html, Html) -> Html) -> Ht
     };
     let size = format_size(largest.status.db_size.unsigned_abs());
     let detail = match quota_bytes(largest) {
-        Some(quota) => {
-            let share = format!("{:.0}", largest.status.db_size as f64 / quota * 100.0);
-            html!(
-                "of {} <meter min=\"0\" max=\"100\" low=\"80\" high=\"90\" optimum=\"0\" value=\"{}\">{} %</meter>",
-                format_size(quota as u64),
-                share,
-                share
-            )
-        }
+        Some(quota) => html!("of {} {}", format_size(quota as u64), meter(largest.status.db_size as f64, quota)),
         None => html!("{} in use", format_size(largest.status.db_size_in_use.unsigned_abs())),
     };
-    tile("DB size", html!("{}", size), detail)
+    tile("DB size", html!("{}", size), html!("{}<br><a href=\"usage\">What fills it?</a>", detail))
 }
 
 fn problem_note(problem: &Problem, may_manage: bool) -> Html {
-    let Problem { is_severe, title, explanation, commands, actions } = problem;
-    let actions = actions.iter().filter(|_| may_manage);
-    let actions: Html =
-        actions.map(|(link, title)| html!("<a class=\"button\" href=\"{}\">{}</a>", link, title)).collect();
+    let Problem { is_severe, title, explanation, commands, actions, diagnosis } = problem;
+    let links = diagnosis.iter().chain(actions.iter().filter(|_| may_manage));
+    let actions: Html = links.map(|(link, title)| button(link.clone(), title)).collect();
     html!(
         "<section class=\"note {}\"><h2>{}</h2><p>{}</p>{}{}</section>",
         if *is_severe { "bad" } else { "warn" },

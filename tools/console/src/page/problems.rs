@@ -28,6 +28,8 @@ pub(super) struct Problem {
     /// The etcdctl commands that fix the problem, in order. `actions` links to the console's equivalents.
     pub commands: Vec<String>,
     pub actions: Vec<(Link, &'static str)>,
+    /// The page that shows the cause. Unlike `actions`, it changes nothing.
+    pub diagnosis: Option<(Link, &'static str)>,
 }
 
 impl Problem {
@@ -38,12 +40,17 @@ impl Problem {
             explanation: explanation.into(),
             commands: Vec::new(),
             actions: Vec::new(),
+            diagnosis: None,
         }
     }
 
     fn command(mut self, command: impl Into<String>) -> Self {
         self.commands.push(command.into());
         self
+    }
+
+    fn with_usage_link(self) -> Self {
+        Self { diagnosis: Some((Link::to("usage"), "What fills the database?")), ..self }
     }
 
     fn action(mut self, link: Link, title: &'static str) -> Self {
@@ -150,6 +157,7 @@ fn alarm_problem(state: &ClusterState, member: u64, kind: AlarmType) -> Problem 
                 .command(DEFRAGMENT_ALL)
                 .command("etcdctl alarm disarm")
                 .command("etcdctl endpoint health --cluster")
+                .with_usage_link()
                 .action(Link::to("act").with("do", "compact"), "Compact…")
                 .action(Link::to("act").with("do", "disarm"), "Disarm…")
         }
@@ -191,6 +199,7 @@ fn member_problems(state: &ClusterState, member: &Member, probe: &Probe) -> Vec<
             )
             .command(format!("etcdctl --command-timeout=5m compaction --physical {revision}"))
             .command(DEFRAGMENT_ALL)
+            .with_usage_link()
             .action(Link::to("act").with("do", "compact"), "Compact…"),
         );
     }

@@ -9,6 +9,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use quorate_client::key_range::KeyRange;
 use quorate_client::{Call, Client, Error};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use quorate_proto::insight::{AuditRequest, AuditResponse};
 use quorate_proto::mvccpb::KeyValue;
 use tokio::time::{Instant, sleep};
 
@@ -18,6 +19,8 @@ use super::Listing;
 const LIST_TIME_BUDGET: Duration = Duration::from_millis(1500);
 /// How long a member has to report whether it has a leader.
 const LEADER_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a member waits for the audit records of an unresponsive one.
+const AUDIT_SEARCH_TIME: Duration = Duration::from_secs(5);
 
 /// A client that several pages can use at the same time.
 #[derive(Clone)]
@@ -104,7 +107,7 @@ impl Cluster {
     }
 
     /// Sends an RPC. If it times out, later RPCs fail over to the next endpoint.
-    pub(super) async fn call_until<C: Call>(&self, request: C, deadline: Instant) -> Result<C::Response, Error> {
+    pub(crate) async fn call_until<C: Call>(&self, request: C, deadline: Instant) -> Result<C::Response, Error> {
         let mut client = self.client();
         let response = client.call_until(request, deadline).await;
         match &response {
@@ -114,6 +117,10 @@ impl Cluster {
         }
         *self.client.borrow_mut() = client;
         response
+    }
+
+    pub(crate) async fn audit(&self, request: AuditRequest) -> Result<AuditResponse, Error> {
+        self.call_until(request, self.client().deadline() + AUDIT_SEARCH_TIME).await
     }
 
     /// Sends a Range with this handle's consistency.

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use quorate_client::Error;
-use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::mvccpb::KeyValue;
 
 use super::Cluster;
@@ -58,11 +58,20 @@ pub(crate) async fn history(cluster: &Cluster, key: &Bytes, revision: i64, limit
 /// Searches for the last version of a key that doesn't exist at `revision`, and returns it without its value. It may
 /// miss a version that existed for a short time.
 pub(crate) async fn last_before(cluster: &Cluster, key: &Bytes, revision: i64) -> Result<Option<KeyValue>, Error> {
-    let mut search = Search::new(revision);
+    let request = RangeRequest { key: key.clone(), revision, keys_only: true, ..Default::default() };
+    search_back(cluster, request, |_, response| response.kvs.into_iter().next()).await
+}
+
+/// Repeats a Range at revisions before its own, and returns the latest match of `find`.
+pub(super) async fn search_back<T>(
+    cluster: &Cluster,
+    request: RangeRequest,
+    find: impl Fn(i64, RangeResponse) -> Option<T>,
+) -> Result<Option<T>, Error> {
+    let mut search = Search::new(request.revision);
     while let Some(at) = search.next() {
-        let request = RangeRequest { key: key.clone(), revision: at, keys_only: true, ..Default::default() };
-        match cluster.range(request).await {
-            Ok(response) => search.record(at, Some(response.kvs.into_iter().next())),
+        match cluster.range(RangeRequest { revision: at, ..request.clone() }).await {
+            Ok(response) => search.record(at, Some(find(at, response))),
             Err(error) if error.message() == Some(COMPACTED) => search.record(at, None),
             Err(error) => return Err(error),
         }
@@ -70,20 +79,20 @@ pub(crate) async fn last_before(cluster: &Cluster, key: &Bytes, revision: i64) -
     Ok(search.found)
 }
 
-/// Finds a deleted key's last revision: an exponential search backwards until the key exists, then a binary search.
-struct Search {
+/// Finds the last revision that matches: an exponential search backwards until one does, then a binary search.
+struct Search<T> {
     start: i64,
     /// Number of revisions from `start` to the next one to read.
     step: i64,
-    /// Lower bound of the binary search: a revision at which the key exists, or that is compacted. 0 until such a
+    /// Lower bound of the binary search: a revision that matches, or that is compacted. 0 until such a
     /// revision is found.
     low: i64,
-    /// Upper bound of the binary search: a revision at which the key doesn't exist.
+    /// Upper bound of the binary search: a revision that doesn't match.
     high: i64,
-    found: Option<KeyValue>,
+    found: Option<T>,
 }
 
-impl Search {
+impl<T> Search<T> {
     fn new(revision: i64) -> Self {
         Self { start: revision, step: 1, low: 0, high: revision, found: None }
     }
@@ -95,9 +104,9 @@ impl Search {
     }
 
     /// Records the result of a read at revision `at`. `None` means that the revision is compacted.
-    fn record(&mut self, at: i64, read: Option<Option<KeyValue>>) {
+    fn record(&mut self, at: i64, read: Option<Option<T>>) {
         match read {
-            Some(Some(kv)) => (self.low, self.found) = (at, Some(kv)),
+            Some(Some(found)) => (self.low, self.found) = (at, Some(found)),
             Some(None) => (self.high, self.step) = (at, self.step * 2),
             None => self.low = at,
         }

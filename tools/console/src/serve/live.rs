@@ -46,6 +46,8 @@ const THROTTLE_FACTOR: u32 = 9;
 const LEASES_THROTTLE_FACTOR: u32 = 99;
 /// Minimum interval between polls of leases.
 const LEASES_POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// Duration of each measurement on the Load page.
+const LOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval between leader checks for an open page, and between checks for the end of an outage.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const OUTAGE_POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -127,6 +129,7 @@ async fn follow(site: &Site, page: &str, fields: &Fields, browser: &SseSender) -
             let contenders = KeyRange::with_prefix([name, b"/"].concat().into());
             follow_range(site, contenders, browser, || site.locks(&site.cluster, name)).await
         }
+        "load" => follow_load(site, fields, browser).await,
         "leases" => follow_leases(site, fields, browser).await,
         "watch" if site.cluster.is_leaderless().await => Err(StreamError(NO_QUORUM.to_owned())),
         "watch" => tokio::select! {
@@ -236,6 +239,16 @@ async fn follow_leases(site: &Site, fields: &Fields, browser: &SseSender) -> Res
             return Ok(());
         }
         sleep(delay.max(LEASES_POLL_INTERVAL)).await;
+    }
+}
+
+async fn follow_load(site: &Site, fields: &Fields, browser: &SseSender) -> Result<(), StreamError> {
+    loop {
+        // The sleep paces measurements that fail immediately.
+        let (page, ()) = tokio::join!(site.load(fields, LOAD_INTERVAL), sleep(LOAD_INTERVAL));
+        if !send_main(browser, &page.main).await {
+            return Ok(());
+        }
     }
 }
 

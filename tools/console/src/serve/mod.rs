@@ -2,12 +2,13 @@
 //!
 //! - [`listener`]: accepts connections. [`guard`]: authentication and CSRF protection.
 //! - [`route`]: dispatches requests. [`site`]: state shared by all requests.
-//! - [`pages`] and [`changes`]: GET and POST handlers. [`outage`]: their fallback without quorum.
+//! - [`pages`], [`insight`] and [`changes`]: GET and POST handlers. [`outage`]: their fallback without quorum.
 //! - [`live`]: live updates of open pages. [`watches`]: the shared watches that drive them.
 //! - [`response`]: builds responses with security headers.
 
 mod changes;
 mod guard;
+mod insight;
 mod listener;
 mod live;
 mod outage;

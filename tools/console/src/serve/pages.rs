@@ -9,6 +9,7 @@ use quorate_client::key_range::KeyRange;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 
+use super::insight::FIRST_MEASUREMENT;
 use super::response::{self, BYTES, Body};
 use super::site::Site;
 use crate::html::{Html, html};
@@ -26,6 +27,7 @@ use crate::page::transfer::{file_name, import};
 use crate::page::watch::watch;
 use crate::read::Cluster;
 use crate::read::accounts::{accounts, user_permissions};
+use crate::read::holders::Holders;
 use crate::read::locks::{Lock, Locks, lock};
 use crate::read::permissions::PERMISSION_DENIED;
 use crate::read::versions::{history, last_before};
@@ -63,6 +65,9 @@ impl Site {
             "keys" => self.keys(cluster, prefix, Bytes::copy_from_slice(fields.bytes("start"))).await,
             "key" => self.key(cluster, fields).await,
             "edit" => self.edit(fields).await,
+            "usage" => Ok(self.usage(prefix, fields.has("scan")).await),
+            "load" => Ok(self.load(fields, FIRST_MEASUREMENT).await),
+            "audit" => Ok(self.audit(fields).await),
             "watch" => Ok(Page { is_live: true, ..page("Watch", "watch", watch(&prefix)) }),
             "leases" => or_denied(self.leases(fields).await, || page("Leases", "leases", leases::denied())),
             "locks" => {
@@ -141,10 +146,15 @@ impl Site {
     pub(super) async fn leases(&self, fields: &Fields) -> Result<Page, Error> {
         let may_write = self.read_only().is_none();
         let main = match i64::from_str_radix(fields.text("id"), 16) {
-            Ok(id) => lease(&read::leases::lease(&self.cluster, id).await?, may_write),
+            Ok(id) => {
+                let found = read::leases::lease(&self.cluster, id).await?;
+                lease(&found, &Holders::read(&self.cluster, [id]).await, may_write)
+            }
             Err(_) => {
                 let after = fields.text("after").parse().ok();
-                leases(&read::leases::leases(&self.cluster, after).await?, may_write)
+                let found = read::leases::leases(&self.cluster, after).await?;
+                let holders = Holders::read(&self.cluster, found.rows.iter().map(|lease| lease.id)).await;
+                leases(&found, &holders, may_write)
             }
         };
         Ok(Page { is_live: true, ..page("Leases", "leases", main) })
@@ -157,9 +167,11 @@ impl Site {
             let found = lock(cluster, Bytes::copy_from_slice(name)).await?;
             Locks { locks: Some(found).filter(Lock::is_shown).into_iter().collect(), is_truncated: false }
         };
+        let contenders = found.locks.iter().flat_map(|lock| &lock.contenders);
+        let holders = Holders::read(cluster, contenders.map(|kv| kv.lease)).await;
         // There is no watch for all locks, because they share no prefix.
         let is_live = !name.is_empty() && !found.locks.iter().any(Lock::is_too_large);
-        Ok(Page { is_live, ..page("Locks", "locks", locks(&found, name)) })
+        Ok(Page { is_live, ..page("Locks", "locks", locks(&found, &holders, name)) })
     }
 
     async fn access(&self, fields: &Fields) -> Page {

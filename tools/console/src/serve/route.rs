@@ -23,7 +23,7 @@ use crate::page::layout::Page;
 /// six.
 const BODY_BYTES_MAX: usize = 10 << 20;
 /// Interval between leader checks while a page loads. Members notice a lost quorum only after an election timeout.
-const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Static assets: name, content type and content.
 const ASSETS: [(&str, &str, &[u8]); 3] = [

@@ -13,6 +13,7 @@ use quorate_proto::etcdserverpb::{
 
 use super::key::{WriteOutcome, delete};
 use super::prefix::{PrefixDeletion, remove};
+use super::restore::Restore;
 use crate::command::{for_key, for_lease};
 use crate::link::{Fields, Link};
 use crate::page::action::{Outcome, Plan};
@@ -23,7 +24,7 @@ use crate::read::versions::COMPACTED;
 use crate::text;
 
 /// Number of keys that a plan shows.
-const KEYS_SHOWN: i64 = 20;
+pub(super) const KEYS_SHOWN: i64 = 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
@@ -38,6 +39,7 @@ pub(crate) enum Action {
     Delete(Bytes),
     /// Deletes all keys under a prefix. The prefix is never empty, so that a click can't wipe the cluster.
     DeletePrefix(Bytes),
+    Restore(Restore),
     Revoke {
         lease: i64,
         /// The [`fingerprint`] of the keys that were attached to the lease when the confirmation page was shown. The
@@ -67,6 +69,7 @@ impl Action {
             "disarm" => Self::Disarm,
             "delete" => Self::Delete(bytes("key")),
             "remove" => Self::DeletePrefix(Some(bytes("prefix")).filter(|prefix| !prefix.is_empty())?),
+            "restore" => Self::Restore(Restore::parse(fields)),
             "revoke" => Self::Revoke {
                 lease: i64::from_str_radix(fields.text("lease"), 16).ok()?,
                 keys_hash: number("seen").unwrap_or_default(),
@@ -78,7 +81,7 @@ impl Action {
     /// Returns the navigation entry that the action belongs to.
     pub(crate) fn section(&self) -> &'static str {
         match self {
-            Self::Delete(_) | Self::DeletePrefix(_) => "keys",
+            Self::Delete(_) | Self::DeletePrefix(_) | Self::Restore(_) => "keys",
             Self::Revoke { .. } => "leases",
             Self::Compact | Self::Defragment(_) | Self::MoveLeader(_) | Self::Disarm => "overview",
         }
@@ -94,6 +97,7 @@ pub(crate) async fn plan(context: Context<'_>, action: &Action) -> Result<Plan, 
         Action::Disarm => plan_disarming(context.state),
         Action::Delete(key) => plan_deletion(context.cluster, key).await?,
         Action::DeletePrefix(prefix) => plan_prefix_deletion(context.cluster, prefix).await?,
+        Action::Restore(restore) => restore.clone().plan(context.cluster).await?,
         Action::Revoke { lease, .. } => plan_revocation(context.cluster, *lease).await?,
     })
 }
@@ -103,6 +107,7 @@ fn maintenance_plan(act: &str, title: String, effects: Vec<String>, command: Str
     Plan {
         title,
         effects,
+        options: None,
         keys: Vec::new(),
         key_count: 0,
         command: Some(command),
@@ -217,6 +222,7 @@ async fn plan_deletion(cluster: &Cluster, key: &Bytes) -> Result<Plan, Error> {
     Ok(Plan {
         title: format!("Delete {}", text::key(key)),
         effects,
+        options: None,
         keys: Vec::new(),
         key_count: 0,
         command: for_key("del", key),
@@ -235,11 +241,12 @@ async fn plan_prefix_deletion(cluster: &Cluster, prefix: &Bytes) -> Result<Plan,
             text::counted(found.count, "key")
         ),
         format!("Keys that were written after revision {} stay.", text::grouped(revision)),
-        "The only way back is a backup, or each key's history until the next compaction.".to_owned(),
+        "The console can restore them until the next compaction. After that, only a backup can.".to_owned(),
     ];
     Ok(Plan {
         title: format!("Delete all keys with the prefix {}", text::key(prefix)),
         effects,
+        options: None,
         keys: found.kvs.into_iter().map(|kv| kv.key).collect(),
         key_count: found.count,
         command: for_key("del --prefix", prefix),
@@ -259,6 +266,7 @@ async fn plan_revocation(cluster: &Cluster, id: i64) -> Result<Plan, Error> {
             "The lease is revoked and its keys are deleted. Its client may treat this as a lost connection.".to_owned(),
         ],
         target: revoke_link(id).with("seen", format!("{:x}", fingerprint(&found.keys))),
+        options: None,
         keys: found.keys.into_iter().take(shown).collect(),
         key_count,
         command: Some(for_lease("revoke", id)),
@@ -282,7 +290,7 @@ fn fingerprint(keys: &[Bytes]) -> u64 {
 }
 
 /// Executes an action that the user has confirmed. `revision` comes from the confirmation page: a compaction compacts
-/// up to it, and a deletion keeps keys that were modified after it.
+/// up to it, a deletion keeps keys that were modified after it, and a restore skips keys that were deleted after it.
 pub(crate) async fn execute(context: Context<'_>, action: &Action, revision: i64) -> Result<Outcome, Error> {
     let Context { cluster, globals: _, state } = context;
     let overview = (Link::to("overview"), "Overview");
@@ -324,6 +332,7 @@ pub(crate) async fn execute(context: Context<'_>, action: &Action, revision: i64
         }
         Action::Delete(key) => deletion_outcome(key, delete(cluster, key.clone(), revision).await?),
         Action::DeletePrefix(prefix) => prefix_deletion_outcome(prefix, remove(cluster, prefix, revision).await?),
+        Action::Restore(restore) => restore.clone().execute(cluster, revision).await,
         Action::Revoke { lease, keys_hash } => revoke(cluster, *lease, *keys_hash).await?,
     })
 }

@@ -7,22 +7,18 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::future::join_all;
 use quorate_client::Error;
-use quorate_client::key_range::{KeyRange, next_key};
+use quorate_client::key_range::KeyRange;
 use quorate_proto::etcdserverpb::request_op::Request;
-use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
+use quorate_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use quorate_proto::mvccpb::KeyValue;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use super::key::is_unchanged;
 use crate::read::Cluster;
+use crate::read::scan::Scan;
 
-/// Target size of each export batch. The key limit adapts to the size of the previous batch.
-const READ_BYTES: usize = 1 << 20;
-/// Key limit of the first batch. It is small because each value may exceed a megabyte.
-const FIRST_KEYS: i64 = 8;
-const KEYS_MAX: i64 = 5000;
-const CONCURRENT_WRITES: usize = 32;
+pub(super) const CONCURRENT_WRITES: usize = 32;
 
 /// Encodes a key-value pair as a JSON line. Bytes that aren't UTF-8 are base64-encoded.
 fn line(kv: &KeyValue) -> String {
@@ -44,26 +40,14 @@ fn parse(line: &str) -> Option<(Bytes, Bytes)> {
 
 /// Streams all keys under `prefix` at a single revision. Stops if the receiver is dropped.
 pub(crate) async fn export(cluster: Cluster, prefix: Bytes, out: mpsc::Sender<io::Result<Bytes>>) -> Result<(), Error> {
-    let KeyRange { mut key, range_end } = KeyRange::with_prefix(prefix);
-    let (mut revision, mut limit) = (0, FIRST_KEYS);
-    loop {
-        let request = RangeRequest { key, range_end: range_end.clone(), limit, revision, ..Default::default() };
-        let response = cluster.range(request).await?;
-        revision = response.header.map(|header| header.revision).filter(|_| revision == 0).unwrap_or(revision);
-        let text: String = response.kvs.iter().map(line).collect();
-        limit = next_limit(limit, text.len());
-        let Some(last) = response.kvs.last() else { return Ok(()) };
-        key = next_key(&last.key);
-        if out.send(Ok(text.into())).await.is_err() || !response.more {
-            return Ok(());
+    let mut scan = Scan::values(KeyRange::with_prefix(prefix), 0);
+    while let Some(batch) = scan.next_batch(&cluster).await? {
+        let text: String = batch.iter().map(line).collect();
+        if out.send(Ok(text.into())).await.is_err() {
+            break;
         }
     }
-}
-
-fn next_limit(limit: i64, bytes: usize) -> i64 {
-    let fitting = usize::try_from(limit).unwrap_or(1).saturating_mul(READ_BYTES) / bytes.max(1);
-    // Grow the batch at most fourfold, because the next values may be much larger than those read so far.
-    i64::try_from(fitting).unwrap_or(KEYS_MAX).clamp(1, (limit * 4).min(KEYS_MAX))
+    Ok(())
 }
 
 /// How an import treats keys that exist.
@@ -224,13 +208,5 @@ mod tests {
             imported,
             ImportSummary { new: 1, same: 1, different: 1, revision: 103, ..ImportSummary::default() }
         );
-    }
-
-    #[test]
-    fn export_batch_grows_while_values_are_small() {
-        assert_eq!(next_limit(8, 800), 32);
-        assert_eq!(next_limit(8, 8 << 20), 1);
-        assert_eq!(next_limit(4000, 4000), KEYS_MAX);
-        assert_eq!(next_limit(1000, 2 << 20), 500);
     }
 }
