@@ -44,7 +44,10 @@ impl Insight for Service {
         audit::cluster(&self.member, &credentials, request).await.map(Response::new)
     }
 
-    async fn lease_holders(&self, request: Request<pb::LeaseHoldersRequest>) -> Result<Response<pb::LeaseHoldersResponse>, Status> {
+    async fn lease_holders(
+        &self,
+        request: Request<pb::LeaseHoldersRequest>,
+    ) -> Result<Response<pb::LeaseHoldersResponse>, Status> {
         let (credentials, request) = Credentials::split(request);
         holders::cluster(&self.member, &credentials, request).await.map(Response::new)
     }
@@ -75,7 +78,10 @@ impl Insight for PeerService {
         audit::local(&self.member, request.into_inner()).await.map(Response::new)
     }
 
-    async fn lease_holders(&self, request: Request<pb::LeaseHoldersRequest>) -> Result<Response<pb::LeaseHoldersResponse>, Status> {
+    async fn lease_holders(
+        &self,
+        request: Request<pb::LeaseHoldersRequest>,
+    ) -> Result<Response<pb::LeaseHoldersResponse>, Status> {
         let holders = self.member.hook().holders.get(&request.get_ref().ids);
         Ok(Response::new(pb::LeaseHoldersResponse { holders, missing: Vec::new() }))
     }
