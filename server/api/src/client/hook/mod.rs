@@ -143,8 +143,13 @@ impl Drop for PendingCall {
         if is_slow {
             slow::log(call);
         }
-        hook.audit.record(call);
         hook.top.record(call);
+        // A revocation with an unknown outcome may have deleted its keys. Unlike `top`, the audit search hides them from
+        // a client that may not read them.
+        if matches!(call.outcome.code, Code::Cancelled | Code::Unavailable) {
+            call.keys.append(&mut self.lease_keys);
+        }
+        hook.audit.record(call);
         if matches!(call.kind, Kind::Lease | Kind::Renewal) || self.request.revokes_lease || self.request.acquires_lock
         {
             hook.holders.record(call);

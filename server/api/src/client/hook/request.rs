@@ -164,6 +164,7 @@ macro_rules! describe {
 
 describe! { |request, to|
     pb::RangeRequest => to.read(&request.key, &request.range_end, check::max_scanned_keys(request)),
+    insight::UsageRequest => to.read(&request.prefix, &prefix_end(&request.prefix), usize::MAX),
     pb::PutRequest => to.put(&request.key, request.lease),
     pb::DeleteRangeRequest => to.access(Access::Delete, &request.key, &request.range_end),
     pb::TxnRequest => {
@@ -233,7 +234,6 @@ impl Describe for pb::MemberListRequest {}
 impl Describe for pb::StatusRequest {}
 impl Describe for insight::AuditRequest {}
 impl Describe for insight::LeaseHoldersRequest {}
-impl Describe for insight::UsageRequest {}
 impl Describe for policy::GetRequest {}
 impl Describe for takeover::StatusRequest {}
 
