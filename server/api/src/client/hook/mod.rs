@@ -14,7 +14,7 @@ use quorate_activity::audit::Audit;
 use quorate_activity::holders::Holders;
 use quorate_activity::rate::{RangePermit, RateLimiter};
 use quorate_activity::top::Top;
-use quorate_activity::{Access, Call, KeyRange, Kind, slow};
+use quorate_activity::{Access, KeyRange, Kind, slow};
 use quorate_telemetry::metrics::Counter;
 pub use request::Description;
 pub use services::Hooked;
@@ -24,7 +24,7 @@ use self::response::Summarize;
 use super::auth::Credentials;
 use super::member::Member;
 
-/// A member's consumers of [`Call`]s.
+/// A member's consumers of requests.
 #[derive(Default)]
 pub struct Hook {
     pub audit: Audit,
