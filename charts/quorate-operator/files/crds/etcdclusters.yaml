@@ -4121,6 +4121,122 @@ spec:
                     - message: 'podTemplate.volumes: the names data, server-tls and peer-tls are reserved'
                       rule: self.all(v, !(v.name in ['data', 'server-tls', 'peer-tls']))
                 type: object
+              policy:
+                description: |-
+                  Prefix quotas, user limits and leader priorities. Changes apply without a restart. Rules that were set with
+                  etcdctl stay, unless they are for a prefix, user or zone listed here.
+                nullable: true
+                properties:
+                  leaderPriorities:
+                    description: Leader priorities by zone. Members in other zones have priority 1.
+                    items:
+                      description: The leader priority of the members in a zone.
+                      properties:
+                        priority:
+                          description: A healthy member with a higher priority takes the leadership. 0 avoids it.
+                          format: int32
+                          maximum: 2147483647.0
+                          minimum: 0.0
+                          type: integer
+                        zone:
+                          description: Value of the node label `topology.kubernetes.io/zone`.
+                          maxLength: 63
+                          pattern: ^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
+                          type: string
+                      required:
+                      - priority
+                      - zone
+                      type: object
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - zone
+                    x-kubernetes-list-type: map
+                  quotas:
+                    description: Quotas of key prefixes. A write that would exceed one fails with "database space exceeded".
+                    items:
+                      description: The quota of a prefix. An omitted maximum means no limit.
+                      properties:
+                        maxBytes:
+                          description: Maximum size of the current keys and values, such as `500Mi`.
+                          maxLength: 24
+                          nullable: true
+                          pattern: ^[0-9]{1,15}(\.[0-9]{1,6})?([KMGT]i|[kMGT])?$
+                          type: string
+                        maxHistoryBytes:
+                          description: Maximum size of the overwritten and deleted versions that aren't compacted yet.
+                          maxLength: 24
+                          nullable: true
+                          pattern: ^[0-9]{1,15}(\.[0-9]{1,6})?([KMGT]i|[kMGT])?$
+                          type: string
+                        maxKeys:
+                          description: Maximum number of keys.
+                          format: int64
+                          maximum: 1000000000000.0
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        prefix:
+                          description: Prefix of the keys.
+                          maxLength: 256
+                          minLength: 1
+                          type: string
+                      required:
+                      - prefix
+                      type: object
+                      x-kubernetes-validations:
+                      - message: 'policy.quotas: give maxKeys, maxBytes or maxHistoryBytes'
+                        rule: has(self.maxKeys) || has(self.maxBytes) || has(self.maxHistoryBytes)
+                    maxItems: 256
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - prefix
+                    x-kubernetes-list-type: map
+                  userLimits:
+                    description: Request limits of users. Each member enforces them for the requests that it receives.
+                    items:
+                      description: The limits of a user. An omitted field means no limit.
+                      properties:
+                        maxExpensiveRanges:
+                          description: Maximum number of concurrent expensive ranges.
+                          format: int32
+                          maximum: 2147483647.0
+                          minimum: 1.0
+                          nullable: true
+                          type: integer
+                        readsPerSecond:
+                          description: Maximum rate of reads.
+                          format: int32
+                          maximum: 2147483647.0
+                          minimum: 1.0
+                          nullable: true
+                          type: integer
+                        user:
+                          description: Name of a user, or the common name (CN) of a client certificate.
+                          maxLength: 64
+                          minLength: 1
+                          type: string
+                        writesPerSecond:
+                          description: Maximum rate of writes.
+                          format: int32
+                          maximum: 2147483647.0
+                          minimum: 1.0
+                          nullable: true
+                          type: integer
+                      required:
+                      - user
+                      type: object
+                      x-kubernetes-validations:
+                      - message: 'policy.userLimits: give readsPerSecond, writesPerSecond or maxExpensiveRanges'
+                        rule: has(self.readsPerSecond) || has(self.writesPerSecond) || has(self.maxExpensiveRanges)
+                      - message: 'policy.userLimits: the operator and its backups are root; give the application a user of its own'
+                        rule: self.user != 'root'
+                    maxItems: 256
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - user
+                    x-kubernetes-list-type: map
+                type: object
               recovery:
                 description: |-
                   Disaster recovery after permanent quorum loss: approves starting a new cluster from one surviving member. Each
@@ -4886,6 +5002,27 @@ spec:
                 - Invalid
                 nullable: true
                 type: string
+              policy:
+                description: Rules that the operator manages. It removes them when they are removed from `spec.policy`.
+                nullable: true
+                properties:
+                  leaderPriorities:
+                    additionalProperties:
+                      format: int32
+                      type: integer
+                    description: Managed leader priorities, by member name.
+                    type: object
+                  quotas:
+                    description: Prefixes of the managed quotas.
+                    items:
+                      type: string
+                    type: array
+                  userLimits:
+                    description: Users of the managed limits.
+                    items:
+                      type: string
+                    type: array
+                type: object
               ready:
                 description: Ready and desired voting members, such as `2/3`.
                 nullable: true
