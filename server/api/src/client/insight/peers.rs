@@ -57,10 +57,29 @@ fn name(member: &etcdserverpb::Member) -> String {
 }
 
 fn reason(status: &Status) -> String {
+    // Earlier releases respond with a 404 page, which tonic reports as `Internal`, like other errors.
+    if status.code() == Code::Unimplemented || status.message().ends_with("404 Not Found") {
+        return "it runs an older version; upgrade it".to_owned();
+    }
     // Only transport errors have a source.
     match std::iter::successors(status.source(), |&error| error.source()).last() {
         Some(cause) => format!("it is unreachable: {cause}"),
-        None if status.code() == Code::Unimplemented => "it runs an older version; upgrade it".to_owned(),
         None => status.message().to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_proto::insight::TopRequest;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn member_without_the_service_is_reported_as_old() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(axum::serve(listener, axum::Router::new().fallback(crate::admin::not_found)).into_future());
+        let status = InsightClient::connect(url).await.unwrap().top(TopRequest::default()).await.unwrap_err();
+        assert_eq!(reason(&status), "it runs an older version; upgrade it");
     }
 }
