@@ -91,7 +91,7 @@ pub fn notes(response: &AuditResponse) -> Vec<String> {
     let without_log = (!response.members_without_log.is_empty()).then(|| {
         format!(
             "No audit log file on {}: only the latest deletions and admin changes since the last restart are known. \
-             Set --audit-log-path to keep all requests.",
+             Set --audit-log-path to a file to search all requests.",
             response.members_without_log.join(", ")
         )
     });
