@@ -28,6 +28,8 @@ impl Handle {
         let probe = client.probe(transport.request(target, ProbeRequest {}));
         match timeout(transport.timing().fetch, probe).await.ok()? {
             Ok(response) => Some(response.metadata().contains_key(POLICY_HEADER)),
+            // A broken connection can be `Internal` too.
+            Err(status) if std::error::Error::source(&status).is_some() => None,
             Err(status) => lacks_probe(&status).then_some(false),
         }
     }

@@ -13,6 +13,7 @@ use crate::command::Setup;
 pub(crate) enum LeaderPriority {
     /// Sets a member's priority; the healthy member with the highest one leads
     Set {
+        /// The name in `etcdctl member list`
         member_name: String,
         /// The default is 1, and 0 avoids the leadership
         priority: u32,
@@ -51,7 +52,7 @@ async fn check_member(editor: &mut Editor, name: &str) -> Result<(), Failure> {
 
 impl Rule for pb::LeaderPriority {
     const COMMAND: &'static str = "leader-priority";
-    const HEADER: &'static [&'static str] = &["member", "priority"];
+    const HEADER: &'static [&'static str] = &["priority", "member"];
 
     fn all(policy: GetResponse) -> Vec<Self> {
         policy.leader_priorities
@@ -66,7 +67,7 @@ impl Rule for pb::LeaderPriority {
     }
 
     fn row(&self) -> Vec<String> {
-        vec![printable(self.subject()), self.priority.to_string()]
+        vec![self.priority.to_string(), printable(self.subject())]
     }
 
     fn json(&self) -> Object {

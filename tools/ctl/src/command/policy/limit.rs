@@ -70,7 +70,7 @@ impl Set {
 
 impl Rule for UserLimit {
     const COMMAND: &'static str = "limit";
-    const HEADER: &'static [&'static str] = &["user", "reads per second", "writes per second", "max expensive ranges"];
+    const HEADER: &'static [&'static str] = &["reads per second", "writes per second", "max expensive ranges", "user"];
 
     fn all(policy: GetResponse) -> Vec<Self> {
         policy.user_limits
@@ -87,10 +87,10 @@ impl Rule for UserLimit {
     fn row(&self) -> Vec<String> {
         let cell = |limit: u32| if limit == 0 { NONE.to_owned() } else { limit.to_string() };
         vec![
-            printable(self.subject()),
             cell(self.reads_per_second),
             cell(self.writes_per_second),
             cell(self.max_expensive_ranges),
+            printable(self.subject()),
         ]
     }
 

@@ -17,6 +17,7 @@ use crate::command::Setup;
 trait Rule: Sized {
     /// The command that manages these rules.
     const COMMAND: &'static str;
+    /// The subject comes last, because it can be long.
     const HEADER: &'static [&'static str];
 
     fn all(policy: GetResponse) -> Vec<Self>;
@@ -83,10 +84,10 @@ impl Editor {
     }
 
     fn print<R: Rule>(&self, rules: &[R]) -> Result<(), Failure> {
-        let table = Table { header: R::HEADER, rows: rules.iter().map(R::row).collect() }.align_left(0);
+        let table = Table { header: R::HEADER, rows: rules.iter().map(R::row).collect() };
         match self.format {
             Format::Json => output::write_line(&Json::from(rules.iter().map(R::json).collect::<Vec<_>>()).to_string()),
-            Format::Table => output::write(table.render().as_bytes()),
+            Format::Table => output::write(table.align_left(R::HEADER.len() - 1).render().as_bytes()),
             _ => output::write(&table.columns().into_bytes()),
         }
     }

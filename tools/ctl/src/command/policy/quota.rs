@@ -26,6 +26,7 @@ pub(crate) enum Quota {
 
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Set {
+    /// The prefix of the keys; '' covers all
     prefix: OsString,
     /// Number of keys
     #[arg(long, value_name = "N", value_parser = Maximum::parse_count)]
@@ -75,7 +76,7 @@ impl Set {
 impl Rule for QuotaStatus {
     const COMMAND: &'static str = "quota";
     const HEADER: &'static [&'static str] =
-        &["prefix", "keys", "max keys", "bytes", "max bytes", "history", "max history"];
+        &["keys", "max keys", "bytes", "max bytes", "history", "max history", "prefix"];
 
     fn all(policy: GetResponse) -> Vec<Self> {
         policy.quotas
@@ -92,13 +93,13 @@ impl Rule for QuotaStatus {
     fn row(&self) -> Vec<String> {
         let pb::Quota { prefix, max_keys, max_bytes, max_history_bytes } = self.quota.clone().unwrap_or_default();
         vec![
-            if prefix.is_empty() { "(all keys)".to_owned() } else { printable(&prefix) },
             self.keys.to_string(),
             max_keys.map_or(NONE.to_owned(), |keys| keys.to_string()),
             format_size(self.bytes),
             max_bytes.map_or(NONE.to_owned(), format_size),
             format_size(self.history_bytes),
             max_history_bytes.map_or(NONE.to_owned(), format_size),
+            if prefix.is_empty() { "(all keys)".to_owned() } else { printable(&prefix) },
         ]
     }
 
