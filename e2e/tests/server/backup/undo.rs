@@ -135,7 +135,7 @@ async fn concurrent_put_survives_and_transactions_adapt_to_server_limits() {
     // The differences overflow the pipe, which pauses the command between its comparison and its writes.
     let arguments = fixture.args(&format!("undo {live} --prefix=a/ --yes --newer=overwrite --spool=@"));
     let mut command = Command::new(binaries::backup().unwrap());
-    let mut undo = command.env_clear().args(arguments).stdout(Stdio::piped()).spawn().unwrap();
+    let mut undo = command.env_clear().args(arguments).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let mut lines = BufReader::new(undo.stdout.take().unwrap()).lines();
     lines.next().unwrap().unwrap();
     client.put(key(7), "later", None).await.unwrap();

@@ -80,8 +80,14 @@ impl Changes {
         if has_more {
             listing.note("There are older changes: raise --limit, or use --until or --deletes.");
         }
-        if let Some(largest) = revisions.iter().max_by_key(|summary| (summary.deleted, summary.updated)) {
-            self.show_undo(&query.prefix, largest.revision, &backups);
+        // An undo replays all changes since a backup, so it can't reach a revision after a gap.
+        let undoable = revisions.iter().filter_map(|summary| {
+            let backup = backups.iter().find(|backup| backup.revision < summary.revision)?;
+            let is_after_gap = gaps.iter().any(|(first, last)| *last > backup.revision && *first < summary.revision);
+            (!is_after_gap).then_some((summary, *backup))
+        });
+        if let Some((largest, backup)) = undoable.max_by_key(|(summary, _)| (summary.deleted, summary.updated)) {
+            self.show_undo(&query.prefix, largest.revision, backup);
         }
         Ok(json!({"changes": {
             "clusterId": chosen.cluster_id, "count": revisions.len(), "more": has_more, "recordedTo": recorded_to,
@@ -105,12 +111,11 @@ impl Changes {
             .row(line([&format!("{time:.3}"), &revision.to_string(), &created, &updated, &deleted, &keys]), &json);
     }
 
-    fn show_undo(&self, prefix: &[u8], revision: i64, backups: &[&Manifest]) {
+    fn show_undo(&self, prefix: &[u8], revision: i64, backup: &Manifest) {
         let store = shell_word(self.access.redacted_url().as_bytes());
         let prefix = if prefix.is_empty() { "PREFIX".to_owned() } else { shell_word(prefix) };
         let is_chosen = self.id.is_some() || self.cluster_id.is_some();
-        let backup = backups.iter().find(|backup| is_chosen && backup.revision < revision);
-        let id = backup.map(|backup| format!(" --id={}", backup.id)).unwrap_or_default();
+        let id = if is_chosen { format!(" --id={}", backup.id) } else { String::new() };
         self.listing.note(format!(
             "\nTo undo revision {revision}, for example, run this with your connection and store flags:\n  \
              quorate-backup undo --store={store}{id} --prefix={prefix} --at-revision={} --until-revision={revision}\n",

@@ -171,6 +171,9 @@ impl Undo {
         listing.note(format!(
             "Left alone: {unchanged} unchanged, {newer} newer, {added} added later, {expired} whose lease is gone."
         ));
+        if plan.differences.is_empty() {
+            listing.note("If the mistake is still there, choose an earlier state with --at, --at-revision or --id.");
+        }
         if let Some(unresolved) = plan.counts.unresolved(self.rules, end) {
             listing.note(format!("The undo will be incomplete, because of {unresolved}."));
         }

@@ -23,11 +23,11 @@ pub struct BackupSelector {
     #[arg(long, value_name = "HEX", value_parser = crate::etcd::normalize_id)]
     pub cluster_id: Option<String>,
 
-    /// Point-in-time recovery: replay recorded changes up to this time, such as 2026-11-28T05:00:00Z or `now`
+    /// Point-in-time recovery: use the recorded state at this time, such as 2026-11-28T05:00:00Z or `now`
     #[arg(long, value_name = "TIME")]
     pub at: Option<TargetTime>,
 
-    /// Point-in-time recovery: replay recorded changes up to this revision
+    /// Point-in-time recovery: use the recorded state at this revision
     #[arg(long, value_name = "REVISION", conflicts_with = "at")]
     pub at_revision: Option<i64>,
 }
