@@ -157,7 +157,7 @@ async fn recovers_from_nospace(flavour: Flavour) {
     let console = Console::for_cluster(&cluster).await;
     console.shows("has a NOSPACE alarm: the cluster rejects writes").await;
     console.click("What fills the database?").await;
-    console.shows("Bytes of keys and values").await;
+    console.shows("History is the overwritten and deleted versions").await;
     // Compacting to the same revision again must succeed too.
     for _ in 0..2 {
         console.confirm("Compact", "Compacted up to revision").await;

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
+use quorate_backoff::Backoff;
 use quorate_client::key_range::KeyRange;
 use quorate_client::{Call, Client, Error};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::insight::{AuditRequest, AuditResponse};
 use quorate_proto::mvccpb::KeyValue;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Listing;
 
@@ -21,6 +22,9 @@ const LIST_TIME_BUDGET: Duration = Duration::from_millis(1500);
 const LEADER_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a member waits for the audit records of an unresponsive one.
 const AUDIT_SEARCH_TIME: Duration = Duration::from_secs(5);
+/// The error for a request above the user's limit. The member hasn't executed it, so a retry is safe.
+const TOO_MANY_REQUESTS: &str = "etcdserver: too many requests";
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
 
 /// A client that several pages can use at the same time.
 #[derive(Clone)]
@@ -106,10 +110,17 @@ impl Cluster {
         self.call_until(request, deadline).await
     }
 
-    /// Sends an RPC. If it times out, later RPCs fail over to the next endpoint.
+    /// Sends an RPC, with retries while it is rate limited. If it times out, later RPCs fail over to the next endpoint.
     pub(crate) async fn call_until<C: Call>(&self, request: C, deadline: Instant) -> Result<C::Response, Error> {
         let mut client = self.client();
-        let response = client.call_until(request, deadline).await;
+        let mut backoff = BACKOFF;
+        let response = loop {
+            let response = client.call_until(request.clone(), deadline).await;
+            let is_limited = response.as_ref().is_err_and(|error| error.message() == Some(TOO_MANY_REQUESTS));
+            if !is_limited || timeout_at(deadline, backoff.wait()).await.is_err() {
+                break response;
+            }
+        };
         match &response {
             Ok(_) => {}
             Err(Error::Deadline(_)) => client.next_endpoint(),

@@ -59,7 +59,9 @@ impl Site {
         let (duration_ms, order) = (duration.as_millis() as u32, view.order.into());
         let request = TopRequest { duration_ms, limit: LOAD_ROWS_PER_GROUP, prefix, user, order, ..Default::default() };
         let deadline = self.cluster.client().deadline() + duration;
-        let (policy, measured) = tokio::join!(self.policy(), self.cluster.call_until(request, deadline));
+        let measured = self.cluster.call_until(request, deadline).await;
+        // Only now, so that the page doesn't measure its own requests.
+        let policy = self.policy().await;
         let is_live = !matches!(measured, Err(Error::Unsupported));
         Page { is_live, ..page("Load", "load", view.render(&measured, &policy)) }
     }

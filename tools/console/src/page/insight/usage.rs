@@ -17,15 +17,11 @@ use crate::text;
 
 pub(crate) fn usage(report: &Report, policy: &Result<GetResponse, String>, may_manage: bool) -> Html {
     let Report { revision, root, .. } = report;
-    let rest = (root.omitted_children > 0).then(|| {
-        row(report, html!("<span class=\"muted\">{} more</span>", text::grouped(root.omitted_children)), omitted(root))
-    });
-    let rows: Html = root.children.iter().map(|node| row(report, name(node), node.into())).chain(rest).collect();
     let header = html!(
         "<th>Prefix</th><th class=\"wide\">Share</th><th class=\"number\"><span class=\"dot s0\"></span>Live</th><th \
          class=\"number\"><span class=\"dot s1\"></span>History</th><th class=\"number\">Keys</th>"
     );
-    let rows = html!("{}{}", row(report, html!("<b>Total</b>"), root.into()), rows);
+    let rows = html!("{}{}", row(report, html!("<b>Total</b>"), root.into()), children(report, root));
     let title = format!("Bytes of keys and values at revision {}", text::grouped(revision));
     let content = html!(
         "{}{}{}{}{}",
@@ -80,6 +76,16 @@ fn finding(report: &Report, node: &UsageNode, may_manage: bool) -> Html {
         button(Link::to("load").with("prefix", &node.prefix).with("sort", "bytes"), "Who uses it now?"),
         (is_history && may_manage).then(|| button(Link::to("act").with("do", "compact"), "Compact…"))
     )
+}
+
+/// Renders a row for each child. `/` is replaced by its own children, as on the Keys page.
+fn children(report: &Report, parent: &UsageNode) -> Html {
+    let child = |node: &UsageNode| {
+        if node.prefix == "/" && !node.is_key { children(report, node) } else { row(report, name(node), node.into()) }
+    };
+    let more = html!("<span class=\"muted\">{} more</span>", text::grouped(parent.omitted_children));
+    let rest = (parent.omitted_children > 0).then(|| row(report, more, omitted(parent)));
+    parent.children.iter().map(child).chain(rest).collect()
 }
 
 fn name(node: &UsageNode) -> Html {
@@ -155,7 +161,8 @@ mod tests {
     #[test]
     fn largest_prefix_is_named_and_bars_are_shares_of_total() {
         let children = vec![node("/<b>\n/", 100, 700), node("/registry/minions/", 150, 0)];
-        let root = UsageNode { children, omitted_children: 3, ..node("", 300, 700) };
+        let slash = UsageNode { children, omitted_children: 3, ..node("/", 300, 700) };
+        let root = UsageNode { children: vec![slash], ..node("", 300, 700) };
         let report = Report { revision: 9, root, is_partial: false, has_history: true };
         let page = usage(&report, &Ok(GetResponse::default()), false).into_string();
         for text in [
