@@ -33,15 +33,14 @@ const RECOVERY_ELECTION_TIMEOUTS: u32 = 12;
 type Script = fn(&mut World) -> Result<(), String>;
 
 /// Each script with its name in reports.
-const SCRIPTS: [(&str, Script); 8] = [
+const SCRIPTS: [(&str, Script); 7] = [
     ("faults over a WAN", wan::survive_faults),
-    ("faults over a WAN", wan::survive_faults),
+    ("leader priorities", priorities::follow_priorities),
     ("storage faults of all members", storage::cluster_wide_outage),
     ("storage faults that last", storage::permanent_outage),
     ("forced recoveries in partitions", force_new_cluster::recover_in_partition),
     ("copied data directories", duplicate_member::start_duplicate),
     ("changes while a member catches up", membership::remove_during_catch_up),
-    ("leader priorities", priorities::follow_priorities),
 ];
 
 impl World {
