@@ -36,7 +36,9 @@ impl KeyRange {
 
     /// Returns the range of the keys that start with `prefix`.
     pub fn with_prefix(prefix: &[u8]) -> Self {
-        Self::new(prefix, &quorate_format::prefix_end(prefix))
+        // No client can write the empty key, but a restore with a bumped revision leaves a placeholder there.
+        let start: &[u8] = if prefix.is_empty() { &[0] } else { prefix };
+        Self::new(start, &quorate_format::prefix_end(prefix))
     }
 
     /// Returns the key if the range is a single key.
@@ -108,6 +110,11 @@ mod tests {
         assert_eq!(selected(b"\0", b"\0").len(), 6);
         assert!(selected(b"b", b"a").is_empty() && selected(b"b", b"b").is_empty());
         assert!(KeyRange::new(b"b", b"b").is_empty() && !KeyRange::new(b"b", b"").is_empty());
+    }
+
+    #[test]
+    fn empty_prefix_selects_all_keys_but_empty_one() {
+        assert_eq!(KeyRange::with_prefix(b""), KeyRange::new(b"\0", b"\0"));
     }
 
     #[test]
