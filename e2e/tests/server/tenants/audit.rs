@@ -67,14 +67,14 @@ async fn any_member_tells_who_deleted_a_prefix_without_an_audit_log() {
         etcdctl_as(used, "root").run(&["del", "--prefix", prefix]).await.unwrap().success().unwrap();
     }
 
-    let records = search(&etcdctl_as(searched, "root"), &["/app/a/", "--kind=delete", "--since=1h"]).await;
+    let records = search(&etcdctl_as(searched, "root"), &["--prefix", "/app/a/", "--kind=delete", "--since=1d"]).await;
     assert_eq!(records.len(), 1, "{records:?}");
     assert_has(&records, json!({"member": used.name(), "user": "root", "deleted": 3, "revision": 6}));
 
     let tenant = etcdctl_as(searched, TENANT);
     let own_part = json!([{"access": "delete", "key": "/app/a/", "range_end": "/app/a0"}]);
     assert_has(&search(&tenant, &["/app/a/"]).await, json!({"user": "root", "keys": own_part, "deleted": null}));
-    assert!(search(&tenant, &["/app/b/"]).await.is_empty());
+    assert!(search(&tenant, &["/app/b/", "--prefix"]).await.is_empty());
     assert!(search(&tenant, &[]).await.is_empty());
     assert!(etcdctl(searched).run(&["audit"]).await.unwrap().stderr.contains("user name is empty"));
 

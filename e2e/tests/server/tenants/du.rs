@@ -126,7 +126,9 @@ async fn du_counts_only_readable_keys() {
         assert_eq!(report["root"]["history_bytes"], 0, "{prefix}");
         assert_eq!(report["is_partial"], is_partial, "{prefix}");
     }
-    assert!(tenant.run(&["du", "/app/jobs/"]).await.unwrap().stderr.contains("permission denied"));
+    for arguments in [["du", "/app/jobs/", "--prefix"], ["du", "--prefix", "/app/jobs/"]] {
+        assert!(tenant.run(&arguments).await.unwrap().stderr.contains("permission denied"));
+    }
     assert!(etcdctl(&cluster).run(&["du"]).await.unwrap().stderr.contains("user name is empty"));
 }
 

@@ -77,6 +77,10 @@ async fn tenant_sees_only_its_own_rules_and_changes_none() {
     ] {
         ctl.ok(line).await;
     }
+    for (user, has_note) in [("a", false), ("b", true)] {
+        let output = ctl.0.run(&["--user=root:root", "limit", "set", user, "--writes-per-second=100"]).await.unwrap();
+        assert_eq!(output.stderr.contains("there is no user"), has_note, "{output:?}");
+    }
     for kind in ["quota", "limit"] {
         let all = ctl.json(&format!("--user root:root {kind} list")).await;
         assert_eq!(ctl.json(&format!("--user a:a {kind} list")).await, json!([all[0]]));

@@ -123,4 +123,14 @@ async fn user_sees_holders_only_of_leases_with_readable_keys() {
     assert_eq!(holders(&cluster, "root", &ids).await, ["root"; 3]);
     assert_eq!(holders(&cluster, "alice", &ids[..1]).await, ["root"]);
     assert!(holders(&cluster, "alice", &ids[1..]).await.is_empty());
+
+    root.put("/alice/later", "", Some(PutOptions::new().with_lease(ids[0]))).await.unwrap();
+    root.put("/alice/unleased", "", None).await.unwrap();
+    // The member that granted the leases knows their holder, even if its peers are slow.
+    let ctl = Ctl::etcdctl(Flavour::Quorate, &[cluster.members()[1].endpoint()]).unwrap();
+    let arguments = ["lease", "holders", "/alice/", "--user=root:secret", "--command-timeout=60s", "-wjson"];
+    let report: Value = serde_json::from_str(&ctl.run(&arguments).await.unwrap().success().unwrap()).unwrap();
+    let keys = Vec::from_iter(report["keys"].as_array().unwrap().iter().map(|row| row["key"].as_str().unwrap()));
+    assert_eq!(keys, ["/alice/lock", "/alice/other", "/alice/later"]);
+    assert_eq!(report["keys"][0]["user"], "root");
 }

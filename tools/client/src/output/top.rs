@@ -48,7 +48,12 @@ pub fn cells(load: &Load, duration_ms: u32) -> [String; 8] {
 }
 
 pub fn name(row: &TopRow) -> String {
-    if row.name.is_empty() { "(none)".to_owned() } else { printable(&row.name) }
+    match &*row.name {
+        [] => "(none)".to_owned(),
+        // A row has only the start of its range, and the range of all keys starts here.
+        [0] => "(all keys)".to_owned(),
+        name => printable(name),
+    }
 }
 
 /// Formats the known parts of a client: `alice CN=web 10.0.0.7:41822`.
@@ -256,11 +261,11 @@ mod tests {
         let response = TopResponse {
             users: rows("alice", 1),
             methods: rows("Put", 50),
-            keys: rows("/k", 50),
+            keys: rows("\0", 50),
             ..Default::default()
         };
         let text = screen(&response, Order::Watchers, 80, 24);
-        assert_eq!(["\n", "alice", "Put", "/k"].map(|part| text.matches(part).count()), [23, 1, 9, 9]);
+        assert_eq!(["\n", "alice", "Put", "(all keys)"].map(|part| text.matches(part).count()), [23, 1, 9, 9]);
         assert!(text.contains("REQ/S     IN/S WATCHERS  KEY"), "{text}");
     }
 }

@@ -8,6 +8,7 @@ use quorate_client::{Error, KeepAliveStream, go, keep_alive};
 use quorate_proto::etcdserverpb::{LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest};
 
 use super::Setup;
+use super::insight::holders::Holders;
 
 #[derive(clap::Subcommand, Clone, Debug)]
 pub(super) enum Lease {
@@ -21,6 +22,7 @@ pub(super) enum Lease {
     List,
     /// Keeps leases alive (renew)
     KeepAlive(KeepAlive),
+    Holders(Holders),
 }
 
 #[derive(clap::Args, Clone, Debug)]
@@ -61,6 +63,7 @@ impl Lease {
             Lease::Timetolive(time_to_live) => time_to_live.run(setup).await,
             Lease::List => list(setup).await,
             Lease::KeepAlive(keep_alive) => keep_alive.run(setup).await,
+            Lease::Holders(holders) => holders.run(setup).await,
         }
     }
 }

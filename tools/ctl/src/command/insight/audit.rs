@@ -26,12 +26,15 @@ pub(crate) struct Audit {
     /// Show only requests of this user or certificate CN
     #[arg(long)]
     by_user: Option<String>,
-    /// Show only requests newer than a duration (1h) or a time (2026-01-02T15:04:05Z)
+    /// Show only requests newer than a duration (1h, 7d) or a time (2026-01-02T15:04:05Z)
     #[arg(long)]
     since: Option<String>,
     /// Maximum number of requests, up to 10000
     #[arg(long, default_value_t = 50)]
     limit: u32,
+    /// Accepted as in `get`; the argument is always a prefix
+    #[arg(long = "prefix")]
+    _is_prefix: bool,
     #[arg(hide = true)]
     args: Vec<OsString>,
 }
@@ -84,12 +87,19 @@ impl Audit {
 }
 
 fn parse_since(text: &str, now: Timestamp) -> Result<Timestamp, Failure> {
-    let time = go_value::duration(text).map_or_else(|| text.parse(), |age| now.checked_sub(age));
+    let time = parse_age(text).map_or_else(|| text.parse(), |age| now.checked_sub(age));
     time.ok().filter(|time| *time <= now).ok_or_else(|| {
         Failure::bad_args(format!(
-            "invalid --since {text:?}: use a duration such as 30m or 48h, or a past time such as 2026-01-02T15:04:05Z"
+            "invalid --since {text:?}: use a duration such as 30m or 7d, or a past time such as 2026-01-02T15:04:05Z"
         ))
     })
+}
+
+/// Parses a Go duration that may start with whole days, as in `1d12h`.
+fn parse_age(text: &str) -> Option<Duration> {
+    let Some((days, rest)) = text.split_once('d') else { return go_value::duration(text) };
+    let hours = days.parse::<u32>().ok()?.checked_mul(24)?;
+    go_value::duration(&format!("{hours}h{rest}"))
 }
 
 #[cfg(test)]
@@ -101,6 +111,7 @@ mod tests {
         let since = |text| parse_since(text, Timestamp::from_second(7200).unwrap()).ok().map(Timestamp::as_second);
         assert_eq!(["90m", "1970-01-01T01:30:00+01:00"].map(since), [Some(1800); 2]);
         assert_eq!(["", "5", "-1h", "1970-01-01T00:30:00", "1971-01-01T00:00:00Z"].map(since), [None; 5]);
+        assert_eq!(["1d", "1d2h", "-1d", "d"].map(since), [Some(-79_200), Some(-86_400), None, None]);
     }
 
     #[test]

@@ -16,6 +16,10 @@ use crate::command::Setup;
 pub(crate) struct Du {
     #[command(flatten)]
     tree: TreeArgs,
+
+    /// Accepted as in `get`; the argument is always a prefix
+    #[arg(long = "prefix")]
+    _is_prefix: bool,
 }
 
 #[derive(clap::Args, Clone, Debug)]
@@ -39,7 +43,8 @@ pub(crate) struct TreeArgs {
 
 impl Du {
     pub(crate) async fn run(self, setup: Setup) -> Result<(), Failure> {
-        // Reject bad flags before the password prompt.
+        // Reject bad flags before DNS lookups and the password prompt.
+        reject_depth_as_domain(&setup.globals.discovery_srv)?;
         self.tree.builder()?;
         let (session, mut client) = setup.open().await?;
         print(session.output, &usage::fetch(&mut client, self.tree.request()).await?)
@@ -61,6 +66,14 @@ impl TreeArgs {
     }
 }
 
+/// In Unix's `du`, `-d` is the depth. In etcdctl, it is a global flag.
+fn reject_depth_as_domain(domain: &str) -> Result<(), Failure> {
+    if !domain.is_empty() && domain.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Err(Failure::bad_args(format!("-d is --discovery-srv, which takes a domain: use --depth {domain}")));
+    }
+    Ok(())
+}
+
 fn parse_count(text: &str) -> Result<u32, &'static str> {
     text.parse::<u32>().ok().filter(|count| *count > 0).ok_or("expected a positive number")
 }
@@ -68,4 +81,15 @@ fn parse_count(text: &str) -> Result<u32, &'static str> {
 pub(crate) fn print(output: Output, report: &Report) -> Result<(), Failure> {
     output.print(report)?;
     if output.format == Format::Json { Ok(()) } else { output::write(&report.summary().into_bytes()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn number_is_not_a_discovery_domain() {
+        assert!(reject_depth_as_domain("1").unwrap_err().message().ends_with("--depth 1"));
+        assert!(reject_depth_as_domain("").is_ok() && reject_depth_as_domain("1.example").is_ok());
+    }
 }

@@ -2,4 +2,5 @@
 
 pub mod audit;
 pub mod du;
+pub mod holders;
 pub mod top;

@@ -2,6 +2,7 @@
 
 use quorate_client::failure::Failure;
 use quorate_client::output::{Object, printable};
+use quorate_proto::etcdserverpb::AuthUserListRequest;
 use quorate_proto::policy::change::Change;
 use quorate_proto::policy::{GetResponse, UserLimit};
 
@@ -64,7 +65,14 @@ impl Set {
             writes_per_second: writes_per_second.unwrap_or(old.writes_per_second),
             max_expensive_ranges: max_expensive_ranges.unwrap_or(old.max_expensive_ranges),
         };
-        editor.set::<UserLimit>(name.as_bytes(), Change::SetUserLimit(limit)).await
+        editor.set::<UserLimit>(name.as_bytes(), Change::SetUserLimit(limit)).await?;
+        // The limit is set, so a failed lookup must not fail the command.
+        let users = editor.client.without_warnings().call(AuthUserListRequest {}).await;
+        if users.is_ok_and(|list| !list.users.contains(&name)) {
+            let name = printable(name.as_bytes());
+            eprintln!("Note: there is no user {name}. The limit applies to a certificate with this CN, or a new user.");
+        }
+        Ok(())
     }
 }
 
