@@ -74,6 +74,8 @@ enum Command {
     ///
     /// --at or --at-revision names the last good state. Without them, it is the state in the backup. The differences
     /// are shown first, and written after your confirmation. It is safe to run the command again.
+    ///
+    /// Without --store, it reads --at-revision from the cluster's own history, which lasts until a compaction.
     Undo(Box<Undo>),
     /// Replicates all writes of an etcd cluster to a copy of it, until the cut-over
     Mirror(Mirror),

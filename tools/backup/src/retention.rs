@@ -21,7 +21,7 @@ pub struct Retention {
 }
 
 /// Parses one or more numbers with units, such as `30d` or `1h30m`.
-fn parse_duration(text: &str) -> Result<SignedDuration, String> {
+pub(crate) fn parse_duration(text: &str) -> Result<SignedDuration, String> {
     const UNITS: [(char, i64); 5] = [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400), ('w', 7 * 86_400)];
     let mut terms = text.split_inclusive(char::is_alphabetic);
     let seconds = terms.try_fold(0_i64, |sum, term| {

@@ -47,9 +47,18 @@ async fn recorded_mistake_is_reverted_and_later_writes_stay() {
     let end = write(client, "a/d a/o1=bad a/o2=bad a/junk=bad b=other").await;
     let last = write(client, "a/d2=later a/d3=later a/d3 a/gone a/new=later a/o2=later").await;
     fixture.wait_for_verify(&format!("--at-revision={last}")).await;
-    client.compact(last, None).await.unwrap();
 
     let undo = format!("undo {live} --prefix=a/ --at-revision={good} --until-revision={end}");
+    let without_store: Vec<_> = undo.split(' ').chain(["--dry-run"]).collect();
+    let preview = fixture.cli.run(&without_store).await.unwrap().success().unwrap();
+    // Only the change log shows that a/d3 was deleted again.
+    assert!(preview.contains("2 to recreate, 1 to revert, 1 to delete"), "{preview}");
+    client.compact(last, None).await.unwrap();
+    for arguments in [without_store, vec!["undo", live.as_str(), "--prefix=a/", "--at=now"]] {
+        let report = fixture.cli.run(&arguments).await.unwrap().stdout;
+        assert!(report.contains("--store is needed"), "{report}");
+    }
+
     let before = contents(client).await;
     let preview = &fixture.succeeds(&format!("{undo} --dry-run")).await["undo"];
     assert_eq!(json!(["recreated", "reverted", "deleted", "newer"].map(|name| &preview[name])), json!([1, 1, 1, 3]));
@@ -79,7 +88,8 @@ async fn changes_span_backups_and_suggest_a_working_undo() {
 
     for (flags, wanted, has_more) in [
         ("--limit=3", json!([[5, 0, 1, 0], [6, 0, 0, 2], [8, 1, 0, 0]]), true),
-        ("--limit=1 --deletes", json!([[6, 0, 0, 2]]), false),
+        ("--limit=1 --deletes --since=1h", json!([[6, 0, 0, 2]]), false),
+        ("--until=2d", json!([]), false),
         ("--since=2999-01-01T00:00:00Z", json!([]), false),
     ] {
         let lines = stdout(&fixture, &format!("changes --prefix=a/ -w json {flags}")).await;

@@ -10,7 +10,7 @@ use crate::changes::{ChunkStore, History, Query, RevisionSummary};
 use crate::manifest::Manifest;
 use crate::report::{Failure, Reason};
 use crate::restore::{self, BackupSelector, TargetTime};
-use crate::{catalogue, etcd, layout};
+use crate::{catalogue, etcd, layout, retention};
 
 /// Maximum number of gaps in the result, which must fit into [`crate::report::BYTES_MAX`].
 const GAPS_MAX: usize = 50;
@@ -21,12 +21,12 @@ pub struct Changes {
     /// The keys whose changes are listed; default: all
     #[arg(long, value_parser = flags::key_parser())]
     prefix: Option<Bytes>,
-    /// Only changes at or after this time, such as 2026-11-28T05:00:00Z
-    #[arg(long, value_name = "TIME")]
-    since: Option<TargetTime>,
-    /// Only changes at or before this time
-    #[arg(long, value_name = "TIME")]
-    until: Option<TargetTime>,
+    /// Only changes at or after this time, such as 2026-11-28T05:00:00Z, or this long ago, such as 1h or 2d
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    since: Option<Timestamp>,
+    /// Only changes at or before this time, or this long ago
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    until: Option<Timestamp>,
     /// Only revisions that deleted keys
     #[arg(long)]
     deletes: bool,
@@ -42,12 +42,20 @@ pub struct Changes {
     access: StoreAccess,
 }
 
+fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
+    let time = match retention::parse_duration(text) {
+        Ok(age) => Timestamp::now().checked_sub(age),
+        Err(_) => text.parse::<TargetTime>().map(|target| target.time),
+    };
+    time.map_err(|_| "use a duration such as 1h30m or 2d, or a time such as 2026-11-28T05:00:00Z")
+}
+
 impl Changes {
     pub async fn run(self) -> Result<Value, Failure> {
         let query = Query {
             prefix: self.prefix.clone().unwrap_or_default(),
-            since: self.since.map_or(Timestamp::MIN, |since| since.time),
-            until: self.until.map_or(Timestamp::MAX, |until| until.time),
+            since: self.since.unwrap_or(Timestamp::MIN),
+            until: self.until.unwrap_or(Timestamp::MAX),
             deletes_only: self.deletes,
             limit: self.listing.limit.get(),
         };

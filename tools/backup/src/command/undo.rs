@@ -20,6 +20,9 @@ use crate::undo::{self, Action, Cluster, Counts, Difference, End, Error, Past, P
 /// Brings an earlier state of one prefix back into the running cluster
 #[derive(clap::Args)]
 #[command(group(ArgGroup::new("recorded").args(["at", "at_revision"])))]
+#[command(group(ArgGroup::new("backup").args(["id", "cluster_id"]).multiple(true).requires("store")))]
+// clap fills `access` if an argument of its group is given, but leaves the group of a nested struct empty.
+#[command(mut_arg("store", |store| store.required(false).group("StoreAccess")))]
 pub struct Undo {
     /// The keys to bring back
     #[arg(long, value_parser = flags::key_parser().try_map(not_empty))]
@@ -49,7 +52,7 @@ pub struct Undo {
     #[arg(long, value_name = "DIR")]
     spool: Option<PathBuf>,
     #[command(flatten)]
-    access: StoreAccess,
+    access: Option<StoreAccess>,
     #[command(flatten)]
     members: MemberArguments,
 }
@@ -67,7 +70,7 @@ impl Undo {
             return Err(Error::EndsTooEarly.into());
         }
         let mut cluster = Cluster::connect(self.members.members()?).await?;
-        let (SelectedBackup { manifest, warning }, past) = self.read_past(cluster.id).await?;
+        let (backup, past) = self.read_past(&mut cluster).await?;
         let (revision, until_revision) = (past.revision, past.until_revision.or(self.until_revision));
         let end = self.end(&past)?;
         let plan = Plan::new(&mut cluster, &self.prefix, past, self.rules, end).await?;
@@ -89,22 +92,29 @@ impl Undo {
         let mut report = json!({"undo": counts});
         let undo = &mut report["undo"];
         undo["dryRun"] = json!(self.dry_run);
-        undo["backup"] = json!(manifest.id);
-        undo["clusterId"] = json!(manifest.cluster_id);
+        undo["backup"] = json!(backup.as_ref().map(|backup| &backup.manifest.id));
+        undo["clusterId"] =
+            json!(backup.as_ref().map_or_else(|| format!("{id:x}"), |backup| backup.manifest.cluster_id.clone()));
         undo["revision"] = json!(revision);
         undo["untilRevision"] = json!(until_revision);
         undo["clusterRevision"] = json!(cluster_revision);
-        if let Some(warning) = warning {
+        if let Some(warning) = backup.and_then(|backup| backup.warning) {
             report["warning"] = json!(warning);
         }
         Ok(report)
     }
 
-    async fn read_past(&self, cluster_id: u64) -> Result<(SelectedBackup, Past), Failure> {
-        let (store, keys) = (self.access.open()?, self.access.keys()?);
-        let backup = self.choose(&*store, cluster_id).await?;
+    async fn read_past(&self, cluster: &mut Cluster) -> Result<(Option<SelectedBackup>, Past), Failure> {
         let dir = flags::spool_dir(self.spool.clone());
         let spool = Spool::create(&dir).map_err(Error::Spool)?;
+        let Some(access) = &self.access else {
+            let (Some(at @ 1..), None) = (self.choice.at_revision, self.until) else {
+                return Err(Error::NeedsStore.into());
+            };
+            return Ok((None, Past::from_cluster(cluster, &self.prefix, at, self.until_revision, spool).await?));
+        };
+        let (store, keys) = (access.open()?, access.keys()?);
+        let backup = self.choose(&*store, cluster.id).await?;
         let file = tempfile::tempfile_in(&dir).map_err(Error::Spool)?;
         let snapshot =
             transfer::download(&*store, &backup.manifest, &keys, file).await.map_err(restore::Error::from)?;
@@ -117,7 +127,7 @@ impl Undo {
             // A backup alone must work without a change log.
             until: at.and(until.or(self.until_revision.map(RecoveryTarget::Revision))),
         };
-        Ok((backup, Past::read(source, snapshot, spool).await?))
+        Ok((Some(backup), Past::read(source, snapshot, spool).await?))
     }
 
     /// Prefers the running cluster's backups, because a store also has those from before a restore.

@@ -53,14 +53,25 @@ impl Cluster {
         Err(last_error)
     }
 
-    /// Calls `each` for every key of the prefix, and returns the revision of the first page. Each page is read at the
-    /// latest revision, so that a compaction can't abort the scan.
-    pub(super) async fn scan(&mut self, prefix: &Bytes, mut each: impl FnMut(&KeyValue)) -> Result<i64, Error> {
-        let mut request =
-            RangeRequest { key: prefix.clone(), range_end: prefix_end(prefix), limit: 8, ..RangeRequest::default() };
+    /// Calls `each` for every key of the prefix, and returns the revision of the first page. If `at` is 0, each page
+    /// is read at the latest revision, so that a compaction can't abort the scan.
+    pub(super) async fn scan(
+        &mut self,
+        prefix: &Bytes,
+        at: i64,
+        mut each: impl FnMut(&KeyValue) -> Result<(), Error>,
+    ) -> Result<i64, Error> {
+        let (key, range_end) = (prefix.clone(), prefix_end(prefix));
+        let mut request = RangeRequest { key, range_end, revision: at, limit: 8, ..RangeRequest::default() };
         let mut revision = i64::MAX;
         loop {
             let page = match self.range(&request).await {
+                Err(Error::Rpc(status)) if EtcdError::of(status.message()) == Some(EtcdError::Compacted) => {
+                    return Err(Error::Compacted(at));
+                }
+                Err(Error::Rpc(status)) if status.message().ends_with("is a future revision") => {
+                    return Err(Error::FutureRevision(at));
+                }
                 Err(Error::Rpc(status)) if status.code() == Code::OutOfRange && request.limit > 1 => {
                     // The page exceeds `RESPONSE_BYTES_MAX`.
                     request.limit = 1;
@@ -69,7 +80,7 @@ impl Cluster {
                 page => page?,
             };
             revision = revision.min(page.header.as_ref().map_or(0, |header| header.revision));
-            page.kvs.iter().for_each(&mut each);
+            page.kvs.iter().try_for_each(&mut each)?;
             let Some(last) = page.kvs.last().filter(|_| page.more) else { return Ok(revision) };
             request.key = [&last.key[..], &[0]].concat().into();
             let fitting = page.kvs.len() * PAGE_BYTES / page.encoded_len();

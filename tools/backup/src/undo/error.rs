@@ -15,6 +15,15 @@ pub enum Error {
     Backup(#[from] restore::Error),
     #[error("{0}; choose an earlier point, or omit --at and --at-revision to use a backup alone")]
     NotRecorded(restore::Error),
+    #[error(
+        "--store is needed to go back to a time or a backup; without it, use --at-revision (1 or more) and \
+         --until-revision, which `etcdctl audit` helps to find"
+    )]
+    NeedsStore,
+    #[error("the cluster has compacted revision {0}: --store is needed, to read it from a backup")]
+    Compacted(i64),
+    #[error("the cluster hasn't reached revision {0}: correct --at-revision or --until-revision")]
+    FutureRevision(i64),
     #[error("the backup or a recorded change has a malformed row")]
     Row,
     #[error("a temporary file can't be used: choose another directory with --spool")]
@@ -72,7 +81,8 @@ impl Error {
             Self::Row => Reason::BackupDamaged,
             Self::Spool(error) if error.kind() == io::ErrorKind::StorageFull => Reason::NoSpace,
             Self::Spool(_) | Self::TooLarge(_) => Reason::Other,
-            Self::NoEndpoint | Self::EndsTooEarly => Reason::InvalidArguments,
+            Self::Compacted(_) | Self::FutureRevision(_) => Reason::ChangesMissing,
+            Self::NeedsStore | Self::NoEndpoint | Self::EndsTooEarly => Reason::InvalidArguments,
             Self::Connect(error) => error.reason(),
             Self::Rpc(status) if is_over_quota(status) => Reason::NoSpace,
             Self::Rpc(status) => etcd::reason(status),

@@ -1,6 +1,6 @@
 //! Reverts the keys of one prefix in a running cluster.
 //!
-//! 1. [`Past`] reads the keys before and after the mistake, from a backup and the change log.
+//! 1. [`Past`] reads the keys before and after the mistake, from the MVCC history, or a backup and the change log.
 //! 2. [`Plan`] compares them with the [`Cluster`]. [`Rules`] decides about each key, as in a three-way merge.
 //! 3. [`apply`] writes the plan with compare-and-swap transactions.
 //!

@@ -12,7 +12,7 @@ use quorate_restore::database::{Change, Changes};
 use tokio::runtime::Handle;
 
 use super::rules::{After, Version};
-use super::{Error, Spool};
+use super::{Cluster, Error, Spool};
 use crate::changes::{ChunkStore, RecoveryTarget};
 use crate::restore::{self, Replay, ReplayBase};
 
@@ -22,7 +22,7 @@ pub struct Past {
     pub(super) spool: Spool,
     /// The last good revision.
     pub revision: i64,
-    /// The mistake's last revision, if it was replayed. `keys` then has only the keys that the mistake changed.
+    /// The mistake's last revision, if it was read. `keys` then has only the keys that the mistake changed.
     pub until_revision: Option<i64>,
 }
 
@@ -61,6 +61,30 @@ impl Past {
         read.await.map_err(|_| restore::Error::TaskFailed)?
     }
 
+    /// Reads the cluster's own MVCC history.
+    pub async fn from_cluster(
+        cluster: &mut Cluster,
+        prefix: &Bytes,
+        revision: i64,
+        until: Option<i64>,
+        spool: Spool,
+    ) -> Result<Self, Error> {
+        let mut past = Self { keys: BTreeMap::new(), spool, revision, until_revision: None };
+        // A slice would keep its whole page in memory.
+        let key_of = |pair: &KeyValue| Bytes::copy_from_slice(&pair.key);
+        cluster.scan(prefix, revision, |pair| past.set_good(key_of(pair), Some(pair.clone()))).await?;
+        if let Some(until) = until {
+            past.keys.values_mut().for_each(|key| key.after = After::Deleted);
+            let scan = cluster.scan(prefix, until, |pair| {
+                past.keys.entry(key_of(pair)).or_default().after = After::Put(Version::of(pair));
+                Ok(())
+            });
+            scan.await?;
+            past.keep_changed(until);
+        }
+        Ok(past)
+    }
+
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
@@ -88,18 +112,23 @@ impl Past {
         Ok(())
     }
 
+    /// Drops the keys that the mistake left as they were.
+    fn keep_changed(&mut self, until: i64) {
+        self.until_revision = Some(until);
+        self.keys.retain(|_, key| match key.after {
+            After::Unknown => false,
+            After::Deleted | After::Recreated => key.good.is_some(),
+            After::Put(bad) => key.good.is_none_or(|good| !good.has_contents_of(&bad)),
+        });
+    }
+
     fn read_mistake(&mut self, source: &Source, base: &ReplayBase, until: RecoveryTarget) -> Result<(), Error> {
         let end = source.replay(base, until, |key, pair| {
             self.keys.entry(key).or_default().after =
                 pair.map_or(After::Deleted, |pair| After::Put(Version::of(&pair)));
             Ok(())
         })?;
-        self.until_revision = Some(end.revision);
-        self.keys.retain(|_, key| match key.after {
-            After::Unknown => false,
-            After::Deleted | After::Recreated => key.good.is_some(),
-            After::Put(bad) => key.good.is_none_or(|good| !good.has_contents_of(&bad)),
-        });
+        self.keep_changed(end.revision);
         if !self.keys.values().any(|key| key.after == After::Deleted) {
             return Ok(());
         }

@@ -72,11 +72,12 @@ impl Plan {
                 });
             }
         };
-        let scan = cluster.scan(prefix, |pair| {
+        let scan = cluster.scan(prefix, 0, |pair| {
             let past = keys.remove(&pair.key);
             if past.is_some() || end != End::Recorded {
                 compare(&pair.key, past.unwrap_or_default(), Some(Version::of(pair)));
             }
+            Ok(())
         });
         let cluster_revision = scan.await?;
         for (key, past) in keys {

@@ -40,7 +40,7 @@ pub enum End {
     Unknown,
     /// A revision of the running cluster.
     Revision(i64),
-    /// The change log shows how the mistake left each key.
+    /// The change log or the MVCC history shows how the mistake left each key.
     Recorded,
 }
 
@@ -68,7 +68,7 @@ impl Version {
     }
 }
 
-/// How the mistake left a key, according to the change log.
+/// How the mistake left a key, according to the change log or the MVCC history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum After {
     #[default]
