@@ -3,7 +3,7 @@
 //! - [`Client`] sends RPCs ([`call`]) over a [`connection`], configured by [`globals`] and [`Credentials`].
 //! - [`watch_stream`] and [`KeepAliveStream`]: watch and lease keepalive streams that reconnect.
 //! - [`output`], [`log`] and [`go`] format output like etcd's tools. [`key_range`]: key ranges.
-//! - [`usage`]: the space that keys use, by prefix.
+//! - [`usage`]: the space that keys use, by prefix. [`scan`]: reads a range in batches.
 //! - [`Error`]: RPC errors. [`failure`]: a command's error message and exit code.
 //!
 //! This crate is internal to Quorate's binaries.
@@ -20,6 +20,7 @@ mod keepalive;
 pub mod key_range;
 pub mod log;
 pub mod output;
+pub mod scan;
 mod size;
 pub mod usage;
 pub mod watch_stream;

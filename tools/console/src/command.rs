@@ -27,10 +27,14 @@ pub(crate) fn with_flags(command: &str, flags: &[(&str, &[u8])]) -> Option<Strin
 }
 
 /// Returns the command that restores a prefix from a backup. Revision 0 leaves the time to the user.
-pub(crate) fn undo(prefix: &[u8], revision: i64) -> Option<String> {
+pub(crate) fn undo(prefix: &[u8], revision: i64, until: Option<i64>) -> Option<String> {
     let (flag, at) = if revision > 0 { ("at-revision", revision.to_string()) } else { ("at", "TIME".to_owned()) };
     let prefix = if prefix.is_empty() { &b"PREFIX"[..] } else { prefix };
-    with_flags("quorate-backup undo --store=URL", &[("prefix", prefix), (flag, at.as_bytes())])
+    let until = until.map(|until| until.to_string()).unwrap_or_default();
+    with_flags(
+        "quorate-backup undo --store=URL",
+        &[("prefix", prefix), (flag, at.as_bytes()), ("until-revision", until.as_bytes())],
+    )
 }
 
 /// Quotes `bytes` as one shell word.

@@ -27,6 +27,11 @@ impl Link {
         Self::to("act").with("do", "restore").with("prefix", prefix).with("from", from.to_string())
     }
 
+    /// Links to the plan that restores only what the request of this revision deleted under a prefix.
+    pub(crate) fn restore_request(prefix: &[u8], revision: i64) -> Self {
+        Self::restore(prefix, revision - 1).with("request", "1")
+    }
+
     /// Appends a query parameter.
     pub(crate) fn with(mut self, name: &'static str, value: impl AsRef<[u8]>) -> Self {
         self.text.push(if self.has_fields { '&' } else { '?' });

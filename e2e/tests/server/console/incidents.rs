@@ -114,6 +114,16 @@ async fn restores_prefix(flavour: Flavour) {
         assert_eq!(found.kvs().first().map(|kv| kv.value().to_vec()), expected, "{key}");
     }
 
+    if flavour == Flavour::Quorate {
+        client.delete("/<i>/3", None).await.unwrap();
+        let audit = console.shows("audit?kind=delete", END).await;
+        client.delete("/<i>/30", None).await.unwrap();
+        let plan = click(&console, &audit, "Restore…").await;
+        let target = url(&plan, "action", "Restore these keys");
+        read_until(&mut console.send("POST", &target, "text/html").await, "Restored 1 key").await;
+        assert_eq!(client.get("/<i>/30", None).await.unwrap().count(), 0);
+    }
+
     client.compact(revision, None).await.unwrap();
     let undo = format!("quorate-backup undo --store=URL --prefix=&#39;/&lt;i&gt;/&#39; --at-revision={}", revision - 1);
     assert_shows(&console.shows(&target, END).await, &["has been compacted", &undo]);

@@ -1,7 +1,7 @@
 //! Fetches the data for pages. Reads are paginated, so a page stays cheap however many keys exist.
 //!
 //! - [`Cluster`]: the shared client. [`listing`]: splits keys at `/`. [`versions`]: the history of a key.
-//! - [`scan`]: reads a range in batches. [`deletion`]: finds the revision before a deletion.
+//! - [`deletion`]: finds the revision before a deletion.
 //! - [`members`]: polls member status and keeps recent samples. [`metrics`]: scrapes their metrics.
 //! - [`permissions`]: evaluates permissions. [`accounts`]: users and roles.
 //! - [`leases`], [`locks`]: leases with their keys, and the contenders for locks. [`holders`]: their clients.
@@ -18,7 +18,6 @@ pub(crate) mod locks;
 pub(crate) mod members;
 pub(crate) mod metrics;
 pub(crate) mod permissions;
-pub(crate) mod scan;
 pub(crate) mod versions;
 
 pub(crate) use cluster::Cluster;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use quorate_client::Error;
 use quorate_client::key_range::{KeyRange, next_key};
+use quorate_client::scan::Scan;
 use quorate_proto::mvccpb::KeyValue;
 
 use super::action::KEYS_SHOWN;
@@ -15,7 +16,6 @@ use crate::link::{Fields, Link};
 use crate::page::action::{Outcome, Plan, restore_options};
 use crate::read::Cluster;
 use crate::read::deletion::before_deletion;
-use crate::read::scan::Scan;
 use crate::read::versions::COMPACTED;
 use crate::{command, text};
 
@@ -29,6 +29,8 @@ pub(crate) struct Restore {
     prefix: Bytes,
     /// The revision to read the keys from. With 0, the plan selects the one before the last deletion.
     from: i64,
+    /// Restores only the keys that the next revision deleted. Each revision belongs to one request.
+    is_one_request: bool,
     /// The key at which an interrupted run continues.
     start: Bytes,
 }
@@ -44,7 +46,12 @@ struct Skipped {
 impl Restore {
     pub(super) fn parse(fields: &Fields) -> Self {
         let bytes = |name| Bytes::copy_from_slice(fields.bytes(name));
-        Self { prefix: bytes("prefix"), from: fields.number("from").max(0), start: bytes("start") }
+        Self {
+            prefix: bytes("prefix"),
+            from: fields.number("from").max(0),
+            is_one_request: fields.has("request"),
+            start: bytes("start"),
+        }
     }
 
     pub(super) async fn plan(mut self, cluster: &Cluster) -> Result<Plan, Error> {
@@ -54,7 +61,9 @@ impl Restore {
         }
         let cause = match self.from {
             0 => "no deletion was found since the last compaction".to_owned(),
-            from if from > now => format!("the cluster is only at revision {}", text::grouped(now)),
+            from if self.request_revision().unwrap_or(from) > now => {
+                format!("the cluster is only at revision {}", text::grouped(now))
+            }
             from => match self.preview(cluster, now).await {
                 Err(error) if error.message() == Some(COMPACTED) => {
                     format!("revision {} has been compacted", text::grouped(from))
@@ -64,19 +73,24 @@ impl Restore {
         };
         let effects = vec![
             format!("Nothing: {cause}."),
-            "Enter another revision, or restore the keys from a backup with quorate-backup. It needs the URL of your \
+            "You can restore the keys from a backup with quorate-backup. It needs the URL of your \
              backup store, and the connection flags of etcdctl."
                 .to_owned(),
         ];
-        Ok(Plan { effects, command: command::undo(&self.prefix, self.from), ..self.empty_plan(now) })
+        let command = command::undo(&self.prefix, self.from, self.request_revision());
+        Ok(Plan { effects, command, ..self.empty_plan(now) })
     }
 
     fn empty_plan(&self, now: i64) -> Plan {
         let scope = if self.prefix.is_empty() { "" } else { " with the prefix " };
+        let keys = match self.request_revision() {
+            Some(revision) => format!("keys deleted at revision {}", text::grouped(revision)),
+            None => "deleted keys".to_owned(),
+        };
         Plan {
-            title: format!("Restore deleted keys{scope}{}", text::key(&self.prefix)),
+            title: format!("Restore {keys}{scope}{}", text::key(&self.prefix)),
             effects: Vec::new(),
-            options: Some(restore_options(&self.prefix, self.from, None)),
+            options: (!self.is_one_request).then(|| restore_options(&self.prefix, self.from, None)),
             keys: Vec::new(),
             key_count: 0,
             command: None,
@@ -89,12 +103,12 @@ impl Restore {
     async fn preview(&self, cluster: &Cluster, now: i64) -> Result<Plan, Error> {
         let (mut plan, mut skipped, mut bound) = (self.empty_plan(now), Skipped::default(), "");
         let (mut scan, started) = (self.scan(), Instant::now());
-        while let Some(batch) = scan.next_batch(cluster).await? {
+        while let Some(batch) = scan.next_batch(|range| cluster.range(range)).await? {
             if started.elapsed() > PREVIEW_TIME_BUDGET && plan.key_count > 0 {
                 bound = "at least ";
                 break;
             }
-            for kv in restorable(cluster, batch, now, &mut skipped).await? {
+            for kv in self.restorable(cluster, batch, now, &mut skipped).await? {
                 plan.key_count += 1;
                 plan.keys.extend((plan.key_count <= KEYS_SHOWN).then_some(kv.key));
             }
@@ -106,6 +120,9 @@ impl Restore {
         ];
         plan.effects.extend(skipped.sentences());
         plan.button = (plan.key_count > 0).then_some("Restore these keys");
+        if self.is_one_request {
+            return Ok(plan);
+        }
         let earlier = before_deletion(cluster, &self.prefix, self.from).await?;
         Ok(Plan { options: Some(restore_options(&self.prefix, self.from, earlier)), ..plan })
     }
@@ -138,8 +155,8 @@ impl Restore {
         skipped: &mut Skipped,
     ) -> Result<bool, Error> {
         let (mut scan, started) = (self.scan(), Instant::now());
-        while let Some(batch) = scan.next_batch(cluster).await? {
-            for kvs in restorable(cluster, batch, previewed, skipped).await?.chunks(CONCURRENT_WRITES) {
+        while let Some(batch) = scan.next_batch(|range| cluster.range(range)).await? {
+            for kvs in self.restorable(cluster, batch, previewed, skipped).await?.chunks(CONCURRENT_WRITES) {
                 self.start = kvs[0].key.clone();
                 if started.elapsed() > RESTORE_TIME_BUDGET {
                     return Ok(false);
@@ -158,13 +175,37 @@ impl Restore {
         Ok(true)
     }
 
+    /// Returns the selected keys of a sorted batch that have no lease and don't exist at `revision`.
+    async fn restorable(
+        &self,
+        cluster: &Cluster,
+        mut batch: Vec<KeyValue>,
+        revision: i64,
+        skipped: &mut Skipped,
+    ) -> Result<Vec<KeyValue>, Error> {
+        if let Some(deleted_at) = self.request_revision() {
+            remove_existing(cluster, &mut batch, deleted_at).await?;
+        }
+        skipped.existing += remove_existing(cluster, &mut batch, revision).await?;
+        skipped.leased += batch.extract_if(.., |kv| kv.lease != 0).count();
+        Ok(batch)
+    }
+
+    fn request_revision(&self) -> Option<i64> {
+        self.is_one_request.then_some(self.from.saturating_add(1))
+    }
+
     fn scan(&self) -> Scan {
         let KeyRange { key, range_end } = KeyRange::with_prefix(self.prefix.clone());
         Scan::values(KeyRange { key: key.max(self.start.clone()), range_end }, self.from)
     }
 
     fn link(&self) -> Link {
-        Link::restore(&self.prefix, self.from).with("start", &self.start)
+        let link = match self.request_revision() {
+            Some(revision) => Link::restore_request(&self.prefix, revision),
+            None => Link::restore(&self.prefix, self.from),
+        };
+        link.with("start", &self.start)
     }
 }
 
@@ -176,19 +217,13 @@ impl Skipped {
     }
 }
 
-/// Returns the keys of a sorted batch that have no lease and don't exist at `revision`.
-async fn restorable(
-    cluster: &Cluster,
-    mut batch: Vec<KeyValue>,
-    revision: i64,
-    skipped: &mut Skipped,
-) -> Result<Vec<KeyValue>, Error> {
-    let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Ok(batch) };
+/// Removes the keys that exist at `revision` from a sorted batch, and returns their number.
+async fn remove_existing(cluster: &Cluster, batch: &mut Vec<KeyValue>, revision: i64) -> Result<usize, Error> {
+    let before = batch.len();
+    let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Ok(0) };
     let mut scan = Scan::keys(KeyRange { key: first.key.clone(), range_end: next_key(&last.key) }, revision);
-    while let Some(existing) = scan.next_batch(cluster).await? {
-        let exists = |kv: &mut KeyValue| existing.binary_search_by(|other| other.key.cmp(&kv.key)).is_ok();
-        skipped.existing += batch.extract_if(.., exists).count();
+    while let Some(existing) = scan.next_batch(|range| cluster.range(range)).await? {
+        batch.retain(|kv| existing.binary_search_by(|other| other.key.cmp(&kv.key)).is_err());
     }
-    skipped.leased += batch.extract_if(.., |kv| kv.lease != 0).count();
-    Ok(batch)
+    Ok(before - batch.len())
 }

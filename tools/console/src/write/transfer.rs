@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use quorate_client::Error;
 use quorate_client::key_range::KeyRange;
+use quorate_client::scan::Scan;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use quorate_proto::mvccpb::KeyValue;
@@ -16,7 +17,6 @@ use tokio::sync::mpsc;
 
 use super::key::is_unchanged;
 use crate::read::Cluster;
-use crate::read::scan::Scan;
 
 pub(super) const CONCURRENT_WRITES: usize = 32;
 
@@ -41,7 +41,7 @@ fn parse(line: &str) -> Option<(Bytes, Bytes)> {
 /// Streams all keys under `prefix` at a single revision. Stops if the receiver is dropped.
 pub(crate) async fn export(cluster: Cluster, prefix: Bytes, out: mpsc::Sender<io::Result<Bytes>>) -> Result<(), Error> {
     let mut scan = Scan::values(KeyRange::with_prefix(prefix), 0);
-    while let Some(batch) = scan.next_batch(&cluster).await? {
+    while let Some(batch) = scan.next_batch(|range| cluster.range(range)).await? {
         let text: String = batch.iter().map(line).collect();
         if out.send(Ok(text.into())).await.is_err() {
             break;

@@ -68,7 +68,8 @@ impl AuditView<'_> {
         let [time, user, address, method, revision, result, target] = audit::cells(record);
         let restore = deleted_prefix(record, &self.filter.prefix)
             .filter(|_| self.may_write)
-            .map(|prefix| html!("<a href=\"{}\" data-row>Restore…</a>", Link::restore(&prefix, record.revision - 1)));
+            .map(|prefix| Link::restore_request(&prefix, record.revision))
+            .map(|link| html!("<a href=\"{}\" data-row>Restore…</a>", link));
         html!(
             "<tr><td class=\"nowrap\">{}<div class=\"muted\">revision {}</div></td><td class=\"text\"><b>{}</b><div>{}\
              </div></td><td class=\"text\">{}<div class=\"key\">{}</div></td><td class=\"text\">{}<div \
@@ -134,7 +135,9 @@ mod tests {
         let row = |may_write| AuditView { filter: Filter::default(), kind: "", may_write }.row(&record).into_string();
         let page = row(true);
         assert!(
-            page.contains("prefix=%3Ci%3E%0A&amp;from=7") && !page.contains("<i>") && !page.contains('\n'),
+            page.contains("prefix=%3Ci%3E%0A&amp;from=7&amp;request=1")
+                && !page.contains("<i>")
+                && !page.contains('\n'),
             "{page}"
         );
         assert!(!row(false).contains("Restore"));
