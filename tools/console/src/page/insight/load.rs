@@ -117,7 +117,7 @@ impl LoadView {
 
 fn group(title: &str, rows: &[TopRow], duration_ms: u32, link: impl Fn(&TopRow) -> Option<Link>) -> Html {
     let row = |row: &TopRow| {
-        let name = match link(row).filter(|_| !row.name.is_empty()) {
+        let name = match link(row).filter(|_| !matches!(*row.name, [] | [0])) {
             Some(link) => html!("<a class=\"key\" href=\"{}\" data-row>{}</a>", link, text::short_key(&row.name)),
             None => html!("<span class=\"key\">{}</span>", top::name(row)),
         };
