@@ -1,6 +1,6 @@
 //! The servers of the client, peer and metrics ports. This crate is internal to Quorate's binaries.
 //!
-//! - [`listener`] accepts connections, and [`content_type`] detects which requests are gRPC calls.
+//! - [`listener`] accepts connections, and [`headers`] detects which requests are gRPC calls.
 //! - [`client`] serves etcd's gRPC API, and [`gateway`] the same calls as JSON.
 //! - [`peer`] serves the other members.
 //! - [`admin`] serves health, metrics and version.
@@ -9,9 +9,9 @@
 
 pub mod admin;
 pub mod client;
-pub mod content_type;
 mod coop;
 pub mod gateway;
+pub mod headers;
 pub mod listener;
 pub mod peer;
 pub mod status;

@@ -17,7 +17,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::admin::{self, Admin};
-use super::content_type::is_grpc;
+use super::headers::is_grpc;
 use super::listener::{Listener, drain};
 use super::peer;
 

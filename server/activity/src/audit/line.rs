@@ -139,7 +139,12 @@ pub(super) fn escape(json: &mut String, text: &str) {
         match u8::try_from(unit).map(char::from) {
             Ok(c @ ('"' | '\\')) => json.extend(['\\', c]),
             Ok(c @ ' '..='~') => json.push(c),
-            _ => _ = write!(json, "\\u{unit:04x}"),
+            _ => {
+                json.push_str("\\u");
+                json.extend(
+                    [12, 8, 4, 0].into_iter().filter_map(|shift| char::from_digit(u32::from(unit >> shift) & 0xf, 16)),
+                );
+            }
         }
     }
 }

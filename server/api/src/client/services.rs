@@ -35,7 +35,7 @@ use super::kv::{self, large};
 use super::member::Member;
 use super::rpc_tracker::RpcTracker;
 use super::{auth, cluster, concurrency, decode_error, health, insight, lease, maintenance, policy, takeover, watch};
-use crate::content_type::is_grpc;
+use crate::headers::{header, is_grpc};
 use crate::{admin, status, timeout};
 
 /// gRPC overhead allowed on top of `--max-request-bytes`, as in etcd. Larger messages are rejected before decoding.
@@ -195,7 +195,8 @@ impl Services {
     }
 
     fn count_version(&self, headers: &HeaderMap, streams: bool) -> Result<(), Status> {
-        let version = match headers.get("client-api-version").map(|version| std::str::from_utf8(version.as_bytes())) {
+        let version = match header(headers, "client-api-version").map(|version| std::str::from_utf8(version.as_bytes()))
+        {
             Some(Ok(version)) => Some(version),
             Some(Err(_)) => return Err(Status::invalid_argument("etcdserver: invalid client api version")),
             None => None,
@@ -207,7 +208,7 @@ impl Services {
     /// Enforces the require-leader header and the restrictions on learners.
     fn admit(&self, path: &str, headers: &HeaderMap) -> Result<(), Status> {
         let raft = self.member.raft();
-        if headers.get("hasleader").is_some_and(|value| value == "true") && raft.leader() == 0 {
+        if header(headers, "hasleader").is_some_and(|value| value == "true") && raft.leader() == 0 {
             return Err(status::no_leader());
         }
         if raft.is_learner() && !allowed_on_learner(path) {
@@ -229,7 +230,7 @@ impl Services {
 /// Fails if `grpc-timeout` is zero or malformed. Other values needn't be enforced, because the client resets the stream
 /// at its deadline.
 fn check_timeout(headers: &HeaderMap) -> Result<(), Status> {
-    let Some(value) = headers.get(timeout::HEADER) else { return Ok(()) };
+    let Some(value) = header(headers, timeout::HEADER) else { return Ok(()) };
     match timeout::parse(value) {
         Some(Duration::ZERO) => Err(Status::deadline_exceeded("context deadline exceeded")),
         Some(_) => Ok(()),

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use quorate_api::admin;
-use quorate_api::content_type::is_grpc;
+use quorate_api::headers::is_grpc;
 use quorate_proto::served::etcdserverpb::cluster_server::ClusterServer;
 use quorate_proto::served::etcdserverpb::kv_server::KvServer;
 use quorate_proto::served::etcdserverpb::lease_server::LeaseServer;

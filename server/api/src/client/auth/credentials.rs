@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request};
 
+use crate::headers::header;
 use crate::listener::Remote;
 use crate::listener::tls::CommonName;
 
@@ -19,9 +20,9 @@ pub struct Credentials {
 impl Credentials {
     pub fn from_parts(metadata: &MetadataMap, extensions: &Extensions) -> Self {
         // HTTP clients send `authorization`. Some of them write `Bearer` before the token.
-        let token = metadata.get("token").or_else(|| metadata.get("authorization"));
+        let token = header(metadata.as_ref(), "token").or_else(|| metadata.as_ref().get(http::header::AUTHORIZATION));
         // A token that isn't valid UTF-8 must be rejected, not treated as missing.
-        let token = token.map(|value| String::from_utf8_lossy(value.as_encoded_bytes()));
+        let token = token.map(|value| String::from_utf8_lossy(value.as_bytes()));
         Self {
             token: token.map(|token| token.strip_prefix("Bearer ").unwrap_or(&token).to_owned()),
             common_name: extensions.get::<CommonName>().map(|name| name.0.clone()),

@@ -10,12 +10,12 @@ use quorate_proto::etcdserverpb::watch_client::WatchClient;
 use quorate_proto::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::served::etcdserverpb as pb;
-use quorate_proto::served::etcdserverpb::kv_server::Kv;
 use quorate_proto::served::etcdserverpb::lease_server::Lease;
 use quorate_proto::served::etcdserverpb::watch_server::WatchServer;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Status, Streaming};
 
+use crate::client::auth::Credentials;
 use crate::client::{kv, lease, watch};
 
 /// Services on which locks and elections are based.
@@ -39,12 +39,16 @@ impl LocalClient {
         (Self { services: services.clone(), metadata, extensions }, message)
     }
 
+    fn credentials(&self) -> Credentials {
+        Credentials::from_parts(&self.metadata, &self.extensions)
+    }
+
     fn request<T>(&self, message: T) -> Request<T> {
         Request::from_parts(self.metadata.clone(), self.extensions.clone(), message)
     }
 
     pub(super) async fn txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
-        self.services.kv.execute(self.request(request)).await
+        self.services.kv.txn(&self.credentials(), request).await
     }
 
     /// Executes a cleanup transaction as `root`, because the caller may have lost its permissions.
@@ -54,7 +58,7 @@ impl LocalClient {
 
     pub(super) async fn delete(&self, key: Bytes) -> Result<pb::DeleteRangeResponse, Status> {
         let request = pb::DeleteRangeRequest { key, ..Default::default() };
-        Ok(self.services.kv.delete_range(self.request(request)).await?.into_inner())
+        self.services.kv.delete_range(&self.credentials(), request).await
     }
 
     pub(super) async fn grant(&self, ttl: i64) -> Result<i64, Status> {

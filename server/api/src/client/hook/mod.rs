@@ -1,15 +1,18 @@
 //! The hook that sees each request's client, keys, sizes and outcome, and passes them to [`quorate_activity`].
 //!
-//! [`services`] routes every RPC through a [`PendingCall`]. [`request`] and [`response`] describe the messages, and
-//! [`admission`] applies the user's limit.
+//! [`kv`] and [`services`] route every RPC through a [`PendingCall`]. [`request`] and [`response`] describe the
+//! messages, and [`admission`] applies the user's limit.
 
 mod admission;
+mod kv;
 mod request;
 mod response;
 mod services;
 
 use std::time::Instant;
 
+use futures::StreamExt;
+use futures::stream::BoxStream;
 use quorate_activity::audit::Audit;
 use quorate_activity::holders::Holders;
 use quorate_activity::rate::{RangePermit, RateLimiter};
@@ -23,6 +26,8 @@ use tonic::{Code, Status};
 use self::response::Summarize;
 use super::auth::Credentials;
 use super::member::Member;
+
+type Messages<T> = BoxStream<'static, Result<T, Status>>;
 
 /// A member's consumers of requests.
 #[derive(Default)]
@@ -102,6 +107,11 @@ impl PendingCall {
             Ok(response) => self.succeed(response),
             Err(status) => self.fail(status),
         }
+    }
+
+    /// Records the request when its response stream ends.
+    fn observe_stream<T: Summarize + 'static>(mut self, messages: Messages<T>) -> Messages<T> {
+        messages.inspect(move |message| self.observe(message.as_ref())).boxed()
     }
 
     fn succeed(&mut self, response: &dyn Summarize) {

@@ -44,7 +44,7 @@ impl From<Call> for Description {
 
 impl Description {
     pub fn new(path: &'static str, request: &dyn Describe) -> Self {
-        let mut description = Self::from(Call { path, ..Call::default() });
+        let mut description = Self::from(Call { path, keys: Vec::with_capacity(1), ..Call::default() });
         request.describe(&mut description);
         // The size would reveal the length of a password.
         if !matches!(description.call.kind, Kind::Login | Kind::Admin) {

@@ -1,19 +1,14 @@
-//! Wraps the gRPC services in the hook. A new RPC doesn't compile until it is listed here.
+//! Wraps the gRPC services other than KV in the hook. A new RPC doesn't compile until it is listed here.
 
-use std::sync::Arc;
-
-use futures::StreamExt;
 use futures::future::BoxFuture;
-use futures::stream::BoxStream;
 use quorate_proto::served::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use quorate_proto::{insight, policy, takeover};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::PendingCall;
 use super::request::{Describe, Description};
 use super::response::Summarize;
+use super::{Messages, PendingCall};
 use crate::client::auth::Credentials;
-use crate::client::kv::large::{self, KvResponse};
 use crate::client::member::Member;
 use crate::client::{self, concurrency};
 
@@ -23,7 +18,6 @@ pub struct Hooked<S> {
 }
 
 type Handler<'a, T> = BoxFuture<'a, Result<Response<T>, Status>>;
-type Messages<T> = BoxStream<'static, Result<T, Status>>;
 
 fn start(member: &Member, path: &'static str, request: &Request<impl Describe>) -> PendingCall {
     let credentials = Credentials::from_parts(request.metadata(), request.extensions());
@@ -31,19 +25,6 @@ fn start(member: &Member, path: &'static str, request: &Request<impl Describe>) 
 }
 
 async fn unary<T: Summarize>(mut call: PendingCall, handler: Handler<'_, T>) -> Result<Response<T>, Status> {
-    run(&mut call, handler).await
-}
-
-/// Serves a unary RPC whose response may be large.
-async fn large<T: Summarize + KvResponse>(
-    mut call: PendingCall,
-    handler: Handler<'_, T>,
-) -> Result<Response<T>, Status> {
-    let response = run(&mut call, handler).await?;
-    large::respond(response.into_inner(), call.permit.take().map(Arc::new)).await
-}
-
-async fn run<T: Summarize>(call: &mut PendingCall, handler: Handler<'_, T>) -> Result<Response<T>, Status> {
     call.admit().await?;
     call.may_be_slow = true;
     let result = handler.await;
@@ -58,7 +39,7 @@ async fn stream<T: Summarize + 'static>(
 ) -> Result<Response<Messages<T>>, Status> {
     call.admit().await?;
     let response = handler.await.inspect_err(|status| call.fail(status))?;
-    Ok(response.map(|messages| messages.inspect(move |message| call.observe(message.as_ref())).boxed()))
+    Ok(response.map(|messages| call.observe_stream(messages)))
 }
 
 /// Each row names the function above that serves the RPC. The RPC after `except` bypasses the hook.
@@ -84,18 +65,6 @@ macro_rules! hooked {
             })?
         }
     };
-}
-
-hooked! {
-    impl pb::kv_server::Kv, "etcdserverpb.KV" for client::kv::Service {
-        large "Range" range(pb::RangeRequest) -> pb::RangeResponse;
-        stream "RangeStream" range_stream(pb::RangeRequest) -> Messages<pb::RangeStreamResponse>;
-        large "Put" put(pb::PutRequest) -> pb::PutResponse;
-        large "DeleteRange" delete_range(pb::DeleteRangeRequest) -> pb::DeleteRangeResponse;
-        large "Txn" txn(pb::TxnRequest) -> pb::TxnResponse;
-        unary "Compact" compact(pb::CompactionRequest) -> pb::CompactionResponse;
-    }
-    type RangeStreamStream = Messages<pb::RangeStreamResponse>;
 }
 
 hooked! {

@@ -13,14 +13,13 @@ use std::pin::pin;
 use opentelemetry::KeyValue;
 use quorate_machine::{background, threads};
 use quorate_proto::served::etcdserverpb as pb;
-use quorate_proto::served::etcdserverpb::kv_server::Kv;
 use quorate_proto::served::etcdserverpb::request_op::Request as Op;
 use quorate_store::apply;
 use quorate_store::auth::{AuthStore, Caller};
 use quorate_store::operation::Operation;
 use quorate_telemetry::traces;
 use read_timer::ReadTimer;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use super::auth::Credentials;
 use super::member::Member;
@@ -69,26 +68,6 @@ impl Service {
         let (store, is_long) = (self.member.store().clone(), self.has_long_range(&request));
         let response = self.spawn_read(is_long, move || store.read_txn(&request)).await?.map_err(status::store)?;
         permit.confirm(&self.member)?;
-        Ok(response)
-    }
-
-    pub async fn execute(&self, request: Request<pb::TxnRequest>) -> Result<pb::TxnResponse, Status> {
-        let (credentials, request) = Credentials::split(request);
-        let request = validate_txn(request, self.member.limits().max_txn_ops).await?;
-        let _span = traces::child_span("txn", || txn_attributes(&request));
-        let mut response = if check::is_read_only(&request) {
-            let describe = read_timer::describe_txn(&request);
-            let read = pin!(self.authorized_read_txn(&credentials, request));
-            let client = || self.member.client(&credentials);
-            self.reads.timed(Operation::ReadonlyTxn, read, client, describe, read_timer::describe_txn_response).await?
-        } else {
-            self.member.check_quota(quota::txn(&request)).await?;
-            let request = Box::new(pb::InternalRaftRequest { txn: Some(request), ..Default::default() });
-            let response = self.member.propose(&credentials, request).await?;
-            let apply::Response::Txn(response) = response else { return Err(unexpected_response()) };
-            response
-        };
-        self.member.fill_header(&mut response.header);
         Ok(response)
     }
 
@@ -167,31 +146,32 @@ fn txn_attributes(request: &pb::TxnRequest) -> Vec<KeyValue> {
     ]
 }
 
-#[tonic::async_trait]
-impl Kv for Service {
-    type RangeStreamStream = range_stream::Chunks;
-
-    async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
-        let (credentials, request) = Credentials::split(request);
+/// The RPCs, which `hook/kv.rs` serves.
+impl Service {
+    pub async fn range(
+        &self,
+        credentials: &Credentials,
+        request: pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, Status> {
         check::range(&request)?;
         let _span = traces::child_span("range", || range_attributes(&request));
         if !request.serializable && self.member.raft().is_learner() {
             return Err(status::not_for_learner());
         }
-        let ranged = pin!(self.authorized_range(&credentials, &request));
+        let ranged = pin!(self.authorized_range(credentials, &request));
         let describe = || read_timer::describe_range(&request);
-        let client = || self.member.client(&credentials);
+        let client = || self.member.client(credentials);
         let mut response =
             self.reads.timed(Operation::Range, ranged, client, describe, read_timer::describe_range_response).await?;
         self.member.fill_header(&mut response.header);
-        Ok(Response::new(response))
+        Ok(response)
     }
 
-    async fn range_stream(
+    pub async fn range_stream(
         &self,
-        request: Request<pb::RangeRequest>,
-    ) -> Result<Response<Self::RangeStreamStream>, Status> {
-        let (credentials, request) = Credentials::split(request);
+        credentials: &Credentials,
+        request: pb::RangeRequest,
+    ) -> Result<range_stream::Chunks, Status> {
         check::range_stream(&request)?;
         let _span = traces::child_span("range_streaming", || range_attributes(&request));
         if !request.serializable {
@@ -199,50 +179,64 @@ impl Kv for Service {
         }
         let authorize =
             |caller: &Caller, registry: &AuthStore| caller.check_read(registry, &request.key, &request.range_end);
-        let permit = self.member.authorize(&credentials, authorize).await?;
-        Ok(Response::new(range_stream::start(self.member.clone(), permit, request)))
+        let permit = self.member.authorize(credentials, authorize).await?;
+        Ok(range_stream::start(self.member.clone(), permit, request))
     }
 
-    async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
-        let (credentials, request) = Credentials::split(request);
+    pub async fn put(&self, credentials: &Credentials, request: pb::PutRequest) -> Result<pb::PutResponse, Status> {
         check::put(&request)?;
         let _span = traces::child_span("put", Vec::new);
         self.member.check_quota(quota::put(&request)).await?;
         let request = Box::new(pb::InternalRaftRequest { put: Some(request), ..Default::default() });
-        let response = self.member.propose(&credentials, request).await?;
+        let response = self.member.propose(credentials, request).await?;
         let apply::Response::Put(mut response) = response else { return Err(unexpected_response()) };
         self.member.fill_header(&mut response.header);
-        Ok(Response::new(response))
+        Ok(response)
     }
 
-    async fn delete_range(
+    pub async fn delete_range(
         &self,
-        request: Request<pb::DeleteRangeRequest>,
-    ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
-        let (credentials, request) = Credentials::split(request);
+        credentials: &Credentials,
+        request: pb::DeleteRangeRequest,
+    ) -> Result<pb::DeleteRangeResponse, Status> {
         check::delete_range(&request)?;
         let _span = traces::child_span("delete_range", Vec::new);
         let request = Box::new(pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() });
-        let response = self.member.propose(&credentials, request).await?;
+        let response = self.member.propose(credentials, request).await?;
         let apply::Response::DeleteRange(mut response) = response else { return Err(unexpected_response()) };
         self.member.fill_header(&mut response.header);
-        Ok(Response::new(response))
+        Ok(response)
     }
 
-    async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
-        self.execute(request).await.map(Response::new)
+    pub async fn txn(&self, credentials: &Credentials, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
+        let request = validate_txn(request, self.member.limits().max_txn_ops).await?;
+        let _span = traces::child_span("txn", || txn_attributes(&request));
+        let mut response = if check::is_read_only(&request) {
+            let describe = read_timer::describe_txn(&request);
+            let read = pin!(self.authorized_read_txn(credentials, request));
+            let client = || self.member.client(credentials);
+            self.reads.timed(Operation::ReadonlyTxn, read, client, describe, read_timer::describe_txn_response).await?
+        } else {
+            self.member.check_quota(quota::txn(&request)).await?;
+            let request = Box::new(pb::InternalRaftRequest { txn: Some(request), ..Default::default() });
+            let response = self.member.propose(credentials, request).await?;
+            let apply::Response::Txn(response) = response else { return Err(unexpected_response()) };
+            response
+        };
+        self.member.fill_header(&mut response.header);
+        Ok(response)
     }
 
-    async fn compact(
+    pub async fn compact(
         &self,
-        request: Request<pb::CompactionRequest>,
-    ) -> Result<Response<pb::CompactionResponse>, Status> {
-        let (credentials, request) = Credentials::split(request);
+        credentials: &Credentials,
+        request: pb::CompactionRequest,
+    ) -> Result<pb::CompactionResponse, Status> {
         let _span = traces::child_span("compact", || {
             vec![KeyValue::new("is_physical", request.physical), KeyValue::new("rev", request.revision)]
         });
         let internal = pb::InternalRaftRequest { compaction: Some(request), ..Default::default() };
-        let response = self.member.propose(&credentials, internal).await?;
+        let response = self.member.propose(credentials, internal).await?;
         let apply::Response::Compaction(mut response) = response else { return Err(unexpected_response()) };
         if request.physical {
             self.member.store().wait_compaction(request.revision).await.map_err(status::store)?;
@@ -252,6 +246,6 @@ impl Kv for Service {
         if let Some(header) = &mut response.header {
             header.revision = self.member.store().revision();
         }
-        Ok(Response::new(response))
+        Ok(response)
     }
 }

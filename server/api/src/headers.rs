@@ -1,7 +1,12 @@
-//! Distinguishes gRPC from plain HTTP requests on the same port.
+//! Reads the headers that every request is checked for.
 
-use http::Request;
 use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, Request};
+
+/// Finds a header by its lowercase name. gRPC requests have so few that a scan is faster than hashing the name.
+pub fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a HeaderValue> {
+    headers.keys().find(|key| key.as_str() == name).and_then(|key| headers.get(key))
+}
 
 pub fn is_grpc<B>(request: &Request<B>) -> bool {
     let content_type = request.headers().get(CONTENT_TYPE);
