@@ -124,7 +124,10 @@ mod tests {
 
     /// Free-form string flags whose values may be logged. A new flag belongs here, unless `quorate_format::secret`
     /// redacts it.
-    const LOGGABLE_FLAGS: [&str; 47] = [
+    const LOGGABLE_FLAGS: [&str; 50] = [
+        "audit-log-path",
+        "audit-log-prefixes",
+        "audit-log-users",
         "auth-token",
         "auto-compaction-mode",
         "auto-compaction-retention",
