@@ -311,7 +311,7 @@ mod tests {
                 "memer",
                 "unknown command \"memer\" for \"etcdctl\"\n\nDid you mean this?\n\tmember\n\nRun 'etcdctl --help' for usage.",
             ),
-            ("unheard", "unknown command \"unheard\" for \"etcdctl\"\nRun 'etcdctl --help' for usage."),
+            ("foo", "unknown command \"foo\" for \"etcdctl\"\nRun 'etcdctl --help' for usage."),
         ] {
             assert_eq!(read(line).unwrap_err().message(), text);
         }

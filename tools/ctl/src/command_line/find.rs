@@ -59,9 +59,10 @@ fn subcommand<'a>(command: &'a Command, name: &OsStr) -> Option<&'a Command> {
 pub(super) fn suggestions(root: &Command, typed: &str) -> String {
     let typed = typed.to_lowercase();
     let names = root.get_subcommands().map(Command::get_name).filter(|name| *name != "help");
-    let names: Vec<&str> = names
-        .filter(|name| name.starts_with(&typed) || strsim::levenshtein(name, &typed) <= EDIT_DISTANCE_MAX)
-        .collect();
+    // Two edits lead from most short words to these commands, where etcd's etcdctl suggests nothing.
+    let max_edits = |name: &str| if matches!(name, "du" | "top") { 1 } else { EDIT_DISTANCE_MAX };
+    let names: Vec<&str> =
+        names.filter(|name| name.starts_with(&typed) || strsim::levenshtein(name, &typed) <= max_edits(name)).collect();
     if names.is_empty() { String::new() } else { format!("\n\nDid you mean this?\n\t{}\n", names.join("\n\t")) }
 }
 
