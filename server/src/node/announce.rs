@@ -124,7 +124,8 @@ mod tests {
 
     /// Free-form string flags whose values may be logged. A new flag belongs here, unless `quorate_format::secret`
     /// redacts it.
-    const LOGGABLE_FLAGS: [&str; 50] = [
+    const LOGGABLE_FLAGS: [&str; 51] = [
+        "audit-log-kinds",
         "audit-log-path",
         "audit-log-prefixes",
         "audit-log-users",
