@@ -11,6 +11,7 @@ mod members;
 mod service;
 mod services;
 mod snapshot;
+mod upgrade;
 mod vote;
 
 pub use connection::Connection;

@@ -18,7 +18,7 @@ use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tower::Service as _;
 
-use super::{Connection, Service, downgrade, hash, members};
+use super::{Connection, Service, downgrade, hash, members, upgrade};
 use crate::admin;
 use crate::client::{Member, insight};
 
@@ -69,6 +69,10 @@ impl Services {
                 Ok(_) => self.insight.clone().call(request),
                 Err(refused) => Box::pin(std::future::ready(Ok(refused.into_http()))),
             }
+        } else if upgrade::is_requested(&request) {
+            connection.identify_peer(request.headers(), &self.service.raft);
+            let response = upgrade::accept(&self.service, request).unwrap_or_else(tonic::Status::into_http);
+            Box::pin(std::future::ready(Ok(response)))
         } else {
             admin::serve(self.http.clone(), request)
         }

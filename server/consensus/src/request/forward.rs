@@ -7,7 +7,7 @@ use quorate_proto::peer::{ProposeOutcome, ProposeRequest};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::status::Status;
-use crate::transport::{Traffic, Transport};
+use crate::transport::Transport;
 
 /// Maximum number of queued proposals. A full queue applies backpressure.
 const QUEUE_CAPACITY: usize = 16 << 10;
@@ -15,7 +15,7 @@ const QUEUE_CAPACITY: usize = 16 << 10;
 const MAX_BATCH_PROPOSALS: usize = 1024;
 const MAX_BATCH_BYTES: usize = 1 << 20;
 /// Maximum number of concurrent Propose RPCs. Each lasts until its proposals are applied.
-const MAX_RPCS_IN_FLIGHT: usize = 64;
+pub const MAX_RPCS_IN_FLIGHT: usize = 64;
 
 pub struct Forwarder {
     queue: mpsc::Sender<QueuedProposal>,
@@ -32,7 +32,7 @@ impl Forwarder {
     /// Spawns the forwarding task, which watches `status` for leader changes.
     pub fn start(transport: Transport, status: watch::Receiver<Status>) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE_CAPACITY);
-        tokio::spawn(run(transport, status, waiting));
+        tokio::spawn(run(Arc::new(transport), status, waiting));
         Self { queue }
     }
 
@@ -46,7 +46,7 @@ impl Forwarder {
     }
 }
 
-async fn run(transport: Transport, status: watch::Receiver<Status>, mut waiting: mpsc::Receiver<QueuedProposal>) {
+async fn run(transport: Arc<Transport>, status: watch::Receiver<Status>, mut waiting: mpsc::Receiver<QueuedProposal>) {
     let permits = Arc::new(Semaphore::new(MAX_RPCS_IN_FLIGHT));
     let mut held = None;
     loop {
@@ -89,23 +89,13 @@ async fn send_batch(
 ) {
     let (data, decided): (Vec<_>, Vec<_>) = batch.into_iter().map(|waiting| (waiting.data, waiting.decided)).unzip();
     let is_successor = |member: u64| member != 0 && member != leader;
-    let is_replaced = is_successor(status.borrow().leader);
-    let client = match transport.client(leader, Traffic::Forward) {
-        Ok(client) => (!is_replaced).then_some(client),
-        Err(error) => {
-            // The leader was removed, or its address isn't known yet, as is normal while a new member receives its
-            // first snapshot.
-            tracing::debug!(leader = format!("{leader:x}"), %error, "failed to reach the leader");
-            None
-        }
-    };
-    let Some(mut client) = client else {
+    if is_successor(status.borrow().leader) {
         for decided in decided {
             // The requester may have stopped waiting.
             let _ = decided.send(ProposeOutcome::NotLeader);
         }
         return;
-    };
+    }
     // Once another member is leader, give this RPC only one more RPC timeout. The number of RPCs in flight is limited,
     // so a hung former leader could otherwise block forwarding to the new one.
     let overdue = async {
@@ -114,12 +104,11 @@ async fn send_batch(
         tokio::time::sleep(transport.timing().rpc).await;
     };
     let result = tokio::select! {
-        result = client.propose(transport.request(leader, ProposeRequest { requests: data })) => result,
+        result = transport.propose(leader, ProposeRequest { requests: data }) => result,
         () = overdue => Err(tonic::Status::deadline_exceeded("the former leader does not respond")),
     };
     match result {
         Ok(response) => {
-            let response = response.into_inner();
             for (decided, outcome) in decided.into_iter().zip(response.outcomes()) {
                 let _ = decided.send(outcome);
             }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -13,15 +14,26 @@ use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use parking_lot::Mutex;
 use quorate_format::position::Position;
+use quorate_proto::peer;
 use tokio::sync::Semaphore;
 
 use crate::handle::{Core, Error};
-use crate::transport::{Traffic, wire};
+use crate::transport::wire;
 use crate::types::{self, TypeConfig, Vote};
 
 /// Maximum number of leadership-confirming heartbeats in flight to one peer. The limit is reached only if that peer is
 /// slow, because each member requests only one read index at a time.
 const MAX_CONFIRMATIONS_IN_FLIGHT: usize = 16;
+
+/// The nearest voters that complete a quorum are asked first, and the others only after this delay.
+const HEDGE_DELAY: Duration = Duration::from_millis(1);
+
+/// A member that requests a read index, with its vote at a time after its reads have arrived. If that is the leader's
+/// vote, the request proves as much as a response to a heartbeat.
+pub struct Follower {
+    pub id: u64,
+    pub vote: peer::Vote,
+}
 
 /// Semaphores that limit the leadership confirmations in flight, by member ID.
 #[derive(Default)]
@@ -43,9 +55,22 @@ pub fn is_quorum(members: &BTreeSet<u64>, voters: &[BTreeSet<u64>]) -> bool {
 }
 
 impl Core {
+    /// Returns the newest vote in the WAL. A vote gets there before any other member learns of it, so this member has
+    /// helped to elect no later leader.
+    pub(crate) fn logged_vote(&self) -> peer::Vote {
+        let state = self.wal.state().unwrap_or_default();
+        peer::Vote { term: state.term, node_id: Some(state.vote), committed: state.vote_committed }
+    }
+
     /// Confirms leadership with a quorum. Returns the leader's term and a read index that covers every write
     /// acknowledged before this call.
     pub(crate) async fn confirm_leadership(&self) -> Result<Position, Error> {
+        self.confirm_leadership_for(None).await
+    }
+
+    /// Like [`confirm_leadership`](Self::confirm_leadership), but counts `requester` towards the quorum. The read index
+    /// then covers the writes acknowledged before that member's reads arrived.
+    pub(crate) async fn confirm_leadership_for(&self, requester: Option<Follower>) -> Result<Position, Error> {
         let read_state =
             |state: &openraft::RaftState<TypeConfig>| (*state.vote_ref(), state.membership_state.effective().clone());
         let applied = self.applied.borrow().index;
@@ -64,7 +89,8 @@ impl Core {
             return Err(Error::NotLeader);
         }
         debug_assert!(position.index >= applied, "a read index covers every acknowledged write: {position}, {applied}");
-        let is_confirmed = self.is_followed_by_quorum(vote, membership.membership().get_joint_config()).await;
+        let known = requester.filter(|member| member.vote == wire::vote_to_wire(&vote)).map(|member| member.id);
+        let is_confirmed = self.complete_quorum(known, vote, membership.membership().get_joint_config()).await;
         if is_confirmed { Ok(position) } else { Err(Error::Timeout) }
     }
 
@@ -79,13 +105,30 @@ impl Core {
 
     /// Returns whether a quorum of `voters` accepts a heartbeat with this leader's `vote` within an election timeout.
     pub(crate) async fn is_followed_by_quorum(&self, vote: Vote, voters: &[BTreeSet<u64>]) -> bool {
+        self.complete_quorum(None, vote, voters).await
+    }
+
+    /// Sends heartbeats until this leader, its `known` follower and those who accept them are a quorum.
+    async fn complete_quorum(&self, known: Option<u64>, vote: Vote, voters: &[BTreeSet<u64>]) -> bool {
         let mut following = BTreeSet::from([self.identity.member_id]);
+        following.extend(known);
         if is_quorum(&following, voters) {
             return true;
         }
-        let others = voters.iter().flatten().copied().filter(|id| *id != self.identity.member_id).collect();
-        let confirm = |(id, permits)| async move { self.is_followed_by(id, vote, permits).await.then_some(id) };
-        let mut responses: FuturesUnordered<_> = self.confirmations.permits(&others).into_iter().map(confirm).collect();
+        let others = voters.iter().flatten().copied().filter(|id| !following.contains(id)).collect();
+        let mut others = self.confirmations.permits(&others);
+        others.sort_by_cached_key(|(id, _)| (!self.transport.is_responsive(*id), self.transport.round_trip(*id)));
+        let (mut asked, mut responses) = (following.clone(), FuturesUnordered::new());
+        for (id, permits) in others {
+            let is_spare = is_quorum(&asked, voters);
+            asked.insert(id);
+            responses.push(async move {
+                if is_spare {
+                    tokio::time::sleep(HEDGE_DELAY).await;
+                }
+                self.is_followed_by(id, vote, permits).await.then_some(id)
+            });
+        }
         let counted = async {
             while let Some(response) = responses.next().await {
                 following.extend(response);
@@ -100,16 +143,15 @@ impl Core {
 
     async fn is_followed_by(&self, target: u64, vote: Vote, permits: Arc<Semaphore>) -> bool {
         let Ok(permit) = permits.acquire_owned().await else { return false };
-        let Ok(mut client) = self.transport.client(target, Traffic::Heartbeat) else { return false };
         let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
-        let request = self.transport.request(target, wire::append_request(heartbeat));
-        let timeout = self.transport.timing().rpc;
+        let transport = self.transport.clone();
         // Spawned, so that reaching a quorum doesn't cancel the RPC: HTTP/2 servers close connections with many stream
         // resets.
         let call = tokio::spawn(async move {
             let _permit = permit;
-            let response = tokio::time::timeout(timeout, client.append_once(request)).await.ok()?.ok()?;
-            wire::append_response(response.into_inner()).ok()
+            let call = transport.append_once(target, &[], wire::append_request(heartbeat));
+            let response = tokio::time::timeout(transport.timing().rpc, call).await.ok()?.ok()?;
+            wire::append_response(response).ok()
         });
         matches!(call.await, Ok(Some(AppendEntriesResponse::Success)))
     }

@@ -4,12 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_format::position::Position;
-use quorate_proto::peer::ReadIndexRequest;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::handle::{Core, Error, Handle};
 use crate::status::Status;
-use crate::transport::Traffic;
 
 /// Maximum number of reads queued for the next read index round.
 const QUEUE_CAPACITY: usize = 64 << 10;
@@ -124,11 +122,10 @@ async fn request_read_index(raft: &Handle, leader: u64) -> Result<u64, Error> {
     if leader == core.identity.member_id {
         return core.read_index().await;
     }
-    let mut client = core.transport.client(leader, Traffic::Forward).map_err(|_| Error::NoLeader)?;
-    let call = client.read_index(core.transport.request(leader, ReadIndexRequest {}));
-    // One round trip to the leader, and one from there to a quorum.
+    let call = core.transport.read_index(leader, core.logged_vote());
+    // One round trip to the leader, and at most one from there to a quorum.
     match tokio::time::timeout(2 * core.transport.timing().rpc, call).await {
-        Ok(Ok(response)) => Ok(response.into_inner().index),
+        Ok(Ok(index)) => Ok(index),
         Ok(Err(_)) | Err(_) => Err(Error::Timeout),
     }
 }

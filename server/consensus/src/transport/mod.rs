@@ -1,12 +1,15 @@
 //! The peer transport: connections, addresses and liveness. [`network`] sends openraft's messages, [`peer`] serves
-//! them, and [`wire`] converts them.
+//! them, and [`wire`] converts them. The frequent ones move from gRPC to [`framed`] connections.
 
 mod activity_log;
 pub(crate) mod addresses;
+mod append_stream;
+pub mod framed;
 pub(crate) mod hash;
 pub(crate) mod network;
 pub(crate) mod peer;
 pub(crate) mod probe;
+mod rpc;
 pub mod wire;
 
 use std::collections::HashMap;
@@ -72,6 +75,7 @@ pub struct Transport {
     process_id: ProcessId,
     timing: Timing,
     channels: Arc<Mutex<HashMap<(u64, Traffic), Channel>>>,
+    upgrades: Arc<Mutex<framed::calls::Upgrades>>,
     /// Peers that respond to heartbeats. The others are offline or were never contacted.
     active: watch::Sender<HashMap<u64, ActivePeer>>,
     activity_log: Arc<ActivityLog>,
@@ -140,6 +144,7 @@ impl Transport {
             process_id: ProcessId::new(identity),
             timing,
             channels: Arc::default(),
+            upgrades: Arc::default(),
             active: watch::Sender::default(),
             activity_log: Arc::new(ActivityLog::new(identity.member_id, timing.inactivity)),
             addresses: Addresses::default(),
@@ -211,19 +216,23 @@ impl Transport {
         self.open_channel(NO_MEMBER, &[url.to_owned()], NoopObserver.meter(NO_MEMBER))
     }
 
+    fn connector(&self, target: u64, peer_urls: &[String]) -> PeerConnector {
+        PeerConnector {
+            target,
+            fallback_urls: peer_urls.to_vec(),
+            addresses: self.addresses.clone(),
+            dial: self.dial.clone(),
+            timeout: self.timing.connect,
+        }
+    }
+
     fn open_channel(
         &self,
         target: u64,
         peer_urls: &[String],
         meter: Arc<dyn Meter>,
     ) -> Result<Channel, Unreachable<C>> {
-        let peer_connector = PeerConnector {
-            target,
-            fallback_urls: peer_urls.to_vec(),
-            addresses: self.addresses.clone(),
-            dial: self.dial.clone(),
-            timeout: self.timing.connect,
-        };
+        let peer_connector = self.connector(target, peer_urls);
         let url = peer_connector.urls().into_iter().next();
         let url = url.ok_or_else(|| Unreachable::from_string(format!("member {target:x} has no peer URL")))?;
         let address = Address::parse(&url, false)
@@ -337,6 +346,7 @@ impl Transport {
                     transport.active.send_modify(|active| active.retain(|id, _| peer_urls.contains_key(id)));
                     transport.activity_log.retain(|id| peer_urls.contains_key(id));
                     transport.channels.lock().retain(|(id, _), _| peer_urls.contains_key(id));
+                    transport.upgrades.lock().retain(|(id, _), _| peer_urls.contains_key(id));
                     transport.addresses.update(&peer_urls);
                     if let Some(heartbeats) = transport.integrity.heartbeats() {
                         heartbeats.on_status(&status);

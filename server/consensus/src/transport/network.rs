@@ -8,22 +8,22 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderError,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use quorate_backoff::Backoff;
 use quorate_proto::peer::peer_client::PeerClient;
-use quorate_proto::peer::{AppendRequest, AppendResponse};
 use tokio::sync::mpsc;
-use tonic::Streaming;
 use tonic::transport::Channel;
 
+use super::append_stream::{APPENDS_IN_FLIGHT_MAX, Protocol, read_results, send_requests};
+use super::framed::appends::{self, Upgrade};
 use super::{Traffic, Transport, wire};
 use crate::integrity::fork;
 use crate::observer::Direction;
 use crate::snapshot::checkpoint::{Snapshot, SnapshotDir};
 use crate::snapshot::send;
-use crate::types::{self, LogId, Peer, TypeConfig, Vote};
+use crate::types::{self, Peer, TypeConfig, Vote};
 
 type C = TypeConfig;
 
@@ -33,13 +33,6 @@ const REOPEN_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration
 const MAX_SNAPSHOT_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Delay before a failed checkpoint is retried. Short, because the quorum may depend on the follower that needs it.
 const CHECKPOINT_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Maximum number of unacknowledged appends to a follower on a LAN. Entries that wait for a free slot are batched into
-/// one append, so a higher limit would only produce smaller batches.
-const APPENDS_IN_FLIGHT: usize = 4;
-/// Round-trip times up to this count as LAN latency, because load alone can cause such delays.
-const LAN_ROUND_TRIP: Duration = Duration::from_millis(10);
-/// Upper bound of the pipelining window at any latency.
-const APPENDS_IN_FLIGHT_MAX: usize = 512;
 
 impl RaftNetworkFactory<C> for Transport {
     type Network = Network;
@@ -67,11 +60,20 @@ pub struct Network {
     last_heartbeat: Option<Instant>,
     /// Exists while attempts to open an append stream fail.
     reopen: Option<Backoff>,
+    upgrade: Upgrade,
 }
 
 impl Network {
     fn new(transport: Transport, target: u64, node: &Peer, traffic: Traffic) -> Self {
-        Self { transport, target, peer_urls: node.peer_urls.clone(), traffic, last_heartbeat: None, reopen: None }
+        Self {
+            transport,
+            target,
+            peer_urls: node.peer_urls.clone(),
+            traffic,
+            last_heartbeat: None,
+            reopen: None,
+            upgrade: Upgrade::default(),
+        }
     }
 
     fn client(&self) -> Result<PeerClient<Channel>, Unreachable<C>> {
@@ -82,8 +84,8 @@ impl Network {
     /// Awaits an RPC and passes any rejection to the transport, since it may report that this member was removed.
     async fn inspect_rejection<T>(
         &self,
-        call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
-    ) -> Result<tonic::Response<T>, tonic::Status> {
+        call: impl Future<Output = Result<T, tonic::Status>>,
+    ) -> Result<T, tonic::Status> {
         call.await.inspect_err(|status| self.transport.handle_rejection(self.target, status))
     }
 
@@ -117,7 +119,7 @@ fn log_if_late(target: u64, gap: Duration, interval: Duration, election: Duratio
 }
 
 /// Converts a gRPC status for openraft, which backs off on `Unreachable` and retries other errors immediately.
-fn rpc_error(status: tonic::Status) -> RPCError<C> {
+pub(super) fn rpc_error(status: tonic::Status) -> RPCError<C> {
     match status.code() {
         tonic::Code::Unavailable | tonic::Code::FailedPrecondition | tonic::Code::Unimplemented => {
             RPCError::Unreachable(Unreachable::from_string(status.message()))
@@ -128,124 +130,13 @@ fn rpc_error(status: tonic::Status) -> RPCError<C> {
 
 async fn with_timeout<T>(
     timeout: Duration,
-    call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+    call: impl Future<Output = Result<T, tonic::Status>>,
 ) -> Result<T, RPCError<C>> {
     match tokio::time::timeout(timeout, call).await {
-        Ok(Ok(response)) => Ok(response.into_inner()),
+        Ok(Ok(response)) => Ok(response),
         Ok(Err(status)) => Err(rpc_error(status)),
         Err(_) => Err(RPCError::Network(NetworkError::from_string(format!("no response within {timeout:?}")))),
     }
-}
-
-/// An append in flight: the leader's term, the previous log ID and the last log ID.
-type InFlight = (u64, Option<LogId>, Option<LogId>);
-
-/// Returns the pipelining window: the maximum number of appends in flight. It grows by one per millisecond above
-/// [`LAN_ROUND_TRIP`], so that writes don't queue behind earlier round trips.
-fn window(round_trip: Duration) -> usize {
-    APPENDS_IN_FLIGHT
-        .saturating_add(round_trip.saturating_sub(LAN_ROUND_TRIP).as_millis() as usize)
-        .min(APPENDS_IN_FLIGHT_MAX)
-}
-
-/// Returns the request side of an append stream. Records each request in `sent` before it is sent.
-fn send_requests<S>(
-    input: S,
-    sent: mpsc::Sender<InFlight>,
-    target: u64,
-    transport: Transport,
-) -> impl Stream<Item = AppendRequest>
-where
-    S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
-{
-    futures::stream::unfold((input, sent, transport, None), move |(mut input, sent, transport, last_sent)| async move {
-        // Wait for a free slot in the window before pulling the next request, so that it batches as many entries as
-        // possible.
-        drop(sent.reserve_many(APPENDS_IN_FLIGHT_MAX + 1 - window(transport.round_trip(target))).await.ok()?);
-        let permit = sent.clone().reserve_owned().await.ok()?;
-        let request = tokio::select! {
-            biased;
-            // The response stream is closed. Don't read more entries: they may have been purged.
-            () = sent.closed() => None,
-            request = input.next() => request,
-        }?;
-        let prev = request.prev_log_id;
-        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
-        permit.send((request.vote.leader_id.term, prev, last));
-        // Attach the previous entry's checksum for split brain detection, unless this stream sent that entry.
-        let sum = match (transport.integrity().wal(), prev.filter(|_| prev != last_sent)) {
-            (Some(log), Some(prev)) => fork::checksum_at(log, types::position(&prev)).await,
-            _ => None,
-        };
-        Some((AppendRequest { sum, ..wire::append_request(request) }, (input, sent, transport, last)))
-    })
-}
-
-/// Awaits a response, polling `should_abort` every `poll_interval`. Returns `None` once that is true.
-async fn await_unless<T>(
-    response: impl Future<Output = T>,
-    poll_interval: Duration,
-    should_abort: impl Fn() -> bool,
-) -> Option<T> {
-    tokio::pin!(response);
-    loop {
-        match tokio::time::timeout(poll_interval, &mut response).await {
-            Ok(response) => return Some(response),
-            Err(_) if should_abort() => return None,
-            Err(_) => {}
-        }
-    }
-}
-
-/// Returns the response side of an append stream, and records the follower's acknowledgements. Ends after the first
-/// append that isn't fully accepted.
-pub(crate) fn read_results(
-    responses: Streaming<AppendResponse>,
-    in_flight: mpsc::Receiver<InFlight>,
-    target: u64,
-    transport: Transport,
-) -> impl Stream<Item = Result<StreamAppendResult<C>, RPCError<C>>> {
-    futures::stream::unfold(Some((responses, in_flight, transport)), move |state| async move {
-        let (mut responses, mut in_flight, transport) = state?;
-        // Abort the stream if the follower stops acknowledging while this leader's disk is full. openraft doesn't purge
-        // entries that are in flight, so the leader could otherwise never free WAL space.
-        let is_full =
-            || transport.integrity().heartbeats().is_some_and(|heartbeats| heartbeats.is_full(transport.own_id()));
-        let needs_space = || !in_flight.is_empty() && is_full();
-        let poll_interval = 10 * transport.timing().rpc;
-        let Some(response) = await_unless(responses.message(), poll_interval, needs_space).await else {
-            let reason = "the follower acknowledges nothing, and the leader must purge its WAL to free space";
-            return Some((Err(RPCError::Network(NetworkError::from_string(reason))), None));
-        };
-        let response = match response {
-            Ok(Some(response)) => response,
-            Ok(None) => return None,
-            Err(status) => return Some((Err(rpc_error(status)), None)),
-        };
-        let (term, prev, last) = in_flight.recv().await?;
-        match wire::append_response(response) {
-            Ok(AppendEntriesResponse::Success) => {
-                transport.integrity().acknowledged.record(
-                    target,
-                    types::term(term),
-                    types::position_or_start(last.as_ref()).index,
-                );
-                Some((Ok(Ok(last)), Some((responses, in_flight, transport))))
-            }
-            Ok(AppendEntriesResponse::PartialSuccess(matched)) => Some((Ok(Ok(matched)), None)),
-            Ok(AppendEntriesResponse::HigherVote(vote)) => Some((Ok(Err(StreamAppendError::HigherVote(vote))), None)),
-            Ok(AppendEntriesResponse::Conflict) => match prev {
-                Some(prev) => Some((Ok(Err(StreamAppendError::Conflict(prev))), None)),
-                None => Some((
-                    Err(RPCError::Network(NetworkError::from_string(
-                        "the follower reports a conflict at the start of the log",
-                    ))),
-                    None,
-                )),
-            },
-            Err(error) => Some((Err(RPCError::Network(NetworkError::new(&error))), None)),
-        }
-    })
 }
 
 impl RaftNetworkV2<C> for Network {
@@ -264,10 +155,10 @@ impl RaftNetworkV2<C> for Network {
         if let Some(log) = self.transport.integrity().wal().filter(|_| !self.transport.is_responsive(self.target)) {
             message.sum = fork::last_checksum(log).await;
         }
-        let request = self.transport.request(self.target, message);
         let (started, timing) = (Instant::now(), self.transport.timing());
         let last = self.last_heartbeat.take();
-        let result = with_timeout(option.hard_ttl(), self.inspect_rejection(self.client()?.append_once(request))).await;
+        let call = self.transport.append_once(self.target, &self.peer_urls, message);
+        let result = with_timeout(option.hard_ttl(), self.inspect_rejection(call)).await;
         // The next heartbeat waits for this response. Don't count that network delay as the leader being late.
         self.last_heartbeat = Some(started + started.elapsed().saturating_sub(timing.heartbeat));
         self.transport.record_rpc_result(self.target, result.as_ref().err());
@@ -298,19 +189,27 @@ impl RaftNetworkV2<C> for Network {
             return stream_append_sequential(self, input, option);
         }
         async move {
+            let (target, transport) = (self.target, self.transport.clone());
+            let (sent, in_flight) = mpsc::channel(APPENDS_IN_FLIGHT_MAX);
+            if let Some(connection) = self.upgrade.take() {
+                let requests = send_requests(input, sent, target, transport.clone(), Protocol::Framed);
+                let responses = appends::send(connection, requests);
+                return Ok(read_results(responses, in_flight, target, transport, Protocol::Framed).boxed());
+            }
             // openraft backs off between requests, but the stream opens before the first request, so back off here.
             match &mut self.reopen {
                 Some(backoff) => backoff.wait().await,
                 None => self.reopen = Some(REOPEN_BACKOFF),
             }
-            let (sent, in_flight) = mpsc::channel(APPENDS_IN_FLIGHT_MAX);
-            let requests = send_requests(input, sent, self.target, self.transport.clone());
-            let request = self.transport.append_stream_request(self.target, requests);
+            // End this stream once a framed connection is ready. openraft then opens the next one.
+            let input = input.take_until(self.upgrade.prepare(transport.clone(), target).boxed());
+            let requests = send_requests(input, sent, target, transport.clone(), Protocol::Grpc);
+            let request = transport.append_stream_request(target, requests);
             let mut client = self.client()?;
             // No timeout: the follower sends the response headers immediately, and the keepalive detects a hang.
             let responses = self.inspect_rejection(client.append(request)).await.map_err(rpc_error)?.into_inner();
             self.reopen = None;
-            Ok(read_results(responses, in_flight, self.target, self.transport.clone()).boxed())
+            Ok(read_results(responses, in_flight, target, transport, Protocol::Grpc).boxed())
         }
         .boxed()
     }
@@ -320,15 +219,18 @@ impl RaftNetworkV2<C> for Network {
         let mut client = self.client()?;
         let result = with_timeout(self.transport.timing().rpc, self.inspect_rejection(client.vote(request))).await;
         self.transport.activity_log().on_rpc_result(self.target, result.as_ref().err());
-        wire::vote_response(result?).map_err(|error| RPCError::Network(NetworkError::new(&error)))
+        wire::vote_response(result?.into_inner()).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 
     async fn pre_vote(&mut self, rpc: VoteRequest<C>, _: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
         let request = self.transport.vote_request(self.target, wire::vote_request(rpc));
         let mut client = self.client()?;
         let result = with_timeout(self.transport.timing().rpc, self.inspect_rejection(client.pre_vote(request))).await;
+        if result.is_ok() && self.traffic == Traffic::Heartbeat {
+            self.transport.upgrade(self.target, self.traffic);
+        }
         self.transport.activity_log().on_rpc_result(self.target, result.as_ref().err());
-        wire::vote_response(result?).map_err(|error| RPCError::Network(NetworkError::new(&error)))
+        wire::vote_response(result?.into_inner()).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 
     async fn full_snapshot(
@@ -393,11 +295,6 @@ mod tests {
     use quorate_telemetry::capture;
 
     use super::*;
-
-    #[test]
-    fn append_window_grows_with_round_trip_time() {
-        assert_eq!([10, 130, 5000].map(|ms| window(Duration::from_millis(ms))), [4, 124, 512]);
-    }
 
     #[test]
     fn late_heartbeat_is_logged_like_etcd() {

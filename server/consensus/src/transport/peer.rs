@@ -17,6 +17,7 @@ use crate::membership::reconfigure::Change;
 use crate::membership::rejoin::CommittedLost;
 use crate::observer::{Direction, SnapshotTransfer};
 use crate::request::proposer::AppendOutcome;
+use crate::request::quorum::Follower;
 use crate::snapshot::receive;
 use crate::types::{self, TypeConfig};
 
@@ -126,7 +127,13 @@ impl Handle {
     /// for a slow disk would cost the leader its quorum.
     pub async fn append_once(&self, request: peer::AppendRequest) -> Result<peer::AppendResponse, PeerError> {
         let beat = request.beat;
+        // A confirmation of leadership has only a vote. If that is this member's, Raft needn't see it.
+        let is_confirmed =
+            request == peer::AppendRequest { vote: Some(self.core()?.logged_vote()), ..Default::default() };
         let request = self.read_append(request).await?;
+        if is_confirmed {
+            return Ok(wire::append_response_to_wire(AppendEntriesResponse::Success));
+        }
         let (leader, is_heartbeat) = (request.vote, request.entries.is_empty());
         let appended = self.core()?.raft.append_entries(request);
         // Checks whether Raft has accepted the sender as leader, without waiting for the disk. Raft sees the append
@@ -275,23 +282,25 @@ impl Handle {
     }
 
     pub async fn read_index_for_peer(&self) -> Result<peer::ReadIndexResponse, PeerError> {
-        Ok(peer::ReadIndexResponse { index: self.core()?.read_index().await? })
+        self.read_index_for(None).await
+    }
+
+    pub(crate) async fn read_index_for(
+        &self,
+        requester: Option<Follower>,
+    ) -> Result<peer::ReadIndexResponse, PeerError> {
+        Ok(peer::ReadIndexResponse { index: self.core()?.confirm_leadership_for(requester).await?.index })
     }
 }
 
 /// Tests one real member against peers that are down or played by the test.
 #[cfg(test)]
-mod tests {
-    use std::convert::Infallible;
+pub(super) mod tests {
     use std::net::TcpListener;
     use std::sync::Arc;
     use std::time::{Duration, Instant};
 
     use bytes::Bytes;
-    use futures::StreamExt;
-    use http::StatusCode;
-    use http_body::Frame;
-    use http_body_util::StreamBody;
     use openraft::errors::{RPCError, Unreachable};
     use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
     use openraft::storage::{RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine};
@@ -301,19 +310,14 @@ mod tests {
     use quorate_proto::peer::append_response::Result as AppendResult;
     use quorate_proto::peer::{self, ProposeOutcome};
     use quorate_proto::served::etcdserverpb as pb;
-    use quorate_store::backend::MemoryBackend;
     use quorate_store::{self as store, Store};
     use quorate_telemetry::capture::{self, Capture};
     use quorate_tls::net::dial::Dialer;
     use quorate_wal::{self as wal, Entry, EntryKind, Wal};
     use tempfile::TempDir;
-    use tokio::sync::{mpsc, watch};
-    use tonic::Streaming;
-    use tonic_prost::ProstDecoder;
+    use tokio::sync::watch;
 
     use super::PeerError;
-    use crate::integrity::heartbeat_state::HeartbeatState;
-    use crate::integrity::state::Integrity;
     use crate::membership::reconfigure::{Change, ReconfigOptions};
     use crate::observer::NoopObserver;
     use crate::request::forward::Forwarder;
@@ -321,26 +325,25 @@ mod tests {
     use crate::storage::log_store::LogStore;
     use crate::storage::state_machine::StateMachine;
     use crate::timing::Timing;
-    use crate::transport::network::read_results;
     use crate::transport::{Transport, probe, wire};
     use crate::{Error, Handle, Identity, Member, Options, Status, membership_entry, start, types};
 
-    const TEST_TIMEOUT: Duration = Duration::from_secs(30);
-    const OWN_ID: u64 = 1;
-    const PEER_ID: u64 = 2;
+    pub const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+    pub const OWN_ID: u64 = 1;
+    pub const PEER_ID: u64 = 2;
 
-    struct Fixture {
+    pub struct Fixture {
         dir: TempDir,
         /// Stands in for all peers. Accepts connections but never responds.
         hung_peer: TcpListener,
     }
 
     impl Fixture {
-        fn new() -> Fixture {
+        pub fn new() -> Fixture {
             Fixture { dir: tempfile::tempdir().unwrap(), hung_peer: TcpListener::bind("127.0.0.1:0").unwrap() }
         }
 
-        fn peer_url(&self) -> String {
+        pub fn peer_url(&self) -> String {
             format!("http://{}", self.hung_peer.local_addr().unwrap())
         }
 
@@ -350,7 +353,7 @@ mod tests {
         }
 
         /// Creates a WAL with the initial membership.
-        fn create_wal(&self, voters: &[u64]) -> Wal {
+        pub fn create_wal(&self, voters: &[u64]) -> Wal {
             let voters = voters.iter().map(|id| (*id, vec![self.peer_url()], false)).collect();
             let data = membership_entry(voters).unwrap();
             let first = Entry { kind: EntryKind::ConfChangeV2, position: Position::new(1, 1), data };
@@ -358,7 +361,7 @@ mod tests {
             Wal::create_with(&self.dir.path().join("wal"), metadata, &[first], wal::Options::default()).unwrap()
         }
 
-        async fn start(&self, wal: Wal) -> Handle {
+        pub async fn start(&self, wal: Wal) -> Handle {
             let (store, writer) = Store::open(&self.dir.path().join("store"), store::Options::default()).unwrap();
             let options = Options {
                 identity: Identity { cluster_id: 1, member_id: OWN_ID },
@@ -381,7 +384,7 @@ mod tests {
     }
 
     /// Creates a transport with the given RPC timeout.
-    fn transport(rpc: Duration) -> Transport {
+    pub fn transport(rpc: Duration) -> Transport {
         let timing = Timing { rpc, ..Timing::new(TEST_TIMEOUT, TEST_TIMEOUT) };
         Transport::new(Identity { cluster_id: 1, member_id: OWN_ID }, timing, Dialer::default(), Arc::new(NoopObserver))
     }
@@ -405,7 +408,8 @@ mod tests {
         let appended = member.append_once(append);
         tokio::pin!(appended);
         for _ in 0..3 {
-            let heartbeat = peer::AppendRequest { vote: Some(leader), ..Default::default() };
+            let heartbeat =
+                peer::AppendRequest { vote: Some(leader), beat: Some(Default::default()), ..Default::default() };
             let response = tokio::select! {
                 biased;
                 response = &mut appended => panic!("the entry is not on disk: {response:?}"),
@@ -657,22 +661,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn leader_with_full_disk_aborts_stalled_append_stream() {
-        let (store, _writer) = Store::open_on(Arc::new(MemoryBackend::default()), store::Options::default()).unwrap();
-        let heartbeats = Arc::new(HeartbeatState::new(OWN_ID, store, || 1));
+    async fn leadership_is_confirmed_only_until_later_term() {
         let fixture = Fixture::new();
-        let integrity = Integrity::new(OWN_ID, fixture.create_wal(&[OWN_ID]), heartbeats.clone());
-        let transport = transport(Duration::from_millis(1)).with_integrity(Arc::new(integrity));
-        let stalled_body = StreamBody::new(futures::stream::pending::<Result<Frame<Bytes>, Infallible>>());
-        let responses = Streaming::new_response(ProstDecoder::default(), stalled_body, StatusCode::OK, None, None);
-        let (sent, in_flight) = mpsc::channel(1);
-        let results = read_results(responses, in_flight, PEER_ID, transport);
-        tokio::pin!(results);
-        sent.send((4, None, None)).await.unwrap();
-        let aborted = tokio::time::timeout(Duration::from_millis(100), results.next()).await;
-        assert!(aborted.is_err(), "there is space for the log");
-        heartbeats.set_disk_full(true);
-        assert!(matches!(tokio::time::timeout(TEST_TIMEOUT, results.next()).await.unwrap(), Some(Err(_))));
-        assert!(results.next().await.is_none() && sent.is_closed());
+        let member = fixture.start(fixture.create_wal(&[OWN_ID, PEER_ID, 3])).await;
+        for (term, leader, expected) in [(5, PEER_ID, true), (5, PEER_ID, true), (6, 3, true), (5, PEER_ID, false)] {
+            let vote = Some(peer::Vote { term, node_id: Some(leader), committed: true });
+            let response = member.append_once(peer::AppendRequest { vote, ..Default::default() }).await.unwrap();
+            assert_eq!(matches!(response.result, Some(AppendResult::Accepted(_))), expected, "term {term}");
+        }
+        member.shutdown().await;
     }
 }

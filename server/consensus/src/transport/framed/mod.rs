@@ -1,0 +1,132 @@
+//! Framed connections: length-prefixed protobuf messages after an HTTP/1.1 upgrade. They carry the frequent peer
+//! messages, for which HTTP/2 and gRPC would cost more CPU time than Raft.
+//!
+//! They are only an optimisation. A member tries the upgrade once gRPC works, and returns to gRPC after any failure.
+//! So older releases need no special case, and only gRPC reports errors. A connection carries either one stream of
+//! [`appends`], or concurrent [`calls`].
+
+pub mod appends;
+pub mod calls;
+mod serve;
+
+use std::io;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use http::header::{CONNECTION, HOST, UPGRADE};
+use http_body_util::Empty;
+use hyper_util::rt::TokioIo;
+use prost::Message;
+use quorate_telemetry::traffic::Metered;
+use quorate_tls::net::address::Address;
+use quorate_tls::net::dial::Io;
+use tokio::io::{ReadHalf, WriteHalf};
+use tokio_util::codec::{Decoder, Encoder, FramedRead, FramedWrite, LengthDelimitedCodec};
+
+use super::Transport;
+use super::addresses::PeerConnector;
+use super::wire::MAX_MESSAGE_BYTES;
+
+/// The value of the `Upgrade` header.
+pub const PROTOCOL: &str = "quorate-framed/1";
+pub const APPENDS_PATH: &str = "/quorate/framed/appends";
+pub const CALLS_PATH: &str = "/quorate/framed/calls";
+
+/// An upgraded connection.
+pub type Connection = Box<dyn Io>;
+
+type Reader<M> = FramedRead<ReadHalf<Connection>, Codec<M>>;
+type Writer<M> = FramedWrite<WriteHalf<Connection>, Codec<M>>;
+
+fn split<In: Message + Default, Out: Message>(connection: Connection) -> (Reader<In>, Writer<Out>) {
+    let (reader, writer) = tokio::io::split(connection);
+    (FramedRead::new(reader, Codec::new()), FramedWrite::new(writer, Codec::new()))
+}
+
+/// Each frame is a 32-bit big-endian length, followed by a message of that length.
+struct Codec<M>(LengthDelimitedCodec, PhantomData<M>);
+
+impl<M> Codec<M> {
+    fn new() -> Self {
+        Self(LengthDelimitedCodec::builder().max_frame_length(MAX_MESSAGE_BYTES).new_codec(), PhantomData)
+    }
+}
+
+impl<M: Message + Default> Decoder for Codec<M> {
+    type Item = M;
+    type Error = io::Error;
+
+    fn decode(&mut self, buffer: &mut BytesMut) -> io::Result<Option<M>> {
+        Ok(self.0.decode(buffer)?.map(|frame| M::decode(frame.freeze())).transpose()?)
+    }
+}
+
+impl<M: Message> Encoder<M> for Codec<M> {
+    type Error = io::Error;
+
+    fn encode(&mut self, message: M, buffer: &mut BytesMut) -> io::Result<()> {
+        let length = message.encoded_len();
+        buffer.reserve(size_of::<u32>() + length);
+        buffer.put_u32(length.try_into().map_err(io::Error::other)?);
+        Ok(message.encode(buffer)?)
+    }
+}
+
+impl Transport {
+    /// Returns the minimum time between two upgrades for the same traffic.
+    fn upgrade_interval(&self) -> Duration {
+        2 * self.timing.inactivity
+    }
+
+    /// Opens a framed connection. Returns `None` if the peer is unreachable, refuses it, or runs an older release.
+    async fn open_framed(&self, target: u64, path: &'static str) -> Option<Connection> {
+        let opened = tokio::time::timeout(self.timing.inactivity, self.request_upgrade(target, path)).await.ok()?;
+        opened.inspect_err(|error| tracing::debug!(to = format!("{target:x}"), %error, "staying with gRPC")).ok()
+    }
+
+    async fn request_upgrade(&self, target: u64, path: &'static str) -> Result<Connection, tower::BoxError> {
+        let connector = PeerConnector { dial: self.dial.clone().with_http1(), ..self.connector(target, &[]) };
+        let address = Address::parse(connector.urls().first().ok_or("the member has no peer URL")?, false)?;
+        let mut request = http::Request::get(path)
+            .header(HOST, address.uri().authority().map_or("", http::uri::Authority::as_str))
+            .header(CONNECTION, "upgrade")
+            .header(UPGRADE, PROTOCOL)
+            .body(Empty::<Bytes>::new())?;
+        let (metadata, ..) = self.append_stream_request(target, ()).into_parts();
+        request.headers_mut().extend(metadata.into_headers());
+
+        let io = TokioIo::new(Metered::new(connector.connect().await?, self.observer.meter(target)));
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(io).await?;
+        // Fails unless the response has status 101.
+        let upgraded = async { hyper::upgrade::on(sender.send_request(request).await?).await };
+        let (upgraded, ()) = futures::future::try_join(upgraded, connection.with_upgrades()).await?;
+        Ok(Box::new(TokioIo::new(upgraded)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_proto::peer::LogId;
+
+    use super::*;
+
+    #[test]
+    fn frame_is_decoded_once_it_is_complete() {
+        let (mut codec, mut encoded, mut buffer) = (Codec::new(), BytesMut::new(), BytesMut::new());
+        codec.encode(LogId { term: 2, index: 3 }, &mut encoded).unwrap();
+        assert_eq!(encoded[..], [0, 0, 0, 4, 8, 2, 16, 3]);
+        for byte in encoded {
+            assert_eq!(codec.decode(&mut buffer).unwrap(), None);
+            buffer.put_u8(byte);
+        }
+        assert_eq!(codec.decode(&mut buffer).unwrap(), Some(LogId { term: 2, index: 3 }));
+    }
+
+    #[test]
+    fn oversized_and_invalid_frames_are_errors() {
+        for frame in [&[0x80, 0, 0, 0][..], &[0, 0, 0, 1, 8]] {
+            assert!(Codec::<LogId>::new().decode(&mut frame.into()).is_err(), "{frame:?}");
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! The frequent unary RPCs. Each uses a framed connection if one is open, and gRPC otherwise.
+
+use quorate_proto::peer;
+use quorate_proto::peer::peer_client::PeerClient;
+use tonic::Status;
+use tonic::transport::Channel;
+
+use super::framed::calls::{Request, Response};
+use super::{Traffic, Transport};
+
+impl Transport {
+    /// Sends a heartbeat. Uses `peer_urls` until the member appears in the membership.
+    pub(crate) async fn append_once(
+        &self,
+        target: u64,
+        peer_urls: &[String],
+        append: peer::AppendRequest,
+    ) -> Result<peer::AppendResponse, Status> {
+        // A failed call is repeated over gRPC, which reports the reason.
+        if let Some(caller) = self.caller(target, Traffic::Heartbeat)
+            && let Some(Response::AppendOnce(response)) = caller.call(Request::AppendOnce(append.clone())).await
+        {
+            return Ok(response);
+        }
+        let mut client = self.grpc_client(target, peer_urls, Traffic::Heartbeat)?;
+        // The gRPC futures are boxed, because they are large and rarely needed.
+        let response = Box::pin(client.append_once(self.request(target, append))).await?;
+        self.upgrade(target, Traffic::Heartbeat);
+        Ok(response.into_inner())
+    }
+
+    /// Requests a read index. `vote` is this member's vote at a time after the reads have arrived.
+    pub(crate) async fn read_index(&self, leader: u64, vote: peer::Vote) -> Result<u64, Status> {
+        if let Some(caller) = self.caller(leader, Traffic::Forward) {
+            return match caller.call(Request::ReadIndex(vote)).await {
+                Some(Response::ReadIndex(response)) => Ok(response.index),
+                _ => Err(call_failed()),
+            };
+        }
+        let mut client = self.grpc_client(leader, &[], Traffic::Forward)?;
+        let response = Box::pin(client.read_index(self.request(leader, peer::ReadIndexRequest {}))).await?;
+        self.upgrade(leader, Traffic::Forward);
+        Ok(response.into_inner().index)
+    }
+
+    /// Forwards proposals, at most once. After an error, their outcome is unknown.
+    pub(crate) async fn propose(
+        &self,
+        leader: u64,
+        proposals: peer::ProposeRequest,
+    ) -> Result<peer::ProposeResponse, Status> {
+        if let Some(caller) = self.caller(leader, Traffic::Forward) {
+            return match caller.call(Request::Propose(proposals)).await {
+                Some(Response::Propose(response)) => Ok(response),
+                _ => Err(call_failed()),
+            };
+        }
+        let Ok(mut client) = self.client(leader, Traffic::Forward) else {
+            // The leader was removed, or its address isn't known yet, as is normal while a new member receives its
+            // first snapshot.
+            let outcomes = vec![peer::ProposeOutcome::NotLeader.into(); proposals.requests.len()];
+            return Ok(peer::ProposeResponse { outcomes });
+        };
+        let response = Box::pin(client.propose(self.request(leader, proposals))).await?;
+        self.upgrade(leader, Traffic::Forward);
+        Ok(response.into_inner())
+    }
+
+    fn grpc_client(&self, target: u64, peer_urls: &[String], traffic: Traffic) -> Result<PeerClient<Channel>, Status> {
+        self.client_at(target, peer_urls, traffic).map_err(|error| Status::unavailable(error.to_string()))
+    }
+}
+
+fn call_failed() -> Status {
+    Status::unavailable("the call failed on a framed connection")
+}
