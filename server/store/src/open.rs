@@ -16,7 +16,7 @@ use super::backend::{Backend, Family, View};
 use super::cluster::Downgrade;
 use super::error::Error;
 use super::integrity::terms::TermHistory;
-use super::kv::index::RestoredRow;
+use super::kv::index::{Builder, RestoredRow};
 use super::kv::row::{KeyValueRef, RowKey};
 use super::policy::Policy;
 use super::size::row_bytes;
@@ -81,13 +81,16 @@ fn restore_leases(state: &mut State, backend: &dyn Backend) -> Result<(), Error>
 fn restore_keys(state: &mut State, backend: &dyn Backend) -> Result<(), Error> {
     // The lease of each key, as of its newest row. Almost empty if few keys have leases.
     let mut leased: HashMap<Bytes, i64> = HashMap::new();
+    let mut index = Builder::default();
     for_each(backend, Family::Key, |key, value| {
         let (Some(row), Some(pair)) = (RowKey::parse(key), KeyValueRef::parse(value)) else {
             return Err(corrupt(Family::Key));
         };
         state.rows_bytes += row_bytes(Family::Key, key.len(), value.len());
         state.revision = row.revision().main;
-        state.index.restore(pair.key, RestoredRow::from_stored(row, &pair));
+        index
+            .push(pair.key, RestoredRow::from_stored(row, &pair))
+            .map_err(|error| Error::file("index thread")(error))?;
         if !row.is_tombstone() && pair.lease != 0 {
             leased.insert(Bytes::copy_from_slice(pair.key), pair.lease);
         } else if !leased.is_empty() {
@@ -98,6 +101,7 @@ fn restore_keys(state: &mut State, backend: &dyn Backend) -> Result<(), Error> {
     for (key, lease) in leased {
         state.leases.attach(&key, lease);
     }
+    state.index = index.finish();
     Ok(())
 }
 

@@ -10,6 +10,7 @@
 //! The index has the same purpose as the key index in etcd's `mvcc` package. It doesn't contain values. To read a
 //! value, look it up in the backend at the revision that the index returns.
 
+mod builder;
 mod growth;
 mod key_rows;
 #[cfg(test)]
@@ -23,6 +24,7 @@ mod tree;
 
 use std::ops::ControlFlow;
 
+pub use builder::Builder;
 pub use key_rows::KeyRows;
 pub use quorate_usage::Usage;
 pub use range::KeyRange;
