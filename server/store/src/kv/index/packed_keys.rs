@@ -65,21 +65,26 @@ impl PackedKeys {
         let Some(suffix) = key.strip_prefix(shared) else {
             return Err(if key < shared { 0 } else { self.len() });
         };
+        let head = head(suffix);
+        let is_below = |i: usize| match self.suffixes[i].head.cmp(&head) {
+            Ordering::Equal => self.suffix(i) < suffix,
+            order => order.is_lt(),
+        };
+        // Keys often arrive in order, so try the end first.
+        if self.suffixes.is_empty() || is_below(self.len() - 1) {
+            return Err(self.len());
+        }
         // This loop has no early exit, so that it compiles to conditional moves. A branch misprediction costs more than
         // one more comparison.
-        let head = head(suffix);
-        let (mut low, mut len) = (0, self.len());
+        let (mut low, mut len) = (0, self.len() - 1);
         while len > 0 {
             let half = len / 2;
             let middle = low + half;
-            let below = match self.suffixes[middle].head.cmp(&head) {
-                Ordering::Equal => self.suffix(middle) < suffix,
-                order => order.is_lt(),
-            };
+            let below = is_below(middle);
             low = if below { middle + 1 } else { low };
             len = if below { len - half - 1 } else { half };
         }
-        if low < self.len() && self.suffix(low) == suffix { Ok(low) } else { Err(low) }
+        if self.suffixes[low].head == head && self.suffix(low) == suffix { Ok(low) } else { Err(low) }
     }
 
     /// Returns the number of keys that are less than `bound`.

@@ -112,6 +112,9 @@ impl PackedRows {
 
     /// Returns a copy of the rows in `range` without unused memory. It is narrow if all rows fit.
     pub fn slice(&self, range: Range<usize>) -> Self {
+        if let PackedRows::Narrow(rows) = self {
+            return PackedRows::Narrow(rows[range].to_vec());
+        }
         let rows = range.map(|i| self.get(i));
         match rows.clone().map(pack).collect() {
             Some(narrow) => PackedRows::Narrow(exact(narrow)),

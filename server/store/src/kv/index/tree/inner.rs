@@ -48,8 +48,8 @@ impl Inner {
         let i = self.child_index(key);
         let mut written = self.children[i].write(key, decide)?;
         if let Some(split) = written.split.take() {
-            self.insert_split(i, split);
-            written.split = (self.len() > MAX_CHILDREN).then(|| self.split(i + 1));
+            self.insert_split(i, *split);
+            written.split = (self.len() > MAX_CHILDREN).then(|| Box::new(self.split(i + 1)));
         } else {
             let was_live = written.before.is_some_and(|row| row.live().is_some());
             self.live[i] = self.live[i] + usize::from(written.after.live().is_some()) - usize::from(was_live);

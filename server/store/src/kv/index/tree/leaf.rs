@@ -60,7 +60,7 @@ impl Leaf {
                 let after = decide(None)?;
                 self.insert(slot, key, after);
                 let full = self.len() > MAX_KEYS || (self.len() > 1 && self.keys.packed_bytes() > MAX_BYTES);
-                let split = full.then(|| self.split(slot));
+                let split = full.then(|| Box::new(self.split(slot)));
                 Some(WriteEffect { before: None, after, split })
             }
         }

@@ -24,8 +24,9 @@ pub enum Node {
 pub struct WriteEffect {
     pub before: Option<Row>,
     pub after: Row,
-    /// The upper part of the node, if it became too large. The parent must add it.
-    pub split: Option<Split>,
+    /// The upper part of the node, if it became too large. The parent must add it. Splits are rare, and the box
+    /// saves copying a whole node at each level of every write.
+    pub split: Option<Box<Split>>,
 }
 
 pub struct Split {
@@ -73,7 +74,7 @@ impl Node {
         let mut written = self.write(key, decide)?;
         if let Some(split) = written.split.take() {
             let left = std::mem::take(self);
-            *self = Node::Inner(Inner::new(left, split));
+            *self = Node::Inner(Inner::new(left, *split));
         }
         Some(written)
     }
