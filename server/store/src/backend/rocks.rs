@@ -37,6 +37,9 @@ pub const MEMTABLE_BLOCK_BYTES: usize = 2 << 20;
 /// Uncompressed size of a block in an SST file. The rows of a key range are scattered over the history, so a read
 /// usually needs only one row of a block. Larger blocks would take more time to decompress and more space in the cache.
 const BLOCK_BYTES: usize = 4 << 10;
+/// Number of entries between restart points in the index block of an SST file. RocksDB's default of 1 disables delta
+/// encoding. Index blocks must be small to stay in the cache, because a miss reads the file's whole index.
+const INDEX_RESTART_INTERVAL: i32 = 16;
 /// An estimated entry charge of 0 makes HyperClockCache grow its hash table on demand, instead of allocating 2 MiB up
 /// front.
 const AUTO_ENTRY_CHARGE: usize = 0;
@@ -534,6 +537,7 @@ fn family_settings(family: Family, options: &Options, cache: &Cache) -> rocksdb:
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
     table.set_block_size(BLOCK_BYTES);
+    table.set_index_block_restart_interval(INDEX_RESTART_INTERVAL);
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
     table.set_format_version(6);
