@@ -88,6 +88,8 @@ pub struct RocksBackend {
     // Must be declared before `discard`, so that the database is closed before its directory is deleted. Rust drops
     // fields in this order.
     db: DB,
+    /// The defaults, kept so that a point lookup needn't allocate them.
+    read: ReadOptions,
     write: WriteOptions,
     discard: DeleteOnDrop,
     /// Identifies this database in its checkpoints, so that their SST files can be compared by name. It is chosen at
@@ -147,6 +149,7 @@ impl RocksBackend {
         write.disable_wal(true);
         Self {
             db,
+            read: ReadOptions::default(),
             write,
             discard: DeleteOnDrop { dir: dir.to_owned(), is_armed: AtomicBool::new(false) },
             source: rand::random(),
@@ -208,9 +211,6 @@ impl RocksBackend {
 
     fn rows_with(&self, keys: &[RowKey], mut options: ReadOptions) -> Result<Vec<Option<Bytes>>, Error> {
         let family = self.family(Family::Key)?;
-        if let [key] = keys {
-            return Ok(vec![self.get_with(Family::Key, key.as_bytes(), &options)?]);
-        }
         // Read in storage order, regardless of the order of `keys`. Neighbouring rows share blocks, and the next wanted
         // row is often one iterator step away.
         let mut order: Vec<u32> = (0..keys.len() as u32).collect();
@@ -381,11 +381,14 @@ impl RowArena {
 
 impl View for RocksBackend {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.get_with(family, key, &ReadOptions::default())
+        self.get_with(family, key, &self.read)
     }
 
     fn rows(&self, keys: &[RowKey]) -> Result<Vec<Option<Bytes>>, Error> {
-        self.rows_with(keys, ReadOptions::default())
+        match keys {
+            [key] => Ok(vec![self.get(Family::Key, key.as_bytes())?]),
+            _ => self.rows_with(keys, ReadOptions::default()),
+        }
     }
 
     fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut RowVisitor<'_>) -> Result<(), Error> {
@@ -412,7 +415,10 @@ impl View for Snapshot<'_> {
     }
 
     fn rows(&self, keys: &[RowKey]) -> Result<Vec<Option<Bytes>>, Error> {
-        self.rocks.rows_with(keys, self.options())
+        match keys {
+            [key] => Ok(vec![self.get(Family::Key, key.as_bytes())?]),
+            _ => self.rocks.rows_with(keys, self.options()),
+        }
     }
 
     fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut RowVisitor<'_>) -> Result<(), Error> {

@@ -21,8 +21,8 @@ pub(crate) struct SelectedVersion {
 /// A search of the index, which can be split into several steps.
 pub(crate) struct Selection<'r> {
     request: &'r pb::RangeRequest,
-    /// The part of the range that wasn't searched yet.
-    remaining: KeyRange,
+    /// The part of the range that wasn't searched yet. `None` before the first step.
+    remaining: Option<KeyRange>,
     order: Order,
     /// Number of versions after which the search may end.
     max_results: usize,
@@ -47,7 +47,7 @@ impl<'r> Selection<'r> {
         let backwards = target == SortTarget::Key && order == SortOrder::Descend;
         Self {
             request,
-            remaining: KeyRange::new(&request.key, &request.range_end),
+            remaining: None,
             order: if backwards { Order::Descending } else { Order::Ascending },
             max_results,
             found: Vec::new(),
@@ -66,8 +66,8 @@ impl<'r> Selection<'r> {
         if self.request.count_only {
             return true;
         }
-        if let Some(key) = self.remaining.single() {
-            if let Some(version) = index.get(key, at.unwrap_or(i64::MAX)) {
+        if self.request.range_end.is_empty() {
+            if let Some(version) = index.get(&self.request.key, at.unwrap_or(i64::MAX)) {
                 self.walked = 1;
                 if self.selects(&version) {
                     let key = if self.request.keys_only { self.request.key.clone() } else { Bytes::new() };
@@ -78,7 +78,8 @@ impl<'r> Selection<'r> {
         }
         let mut left = max_keys;
         let mut stopped_at = None;
-        let remaining = self.remaining.clone();
+        let remaining =
+            self.remaining.take().unwrap_or_else(|| KeyRange::new(&self.request.key, &self.request.range_end));
         index.visit(&remaining, at, self.order, |key, version| {
             self.walked += 1;
             if self.selects(&version) {
@@ -100,8 +101,8 @@ impl<'r> Selection<'r> {
             None => true,
             Some(key) => {
                 self.remaining = match self.order {
-                    Order::Ascending => remaining.after(&key),
-                    Order::Descending => remaining.before(&key),
+                    Order::Ascending => Some(remaining.after(&key)),
+                    Order::Descending => Some(remaining.before(&key)),
                 };
                 false
             }
