@@ -254,7 +254,7 @@ impl Store {
 
     /// Returns a lease without its keys.
     pub fn lease_ttl(&self, id: i64) -> Option<LeaseView> {
-        self.lease(id).map(|lease| LeaseView { keys: Vec::new(), ..lease })
+        self.shared.read().leases.ttl(id)
     }
 
     /// Returns the name and the client URLs of each member, by member ID.

@@ -60,6 +60,12 @@ impl Leases {
         })
     }
 
+    /// Returns a lease without its keys.
+    pub(super) fn ttl(&self, id: i64) -> Option<LeaseView> {
+        let &Lease { ttl, remaining_ttl, .. } = self.by_id.get(&id)?;
+        Some(LeaseView { id, ttl, remaining_ttl, keys: Vec::new() })
+    }
+
     /// Returns all leases without their keys.
     pub(super) fn ttls(&self) -> Vec<LeaseView> {
         let time = |(&id, lease): (&i64, &Lease)| {
