@@ -77,6 +77,8 @@ pub trait File: Send + Sync + 'static {
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     /// Preallocates the file up to `size` (`fallocate`). Existing content is kept, and the rest reads as zeros.
     fn allocate(&self, size: u64) -> io::Result<()>;
+    /// Asks the kernel to drop the clean pages from `offset` on from the page cache.
+    fn evict_from(&self, _offset: u64) {}
     /// Makes the data durable, and the size if it changed.
     fn sync_data(&self) -> io::Result<()>;
     /// Makes the data and all metadata of the file durable.

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::fs::FallocateFlags;
+use rustix::fs::{Advice, FallocateFlags};
 use rustix::io::Errno;
 
 use super::{Disk, File};
@@ -22,6 +22,9 @@ pub struct RealDisk {
 
 const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o700;
+
+/// Size of the largest folio in the page cache, with 4 KiB pages.
+const FOLIO_BYTES_MAX: u64 = 2 << 20;
 
 impl Disk for RealDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
@@ -133,6 +136,11 @@ impl File for RealFile {
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => self.file.set_len(size),
             other => Ok(other?),
         }
+    }
+
+    fn evict_from(&self, offset: u64) {
+        // The kernel keeps a folio that is only partly in the range. A failure only leaves the pages cached.
+        let _ = rustix::fs::fadvise(&self.file, offset - offset % FOLIO_BYTES_MAX, None, Advice::DontNeed);
     }
 
     fn sync_data(&self) -> io::Result<()> {

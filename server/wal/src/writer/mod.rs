@@ -142,6 +142,9 @@ impl Writer {
     /// Records after recovery that the whole WAL is durable. `size` is the size of the active segment.
     pub(super) fn finish_recovery(&mut self, size: u64) -> Result<(), WriteFailure> {
         self.synced.record_new_segment(self.active.wal_offset());
+        // Recovery has read the unused space, so readahead has cached it in large folios. Each small write and fsync
+        // would visit every block of such a folio.
+        self.active.file.evict_from(self.active.offset);
         // Append a sync marker, the record that proves all earlier records durable. Skip it if the segment file would
         // have to grow, as after an oversized entry, so that a full disk can't prevent startup.
         if self.active.offset + SYNC_MARKER_BYTES as u64 <= size { self.seal() } else { Ok(()) }
