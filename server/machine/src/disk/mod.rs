@@ -5,6 +5,7 @@ mod memory;
 mod real;
 
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,6 +78,11 @@ pub trait File: Send + Sync + 'static {
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     /// Preallocates the file up to `size` (`fallocate`). Existing content is kept, and the rest reads as zeros.
     fn allocate(&self, size: u64) -> io::Result<()>;
+    /// Writes out preallocated space, so that later fsyncs in it have no unwritten extent to convert. The range must
+    /// hold only zeros. The file's content and size then stay the same, even on failure.
+    fn prezero(&self, _range: Range<u64>) -> io::Result<()> {
+        Ok(())
+    }
     /// Asks the kernel to drop the clean pages from `offset` on from the page cache.
     fn evict_from(&self, _offset: u64) {}
     /// Makes the data durable, and the size if it changed.

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ pub struct RealDisk {
 const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o700;
 
+const PAGE_BYTES: u64 = 4096;
 /// Size of the largest folio in the page cache, with 4 KiB pages.
 const FOLIO_BYTES_MAX: u64 = 2 << 20;
 
@@ -136,6 +138,15 @@ impl File for RealFile {
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => self.file.set_len(size),
             other => Ok(other?),
         }
+    }
+
+    fn prezero(&self, range: Range<u64>) -> io::Result<()> {
+        if self.no_fsync {
+            return Ok(());
+        }
+        // One page at a time, because a larger write creates a large folio, which makes small writes slower.
+        let mut pages = range.start.div_ceil(PAGE_BYTES)..range.end.min(self.size()?) / PAGE_BYTES;
+        pages.try_for_each(|page| self.write_all_at(&[0; PAGE_BYTES as usize], page * PAGE_BYTES))
     }
 
     fn evict_from(&self, offset: u64) {

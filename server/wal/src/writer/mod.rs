@@ -7,6 +7,7 @@ pub(crate) mod segment;
 pub(crate) mod synced;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -101,6 +102,12 @@ const MAX_RETAINED_BUFFER_BYTES: usize = 4 << 20;
 
 /// Size of a CRC record's frame. It stays free at the end of a segment, for the sync marker after the last batch.
 const SYNC_MARKER_BYTES: usize = 16;
+
+/// A segment is zeroed ahead of small writes in chunks of this size.
+const PREZERO_CHUNK_BYTES: u64 = 64 << 10;
+
+/// Larger writes fill a chunk in too few fsyncs to pay for writing it twice.
+const SMALL_WRITE_BYTES_MAX: u64 = PREZERO_CHUNK_BYTES / 8;
 
 /// Result of [`Writer::step`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -407,6 +414,12 @@ impl Writer {
         let started = Instant::now();
         let ActiveSegment { file, path, offset, .. } = &mut self.active;
         file.write_all_at(&self.buffer, *offset).map_err(|source| WriteFailure::new("write", path, source))?;
+        if let Some(range) = range_to_prezero(*offset, self.buffer.len() as u64)
+            && let Err(error) = file.prezero(range)
+        {
+            // The space reads as zeros either way.
+            tracing::debug!(path = %path.display(), %error, "cannot zero the WAL's preallocated space");
+        }
         *offset += self.buffer.len() as u64;
         self.options.observer.on_write(self.buffer.len(), started.elapsed());
         self.buffer.clear();
@@ -476,6 +489,15 @@ impl Writer {
     }
 }
 
+/// Returns the rest of the chunk, if a small write of `bytes` at `offset` is the first in that chunk.
+///
+/// `fallocate` leaves extents unwritten, so the first fsync of each block also commits the file system's journal.
+/// Zeroing makes that one commit per chunk.
+fn range_to_prezero(offset: u64, bytes: u64) -> Option<Range<u64>> {
+    let (chunk, end) = (offset.next_multiple_of(PREZERO_CHUNK_BYTES), offset + bytes);
+    (bytes <= SMALL_WRITE_BYTES_MAX && chunk < end).then_some(end..chunk + PREZERO_CHUNK_BYTES)
+}
+
 /// Poisons the WAL after a failure. The batch and all queued commands fail, in order, and no more are accepted.
 fn fail(shared: &Shared, failure: WriteFailure, batch: VecDeque<Command>) {
     tracing::error!(error = %failure, source = ?std::error::Error::source(&failure), "the write-ahead log has failed");
@@ -510,7 +532,7 @@ mod tests {
     use quorate_format::position::Position;
 
     use super::*;
-    use crate::disk::{Disk, MemoryDisk};
+    use crate::disk::{Disk, MemoryDisk, RealDisk};
     use crate::{EntryKind, Wal};
 
     /// Returns an empty WAL with its writer, and entries for it.
@@ -523,6 +545,27 @@ mod tests {
         let entry =
             |index| Entry { kind: EntryKind::Normal, position: Position::new(1, index), data: "v".repeat(100).into() };
         (wal, writer, (1..=count).map(entry).collect())
+    }
+
+    #[test]
+    fn only_small_write_that_enters_chunk_prezeroes_it() {
+        const CHUNK: u64 = PREZERO_CHUNK_BYTES;
+        assert_eq!(range_to_prezero(CHUNK - 8, 8), None);
+        assert_eq!(range_to_prezero(CHUNK - 8, 16), Some(CHUNK + 8..2 * CHUNK));
+        assert_eq!(range_to_prezero(CHUNK, 8), Some(CHUNK + 8..2 * CHUNK));
+        assert_eq!(range_to_prezero(CHUNK + 8, 8), None);
+        assert_eq!(range_to_prezero(CHUNK, SMALL_WRITE_BYTES_MAX + 8), None);
+    }
+
+    #[test]
+    fn prezeroing_keeps_content_and_size() {
+        let (dir, disk) = (tempfile::tempdir().unwrap(), RealDisk::default());
+        let path = dir.path().join("segment");
+        let file = disk.write(&path, &[1; 5000]).unwrap();
+        file.allocate(20_000).unwrap();
+        let before = disk.read(&path).unwrap();
+        file.prezero(range_to_prezero(0, 5000).unwrap()).unwrap();
+        assert_eq!(disk.read(&path).unwrap(), before);
     }
 
     #[tokio::test]
