@@ -76,7 +76,9 @@ fn unity_build(sys_crate: &Path, cache: &Path) -> Result<PathBuf> {
     let mut build = compiler(sys_crate)?;
     let tool = build.try_get_compiler()?;
     let mut inputs = DefaultHasher::new();
-    (sys_crate, tool.path(), tool.args(), UNUSED, env::var("TARGET")?).hash(&mut inputs);
+    // `-static` changes no object file.
+    let flags: Vec<_> = tool.args().iter().filter(|flag| *flag != "-static").collect();
+    (sys_crate, tool.path(), flags, UNUSED, env::var("TARGET")?).hash(&mut inputs);
     let directory = cache.join(format!("{:016x}", inputs.finish()));
     fs::create_dir_all(&directory)?;
     // rust-analyzer and a terminal may run this script at the same time.
