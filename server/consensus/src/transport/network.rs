@@ -202,7 +202,7 @@ impl RaftNetworkV2<C> for Network {
                 None => self.reopen = Some(REOPEN_BACKOFF),
             }
             // End this stream once a framed connection is ready. openraft then opens the next one.
-            let input = input.take_until(self.upgrade.prepare(transport.clone(), target).boxed());
+            let input = input.take_until(Box::pin(self.upgrade.prepare(transport.clone(), target)));
             let requests = send_requests(input, sent, target, transport.clone(), Protocol::Grpc);
             let request = transport.append_stream_request(target, requests);
             let mut client = self.client()?;

@@ -14,8 +14,10 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use futures::future::{BoxFuture, try_join};
 use http::header::{CONNECTION, HOST, UPGRADE};
 use http_body_util::Empty;
+use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use prost::Message;
 use quorate_telemetry::traffic::Metered;
@@ -96,13 +98,21 @@ impl Transport {
         let (metadata, ..) = self.append_stream_request(target, ()).into_parts();
         request.headers_mut().extend(metadata.into_headers());
 
-        let io = TokioIo::new(Metered::new(connector.connect().await?, self.observer.meter(target)));
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(io).await?;
-        // Fails unless the response has status 101.
-        let upgraded = async { hyper::upgrade::on(sender.send_request(request).await?).await };
-        let (upgraded, ()) = futures::future::try_join(upgraded, connection.with_upgrades()).await?;
-        Ok(Box::new(TokioIo::new(upgraded)))
+        let io = Metered::new(connector.connect().await?, self.observer.meter(target));
+        Ok(Box::new(TokioIo::new(switch_protocols(io, request).await?)))
     }
+}
+
+/// Sends the upgrade request. Fails unless the response has status 101.
+fn switch_protocols(
+    io: impl Io + 'static,
+    request: http::Request<Empty<Bytes>>,
+) -> BoxFuture<'static, hyper::Result<Upgraded>> {
+    Box::pin(async move {
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(io)).await?;
+        let upgraded = async { hyper::upgrade::on(sender.send_request(request).await?).await };
+        Ok(try_join(upgraded, connection.with_upgrades()).await?.0)
+    })
 }
 
 #[cfg(test)]
