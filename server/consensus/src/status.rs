@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -76,16 +76,22 @@ pub fn spawn_tracker(
     let first = Status::from_metrics(&metrics.borrow_and_update());
     update(&status, first, own, &leader_changes);
     tokio::spawn(async move {
+        let mut idle = Duration::ZERO;
         loop {
-            match tokio::time::timeout(wakeups::next(check_quorum.check_interval()), metrics.changed()).await {
-                // Recheck on timeout too: the leader may have become unresponsive.
-                Ok(Ok(())) | Err(_) => {}
+            let pause = wakeups::after(idle, check_quorum.check_interval());
+            let has_changed = match tokio::time::timeout(pause, metrics.changed()).await {
+                Ok(Ok(())) => true,
                 Ok(Err(_)) => return,
-            }
+                // Recheck on timeout too: the leader may have become unresponsive, or responsive again.
+                Err(_) => false,
+            };
             let mut now = Status::from_metrics(&metrics.borrow_and_update());
-            if now.leader != 0 && !check_quorum.is_alive(now.leader) {
+            let alive_for = check_quorum.alive_for(now.leader);
+            if alive_for.is_none() {
                 now.leader = 0;
             }
+            // Recheck soon after a change, because openraft publishes the metrics of `check_quorum` separately.
+            idle = alive_for.filter(|_| !has_changed).unwrap_or_default();
             update(&status, now, own, &leader_changes);
         }
     });

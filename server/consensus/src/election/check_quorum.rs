@@ -38,14 +38,20 @@ impl CheckQuorum {
         self.election / 10
     }
 
-    pub fn is_alive(&self, leader: u64) -> bool {
+    /// Returns how long the leader is sure to count as alive without further contact, or `None` if it is unresponsive.
+    pub fn alive_for(&self, leader: u64) -> Option<Duration> {
         if leader != self.own_id {
             // Busy CPUs delay heartbeats, so allow somewhat more than an election timeout.
-            return self.last_leader_contact.lock().elapsed() < self.election * 3 / 2;
+            return (self.election * 3 / 2).checked_sub(self.last_leader_contact.lock().elapsed());
         }
         let metrics = self.metrics.borrow_watched();
-        let is_alone = metrics.membership_config.voter_ids().count() == 1;
-        // `None` means that this member was elected a moment ago.
-        is_alone || metrics.last_quorum_acked.is_none_or(|acked| acked.into_inner().elapsed() < self.election)
+        if metrics.membership_config.voter_ids().count() == 1 {
+            return Some(self.election);
+        }
+        match metrics.last_quorum_acked {
+            Some(acked) => self.election.checked_sub(acked.into_inner().elapsed()),
+            // This member was elected a moment ago.
+            None => Some(Duration::ZERO),
+        }
     }
 }
