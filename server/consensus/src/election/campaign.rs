@@ -20,6 +20,7 @@ use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use quorate_backoff::Backoff;
 use quorate_format::position::Position;
+use quorate_member::wakeups;
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
 
@@ -46,11 +47,22 @@ pub fn start(core: Weak<Core>, options: CampaignOptions) {
     let mut policy = ElectionPolicy::new(heartbeat, election, rand::random());
     let mut log = CampaignLog::default();
     tokio::spawn(async move {
+        let Some(mut metrics) = core.upgrade().map(|core| core.raft.server_metrics()) else { return };
         loop {
             let Some(core) = core.upgrade() else { return };
             let Ok(pause) = core.tick_election(&mut policy, &mut log, pre_vote).await else { return };
             drop(core);
-            tokio::time::sleep(pause).await;
+            if let Some(pause) = pause {
+                tokio::time::sleep(pause).await;
+                continue;
+            }
+            // The metrics don't show a leadership transfer. One tick per election timeout finds it before it times out.
+            match tokio::time::timeout(wakeups::next(election), metrics.changed()).await {
+                // Let an election finish first: a tick during one picks the long timeout of competing candidates.
+                Ok(Ok(())) => tokio::time::sleep(heartbeat / 2).await,
+                Ok(Err(_)) => return,
+                Err(_) => {}
+            }
         }
     });
 }
@@ -71,13 +83,13 @@ pub fn query_peer_logs(core: &Arc<Core>, others: BTreeMap<u64, Peer>, was_leader
 }
 
 impl Core {
-    /// Campaigns if an election is due. Returns the delay until the next tick.
+    /// Campaigns if an election is due. Returns the delay until the next tick, or `None` for an idle leader or learner.
     async fn tick_election(
         &self,
         policy: &mut ElectionPolicy,
         log: &mut CampaignLog,
         pre_vote: bool,
-    ) -> Result<Duration, Error> {
+    ) -> Result<Option<Duration>, Error> {
         let (vote, since_contact) = self.own_vote().await?;
         let transfer = self.leader_transfer.lock().filter(|transfer| transfer.vote == vote);
         let transfer_elapsed = transfer.map(|transfer| transfer.started.elapsed());
@@ -88,6 +100,9 @@ impl Core {
             voter_rank: self.voter_rank(),
             transfer_elapsed,
         };
+        if view.is_idle() {
+            return Ok(None);
+        }
         let leader_exited = match policy.suspected_leader(&view) {
             Some(leader) => self.has_exited(leader, policy.slot()).await,
             None => false,
@@ -97,7 +112,7 @@ impl Core {
         if let Some(transfer) = transfer.filter(|_| step_down)
             && !self.step_down(transfer).await?
         {
-            return Ok(pause);
+            return Ok(Some(pause));
         }
         if forget_leader {
             self.forget_leader(vote).await;
@@ -106,7 +121,7 @@ impl Core {
             log.on_campaign(self.identity.member_id, types::term(vote.leader_id.term), Instant::now());
             self.raft.trigger().elect(pre_vote).await.map_err(|_| Error::Stopped)?;
         }
-        Ok(pause)
+        Ok(Some(pause))
     }
 
     /// Returns this member's vote, and the time since it voted or last heard from its leader.

@@ -42,6 +42,11 @@ pub struct ElectionState {
 }
 
 impl ElectionState {
+    /// Returns whether ticks decide nothing until the vote or the membership changes, or a leadership transfer starts.
+    pub fn is_idle(&self) -> bool {
+        self.candidate_rank().is_none() && self.transfer_elapsed.is_none()
+    }
+
     /// Returns this member's rank if it may campaign, that is, if it is a voter and not the leader.
     fn candidate_rank(&self) -> Option<&VoterRank> {
         let leads = types::elected(&self.vote) == Some(self.own_id);

@@ -155,6 +155,7 @@ impl Elections {
         let leader_exited = member.policy.suspected_leader(&view).is_some() && is_leader_dead;
         let ElectionAction { step_down, forget_leader, campaign, pause } =
             member.policy.decide(&view, leader_exited, jitter(id));
+        assert!(!(view.is_idle() && (step_down || forget_leader || campaign)), "the election loop skips idle ticks");
         member.next_tick = self.now + pause;
         let leader = member.vote.leader_id.voted_for;
         let forget_leader =
