@@ -25,19 +25,31 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 pub fn start(members: &Arc<Reconfigurator>, is_stalled: watch::Receiver<bool>, seed_urls: Vec<String>) {
     let mut removed = members.core.integrity.removed();
     let mut removal = RemovalDetector::new(members.core.transport.timing().rpc, Instant::now());
+    let (mut metrics, mut status) = (members.core.raft.server_metrics(), members.core.status.clone());
     let members = Arc::downgrade(members);
     tokio::spawn(async move {
         let mut has_had_leader = false;
         let mut other_cluster_logged = None;
         let mut unreachable_logged = None;
         let mut waiting_logged = None;
+        let mut idle = Duration::ZERO;
         loop {
-            tokio::select! {
-                () = tokio::time::sleep(wakeups::next(CHECK_INTERVAL)) => {}
+            let is_due = tokio::select! {
+                () = tokio::time::sleep(wakeups::after(idle, CHECK_INTERVAL)) => true,
+                _ = metrics.changed(), if !idle.is_zero() => false,
+                _ = status.changed(), if !idle.is_zero() => false,
                 _ = removed.wait_for(|removed| *removed) => return,
+            };
+            idle = Duration::ZERO;
+            if !is_due {
+                continue;
             }
             let Some(members) = members.upgrade() else { return };
             let core = &members.core;
+            let has_leader = core.status.borrow().leader != 0;
+            if has_leader && is_settled(core.membership().membership(), core.identity.member_id) {
+                idle = removal.idle_for(core.removal_state());
+            }
             let unreachable = core.check_own_removal(&mut removal, &seed_urls).await;
             if unreachable_logged.is_none_or(|at: Instant| at.elapsed() >= WARNING_INTERVAL)
                 && core.log_unreachable(&unreachable)
@@ -187,6 +199,13 @@ fn has_quorum_without(unreachable: &[u64], members: &Membership) -> bool {
     quorum::is_quorum(&reachable, members.get_joint_config())
 }
 
+/// Returns whether there is no membership change to complete, and this member is neither joining nor being removed.
+fn is_settled(members: &Membership, own_id: u64) -> bool {
+    members.get_joint_config().len() == 1
+        && pending_voters(members).next().is_none()
+        && members.nodes().any(|(id, _)| *id == own_id)
+}
+
 /// Returns the pending voters: members that were added as voters, but remain Raft learners until they have caught up.
 pub fn pending_voters(members: &Membership) -> impl Iterator<Item = u64> {
     let is_voter = |id: u64| members.voter_ids().any(|voter| voter == id);
@@ -204,6 +223,20 @@ mod tests {
 
     use super::*;
     use crate::types::Peer;
+
+    #[test]
+    fn membership_is_not_settled_during_promotion_or_own_removal() {
+        let members = |voters: &[&[u64]], wants_vote| {
+            let nodes = [1, 2].map(|id| (id, Peer { wants_vote, ..Peer::default() }));
+            let voters: Vec<BTreeSet<u64>> = voters.iter().map(|ids| ids.iter().copied().collect()).collect();
+            Membership::new(voters, BTreeMap::from(nodes)).unwrap()
+        };
+        assert!(is_settled(&members(&[&[1, 2]], true), 1));
+        assert!(is_settled(&members(&[&[1]], false), 2), "a learner waits for nothing");
+        assert!(!is_settled(&members(&[&[1]], true), 1), "member 2 awaits promotion");
+        assert!(!is_settled(&members(&[&[1], &[1, 2]], true), 1), "joint consensus");
+        assert!(!is_settled(&members(&[&[1, 2]], true), 3), "member 3 is joining or being removed");
+    }
 
     #[test]
     fn joint_quorum_is_lost_when_half_of_either_voter_set_is_down() {

@@ -41,6 +41,11 @@ impl RemovalDetector {
         Self { contact_timeout: election / 2, last_probe: now }
     }
 
+    /// Returns how long no probe can become due, unless the leader or the membership changes.
+    pub fn idle_for(&self, view: RemovalState) -> Duration {
+        if view.is_leader { PROBE_INTERVAL } else { self.contact_timeout.saturating_sub(view.since_contact) }
+    }
+
     pub fn decide(&mut self, view: RemovalState, now: Instant) -> RemovalAction {
         if view.is_removed {
             return RemovalAction::Exit;
