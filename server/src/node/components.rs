@@ -3,6 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use quorate_api::client;
 use quorate_api::client::auth::{self, Authenticator};
 use quorate_config::{Config, Gate};
@@ -78,20 +80,20 @@ pub fn run_jobs<L: FnMut() -> io::Result<DiskStatus> + Send + 'static>(
     let checks_compactions = config.feature_gates.enabled(Gate::CompactHashCheck);
     let compactions = jobs::check_compact_hashes(members, checks_compactions.then_some(config.compact_hash_check_time));
     let member = member.clone();
-    async move {
-        let tokens = member.authenticator().expire_tokens(member.store());
-        futures::join!(
-            version,
-            downgrade,
-            compaction,
-            corruption,
-            compactions,
-            checksums,
-            space,
-            events,
-            rows,
-            peers,
-            tokens
-        );
-    }
+    let tokens = async move { member.authenticator().expire_tokens(member.store()).await };
+    // Unlike `join!`, this polls only the job that was woken.
+    let all = FuturesUnordered::from_iter([
+        version.boxed(),
+        downgrade.boxed(),
+        compaction.boxed(),
+        corruption.boxed(),
+        compactions.boxed(),
+        checksums.boxed(),
+        space.boxed(),
+        events.boxed(),
+        rows.boxed(),
+        peers.boxed(),
+        tokens.boxed(),
+    ]);
+    all.collect::<()>()
 }
