@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use quorate_consensus::{self as consensus, FatalReason, Remedy};
 use quorate_machine::{background, threads};
 use quorate_member::full_disk::{DiskFullGate, DiskMonitor, DiskStatus};
+use quorate_member::wakeups;
 use quorate_store::Store;
 
 /// Interval for polling free space and new compactions.
@@ -78,7 +79,7 @@ async fn watch_space(
         if is_full && may_transfer && raft.is_leader() && !raft.refuses_growth() {
             failed = (!transfer_leadership(raft).await).then(Instant::now);
         }
-        tokio::time::sleep(usage.next_check).await;
+        tokio::time::sleep(wakeups::next(usage.next_check)).await;
     }
 }
 
@@ -138,11 +139,13 @@ async fn transfer_leadership(raft: &consensus::Handle) -> bool {
 /// flush the store, so they wait until there is space for a flush.
 async fn reclaim_space(raft: &consensus::Handle, store: &Store, gate: &DiskFullGate) {
     // Compact revision up to which space has been reclaimed. `None` if unknown since startup.
-    let mut freed = None;
+    let mut freed: Option<i64> = None;
     let (mut was_full, mut lacked_segment, mut is_log_purged) = (false, false, false);
     let mut lacked_space = false;
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        // A shared wakeup may come at once: before the first free space check, or just after the disk has filled up.
+        let is_idle = freed.is_some() && !was_full && !lacked_segment;
+        tokio::time::sleep(if is_idle { wakeups::next(POLL_INTERVAL) } else { POLL_INTERVAL }).await;
         let compacted = Some(store.compact_revision());
         let (is_full, lacks_segment) = (raft.has_full_disk(), gate.lacks_next_segment());
         let is_worse = is_full && !was_full || lacks_segment && !lacked_segment;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_consensus as consensus;
 use quorate_member::takeover::EtcdVersion;
 use quorate_member::version::Version;
+use quorate_member::wakeups;
 use quorate_proto::membershippb;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::Store;
@@ -25,7 +26,7 @@ pub async fn monitor_cluster_version(raft: consensus::Handle, store: Store, dial
         changes.mark_unchanged();
         let state = VersionState::from_store(&store);
         let may_change = state.may_change(server_versions::own(&raft));
-        let mut wait = if may_change { CHECK_INTERVAL } else { SETTLED_INTERVAL };
+        let mut wait = if may_change { CHECK_INTERVAL } else { wakeups::next(SETTLED_INTERVAL) };
         if raft.is_leader() && may_change {
             let releases = server_versions::fetch_all(&raft, &dial).await;
             let next = if raft.mixed().is_some() { state.next_with_etcd(&releases) } else { state.next(&releases) };
