@@ -18,6 +18,7 @@ mod rpc_tracker;
 mod scrape;
 mod services;
 pub mod takeover;
+mod unary;
 pub mod watch;
 mod watch_setup;
 

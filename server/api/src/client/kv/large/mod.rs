@@ -31,7 +31,7 @@ const FRAME_BYTES: usize = 64 << 10;
 /// Size of the header before a gRPC message: one byte for compression, and four for the length.
 const GRPC_HEADER_BYTES: usize = 5;
 /// Largest message that Go's clients accept by default. etcd's servers don't send larger ones, either.
-const MAX_MESSAGE_BYTES: usize = i32::MAX as usize;
+pub const MAX_MESSAGE_BYTES: usize = i32::MAX as usize;
 /// Responses with more key-value pairs than this are sized and dropped on a blocking thread, because both are slow.
 const MANY_PAIRS: usize = 10_000;
 
