@@ -156,10 +156,29 @@ fn handle(request: Request<Incoming>, router: &Router, refusal: &str) -> Respons
 mod tests {
     use std::time::Duration;
 
+    use hyper::client::conn::http2;
+    use hyper_util::rt::{TokioExecutor, TokioIo};
     use quorate_telemetry::metrics::Metrics;
 
     use super::*;
     use crate::testing::{http_get, listen_in};
+
+    #[tokio::test]
+    async fn http2_responses_have_date_unless_they_are_grpc() {
+        let dir = tempfile::tempdir().unwrap();
+        let (socket, listeners) = listen_in(dir.path()).await;
+        let client = async {
+            let stream = TokioIo::new(tokio::net::UnixStream::connect(&socket).await.unwrap());
+            let (mut sender, connection) = http2::handshake(TokioExecutor::new(), stream).await.unwrap();
+            tokio::spawn(connection);
+            for (kind, has_date) in [("text/plain", true), ("application/grpc", false)] {
+                let request = Request::post("http://member/").header("content-type", kind).body(Body::empty()).unwrap();
+                let response = sender.send_request(request).await.unwrap();
+                assert_eq!(response.headers().contains_key("date"), has_date, "{kind}");
+            }
+        };
+        serve_during(client, listeners.iter(), |request, _: &Totals| handle(request, &Router::new(), "refused")).await;
+    }
 
     #[tokio::test]
     async fn waiting_member_serves_probes_and_rejects_clients() {

@@ -21,6 +21,7 @@ use axum::routing::any;
 use futures::future::BoxFuture;
 use http::{Request, Version};
 use hyper::body::Incoming;
+use jiff::fmt::rfc2822::DateTimePrinter;
 use quorate_member::takeover::EtcdVersion;
 use quorate_telemetry::Handle;
 use quorate_telemetry::metrics::Metrics;
@@ -137,12 +138,26 @@ pub fn serve(
     router: Router,
     request: Request<Incoming>,
 ) -> BoxFuture<'static, Result<http::Response<Body>, Infallible>> {
-    let request = match request.version() {
+    let version = request.version();
+    let request = match version {
         Version::HTTP_2 => request.map(|body| axum::body::Body::new(drain::DrainOnDrop::new(body))),
         // For HTTP/1.1, hyper itself reads the rest of the body or closes the connection.
         _ => request.map(axum::body::Body::new),
     };
-    Box::pin(async move { Ok(router.oneshot(request).await?.map(Body::new)) })
+    Box::pin(async move {
+        let mut response = router.oneshot(request).await?;
+        // For HTTP/1.1, hyper adds the date.
+        if version == Version::HTTP_2
+            && let Some(date) = http_date()
+        {
+            response.headers_mut().entry(header::DATE).or_insert(date);
+        }
+        Ok(response.map(Body::new))
+    })
+}
+
+fn http_date() -> Option<HeaderValue> {
+    DateTimePrinter::new().timestamp_to_rfc9110_string(&jiff::Timestamp::now()).ok()?.parse().ok()
 }
 
 /// Returns etcd's response to an unknown path.

@@ -245,12 +245,8 @@ impl Services {
     }
 
     fn serve_http(&self, request: Request<Incoming>) -> ResponseFuture {
-        let Some(http) = self.http.clone() else {
-            let mut response = Response::new(Body::empty());
-            *response.status_mut() = http::StatusCode::NOT_FOUND;
-            return Box::pin(std::future::ready(Ok(response)));
-        };
-        admin::serve(http, request)
+        // An empty router responds with 404.
+        admin::serve(self.http.clone().unwrap_or_default(), request)
     }
 }
 

@@ -312,6 +312,8 @@ where
         builder
             .http2()
             .timer(TokioTimer::new())
+            // grpc-go sends no date. `admin::serve` adds it to the responses that aren't gRPC.
+            .auto_date_header(false)
             .max_concurrent_streams(options.max_concurrent_streams)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
