@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use futures::Stream;
 use quorate_consensus as consensus;
@@ -24,7 +25,6 @@ use quorate_member::takeover::EtcdVersion;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::{self as store, Bucket, ExportMeta, MemberRows};
 use quorate_telemetry::metrics::Metrics;
-use sha2::{Digest, Sha256};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
@@ -192,7 +192,7 @@ fn send(
     tracing::info!(total_bytes, size, storage_version, "sending database snapshot to client");
     let mut remaining = total_bytes;
     file.rewind()?;
-    let (mut hash, mut slices) = (Sha256::new(), YieldTimer::start());
+    let (mut hash, mut slices) = (Context::new(&SHA256), YieldTimer::start());
     while remaining > 0 {
         let mut blob = vec![0; CHUNK_BYTES.min(remaining as usize)];
         file.read_exact(&mut blob)?;
@@ -213,7 +213,7 @@ fn send(
     let digest = pb::SnapshotResponse {
         header: None,
         remaining_bytes: 0,
-        blob: Bytes::copy_from_slice(&hash.finalize()),
+        blob: Bytes::copy_from_slice(hash.finish().as_ref()),
         version,
     };
     // Ignore a send error, which means that the client has disconnected. The client can tell from the missing SHA-256
