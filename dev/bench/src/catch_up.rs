@@ -14,6 +14,7 @@ use quorate_e2e::member::Member;
 use quorate_e2e::resource_usage::ResourceUsage;
 use quorate_e2e::wait::{self, Check};
 
+use crate::driver::figures::{QUOTA, STEP_TIMEOUT};
 use crate::driver::open_loop::at_fixed_rate;
 use crate::report::publish::publish;
 use crate::report::statistics::{median, percentile};
@@ -22,7 +23,6 @@ use crate::report::statistics::{median, percentile};
 const SETTLE_TIME: Duration = Duration::from_secs(10);
 /// Duration of the writes that are measured before the new member starts.
 const BASELINE_DURATION: Duration = Duration::from_secs(10);
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(900);
 const CONNECTIONS: usize = 8;
 const KEYS: usize = 1000;
 
@@ -45,18 +45,18 @@ pub struct Arguments {
 
 /// Measurements of one server, with one value per round.
 #[derive(Default)]
-struct Samples {
-    seconds: Vec<f64>,
-    before_ms: Vec<f64>,
-    during_ms: Vec<f64>,
-    rate: Vec<f64>,
-    growth_mib: Vec<f64>,
+pub struct Samples {
+    pub seconds: Vec<f64>,
+    pub before_ms: Vec<f64>,
+    pub during_ms: Vec<f64>,
+    pub rate: Vec<f64>,
+    pub growth_mib: Vec<f64>,
 }
 
 pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     let mut clusters = Vec::new();
     for flavour in [Flavour::Upstream, Flavour::Quorate] {
-        let cluster = Cluster::builder(flavour, 3).flag("--quota-backend-bytes=8589934592").start().await?;
+        let cluster = Cluster::builder(flavour, 3).flag(QUOTA).start().await?;
         crate::driver::fill::fill(&cluster.client().await?, arguments.mib).await?;
         eprintln!("{flavour}: filled");
         clusters.push((flavour, cluster, Samples::default()));
@@ -66,7 +66,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
         order.rotate_left(round % 2);
         for at in order {
             let (flavour, cluster, samples) = &mut clusters[at];
-            add_learner(*flavour, cluster, &format!("new{round}"), arguments.rate, samples).await?;
+            add_learner(*flavour, cluster, &format!("new{round}"), QUOTA, arguments.rate, samples).await?;
         }
     }
     let mut table = format!(
@@ -90,10 +90,12 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     publish(&table, arguments.output.as_deref())
 }
 
-async fn add_learner(
+/// Measures one catch-up, then removes the learner and its data.
+pub async fn add_learner(
     flavour: Flavour,
     cluster: &mut Cluster,
     name: &str,
+    quota_flag: &str,
     rate: u32,
     samples: &mut Samples,
 ) -> Result<(), Error> {
@@ -115,7 +117,7 @@ async fn add_learner(
 
     let mut member = Member::prepare(flavour, name, cluster.dir())?;
     member.flag("--initial-cluster-state=existing");
-    member.flag("--quota-backend-bytes=8589934592");
+    member.flag(quota_flag);
     let add = MemberAddOptions::new().with_is_learner();
     let added = client.member_add([member.peer_url()], Some(add)).await.map_err(Error::client("member add"))?;
     let list = format!("{},{}", cluster.initial_cluster(), member.initial_entry());
@@ -123,7 +125,7 @@ async fn add_learner(
     member.start(&list)?;
     let mut rss_peak = rss_before;
     let caught_up = async {
-        wait::until("the new member to catch up", CATCH_UP_TIMEOUT, async || {
+        wait::until("the new member to catch up", STEP_TIMEOUT, async || {
             member.running()?.check_running()?;
             rss_peak = rss_peak.max(rss(cluster).await?);
             let wanted = revision(&mut client).await? - i64::from(rate) / 4;
@@ -152,7 +154,8 @@ async fn add_learner(
     samples.growth_mib.push(growth_mib);
     let id = added.member().map(|member| member.id()).unwrap_or_default();
     client.member_remove(id).await.map_err(Error::client("member remove"))?;
-    member.kill()
+    member.kill()?;
+    std::fs::remove_dir_all(member.data_dir()).map_err(Error::io("removing the learner's data directory"))
 }
 
 async fn revision(client: &mut Client) -> Result<i64, Error> {

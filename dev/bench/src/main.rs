@@ -4,6 +4,7 @@
 
 mod amount;
 mod backup_marks;
+mod capacity;
 mod catch_up;
 mod console;
 mod driver;
@@ -14,6 +15,7 @@ mod kubernetes;
 mod large_responses;
 mod large_store;
 mod leases;
+mod low_rate;
 mod operator_marks;
 mod operator_scale;
 mod report;
@@ -49,11 +51,14 @@ struct Command {
 #[derive(Subcommand)]
 enum Bench {
     BackupMarks(backup_marks::Arguments),
+    Capacity(capacity::Arguments),
     CatchUp(catch_up::Arguments),
     Console(console::Arguments),
     Failover(failover::Arguments),
     /// Puts a key that 10,000 watchers on 200 streams watch, and prints when the events arrive and what they cost.
     FanOut(side_by_side::Arguments),
+    #[command(hide = true)]
+    FloorMember(low_rate::floor::Arguments),
     Growth(growth::Arguments),
     Hardship(hardship::Arguments),
     Kubernetes(kubernetes::Arguments),
@@ -61,6 +66,7 @@ enum Bench {
     LargeResponses(large_responses::Arguments),
     LargeStore(large_store::Arguments),
     Leases(leases::Arguments),
+    LowRate(low_rate::Arguments),
     OperatorMarks(operator_marks::Arguments),
     OperatorScale(operator_scale::Arguments),
     Restore(restore::Arguments),
@@ -94,16 +100,19 @@ impl Bench {
     fn runtime(&self) -> Builder {
         let mut builder = match self {
             Self::BackupMarks(_) | Self::OperatorMarks(_) | Self::OperatorScale(_) => Builder::new_multi_thread(),
-            Self::CatchUp(_)
+            Self::Capacity(_)
+            | Self::CatchUp(_)
             | Self::Console(_)
             | Self::Failover(_)
             | Self::FanOut(_)
+            | Self::FloorMember(_)
             | Self::Growth(_)
             | Self::Hardship(_)
             | Self::Kubernetes(_)
             | Self::LargeResponses(_)
             | Self::LargeStore(_)
             | Self::Leases(_)
+            | Self::LowRate(_)
             | Self::Restore(_)
             | Self::RollingSwap(_)
             | Self::SideBySide(_)
@@ -132,6 +141,7 @@ impl Bench {
     async fn measure(self) -> Result<(), Error> {
         match self {
             Self::BackupMarks(arguments) => backup_marks::measure(&arguments).await,
+            Self::Capacity(arguments) => capacity::measure(&arguments).await,
             Self::CatchUp(arguments) => catch_up::measure(&arguments).await,
             Self::Console(arguments) => console::measure(&arguments).await,
             Self::Failover(arguments) => failover::measure(&arguments).await,
@@ -139,12 +149,14 @@ impl Bench {
                 let meaning = "A request is an event; its latency begins with the response to the put.";
                 side_by_side::measure(&arguments, &FAN_OUT, meaning).await
             }
+            Self::FloorMember(arguments) => low_rate::floor::run_member(&arguments).map_err(Error::io("the floor")),
             Self::Growth(arguments) => growth::measure(&arguments).await,
             Self::Hardship(arguments) => hardship::measure(&arguments).await,
             Self::Kubernetes(arguments) => kubernetes::measure(&arguments).await,
             Self::LargeResponses(arguments) => large_responses::measure(&arguments).await,
             Self::LargeStore(arguments) => large_store::measure(&arguments).await,
             Self::Leases(arguments) => leases::measure(&arguments).await,
+            Self::LowRate(arguments) => low_rate::measure(&arguments).await,
             Self::OperatorMarks(arguments) => operator_marks::measure(&arguments).await,
             Self::OperatorScale(arguments) => operator_scale::measure(&arguments).await,
             Self::Takeover(arguments) => takeover::measure(&arguments).await,

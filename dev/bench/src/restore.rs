@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use clap::Args;
 use quorate_e2e::Error;
@@ -11,10 +11,9 @@ use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 
+use crate::driver::figures::{self, QUOTA, STEP_TIMEOUT};
 use crate::report::publish::publish;
 use crate::report::statistics::median;
-
-const STEP_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Restores an etcd snapshot with etcd's binaries and with Quorate's, alternately.
 #[derive(Args)]
@@ -47,7 +46,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
         let mut order = [Flavour::Upstream, Flavour::Quorate];
         order.rotate_left(round % 2);
         for flavour in order {
-            let (restore, start) = restore(flavour, &snapshot).await?;
+            let (restore, start) = restore(flavour, &snapshot, QUOTA).await?;
             eprintln!("round {round}, {flavour}: {restore:.2} s to restore, {start:.2} s to start");
             let samples = &mut samples[usize::from(flavour == Flavour::Quorate)];
             samples.restore.push(restore);
@@ -69,16 +68,15 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
 }
 
 async fn save(mib: usize, snapshot: &Path) -> Result<(), Error> {
-    let source = Cluster::builder(Flavour::Upstream, 1).flag("--quota-backend-bytes=8589934592").start().await?;
+    let source = Cluster::builder(Flavour::Upstream, 1).flag(QUOTA).start().await?;
     crate::driver::fill::fill(&source.client().await?, mib).await?;
-    let ctl = Ctl::etcdctl(Flavour::Upstream, &source.endpoints())?.timeout(STEP_TIMEOUT);
-    ctl.run(&["snapshot", "save", &snapshot.to_string_lossy()]).await?.success().map(drop)
+    figures::save_snapshot_to(&source, snapshot).await.map(drop)
 }
 
 /// Restores the snapshot and starts a member. Returns the seconds of the command, and the seconds until the member is
 /// healthy.
-async fn restore(flavour: Flavour, snapshot: &Path) -> Result<(f64, f64), Error> {
-    let mut cluster = Cluster::builder(flavour, 1).flag("--quota-backend-bytes=8589934592").prepare()?;
+pub async fn restore(flavour: Flavour, snapshot: &Path, quota_flag: &str) -> Result<(f64, f64), Error> {
+    let mut cluster = Cluster::builder(flavour, 1).flag(quota_flag).prepare()?;
     let list = cluster.initial_cluster().to_owned();
     let member = cluster.member(0);
     let mut arguments = vec![
@@ -96,8 +94,5 @@ async fn restore(flavour: Flavour, snapshot: &Path) -> Result<(f64, f64), Error>
     let started = Instant::now();
     Ctl::etcdutl(flavour)?.timeout(STEP_TIMEOUT).run(&arguments).await?.success()?;
     let restore = started.elapsed().as_secs_f64();
-    let started = Instant::now();
-    cluster.launch(0)?;
-    cluster.member(0).ready().await?;
-    Ok((restore, started.elapsed().as_secs_f64()))
+    Ok((restore, figures::start(&mut cluster).await?))
 }

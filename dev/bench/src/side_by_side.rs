@@ -1,7 +1,7 @@
 //! Runs etcd's load generator against three etcd members and three Quorate members, alternately on one machine.
 //!
 //! Both clusters run all the time, and one is idle while the other is measured. The order changes from run to run, so
-//! that a machine that becomes slower affects both. The members' CPU time comes from `/proc`, because the
+//! that a machine that becomes slower affects both. The members' CPU time is measured too, because the
 //! generator uses the same cores and the rates alone don't show how much a server uses.
 
 use std::fmt::Write as _;

@@ -9,23 +9,26 @@ use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::resource_usage::ResourceUsage;
+use quorate_e2e::wait::{self, Check};
+
+use super::counters::cpu_seconds;
 
 /// Quota above the default of 2 GiB, so that ten million keys fit.
 pub const QUOTA: &str = "--quota-backend-bytes=8589934592";
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(1800);
-const MIB: f64 = (1 << 20) as f64;
+pub const MIB: f64 = (1 << 20) as f64;
 /// Delay before an idle measurement, so that background work from earlier steps can finish.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
-/// Duration of an idle measurement. The kernel counts CPU time in steps of 10 ms.
+/// Duration of an idle measurement.
 const IDLE_DURATION: Duration = Duration::from_secs(20);
 
 /// Returns the total CPU time and RSS of all members.
 pub fn costs(cluster: &mut Cluster) -> Result<ResourceUsage, Error> {
     let mut sum = ResourceUsage::default();
     for at in 0..cluster.members().len() {
-        let cost = ResourceUsage::from_pid(cluster.member(at).running()?.pid())?;
-        sum.cpu_seconds += cost.cpu_seconds;
-        sum.rss_bytes += cost.rss_bytes;
+        let pid = cluster.member(at).running()?.pid();
+        sum.cpu_seconds += cpu_seconds(pid)?;
+        sum.rss_bytes += ResourceUsage::from_pid(pid)?.rss_bytes;
     }
     Ok(sum)
 }
@@ -100,34 +103,49 @@ pub async fn compact(endpoint: &str, revision: i64) -> Result<(), Error> {
 }
 
 /// Connects without an RPC timeout. With many keys, some RPCs exceed the harness's default.
-async fn connect_without_timeout(endpoint: &str) -> Result<Client, Error> {
+pub async fn connect_without_timeout(endpoint: &str) -> Result<Client, Error> {
     Client::connect([endpoint.to_owned()], None).await.map_err(Error::client("connecting"))
 }
 
 /// Saves a snapshot of the first member and returns the seconds that it took.
 pub async fn save_snapshot(cluster: &mut Cluster) -> Result<f64, Error> {
     let file = cluster.dir().join("saved.db");
+    let seconds = save_snapshot_to(cluster, &file).await?;
+    std::fs::remove_file(&file).map_err(Error::io(format!("removing {}", file.display())))?;
+    Ok(seconds)
+}
+
+/// Like [`save_snapshot`], but keeps the snapshot in `file`.
+pub async fn save_snapshot_to(cluster: &Cluster, file: &Path) -> Result<f64, Error> {
     let endpoint = [cluster.members()[0].endpoint()];
     let start = Instant::now();
     let ctl = Ctl::etcdctl(Flavour::Upstream, &endpoint)?.timeout(STEP_TIMEOUT);
     ctl.run(&["snapshot", "save", &file.to_string_lossy()]).await?.success()?;
-    let elapsed = start.elapsed().as_secs_f64();
-    std::fs::remove_file(&file).map_err(Error::io(format!("removing {}", file.display())))?;
-    Ok(elapsed)
+    Ok(start.elapsed().as_secs_f64())
 }
 
 /// Stops all members, and returns the seconds from their start until each is healthy.
 pub async fn restart(cluster: &mut Cluster) -> Result<f64, Error> {
-    let members = cluster.members().len();
-    for at in 0..members {
+    for at in 0..cluster.members().len() {
         cluster.member(at).terminate().await?;
     }
-    let start = Instant::now();
+    start(cluster).await
+}
+
+/// Starts all members, and returns the seconds until each is healthy.
+pub async fn start(cluster: &mut Cluster) -> Result<f64, Error> {
+    let members = cluster.members().len();
+    let started = Instant::now();
     for at in 0..members {
         cluster.launch(at)?;
     }
     for at in 0..members {
-        cluster.member(at).ready().await?;
+        // A large store can take longer than the harness waits.
+        wait::until("the start of a member", STEP_TIMEOUT, async || match cluster.member(at).ready().await {
+            Err(Error::Timeout { last, .. }) => Ok(Check::Pending(last)),
+            ready => ready.map(Check::Ready),
+        })
+        .await?;
     }
-    Ok(start.elapsed().as_secs_f64())
+    Ok(started.elapsed().as_secs_f64())
 }

@@ -20,8 +20,16 @@ const CONNECTIONS: usize = 8;
 
 /// Writes `mib` MiB of values of 4 KiB, each under its own key. They are random, so they can't be compressed.
 pub async fn fill(client: &Client, mib: usize) -> Result<(), Error> {
-    let keys = mib * (1 << 20) / VALUE_BYTES;
-    put_all(client, keys, VALUES_PER_TXN, |key| TxnOp::put(format!("fill/{key:012}"), random(VALUE_BYTES), None)).await
+    put_large(client, mib * (1 << 20) / VALUE_BYTES, VALUE_BYTES).await
+}
+
+/// Writes a random value of a few KiB under the [`key`] of each number in `0..keys`.
+pub async fn put_large(client: &Client, keys: usize, value_bytes: usize) -> Result<(), Error> {
+    put_all(client, keys, VALUES_PER_TXN, |number| TxnOp::put(key(number), random(value_bytes), None)).await
+}
+
+pub fn key(number: usize) -> String {
+    format!("fill/{number:012}")
 }
 
 /// Writes `put(n)` for each `n` in `0..keys`, batched into transactions of maximum size.

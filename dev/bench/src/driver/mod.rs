@@ -1,8 +1,10 @@
 //! Starts the clusters of a benchmark, and puts load on them.
 
 pub(crate) mod clients;
+pub(crate) mod counters;
 pub(crate) mod figures;
 pub(crate) mod fill;
 pub(crate) mod open_loop;
 pub(crate) mod pair;
+mod ticker;
 pub(crate) mod workload;

@@ -7,6 +7,8 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quorate_e2e::Error;
 
+use super::ticker::Ticker;
+
 /// Maximum number of concurrent calls. Further calls wait.
 const MAX_IN_FLIGHT: usize = 2000;
 
@@ -47,8 +49,12 @@ pub async fn at_fixed_rate<T, C: Future<Output = Result<(), Error>>>(
     until: impl Future<Output = T>,
     mut call: impl FnMut(usize) -> C,
 ) -> (T, CallStats) {
+    let period = Duration::from_secs(1) / rate;
+    let mut ticker = match Ticker::start(period).map_err(Error::io("starting a timer")) {
+        Ok(ticker) => ticker,
+        Err(error) => return (until.await, CallStats { failure: Some(error), ..CallStats::default() }),
+    };
     let started = Instant::now();
-    let mut due = started;
     let mut calls = CallStats::default();
     let mut in_flight = FuturesUnordered::new();
     let mut number = 0;
@@ -60,11 +66,13 @@ pub async fn at_fixed_rate<T, C: Future<Output = Result<(), Error>>>(
                 return (result, calls);
             }
             Some(done) = in_flight.next() => calls.record(done),
-            () = tokio::time::sleep_until(due.into()), if in_flight.len() < MAX_IN_FLIGHT => {
-                in_flight.push(timed(call(number), due));
-                due += Duration::from_secs(1) / rate;
-                number += 1;
-            }
+            tick = ticker.tick(), if in_flight.len() < MAX_IN_FLIGHT => match tick {
+                Ok(due) => {
+                    in_flight.push(timed(call(number), due));
+                    number += 1;
+                }
+                Err(error) => calls.record(Err(Error::io("reading a timer")(error))),
+            },
         }
     }
 }
