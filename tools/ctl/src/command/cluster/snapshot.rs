@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
+use aws_lc_rs::digest::{self, SHA256};
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::globals::NO_TIMEOUT;
@@ -13,7 +14,6 @@ use quorate_client::{Client, Error, log};
 use quorate_format::{hex, private_file};
 use quorate_proto::etcdserverpb::SnapshotRequest;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use sha2::{Digest, Sha256};
 use tokio::time::{Instant, timeout_at};
 
 use crate::command::Setup;
@@ -147,7 +147,7 @@ async fn fetch(client: &mut Client, file: &File, deadline: Instant) -> Result<Do
     let mut stream = opened.map_err(|status| to_message(status.into()))?.into_inner();
 
     let mut out = BufWriter::new(file);
-    let mut hasher = TrailingSha256::default();
+    let mut hasher = TrailingSha256::new();
     let mut bytes = 0;
     let mut version = String::new();
     let mut progress = None;
@@ -185,14 +185,17 @@ fn progress_bar(total_bytes: u64) -> ProgressBar {
 }
 
 /// Hashes everything except the last 32 bytes, which are the hash that the server has sent.
-#[derive(Default)]
 struct TrailingSha256 {
-    hasher: Sha256,
+    hasher: digest::Context,
     /// The last bytes received, up to 32. They may be the hash.
     tail: Vec<u8>,
 }
 
 impl TrailingSha256 {
+    fn new() -> Self {
+        Self { hasher: digest::Context::new(&SHA256), tail: Vec::new() }
+    }
+
     fn update(&mut self, bytes: &[u8]) {
         if bytes.len() >= SHA256_BYTES {
             let (data, tail) = bytes.split_at(bytes.len() - SHA256_BYTES);
@@ -209,7 +212,7 @@ impl TrailingSha256 {
 
     /// Returns the hash that the server has sent, and the one computed from the data.
     fn finish(self) -> (Vec<u8>, Vec<u8>) {
-        (self.tail, self.hasher.finalize().to_vec())
+        (self.tail, self.hasher.finish().as_ref().to_vec())
     }
 }
 
@@ -221,9 +224,9 @@ mod tests {
     fn trailing_checksum_is_found_for_any_message_size() {
         let data: Vec<u8> = (0..=255).cycle().take(1000).collect();
         let mut file = data.clone();
-        file.extend_from_slice(&Sha256::digest(&data));
+        file.extend_from_slice(digest::digest(&SHA256, &data).as_ref());
         for piece in [1, 7, 31, 32, 33, 500, 2000] {
-            let mut hasher = TrailingSha256::default();
+            let mut hasher = TrailingSha256::new();
             file.chunks(piece).for_each(|chunk| hasher.update(chunk));
             let (received, computed) = hasher.finish();
             assert_eq!(received, computed, "{piece}");
