@@ -396,15 +396,12 @@ impl Handle {
         {
             return reason;
         }
-        let mut metrics = self.0.native.wait().await.core.raft.metrics();
-        loop {
-            if let Err(fatal) = &metrics.borrow_and_update().running_state {
-                return fatal.to_string();
-            }
-            if metrics.changed().await.is_err() {
-                return "raft has stopped".to_owned();
-            }
-        }
+        let native = self.0.native.wait().await;
+        // The full metrics change with every request, but these rarely do. Their channel closes when openraft exits.
+        let mut server = native.core.raft.server_metrics();
+        while server.changed().await.is_ok() {}
+        let state = native.core.raft.metrics().borrow_watched().running_state.clone();
+        state.err().map_or_else(|| "raft has stopped".to_owned(), |fatal| fatal.to_string())
     }
 
     pub async fn shutdown(&self) {
