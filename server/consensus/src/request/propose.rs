@@ -171,12 +171,9 @@ impl Handle {
         self.check_load()?;
         let id = self.0.proposals.request_ids.next();
         request.header.get_or_insert_default().id = id;
-        self.check_size(request.encoded_len())?;
-        Ok(EncodedRequest {
-            id,
-            operation: Operation::from_request(request),
-            data: Bytes::from(request.encode_to_vec()),
-        })
+        let data = Bytes::from(request.encode_to_vec());
+        self.check_size(data.len())?;
+        Ok(EncodedRequest { id, operation: Operation::from_request(request), data })
     }
 
     /// Awaits a proposal under the request timeout, and records its latency. The future is borrowed, because an async
