@@ -121,6 +121,7 @@ pub(crate) struct Native {
     pub core: Arc<Core>,
     pub proposer: Proposer,
     pub members: Arc<Reconfigurator>,
+    pub apply_failure: watch::Receiver<Option<String>>,
 }
 
 /// The openraft instance with its storage and transport, shared by all other components.
@@ -400,6 +401,9 @@ impl Handle {
         // The full metrics change with every request, but these rarely do. Their channel closes when openraft exits.
         let mut server = native.core.raft.server_metrics();
         while server.changed().await.is_ok() {}
+        if let Some(reason) = native.apply_failure.borrow().clone() {
+            return reason;
+        }
         let state = native.core.raft.metrics().borrow_watched().running_state.clone();
         state.err().map_or_else(|| "raft has stopped".to_owned(), |fatal| fatal.to_string())
     }
@@ -409,9 +413,15 @@ impl Handle {
         if let Some(mixed) = self.mixed() {
             mixed.shutdown().await;
         }
-        if let Ok(core) = self.core()
-            && let Err(error) = core.raft.shutdown().await
-        {
+        if let Ok(core) = self.core() {
+            core.shutdown().await;
+        }
+    }
+}
+
+impl Core {
+    pub async fn shutdown(&self) {
+        if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "raft did not shut down cleanly");
         }
     }

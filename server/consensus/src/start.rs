@@ -146,6 +146,7 @@ impl Startup {
         let forwarded = Arc::new(ForwardedProposals::default());
         let replayed = replay(&options, &inner.wal, &log, writer, forwarded.clone(), applied).await;
         let machine = replayed.map_err(Error::Replay)?;
+        let apply_failure = machine.failure();
         let was_leader = step_down(&mut log, identity.member_id).await.map_err(Error::StepDown)?;
 
         let raft = Raft::new(identity.member_id, Arc::new(config(&options)?), inner.transport.clone(), log, machine)
@@ -175,8 +176,9 @@ impl Startup {
             request_timeout: inner.request_timeout,
         });
         let members = Arc::new(Reconfigurator::new(core.clone(), options.rules, inner.leader_changes.clone()));
-        let native =
-            Native { core: core.clone(), proposer: Proposer::start(&core, forwarded), members: members.clone() };
+        stop_on_apply_failure(&core, apply_failure.clone());
+        let proposer = Proposer::start(&core, forwarded);
+        let native = Native { core: core.clone(), proposer, members: members.clone(), apply_failure };
         // Can't fail, because this method consumes the handle's only `Startup`.
         let _ = inner.native.set(native);
 
@@ -220,6 +222,18 @@ async fn replay(
     let commit = wal.state().map(|state| state.commit).unwrap_or_default();
     machine.replay(log, commit).await?;
     Ok(machine)
+}
+
+/// Spawns a task that stops openraft after a [`StateMachine::failure`], so that this member doesn't go on leading.
+fn stop_on_apply_failure(core: &Arc<Core>, mut failure: watch::Receiver<Option<String>>) {
+    let core = Arc::downgrade(core);
+    tokio::spawn(async move {
+        if failure.changed().await.is_ok()
+            && let Some(core) = core.upgrade()
+        {
+            core.shutdown().await;
+        }
+    });
 }
 
 /// Spawns a task that checks for data loss whenever a peer reports a term in which this member was leader.

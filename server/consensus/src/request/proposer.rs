@@ -81,7 +81,8 @@ impl Proposer {
 
     /// Waits until this member has applied entries of a later term than `term`, and has delivered their outcomes.
     async fn applied_beyond(&self, term: u64) {
-        // `self.core.applied` changes before the outcomes are delivered, so this uses openraft's metrics.
+        // `self.core.applied` changes before the outcomes are delivered, so this uses openraft's metrics. They are
+        // exact here, because a term starts with a blank entry, which is never detached.
         let mut metrics = self.core.raft.metrics();
         while types::position_or_start(metrics.borrow_and_update().last_applied.as_ref()).term <= term {
             if metrics.changed().await.is_err() {

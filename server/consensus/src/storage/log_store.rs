@@ -374,7 +374,7 @@ mod tests {
         }
 
         async fn get_snapshot_builder(&mut self) -> FileBuilder {
-            FileBuilder(self.0.get_snapshot_builder().await)
+            FileBuilder(self.0.try_create_snapshot_builder(true).await.unwrap())
         }
 
         async fn install_snapshot(&mut self, meta: &SnapshotMeta, dir: SnapshotDir) -> io::Result<()> {

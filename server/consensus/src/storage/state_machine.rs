@@ -1,4 +1,11 @@
 //! openraft's state machine, based on the store.
+//!
+//! A request that commits alone is detached: openraft counts it as applied once the apply thread has it, and that
+//! thread publishes the outcome. So the runtime is woken only if somebody waits for the request. Larger batches are
+//! published on the runtime, because each task that another thread wakes costs a system call.
+//!
+//! openraft's `last_applied` can thus be one request ahead of the store. Every later call from openraft waits for that
+//! request. Readers must use the published position instead.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -8,12 +15,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use futures::{Stream, StreamExt};
-use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
+use quorate_format::error_chain;
 use quorate_format::position::Position;
 use quorate_machine::threads::DedicatedThread;
-use quorate_store::{Store, Writer, apply};
+use quorate_store::{PreparedSnapshot, Store, Writer, apply};
 use tokio::sync::{oneshot, watch};
 
 use super::log_store::LogStore;
@@ -43,36 +51,105 @@ impl ForwardedProposals {
     }
 
     pub fn forget(&self, id: u64) {
+        self.remove(id);
+    }
+
+    fn remove(&self, id: u64) -> Option<oneshot::Sender<apply::Outcome>> {
+        if self.count.load(Ordering::Acquire) == 0 {
+            return None;
+        }
         let mut waiting = self.waiting.lock();
-        waiting.remove(&id);
+        let sender = waiting.remove(&id);
         self.count.store(waiting.len(), Ordering::Release);
+        sender
     }
 
     fn resolve(&self, id: u64, outcome: apply::Outcome) {
-        if self.count.load(Ordering::Acquire) == 0 {
-            return;
-        }
-        let mut waiting = self.waiting.lock();
-        if let Some(sender) = waiting.remove(&id) {
+        if let Some(sender) = self.remove(id) {
             // The requester may have stopped waiting because of its timeout.
             let _ = sender.send(outcome);
         }
-        self.count.store(waiting.len(), Ordering::Release);
+    }
+}
+
+type Batch = Vec<EntryResponder<TypeConfig>>;
+
+/// A batch that the store has applied.
+struct AppliedBatch {
+    last: Position,
+    /// The responder and request ID of each entry.
+    requesters: Vec<(Option<ApplyResponder<TypeConfig>>, u64)>,
+    outcomes: Vec<apply::Outcome>,
+}
+
+/// The state of the apply thread.
+struct Applier {
+    writer: Writer,
+    /// IDs of the cluster's members, as of the last decoded entry.
+    members: BTreeSet<u64>,
+}
+
+impl Applier {
+    /// Also decodes the entries, because a large batch would delay heartbeats and client requests on the runtime.
+    fn apply(&mut self, batch: Batch) -> io::Result<AppliedBatch> {
+        let mut entries = Vec::with_capacity(batch.len());
+        let mut requesters = Vec::with_capacity(batch.len());
+        let mut last = Position::default();
+        for (entry, responder) in batch {
+            let (id, entry) = decode(entry, &mut self.members)?;
+            last = entry.position;
+            entries.push(entry);
+            requesters.push((responder, id));
+        }
+        let outcomes = self.writer.apply(entries).map_err(io::Error::other)?;
+        Ok(AppliedBatch { last, requesters, outcomes })
+    }
+
+    fn install_snapshot(&mut self, prepared: PreparedSnapshot) -> io::Result<()> {
+        self.writer.install_snapshot(prepared).map_err(io::Error::other)?;
+        self.members = members(&self.writer.store())?;
+        Ok(())
+    }
+}
+
+/// Passes the results of applying to the rest of the member.
+#[derive(Clone)]
+struct Publisher {
+    forwarded: Arc<ForwardedProposals>,
+    applied: watch::Sender<Position>,
+    failure: watch::Sender<Option<String>>,
+    observer: Option<Arc<dyn Observer>>,
+}
+
+impl Publisher {
+    fn publish(&self, batch: AppliedBatch, started: Instant) {
+        let AppliedBatch { last, requesters, outcomes } = batch;
+        if let Some(observer) = &self.observer {
+            observer.applied(outcomes.len(), last.index, started.elapsed());
+        }
+        self.applied.send_replace(last);
+        for ((responder, id), outcome) in requesters.into_iter().zip(outcomes) {
+            match responder {
+                Some(responder) => responder.send(Reply(Some(outcome))),
+                None if id != 0 => self.forwarded.resolve(id, outcome),
+                None => {}
+            }
+        }
+    }
+
+    fn fail(&self, error: &io::Error) {
+        self.failure.send_replace(Some(format!("failed to apply a committed entry: {}", error_chain(error))));
     }
 }
 
 pub struct StateMachine {
     store: Store,
     /// The apply thread. A slow disk blocks only this thread, not the ones serving heartbeats and clients.
-    applier: DedicatedThread<Writer>,
-    /// IDs of the cluster's members, as of the last decoded entry.
-    members: BTreeSet<u64>,
-    forwarded: Arc<ForwardedProposals>,
-    applied: watch::Sender<Position>,
+    applier: DedicatedThread<Applier>,
+    publisher: Arc<Publisher>,
     snapshot_dir: PathBuf,
     /// Position and membership of the newest snapshot. `None` until one is taken or installed after the start.
     snapshot: Arc<Mutex<Option<SnapshotMeta>>>,
-    observer: Option<Arc<dyn Observer>>,
 }
 
 impl StateMachine {
@@ -83,18 +160,23 @@ impl StateMachine {
         snapshot_dir: PathBuf,
     ) -> io::Result<Self> {
         let applied = watch::Sender::new(store.applied());
-        let members = members(&store)?;
-        let applier = DedicatedThread::start("apply", writer)?;
-        Ok(Self { store, applier, members, forwarded, applied, snapshot_dir, snapshot: Arc::default(), observer: None })
+        let publisher = Arc::new(Publisher { forwarded, applied, failure: watch::Sender::new(None), observer: None });
+        let applier = DedicatedThread::start("apply", Applier { writer, members: members(&store)? })?;
+        Ok(Self { store, applier, publisher, snapshot_dir, snapshot: Arc::default() })
     }
 
     pub fn set_observer(&mut self, observer: Arc<dyn Observer>) {
-        self.observer = Some(observer);
+        Arc::make_mut(&mut self.publisher).observer = Some(observer);
     }
 
     /// Publishes the applied position through `applied`.
     pub fn set_applied_sender(&mut self, applied: watch::Sender<Position>) {
-        self.applied = applied;
+        Arc::make_mut(&mut self.publisher).applied = applied;
+    }
+
+    /// Returns the fatal error of a detached request. openraft learns of it only with its next call.
+    pub fn failure(&self) -> watch::Receiver<Option<String>> {
+        self.publisher.failure.subscribe()
     }
 
     #[cfg(test)]
@@ -103,7 +185,7 @@ impl StateMachine {
     }
 
     fn report_installing(&self, in_progress: bool) {
-        if let Some(observer) = &self.observer {
+        if let Some(observer) = &self.publisher.observer {
             observer.installing(in_progress);
         }
     }
@@ -121,27 +203,33 @@ impl StateMachine {
                 )));
             };
             next = types::position(&last.log_id).index + 1;
-            self.write(entries).await?;
+            let batch: Batch = entries.into_iter().map(|entry| (entry, None)).collect();
+            self.applier.run(move |applier| applier.apply(batch)).await??;
         }
-        self.applied.send_replace(self.store.applied());
+        self.publisher.applied.send_replace(self.store.applied());
         Ok(())
     }
 
-    /// Applies entries, and returns the request ID and outcome of each. Decoding also runs on the apply thread, because
-    /// a large batch would delay heartbeats and client requests.
-    async fn write(&mut self, entries: Vec<Entry>) -> io::Result<Vec<(u64, apply::Outcome)>> {
-        let mut members = std::mem::take(&mut self.members);
-        let write = move |writer: &mut Writer| {
-            let decoded =
-                entries.into_iter().map(|entry| decode(entry, &mut members)).collect::<io::Result<Vec<_>>>()?;
-            let (ids, batch): (Vec<u64>, Vec<apply::Entry>) = decoded.into_iter().unzip();
-            let outcomes = writer.apply(batch).map_err(io::Error::other)?;
-            Ok::<_, io::Error>((members, ids.into_iter().zip(outcomes).collect::<Vec<_>>()))
-        };
-        // `self.members` stays empty on error, which is fine because apply errors are fatal.
-        let (members, outcomes) = self.applier.run(write).await??;
-        self.members = members;
-        Ok(outcomes)
+    /// Waits for the detached request, if any. Once one has failed, so does every call.
+    async fn wait_idle(&mut self) -> io::Result<()> {
+        self.applier.wait_idle().await?;
+        self.publisher.failure.borrow().as_deref().map_or(Ok(()), |reason| Err(io::Error::other(reason)))
+    }
+
+    async fn apply_batch(&mut self, batch: Batch) -> io::Result<()> {
+        self.wait_idle().await?;
+        let started = Instant::now();
+        if matches!(batch.as_slice(), [(entry, _)] if matches!(entry.payload, EntryPayload::Normal(_))) {
+            let publisher = self.publisher.clone();
+            let work = move |applier: &mut Applier| match applier.apply(batch) {
+                Ok(applied) => publisher.publish(applied, started),
+                Err(error) => publisher.fail(&error),
+            };
+            return self.applier.run_detached(work).await;
+        }
+        let applied = self.applier.run(move |applier| applier.apply(batch)).await??;
+        self.publisher.publish(applied, started);
+        Ok(())
     }
 }
 
@@ -179,33 +267,29 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        self.wait_idle().await?;
         Ok((types::log_id(self.store.applied()), stored_membership(self.store.membership())?))
     }
 
-    async fn apply<Strm>(&mut self, entries: Strm) -> io::Result<()>
+    async fn apply<Strm>(&mut self, mut entries: Strm) -> io::Result<()>
     where
         Strm: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let mut chunks = entries.ready_chunks(APPLY_BATCH_ENTRIES);
-        while let Some(chunk) = chunks.next().await {
-            let (entries, responders): (Vec<Entry>, Vec<_>) =
-                chunk.into_iter().collect::<io::Result<Vec<_>>>()?.into_iter().unzip();
-            let Some(last) = entries.last().map(|entry| types::position(&entry.log_id)) else { continue };
-            let started = Instant::now();
-            let outcomes = self.write(entries).await?;
-            if let Some(observer) = &self.observer {
-                observer.applied(outcomes.len(), last.index, started.elapsed());
-            }
-            self.applied.send_replace(last);
-            for (responder, (id, outcome)) in responders.into_iter().zip(outcomes) {
-                match responder {
-                    Some(responder) => responder.send(Reply(Some(outcome))),
-                    None if id != 0 => self.forwarded.resolve(id, outcome),
-                    None => {}
-                }
+        // `ready_chunks` would allocate a full batch for every call.
+        let mut batch = Batch::new();
+        while let Some(entry) = entries.next().await {
+            batch.push(entry?);
+            if batch.len() == APPLY_BATCH_ENTRIES {
+                self.apply_batch(std::mem::take(&mut batch)).await?;
             }
         }
-        Ok(())
+        if batch.is_empty() { Ok(()) } else { self.apply_batch(batch).await }
+    }
+
+    async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<Builder> {
+        // After a failure, the store's position may be ahead of its rows, so the log must not be purged.
+        self.wait_idle().await.ok()?;
+        Some(self.get_snapshot_builder().await)
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
@@ -213,6 +297,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, dir: SnapshotDir) -> io::Result<()> {
+        self.wait_idle().await?;
         let prepared = dir
             .take_prepared()
             .ok_or_else(|| io::Error::other("the received snapshot was not checked before its installation"))?;
@@ -227,17 +312,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         };
         log("applying snapshot");
         self.report_installing(true);
-        let replaced = self.applier.run(move |writer| writer.install_snapshot(prepared)).await;
+        let replaced = self.applier.run(move |applier| applier.install_snapshot(prepared)).await;
         self.report_installing(false);
-        replaced?.map_err(io::Error::other)?;
-        self.members = members(&self.store)?;
+        replaced??;
         *self.snapshot.lock() = Some(meta.clone());
-        self.applied.send_replace(self.store.applied());
+        self.publisher.applied.send_replace(self.store.applied());
         log("applied snapshot");
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        self.wait_idle().await?;
         // openraft calls this at startup, when there is no snapshot yet, and whenever a follower needs one. The
         // follower gets a fresh checkpoint, to minimize the entries it must replay afterwards.
         let Some(newest) = self.snapshot.lock().clone() else { return Ok(None) };
@@ -250,5 +335,70 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             // An error would be fatal to openraft, whereas a snapshot without files fails only this transfer.
             Snapshot { meta: newest, snapshot: SnapshotDir::without_files() }
         })))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use openraft::storage::RaftSnapshotBuilder;
+    use prost::Message;
+    use quorate_proto::served::etcdserverpb as pb;
+    use tempfile::TempDir;
+
+    use super::*;
+
+    /// The apply thread is simulated, so it runs only while the test waits.
+    fn open() -> (TempDir, StateMachine) {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, writer) = Store::open(&dir.path().join("store"), quorate_store::Options::default()).unwrap();
+        quorate_machine::threads::simulate(|| Duration::from_millis(1));
+        let machine = StateMachine::new(store, writer, Arc::default(), dir.path().to_owned()).unwrap();
+        (dir, machine)
+    }
+
+    fn put(id: u64) -> Vec<u8> {
+        let header = Some(pb::RequestHeader { id, ..Default::default() });
+        let put = Some(pb::PutRequest { key: "key".into(), ..Default::default() });
+        pb::InternalRaftRequest { header, put, ..Default::default() }.encode_to_vec()
+    }
+
+    async fn commit(machine: &mut StateMachine, index: u64, data: Vec<u8>) -> io::Result<()> {
+        let log_id = types::log_id(Position::new(2, index)).unwrap();
+        let entry = Entry { log_id, payload: EntryPayload::Normal(Proposal(data.into())) };
+        machine.apply(futures::stream::iter([Ok((entry, None))])).await
+    }
+
+    #[tokio::test]
+    async fn detached_request_is_published_only_after_store_has_it() {
+        let (_dir, mut machine) = open();
+        let outcome = machine.publisher.forwarded.register(7);
+        commit(&mut machine, 1, put(7)).await.unwrap();
+        let indexes = || (machine.store.applied().index, machine.publisher.applied.borrow().index);
+        assert_eq!(indexes(), (0, 0));
+        assert!(matches!(outcome.await, Ok(Ok(apply::Response::Put(_)))));
+        assert_eq!(indexes(), (1, 1));
+    }
+
+    #[tokio::test]
+    async fn snapshot_waits_for_detached_request() {
+        let (_dir, mut machine) = open();
+        commit(&mut machine, 1, put(7)).await.unwrap();
+        let mut builder = machine.try_create_snapshot_builder(false).await.unwrap();
+        assert_eq!(machine.store.applied().index, 1);
+        assert_eq!(builder.build_snapshot().await.unwrap().meta.last_log_id, types::log_id(Position::new(2, 1)));
+    }
+
+    #[tokio::test]
+    async fn failure_of_detached_request_is_reported_and_stops_later_work() {
+        let (_dir, mut machine) = open();
+        commit(&mut machine, 1, vec![0xff]).await.unwrap();
+        let reason = machine.failure().wait_for(Option::is_some).await.unwrap().clone().unwrap();
+        assert!(reason.contains("is not a request this server knows"), "{reason}");
+        assert!(commit(&mut machine, 2, put(7)).await.is_err());
+        assert!(machine.try_create_snapshot_builder(false).await.is_none());
+        assert!(machine.get_current_snapshot().await.is_err());
+        assert_eq!(machine.store.applied().index, 0);
     }
 }

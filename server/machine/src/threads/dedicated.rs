@@ -1,28 +1,33 @@
 //! A dedicated thread that owns a value and runs closures on it, so that slow calls don't block the async runtime.
 
 use std::io;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 
+use super::blocking::spawn_blocking;
 use super::simulated::{is_simulated, simulate_latency};
 
 type Work<T> = Box<dyn FnOnce(&mut T) + Send>;
 
-/// Handle to a thread that owns a `T`. Dropping it waits for the running closure, then drops the value.
-pub struct DedicatedThread<T>(Executor<T>);
+/// Handle to a thread that owns a `T`. Dropping it drops the value, after the running closure.
+pub struct DedicatedThread<T: Send + 'static> {
+    name: &'static str,
+    executor: Executor<T>,
+    /// Completes when the detached closure returns.
+    detached: Option<oneshot::Receiver<()>>,
+}
 
 enum Executor<T> {
-    Thread(Thread<T>),
-    /// In simulation, closures run on the calling task. The mutex is never contended.
-    Inline(Mutex<T>),
+    Thread(Arc<Thread<T>>),
+    /// In simulation, closures run on tasks. The mutex is never contended.
+    Tasks(Arc<Mutex<T>>),
 }
 
 struct Thread<T> {
-    name: &'static str,
-    /// Holds one closure at a time, because the caller awaits each result. `None` only during drop.
+    /// Holds one closure at a time, because each call waits for the previous one. `None` only during drop.
     work: Option<mpsc::SyncSender<Work<T>>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -30,20 +35,79 @@ struct Thread<T> {
 impl<T: Send + 'static> DedicatedThread<T> {
     pub fn start(name: &'static str, value: T) -> io::Result<Self> {
         let executor = if is_simulated() {
-            Executor::Inline(Mutex::new(value))
+            Executor::Tasks(Arc::new(Mutex::new(value)))
         } else {
-            Executor::Thread(Thread::start(name, value)?)
+            Executor::Thread(Arc::new(Thread::start(name, value)?))
         };
-        Ok(Self(executor))
+        Ok(Self { name, executor, detached: None })
     }
 
     pub async fn run<R: Send + 'static>(&mut self, work: impl FnOnce(&mut T) -> R + Send + 'static) -> io::Result<R> {
-        match &mut self.0 {
-            Executor::Thread(thread) => thread.run(work).await,
-            Executor::Inline(value) => {
-                simulate_latency().await;
-                Ok(work(value.get_mut()))
+        self.wait_idle().await?;
+        if let Executor::Tasks(value) = &self.executor {
+            simulate_latency().await;
+            return Ok(work(&mut value.lock()));
+        }
+        let done = self.send(work)?;
+        done.await.map_err(|_| self.exited())
+    }
+
+    /// Like [`run`](Self::run), but returns once the thread has `work`. Its end wakes the runtime only if the next call
+    /// is already waiting.
+    pub async fn run_detached(&mut self, work: impl FnOnce(&mut T) + Send + 'static) -> io::Result<()> {
+        self.wait_idle().await?;
+        self.detached = Some(self.send(work)?);
+        Ok(())
+    }
+
+    /// Waits until the detached closure, if any, has returned.
+    pub async fn wait_idle(&mut self) -> io::Result<()> {
+        let Some(done) = &mut self.detached else { return Ok(()) };
+        let result = done.await;
+        self.detached = None;
+        result.map_err(|_| self.exited())
+    }
+
+    fn send<R: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut T) -> R + Send + 'static,
+    ) -> io::Result<oneshot::Receiver<R>> {
+        let (result, done) = oneshot::channel();
+        let work: Work<T> = Box::new(move |value: &mut T| {
+            // The receiver is dropped early only if the caller is cancelled.
+            let _ = result.send(work(value));
+        });
+        match &self.executor {
+            Executor::Thread(thread) => {
+                thread.work.as_ref().and_then(|sender| sender.try_send(work).ok()).ok_or_else(|| self.exited())?;
             }
+            Executor::Tasks(value) => {
+                let value = value.clone();
+                spawn_blocking(move || work(&mut value.lock()));
+            }
+        }
+        Ok(done)
+    }
+
+    fn exited(&self) -> io::Error {
+        io::Error::other(format!("the thread {} has exited", self.name))
+    }
+}
+
+impl<T: Send + 'static> Drop for DedicatedThread<T> {
+    fn drop(&mut self) {
+        // A detached closure may be waiting for the disk, so joining the thread now would block the runtime.
+        if let Executor::Thread(thread) = &self.executor
+            && let Some(mut done) = self.detached.take()
+            && done.try_recv() == Err(TryRecvError::Empty)
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let thread = thread.clone();
+            runtime.spawn(async move {
+                // If the closure has panicked, that was already reported.
+                let _ = done.await;
+                drop(thread);
+            });
         }
     }
 }
@@ -56,19 +120,7 @@ impl<T: Send + 'static> Thread<T> {
                 work(&mut value);
             }
         })?;
-        Ok(Self { name, work: Some(work), thread: Some(thread) })
-    }
-
-    async fn run<R: Send + 'static>(&mut self, work: impl FnOnce(&mut T) -> R + Send + 'static) -> io::Result<R> {
-        let (result, done) = oneshot::channel();
-        let work = move |value: &mut T| {
-            // The receiver is dropped early only if the caller is cancelled.
-            let _ = result.send(work(value));
-        };
-        let name = self.name;
-        let exited = || io::Error::other(format!("the thread {name} has exited"));
-        self.work.as_ref().and_then(|sender| sender.try_send(Box::new(work)).ok()).ok_or_else(exited)?;
-        done.await.map_err(|_| exited())
+        Ok(Self { work: Some(work), thread: Some(thread) })
     }
 }
 
@@ -95,5 +147,26 @@ mod tests {
         assert_eq!(dedicated.run(|numbers| numbers.clone()).await.unwrap(), [0, 1, 2]);
         assert!(dedicated.run::<()>(|_| panic!("on purpose")).await.is_err());
         assert!(dedicated.run(|numbers| numbers.len()).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn detached_closures_finish_before_later_ones() {
+        let mut dedicated = DedicatedThread::start("kept", Vec::new()).unwrap();
+        for number in 0..3 {
+            dedicated.run_detached(move |numbers| numbers.push(number)).await.unwrap();
+        }
+        assert_eq!(dedicated.run(|numbers| numbers.clone()).await.unwrap(), [0, 1, 2]);
+    }
+
+    #[tokio::test]
+    async fn drop_does_not_block_on_detached_closure() {
+        let (value, mut dropped) = oneshot::channel::<()>();
+        let (resume, stalled) = mpsc::sync_channel::<()>(1);
+        let mut dedicated = DedicatedThread::start("kept", value).unwrap();
+        dedicated.run_detached(move |_| stalled.recv().unwrap()).await.unwrap();
+        drop(dedicated);
+        assert_eq!(dropped.try_recv(), Err(TryRecvError::Empty));
+        resume.send(()).unwrap();
+        assert!(dropped.await.is_err());
     }
 }
