@@ -333,7 +333,7 @@ impl Handle {
     /// Records whether the WAL or the store is stalled on a full disk. Requests that need them then fail fast, so that
     /// clients switch to other members.
     pub fn set_stalled(&self, is_stalled: bool) {
-        self.0.health.is_stalled.send_replace(is_stalled);
+        self.0.health.is_stalled.send_if_modified(|known| std::mem::replace(known, is_stalled) != is_stalled);
     }
 
     pub fn has_full_disk(&self) -> bool {
