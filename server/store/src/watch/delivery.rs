@@ -72,7 +72,7 @@ impl Cursor {
     }
 
     /// Loads the `prev_kv` values that the pending deliveries need. Looks first in the event's cache, then in the
-    /// store's memory, and finally in its files, on a thread that may block.
+    /// ring buffer, and finally in the store, on a thread that may block.
     pub(super) async fn load_prev_kvs(&mut self) -> Result<(), Error> {
         let mut missing = BTreeMap::new();
         for id in &self.dirty {
@@ -83,7 +83,7 @@ impl Cursor {
                 if delivery.slot.previous(at).is_some() {
                     continue;
                 }
-                match self.history.kv_in_memory(revision) {
+                match self.hub.buffered_kv(revision) {
                     Some(kv) => self.hub.cache_prev_kv(&delivery.slot, at, Some(kv)),
                     None => {
                         missing.insert((delivery.revision(), at), (Arc::clone(&delivery.slot), revision));

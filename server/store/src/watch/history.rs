@@ -19,12 +19,6 @@ pub trait History: Send + Sync + 'static {
     /// Returns the encoded `mvccpb.KeyValue` that was written at this revision, if it still exists.
     fn kv_at(&self, revision: Revision) -> Result<Option<Bytes>, Error>;
 
-    /// Like [`History::kv_at`], but looks only in memory and never blocks. `None` means that the caller must fall back
-    /// to `kv_at`.
-    fn kv_in_memory(&self, _revision: Revision) -> Option<Bytes> {
-        None
-    }
-
     /// Returns the first revision `>= from` that changed a key in the range, or the current revision + 1 if there is no
     /// such change. May underestimate, but not below `from`. Reads only memory and never blocks.
     fn next_change(&self, _range: &Range, from: i64) -> i64 {

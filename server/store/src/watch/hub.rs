@@ -11,6 +11,7 @@ use super::inbox::{Inbox, RevisionSpan};
 use super::matcher::Matcher;
 use super::ring::{Ring, Slot};
 use super::{Frame, Range};
+use crate::kv::revision::Revision;
 
 /// Fans out events from the writer to the watch streams. Clones are cheap and refer to the same hub.
 #[derive(Debug, Clone)]
@@ -259,6 +260,10 @@ impl Hub {
     /// back to `from`, so that the caller must read the store.
     pub(super) fn frames(&self, from: i64, to: i64, limit: usize) -> Option<Vec<Arc<Slot>>> {
         self.shared.ring.read().read(from, to, limit)
+    }
+
+    pub(super) fn buffered_kv(&self, revision: Revision) -> Option<Bytes> {
+        self.shared.ring.read().kv_at(revision)
     }
 
     pub(super) fn cache_prev_kv(&self, slot: &Slot, event: usize, previous: Option<Bytes>) {

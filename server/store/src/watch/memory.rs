@@ -131,11 +131,6 @@ impl History for MemoryHistory {
         Ok(self.state.lock().rows.get(&revision).cloned())
     }
 
-    /// Returns only versions of even revisions, as if the others weren't cached.
-    fn kv_in_memory(&self, revision: Revision) -> Option<Bytes> {
-        if revision.main % 2 == 0 { self.state.lock().rows.get(&revision).cloned() } else { None }
-    }
-
     fn next_change(&self, range: &Range, from: i64) -> i64 {
         let state = self.state.lock();
         if from <= state.compact_revision {

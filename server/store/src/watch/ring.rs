@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 
 use super::Frame;
+use crate::kv::revision::Revision;
 
 /// The events of one revision, and their cached `prev_kv` values. Each value is read once and shared by all watchers.
 #[derive(Debug)]
@@ -116,6 +117,13 @@ impl Ring {
         Some(self.slots.range(start..).take_while(|slot| slot.revision() <= to).take(limit).cloned().collect())
     }
 
+    /// Returns the encoded `mvccpb.KeyValue` that was put at `revision`, if it is buffered. A published frame has all
+    /// events of its revision, so the sub revision is an index into them.
+    pub(super) fn kv_at(&self, revision: Revision) -> Option<Bytes> {
+        let at = self.slots.binary_search_by_key(&revision.main, |slot| slot.revision()).ok()?;
+        Some(self.slots[at].frame.events.get(revision.sub as usize)?.kv.clone())
+    }
+
     /// Caches the `prev_kv` of a watch event, so that other watchers needn't read it again. `slot` holds the events of
     /// one revision, and `event` is an index into them.
     ///
@@ -160,6 +168,16 @@ mod tests {
         assert_eq!(revisions(ring.read(4, 6, 100)), Some(vec![4, 5, 6]));
         assert_eq!(revisions(ring.read(4, 5, 100)), Some(vec![4, 5]));
         assert_eq!(revisions(ring.read(4, 6, 2)), Some(vec![4, 5]));
+    }
+
+    #[test]
+    fn kv_is_found_only_at_buffered_revision() {
+        let mut ring = Ring::new(1 << 20, 1);
+        ring.push(frame(2, 20));
+        ring.skip_to(3);
+        ring.push(frame(4, 40));
+        let length = |(main, sub)| ring.kv_at(Revision::new(main, sub)).map(|kv| kv.len());
+        assert_eq!([(1, 0), (2, 0), (2, 1), (3, 0), (4, 0)].map(length), [None, Some(20), None, None, Some(40)]);
     }
 
     #[test]
