@@ -2,6 +2,8 @@
 #
 #   make run            builds etcd and etcdctl quickly, and starts one member on 127.0.0.1:2379
 #   make build          builds all binaries into bin/, optimised and static
+#   make pgo            builds bin/etcd as in a release, with link-time and profile-guided optimisation;
+#                       PROFILES=DIRECTORY reuses an earlier profile, also for `release` and `bench`
 #   make demo           starts a Kubernetes cluster on this machine, with the operator and three members
 #   make test           runs the tests that any user can run; the last line is `N passed, M failed`
 #   make test-all       adds the tests that need root, a browser or Kubernetes;
@@ -22,20 +24,25 @@
 
 NEED = dev/scripts/install-packages
 XTASK = cargo xtask
+PGO_FLAGS = $(if $(PROFILES),--profiles "$(PROFILES)")
 DEBUG = $(or $(CARGO_TARGET_DIR),target)/debug
 
 test: override GROUPS := $(or $(GROUPS),in-process simulation processes-basic)
 test-all: override GROUPS := $(or $(GROUPS),in-process simulation processes kubernetes install)
 
-# One of side-by-side, fan-out, leases, growth, kubernetes, surface-marks, large-answers, large-store, console,
-# failover, hardship, catch-up, restore, operator-marks, operator-scale and backup-marks.
+# One of side-by-side, low-rate, fan-out, leases, growth, kubernetes, surface-marks, large-answers, large-store,
+# capacity, console, failover, hardship, catch-up, restore, operator-marks, operator-scale and backup-marks.
 BENCH ?= side-by-side
 
-.PHONY: build run demo test test-all verify fix compatibility pictures cargo fuzz simulate mutants release publish bench
+.PHONY: build pgo run demo test test-all verify fix compatibility pictures cargo fuzz simulate mutants release publish bench
 
 build:
 	@$(NEED) build
 	@$(XTASK) build
+
+pgo:
+	@$(NEED) build go
+	@$(XTASK) pgo $(PGO_FLAGS)
 
 run:
 	@$(NEED) build
@@ -47,7 +54,7 @@ run:
 	  '  bin/etcdctl get greeting' \
 	  '  bin/etcdctl watch --prefix greet' \
 	  'Ctrl-C ends it; the data stays. Other flags: make run ARGS="--listen-client-urls=..."' \
-	  'These are development builds. For production and benchmarks, use `make build`.' ''
+	  'These are development builds. For production, use `make build`.' ''
 	@exec bin/etcd $(ARGS)
 
 demo:
@@ -92,16 +99,16 @@ simulate:
 
 release:
 	@$(NEED) packaging
-	@$(XTASK) release $(TARGETS)
+	@$(XTASK) release $(PGO_FLAGS) $(TARGETS)
 
 publish:
 	@dev/scripts/publish $(REGISTRY)
 
-# Benchmarks measure release builds.
+# Benchmarks measure the binaries of a release.
 bench: export QUORATE_BIN = $(CURDIR)/bin
-bench:
+bench: pgo
 	@$(NEED) processes kubernetes
-	@$(XTASK) build
+	@$(XTASK) build etcdctl etcdutl quorate-backup quorate-operator kubectl-quorate
 	@$(XTASK) tools $(if $(filter operator-% backup-%,$(BENCH)),,etcd etcd-tools $(filter kubernetes,$(BENCH)))
 	@$(if $(filter operator-% backup-%,$(BENCH)),$(XTASK) images)
 	@cargo run --release --package quorate-bench -- $(BENCH) $(ARGS)

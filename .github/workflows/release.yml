@@ -27,7 +27,8 @@ jobs:
           go-version: "1.26"
           cache: false
       - run: make test GROUPS="release emulated"
-      - run: make release
+      # With the same profile, the published server is the tested one.
+      - run: make release PROFILES=bin/release
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: release

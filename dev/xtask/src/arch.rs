@@ -40,12 +40,11 @@ impl Arch {
         }
     }
 
-    /// Returns the command `cargo build` for static, reproducible binaries of this architecture, and installs what it
-    /// needs.
-    pub fn release_build(self, paths: &Paths) -> Result<Command, Failure> {
+    /// Returns the command `cargo build` for static binaries of this architecture, and installs what it needs.
+    pub fn static_build(self, paths: &Paths, profile: &str, rustflags: &[String]) -> Result<Command, Failure> {
         let name = self.name();
         let triple = format!("{name}-unknown-linux-gnu");
-        let mut build = run::cargo(paths, &["build", "--release", "--target", &triple]);
+        let mut build = run::cargo(paths, &["build", "--profile", profile, "--target", &triple]);
         let mut compiler = "c++".to_owned();
         if self != Arch::HOST {
             run::run(run::command(paths, paths.checkout.join("dev/scripts/install-packages"), &[name]))?;
@@ -67,23 +66,23 @@ impl Arch {
             // symbols, so link libc again.
             flags.push("-Clink-arg=-Wl,-Bstatic,--start-group,-lc,-lgcc,-lgcc_eh,--end-group".to_owned());
         }
-        flags.extend(remapped(paths).map(|(from, to)| format!("--remap-path-prefix={}={to}", from.display())));
+        flags.extend_from_slice(rustflags);
         // Cargo adds these to the flags of .cargo/config.toml. RUSTFLAGS would replace them.
         build.arg(format!("--config=target.{triple}.rustflags={}", serde_json::json!(flags)));
         Ok(build)
     }
 }
 
-/// Returns the local path prefixes that would appear in panic messages, each with a fixed replacement for reproducible
-/// builds.
-fn remapped(paths: &Paths) -> impl Iterator<Item = (PathBuf, &'static str)> {
+/// Returns rustc's flags that replace the local paths in panic messages, for reproducible builds.
+pub fn remap_flags(paths: &Paths) -> Vec<String> {
     let home = || std::env::home_dir().unwrap_or_default().join(".cargo");
     let cargo = std::env::var_os("CARGO_HOME").map_or_else(home, PathBuf::from);
     // The registry's directory is named after the crates.io mirror in use, so remap it too.
     let sources = cargo.join("registry/src");
     let registries = files::names(&sources).unwrap_or_default().into_iter().map(move |name| sources.join(name));
     let registries = registries.map(|path| (path, "cargo/registry/src/index.crates.io-1949cf8c6b5b557f"));
-    [(cargo, "cargo"), (paths.target.clone(), "target")].into_iter().chain(registries)
+    let prefixes = [(cargo, "cargo"), (paths.target.clone(), "target")].into_iter().chain(registries);
+    prefixes.map(|(from, to)| format!("--remap-path-prefix={}={to}", from.display())).collect()
 }
 
 /// Cross-compiles the server and its tools for the other architecture, and writes QEMU wrapper scripts to

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::arch::Arch;
+use crate::arch::{self, Arch};
 use crate::files;
 use crate::paths::Paths;
 use crate::run::{self, Failure};
@@ -19,6 +19,9 @@ pub const BINARIES: [(&str, &str); 6] = [
     ("quorate-operator", "quorate-operator"),
     ("kubectl-quorate", "quorate-plugin"),
 ];
+
+/// The environment variable with the commit that the binaries report.
+pub const COMMIT_VARIABLE: &str = "QUORATE_GIT_SHA";
 
 /// A build profile.
 #[derive(Clone, Copy)]
@@ -41,7 +44,7 @@ impl Build {
     pub fn command(self, paths: &Paths) -> Result<Command, Failure> {
         match self {
             Build::Development => Ok(run::cargo(paths, &["build"])),
-            Build::Release(arch) => arch.release_build(paths),
+            Build::Release(arch) => arch.static_build(paths, "release", &arch::remap_flags(paths)),
         }
     }
 }
@@ -56,12 +59,15 @@ pub fn binaries(paths: &Paths, names: &[String]) -> Result<(), Failure> {
         return Err(Failure(format!("no binary is named {unknown}: choose from {}", all().join(", "))));
     }
     let chosen = if names.is_empty() { all().to_vec() } else { names.iter().map(String::as_str).collect() };
+    compile(paths, Build::Release(Arch::HOST), &chosen)?.iter().try_for_each(|executable| install(paths, executable))
+}
+
+/// Copies an executable to `bin/`.
+pub fn install(paths: &Paths, executable: &Path) -> Result<(), Failure> {
+    let name = executable.file_name().unwrap_or_default();
     files::create_dir(&paths.bin())?;
-    for executable in compile(paths, Build::Release(Arch::HOST), &chosen)? {
-        let name = executable.file_name().unwrap_or_default();
-        replace(&executable, &paths.bin().join(name))?;
-        eprintln!("bin/{}", name.display());
-    }
+    replace(executable, &paths.bin().join(name))?;
+    eprintln!("bin/{}", name.display());
     Ok(())
 }
 

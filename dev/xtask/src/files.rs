@@ -17,6 +17,10 @@ pub fn read(path: &Path) -> Result<String, Failure> {
     std::fs::read_to_string(path).map_err(Failure::io(format!("reading {}", path.display())))
 }
 
+pub fn read_bytes(path: &Path) -> Result<Vec<u8>, Failure> {
+    std::fs::read(path).map_err(Failure::io(format!("reading {}", path.display())))
+}
+
 /// Writes the file, and creates its directory if that is missing.
 pub fn write(path: &Path, text: impl AsRef<[u8]>) -> Result<(), Failure> {
     path.parent().map_or(Ok(()), create_dir)?;

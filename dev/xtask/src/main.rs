@@ -1,6 +1,7 @@
 //! Automation that `make` calls, with the same commands on a developer's machine and in CI.
 //!
 //! - [`build`] builds our binaries. [`release`] builds packages, archives and images of them, for each [`Arch`].
+//! - [`pgo`] builds the server of a release, with profile-guided optimisation.
 //! - [`prerequisite`] builds the tools and images that tests need. [`mod@test`] runs the tests.
 //! - [`verify`] runs the checks that a commit must pass, among them the layout rules of [`tidy`].
 //! - [`mod@fuzz`] fuzzes the parsers of untrusted input. [`mutants`] runs mutation tests of the simulator.
@@ -12,6 +13,7 @@ mod files;
 mod fuzz;
 mod mutants;
 mod paths;
+mod pgo;
 mod prerequisite;
 mod release;
 mod run;
@@ -20,12 +22,14 @@ mod test;
 mod tidy;
 mod verify;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use arch::Arch;
 use build::Build;
 use clap::{Parser, Subcommand};
 use paths::Paths;
+use pgo::Profiles;
 use prerequisite::{azurite, clients, debian, earlier, images, schemathesis, tools};
 use run::Failure;
 
@@ -42,6 +46,12 @@ enum Task {
     Build {
         /// Names of the binaries. All if omitted.
         names: Vec<String>,
+    },
+    /// Builds the server as in a release, with LTO and PGO, and copies it and its profile to bin/.
+    Pgo {
+        /// Directory with the profiles of an earlier build, to use instead of training the server.
+        #[arg(long)]
+        profiles: Option<PathBuf>,
     },
     /// Builds the third-party tools of the tests unless they are in the cache, and links them in bin/tools/.
     Tools {
@@ -65,6 +75,9 @@ enum Task {
     Release {
         /// Architectures to build for. All if omitted.
         archs: Vec<Arch>,
+        /// Directory with the profiles of an earlier build, to use instead of training the server.
+        #[arg(long)]
+        profiles: Option<PathBuf>,
     },
     /// Builds everything that the tests need and runs them. The last line is `N passed, M failed`.
     Test {
@@ -99,6 +112,7 @@ fn perform(task: Task) -> Result<(), Failure> {
     let paths = Paths::find()?;
     match task {
         Task::Build { names } => build::binaries(&paths, &names),
+        Task::Pgo { profiles } => pgo::build(&paths, &Profiles::read(profiles.as_deref())?),
         Task::Tools { groups } => tools::build(&paths, &groups),
         Task::Clients => {
             clients::build(&paths).and_then(|()| schemathesis::build(&paths)).and_then(|()| azurite::build(&paths))
@@ -107,11 +121,12 @@ fn perform(task: Task) -> Result<(), Failure> {
         Task::Images => images::build(&paths),
         Task::Earlier => earlier::build(&paths),
         Task::Previous => earlier::previous(&paths),
-        Task::Release { archs } => {
+        Task::Release { archs, profiles } => {
             let archs = if archs.is_empty() { Arch::ALL.to_vec() } else { archs };
             release::build_artifacts(
                 &paths,
                 &archs.into_iter().map(Build::Release).collect::<Vec<_>>(),
+                &Profiles::read(profiles.as_deref())?,
                 paths.release(),
             )
         }

@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use crate::paths::Paths;
 
@@ -62,8 +62,8 @@ pub fn run(mut command: Command) -> Result<(), Failure> {
 pub fn output(mut command: Command) -> Result<String, Failure> {
     let shown = show(&command);
     eprintln!("$ {shown}");
-    command.stderr(Stdio::inherit());
-    let output = command.output().map_err(Failure::io(format!("starting `{shown}`")))?;
+    let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
+    let output = child.and_then(Child::wait_with_output).map_err(Failure::io(format!("starting `{shown}`")))?;
     if !output.status.success() {
         return Err(Failure(format!("`{shown}` failed: {}", output.status)));
     }

@@ -1,7 +1,7 @@
 //! Builds the files of a release in `bin/release/`. `docs/releases.md` lists them.
 //!
-//! Every file depends only on the commit and on the versions of compilers and packers: all times are the commit's,
-//! lists are sorted, and owners and permissions are fixed. Builds are therefore reproducible.
+//! Every file depends only on the commit, the profile of [`pgo`], and the versions of compilers and packers: all times
+//! are the commit's, lists are sorted, and owners and permissions are fixed. Builds are therefore reproducible.
 //!
 //! - [`archive`]: the archives of binaries. [`debian`]: the packages. [`image`]: the container images. [`chart`]: the Helm charts.
 //! - [`bundle`]: the operator for the Operator Lifecycle Manager.
@@ -23,6 +23,7 @@ use crate::arch::Arch;
 use crate::build::{self, Build};
 use crate::files;
 use crate::paths::Paths;
+use crate::pgo::{self, Profiles};
 use crate::run::{self, Failure};
 
 /// Version of etcd that the server implements. The operator and etcd's installers select images and archives by it.
@@ -75,7 +76,7 @@ fn version(paths: &Paths) -> Result<String, Failure> {
 }
 
 /// Builds all files of a release in `dir`, with the binaries of these builds.
-pub fn build_artifacts(paths: &Paths, builds: &[Build], dir: PathBuf) -> Result<(), Failure> {
+pub fn build_artifacts(paths: &Paths, builds: &[Build], profiles: &Profiles, dir: PathBuf) -> Result<(), Failure> {
     let compression = if matches!(builds, [Build::Development]) { Compression::Fast } else { Compression::Small };
     let release = Release::from_checkout(paths, dir, compression)?;
     // Start empty, so that no stale artifact ends up in this release.
@@ -85,7 +86,7 @@ pub fn build_artifacts(paths: &Paths, builds: &[Build], dir: PathBuf) -> Result<
     let components = components::find(paths)?;
     let licences = components::licences(&components)?;
     for build in builds {
-        let binaries = compile(paths, &release, *build, &work)?;
+        let binaries = compile(paths, &release, *build, profiles, &work)?;
         archive::pack_binaries(paths, &release, build.arch(), &binaries, &licences)?;
         debian::package(paths, &release, build.arch(), &binaries, &licences)?;
     }
@@ -109,16 +110,30 @@ pub fn package(paths: &Paths, binaries: &Path, version: &str, dir: &Path) -> Res
 
 /// Builds all binaries for one architecture, and returns a directory of copies without debug info. The build ID is
 /// removed too, because it hashes debug info that contains the checkout's path.
-fn compile(paths: &Paths, release: &Release, build: Build, work: &Path) -> Result<PathBuf, Failure> {
+fn compile(
+    paths: &Paths,
+    release: &Release,
+    build: Build,
+    profiles: &Profiles,
+    work: &Path,
+) -> Result<PathBuf, Failure> {
     let arch = build.arch();
     let dir = work.join(arch.name());
     files::create_dir(&dir)?;
-    let mut cargo = build.command(paths)?;
-    // Don't embed the commit in development builds, or every commit would recompile the server.
-    if matches!(build, Build::Release(_)) {
-        cargo.env("QUORATE_GIT_SHA", &release.commit[..release.commit.len().min(9)]);
-    }
-    for binary in build::executables(&build::messages(cargo, &build::all())?) {
+    let binaries = match build {
+        // Don't embed the commit in development builds, or every commit would recompile the server.
+        Build::Development => build::compile(paths, build, &build::all())?,
+        Build::Release(_) => {
+            let commit = &release.commit[..release.commit.len().min(9)];
+            let mut cargo = build.command(paths)?;
+            cargo.env(build::COMMIT_VARIABLE, commit);
+            let others: Vec<_> = build::all().into_iter().filter(|name| *name != "etcd").collect();
+            let mut binaries = build::executables(&build::messages(cargo, &others)?);
+            binaries.push(pgo::Server { paths, arch, commit: Some(commit) }.build(profiles, &release.dir)?);
+            binaries
+        }
+    };
+    for binary in binaries {
         let options = ["--strip-debug", "--remove-section=.note.gnu.build-id", "-o"];
         let mut strip = run::command(paths, format!("{}-linux-gnu-strip", arch.name()), &options);
         strip.arg(dir.join(binary.file_name().unwrap_or_default())).arg(&binary);
@@ -131,8 +146,7 @@ fn compile(paths: &Paths, release: &Release, build: Build, work: &Path) -> Resul
 fn write_checksums(dir: &Path) -> Result<(), Failure> {
     let mut text = String::new();
     for name in files::names(dir)? {
-        let path = dir.join(&name);
-        let bytes = std::fs::read(&path).map_err(Failure::io(format!("reading {}", path.display())))?;
+        let bytes = files::read_bytes(&dir.join(&name))?;
         text += &format!("{}  {name}\n", run::hex(&Sha256::digest(bytes)[..]));
     }
     eprint!("{text}");

@@ -9,6 +9,7 @@ use super::needs;
 use crate::arch::{self, Arch};
 use crate::build::{self, Build};
 use crate::paths::Paths;
+use crate::pgo::Profiles;
 use crate::prerequisite::{azurite, clients, debian, earlier, images, schemathesis, tools};
 use crate::release;
 use crate::run::Failure;
@@ -139,14 +140,14 @@ impl Group {
                 // Keep these test packages out of bin/release/, because `make publish` uploads that directory.
                 let directory = paths.development().join("packages");
                 tests.env("QUORATE_RELEASE", &directory);
-                release::build_artifacts(paths, &[Build::Development], directory)
+                release::build_artifacts(paths, &[Build::Development], &Profiles::default(), directory)
             }
             Group::Release => {
                 images::build(paths)?;
                 debian::build(paths)?;
                 debian::earlier(paths)?;
                 tests.env("QUORATE_STATIC", "1");
-                release::build_artifacts(paths, &Arch::ALL.map(Build::Release), paths.release())
+                release::build_artifacts(paths, &Arch::ALL.map(Build::Release), &Profiles::default(), paths.release())
             }
             Group::Emulated => arch::emulated(paths),
         }
