@@ -308,7 +308,17 @@ fn exit_on_panic() {
 }
 
 /// Re-raises the shutdown signal, as etcd does. PID 1 in a container exits with status 0 instead.
+#[inline(never)] // A profile applies only to functions that are the same in the instrumented build, as callers must be.
+#[allow(unexpected_cfgs, reason = "only `cargo xtask pgo` sets it")]
 fn exit_by_signal(signal: SignalKind) -> i32 {
+    // An instrumented build would write its counters in an `atexit` handler, but none runs.
+    #[cfg(profile_generate)]
+    {
+        unsafe extern "C" {
+            safe fn __llvm_profile_write_file() -> i32;
+        }
+        __llvm_profile_write_file();
+    }
     if std::process::id() == 1 {
         return SUCCESS;
     }
