@@ -343,12 +343,12 @@ pub(super) mod tests {
             Fixture { dir: tempfile::tempdir().unwrap(), hung_peer: TcpListener::bind("127.0.0.1:0").unwrap() }
         }
 
-        pub fn peer_url(&self) -> String {
+        fn peer_url(&self) -> String {
             format!("http://{}", self.hung_peer.local_addr().unwrap())
         }
 
         /// Returns the URL of a closed port, which refuses connections.
-        fn refusing_url() -> String {
+        pub fn refusing_url() -> String {
             Self::new().peer_url()
         }
 

@@ -84,7 +84,12 @@ impl Transport {
     /// Opens a framed connection. Returns `None` if the peer is unreachable, refuses it, or runs an older release.
     async fn open_framed(&self, target: u64, path: &'static str) -> Option<Connection> {
         let opened = tokio::time::timeout(self.timing.inactivity, self.request_upgrade(target, path)).await.ok()?;
-        opened.inspect_err(|error| tracing::debug!(to = format!("{target:x}"), %error, "staying with gRPC")).ok()
+        let remote_peer_id = format!("{target:x}");
+        match &opened {
+            Ok(_) => tracing::info!(remote_peer_id, path, "established framed connection with remote peer"),
+            Err(error) => tracing::debug!(remote_peer_id, path, %error, "failed to establish framed connection"),
+        }
+        opened.ok()
     }
 
     async fn request_upgrade(&self, target: u64, path: &'static str) -> Result<Connection, tower::BoxError> {

@@ -109,7 +109,7 @@ mod tests {
     async fn framed_connection_of_removed_member_is_closed() {
         let fixture = Fixture::new();
         let member = fixture.start(fixture.create_wal(&[OWN_ID])).await;
-        let peer_urls = vec![fixture.peer_url()];
+        let peer_urls = vec![Fixture::refusing_url()];
         member.change_members(Change::Add { id: PEER_ID, peer_urls, learner: true }).await.unwrap();
         let (ours, theirs) = tokio::io::duplex(64);
         let caller = Caller::start(Box::new(ours), transport(TEST_TIMEOUT).timing());
