@@ -40,11 +40,12 @@ impl Arch {
         }
     }
 
-    /// Returns the command `cargo build` for static binaries of this architecture, and installs what it needs.
-    pub fn static_build(self, paths: &Paths, profile: &str, rustflags: &[String]) -> Result<Command, Failure> {
+    /// Returns a cargo command that builds static binaries of this architecture, and installs what it needs.
+    pub fn static_build(self, paths: &Paths, arguments: &[&str], rustflags: &[String]) -> Result<Command, Failure> {
         let name = self.name();
         let triple = format!("{name}-unknown-linux-gnu");
-        let mut build = run::cargo(paths, &["build", "--profile", profile, "--target", &triple]);
+        let mut build = run::cargo(paths, arguments);
+        build.args(["--target", &triple]);
         let mut compiler = "c++".to_owned();
         if self != Arch::HOST {
             run::run(run::command(paths, paths.checkout.join("dev/scripts/install-packages"), &[name]))?;

@@ -44,7 +44,7 @@ impl Build {
     pub fn command(self, paths: &Paths) -> Result<Command, Failure> {
         match self {
             Build::Development => Ok(run::cargo(paths, &["build"])),
-            Build::Release(arch) => arch.static_build(paths, "release", &arch::remap_flags(paths)),
+            Build::Release(arch) => arch.static_build(paths, &["build", "--release"], &arch::remap_flags(paths)),
         }
     }
 }

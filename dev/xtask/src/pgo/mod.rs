@@ -127,8 +127,10 @@ impl Server<'_> {
     }
 
     fn compile(&self, flags: &[String]) -> Result<PathBuf, Failure> {
-        let mut cargo = self.arch.static_build(self.paths, "pgo", flags)?;
+        let mut cargo = self.arch.static_build(self.paths, &["rustc", "--profile=pgo"], flags)?;
         cargo.args(["--package=quorate-server", "--bin=etcd", "--message-format=json-render-diagnostics"]);
+        // rustc keeps unused sections in an instrumented binary. Some refer to parts of RocksDB that we don't compile.
+        cargo.args(["--", "-Clink-arg=-Wl,--gc-sections"]);
         cargo.envs(self.commit.map(|commit| (build::COMMIT_VARIABLE, commit)));
         build::executables(&run::output(cargo)?).pop().ok_or_else(|| Failure("cargo built no binary".into()))
     }
