@@ -305,6 +305,13 @@ mod tests {
     }
 
     #[test]
+    fn abbreviations_of_etcds_commands_stay_unambiguous() {
+        for (short, full) in [("t", "txn"), ("au s", "auth status"), ("lea l", "lease list")] {
+            assert_eq!(format!("{:?}", read(short).unwrap()), format!("{:?}", read(full).unwrap()));
+        }
+    }
+
+    #[test]
     fn unknown_command_error_suggests_similar_commands() {
         for (line, text) in [
             (

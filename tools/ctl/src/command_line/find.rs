@@ -10,6 +10,9 @@ use clap::{Arg, ArgAction, Command};
 /// Maximum Levenshtein distance for a "Did you mean this?" suggestion.
 const EDIT_DISTANCE_MAX: usize = 2;
 
+/// Our own commands that would make an abbreviation of one of etcd's ambiguous, such as `au` for `auth`.
+const NEVER_ABBREVIATED: [&str; 5] = ["audit", "du", "leader-priority", "takeover", "top"];
+
 /// Resolves the subcommand path, outermost first, and removes its names from `words`.
 pub(super) fn commands<'a>(root: &'a Command, words: &mut Vec<OsString>) -> Vec<&'a Command> {
     let mut path = Vec::new();
@@ -50,7 +53,8 @@ pub(super) fn first_positional(command: &Command, words: &[OsString]) -> Option<
 fn subcommand<'a>(command: &'a Command, name: &OsStr) -> Option<&'a Command> {
     command.find_subcommand(name).or_else(|| {
         let name = name.to_str()?;
-        let mut candidates = command.get_subcommands().filter(|command| command.get_name().starts_with(name));
+        let is_candidate = |full: &str| full.starts_with(name) && !NEVER_ABBREVIATED.contains(&full);
+        let mut candidates = command.get_subcommands().filter(|command| is_candidate(command.get_name()));
         candidates.next().filter(|_| candidates.next().is_none())
     })
 }
