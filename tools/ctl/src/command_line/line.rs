@@ -85,7 +85,7 @@ impl CommandLine {
 
     /// Converts the command line to the clap type `C`.
     pub fn parse<C: FromArgMatches>(&self, root: &Command) -> Result<C, UsageError> {
-        self.matches(root)
+        self.matches(root, &self.path)
             .and_then(|matches| C::from_arg_matches(&matches))
             .map_err(|error| UsageError::new(self.command(root), describe(self.command(root), &error)))
     }
@@ -125,17 +125,19 @@ impl CommandLine {
 
     /// Returns the error for the first flag with an invalid value. Ignores missing arguments.
     fn bad_value(&self, root: &Command) -> Option<String> {
-        let error = self.matches(root).err().filter(|error| error.kind() == ErrorKind::ValueValidation)?;
-        Some(describe(self.command(root), &error))
+        // Parsing copies the definition, which takes milliseconds for the root. The command has all flags too.
+        let command = self.command(root);
+        let error = self.matches(command, &[]).err().filter(|error| error.kind() == ErrorKind::ValueValidation)?;
+        Some(describe(command, &error))
     }
 
     fn command<'a>(&self, root: &'a Command) -> &'a Command {
         self.path.iter().fold(root, |command, name| command.find_subcommand(name).unwrap_or(command))
     }
 
-    fn matches(&self, root: &Command) -> Result<ArgMatches, clap::Error> {
+    fn matches(&self, root: &Command, path: &[String]) -> Result<ArgMatches, clap::Error> {
         let mut words = vec![OsString::from(root.get_name())];
-        words.extend(self.path.iter().map(OsString::from));
+        words.extend(path.iter().map(OsString::from));
         for (name, value) in &self.flags {
             let mut word = OsString::from(format!("--{name}="));
             word.push(value);
