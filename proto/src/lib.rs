@@ -8,6 +8,7 @@
 //!
 //! All `bytes` fields have the type [`bytes::Bytes`].
 
+mod codec;
 mod encoded_key_value;
 pub mod go_status;
 mod membership;

@@ -18,7 +18,6 @@ mod rpc_tracker;
 mod scrape;
 mod services;
 pub mod takeover;
-mod unary;
 pub mod watch;
 mod watch_setup;
 

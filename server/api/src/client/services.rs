@@ -15,7 +15,7 @@ use quorate_proto::insight::insight_server::InsightServer;
 use quorate_proto::policy::policy_server::PolicyServer;
 use quorate_proto::served::etcdserverpb::auth_server::AuthServer;
 use quorate_proto::served::etcdserverpb::cluster_server::ClusterServer;
-use quorate_proto::served::etcdserverpb::kv_server::{Kv, KvServer};
+use quorate_proto::served::etcdserverpb::kv_server::KvServer;
 use quorate_proto::served::etcdserverpb::lease_server::LeaseServer;
 use quorate_proto::served::etcdserverpb::maintenance_server::MaintenanceServer;
 use quorate_proto::served::etcdserverpb::watch_server::WatchServer;
@@ -34,9 +34,7 @@ use super::kv::read_timer::ReadTimer;
 use super::kv::{self, large};
 use super::member::Member;
 use super::rpc_tracker::RpcTracker;
-use super::{
-    auth, cluster, concurrency, decode_error, health, insight, lease, maintenance, policy, takeover, unary, watch,
-};
+use super::{auth, cluster, concurrency, decode_error, health, insight, lease, maintenance, policy, takeover, watch};
 use crate::headers::{header, is_grpc};
 use crate::{admin, status, timeout};
 
@@ -60,8 +58,7 @@ pub struct Services {
     member: Member,
     metrics: Arc<Metrics>,
     traces: Option<Traces>,
-    kv: Arc<Hooked<kv::Service>>,
-    kv_server: KvServer<Hooked<kv::Service>>,
+    kv: KvServer<Hooked<kv::Service>>,
     watch: WatchServer<watch::Service>,
     lease: LeaseServer<Hooked<lease::Service>>,
     cluster: ClusterServer<Hooked<cluster::Service>>,
@@ -84,8 +81,8 @@ pub fn services(deps: Dependencies) -> Services {
     let serving = health::HealthState::default();
     let limit = message_limit_bytes(&member);
     macro_rules! bounded {
-        ($server:expr) => {
-            $server
+        ($server:ident, $service:expr) => {
+            $server::new($service)
                 .accept_compressed(CompressionEncoding::Gzip)
                 .max_decoding_message_size(limit)
                 .max_encoding_message_size(large::MAX_MESSAGE_BYTES)
@@ -93,7 +90,7 @@ pub fn services(deps: Dependencies) -> Services {
     }
     macro_rules! hooked {
         ($server:ident, $service:expr) => {
-            bounded!($server::new(Hooked { member: member.clone(), service: $service }))
+            bounded!($server, Hooked { member: member.clone(), service: $service })
         };
     }
     let inner = Arc::new(concurrency::CoreServices {
@@ -101,13 +98,11 @@ pub fn services(deps: Dependencies) -> Services {
         lease: lease::Service::new(member.clone(), lessor.clone()),
         watch: watch.clone(),
     });
-    let kv = Arc::new(Hooked { member: member.clone(), service: kv::Service::new(member.clone(), reads) });
     Services {
         metrics: metrics.clone(),
         traces,
-        kv: kv.clone(),
-        kv_server: bounded!(KvServer::from_arc(kv)),
-        watch: bounded!(WatchServer::new(watch)),
+        kv: hooked!(KvServer, kv::Service::new(member.clone(), reads)),
+        watch: bounded!(WatchServer, watch),
         lease: hooked!(LeaseServer, lease::Service::new(member.clone(), lessor)),
         cluster: hooked!(ClusterServer, cluster::Service::new(member.clone())),
         maintenance: hooked!(
@@ -117,7 +112,7 @@ pub fn services(deps: Dependencies) -> Services {
         auth: hooked!(AuthServer, auth::Service::new(member.clone())),
         lock: hooked!(LockServer, concurrency::LockService::new(inner.clone())),
         election: hooked!(ElectionServer, concurrency::ElectionService::new(inner)),
-        health: bounded!(HealthServer::new(health::Service::new(serving))),
+        health: bounded!(HealthServer, health::Service::new(serving)),
         insight: hooked!(InsightServer, insight::Service::new(member.clone())),
         policy: hooked!(PolicyServer, policy::Service::new(member.clone())),
         takeover: hooked!(TakeoverServer, takeover::Service::new(member.clone())),
@@ -130,7 +125,7 @@ fn message_limit_bytes(member: &Member) -> usize {
     member.limits().max_request_bytes.saturating_add(OVERHEAD_BYTES)
 }
 
-pub(super) type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
 impl Services {
     pub fn with_http(self, http: Router) -> Self {
@@ -172,7 +167,7 @@ impl Services {
         }
         let service = path.strip_prefix('/').and_then(|path| path.split_once('/')).map(|(service, _)| service);
         let future = match service {
-            Some("etcdserverpb.KV") => self.call_kv(request),
+            Some("etcdserverpb.KV") => self.kv.clone().call(request),
             Some("etcdserverpb.Watch") => self.watch.clone().call(request),
             Some("etcdserverpb.Lease") => self.lease.clone().call(request),
             Some("etcdserverpb.Cluster") => self.cluster.clone().call(request),
@@ -197,28 +192,6 @@ impl Services {
             let response = decode_error::map_response(future.await?);
             Ok(tracker.on_response(if in_process { response } else { large::stream_body(response) }))
         })
-    }
-
-    /// Dispatches a KV request. The most frequent methods bypass the generated server, for [`unary`]'s smaller buffers.
-    fn call_kv<B>(&self, request: Request<B>) -> ResponseFuture
-    where
-        B: http_body::Body<Error: Into<tower::BoxError> + Send> + Send + 'static,
-    {
-        macro_rules! serve {
-            ($method:ident) => {{
-                let kv = self.kv.clone();
-                unary::serve(request, self.message_limit_bytes(), move |request| {
-                    let kv = kv.clone();
-                    async move { Kv::$method(&*kv, request).await }
-                })
-            }};
-        }
-        match request.uri().path() {
-            "/etcdserverpb.KV/Range" => serve!(range),
-            "/etcdserverpb.KV/Put" => serve!(put),
-            "/etcdserverpb.KV/Txn" => serve!(txn),
-            _ => self.kv_server.clone().call(request),
-        }
     }
 
     fn count_version(&self, headers: &HeaderMap, streams: bool) -> Result<(), Status> {
