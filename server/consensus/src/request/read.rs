@@ -1,6 +1,7 @@
 //! Linearizable reads by read index. Concurrent reads are batched into one round.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_format::position::Position;
@@ -14,11 +15,15 @@ const QUEUE_CAPACITY: usize = 64 << 10;
 /// How long a read index round waits for a leader before retrying, as in etcd. A round that fails after this long logs
 /// a warning.
 const READ_INDEX_RETRY_TIME: Duration = Duration::from_millis(500);
+/// After a serializable read, more are expected until this many entries have been applied.
+const SERIALIZABLE_READ_ENTRIES: u64 = 10_000;
 
 type ReadResult = Result<(), Error>;
 
 pub struct Reads {
     queue: mpsc::Sender<oneshot::Sender<ReadResult>>,
+    /// The applied index up to which serializable reads are expected.
+    serializable_until: AtomicU64,
 }
 
 pub struct ReadQueue(mpsc::Receiver<oneshot::Sender<ReadResult>>);
@@ -26,7 +31,7 @@ pub struct ReadQueue(mpsc::Receiver<oneshot::Sender<ReadResult>>);
 impl Reads {
     pub fn new() -> (Self, ReadQueue) {
         let (queue, waiting) = mpsc::channel(QUEUE_CAPACITY);
-        (Self { queue }, ReadQueue(waiting))
+        (Self { queue, serializable_until: AtomicU64::new(0) }, ReadQueue(waiting))
     }
 
     /// Waits for the next read index round. The caller must apply a timeout.
@@ -34,6 +39,23 @@ impl Reads {
         let (done, confirmed) = oneshot::channel();
         self.queue.send(done).await.map_err(|_| Error::Stopped)?;
         confirmed.await.map_err(|_| Error::Stopped)?
+    }
+}
+
+impl Handle {
+    /// Call before a client's read. Waits for the [`read_barrier`](Self::read_barrier), unless the read is serializable.
+    pub async fn prepare_read(&self, is_serializable: bool) -> Result<(), Error> {
+        if !is_serializable {
+            return self.read_barrier().await;
+        }
+        self.0.reads.serializable_until.store(self.applied() + SERIALIZABLE_READ_ENTRIES, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Returns whether clients read this member's store without asking the leader, and so would notice a late commit.
+    pub(crate) fn has_readers(&self) -> bool {
+        self.0.store.watch().counters().streams() > 0
+            || self.applied() < self.0.reads.serializable_until.load(Ordering::Relaxed)
     }
 }
 

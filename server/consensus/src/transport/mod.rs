@@ -76,6 +76,7 @@ pub struct Transport {
     timing: Timing,
     channels: Arc<Mutex<HashMap<(u64, Traffic), Channel>>>,
     upgrades: Arc<Mutex<framed::calls::Upgrades>>,
+    demands: Arc<framed::commits::Demands>,
     /// Peers that respond to heartbeats. The others are offline or were never contacted.
     active: watch::Sender<HashMap<u64, ActivePeer>>,
     activity_log: Arc<ActivityLog>,
@@ -145,6 +146,7 @@ impl Transport {
             timing,
             channels: Arc::default(),
             upgrades: Arc::default(),
+            demands: Arc::default(),
             active: watch::Sender::default(),
             activity_log: Arc::new(ActivityLog::new(identity.member_id, timing.inactivity)),
             addresses: Addresses::default(),

@@ -18,6 +18,7 @@ use tonic::transport::Channel;
 
 use super::append_stream::{APPENDS_IN_FLIGHT_MAX, Protocol, read_results, send_requests};
 use super::framed::appends::{self, Upgrade};
+use super::framed::commits;
 use super::{Traffic, Transport, wire};
 use crate::integrity::fork;
 use crate::observer::Direction;
@@ -192,8 +193,10 @@ impl RaftNetworkV2<C> for Network {
             let (target, transport) = (self.target, self.transport.clone());
             let (sent, in_flight) = mpsc::channel(APPENDS_IN_FLIGHT_MAX);
             if let Some(connection) = self.upgrade.take() {
+                let (reported, demand) = transport.demands.register(target);
+                let input = commits::defer(input, demand).boxed();
                 let requests = send_requests(input, sent, target, transport.clone(), Protocol::Framed);
-                let responses = appends::send(connection, requests);
+                let responses = appends::send(connection, requests, reported);
                 return Ok(read_results(responses, in_flight, target, transport, Protocol::Framed).boxed());
             }
             // openraft backs off between requests, but the stream opens before the first request, so back off here.

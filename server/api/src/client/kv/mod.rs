@@ -42,9 +42,7 @@ impl Service {
         credentials: &Credentials,
         request: &pb::RangeRequest,
     ) -> Result<pb::RangeResponse, Status> {
-        if !request.serializable {
-            self.member.raft().read_barrier().await.map_err(status::raft)?;
-        }
+        self.member.raft().prepare_read(request.serializable).await.map_err(status::raft)?;
         let authorize =
             |caller: &Caller, registry: &AuthStore| caller.check_read(registry, &request.key, &request.range_end);
         let permit = self.member.authorize(credentials, authorize).await?;
@@ -59,9 +57,7 @@ impl Service {
         credentials: &Credentials,
         request: pb::TxnRequest,
     ) -> Result<pb::TxnResponse, Status> {
-        if !check::is_serializable(&request) {
-            self.member.raft().read_barrier().await.map_err(status::raft)?;
-        }
+        self.member.raft().prepare_read(check::is_serializable(&request)).await.map_err(status::raft)?;
         // A read-only transaction attaches no keys to leases, so the check doesn't need the keys of any lease.
         let authorize = |caller: &Caller, registry: &AuthStore| caller.check_txn(registry, &request, &|_| Vec::new());
         let permit = self.member.authorize(credentials, authorize).await?;
@@ -174,9 +170,7 @@ impl Service {
     ) -> Result<range_stream::Chunks, Status> {
         check::range_stream(&request)?;
         let _span = traces::child_span("range_streaming", || range_attributes(&request));
-        if !request.serializable {
-            self.member.raft().read_barrier().await.map_err(status::raft)?;
-        }
+        self.member.raft().prepare_read(request.serializable).await.map_err(status::raft)?;
         let authorize =
             |caller: &Caller, registry: &AuthStore| caller.check_read(registry, &request.key, &request.range_end);
         let permit = self.member.authorize(credentials, authorize).await?;

@@ -4,12 +4,22 @@ use std::time::Instant;
 
 use futures::{Stream, StreamExt};
 use quorate_proto::peer::{AppendRequest, AppendResponse};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
+use super::commits::Demand;
 use super::{APPENDS_PATH, Connection, split};
 use crate::transport::Transport;
+
+#[derive(prost::Message)]
+pub(super) struct AppendResponseFrame {
+    #[prost(message, required, tag = "1")]
+    pub response: AppendResponse,
+    /// See [`Demand::has_readers`].
+    #[prost(bool, tag = "2")]
+    pub has_readers: bool,
+}
 
 /// Returns whether the follower responds to an append. A stream's first append tests whether the logs match. Later ones
 /// without entries only announce the commit index, so a response would tell the leader nothing.
@@ -18,16 +28,20 @@ pub fn has_response(append: &AppendRequest, is_first: bool) -> bool {
 }
 
 /// Sends appends and returns their responses. Dropping them closes the connection.
-pub fn send(
+pub(crate) fn send(
     connection: Connection,
     appends: impl Stream<Item = AppendRequest> + Send + 'static,
+    demand: watch::Sender<Demand>,
 ) -> impl Stream<Item = Result<AppendResponse, Status>> + Unpin {
-    let (reader, writer) = split::<AppendResponse, AppendRequest>(connection);
+    let (reader, writer) = split::<AppendResponseFrame, AppendRequest>(connection);
     // After a write error, reading fails too.
     let sending = AbortOnDropHandle::new(tokio::spawn(appends.map(Ok).forward(writer)));
-    reader.map(move |response| {
+    reader.map(move |frame| {
         let _keep = &sending;
-        response.map_err(|error| Status::aborted(error.to_string()))
+        let AppendResponseFrame { response, has_readers } =
+            frame.map_err(|error| Status::aborted(error.to_string()))?;
+        demand.send_if_modified(|demand| std::mem::replace(&mut demand.has_readers, has_readers) != has_readers);
+        Ok(response)
     })
 }
 

@@ -7,6 +7,7 @@
 
 pub mod appends;
 pub mod calls;
+pub(super) mod commits;
 mod serve;
 
 use std::io;
@@ -31,7 +32,7 @@ use super::addresses::PeerConnector;
 use super::wire::MAX_MESSAGE_BYTES;
 
 /// The value of the `Upgrade` header.
-pub const PROTOCOL: &str = "quorate-framed/1";
+pub const PROTOCOL: &str = "quorate-framed/2";
 pub const APPENDS_PATH: &str = "/quorate/framed/appends";
 pub const CALLS_PATH: &str = "/quorate/framed/calls";
 

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use futures::{SinkExt, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
-use quorate_proto::peer::{AppendRequest, AppendResponse, ProposeOutcome};
+use quorate_proto::peer::{AppendRequest, ProposeOutcome};
 
-use super::appends::has_response;
+use super::appends::{AppendResponseFrame, has_response};
 use super::calls::{MAX_CALLS, Request, RequestFrame, Response, ResponseFrame};
 use super::{Connection, split};
 use crate::handle::Handle;
@@ -22,7 +22,7 @@ const MAX_BUFFERED_RESPONSES: usize = MAX_RPCS_IN_FLIGHT / 4;
 impl Handle {
     /// Serves a leader's appends until the connection ends or one is rejected.
     pub async fn serve_framed_appends(&self, connection: Connection) -> io::Result<()> {
-        let (reader, writer) = split::<AppendRequest, AppendResponse>(connection);
+        let (reader, writer) = split::<AppendRequest, AppendResponseFrame>(connection);
         // Whether each append in openraft's bounded pipeline gets a response.
         let wanted = Arc::new(Mutex::new(VecDeque::new()));
         let appends = reader.enumerate().scan(wanted.clone(), |wanted, (number, append)| {
@@ -30,7 +30,8 @@ impl Handle {
         });
         let (appends, reading) = futures::stream::abortable(appends);
         let responses = self.append_stream(appends).try_filter(move |_| ready(wanted.lock().pop_front() == Some(true)));
-        let served = responses.map_err(io::Error::other).forward(writer).await;
+        let frames = responses.map_ok(|response| AppendResponseFrame { response, has_readers: self.has_readers() });
+        let served = frames.map_err(io::Error::other).forward(writer).await;
         // openraft reads in a task of its own, which would keep the connection open.
         reading.abort();
         served
@@ -55,6 +56,10 @@ impl Handle {
 
     async fn respond(&self, from: u64, frame: RequestFrame) -> io::Result<ResponseFrame> {
         self.check_member(from).map_err(io::Error::other)?;
+        let is_for_clients = matches!(frame.request, Some(Request::Propose(_) | Request::ReadIndex(_)));
+        // The WAL learns the commit index before an entry is applied. openraft's metrics may lag.
+        let committed = || self.0.wal.state().map_or(0, |state| state.commit);
+        let _call = is_for_clients.then(|| self.0.transport.demands.start_call(from, committed));
         let response = match frame.request {
             Some(Request::AppendOnce(append)) => self.append_once(append).await.ok().map(Response::AppendOnce),
             Some(Request::Propose(proposals)) => self.propose_for_peer(proposals).await.ok().map(Response::Propose),
@@ -85,7 +90,7 @@ mod tests {
     use crate::{Change, PeerError};
 
     #[tokio::test]
-    async fn framed_stream_does_not_acknowledge_commit_index() {
+    async fn framed_stream_reports_readers_and_does_not_acknowledge_commit_index() {
         let fixture = Fixture::new();
         let member = fixture.start(fixture.create_wal(&[OWN_ID, PEER_ID, 3])).await;
         let vote = Some(peer::Vote { term: 5, node_id: Some(PEER_ID), committed: true });
@@ -97,10 +102,15 @@ mod tests {
             peer::AppendRequest { vote, prev: second, committed: second, ..Default::default() },
         ];
         let (ours, theirs) = tokio::io::duplex(64);
-        let responses = framed::appends::send(Box::new(ours), futures::stream::iter(appends)).map(Result::unwrap);
+        let (reported, demand) = member.0.transport.demands.register(PEER_ID);
+        assert!(!member.has_readers());
+        member.prepare_read(true).await.unwrap();
+        let responses =
+            framed::appends::send(Box::new(ours), futures::stream::iter(appends), reported).map(Result::unwrap);
         let (count, served) = tokio::join!(responses.count(), member.serve_framed_appends(Box::new(theirs)));
         served.unwrap();
         assert_eq!(count, 2);
+        assert!(demand.borrow().has_readers);
         member.0.applied.clone().wait_for(|at| at.index == 2).await.unwrap();
         member.shutdown().await;
     }
