@@ -11,18 +11,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use quorate_format::go_size::format_size;
-use quorate_machine::disk::{Disk, File};
-use quorate_machine::threads;
+use quorate_machine::disk::Disk;
 use quorate_proto::peer::snapshot_chunk::Chunk;
 use quorate_proto::peer::{self};
 use quorate_store::{self as store, Store};
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinSet;
 use tonic::Status;
 
 use super::checkpoint::{Snapshot, SnapshotDir, SnapshotMeta, blocking};
+use super::file_writer::{FileWriter, SyncLimiter};
 use crate::transport::wire;
 use crate::types::{StoredMembership, Vote};
 
@@ -36,9 +35,6 @@ const RESUME_TTL: Duration = Duration::from_secs(3600);
 const SST_SUFFIX: &str = ".sst";
 /// Suffix of incomplete files.
 const PARTIAL_SUFFIX: &str = ".part";
-
-/// Bytes written between two fsyncs. A larger fsync would stall WAL fsyncs on the same disk.
-const SYNC_BYTES: u64 = 4 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -149,10 +145,12 @@ where
             ),
         };
         let vote = wire::vote_from_wire(self.head.vote.take())?;
-        let mut syncs = PendingSyncs::default();
+        let mut syncs = JoinSet::new();
         let written = self.write_all(&mut syncs).await;
         // Finish the fsyncs even if the transfer failed, so that a retry can reuse the complete files.
-        syncs.join_all().await?;
+        while let Some(synced) = syncs.join_next().await {
+            synced.map_err(io::Error::other)??;
+        }
         written?;
         let (disk, path) = (self.staging.disk.clone(), self.staging.complete()?);
         let snapshot_dir = SnapshotDir::owned(disk.clone(), path.clone(), 0);
@@ -173,11 +171,13 @@ where
         Ok(ReceivedSnapshot { vote, snapshot: Snapshot { meta, snapshot: snapshot_dir } })
     }
 
-    async fn write_all(&mut self, syncs: &mut PendingSyncs) -> Result<(), Error> {
+    /// The last fsync of each file runs in `syncs`, because fsync is slow even for small files.
+    async fn write_all(&mut self, syncs: &mut JoinSet<io::Result<()>>) -> Result<(), Error> {
+        let mut limiter = SyncLimiter::new();
         for (number, file) in (0..).zip(&self.head.files) {
             if !self.reused_files.contains(&number) {
-                syncs.throttle().await?;
-                write(&mut self.chunks, number, file, &self.staging, syncs).await?;
+                let written = write(&mut self.chunks, number, file, &self.staging, &mut limiter).await?;
+                syncs.spawn(written.persist(self.staging.path.join(&file.name)));
             }
         }
         Ok(())
@@ -189,10 +189,10 @@ async fn write(
     number: u32,
     file: &peer::SnapshotFile,
     staging: &StagingDir,
-    syncs: &mut PendingSyncs,
-) -> Result<(), Error> {
+    limiter: &mut SyncLimiter,
+) -> Result<FileWriter, Error> {
     let part = staging.path.join(format!("{}{PARTIAL_SUFFIX}", file.name));
-    let mut target = FileWriter::create(staging.disk.clone(), part.clone()).await?;
+    let mut target = FileWriter::create(staging.disk.clone(), part).await?;
     while target.offset < file.size {
         let offset = target.offset;
         let chunk = match chunks.next().await.transpose().map_err(Error::Sender)? {
@@ -207,90 +207,10 @@ async fn write(
         if crc32c::crc32c(&chunk.data) != chunk.crc32c {
             return Err(Error::Checksum { name: file.name.clone(), offset });
         }
-        target.write(chunk.data).await?;
+        target.write(chunk.data, limiter).await?;
     }
-    join_task(&mut target.writing).await?;
-    let (disk, whole) = (staging.disk.clone(), staging.path.join(&file.name));
-    syncs.add(target.offset - target.synced, async move {
-        join_task(&mut target.syncing).await?;
-        blocking(move || {
-            target.file.sync_all()?;
-            disk.rename(&part, &whole)
-        })
-        .await
-    });
-    Ok(())
-}
-
-/// Pipelined file writer: writes and fsyncs run on blocking threads while the next chunks arrive.
-struct FileWriter {
-    file: Arc<dyn File>,
-    /// End offset of the writes issued so far.
-    offset: u64,
-    /// End offset covered by the last fsync issued.
-    synced: u64,
-    writing: Task,
-    syncing: Task,
-}
-
-/// A background write or fsync, if one is in flight.
-type Task = Option<JoinHandle<io::Result<()>>>;
-
-async fn join_task(task: &mut Task) -> io::Result<()> {
-    match task.take() {
-        Some(task) => task.await.map_err(io::Error::other)?,
-        None => Ok(()),
-    }
-}
-
-impl FileWriter {
-    async fn create(disk: Arc<dyn Disk>, path: PathBuf) -> io::Result<Self> {
-        let file = blocking(move || disk.create(&path)).await?;
-        Ok(Self { file, offset: 0, synced: 0, writing: None, syncing: None })
-    }
-
-    async fn write(&mut self, chunk: Bytes) -> io::Result<()> {
-        join_task(&mut self.writing).await?;
-        let (file, offset) = (self.file.clone(), self.offset);
-        self.offset += chunk.len() as u64;
-        self.writing = Some(threads::spawn_blocking(move || file.write_all_at(&chunk, offset)));
-        if self.offset - self.synced >= SYNC_BYTES {
-            // Wait for the previous fsync, to bound the amount of unsynced data.
-            join_task(&mut self.syncing).await?;
-            join_task(&mut self.writing).await?;
-            let file = self.file.clone();
-            self.syncing = Some(threads::spawn_blocking(move || file.sync_data()));
-            self.synced = self.offset;
-        }
-        Ok(())
-    }
-}
-
-/// The final fsync and rename of each written file. They run concurrently, because fsync is slow even for small files.
-#[derive(Default)]
-struct PendingSyncs {
-    tasks: JoinSet<io::Result<()>>,
-    bytes: u64,
-}
-
-impl PendingSyncs {
-    fn add(&mut self, bytes: u64, task: impl Future<Output = io::Result<()>> + Send + 'static) {
-        self.bytes += bytes;
-        self.tasks.spawn(task);
-    }
-
-    /// Applies backpressure: waits for the fsyncs if more than `SYNC_BYTES` are unsynced.
-    async fn throttle(&mut self) -> io::Result<()> {
-        if self.bytes > SYNC_BYTES { self.join_all().await } else { Ok(()) }
-    }
-
-    async fn join_all(&mut self) -> io::Result<()> {
-        while let Some(task) = self.tasks.join_next().await {
-            task.map_err(io::Error::other)??;
-        }
-        self.bytes = 0;
-        Ok(())
-    }
+    target.flush().await?;
+    Ok(target)
 }
 
 impl StagingDir {
