@@ -110,7 +110,7 @@ pub async fn add_learner(
     };
 
     rustix::fs::sync();
-    let write = |number: usize| put(clients[number % clients.len()].clone(), number % KEYS);
+    let write = |number: usize| put(clients[number % clients.len()].clone(), number);
     at_fixed_rate(rate, tokio::time::sleep(SETTLE_TIME), write).await;
     let ((), before) = at_fixed_rate(rate, tokio::time::sleep(BASELINE_DURATION), write).await;
     let rss_before = rss(cluster).await?;
@@ -163,7 +163,7 @@ async fn revision(client: &mut Client) -> Result<i64, Error> {
     Ok(status.header().map_or(0, |header| header.revision()))
 }
 
-async fn put(mut client: Client, key: usize) -> Result<(), Error> {
-    let put = client.put(format!("load/{key}"), vec![b'x'; 256], None).await;
+pub async fn put(mut client: Client, number: usize) -> Result<(), Error> {
+    let put = client.put(format!("load/{}", number % KEYS), vec![b'x'; 256], None).await;
     put.map(drop).map_err(Error::client("a put"))
 }

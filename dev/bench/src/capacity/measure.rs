@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use etcd_client::DeleteOptions;
 use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
@@ -27,7 +28,7 @@ const DISK_FACTOR: f64 = 3.1;
 /// Disk space for WALs and running compactions.
 const DISK_RESERVE_GIB: f64 = 2.0;
 
-/// Fills a Quorate member with many GiB, and measures start, catch-up, snapshot, restore, memory and latency.
+/// Fills a Quorate member with many GiB, and measures start, catch-up, snapshot, compaction, restore, memory and latency.
 #[derive(Args)]
 pub struct Arguments {
     /// GiB of values in the store.
@@ -72,7 +73,12 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     record("completed puts during catch-up", "1/s", median(learner.rate));
 
     let snapshot = dir.path().join("snapshot.db");
-    record("snapshot save", "s", figures::save_snapshot_to(&cluster, &snapshot).await?);
+    let (seconds, p99) = with_puts(&cluster, figures::save_snapshot_to(&cluster, &snapshot)).await?;
+    record("snapshot save", "s", seconds);
+    record("put p99 during snapshot save", "ms", p99);
+    let (seconds, p99) = compact(&cluster, keys / 10).await?;
+    record("compaction of a tenth", "s", seconds);
+    record("put p99 during compaction", "ms", p99);
     let usage = ResourceUsage::from_pid(cluster.member(0).running()?.pid())?;
     record("peak memory since the start", "MiB", usage.peak_rss_bytes as f64 / figures::MIB);
     drop(cluster);
@@ -98,6 +104,24 @@ fn check_space(gib: f64, free_gib: f64) -> Result<(), Error> {
         what: format!("--gib {gib} needs {needed:.1} GiB of disk space, but {free_gib:.1} GiB are free"),
         detail: "lower --gib, or set TMPDIR to a directory on a larger disk".into(),
     })
+}
+
+/// Returns the result of `step`, and the p99 of puts during it.
+async fn with_puts<T>(cluster: &Cluster, step: impl Future<Output = Result<T, Error>>) -> Result<(T, f64), Error> {
+    let client = cluster.client().await?;
+    let (result, puts) = at_fixed_rate(RATE, step, |number| catch_up::put(client.clone(), number)).await;
+    Ok((result?, percentile(&puts.complete()?.millis, 99)))
+}
+
+/// Deletes the first `keys` keys. Returns the seconds that their compaction takes, and the p99 of puts during it.
+async fn compact(cluster: &Cluster, keys: usize) -> Result<(f64, f64), Error> {
+    let endpoint = cluster.members()[0].endpoint();
+    let range = DeleteOptions::new().with_range(fill::key(keys));
+    let deleted = figures::connect_without_timeout(&endpoint).await?.delete(fill::key(0), Some(range)).await;
+    let revision = deleted.map_err(Error::client("deleting keys"))?.header().map_or(0, |header| header.revision());
+    let started = Instant::now();
+    let ((), p99) = with_puts(cluster, figures::compact(&endpoint, revision)).await?;
+    Ok((started.elapsed().as_secs_f64(), p99))
 }
 
 async fn read_p99(cluster: &Cluster, keys: usize) -> Result<f64, Error> {
