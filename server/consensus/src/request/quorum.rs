@@ -35,6 +35,12 @@ pub struct Follower {
     pub vote: peer::Vote,
 }
 
+impl Follower {
+    fn confirms(&self, leader: &Vote) -> bool {
+        self.vote == wire::vote_to_wire(leader)
+    }
+}
+
 /// Semaphores that limit the leadership confirmations in flight, by member ID.
 #[derive(Default)]
 pub struct ConfirmationLimiter(Mutex<HashMap<u64, Arc<Semaphore>>>);
@@ -89,7 +95,7 @@ impl Core {
             return Err(Error::NotLeader);
         }
         debug_assert!(position.index >= applied, "a read index covers every acknowledged write: {position}, {applied}");
-        let known = requester.filter(|member| member.vote == wire::vote_to_wire(&vote)).map(|member| member.id);
+        let known = requester.filter(|member| member.confirms(&vote)).map(|member| member.id);
         let is_confirmed = self.complete_quorum(known, vote, membership.membership().get_joint_config()).await;
         if is_confirmed { Ok(position) } else { Err(Error::Timeout) }
     }
@@ -168,6 +174,15 @@ mod tests {
             [(vec![1, 2, 3, 4], true), (vec![1, 2, 4], true), (vec![1, 2, 5], false), (vec![1, 4, 5], false)]
         {
             assert_eq!(is_quorum(&members.iter().copied().collect(), &voters), expected, "{members:?}");
+        }
+    }
+
+    #[test]
+    fn requester_confirms_only_leader_of_its_current_term() {
+        let leader = types::vote(5, 1, true).unwrap();
+        for (term, voted_for, expected) in [(5, 1, true), (6, 3, false), (6, 1, false), (4, 1, false), (5, 3, false)] {
+            let vote = peer::Vote { term, node_id: Some(voted_for), committed: true };
+            assert_eq!(Follower { id: 2, vote }.confirms(&leader), expected, "{vote:?}");
         }
     }
 
