@@ -49,12 +49,11 @@ pub fn client_member(
     config: &Config,
     raft: &consensus::Handle,
     store: &Store,
-    data_dir: &DataDir,
     hook: client::Hook,
 ) -> Result<client::Member, auth::Error> {
     let authenticator = Authenticator::new(&auth::Settings::from_config(config))?;
     let limits = client::Limits::from_config(config);
-    Ok(client::Member::new(raft.clone(), store.clone(), authenticator, limits, data_dir.member().to_owned(), hook))
+    Ok(client::Member::new(raft.clone(), store.clone(), authenticator, limits, hook))
 }
 
 /// Returns a future that runs all background jobs of a member. `check_space` checks the free space.

@@ -1,6 +1,5 @@
 //! Member state and helpers shared by all client services.
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,7 +29,6 @@ struct Inner {
     store: Store,
     authenticator: Authenticator,
     limits: Limits,
-    snapshot_dir: PathBuf,
     long_reads: LongReadLimiter,
     hook: Hook,
 }
@@ -67,17 +65,15 @@ impl Limits {
 }
 
 impl Member {
-    /// Creates the handle. Snapshots for clients are written to `snapshot_dir`.
     pub fn new(
         raft: consensus::Handle,
         store: Store,
         authenticator: Authenticator,
         limits: Limits,
-        snapshot_dir: PathBuf,
         hook: Hook,
     ) -> Self {
         let long_reads = LongReadLimiter::default();
-        Self(Arc::new(Inner { raft, store, authenticator, limits, snapshot_dir, long_reads, hook }))
+        Self(Arc::new(Inner { raft, store, authenticator, limits, long_reads, hook }))
     }
 
     pub fn raft(&self) -> &consensus::Handle {
@@ -117,10 +113,6 @@ impl Member {
 
     pub fn authenticator(&self) -> &Authenticator {
         &self.0.authenticator
-    }
-
-    pub fn snapshot_dir(&self) -> &Path {
-        &self.0.snapshot_dir
     }
 
     pub fn limits(&self) -> &Limits {

@@ -131,7 +131,7 @@ async fn run_opened(
     let supervisor = Supervisor::new(recovery, raft.clone(), wal.clone(), store.clone())?;
     let metrics = Arc::new(Metrics::new(false));
     let lessor = Lessor::start(raft.clone(), store.clone(), metrics.clone(), config.election_timeout);
-    let member = node::client_member(config, &raft, &store, data_dir, Default::default()).map_err(failed)?;
+    let member = node::client_member(config, &raft, &store, Default::default()).map_err(failed)?;
     let takeover = Arc::new(client::takeover::Service::new(member.clone()));
     let components =
         Components { raft: raft.clone(), wal, store, lessor, takeover, data_dir: Arc::new((*data_dir).clone()) };

@@ -92,29 +92,46 @@ pub struct MemberRows {
     pub conf_state: Option<Bytes>,
 }
 
+/// The store at one applied position. Writes continue, but the disk space of rows that they delete isn't freed.
+pub struct ExportView<'a>(&'a dyn View);
+
 impl Store {
-    /// Passes every row of etcd's buckets to `row`, in the order of [`Bucket::ALL`] and then in key order. All rows
-    /// have the same applied position, although writes continue during the export. `describe` encodes the membership in
-    /// etcd's format.
+    pub fn with_export_view<T>(&self, read: impl FnOnce(&ExportView<'_>) -> T) -> T {
+        let backend = self.shared.read().backend.clone();
+        read(&ExportView(&*backend.snapshot()))
+    }
+
+    /// Exports the current state: see [`ExportView::export`].
+    pub fn export<E: From<Error>>(
+        &self,
+        describe: impl FnOnce(&ExportMeta) -> MemberRows,
+        row: impl FnMut(Bucket, &[u8], &[u8]) -> Result<(), E>,
+    ) -> Result<ExportMeta, E> {
+        self.with_export_view(|view| view.export(describe, row))
+    }
+}
+
+impl ExportView<'_> {
+    /// Passes every row of etcd's buckets to `row`, in the order of [`Bucket::ALL`] and then in key order. `describe`
+    /// encodes the membership in etcd's format.
     pub fn export<E: From<Error>>(
         &self,
         describe: impl FnOnce(&ExportMeta) -> MemberRows,
         mut row: impl FnMut(Bucket, &[u8], &[u8]) -> Result<(), E>,
     ) -> Result<ExportMeta, E> {
-        let backend = self.shared.read().backend.clone();
-        let snapshot = backend.snapshot();
+        let snapshot = self.0;
         let get_meta = |name: &str| snapshot.get(Family::Meta, name.as_bytes());
         let mut exported = ExportMeta::default();
         if let Some(applied) = get_meta(meta::APPLIED)? {
             exported.applied = meta::Applied::decode(&applied)?.position;
         }
         exported.membership = get_meta(meta::MEMBERSHIP)?.map(|row| meta::decode_membership(&row)).transpose()?;
-        for_each(&*snapshot, Family::Members, |key, value| {
+        for_each(snapshot, Family::Members, |key, value| {
             let id = key.try_into().map(u64::from_be_bytes).map_err(|_| meta::corrupt("members"))?;
             exported.attributes.push((id, Attributes::decode(value).map_err(|_| meta::corrupt("members"))?));
             Ok(())
         })?;
-        for_each(&*snapshot, Family::MembersRemoved, |key, _| {
+        for_each(snapshot, Family::MembersRemoved, |key, _| {
             exported
                 .removed
                 .push(key.try_into().map(u64::from_be_bytes).map_err(|_| meta::corrupt("members_removed"))?);
@@ -122,10 +139,10 @@ impl Store {
         })?;
         let members = describe(&exported);
 
-        copy(&*snapshot, Family::Alarm, Bucket::Alarm, &mut row)?;
-        copy(&*snapshot, Family::Auth, Bucket::Auth, &mut row)?;
-        copy(&*snapshot, Family::AuthRoles, Bucket::AuthRoles, &mut row)?;
-        copy(&*snapshot, Family::AuthUsers, Bucket::AuthUsers, &mut row)?;
+        copy(snapshot, Family::Alarm, Bucket::Alarm, &mut row)?;
+        copy(snapshot, Family::Auth, Bucket::Auth, &mut row)?;
+        copy(snapshot, Family::AuthRoles, Bucket::AuthRoles, &mut row)?;
+        copy(snapshot, Family::AuthUsers, Bucket::AuthUsers, &mut row)?;
         let version = get_meta(meta::CLUSTER_VERSION)?;
         if let Some(version) = &version {
             row(Bucket::Cluster, b"clusterVersion", version)?;
@@ -138,8 +155,8 @@ impl Store {
         if let Some(policy) = get_meta(meta::POLICY)? {
             row(Bucket::Cluster, POLICY_KEY, &policy)?;
         }
-        copy(&*snapshot, Family::Key, Bucket::Key, &mut row)?;
-        copy(&*snapshot, Family::Lease, Bucket::Lease, &mut row)?;
+        copy(snapshot, Family::Key, Bucket::Key, &mut row)?;
+        copy(snapshot, Family::Lease, Bucket::Lease, &mut row)?;
         for (key, value) in &members.members {
             row(Bucket::Members, key, value)?;
         }

@@ -1,6 +1,7 @@
 //! The Maintenance service.
 
 pub(crate) mod downgrade;
+mod sequential;
 pub(crate) mod snapshot;
 
 use std::sync::Arc;

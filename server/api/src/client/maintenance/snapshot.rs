@@ -1,127 +1,127 @@
 //! `Maintenance.Snapshot`: sends the store as a bbolt file, which etcd's own tools can read, followed by its SHA-256
 //! hash.
 //!
-//! The file is first written to disk from one consistent view of the store. Its size must be known before the first
-//! chunk is sent, and a slow client must not keep the view open.
+//! The file is encoded from one view of the store while it is sent. A temporary file would need as much disk space, and
+//! its writeback would stall the WAL's fsyncs.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Seek};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{self, Write};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
-use futures::Stream;
+use futures::{Stream, StreamExt};
 use quorate_consensus as consensus;
 use quorate_format::bbolt;
 use quorate_format::go_size::format_size;
 use quorate_machine::background::{self, YieldTimer};
-use quorate_member::data_dir::OUTGOING_PREFIX;
-use quorate_member::full_disk;
 use quorate_member::takeover::EtcdVersion;
 use quorate_proto::served::etcdserverpb as pb;
-use quorate_store::{self as store, Bucket, ExportMeta, MemberRows};
+use quorate_store::{self as store, Bucket, ExportMeta, ExportView, MemberRows};
 use quorate_telemetry::metrics::Metrics;
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
+use super::sequential::{Layout, SequentialFile};
 use crate::client::member::Member;
 use crate::coop;
 
-pub type ChunkStream = Pin<Box<dyn Stream<Item = Result<pb::SnapshotResponse, Status>> + Send>>;
+type Chunk = Result<pb::SnapshotResponse, Status>;
+pub type ChunkStream = Pin<Box<dyn Stream<Item = Chunk> + Send>>;
 
 /// Size of a chunk; etcd's value.
 const CHUNK_BYTES: usize = 32 << 10;
 /// Number of chunks to read ahead of the client.
 const READ_AHEAD_CHUNKS: usize = 16;
-/// Free space is rechecked each time this many bytes have been written.
-const SPACE_CHECK_BYTES: usize = 16 << 20;
 
 pub async fn start(member: &Member, metrics: &Arc<Metrics>) -> Result<ChunkStream, Status> {
-    let started = Instant::now();
-    let exporting = member.clone();
+    let (started, store, metrics) = (Instant::now(), member.store().clone(), metrics.clone());
     let version = member.storage_version().unwrap_or_default();
-    let file = background::run("snapshot", move || export(&exporting))
-        .await
-        .map_err(|error| Status::internal(error.to_string()))?
-        .map_err(|error| {
-            tracing::error!(error = &error as &dyn std::error::Error, "failed to write a database snapshot");
-            Status::internal(format!("etcdserver: failed to write the snapshot: {error}"))
-        })?;
-    let (chunks, stream) = tokio::sync::mpsc::channel(READ_AHEAD_CHUNKS);
-    let metrics = metrics.clone();
-    let sending = move || match send(file, version, &chunks) {
+    let etcd_version = member.raft().mixed().map(|mixed| mixed.etcd_version());
+    let (chunks, mut stream) = mpsc::channel(READ_AHEAD_CHUNKS);
+    let sending = move || match store.with_export_view(|view| send(view, &version, etcd_version, &chunks)) {
         Ok(()) => metrics.disk.backend_snapshot_duration.observe(started.elapsed().as_secs_f64()),
+        Err(ExportError::Disconnected { remaining }) => {
+            tracing::warn!(remaining, "client disconnected during snapshot transfer");
+        }
         Err(error) => {
+            tracing::error!(error = &error as &dyn std::error::Error, "failed to write a database snapshot");
+            let status = Status::internal(format!("etcdserver: failed to write the snapshot: {error}"));
             // Ignore the error: the client may have disconnected.
-            let _ = chunks.blocking_send(Err(Status::internal(format!("failed to read the snapshot: {error}"))));
+            let _ = chunks.blocking_send(Err(status));
         }
     };
     background::start("snapshot", sending).await.map_err(|error| Status::internal(error.to_string()))?;
-    Ok(Box::pin(coop::with_yields(ReceiverStream::new(stream), CHUNK_BYTES)))
+    // An unreadable store fails the RPC before its response starts.
+    let first = stream.recv().await.ok_or_else(|| Status::internal("the thread snapshot has panicked"))??;
+    let stream = futures::stream::iter([Ok(first)]).chain(ReceiverStream::new(stream));
+    Ok(Box::pin(coop::with_yields(stream, CHUNK_BYTES)))
 }
 
 #[derive(Debug, thiserror::Error)]
 enum ExportError {
     #[error("the store can't be read")]
     Store(#[from] store::Error),
-    #[error("the file can't be written")]
-    File(#[from] io::Error),
     #[error("the database can't be written")]
     Database(#[from] bbolt::Error),
-    #[error("not enough free disk space on the member")]
-    NoSpace,
+    #[error("two reads of the store have returned different rows")]
+    Changed,
+    #[error("the client has disconnected")]
+    Disconnected { remaining: u64 },
 }
 
-/// Monitors free space during an export. The file is as large as the database, and could otherwise leave no space for
-/// the WAL and the store.
-struct SpaceCheck<F> {
-    /// Returns true if this many more bytes can be written before the disk counts as full.
-    has_space: F,
-    unchecked_bytes: usize,
-}
-
-impl<F: Fn(u64) -> bool> SpaceCheck<F> {
-    fn new(has_space: F) -> Self {
-        Self { has_space, unchecked_bytes: 0 }
+fn send(
+    view: &ExportView<'_>,
+    storage_version: &str,
+    etcd_version: Option<EtcdVersion>,
+    chunks: &mpsc::Sender<Chunk>,
+) -> Result<(), ExportError> {
+    let layout = export(view, etcd_version, SequentialFile::first_pass())?;
+    let (started, total_bytes, size) = (Instant::now(), layout.size_bytes, format_size(layout.size_bytes));
+    tracing::info!(total_bytes, size, storage_version, "sending database snapshot to client");
+    let mut writer = ChunkWriter {
+        chunks,
+        storage_version,
+        blob: Vec::new(),
+        remaining: total_bytes,
+        hash: Context::new(&SHA256),
+        slices: YieldTimer::start(),
+    };
+    let sent = export(view, etcd_version, SequentialFile::second_pass(&layout, &mut writer));
+    if chunks.is_closed() {
+        return Err(ExportError::Disconnected { remaining: writer.remaining });
     }
-
-    /// Records that the export has written `bytes`. After every [`SPACE_CHECK_BYTES`], checks the disk, and fails if it
-    /// has too little free space to reach the next check.
-    fn consume(&mut self, bytes: usize) -> Result<(), ExportError> {
-        self.unchecked_bytes += bytes;
-        if self.unchecked_bytes < SPACE_CHECK_BYTES {
-            return Ok(());
-        }
-        let counted = std::mem::take(&mut self.unchecked_bytes);
-        if (self.has_space)(counted as u64) { Ok(()) } else { Err(ExportError::NoSpace) }
+    if sent? != layout {
+        return Err(ExportError::Changed);
     }
+    writer.finish().map_err(|_| ExportError::Disconnected { remaining: writer.remaining })?;
+    tracing::info!(
+        total_bytes,
+        size,
+        took = ?started.elapsed(),
+        storage_version,
+        "successfully sent database snapshot to client"
+    );
+    Ok(())
 }
 
-/// Writes the store's buckets to a bbolt file. The file is unlinked at once, so its space is freed when it is closed.
-fn export(member: &Member) -> Result<File, ExportError> {
-    let mut space = SpaceCheck::new(|bytes: u64| full_disk::has_free_space(member.snapshot_dir(), bytes));
-    // The file will have about this size.
-    space.consume(usize::try_from(member.store().size().in_use).unwrap_or_default())?;
-    static NEXT: AtomicU64 = AtomicU64::new(0);
-    let number = NEXT.fetch_add(1, Ordering::Relaxed);
-    let path = member.snapshot_dir().join(format!("{OUTGOING_PREFIX}{}-{number}.db", std::process::id()));
-    let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
-    std::fs::remove_file(&path)?;
+/// Writes the store's buckets as a bbolt file.
+fn export(
+    view: &ExportView<'_>,
+    etcd_version: Option<EtcdVersion>,
+    file: SequentialFile<impl Write>,
+) -> Result<Layout, ExportError> {
     let mut database = bbolt::RowWriter::create(file)?;
     let (mut next_bucket, mut slices) = (0, YieldTimer::start());
-    let etcd_version = member.raft().mixed().map(|mixed| mixed.etcd_version());
-    let written = member.store().export(member_rows, |bucket, key, value| -> Result<(), ExportError> {
+    let written = view.export(member_rows, |bucket, key, value| -> Result<(), ExportError> {
         // Create empty buckets, too, because etcd's tools expect them.
         while let Some(next) = Bucket::ALL.get(next_bucket).filter(|next| **next <= bucket) {
             database.begin(next.name())?;
             next_bucket += 1;
         }
         slices.maybe_yield();
-        space.consume(key.len() + value.len())?;
         match etcd_version.filter(|_| bucket == Bucket::Meta && key == b"storageVersion") {
             None => database.put(bucket.name(), key, value)?,
             Some(etcd) => {
@@ -136,7 +136,7 @@ fn export(member: &Member) -> Result<File, ExportError> {
     for bucket in &Bucket::ALL[next_bucket..] {
         database.begin(bucket.name())?;
     }
-    Ok(database.finish()?.0)
+    Ok(database.finish()?.0.into_layout())
 }
 
 /// Adapts the exported storage version to the etcd release of a mixed cluster. Before 3.6, databases have none.
@@ -182,61 +182,75 @@ fn member_rows(exported: &ExportMeta) -> MemberRows {
     MemberRows { members: rows, conf_state: Some(Bytes::from(state.to_string())) }
 }
 
-fn send(
-    mut file: File,
-    version: String,
-    chunks: &tokio::sync::mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
-) -> io::Result<()> {
-    let (started, total_bytes) = (Instant::now(), file.metadata()?.len());
-    let (size, storage_version) = (format_size(total_bytes), version.clone());
-    tracing::info!(total_bytes, size, storage_version, "sending database snapshot to client");
-    let mut remaining = total_bytes;
-    file.rewind()?;
-    let (mut hash, mut slices) = (Context::new(&SHA256), YieldTimer::start());
-    while remaining > 0 {
-        let mut blob = vec![0; CHUNK_BYTES.min(remaining as usize)];
-        file.read_exact(&mut blob)?;
-        hash.update(&blob);
-        slices.maybe_yield();
-        remaining -= blob.len() as u64;
-        let chunk = pb::SnapshotResponse {
-            header: None,
-            remaining_bytes: remaining,
-            blob: Bytes::from(blob),
-            version: version.clone(),
-        };
-        if chunks.blocking_send(Ok(chunk)).is_err() {
-            tracing::warn!(remaining, "client disconnected during snapshot transfer");
-            return Ok(());
-        }
+/// Sends the bytes of the file as responses. Fails only if the client has disconnected.
+struct ChunkWriter<'a> {
+    chunks: &'a mpsc::Sender<Chunk>,
+    storage_version: &'a str,
+    blob: Vec<u8>,
+    remaining: u64,
+    hash: Context,
+    /// The bbolt writer passes on a megabyte at once.
+    slices: YieldTimer,
+}
+
+impl ChunkWriter<'_> {
+    /// Sends the last chunk, and then the hash.
+    fn finish(&mut self) -> io::Result<()> {
+        self.flush()?;
+        self.send(Bytes::copy_from_slice(self.hash.clone().finish().as_ref()))
     }
-    let digest = pb::SnapshotResponse {
-        header: None,
-        remaining_bytes: 0,
-        blob: Bytes::copy_from_slice(hash.finish().as_ref()),
-        version,
-    };
-    // Ignore a send error, which means that the client has disconnected. The client can tell from the missing SHA-256
-    // hash that its snapshot is incomplete.
-    let _ = chunks.blocking_send(Ok(digest));
-    tracing::info!(
-        total_bytes,
-        size,
-        took = ?started.elapsed(),
-        storage_version,
-        "successfully sent database snapshot to client"
-    );
-    Ok(())
+
+    fn send(&self, blob: Bytes) -> io::Result<()> {
+        let version = self.storage_version.to_owned();
+        let chunk = pb::SnapshotResponse { header: None, remaining_bytes: self.remaining, blob, version };
+        self.chunks.blocking_send(Ok(chunk)).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+}
+
+impl Write for ChunkWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.blob.len() == CHUNK_BYTES {
+            self.flush()?;
+        }
+        let length = bytes.len().min(CHUNK_BYTES - self.blob.len());
+        self.blob.extend_from_slice(&bytes[..length]);
+        Ok(length)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        let blob = std::mem::take(&mut self.blob);
+        self.hash.update(&blob);
+        self.slices.maybe_yield();
+        self.remaining = self.remaining.saturating_sub(blob.len() as u64);
+        if blob.is_empty() { Ok(()) } else { self.send(blob.into()) }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
-    use std::io::Write;
-
+    use quorate_format::position::Position;
+    use quorate_store::backend::MemoryBackend;
+    use quorate_store::{Store, Writer, apply};
     use quorate_telemetry::capture;
 
     use super::*;
+
+    fn open() -> (Store, Writer) {
+        Store::open_on(Arc::new(MemoryBackend::default()), store::Options::default()).unwrap()
+    }
+
+    fn put(writer: &mut Writer, index: u64) {
+        let put = pb::PutRequest { key: "key".into(), value: vec![7; 100_000].into(), ..Default::default() };
+        let request = pb::InternalRaftRequest { put: Some(put), ..Default::default() };
+        let payload = apply::Payload::decode(prost::Message::encode_to_vec(&request).into()).unwrap();
+        assert!(writer.apply(vec![apply::Entry { position: Position::new(1, index), payload }]).unwrap()[0].is_ok());
+    }
+
+    fn responses(view: &ExportView<'_>) -> Vec<pb::SnapshotResponse> {
+        let (chunks, mut stream) = mpsc::channel(100);
+        send(view, "3.7.0", None, &chunks).unwrap();
+        std::iter::from_fn(|| stream.try_recv().ok()).map(Result::unwrap).collect()
+    }
 
     #[test]
     fn storage_version_is_one_that_etcd_accepts() {
@@ -247,11 +261,9 @@ mod tests {
 
     #[test]
     fn snapshot_transfer_is_logged_like_etcd() {
-        let mut file = tempfile::tempfile().unwrap();
-        file.write_all(b"rows").unwrap();
-        let (chunks, _stream) = tokio::sync::mpsc::channel(2);
-        let lines = capture::lines(|| send(file, "3.7.0".to_owned(), &chunks).unwrap());
-        let size = r#""total-bytes":4,"size":"4 B","#;
+        let (store, _writer) = open();
+        let lines = capture::lines(|| drop(store.with_export_view(responses)));
+        let size = r#""total-bytes":20480,"size":"20 kB","#;
         assert_eq!(
             lines[0],
             format!(
@@ -263,17 +275,27 @@ mod tests {
     }
 
     #[test]
-    fn snapshot_export_aborts_before_disk_is_full() {
-        let with_free = |free_bytes: u64| SpaceCheck::new(move |bytes: u64| bytes <= free_bytes);
-        assert!(with_free(0).consume(1000).is_ok(), "a small file needs no check");
-        assert!(with_free(30 << 20).consume(20 << 20).is_ok());
-        assert!(matches!(with_free(30 << 20).consume(40 << 20), Err(ExportError::NoSpace)));
-
-        let free_bytes = Cell::new(100 << 20);
-        let mut space = SpaceCheck::new(|bytes: u64| bytes <= free_bytes.get());
-        while space.consume(1 << 20).is_ok() {
-            free_bytes.set(free_bytes.get() - (1 << 20));
+    fn chunks_count_down_to_hash_and_exclude_later_writes() {
+        let (store, mut writer) = open();
+        put(&mut writer, 1);
+        let mut chunks = store.with_export_view(responses);
+        store.with_export_view(|view| {
+            put(&mut writer, 2);
+            assert!(responses(view) == chunks);
+        });
+        let hash = chunks.pop().unwrap().blob;
+        let file: Vec<u8> = chunks.iter().flat_map(|chunk| chunk.blob.to_vec()).collect();
+        assert_eq!(&hash[..], aws_lc_rs::digest::digest(&SHA256, &file).as_ref());
+        for (number, chunk) in (1..).zip(&chunks) {
+            assert_eq!(chunk.remaining_bytes, file.len().saturating_sub(number * CHUNK_BYTES) as u64);
         }
-        assert!(free_bytes.get() > 0);
+    }
+
+    #[test]
+    fn disconnect_ends_export() {
+        let ((store, _writer), (chunks, stream)) = (open(), mpsc::channel(1));
+        drop(stream);
+        let sent = store.with_export_view(|view| send(view, "3.7.0", None, &chunks));
+        assert!(matches!(sent, Err(ExportError::Disconnected { .. })), "{sent:?}");
     }
 }
