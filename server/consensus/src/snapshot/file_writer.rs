@@ -10,24 +10,31 @@ use quorate_machine::disk::{Disk, File};
 use quorate_machine::threads;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use super::checkpoint::blocking;
 
 /// Bytes written between two fsyncs. A larger fsync would stall WAL fsyncs on the same disk.
 const SYNC_BYTES: usize = 4 << 20;
-/// An fsync waits this long for the previous one. Then they overlap, or the disk's latency would limit the transfer.
-const OVERLAP_DELAY: Duration = Duration::from_millis(40);
+/// An fsync waits for the previous one until that has run this long. Otherwise the disk's latency would limit the
+/// transfer.
+const OVERLAP_DELAY: Duration = Duration::from_millis(30);
 const MAX_OVERLAPPING_SYNCS: u32 = 8;
 
 /// Limits the unsynced data of one transfer, across its files.
 pub struct SyncLimiter {
     unsynced_bytes: usize,
+    last_sync: Instant,
     permits: Arc<Semaphore>,
 }
 
 impl SyncLimiter {
     pub fn new() -> Self {
-        Self { unsynced_bytes: 0, permits: Arc::new(Semaphore::new(MAX_OVERLAPPING_SYNCS as usize)) }
+        Self {
+            unsynced_bytes: 0,
+            last_sync: Instant::now(),
+            permits: Arc::new(Semaphore::new(MAX_OVERLAPPING_SYNCS as usize)),
+        }
     }
 
     /// Records a write. If an fsync is due, waits until it may start, and returns a permit to hold while it runs.
@@ -37,8 +44,11 @@ impl SyncLimiter {
             return None;
         }
         self.unsynced_bytes = 0;
-        drop(tokio::time::timeout(OVERLAP_DELAY, self.permits.acquire_many(MAX_OVERLAPPING_SYNCS)).await);
-        self.permits.clone().acquire_owned().await.ok()
+        let all_done = self.permits.acquire_many(MAX_OVERLAPPING_SYNCS);
+        drop(tokio::time::timeout_at(self.last_sync + OVERLAP_DELAY, all_done).await);
+        let permit = self.permits.clone().acquire_owned().await.ok();
+        self.last_sync = Instant::now();
+        permit
     }
 }
 
@@ -101,8 +111,6 @@ impl FileWriter {
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::Instant;
-
     use super::*;
 
     #[tokio::test(start_paused = true)]

@@ -15,7 +15,7 @@ use crate::membership::convert;
 use crate::types::{self, Entry, LogId, Proposal, TypeConfig, Vote};
 
 /// Maximum size of the entries in one append message, as in etcd.
-const APPEND_LIMIT_BYTES: usize = 1 << 20;
+pub(crate) const APPEND_LIMIT_BYTES: usize = 1 << 20;
 
 /// The log and the votes of this member. Clones share the WAL and serve as openraft's log readers.
 #[derive(Clone)]

@@ -20,7 +20,7 @@ use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use quorate_format::error_chain;
 use quorate_format::position::Position;
-use quorate_machine::threads::DedicatedThread;
+use quorate_machine::threads::{self, DedicatedThread};
 use quorate_store::{PreparedSnapshot, Store, Writer, apply};
 use tokio::sync::{oneshot, watch};
 
@@ -312,7 +312,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         };
         log("applying snapshot");
         self.report_installing(true);
+        let old = self.store.hold_database();
         let replaced = self.applier.run(move |applier| applier.install_snapshot(prepared)).await;
+        // Closing and deleting a large database takes seconds, for which no entry should wait.
+        drop(threads::spawn_blocking(move || drop(old)));
         self.report_installing(false);
         replaced??;
         *self.snapshot.lock() = Some(meta.clone());

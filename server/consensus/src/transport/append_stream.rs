@@ -6,6 +6,7 @@ use futures::{Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult};
+use prost::Message;
 use quorate_member::wakeups;
 use quorate_proto::peer::{AppendRequest, AppendResponse};
 use tokio::sync::mpsc;
@@ -13,11 +14,16 @@ use tokio::sync::mpsc;
 use super::network::rpc_error;
 use super::{C, Transport, framed, wire};
 use crate::integrity::fork;
+use crate::storage::log_store::APPEND_LIMIT_BYTES;
 use crate::types::{self, LogId};
 
 /// Maximum number of unacknowledged appends to a follower on a LAN. Entries that wait for a free slot are batched into
 /// one append, so a higher limit would only produce smaller batches.
 const APPENDS_IN_FLIGHT: usize = 4;
+/// The same while appends are large, as during catch-up. Waiting would then not enlarge them, and the follower would
+/// write only a few of them per fsync.
+const LARGE_APPENDS_IN_FLIGHT: usize = 16;
+const LARGE_APPEND_BYTES: usize = APPEND_LIMIT_BYTES / 2;
 /// Round-trip times up to this count as LAN latency, because load alone can cause such delays.
 const LAN_ROUND_TRIP: Duration = Duration::from_millis(10);
 /// Upper bound of the pipelining window at any latency.
@@ -34,10 +40,9 @@ type InFlight = (u64, Option<LogId>, Option<LogId>);
 
 /// Returns the pipelining window: the maximum number of appends in flight. It grows by one per millisecond above
 /// [`LAN_ROUND_TRIP`], so that writes don't queue behind earlier round trips.
-fn window(round_trip: Duration) -> usize {
-    APPENDS_IN_FLIGHT
-        .saturating_add(round_trip.saturating_sub(LAN_ROUND_TRIP).as_millis() as usize)
-        .min(APPENDS_IN_FLIGHT_MAX)
+fn window(round_trip: Duration, last_append_bytes: usize) -> usize {
+    let on_lan = if last_append_bytes < LARGE_APPEND_BYTES { APPENDS_IN_FLIGHT } else { LARGE_APPENDS_IN_FLIGHT };
+    on_lan.saturating_add(round_trip.saturating_sub(LAN_ROUND_TRIP).as_millis() as usize).min(APPENDS_IN_FLIGHT_MAX)
 }
 
 /// Returns the request side of an append stream. Records each request that gets a response in `sent`.
@@ -51,10 +56,12 @@ pub fn send_requests<S>(
 where
     S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
 {
-    futures::stream::unfold((input, sent, transport, None), move |(mut input, sent, transport, last_sent)| async move {
+    let state = (input, sent, transport, None, 0);
+    futures::stream::unfold(state, move |(mut input, sent, transport, last_sent, last_bytes)| async move {
         // Wait for a free slot in the window before pulling the next request, so that it batches as many entries as
         // possible.
-        drop(sent.reserve_many(APPENDS_IN_FLIGHT_MAX + 1 - window(transport.round_trip(target))).await.ok()?);
+        let window = window(transport.round_trip(target), last_bytes);
+        drop(sent.reserve_many(APPENDS_IN_FLIGHT_MAX + 1 - window).await.ok()?);
         let permit = sent.clone().reserve_owned().await.ok()?;
         let request = tokio::select! {
             biased;
@@ -73,7 +80,8 @@ where
             (Some(log), Some(prev)) => fork::checksum_at(log, types::position(&prev)).await,
             _ => None,
         };
-        Some((AppendRequest { sum, ..request }, (input, sent, transport, Some(last))))
+        let bytes = request.encoded_len();
+        Some((AppendRequest { sum, ..request }, (input, sent, transport, Some(last), bytes)))
     })
 }
 
@@ -168,8 +176,9 @@ mod tests {
     use crate::transport::peer::tests::{Fixture, OWN_ID, PEER_ID, TEST_TIMEOUT, transport};
 
     #[test]
-    fn append_window_grows_with_round_trip_time() {
-        assert_eq!([10, 130, 5000].map(|ms| window(Duration::from_millis(ms))), [4, 124, 512]);
+    fn append_window_grows_with_round_trip_time_and_append_size() {
+        assert_eq!([10, 130, 5000].map(|ms| window(Duration::from_millis(ms), 300)), [4, 124, 512]);
+        assert_eq!(window(Duration::ZERO, APPEND_LIMIT_BYTES), 16);
     }
 
     #[tokio::test]

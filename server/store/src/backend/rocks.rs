@@ -526,6 +526,8 @@ fn settings(
     database.set_atomic_flush(true);
     database.set_paranoid_checks(true);
     database.set_max_open_files(options.max_open_files);
+    // The default starts 15 threads for each column family, although RocksDB opens most files on first use.
+    database.set_max_file_opening_threads(1);
     database.set_max_background_jobs(2);
     // Only one thread writes at a time, so support for concurrent writes would only cost time.
     database.set_allow_concurrent_memtable_write(false);

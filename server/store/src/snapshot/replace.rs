@@ -28,6 +28,12 @@ impl fmt::Debug for PreparedSnapshot {
 }
 
 impl Store {
+    /// Returns a guard that keeps the current database open. If a snapshot replaces the database, the thread that drops
+    /// the last guard closes and deletes it.
+    pub fn hold_database(&self) -> impl Send + use<> {
+        self.shared.read().backend.clone()
+    }
+
     /// Reads the rows of a checkpoint in `dir`, whose files must be durable, and compares them with this store's
     /// history. This takes as long as opening a store of that size. This store stays available in the meantime.
     pub fn prepare(&self, dir: &Path) -> Result<PreparedSnapshot, Error> {
