@@ -23,10 +23,10 @@ const GIB: f64 = (1 << 30) as f64;
 /// Puts or reads per second while latency is measured.
 const RATE: u32 = 500;
 const READ_DURATION: Duration = Duration::from_secs(10);
-/// Disk space per GiB of values: the store, the member's temporary snapshot file, and the client's copy of it.
-const DISK_FACTOR: f64 = 3.1;
+/// Disk space per GiB of values: the store, and a learner's store or a snapshot file.
+const DISK_FACTOR: f64 = 2.1;
 /// Disk space for WALs and running compactions.
-const DISK_RESERVE_GIB: f64 = 2.0;
+const DISK_RESERVE_GIB: f64 = 6.0;
 
 /// Fills a Quorate member with many GiB, and measures start, catch-up, snapshot, compaction, restore, memory and latency.
 #[derive(Args)]
@@ -139,8 +139,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn disk_must_hold_more_than_three_copies() {
-        assert!(check_space(32.0, 96.0).is_err());
-        assert!(check_space(32.0, 128.0).is_ok());
+    fn disk_must_hold_more_than_two_copies() {
+        assert!(check_space(32.0, 64.0).is_err());
+        assert!(check_space(32.0, 80.0).is_ok());
     }
 }

@@ -11,6 +11,8 @@ use rand::Rng;
 const VALUE_BYTES: usize = 4 << 10;
 /// Number of 4 KiB values per transaction.
 const VALUES_PER_TXN: usize = 32;
+/// Large values repeat after this many, which is beyond the window of LZ4 and zstd. Generating each would limit the rate.
+const DISTINCT_VALUES: usize = 8192;
 /// Maximum number of operations in a transaction.
 const MAX_TXN_OPS: usize = 128;
 const CONCURRENT_TXNS: usize = 32;
@@ -25,7 +27,9 @@ pub async fn fill(client: &Client, mib: usize) -> Result<(), Error> {
 
 /// Writes a random value of a few KiB under the [`key`] of each number in `0..keys`.
 pub async fn put_large(client: &Client, keys: usize, value_bytes: usize) -> Result<(), Error> {
-    put_all(client, keys, VALUES_PER_TXN, |number| TxnOp::put(key(number), random(value_bytes), None)).await
+    let pool = random(DISTINCT_VALUES * value_bytes);
+    let value = |number: usize| &pool[number % DISTINCT_VALUES * value_bytes..][..value_bytes];
+    put_all(client, keys, VALUES_PER_TXN, |number| TxnOp::put(key(number), value(number), None)).await
 }
 
 pub fn key(number: usize) -> String {
