@@ -85,6 +85,22 @@ async fn fill_disk(cluster: &mut Cluster, volume: &Volume) {
 
 #[tokio::test]
 #[ignore = "needs root"]
+async fn member_sends_snapshot_from_full_disk() {
+    let (mut cluster, volume) = start_on_volume(1, 400).await;
+    let mut client = cluster.client().await.unwrap();
+    for key in 0..4 {
+        put(&mut client, &format!("key {key}"), 1 << 20).await.unwrap();
+    }
+    fill_disk(&mut cluster, &volume).await;
+    let file = cluster.dir().join("snapshot.db");
+    // Our etcdctl verifies the hash.
+    let ctl = Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()).unwrap();
+    ctl.run(&["snapshot", "save", file.to_str().unwrap()]).await.unwrap().success().unwrap();
+    assert!(file.metadata().unwrap().len() > 4 << 20);
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
 async fn member_reads_deletes_and_restarts_on_full_disk() {
     let (mut cluster, volume) = start_on_volume(1, 400).await;
     let mut client = cluster.client().await.unwrap();
