@@ -279,7 +279,7 @@ impl Handle {
 
     /// Returns the index of the newest entry that this member knows to be committed.
     pub fn committed(&self) -> u64 {
-        let Ok(core) = self.core() else { return self.0.wal.state().map_or(0, |state| state.commit) };
+        let Ok(core) = self.core() else { return self.0.wal.commit_index() };
         let metrics = core.raft.metrics();
         let committed = metrics.borrow_watched().local_committed;
         types::position_or_start(committed.as_ref()).index

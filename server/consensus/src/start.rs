@@ -219,7 +219,7 @@ async fn replay(
     let mut machine = StateMachine::new(writer.store(), writer, forwarded, options.snapshot_dir.clone())?;
     machine.set_applied_sender(applied);
     machine.set_observer(options.observer.clone());
-    let commit = wal.state().map(|state| state.commit).unwrap_or_default();
+    let commit = wal.commit_index();
     machine.replay(log, commit).await?;
     Ok(machine)
 }

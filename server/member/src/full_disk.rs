@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_machine::disk::RealDisk;
-pub use quorate_machine::full_disk::{DiskFullGate, DiskSpace, has_free_space, is_cause_of, is_out_of_space};
+pub use quorate_machine::full_disk::{DiskFullGate, DiskSpace, is_cause_of, is_out_of_space};
 use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::data_dir;

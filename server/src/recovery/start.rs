@@ -200,7 +200,7 @@ impl<H: Host> Recovery<'_, H> {
             ForceNewCluster::Requested => self.ensure_quorum_is_lost(&members, identity).await?,
             ForceNewCluster::Unset | ForceNewCluster::StillSet => self.ensure_not_running(&members, identity).await?,
         }
-        let (last, commit) = (wal.last(), wal.state().unwrap_or_default().commit);
+        let (last, commit) = (wal.last(), wal.commit_index());
         // A member that has joined etcd gets its first entries from the leader.
         if self.data_dir.takeover()?.is_none() {
             let info = BootstrapInfo::restarted(identity.member_id, identity.cluster_id);

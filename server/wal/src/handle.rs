@@ -275,6 +275,11 @@ impl Wal {
         self.shared().state.lock().hard_state
     }
 
+    /// Returns the commit index of the latest hard state, or 0 if it was never saved.
+    pub fn commit_index(&self) -> u64 {
+        self.state().map_or(0, |state| state.commit)
+    }
+
     /// Returns the index of the first entry. If the WAL is empty, returns the index that its first entry will have.
     pub fn first_index(&self) -> u64 {
         self.purged().index + 1

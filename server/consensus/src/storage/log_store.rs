@@ -129,9 +129,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        let Some(commit) = self.wal.state().map(|state| state.commit).filter(|commit| *commit > 0) else {
+        let commit = self.wal.commit_index();
+        if commit == 0 {
             return Ok(None);
-        };
+        }
         if commit <= self.wal.purged().index {
             return Ok(types::log_id(self.wal.purged()));
         }

@@ -28,7 +28,7 @@ pub async fn start_native(
 ) -> Result<Handle, Error> {
     let Storage { wal, store, .. } = storage;
     let has_entry = store.applied().index >= entry.index || wal.term_of(entry.index) == Some(entry.term);
-    let commit = if has_entry { entry.index } else { wal.state().unwrap_or_default().commit.min(wal.last().index) };
+    let commit = if has_entry { entry.index } else { wal.commit_index().min(wal.last().index) };
     storage.apply_all(commit, |outcomes| requests.resolve(outcomes)).await?;
     // A proposal that isn't before the finalize entry will never be committed, so it can be repeated.
     requests.fail_proposals(|| if has_entry { consensus::Error::NotLeader } else { consensus::Error::LeaderFailed });

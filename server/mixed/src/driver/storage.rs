@@ -78,7 +78,7 @@ impl Storage {
                 wal.read(log.last().index + 1..u64::MAX, BATCH_BYTES)?.iter().for_each(|entry| log.push(entry));
             }
             log.mark_applied(applied);
-            log.mark_committed(wal.state().unwrap_or_default().commit);
+            log.mark_committed(wal.commit_index());
             Ok(log)
         })
         .await

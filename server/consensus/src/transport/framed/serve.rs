@@ -58,7 +58,7 @@ impl Handle {
         self.check_member(from).map_err(io::Error::other)?;
         let is_for_clients = matches!(frame.request, Some(Request::Propose(_) | Request::ReadIndex(_)));
         // The WAL learns the commit index before an entry is applied. openraft's metrics may lag.
-        let committed = || self.0.wal.state().map_or(0, |state| state.commit);
+        let committed = || self.0.wal.commit_index();
         let _call = is_for_clients.then(|| self.0.transport.demands.start_call(from, committed));
         let response = match frame.request {
             Some(Request::AppendOnce(append)) => self.append_once(append).await.ok().map(Response::AppendOnce),
