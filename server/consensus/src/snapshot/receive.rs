@@ -179,6 +179,10 @@ where
                 let written = write(&mut self.chunks, number, file, &self.staging, &mut limiter).await?;
                 syncs.spawn(written.persist(self.staging.path.join(&file.name)));
             }
+            // A large transfer would otherwise continue for minutes after a failed fsync.
+            while let Some(synced) = syncs.try_join_next() {
+                synced.map_err(io::Error::other)??;
+            }
         }
         Ok(())
     }
