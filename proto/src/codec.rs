@@ -52,3 +52,35 @@ impl<Out: Message, In> Encoder for SmallBuffers<Out, In> {
         BufferSettings::new(BUFFER_BYTES, YIELD_BYTES)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tonic::codec::EncodeBody;
+    use tonic::codegen::tokio_stream;
+    use tonic::{Code, Streaming};
+
+    use super::*;
+
+    const LIMIT_BYTES: usize = 100_000;
+
+    /// Encodes `bytes`, and decodes them as a string.
+    async fn transfer(bytes: Vec<u8>) -> Result<Option<String>, Status> {
+        let mut codec = SmallBuffers::<Vec<u8>, String>::default();
+        let body = EncodeBody::new_client(codec.encoder(), tokio_stream::once(Ok(bytes)), None, None);
+        Streaming::new_request(codec.decoder(), body, None, Some(LIMIT_BYTES)).message().await
+    }
+
+    #[tokio::test]
+    async fn messages_may_exceed_initial_buffer() {
+        for bytes in [0, 1, BUFFER_BYTES, 2 * YIELD_BYTES] {
+            assert_eq!(transfer(vec![b'x'; bytes]).await.unwrap(), Some("x".repeat(bytes)));
+        }
+    }
+
+    #[tokio::test]
+    async fn oversized_and_malformed_messages_are_rejected() {
+        for (bytes, code) in [(LIMIT_BYTES, Code::OutOfRange), (1, Code::Internal)] {
+            assert_eq!(transfer(vec![0xff; bytes]).await.unwrap_err().code(), code);
+        }
+    }
+}
