@@ -140,10 +140,21 @@ impl Server<'_> {
 fn llvm_profdata(paths: &Paths) -> Result<PathBuf, Failure> {
     let libraries = run::output(run::command(paths, "rustc", &["--print=target-libdir"]))?;
     let tool = Path::new(libraries.trim()).with_file_name("bin/llvm-profdata");
-    if !tool.exists() {
-        run::run(run::command(paths, "rustup", &["component", "add", "llvm-tools"]))?;
+    if tool.exists() {
+        return Ok(tool);
     }
+    let version = run::output(run::command(paths, "rustc", &["--version", "--verbose"]))?;
+    if let Some(packaged) = debian_profdata(&version).filter(|tool| run::succeeds(&[tool, "--version"])) {
+        return Ok(packaged.into());
+    }
+    run::run(run::command(paths, "rustup", &["component", "add", "llvm-tools"]))?;
     Ok(tool)
+}
+
+/// Returns Debian's name for the `llvm-profdata` that fits this output of `rustc --version --verbose`.
+fn debian_profdata(version: &str) -> Option<String> {
+    let (major, _) = version.split_once("LLVM version: ")?.1.split_once('.')?;
+    Some(format!("llvm-profdata-{major}"))
 }
 
 #[cfg(test)]
@@ -157,6 +168,12 @@ mod tests {
         let profiles = Profiles::read(Some(dir.path())).unwrap();
         assert_eq!(profiles.get(Arch::Arm), Some(&b"counts"[..]));
         assert_eq!(profiles.get(Arch::X86), None);
+    }
+
+    #[test]
+    fn debian_tool_has_major_version_of_llvm() {
+        assert_eq!(debian_profdata("release: 1.95.0\nLLVM version: 22.1.2\n").unwrap(), "llvm-profdata-22");
+        assert_eq!(debian_profdata("release: 1.95.0\n"), None);
     }
 
     #[test]
