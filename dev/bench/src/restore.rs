@@ -70,7 +70,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
 async fn save(mib: usize, snapshot: &Path) -> Result<(), Error> {
     let source = Cluster::builder(Flavour::Upstream, 1).flag(QUOTA).start().await?;
     crate::driver::fill::fill(&source.client().await?, mib).await?;
-    figures::save_snapshot_to(&source, snapshot).await.map(drop)
+    figures::save_snapshot_to(&source, Flavour::Upstream, snapshot).await.map(drop)
 }
 
 /// Restores the snapshot and starts a member. Returns the seconds of the command, and the seconds until the member is

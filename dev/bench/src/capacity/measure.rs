@@ -73,7 +73,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     record("completed puts during catch-up", "1/s", median(learner.rate));
 
     let snapshot = dir.path().join("snapshot.db");
-    let (seconds, p99) = with_puts(&cluster, figures::save_snapshot_to(&cluster, &snapshot)).await?;
+    let (seconds, p99) = with_puts(&cluster, figures::save_snapshot_to(&cluster, Flavour::Quorate, &snapshot)).await?;
     record("snapshot save", "s", seconds);
     record("put p99 during snapshot save", "ms", p99);
     let (seconds, p99) = compact(&cluster, keys / 10).await?;

@@ -110,16 +110,16 @@ pub async fn connect_without_timeout(endpoint: &str) -> Result<Client, Error> {
 /// Saves a snapshot of the first member and returns the seconds that it took.
 pub async fn save_snapshot(cluster: &mut Cluster) -> Result<f64, Error> {
     let file = cluster.dir().join("saved.db");
-    let seconds = save_snapshot_to(cluster, &file).await?;
+    let seconds = save_snapshot_to(cluster, Flavour::Upstream, &file).await?;
     std::fs::remove_file(&file).map_err(Error::io(format!("removing {}", file.display())))?;
     Ok(seconds)
 }
 
 /// Like [`save_snapshot`], but keeps the snapshot in `file`.
-pub async fn save_snapshot_to(cluster: &Cluster, file: &Path) -> Result<f64, Error> {
+pub async fn save_snapshot_to(cluster: &Cluster, etcdctl: Flavour, file: &Path) -> Result<f64, Error> {
     let endpoint = [cluster.members()[0].endpoint()];
     let start = Instant::now();
-    let ctl = Ctl::etcdctl(Flavour::Upstream, &endpoint)?.timeout(STEP_TIMEOUT);
+    let ctl = Ctl::etcdctl(etcdctl, &endpoint)?.timeout(STEP_TIMEOUT);
     ctl.run(&["snapshot", "save", &file.to_string_lossy()]).await?.success()?;
     Ok(start.elapsed().as_secs_f64())
 }

@@ -64,6 +64,8 @@ const DISK_BLOCK_BYTES: u64 = 512;
 const FLUSH_OVERHEAD_BYTES: u64 = 256 << 10;
 /// Number of bytes that a scan reads ahead.
 const READAHEAD_BYTES: usize = 1 << 20;
+/// Writeback of an SST file starts after this many bytes. One fsync of the whole file would stall the WAL's fsyncs.
+const WRITEBACK_BYTES: u64 = 1 << 20;
 
 /// RocksDB on the machine's file system.
 #[derive(Debug, Clone, Copy, Default)]
@@ -529,6 +531,7 @@ fn settings(
     // The default starts 15 threads for each column family, although RocksDB opens most files on first use.
     database.set_max_file_opening_threads(1);
     database.set_max_background_jobs(2);
+    database.set_bytes_per_sync(WRITEBACK_BYTES);
     // Only one thread writes at a time, so support for concurrent writes would only cost time.
     database.set_allow_concurrent_memtable_write(false);
     database.set_keep_log_file_num(2);

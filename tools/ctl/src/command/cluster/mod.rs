@@ -8,3 +8,4 @@ pub(crate) mod member;
 pub(crate) mod move_leader;
 pub(crate) mod snapshot;
 pub(crate) mod takeover;
+mod uncached;

@@ -16,6 +16,7 @@ use quorate_proto::etcdserverpb::SnapshotRequest;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use tokio::time::{Instant, timeout_at};
 
+use super::uncached::UncachedWriter;
 use crate::command::Setup;
 
 const SHA256_BYTES: usize = 32;
@@ -146,7 +147,7 @@ async fn fetch(client: &mut Client, file: &File, deadline: Instant) -> Result<Do
     let opened = timeout_at(deadline, maintenance.snapshot(SnapshotRequest {})).await.map_err(timed_out)?;
     let mut stream = opened.map_err(|status| to_message(status.into()))?.into_inner();
 
-    let mut out = BufWriter::new(file);
+    let mut out = BufWriter::new(UncachedWriter::new(file));
     let mut hasher = TrailingSha256::new();
     let mut bytes = 0;
     let mut version = String::new();
