@@ -208,3 +208,30 @@ async fn restore_rejects_snapshot_with_flipped_bit() {
         assert!(output.stderr.contains("expected sha256"), "{utl}: {}", output.stderr);
     }
 }
+
+/// Returns whether the snapshot of the client's member contains `value`.
+async fn snapshot_contains(client: &mut Client, value: &str) -> bool {
+    let (mut chunks, mut file) = (client.snapshot().await.unwrap(), Vec::new());
+    while let Some(chunk) = chunks.message().await.unwrap() {
+        file.extend_from_slice(chunk.blob());
+    }
+    String::from_utf8_lossy(&file).contains(value)
+}
+
+#[tokio::test]
+async fn follower_snapshot_has_acknowledged_writes_and_needs_no_quorum() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    let mut writer = cluster.members()[leader].client().await.unwrap();
+    let mut follower = cluster.members()[(leader + 1) % 3].client().await.unwrap();
+    follower.status().await.unwrap();
+    // Steady writes make the leader defer the commit index.
+    for n in 1..=50 {
+        writer.put("key", format!("value {n}."), None).await.unwrap();
+    }
+    assert!(snapshot_contains(&mut follower, "value 50.").await);
+
+    cluster.member(leader).kill().unwrap();
+    cluster.member((leader + 2) % 3).kill().unwrap();
+    assert!(snapshot_contains(&mut follower, "value 50.").await);
+}

@@ -7,7 +7,7 @@
 use std::io::{self, Write};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
@@ -35,8 +35,12 @@ pub type ChunkStream = Pin<Box<dyn Stream<Item = Chunk> + Send>>;
 const CHUNK_BYTES: usize = 32 << 10;
 /// Number of chunks to read ahead of the client.
 const READ_AHEAD_CHUNKS: usize = 16;
+/// Limits the wait for a read index, because a snapshot must also work without a quorum.
+const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub async fn start(member: &Member, metrics: &Arc<Metrics>) -> Result<ChunkStream, Status> {
+    // A follower may not have applied the last acknowledged writes yet.
+    let _ = tokio::time::timeout(READ_BARRIER_TIMEOUT, member.raft().read_barrier()).await;
     let (started, store, metrics) = (Instant::now(), member.store().clone(), metrics.clone());
     let version = member.storage_version().unwrap_or_default();
     let etcd_version = member.raft().mixed().map(|mixed| mixed.etcd_version());
