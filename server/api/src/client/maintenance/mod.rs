@@ -1,6 +1,7 @@
 //! The Maintenance service.
 
 pub(crate) mod downgrade;
+mod hasher;
 mod sequential;
 pub(crate) mod snapshot;
 

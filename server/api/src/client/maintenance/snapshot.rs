@@ -9,7 +9,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use quorate_consensus as consensus;
@@ -24,6 +23,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
+use super::hasher::Hasher;
 use super::sequential::{Layout, SequentialFile};
 use crate::client::member::Member;
 use crate::coop;
@@ -70,6 +70,8 @@ enum ExportError {
     Store(#[from] store::Error),
     #[error("the database can't be written")]
     Database(#[from] bbolt::Error),
+    #[error("the database can't be hashed")]
+    Hash(#[source] io::Error),
     #[error("two reads of the store have returned different rows")]
     Changed,
     #[error("the client has disconnected")]
@@ -85,14 +87,9 @@ fn send(
     let layout = export(view, etcd_version, SequentialFile::first_pass())?;
     let (started, total_bytes, size) = (Instant::now(), layout.size_bytes, format_size(layout.size_bytes));
     tracing::info!(total_bytes, size, storage_version, "sending database snapshot to client");
-    let mut writer = ChunkWriter {
-        chunks,
-        storage_version,
-        blob: Vec::new(),
-        remaining: total_bytes,
-        hash: Context::new(&SHA256),
-        slices: YieldTimer::start(),
-    };
+    let mut hasher = Hasher::start().map_err(ExportError::Hash)?;
+    let mut writer =
+        ChunkWriter { chunks, storage_version, blob: Vec::new(), remaining: total_bytes, hasher: &mut hasher };
     let sent = export(view, etcd_version, SequentialFile::second_pass(&layout, &mut writer));
     if chunks.is_closed() {
         return Err(ExportError::Disconnected { remaining: writer.remaining });
@@ -100,7 +97,11 @@ fn send(
     if sent? != layout {
         return Err(ExportError::Changed);
     }
-    writer.finish().map_err(|_| ExportError::Disconnected { remaining: writer.remaining })?;
+    writer.flush().map_err(|_| ExportError::Disconnected { remaining: writer.remaining })?;
+    let hash = Bytes::copy_from_slice(hasher.finish().map_err(ExportError::Hash)?.as_ref());
+    chunks
+        .blocking_send(Ok(response(hash, 0, storage_version)))
+        .map_err(|_| ExportError::Disconnected { remaining: 0 })?;
     tracing::info!(
         total_bytes,
         size,
@@ -186,29 +187,17 @@ fn member_rows(exported: &ExportMeta) -> MemberRows {
     MemberRows { members: rows, conf_state: Some(Bytes::from(state.to_string())) }
 }
 
+fn response(blob: Bytes, remaining_bytes: u64, storage_version: &str) -> pb::SnapshotResponse {
+    pb::SnapshotResponse { header: None, remaining_bytes, blob, version: storage_version.to_owned() }
+}
+
 /// Sends the bytes of the file as responses. Fails only if the client has disconnected.
 struct ChunkWriter<'a> {
     chunks: &'a mpsc::Sender<Chunk>,
     storage_version: &'a str,
     blob: Vec<u8>,
     remaining: u64,
-    hash: Context,
-    /// The bbolt writer passes on a megabyte at once.
-    slices: YieldTimer,
-}
-
-impl ChunkWriter<'_> {
-    /// Sends the last chunk, and then the hash.
-    fn finish(&mut self) -> io::Result<()> {
-        self.flush()?;
-        self.send(Bytes::copy_from_slice(self.hash.clone().finish().as_ref()))
-    }
-
-    fn send(&self, blob: Bytes) -> io::Result<()> {
-        let version = self.storage_version.to_owned();
-        let chunk = pb::SnapshotResponse { header: None, remaining_bytes: self.remaining, blob, version };
-        self.chunks.blocking_send(Ok(chunk)).map_err(|_| io::ErrorKind::BrokenPipe.into())
-    }
+    hasher: &'a mut Hasher,
 }
 
 impl Write for ChunkWriter<'_> {
@@ -222,16 +211,20 @@ impl Write for ChunkWriter<'_> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        let blob = std::mem::take(&mut self.blob);
-        self.hash.update(&blob);
-        self.slices.maybe_yield();
+        if self.blob.is_empty() {
+            return Ok(());
+        }
+        let blob = Bytes::from(std::mem::take(&mut self.blob));
+        self.hasher.update(blob.clone());
         self.remaining = self.remaining.saturating_sub(blob.len() as u64);
-        if blob.is_empty() { Ok(()) } else { self.send(blob.into()) }
+        let chunk = response(blob, self.remaining, self.storage_version);
+        self.chunks.blocking_send(Ok(chunk)).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use aws_lc_rs::digest::{SHA256, digest};
     use quorate_format::position::Position;
     use quorate_store::backend::MemoryBackend;
     use quorate_store::{Store, Writer, apply};
@@ -289,7 +282,7 @@ mod tests {
         });
         let hash = chunks.pop().unwrap().blob;
         let file: Vec<u8> = chunks.iter().flat_map(|chunk| chunk.blob.to_vec()).collect();
-        assert_eq!(&hash[..], aws_lc_rs::digest::digest(&SHA256, &file).as_ref());
+        assert_eq!(&hash[..], digest(&SHA256, &file).as_ref());
         for (number, chunk) in (1..).zip(&chunks) {
             assert_eq!(chunk.remaining_bytes, file.len().saturating_sub(number * CHUNK_BYTES) as u64);
         }
