@@ -135,8 +135,8 @@ async fn transfer_leadership(raft: &consensus::Handle) -> bool {
     }
 }
 
-/// Reclaims disk space by purging old Raft log entries, and by defragmenting at startup and after each compaction. Both
-/// flush the store, so they wait until there is space for a flush.
+/// Reclaims space on a full disk by purging old Raft log entries, and by defragmenting at startup and whenever keys have
+/// been compacted since the last time. Both flush the store, so they wait until there is space for a flush.
 async fn reclaim_space(raft: &consensus::Handle, store: &Store, gate: &DiskFullGate) {
     // Compact revision up to which space has been reclaimed. `None` if unknown since startup.
     let mut freed: Option<i64> = None;
@@ -157,7 +157,8 @@ async fn reclaim_space(raft: &consensus::Handle, store: &Store, gate: &DiskFullG
             continue;
         }
         if !is_full {
-            freed = compacted;
+            // The space of compactions so far is reclaimed only when the disk becomes full.
+            freed.get_or_insert(0);
         }
         let lacks_space = is_full && lacks_space_to_flush(store).await;
         if lacks_space && !lacked_space {
@@ -174,7 +175,7 @@ async fn reclaim_space(raft: &consensus::Handle, store: &Store, gate: &DiskFullG
             raft.purge_applied_log().await;
             is_log_purged = true;
         }
-        if freed == compacted || store.wait_compaction(store.compact_revision()).await.is_err() {
+        if !is_full || freed >= compacted || store.wait_compaction(store.compact_revision()).await.is_err() {
             continue;
         }
         let rewritten = store.clone();
