@@ -101,6 +101,28 @@ async fn member_sends_snapshot_from_full_disk() {
 
 #[tokio::test]
 #[ignore = "needs root"]
+async fn compaction_before_disk_is_full_is_reclaimed() {
+    let (mut cluster, _volume) = start_on_volume(1, 400).await;
+    let mut client = cluster.client().await.unwrap();
+    // Random values can't be compressed.
+    let value: Vec<u8> = rand::random_iter().take(1 << 20).collect();
+    for _ in 0..10 {
+        put_until_accepted(&mut client, "overwritten", &value).await;
+    }
+    client.compact(11, None).await.unwrap();
+    let (member, mut written) = (cluster.member(0).running().unwrap(), 0);
+    // The disk may have to be filled again, because the member first purges its WAL.
+    wait::until("a defragmentation", WAIT_TIMEOUT, async || {
+        written = put_until_refused(&mut client, written, &value).await;
+        let log = member.log();
+        Ok(if log.contains("reclaimed disk space after compaction") { Check::Ready(()) } else { Check::Pending(log) })
+    })
+    .await
+    .unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
 async fn member_reads_deletes_and_restarts_on_full_disk() {
     let (mut cluster, volume) = start_on_volume(1, 400).await;
     let mut client = cluster.client().await.unwrap();
