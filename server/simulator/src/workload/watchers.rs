@@ -126,6 +126,12 @@ impl Watchers {
         Some((id, stream))
     }
 
+    /// Closes all streams. Each watcher resumes at its next [`Event::Watch`].
+    pub fn disconnect(&mut self, cluster: &mut Cluster) {
+        cluster.event_queue.cancel(|event| matches!(event, Event::Watch(_)));
+        self.watchers.iter_mut().for_each(Watcher::cancel);
+    }
+
     /// Schedules a reconnect for the watchers of a member whose process has exited.
     pub fn on_member_exit(&mut self, cluster: &mut Cluster, member: Id) {
         for (number, watcher) in self.watchers.iter_mut().enumerate() {

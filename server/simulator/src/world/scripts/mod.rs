@@ -7,6 +7,7 @@ mod duplicate_member;
 mod force_new_cluster;
 mod membership;
 mod priorities;
+mod steady_writes;
 mod storage;
 mod takeover;
 mod wan;
@@ -33,7 +34,7 @@ const RECOVERY_ELECTION_TIMEOUTS: u32 = 12;
 type Script = fn(&mut World) -> Result<(), String>;
 
 /// Each script with its name in reports.
-const SCRIPTS: [(&str, Script); 7] = [
+const SCRIPTS: [(&str, Script); 8] = [
     ("faults over a WAN", wan::survive_faults),
     ("leader priorities", priorities::follow_priorities),
     ("storage faults of all members", storage::cluster_wide_outage),
@@ -41,6 +42,7 @@ const SCRIPTS: [(&str, Script); 7] = [
     ("forced recoveries in partitions", force_new_cluster::recover_in_partition),
     ("copied data directories", duplicate_member::start_duplicate),
     ("changes while a member catches up", membership::remove_during_catch_up),
+    ("faults during steady writes", steady_writes::survive_faults),
 ];
 
 impl World {
