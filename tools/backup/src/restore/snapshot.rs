@@ -22,9 +22,10 @@ use crate::store::ClientError;
 
 const CHECKSUM_BYTES: usize = 32;
 const RPC_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout between two messages of the snapshot stream. It is long because a member copies a large database before it
-/// sends the first message.
+/// Timeout between two messages of the snapshot stream.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+/// A Quorate member reads its whole store before the first message. Even a throttled volume is faster than this.
+const MIN_READ_BYTES_PER_SECOND: u64 = 10 << 20;
 
 /// The fields of a member's `Status` response that `copy` needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,14 +49,18 @@ pub async fn member_info(member: &Session) -> Result<MemberInfo, Error> {
 
 /// Downloads a member's snapshot, verifies and strips the trailing checksum, and writes the database to `path`. The
 /// file is temporary, so it isn't fsynced.
-pub async fn fetch(member: &Session, path: &Path) -> Result<(), Error> {
+pub async fn fetch(member: &Session, database_bytes: u64, path: &Path) -> Result<(), Error> {
     let mut client = MaintenanceClient::new(member.transport());
-    let pieces = tokio::time::timeout(STALL_TIMEOUT, client.snapshot(SnapshotRequest {}))
+    let pieces = tokio::time::timeout(start_timeout(database_bytes), client.snapshot(SnapshotRequest {}))
         .await
         .map_err(|_| Error::Incomplete)?;
     let pieces = pieces.map_err(Error::Rpc)?.into_inner();
     let pieces = pieces.map(|piece| piece.map(|piece| piece.blob).map_err(Error::Rpc));
     write(pieces.timeout(STALL_TIMEOUT).map(|piece| piece.map_err(|_| Error::Incomplete)?), None, path).await
+}
+
+fn start_timeout(database_bytes: u64) -> Duration {
+    STALL_TIMEOUT + Duration::from_secs(database_bytes / MIN_READ_BYTES_PER_SECOND)
 }
 
 /// Downloads a snapshot file from the object store and writes its database to `path`. Uses range requests, because a
@@ -122,6 +127,11 @@ mod tests {
     use object_store::memory::InMemory;
 
     use super::*;
+
+    #[test]
+    fn start_timeout_grows_with_database() {
+        assert_eq!([0, 1 << 30, 16 << 30].map(|bytes| start_timeout(bytes).as_secs()), [120, 222, 1758]);
+    }
 
     #[tokio::test]
     async fn snapshot_with_missing_or_wrong_checksum_is_rejected() {

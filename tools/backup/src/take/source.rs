@@ -135,7 +135,7 @@ async fn query_status(members: &ClusterAccess, endpoint: &str) -> Result<Candida
 async fn fetch_from(candidate: Candidate, path: &Path) -> Result<Snapshot, Error> {
     let Candidate { endpoint, session, header, status } = candidate;
     remove_spool_file(path);
-    snapshot::fetch(&session, path).await.map_err(|error| match error {
+    snapshot::fetch(&session, status.db_size.max(0).cast_unsigned(), path).await.map_err(|error| match error {
         restore::Error::Dir { path, source } => Error::Spool { path, source },
         error => error.into(),
     })?;
