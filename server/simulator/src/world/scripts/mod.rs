@@ -7,6 +7,7 @@ mod duplicate_member;
 mod force_new_cluster;
 mod membership;
 mod priorities;
+mod slow_disks;
 mod steady_writes;
 mod storage;
 mod takeover;
@@ -34,7 +35,7 @@ const RECOVERY_ELECTION_TIMEOUTS: u32 = 12;
 type Script = fn(&mut World) -> Result<(), String>;
 
 /// Each script with its name in reports.
-const SCRIPTS: [(&str, Script); 8] = [
+const SCRIPTS: [(&str, Script); 9] = [
     ("faults over a WAN", wan::survive_faults),
     ("leader priorities", priorities::follow_priorities),
     ("storage faults of all members", storage::cluster_wide_outage),
@@ -43,6 +44,7 @@ const SCRIPTS: [(&str, Script); 8] = [
     ("copied data directories", duplicate_member::start_duplicate),
     ("changes while a member catches up", membership::remove_during_catch_up),
     ("faults during steady writes", steady_writes::survive_faults),
+    ("slow disks on all followers", slow_disks::keep_leader),
 ];
 
 impl World {

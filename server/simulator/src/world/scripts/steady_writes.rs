@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::wan;
 use crate::Id;
+use crate::environment::network::Link;
 use crate::faults::nemesis::MS;
 use crate::member::Crash;
 use crate::world::World;
@@ -36,7 +37,7 @@ pub fn survive_faults(world: &mut World) -> Result<(), String> {
         }
 
         put_steadily(world, leader)?;
-        fail_and_recover(world, leader)?;
+        fail_and_recover(world, leader, &followers)?;
     }
     world.cluster.phase.is_workload_stopped = false;
     world.start_workload();
@@ -62,13 +63,23 @@ fn expect_commit_index(world: &mut World, leader: Id, followers: &[Id]) -> Resul
     }
 }
 
-fn fail_and_recover(world: &mut World, leader: Id) -> Result<(), String> {
+fn fail_and_recover(world: &mut World, leader: Id, followers: &[Id]) -> Result<(), String> {
     let hosts = world.cluster.active_machines();
-    if world.nemesis.random.chance(30) {
-        world.cluster.log_fault(format_args!("all members lose power"));
-        hosts.iter().for_each(|host| world.cluster.crash(*host, Crash::PowerLoss));
-    } else {
-        world.fail_member(leader)?;
+    match world.nemesis.random.below(3) {
+        0 => {
+            world.cluster.log_fault(format_args!("all members lose power"));
+            hosts.iter().for_each(|host| world.cluster.crash(*host, Crash::PowerLoss));
+        }
+        1 => {
+            // Acknowledgements still arrive, so the commit index advances in a WAL whose newest entries will be replaced.
+            world.cluster.log_fault(format_args!("member {leader} can't send, and is then killed"));
+            let cut = Link { is_cut: true, ..Link::default() };
+            followers.iter().for_each(|follower| world.cluster.network.set_link(leader, *follower, cut));
+            put_steadily(world, leader)?;
+            world.cluster.crash(leader, Crash::Killed);
+            world.expect_all_available("without its former leader")?;
+        }
+        _ => world.fail_member(leader)?,
     }
     world.cluster.network.heal();
     hosts.iter().try_for_each(|host| world.cluster.restart(*host))?;
