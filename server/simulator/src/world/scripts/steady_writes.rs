@@ -18,6 +18,8 @@ const MIN_PUTS: u64 = 30;
 const MAX_COMMIT_DELAY: Duration = Duration::from_millis(30);
 /// Election timeouts after which the replication to every follower has returned to a framed connection.
 const UPGRADE_TIMEOUTS: u32 = 11;
+/// Time in which the slowest watcher reads the events of all puts.
+const REPLAY_TIME: Duration = Duration::from_secs(12);
 
 /// Checks that followers learn of each commit in time, that their reads stay linearizable, and that no write is lost if
 /// only the leader knows of its commit.
@@ -39,8 +41,10 @@ pub fn survive_faults(world: &mut World) -> Result<(), String> {
         put_steadily(world, leader)?;
         fail_and_recover(world, leader, &followers)?;
     }
-    world.cluster.phase.is_workload_stopped = false;
-    world.start_workload();
+    for watcher in world.workload.watchers.indexes() {
+        world.workload.watchers.watch(&mut world.cluster, &world.checks.history, watcher);
+    }
+    world.run_for(REPLAY_TIME)?;
     world.finish_script()
 }
 
