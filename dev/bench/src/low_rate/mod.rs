@@ -47,11 +47,14 @@ enum Part {
 }
 
 pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
-    let mut tables = vec![format!(
-        "Three members on one machine, medians of {} interleaved rounds. CPU time, wake-ups and system calls are those \
-         of all three: per request, or per second when idle.\n",
-        arguments.rounds
-    )];
+    let mut tables = Vec::new();
+    if arguments.only != Some(Part::Commands) {
+        tables.push(format!(
+            "Three members on one machine, medians of {} interleaved rounds. CPU time, wake-ups and system calls are \
+             those of all three: per request, or per second when idle.\n",
+            arguments.rounds
+        ));
+    }
     for part in Part::value_variants().iter().filter(|part| arguments.only.is_none_or(|only| only == **part)) {
         match part {
             Part::Goals => {
