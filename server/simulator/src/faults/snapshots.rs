@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use quorate_format::position::Position;
 use quorate_proto::EncodedKeyValue;
 use quorate_proto::served::etcdserverpb::RangeRequest;
@@ -163,6 +164,12 @@ impl SnapshotFaults {
 fn cut_links(cluster: &mut Cluster, host: Id, heal_at: Time) {
     let others: Vec<Id> = cluster.members.keys().copied().filter(|other| *other != host).collect();
     cluster.partition_until(host, &others, heal_at);
+}
+
+/// Returns whether a member has applied a compaction, but not yet removed all of its rows.
+pub fn is_compacting(cluster: &Cluster) -> bool {
+    let mut members = cluster.members.values().filter_map(|member| member.components());
+    members.any(|member| member.store.wait_compaction(member.store.compact_revision()).now_or_never().is_none())
 }
 
 /// Checks that members with the same applied entries have the same rows. All of their compactions must be finished.

@@ -33,6 +33,8 @@ const WARM_UP: Duration = Duration::from_secs(4);
 /// Length of the final recovery phase, in which the members converge, and of the idle period at its end.
 const FINAL_PHASE: Duration = Duration::from_secs(14);
 const IDLE_PERIOD: Duration = Duration::from_secs(5);
+/// Time in which an idle member removes the rows of a compaction.
+const MAX_COMPACTION_TIME: Duration = Duration::from_secs(1);
 /// Delay before a supervisor restarts a member that has exited by itself.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// Percentage of seeds that run a script instead of random fault phases.
@@ -306,6 +308,8 @@ impl World {
     /// Runs the final checks: members have converged, watchers have caught up, leases have expired, and nothing has
     /// leaked.
     fn check_final_state(&mut self) -> Result<(), String> {
+        // Auto-compaction continues while the cluster is idle.
+        self.run_while(self.cluster.now + MAX_COMPACTION_TIME, |world| snapshots::is_compacting(&world.cluster))?;
         let newest = self.checks.history.latest_revision();
         let Some(most_advanced) = self.cluster.most_advanced() else {
             return Err("no member runs at the end".to_owned());
