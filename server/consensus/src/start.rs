@@ -291,7 +291,7 @@ fn config(options: &Options) -> Result<Config, Error> {
         max_in_snapshot_log_to_keep: options.catchup_entries,
         purge_batch_size: options.purge_batch,
         replication_lag_threshold: u64::MAX / 2,
-        // Keep the backoff for unreachable members short, so that it doesn't delay elections.
+        // For snapshot transfers. Appends have their own backoff, in `transport::network`.
         backoff: "50ms 100ms 200ms ..1s".to_owned(),
         ..Config::default()
     };

@@ -30,6 +30,9 @@ type C = TypeConfig;
 
 /// Backoff for reopening an append stream. Short, because the quorum may depend on the follower.
 const REOPEN_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(100));
+/// Delay of each append after a failure, until the follower acknowledges one. It doesn't grow with an outage, because
+/// openraft also applies it to the first two appends after the follower's return.
+const APPEND_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Maximum delay before a failed snapshot transfer is retried.
 const MAX_SNAPSHOT_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Delay before a failed checkpoint is retried. Short, because the quorum may depend on the follower that needs it.
@@ -142,6 +145,10 @@ async fn with_timeout<T>(
 
 impl RaftNetworkV2<C> for Network {
     type SnapshotData = SnapshotDir;
+
+    fn backoff(&self) -> Option<openraft::network::Backoff> {
+        (self.traffic == Traffic::Log).then(|| openraft::network::Backoff::new(std::iter::repeat(APPEND_RETRY_DELAY)))
+    }
 
     async fn append_entries(
         &mut self,
