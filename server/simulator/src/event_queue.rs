@@ -14,6 +14,10 @@ pub enum Event {
     OneShotPut,
     /// Temporary clients send a single put to each running member.
     OneShotPutToAll,
+    /// A temporary client sends a single put to this member.
+    OneShotPutTo(Id),
+    /// A temporary client sends a single linearizable read to this member.
+    OneShotGetFrom(Id),
     /// The watcher with this index connects or reconnects to a member.
     Watch(usize),
     /// A client performs a random lease operation.
@@ -32,6 +36,12 @@ pub enum Event {
     StartFaultPhase,
     /// The nemesis injects one random fault.
     InjectFault,
+    /// The nemesis makes random links deliver their packets late.
+    DeliverLate,
+    /// The link from one machine to another starts to hold its packets.
+    HoldLink(Id, Id),
+    /// The link from one machine to another delivers the oldest packet that it holds.
+    ReleasePacket(Id, Id),
     /// The current scenario runs its next step.
     ScenarioStep,
     /// A member restarts, unless it is already running.
@@ -75,7 +85,10 @@ impl Event {
             | Self::ScenarioStep
             | Self::OneShotPut
             | Self::OneShotPutToAll
+            | Self::OneShotPutTo(_)
+            | Self::OneShotGetFrom(_)
             | Self::StartRecoveryPhase => true,
+            Self::DeliverLate | Self::HoldLink(..) | Self::ReleasePacket(..) => true,
             Self::CheckWrites(_) | Self::SendReads | Self::CheckLeaderRead | Self::CheckReads => true,
             Self::Restart(_) | Self::Resume(_) | Self::HealDisk(_) | Self::HealLink(..) => true,
             Self::Request(_) | Self::RequestTimeout(..) | Self::Watch(_) | Self::Lease | Self::Tenant => false,

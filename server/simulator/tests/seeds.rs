@@ -56,6 +56,7 @@ fn regression_seeds_pass() {
 fn invariants_hold_under_random_faults() {
     let summary = check(SMOKE_SEEDS.map(|seed| Run { seed, seconds: SECONDS, is_takeover: false }));
     assert!(summary.faults("installed snapshots") > 0, "no member needed a snapshot");
+    assert!(summary.faults("late deliveries") > 0, "no link has delivered late");
     assert!(summary.faults("leader priorities") > 0, "no seed has set leader priorities");
     assert!(summary.faults("faults during steady writes") > 0, "no seed has written steadily");
 }

@@ -7,7 +7,7 @@ use crate::Id;
 use crate::cluster::Cluster;
 use crate::event_queue::Event;
 use crate::faults::scenarios::Scenario;
-use crate::faults::{data_loss, disk_faults, link_faults, process_faults};
+use crate::faults::{data_loss, disk_faults, late_delivery, link_faults, process_faults};
 use crate::member::{Crash, Member};
 use crate::random::Random;
 use crate::trace::Actor;
@@ -16,6 +16,9 @@ pub const MS: Duration = Duration::from_millis(1);
 pub const SECOND: Duration = Duration::from_secs(1);
 /// Percentage of fault phases that run a scenario instead of random faults.
 const SCENARIO_PERCENT: u64 = 30;
+/// Percentage of the other fault phases that have only late deliveries. Among all kinds of faults, the majority is
+/// seldom healthy enough to elect a leader and to commit while packets are held.
+const LATE_DELIVERY_PERCENT: u64 = 20;
 
 pub struct Nemesis {
     pub random: Random,
@@ -44,8 +47,15 @@ impl Nemesis {
         let end = cluster.now + self.random.duration(5 * SECOND, 15 * SECOND);
         cluster.event_queue.schedule(end, Event::StartRecoveryPhase);
         if !(self.random.chance(SCENARIO_PERCENT) && self.start_scenario(cluster)) {
-            cluster.event_queue.schedule(cluster.now, Event::InjectFault);
+            let is_late = self.random.chance(LATE_DELIVERY_PERCENT);
+            cluster.event_queue.schedule(cluster.now, if is_late { Event::DeliverLate } else { Event::InjectFault });
         }
+    }
+
+    /// Injects one late delivery and schedules the next.
+    pub fn deliver_late(&mut self, cluster: &mut Cluster) {
+        let healed_at = late_delivery::hold_links(cluster, &mut self.random);
+        cluster.event_queue.schedule(healed_at + self.random.duration(50 * MS, SECOND), Event::DeliverLate);
     }
 
     /// Injects one random fault and schedules the next.
@@ -62,7 +72,11 @@ impl Nemesis {
             23..27 => self.arm_vote_crashes(cluster, &ids),
             27..36 => process_faults::pause(cluster, random, id),
             36..39 => process_faults::jump_wall_clock(cluster, random, id),
-            39..52 => link_faults::cut(cluster, random, id, other),
+            39..49 => link_faults::cut(cluster, random, id, other),
+            49..52 => {
+                late_delivery::hold_links(cluster, random);
+                return Ok(());
+            }
             52..59 => link_faults::isolate(cluster, random, id, &ids),
             59..65 => link_faults::slow_down_link(cluster, random, id, other),
             65..71 => link_faults::lose_packets(cluster, random, id, other),

@@ -11,6 +11,7 @@ use crate::environment::kernel;
 use crate::environment::network::Network;
 use crate::event_queue::Event;
 use crate::faults::disk_rollback::{DiskRollback, ROLLBACK_DELAY};
+use crate::faults::late_delivery;
 use crate::faults::nemesis::Nemesis;
 use crate::faults::snapshots::{self, SnapshotFaults};
 use crate::member::flags::Flags;
@@ -156,6 +157,10 @@ impl World {
                     self.workload.clients.one_shot_put(&mut self.cluster, &self.checks.history, id);
                 }
             }
+            Event::OneShotPutTo(id) => self.workload.clients.one_shot_put(&mut self.cluster, &self.checks.history, id),
+            Event::OneShotGetFrom(id) => {
+                self.workload.clients.one_shot_get(&mut self.cluster, &self.checks.history, id)
+            }
             Event::Watch(watcher) => self.workload.watchers.watch(&mut self.cluster, &self.checks.history, watcher),
             Event::Lease => self.workload.leases.run_random_operation(&mut self.cluster, &self.checks.elections),
             Event::Tenant => {
@@ -168,6 +173,11 @@ impl World {
             Event::Maintain => self.workload.maintenance.maintain(&mut self.cluster),
             Event::StartFaultPhase => self.nemesis.start_fault_phase(&mut self.cluster),
             Event::InjectFault => self.nemesis.inject_fault(&mut self.cluster)?,
+            Event::DeliverLate => self.nemesis.deliver_late(&mut self.cluster),
+            Event::HoldLink(from, to) => late_delivery::hold_link(&mut self.cluster, from, to),
+            Event::ReleasePacket(from, to) => {
+                late_delivery::release_packet(&mut self.cluster, &mut self.nemesis.random, from, to)
+            }
             Event::ScenarioStep => self.nemesis.run_step(&mut self.cluster, &mut self.workload, &self.checks)?,
             Event::Restart(id) => self.cluster.restart(id)?,
             Event::Resume(id) => self.cluster.resume(id),

@@ -46,6 +46,10 @@ pub struct Link {
     pub reset_percent: u64,
     /// Whether a firewall blocks connections opened in this direction. Existing ones are reset.
     pub is_firewalled: bool,
+    /// Whether packets wait for [`Network::release_oldest`].
+    pub is_held: bool,
+    /// Whether new connections in this direction are refused, as by a proxy that drains. Existing ones stay.
+    pub refuses_connections: bool,
 }
 
 impl Network {
@@ -85,6 +89,11 @@ impl Network {
 
     pub fn set_link(&self, from: Id, to: Id, link: Link) {
         self.0.lock().set_link(from, to, link);
+    }
+
+    /// Lets the oldest packet that waits on a held link pass. Returns whether the link is still held.
+    pub fn release_oldest(&self, from: Id, to: Id) -> bool {
+        self.0.lock().release_oldest(from, to)
     }
 
     /// Sets a permanent extra one-way latency. Healing the network doesn't reset it.
@@ -208,6 +217,30 @@ mod tests {
             assert_eq!(received, b"first");
             assert!(client.write_all(b"third").await.is_err());
         });
+    }
+
+    #[test]
+    fn held_link_delivers_one_packet_per_release_in_order() {
+        let (network, later) = (Network::new(Random::new(1)), Duration::from_secs(1));
+        network.power_on(1);
+        let mut incoming = network.listen(2);
+        let connect = || {
+            let mut connecting = pin!(network.connect(1, 2));
+            assert!((&mut connecting).now_or_never().is_none());
+            network.deliver(later);
+            block_on(connecting)
+        };
+        let (mut client, mut server) = (connect().unwrap(), incoming.try_recv().unwrap());
+        network.set_link(1, 2, Link { is_held: true, refuses_connections: true, ..Link::default() });
+        assert!(connect().is_err());
+        (0..3).for_each(|byte| block_on(client.write_u8(byte)).unwrap());
+        network.deliver(later);
+        for byte in 0..3 {
+            assert!(server.read_u8().now_or_never().is_none());
+            assert!(network.release_oldest(1, 2));
+            network.deliver(later);
+            assert_eq!(server.read_u8().now_or_never().unwrap().unwrap(), byte);
+        }
     }
 
     #[test]

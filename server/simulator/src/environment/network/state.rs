@@ -53,6 +53,8 @@ struct Packet {
     from: Id,
     to: Id,
     payload: Payload,
+    /// Whether the packet may pass a held link.
+    is_released: bool,
 }
 
 pub(super) enum Payload {
@@ -165,9 +167,19 @@ impl State {
     }
 
     /// Returns whether a packet can't reach its receiver now. Such packets are held, to model retransmission.
-    fn is_blocked(&self, Packet { from, to, payload }: &Packet) -> bool {
+    fn is_blocked(&self, Packet { from, to, payload, is_released }: &Packet) -> bool {
         let link = self.link(*from, *to);
-        link.is_cut || link.is_firewalled && matches!(payload, Payload::Connect(_)) || !self.hosts.contains_key(to)
+        let is_connect = matches!(payload, Payload::Connect(_));
+        let is_held = link.is_held && !is_released && !(is_connect && link.refuses_connections);
+        link.is_cut || is_held || link.is_firewalled && is_connect || !self.hosts.contains_key(to)
+    }
+
+    pub(super) fn release_oldest(&mut self, from: Id, to: Id) -> bool {
+        if let Some(oldest) = self.held.values_mut().find(|packet| (packet.from, packet.to) == (from, to)) {
+            oldest.is_released = true;
+            self.release();
+        }
+        self.link(from, to).is_held
     }
 
     /// Releases held packets that are no longer blocked, in send order. Drops connection attempts that the caller has
@@ -213,7 +225,7 @@ impl State {
             end.last_arrival = at;
         }
         let number = self.next_number();
-        self.in_flight.insert((at, number), Packet { from, to, payload });
+        self.in_flight.insert((at, number), Packet { from, to, payload, is_released: false });
     }
 
     /// Resets a connection. Both ends learn of it after the link's latency.
@@ -246,7 +258,7 @@ impl State {
             self.held.insert(number, packet);
             return Arrival::Woken([None, None]);
         }
-        let Packet { from, to, payload } = packet;
+        let Packet { from, to, payload, .. } = packet;
         if let Payload::Bytes { connection, .. } = &payload
             && self.drops_packet(*connection, self.link(from, to))
         {
@@ -255,6 +267,10 @@ impl State {
         (at, from, to).hash(&mut self.delivered);
         self.runnable.insert(to);
         match payload {
+            Payload::Connect(reply_tx) if self.link(from, to).refuses_connections => {
+                self.runnable.insert(from);
+                Arrival::ConnectReply(reply_tx, None)
+            }
             Payload::Connect(reply_tx) => Arrival::Connect { from, to, reply_tx },
             Payload::ConnectReply(reply_tx, accepted) => Arrival::ConnectReply(reply_tx, accepted),
             Payload::Bytes { connection, side, bytes } => {
