@@ -1,5 +1,5 @@
-//! Network fault injection: a TCP proxy in front of a member that adds latency, limits bandwidth or simulates a network
-//! partition.
+//! Network fault injection: a TCP proxy in front of a member that adds latency, limits bandwidth, holds data or
+//! simulates a network partition.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -7,10 +7,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rustix::process::Pid;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
@@ -38,6 +39,15 @@ struct State {
     /// IDs of the members whose rafthttp connections are cut.
     cut_dialers: Mutex<Vec<u64>>,
     forwarded_bytes: AtomicU64,
+    /// The process whose connections [`Link::hold`] affects, for each [`Direction`].
+    held: [watch::Sender<Option<Pid>>; 2],
+}
+
+/// One direction of a link's connections.
+#[derive(Debug, Clone, Copy)]
+pub enum Direction {
+    Requests,
+    Responses,
 }
 
 impl State {
@@ -81,6 +91,15 @@ impl Link {
         self.state.cut_dialers.lock().push(id);
     }
 
+    /// Holds the data in one direction of the connections that process `dialer` opens, until [`Link::release`].
+    pub fn hold(&self, direction: Direction, dialer: Pid) {
+        self.state.held[direction as usize].send_replace(Some(dialer));
+    }
+
+    pub fn release(&self, direction: Direction) {
+        self.state.held[direction as usize].send_replace(None);
+    }
+
     pub fn heal(&self) {
         self.state.cut_dialers.lock().clear();
         self.state.is_cut.store(false, Ordering::Relaxed);
@@ -121,14 +140,53 @@ async fn forward(near: TcpStream, target: SocketAddr, state: Arc<State>) {
     if near.set_nodelay(true).and_then(|()| far.set_nodelay(true)).is_err() {
         return;
     }
+    let (Ok(source), Ok(destination)) = (near.peer_addr(), near.local_addr()) else { return };
+    let [requests, responses] =
+        state.held.each_ref().map(|held| Hold { held: held.subscribe(), source, destination, not_opened_by: None });
     let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
     let dialer = OnceLock::new();
-    tokio::join!(relay(near_in, far_out, &state, &dialer), relay(far_in, near_out, &state, &dialer));
+    tokio::join!(
+        relay(near_in, far_out, requests, &state, &dialer),
+        relay(far_in, near_out, responses, &state, &dialer)
+    );
 }
 
-async fn relay(mut from: OwnedReadHalf, to: OwnedWriteHalf, state: &State, dialer: &OnceLock<u64>) {
+/// Applies [`Link::hold`] to one direction of a connection.
+struct Hold {
+    held: watch::Receiver<Option<Pid>>,
+    source: SocketAddr,
+    destination: SocketAddr,
+    /// Saves a slow lookup for each chunk.
+    not_opened_by: Option<Pid>,
+}
+
+impl Hold {
+    async fn wait(&mut self) {
+        let dialer = *self.held.borrow();
+        let Some(dialer) = dialer.filter(|dialer| self.not_opened_by != Some(*dialer)) else { return };
+        if self.is_opened_by(dialer) == Some(false) {
+            self.not_opened_by = Some(dialer);
+        } else {
+            // The sender outlives the connections.
+            let _ = self.held.wait_for(Option::is_none).await;
+        }
+    }
+
+    /// Returns `None` if the socket or the process is gone.
+    fn is_opened_by(&self, process: Pid) -> Option<bool> {
+        let sockets = std::fs::read_to_string("/proc/net/tcp").ok()?;
+        let [source, destination] = [self.source, self.destination].map(|address| format!(":{:04X}", address.port()));
+        let mut rows = sockets.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+        let inode = rows.find(|row| row[1].ends_with(&source) && row[2].ends_with(&destination))?[9];
+        let files = std::fs::read_dir(format!("/proc/{}/fd", process.as_raw_nonzero())).ok()?;
+        let mut targets = files.flatten().filter_map(|file| file.path().read_link().ok());
+        Some(targets.any(|target| target.to_string_lossy() == format!("socket:[{inode}]")))
+    }
+}
+
+async fn relay(mut from: OwnedReadHalf, to: OwnedWriteHalf, hold: Hold, state: &State, dialer: &OnceLock<u64>) {
     let (sender, receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
-    let writer = deliver(receiver, to);
+    let writer = deliver(receiver, to, hold);
     let reader = async move {
         let mut chunk = vec![0; CHUNK_BYTES];
         while let Ok(length @ 1..) = from.read(&mut chunk).await {
@@ -155,9 +213,10 @@ fn rafthttp_sender(chunk: &[u8]) -> Option<u64> {
     u64::from_str_radix(request.lines().find_map(|line| line.strip_prefix("x-server-from: "))?, 16).ok()
 }
 
-async fn deliver(mut chunks: mpsc::Receiver<(Instant, Vec<u8>)>, mut to: OwnedWriteHalf) {
+async fn deliver(mut chunks: mpsc::Receiver<(Instant, Vec<u8>)>, mut to: OwnedWriteHalf, mut hold: Hold) {
     while let Some((due, chunk)) = chunks.recv().await {
         tokio::time::sleep_until(due).await;
+        hold.wait().await;
         if to.write_all(&chunk).await.is_err() {
             break;
         }

@@ -7,7 +7,7 @@ use quorate_e2e::cluster::Cluster;
 use quorate_e2e::tls_cluster::TlsCluster;
 use quorate_e2e::wait::{self, Check};
 
-async fn wait_for_upgrades(cluster: &mut Cluster) {
+pub async fn wait_for_upgrades(cluster: &mut Cluster) {
     for path in ["/quorate/framed/appends", "/quorate/framed/calls"] {
         wait::until(&format!("two upgrades at {path}"), Duration::from_secs(60), async || {
             let logs: String = (0..3).map(|at| cluster.member(at).running().unwrap().log()).collect();

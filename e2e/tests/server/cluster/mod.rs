@@ -3,6 +3,7 @@
 pub(crate) mod crashes;
 pub(crate) mod faults;
 pub(crate) mod framed;
+pub(crate) mod late_delivery;
 pub(crate) mod latency;
 pub(crate) mod members;
 pub(crate) mod priority;

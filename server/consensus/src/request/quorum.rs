@@ -1,7 +1,8 @@
 //! Confirms leadership with a quorum, for read index, lease renewals and membership changes.
 //!
-//! openraft keeps only one heartbeat in flight per member. Queueing behind it would cost two round trips instead of
-//! one, so confirmations are separate RPCs.
+//! A response counts only if its request was sent after the confirmation began. An older one may arrive late, after
+//! its sender has elected another leader. So confirmations are RPCs of their own, and openraft's acknowledgements never
+//! count. This also saves a round trip, because openraft keeps only one heartbeat in flight per member.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -80,14 +81,13 @@ impl Core {
         let read_state =
             |state: &openraft::RaftState<TypeConfig>| (*state.vote_ref(), state.membership_state.effective().clone());
         let applied = self.applied.borrow().index;
-        // `LeaseRead` only provides the read index, and fails early if this leader has lost its quorum or is
+        // openraft only provides the read index, and fails early if this leader has lost its quorum or is
         // transferring leadership. Linearizability doesn't depend on the lease: a quorum confirms the leadership below.
         let (position, state) =
             tokio::join!(self.read_position(ReadPolicy::LeaseRead), self.raft.with_raft_state(read_state));
         let position = match position {
-            // The leader lease has expired. Fall back to openraft's read index, because only openraft's own heartbeats
-            // renew the lease.
-            Err(Error::Timeout) => return self.read_position(ReadPolicy::ReadIndex).await,
+            // The leader lease has expired, and only openraft's own heartbeats renew it. `ReadIndex` sends them.
+            Err(Error::Timeout) => self.read_position(ReadPolicy::ReadIndex).await?,
             position => position?,
         };
         let (vote, membership) = state.map_err(|_| Error::Stopped)?;
