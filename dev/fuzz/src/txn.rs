@@ -48,6 +48,8 @@ fn apply(request: &pb::InternalRaftRequest) -> Applied {
         Store::open_on(Arc::new(MemoryBackend::default()), Options::default()).expect("a store in memory");
     let entry =
         |index| Entry { position: Position::new(1, index), payload: Payload::Request(Box::new(request.clone())) };
+    let awaited = store.await_response(0);
     let outcomes = writer.apply((1..=APPLY_COUNT).map(entry).collect()).expect("a store in memory");
+    drop(awaited);
     Applied { store, outcomes, _writer: writer }
 }

@@ -11,7 +11,7 @@ use quorate_format::position::Position;
 use tokio::sync::watch;
 
 use super::alarm::Alarms;
-use super::apply::Rules;
+use super::apply::{Awaited, Rules};
 use super::auth::{AuthStore, Tokens};
 use super::cluster::Cluster;
 use super::error::Error;
@@ -51,6 +51,7 @@ pub(super) struct Shared {
     pub finished: watch::Sender<i64>,
     pub options: Options,
     pub rules: Mutex<Rules>,
+    pub awaited: Awaited,
     observer: OnceLock<Arc<dyn Observer>>,
     /// The directory that contains the rows. `None` for a store in memory.
     pub dir: Option<Mutex<StoreDir>>,
@@ -77,6 +78,7 @@ impl Shared {
             writing: Mutex::default(),
             options,
             rules: Mutex::default(),
+            awaited: Awaited::default(),
             observer: OnceLock::new(),
             dir: dir.map(Mutex::new),
         };

@@ -1,5 +1,6 @@
 //! Tests the server process: profiling, memory use, systemd notification and tracing.
 
+pub(crate) mod apply_memory;
 pub(crate) mod debugging;
 pub(crate) mod memory;
 pub(crate) mod systemd;

@@ -42,8 +42,8 @@ impl Handle {
         }
         let EncodedRequest { id, operation, data } = self.prepare(&mut request)?;
         match self.mixed() {
-            Some(mixed) => self.timed(operation, pin!(mixed.propose(id, data, Some(term)))).await,
-            None => self.timed(operation, pin!(self.native()?.proposer.append_in_term(term, data))).await,
+            Some(mixed) => self.await_decision(id, operation, pin!(mixed.propose(id, data, Some(term)))).await,
+            None => self.await_decision(id, operation, pin!(self.native()?.proposer.append_in_term(term, data))).await,
         }
     }
 
@@ -57,7 +57,7 @@ impl Handle {
         let data = Update { header, changes }.to_entry();
         // Exempt from backpressure, because the update may be what ends the overload.
         self.check_size(data.len())?;
-        self.timed(Operation::PolicyUpdate, pin!(self.submit_encoded(id, data))).await.map(drop)
+        self.await_decision(id, Operation::PolicyUpdate, pin!(self.submit_encoded(id, data))).await.map(drop)
     }
 
     /// Confirms with a quorum that this member leads, and waits until its store has every write that was acknowledged
@@ -152,7 +152,7 @@ impl Handle {
         let EncodedRequest { id, operation, data } = self.prepare(&mut request)?;
         // Don't hold both the decoded and the encoded request while waiting.
         drop(request);
-        self.timed(operation, pin!(self.submit_encoded(id, data))).await
+        self.await_decision(id, operation, pin!(self.submit_encoded(id, data))).await
     }
 
     fn check_load(&self) -> Result<(), Error> {
@@ -178,11 +178,13 @@ impl Handle {
 
     /// Awaits a proposal under the request timeout, and records its latency. The future is borrowed, because an async
     /// function stores an owned future argument twice.
-    async fn timed(
+    async fn await_decision(
         &self,
+        id: u64,
         operation: Operation,
         decision: Pin<&mut impl Future<Output = Result<apply::Response, Error>>>,
     ) -> Result<apply::Response, Error> {
+        let _awaited = self.0.store.await_response(id);
         let started = Instant::now();
         let pending = self.0.proposals.counts.pending_proposal();
         let outcome = match tokio::time::timeout(self.0.request_timeout, decision).await {

@@ -4,6 +4,8 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 
+use bytes::Bytes;
+use futures::{Stream, stream};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
@@ -16,6 +18,8 @@ use crate::types::{self, Entry, LogId, Proposal, TypeConfig, Vote};
 
 /// Maximum size of the entries in one append message, as in etcd.
 pub(crate) const APPEND_LIMIT_BYTES: usize = 1 << 20;
+/// Maximum size of a request that waits in memory to be applied.
+const MAX_QUEUED_REQUEST_BYTES: usize = 32 << 10;
 
 /// The log and the votes of this member. Clones share the WAL and serve as openraft's log readers.
 #[derive(Clone)]
@@ -50,13 +54,19 @@ impl LogStore {
         let log = self.clone();
         threads::spawn_blocking(move || log.read(first, end, limit_bytes)).await.map_err(io::Error::other)?
     }
-}
 
-impl RaftLogReader<TypeConfig> for LogStore {
-    async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<Entry>>
-    where
-        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
-    {
+    /// Completes an entry from `entries_stream`. No request is empty: the WAL stores blank entries that way.
+    pub async fn load_data(&self, entry: &mut Entry) -> io::Result<()> {
+        if matches!(&entry.payload, EntryPayload::Normal(Proposal(data)) if data.is_empty()) {
+            let position = types::position(&entry.log_id);
+            let stored = self.read_async(position.index, position.index + 1, usize::MAX).await?.pop();
+            *entry = stored.ok_or_else(|| io::Error::other(format!("the log lacks the committed entry {position}")))?;
+        }
+        Ok(())
+    }
+
+    /// Converts openraft's range to the arguments of [`read`](Self::read).
+    fn bounds(&self, range: impl RangeBounds<u64>) -> (u64, u64) {
         let first = match range.start_bound() {
             Bound::Included(index) => index + 1,
             Bound::Excluded(index) => index + 2,
@@ -68,7 +78,46 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Unbounded => u64::MAX,
         };
         // openraft may request a range that starts with purged entries. Skip them instead of failing.
-        self.read_async(first.max(self.wal.first_index()), end, usize::MAX).await
+        (first.max(self.wal.first_index()), end)
+    }
+}
+
+fn without_large_data(mut entry: Entry) -> Entry {
+    if let EntryPayload::Normal(Proposal(data)) = &mut entry.payload
+        && data.len() > MAX_QUEUED_REQUEST_BYTES
+    {
+        *data = Bytes::new();
+    }
+    entry
+}
+
+impl RaftLogReader<TypeConfig> for LogStore {
+    async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<Entry>>
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let (first, end) = self.bounds(range);
+        self.read_async(first, end, usize::MAX).await
+    }
+
+    /// Returns the entries to apply. openraft queues them without a limit in bytes, so large requests come without their
+    /// data. [`LogStore::load_data`] adds it when they are applied.
+    async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let ((mut next, end), mut queued) = (self.bounds(range), Vec::new());
+        while next < end {
+            match self.read_async(next, end, APPEND_LIMIT_BYTES).await {
+                Ok(entries) if entries.is_empty() => break,
+                Ok(entries) => {
+                    next += entries.len() as u64;
+                    queued.extend(entries.into_iter().map(without_large_data).map(Ok));
+                }
+                Err(error) => return stream::iter(vec![Err(error)]),
+            }
+        }
+        stream::iter(queued)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {

@@ -30,8 +30,10 @@ use crate::observer::Observer;
 use crate::snapshot::checkpoint::{Builder, Snapshot, SnapshotDir, SnapshotMeta};
 use crate::types::{self, Entry, LogId, Proposal, Reply, StoredMembership, TypeConfig};
 
-/// Maximum number of entries per apply batch. A batch is written to RocksDB, and published to watchers, as a unit.
+/// Limits of a batch with several entries. They are decoded together, which can make a transaction a hundred times
+/// larger.
 const APPLY_BATCH_ENTRIES: usize = 4096;
+const APPLY_BATCH_BYTES: usize = 1 << 20;
 
 /// Requests that this member forwarded to the leader, by request ID. Each gets its outcome when this member applies its
 /// entry.
@@ -144,6 +146,8 @@ impl Publisher {
 
 pub struct StateMachine {
     store: Store,
+    /// Has the data of large entries, which openraft passes without it. Set by [`StateMachine::replay`].
+    log: Option<LogStore>,
     /// The apply thread. A slow disk blocks only this thread, not the ones serving heartbeats and clients.
     applier: DedicatedThread<Applier>,
     publisher: Arc<Publisher>,
@@ -162,7 +166,7 @@ impl StateMachine {
         let applied = watch::Sender::new(store.applied());
         let publisher = Arc::new(Publisher { forwarded, applied, failure: watch::Sender::new(None), observer: None });
         let applier = DedicatedThread::start("apply", Applier { writer, members: members(&store)? })?;
-        Ok(Self { store, applier, publisher, snapshot_dir, snapshot: Arc::default() })
+        Ok(Self { store, log: None, applier, publisher, snapshot_dir, snapshot: Arc::default() })
     }
 
     pub fn set_observer(&mut self, observer: Arc<dyn Observer>) {
@@ -192,10 +196,10 @@ impl StateMachine {
 
     /// Applies the log entries after the store's last flush, up to `commit`. Runs before Raft starts.
     pub async fn replay(&mut self, log: &LogStore, commit: u64) -> io::Result<()> {
-        const CHUNK_BYTES: usize = 8 << 20;
+        self.log = Some(log.clone());
         let mut next = self.store.applied().index + 1;
         while next <= commit {
-            let entries = log.read(next, commit + 1, CHUNK_BYTES)?;
+            let entries = log.read(next, commit + 1, APPLY_BATCH_BYTES)?;
             let Some(last) = entries.last() else {
                 return Err(io::Error::other(format!(
                     "the log lacks entry {next}: entries through {commit} are committed, but the store has only those \
@@ -276,12 +280,19 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Strm: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         // `ready_chunks` would allocate a full batch for every call.
-        let mut batch = Batch::new();
+        let (mut batch, mut batch_bytes) = (Batch::new(), 0);
         while let Some(entry) = entries.next().await {
-            batch.push(entry?);
-            if batch.len() == APPLY_BATCH_ENTRIES {
-                self.apply_batch(std::mem::take(&mut batch)).await?;
+            let (mut entry, responder) = entry?;
+            if let Some(log) = &self.log {
+                log.load_data(&mut entry).await?;
             }
+            let bytes = if let EntryPayload::Normal(Proposal(data)) = &entry.payload { data.len() } else { 0 };
+            if batch.len() == APPLY_BATCH_ENTRIES || !batch.is_empty() && batch_bytes + bytes > APPLY_BATCH_BYTES {
+                self.apply_batch(std::mem::take(&mut batch)).await?;
+                batch_bytes = 0;
+            }
+            batch_bytes += bytes;
+            batch.push((entry, responder));
         }
         if batch.is_empty() { Ok(()) } else { self.apply_batch(batch).await }
     }
@@ -376,7 +387,8 @@ mod tests {
     #[tokio::test]
     async fn detached_request_is_published_only_after_store_has_it() {
         let (_dir, mut machine) = open();
-        let outcome = machine.publisher.forwarded.register(7);
+        let store = machine.store.clone();
+        let (outcome, _awaited) = (machine.publisher.forwarded.register(7), store.await_response(7));
         commit(&mut machine, 1, put(7)).await.unwrap();
         let indexes = || (machine.store.applied().index, machine.publisher.applied.borrow().index);
         assert_eq!(indexes(), (0, 0));

@@ -18,9 +18,9 @@ use super::Error;
 use crate::apply::{Applier, Settings};
 use crate::raft::Log;
 
-/// Limits of the entries that are read or applied at once.
+/// Limits of the entries that are read or applied at once. Decoding can make a transaction a hundred times larger.
 const BATCH_ENTRIES: u64 = 4096;
-const BATCH_BYTES: usize = 8 << 20;
+const BATCH_BYTES: usize = 1 << 20;
 
 /// The request ID and the result of each applied entry.
 pub type Outcomes = Vec<(u64, Result<Response, consensus::Error>)>;

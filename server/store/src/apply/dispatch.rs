@@ -60,7 +60,7 @@ pub(super) fn dispatch(exec: &mut Execution<'_>, mut request: pb::InternalRaftRe
         return kv::delete_range(exec, &request).map(Response::DeleteRange);
     }
     if let Some(request) = range {
-        return range_response(exec, &request).map(Response::Range);
+        return if exec.is_awaited { range_response(exec, &request).map(Response::Range) } else { Ok(Response::Empty) };
     }
     if let Some(request) = compaction {
         return compaction::compact(exec, &request).map(Response::Compaction);

@@ -9,7 +9,7 @@ use super::Rules;
 use crate::backend::{Batch, Family};
 use crate::error::Error;
 use crate::integrity::checksums;
-use crate::kv::index::Version;
+use crate::kv::index::Index;
 use crate::kv::revision::Revision;
 use crate::kv::row::{KeyValueRef, RowKey, key_range};
 use crate::kv::{ReadSource, Selection};
@@ -26,7 +26,11 @@ pub(super) struct Execution<'a> {
     pub(super) rules: Rules,
     /// Index of the entry that is being applied.
     pub(super) index: u64,
+    /// Whether this member needs the response to that entry. It must not affect the rows.
+    pub(super) is_awaited: bool,
     pub(super) batch: Batch,
+    /// Approximate memory of `batch` and `frames`.
+    pub(super) bytes: usize,
     pub(super) frames: Vec<Arc<Frame>>,
     /// Operation counts of this batch, for metrics.
     pub(super) counts: OpCounts,
@@ -44,7 +48,9 @@ impl<'a> Execution<'a> {
             state,
             rules,
             index: 0,
+            is_awaited: false,
             batch: Batch::default(),
+            bytes: 0,
             frames: Vec::new(),
             counts: OpCounts::default(),
             checksums: Vec::new(),
@@ -69,7 +75,9 @@ impl<'a> Execution<'a> {
         }
         self.state.revision += 1;
         let events = mem::take(&mut self.events).into_boxed_slice();
-        self.frames.push(Arc::new(Frame { revision: self.state.revision, events }));
+        let frame = Frame { revision: self.state.revision, events };
+        self.bytes += frame.cost();
+        self.frames.push(Arc::new(frame));
     }
 
     fn next_revision(&self) -> Revision {
@@ -134,6 +142,7 @@ impl<'a> Execution<'a> {
         let old = old_bytes.map_or(0, |old| row_bytes(family, key.len(), old));
         let new = value.as_ref().map_or(0, |value| row_bytes(family, key.len(), value.len()));
         self.state.adjust_size(new - old);
+        self.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
         self.batch.others.push((family, key, value));
     }
 
@@ -167,8 +176,8 @@ impl ReadSource for Execution<'_> {
         self.state.compacted
     }
 
-    fn version(&self, key: &[u8]) -> Result<Option<Version>, Error> {
-        Ok(self.state.index.get(key, i64::MAX))
+    fn with_index<T>(&self, lookup: impl FnOnce(&Index, Option<i64>) -> T) -> Result<T, Error> {
+        Ok(lookup(&self.state.index, None))
     }
 
     fn select(&self, selection: &mut Selection<'_>) -> Result<i64, Error> {

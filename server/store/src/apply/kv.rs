@@ -6,7 +6,7 @@ use quorate_proto::served::etcdserverpb as pb;
 use super::{execution::Execution, header, policy::check_quotas};
 use crate::{
     error::{Error, RequestError},
-    kv::{ReadSource, Selection, row::KeyValueRef},
+    kv::{ReadSource, index::KeyRange, row::KeyValueRef, visit_page},
     policy::quotas::Write,
 };
 
@@ -30,7 +30,8 @@ pub(super) fn check_put(exec: &Execution<'_>, request: &pb::PutRequest) -> Resul
 
 /// Executes a put that [`check_put`] has accepted. Any error is fatal.
 pub(super) fn put_checked(exec: &mut Execution<'_>, request: &pb::PutRequest) -> Result<pb::PutResponse, Error> {
-    let needs_old = request.prev_kv || request.ignore_value || request.ignore_lease;
+    let returns_old = request.prev_kv && exec.is_awaited;
+    let needs_old = returns_old || request.ignore_value || request.ignore_lease;
     let old = if needs_old { exec.current(&request.key)? } else { None };
     let (mut value, mut lease) = (&*request.value, request.lease);
     if request.ignore_value || request.ignore_lease {
@@ -49,7 +50,7 @@ pub(super) fn put_checked(exec: &mut Execution<'_>, request: &pb::PutRequest) ->
     exec.counts.puts += 1;
     exec.counts.put_bytes += (request.key.len() + value.len()) as u64;
     exec.put_key(&request.key, value, lease);
-    let prev_kv = if request.prev_kv { old.map(Into::into) } else { None };
+    let prev_kv = if returns_old { old.map(Into::into) } else { None };
     Ok(pb::PutResponse { header: header(exec.revision()), prev_kv })
 }
 
@@ -66,35 +67,20 @@ pub(super) fn delete_range(
     request: &pb::DeleteRangeRequest,
 ) -> Result<pb::DeleteRangeResponse, Error> {
     exec.counts.deletes += 1;
-    let prev_kvs;
-    let deleted;
-    if request.range_end.is_empty() {
-        prev_kvs = if request.prev_kv {
-            exec.current(&request.key)?.map(Into::into).into_iter().collect()
-        } else {
-            Vec::new()
-        };
-        deleted = i64::from(exec.delete_key(&request.key));
-    } else {
-        let range = pb::RangeRequest {
-            key: request.key.clone(),
-            range_end: request.range_end.clone(),
-            keys_only: true,
-            ..Default::default()
-        };
-        let mut selection = Selection::new(&range);
-        exec.select(&mut selection)?;
-        let found = selection.into_found();
-        prev_kvs = if request.prev_kv {
-            let revisions: Vec<_> = found.iter().map(|found| found.version.modified).collect();
-            exec.rows(&revisions)?.into_iter().map(Into::into).collect()
-        } else {
-            Vec::new()
-        };
-        for found in &found {
-            exec.delete_key(&found.key);
+    let (mut deleted, mut prev_revisions) = (0, Vec::new());
+    let mut rest = Some(KeyRange::new(&request.key, &request.range_end));
+    while let Some(range) = rest {
+        let mut keys = Vec::new();
+        rest = visit_page(&exec.state.index, &range, None, |key, version| {
+            keys.push(key.to_vec());
+            if request.prev_kv && exec.is_awaited {
+                prev_revisions.push(version.modified);
+            }
+        });
+        for key in keys {
+            deleted += i64::from(exec.delete_key(&key));
         }
-        deleted = found.len() as i64;
     }
+    let prev_kvs = exec.rows(&prev_revisions)?.into_iter().map(Into::into).collect();
     Ok(pb::DeleteRangeResponse { header: header(exec.revision()), deleted, prev_kvs })
 }

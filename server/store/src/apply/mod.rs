@@ -1,12 +1,15 @@
 //! Applies committed log entries: turns them into rows, watch events and responses. Every write to keys passes through
 //! this module.
 //!
-//! The results depend only on the entries and the [`Rules`]. Each request is checked before it changes anything, so a
+//! The rows depend only on the entries and the [`Rules`]. Each request is checked before it changes anything, so a
 //! rejected request leaves the data unchanged. After any other error, the process must stop.
+//!
+//! An entry needs memory in proportion to what it changes. Only a response that is [`awaited`] grows with what it reads.
 
 mod alarm;
 mod auth;
 mod authorize;
+mod awaited;
 mod cluster;
 mod compaction;
 mod dispatch;
@@ -23,6 +26,8 @@ use prost::{DecodeError, Message};
 use quorate_format::position::Position;
 use quorate_proto::served::etcdserverpb as pb;
 
+pub use awaited::AwaitGuard;
+pub(crate) use awaited::Awaited;
 pub use rules::Rules;
 pub use writer::Writer;
 
@@ -77,6 +82,7 @@ pub type Outcome = Result<Response, RequestError>;
 /// The response to a request. Its header has only the revision; the caller sets the other fields.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Response {
+    /// The request has no response, or nobody awaits it.
     Empty,
     Range(pb::RangeResponse),
     Put(pb::PutResponse),

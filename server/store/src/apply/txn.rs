@@ -76,14 +76,14 @@ fn execute(
 ) -> Result<pb::TxnResponse, Error> {
     use response_op::Response;
     let (succeeded, ops) = path.next_ops(request);
-    let mut responses = Vec::with_capacity(ops.len());
+    let mut responses = Vec::with_capacity(if exec.is_awaited { ops.len() } else { 0 });
     for op in ops {
         let response = match &op.request {
             Some(Request::RequestRange(range)) => {
                 exec.counts.ranges += 1;
-                match range_response(exec, range) {
+                match exec.is_awaited.then(|| range_response(exec, range)).transpose() {
                     Err(Error::Rejected(_)) if !exec.rules.checks_txn_ranges() => None,
-                    response => Some(Response::ResponseRange(response?)),
+                    response => response?.map(Response::ResponseRange),
                 }
             }
             Some(Request::RequestPut(put)) => Some(Response::ResponsePut(put_checked(exec, put)?)),
@@ -91,7 +91,9 @@ fn execute(
             Some(Request::RequestTxn(nested)) => Some(Response::ResponseTxn(execute(exec, nested, path)?)),
             None => None,
         };
-        responses.push(pb::ResponseOp { response });
+        if exec.is_awaited {
+            responses.push(pb::ResponseOp { response });
+        }
     }
     // As in etcd, the response of a nested transaction has a header without a revision.
     Ok(pb::TxnResponse { header: header(0), succeeded, responses })

@@ -25,6 +25,10 @@ use crate::{
     watch::Hub,
 };
 
+/// A write batch ends with the entry that reaches this size. Small entries can write many bytes: a put may keep a large
+/// value, and a delete may cover many keys.
+const WRITE_BATCH_BYTES: usize = 4 << 20;
+
 /// The only writer of a store. Dropping it stops the store's background work, but reads still work.
 pub struct Writer {
     shared: Arc<Shared>,
@@ -62,20 +66,27 @@ impl Writer {
     /// must be after the applied one.
     ///
     /// After an error, the state in memory differs from the stored rows, and the process must stop.
-    pub fn apply(&mut self, batch: Vec<Entry>) -> Result<Vec<Outcome>, Error> {
-        if batch.is_empty() {
-            return Ok(Vec::new());
+    pub fn apply(&mut self, entries: Vec<Entry>) -> Result<Vec<Outcome>, Error> {
+        check_order(self.shared.applied(), &entries)?;
+        let mut outcomes = Vec::with_capacity(entries.len());
+        let mut entries = entries.into_iter();
+        while entries.len() > 0 {
+            self.apply_batch(&mut entries, &mut outcomes)?;
         }
+        Ok(outcomes)
+    }
+
+    /// Applies as many of `entries` as fit into one write batch, and appends their outcomes.
+    fn apply_batch(&mut self, entries: impl Iterator<Item = Entry>, outcomes: &mut Vec<Outcome>) -> Result<(), Error> {
         let guard = self.shared.lock_writer()?;
         let mut state = self.shared.write();
-        check_order(state.applied, &batch)?;
         let (compacted_before, revision_before) = (state.compacted, state.revision);
         let mut is_new_term = false;
         let mut execution = Execution::new(&mut state, *self.shared.rules.lock());
-        let mut outcomes = Vec::with_capacity(batch.len());
         let mut failed = Vec::new();
-        for Entry { position, payload } in batch {
+        for Entry { position, payload } in entries {
             execution.index = position.index;
+            execution.is_awaited = self.shared.awaited.contains(payload.request_id());
             outcomes.push(match payload {
                 Payload::Blank => Ok(Response::Empty),
                 Payload::Request(request) => {
@@ -99,6 +110,9 @@ impl Writer {
             execution.finish_entry();
             execution.state.applied = position;
             is_new_term |= execution.state.terms.add(position);
+            if execution.bytes >= WRITE_BATCH_BYTES {
+                break;
+            }
         }
         if is_new_term {
             let terms = execution.state.terms.encode();
@@ -122,9 +136,9 @@ impl Writer {
             self.compactor.wake();
         }
         drop(guard);
-        log_failures(&failed, &outcomes);
+        log_failures(&failed, outcomes);
         exceeded.into_iter().for_each(|exceeded| self.refusal_log.log(exceeded));
-        Ok(outcomes)
+        Ok(())
     }
 
     /// Adds the rows that every batch ends with.
@@ -158,7 +172,8 @@ fn execute(
 ) -> Result<Outcome, Error> {
     let operations_before = execution.counts.operations();
     let outcome = match dispatch(execution, request) {
-        Ok(response) => Ok(response),
+        Ok(response) if execution.is_awaited => Ok(response),
+        Ok(_) => Ok(Response::Empty),
         Err(Error::Rejected(refusal)) => Err(refusal),
         Err(failure) => return Err(failure),
     };

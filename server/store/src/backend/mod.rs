@@ -91,6 +91,18 @@ pub struct Batch {
     pub others: Vec<(Family, Bytes, Option<Bytes>)>,
 }
 
+impl Batch {
+    /// Returns an upper bound of the encoded size.
+    fn bytes(&self) -> usize {
+        /// Covers the batch's header, and a row's type, column family and lengths.
+        const HEADER_BYTES: usize = 12;
+        let rows = self.rows.iter().map(|(key, value)| key.as_bytes().len() + value.len());
+        let removed = self.removed.iter().map(|key| key.as_bytes().len());
+        let others = self.others.iter().map(|(_, key, value)| key.len() + value.as_ref().map_or(0, Bytes::len));
+        HEADER_BYTES + rows.chain(removed).chain(others).map(|bytes| HEADER_BYTES + bytes).sum::<usize>()
+    }
+}
+
 /// Receives the key and the value of a row, and returns whether to continue.
 pub type RowVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 

@@ -440,7 +440,8 @@ impl Backend for RocksBackend {
     }
 
     fn write(&self, batch: Batch) -> Result<(), Error> {
-        let mut changes = WriteBatch::default();
+        // Growing the buffer would copy it, and so double the memory of a large batch.
+        let mut changes = WriteBatch::with_capacity_bytes(batch.bytes());
         let key_family = self.family(Family::Key)?;
         for (key, value) in &batch.rows {
             changes.put_cf(key_family, key, value);

@@ -7,37 +7,38 @@ use quorate_proto::served::etcdserverpb::{
     compare::{CompareResult, CompareTarget, TargetUnion},
 };
 
-use super::{ReadSource, Selection, index::Version, row::KeyValueRef};
+use super::{
+    ReadSource,
+    index::{KeyRange, Version},
+    row::KeyValueRef,
+    visit_page,
+};
 use crate::error::Error;
-
-/// Number of rows that are read at a time.
-const CHUNK_ROWS: usize = 256;
 
 /// Returns true if the compare holds for every key in its range. If the range has no keys, version, revisions and lease
 /// count as 0. A compare of the value is then false, even with an empty value.
 pub(crate) fn evaluate_compare(source: &impl ReadSource, compare: &pb::Compare) -> Result<bool, Error> {
-    let versions: Vec<Version> = if compare.range_end.is_empty() {
-        source.version(&compare.key)?.into_iter().collect()
-    } else {
-        let range =
-            pb::RangeRequest { key: compare.key.clone(), range_end: compare.range_end.clone(), ..Default::default() };
-        let mut selection = Selection::new(&range);
-        source.select(&mut selection)?;
-        selection.into_found().into_iter().map(|found| found.version).collect()
-    };
     // As in etcd, an unknown target counts as equal.
     let target = CompareTarget::try_from(compare.target).ok();
-    if versions.is_empty() {
-        return Ok(match target {
-            Some(CompareTarget::Value) => false,
-            _ => matches(compare, compare_number(compare, target, 0)),
-        });
+    let (mut rest, mut has_keys) = (Some(KeyRange::new(&compare.key, &compare.range_end)), false);
+    while let Some(range) = rest {
+        let mut versions = Vec::new();
+        rest = source.with_index(|index, at| visit_page(index, &range, at, |_, version| versions.push(version)))?;
+        has_keys |= !versions.is_empty();
+        if !evaluate_on_versions(source, compare, &versions)? {
+            return Ok(false);
+        }
     }
+    Ok(has_keys || target != Some(CompareTarget::Value) && matches(compare, compare_number(compare, target, 0)))
+}
+
+fn evaluate_on_versions(source: &impl ReadSource, compare: &pb::Compare, versions: &[Version]) -> Result<bool, Error> {
+    let target = CompareTarget::try_from(compare.target).ok();
     let field = match target {
         Some(CompareTarget::Version) => |version: &Version| version.version,
         Some(CompareTarget::Create) => |version: &Version| version.created,
         Some(CompareTarget::Mod) => |version: &Version| version.modified.main,
-        Some(CompareTarget::Value | CompareTarget::Lease) => return evaluate_on_rows(source, compare, &versions),
+        Some(CompareTarget::Value | CompareTarget::Lease) => return evaluate_on_rows(source, compare, versions),
         None => |_: &Version| 0,
     };
     Ok(versions.iter().all(|version| matches(compare, compare_number(compare, target, field(version)))))
@@ -46,19 +47,16 @@ pub(crate) fn evaluate_compare(source: &impl ReadSource, compare: &pb::Compare) 
 /// Evaluates a value or lease compare. It reads the backend, because the index stores neither field.
 fn evaluate_on_rows(source: &impl ReadSource, compare: &pb::Compare, versions: &[Version]) -> Result<bool, Error> {
     let target = CompareTarget::try_from(compare.target).ok();
-    for versions in versions.chunks(CHUNK_ROWS) {
-        let revisions: Vec<_> = versions.iter().map(|version| version.modified).collect();
-        for row in source.rows(&revisions)? {
-            let pair =
-                KeyValueRef::parse(&row).ok_or_else(|| Error::Corrupt("a key's row cannot be read".to_owned()))?;
-            let ordering = match (target, &compare.target_union) {
-                (Some(CompareTarget::Value), Some(TargetUnion::Value(value))) => pair.value.cmp(value),
-                (Some(CompareTarget::Value), _) => pair.value.cmp(&[]),
-                _ => compare_number(compare, target, pair.lease),
-            };
-            if !matches(compare, ordering) {
-                return Ok(false);
-            }
+    let revisions: Vec<_> = versions.iter().map(|version| version.modified).collect();
+    for row in source.rows(&revisions)? {
+        let pair = KeyValueRef::parse(&row).ok_or_else(|| Error::Corrupt("a key's row cannot be read".to_owned()))?;
+        let ordering = match (target, &compare.target_union) {
+            (Some(CompareTarget::Value), Some(TargetUnion::Value(value))) => pair.value.cmp(value),
+            (Some(CompareTarget::Value), _) => pair.value.cmp(&[]),
+            _ => compare_number(compare, target, pair.lease),
+        };
+        if !matches(compare, ordering) {
+            return Ok(false);
         }
     }
     Ok(true)

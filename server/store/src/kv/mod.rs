@@ -5,6 +5,7 @@ mod compare;
 pub mod hash;
 mod history;
 pub mod index;
+mod pages;
 mod pinned;
 mod response;
 pub mod revision;
@@ -15,6 +16,7 @@ mod span;
 mod txn;
 pub mod usage;
 
+pub(super) use pages::visit_page;
 pub(super) use pinned::{range, try_range};
 pub(super) use response::range_response;
 pub(super) use selection::Selection;

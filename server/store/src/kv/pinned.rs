@@ -7,7 +7,7 @@ use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::{ReadSource, Selection, index::Version, range_response, revision::Revision, row::RowKey};
+use super::{ReadSource, Selection, index::Index, range_response, revision::Revision, row::RowKey};
 use crate::{
     backend::View,
     error::{Error, RequestError},
@@ -134,8 +134,8 @@ impl ReadSource for PinnedRead<'_> {
         self.compacted
     }
 
-    fn version(&self, key: &[u8]) -> Result<Option<Version>, Error> {
-        self.search(None, |state, at| state.index.get(key, at.unwrap_or(i64::MAX)))
+    fn with_index<T>(&self, lookup: impl FnOnce(&Index, Option<i64>) -> T) -> Result<T, Error> {
+        self.search(None, |state, at| lookup(&state.index, at))
     }
 
     fn select(&self, selection: &mut Selection<'_>) -> Result<i64, Error> {
@@ -166,8 +166,8 @@ impl ReadSource for LockedRead<'_> {
         self.0.compacted
     }
 
-    fn version(&self, key: &[u8]) -> Result<Option<Version>, Error> {
-        Ok(self.0.index.get(key, i64::MAX))
+    fn with_index<T>(&self, lookup: impl FnOnce(&Index, Option<i64>) -> T) -> Result<T, Error> {
+        Ok(lookup(&self.0.index, None))
     }
 
     fn select(&self, selection: &mut Selection<'_>) -> Result<i64, Error> {

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{Selection, index::Version, revision::Revision};
+use super::{Selection, index::Index, revision::Revision};
 use crate::error::{Error, RequestError};
 
 pub(crate) trait ReadSource {
@@ -13,8 +13,8 @@ pub(crate) trait ReadSource {
     /// Returns the compact revision. Reads below it are rejected.
     fn compacted(&self) -> i64;
 
-    /// Returns the current version of a key.
-    fn version(&self, key: &[u8]) -> Result<Option<Version>, Error>;
+    /// Runs a short `lookup` with the index and the revision to read at. `None` means the newest one.
+    fn with_index<T>(&self, lookup: impl FnOnce(&Index, Option<i64>) -> T) -> Result<T, Error>;
 
     /// Looks up a range's keys in the index, and collects them in `selection`. Returns the number of keys in the range.
     fn select(&self, selection: &mut Selection<'_>) -> Result<i64, Error>;

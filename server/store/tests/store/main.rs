@@ -72,6 +72,12 @@ impl TestStore {
     }
 
     fn apply_all(&mut self, requests: Vec<pb::InternalRaftRequest>) -> Vec<Outcome> {
+        let store = self.store.clone();
+        let _awaited = store.await_response(0);
+        self.apply_unawaited(requests)
+    }
+
+    fn apply_unawaited(&mut self, requests: Vec<pb::InternalRaftRequest>) -> Vec<Outcome> {
         let entries = requests.into_iter().map(|request| {
             self.index += 1;
             Entry { position: Position::new(2, self.index), payload: Payload::Request(Box::new(request)) }

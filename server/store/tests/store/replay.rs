@@ -43,6 +43,17 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
+    fn unawaited_requests_have_same_effect_but_no_response(actions in actions(60)) {
+        let requests: Vec<_> = actions.iter().filter(|action| !matches!(action, Action::Read(_))).map(to_request).collect();
+        let (outcomes, awaited) = run(&requests, &[1]);
+        let expected: Vec<_> = outcomes.into_iter().flatten().map(|outcome| outcome.map(|_| Response::Empty)).collect();
+        let mut unawaited = TestStore::in_memory();
+        prop_assert_eq!(unawaited.apply_unawaited(requests), expected);
+        unawaited.wait_compaction(unawaited.store.compact_revision());
+        prop_assert_eq!(unawaited.store.hash().unwrap(), awaited.store.hash().unwrap());
+    }
+
+    #[test]
     fn apply_is_deterministic_across_batching_and_crashes(
         actions in actions(60),
         batch_sizes in proptest::collection::vec(0usize..8, 1..12),

@@ -238,3 +238,30 @@ fn read_only_txn_does_not_bump_revision() {
         assert_eq!(subject.txn(unset).responses, [pb::ResponseOp { response: None }]);
     });
 }
+
+#[test]
+fn compares_and_deletes_cover_every_page_of_their_range() {
+    for count in [255, 256, 257, 512, 700] {
+        let mut subject = TestStore::in_memory();
+        let names: Vec<String> = (0..count).map(|number| format!("k/{number:03}")).collect();
+        subject.apply_all(names.iter().map(|key| put(key, "same")).collect());
+        let all_are_same = pb::Compare {
+            key: bytes("k/"),
+            range_end: bytes("k0"),
+            target: pb::compare::CompareTarget::Value.into(),
+            target_union: Some(pb::compare::TargetUnion::Value(bytes("same"))),
+            ..Default::default()
+        };
+        let txn = pb::TxnRequest { compare: vec![all_are_same], ..Default::default() };
+        for expected in [true, false] {
+            assert_eq!(subject.store.read_txn(&txn).unwrap().succeeded, expected, "{count}");
+            let applied = subject.apply(pb::InternalRaftRequest { txn: Some(txn.clone()), ..Default::default() });
+            assert!(matches!(applied, Ok(Response::Txn(response)) if response.succeeded == expected), "{count}");
+            subject.put(&names[count - 1], "other");
+        }
+        let mut request = delete("k/", "k0");
+        request.delete_range.as_mut().unwrap().prev_kv = true;
+        let Ok(Response::DeleteRange(response)) = subject.apply(request) else { panic!("the delete has failed") };
+        assert_eq!((response.deleted as usize, keys(&response.prev_kvs)), (count, names));
+    }
+}

@@ -1,0 +1,90 @@
+//! Checks that applying and replaying entries needs no memory for what they only read.
+
+use std::time::Duration;
+
+use etcd_client::{Client, Compare, CompareOp, DeleteOptions, GetOptions, PutOptions, Txn, TxnOp};
+use quorate_e2e::binaries::Flavour;
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::resource_usage::ResourceUsage;
+use quorate_e2e::wait::{self, Check};
+
+const VALUE_BYTES: usize = 1 << 20;
+/// Each test reads or writes this many values, which is more than [`MAX_PEAK_BYTES`].
+const VALUES: usize = 320;
+/// Covers the memtables, the block cache, the newest watch events and the newest WAL entries.
+const MAX_PEAK_BYTES: u64 = 300 << 20;
+
+/// Waits until a member has applied the put of `done`, and checks its peak memory.
+async fn check_peak(cluster: &mut Cluster, at: usize) {
+    let mut client = cluster.members()[at].client().await.unwrap();
+    wait::until("the last write", Duration::from_secs(60), async || {
+        let count = client.get("done", None).await.map(|response| response.count());
+        Ok(if matches!(count, Ok(1)) { Check::Ready(()) } else { Check::Pending(format!("{count:?}")) })
+    })
+    .await
+    .unwrap();
+    let peak = ResourceUsage::from_pid(cluster.member(at).running().unwrap().pid()).unwrap().peak_rss_bytes;
+    println!("member {at} peaks at {} MiB", peak >> 20);
+    assert!(peak < MAX_PEAK_BYTES);
+}
+
+/// Sends a transaction to a follower. Only that member may need memory for the response, and not again in a replay.
+async fn check_txn(cluster: &mut Cluster, compares: Vec<Compare>, mut ops: Vec<TxnOp>) {
+    let receiver = (cluster.leader().await.unwrap() + 1) % 3;
+    ops.push(TxnOp::put("done", "", None));
+    let mut client = cluster.members()[receiver].client().await.unwrap();
+    // The response is too large for the client.
+    client.txn(Txn::new().when(compares).and_then(ops)).await.unwrap_err();
+    for at in (0..3).filter(|at| *at != receiver) {
+        check_peak(cluster, at).await;
+    }
+    cluster.kill_all().unwrap();
+    cluster.launch_all().await.unwrap();
+    for at in 0..3 {
+        check_peak(cluster, at).await;
+    }
+}
+
+async fn start() -> (Cluster, Client) {
+    let cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+    let mut client = cluster.members()[0].client().await.unwrap();
+    client.put("data/0", vec![1; VALUE_BYTES], None).await.unwrap();
+    (cluster, client)
+}
+
+#[tokio::test]
+async fn ranges_in_transaction_need_memory_only_at_receiving_member() {
+    let (mut cluster, _) = start().await;
+    let nested = Txn::new().and_then(vec![TxnOp::get("data/", Some(GetOptions::new().with_prefix())); VALUES / 10]);
+    check_txn(&mut cluster, Vec::new(), vec![TxnOp::txn(nested); 10]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs time"]
+async fn compared_and_deleted_values_need_memory_only_at_receiving_member() {
+    let (mut cluster, mut client) = start().await;
+    for key in 1..VALUES {
+        client.put(format!("data/{key}"), vec![1; VALUE_BYTES], None).await.unwrap();
+    }
+    // Resets the peaks.
+    cluster.kill_all().unwrap();
+    cluster.launch_all().await.unwrap();
+    let compare = Compare::value("data/", CompareOp::NotEqual, "").with_prefix();
+    let delete = TxnOp::delete("data/", Some(DeleteOptions::new().with_prefix().with_prev_key()));
+    check_txn(&mut cluster, vec![compare], vec![delete]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs time"]
+async fn follower_catches_up_on_small_entries_with_large_effects_in_little_memory() {
+    let (mut cluster, mut client) = start().await;
+    cluster.transfer_leadership(0).await.unwrap();
+    cluster.member(2).kill().unwrap();
+    for _ in 0..VALUES {
+        client.put("data/0", "", Some(PutOptions::new().with_ignore_value().with_prev_key())).await.unwrap();
+    }
+    client.put("done", "", None).await.unwrap();
+    cluster.launch(2).unwrap();
+    cluster.member(2).ready().await.unwrap();
+    check_peak(&mut cluster, 2).await;
+}
