@@ -9,11 +9,11 @@ use quorate_store::Store;
 /// Watch events stay in memory for one to two of these intervals, unless newer events evict them sooner. Slower
 /// watchers read from the store.
 const EVICTION_INTERVAL: Duration = Duration::from_secs(30);
-/// Interval between checks of the memtable size.
+/// Interval between checks of the write rate.
 const FLUSH_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// The store counts as idle if its memtables grow by less than this between two checks.
-const IDLE_GROWTH_BYTES: u64 = 64 << 10;
-/// Minimum memtable size worth flushing to an SST file when idle.
+/// The store counts as busy if at least this much is written between two checks.
+const BUSY_BYTES: u64 = 64 << 10;
+/// Minimum size worth flushing to an SST file when idle.
 const MIN_FLUSH_BYTES: u64 = 2 << 20;
 
 /// Periodically evicts old watch events from memory. Never returns.
@@ -29,7 +29,7 @@ pub async fn evict_old_events(store: Store) {
 /// Flushes the memtables when the store goes idle. RocksDB would otherwise keep them in memory until they are full.
 /// Never returns.
 pub async fn flush_when_idle(raft: consensus::Handle, store: Store) {
-    let mut before = 0;
+    let mut writes = Writes::default();
     loop {
         tokio::time::sleep(FLUSH_CHECK_INTERVAL).await;
         // A flush that runs out of space leaves the store read-only until it is reopened.
@@ -38,37 +38,63 @@ pub async fn flush_when_idle(raft: consensus::Handle, store: Store) {
         }
         let store = store.clone();
         // The task only fails on a panic, which terminates the process.
-        before = threads::spawn_blocking(move || flush_if_idle(&store, before)).await.unwrap_or_default();
+        writes = threads::spawn_blocking(move || flush_if_idle(&store, writes)).await.unwrap_or_default();
     }
 }
 
-/// Flushes if the memtables have barely grown from `before` bytes. Returns the size to pass to the next check.
-fn flush_if_idle(store: &Store, before: u64) -> u64 {
-    let now = store.unflushed_bytes();
-    if should_flush(before, now)
+fn flush_if_idle(store: &Store, mut writes: Writes) -> Writes {
+    if writes.has_burst_ended(store.written_bytes())
         && let Err(error) = store.flush()
     {
         tracing::debug!(%error, "failed to flush the store; its next write reports the reason");
     }
-    now
+    writes
 }
 
-fn should_flush(before: u64, now: u64) -> bool {
-    // A smaller size than before means that RocksDB has flushed a full memtable, so the store is busy.
-    now >= MIN_FLUSH_BYTES && (before..before + IDLE_GROWTH_BYTES).contains(&now)
+/// Tracks the write rate. A low rate never causes a flush, because each one adds an SST file that RocksDB doesn't merge.
+#[derive(Default)]
+struct Writes {
+    /// [`Store::written_bytes`] at the last check.
+    total_bytes: u64,
+    /// Bytes written in busy intervals since the last burst ended.
+    burst_bytes: u64,
+}
+
+impl Writes {
+    fn has_burst_ended(&mut self, total_bytes: u64) -> bool {
+        let bytes = total_bytes.saturating_sub(std::mem::replace(&mut self.total_bytes, total_bytes));
+        if bytes >= BUSY_BYTES {
+            self.burst_bytes += bytes;
+            return false;
+        }
+        let has_ended = self.burst_bytes >= MIN_FLUSH_BYTES;
+        if has_ended {
+            self.burst_bytes = 0;
+        }
+        has_ended
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Returns the checks that flush, given the bytes written before each one.
+    fn flushes(written: &[u64]) -> Vec<usize> {
+        let mut writes = Writes::default();
+        (0..written.len()).filter(|at| writes.has_burst_ended(writes.total_bytes + written[*at])).collect()
+    }
+
     #[test]
-    fn memtable_is_flushed_only_when_large_and_idle() {
+    fn store_is_flushed_once_after_burst() {
         const MIB: u64 = 1 << 20;
-        assert!(should_flush(9 * MIB, 9 * MIB));
-        assert!(should_flush(9 * MIB, 9 * MIB + 5000), "some clients renew a lock all the time");
-        assert!(!should_flush(8 * MIB, 9 * MIB), "it is busy");
-        assert!(!should_flush(15 * MIB, 3 * MIB), "it is so busy that it has filled a memtable");
-        assert!(!should_flush(MIB, MIB), "the SST file would be tiny");
+        assert_eq!(flushes(&[9 * MIB, MIB, 0, 0]), [2]);
+        assert_eq!(flushes(&[9 * MIB, 5000, 5000]), [1], "some clients renew a lock all the time");
+        assert_eq!(flushes(&[MIB, 0, MIB, 0]), [3], "the first SST file would be tiny");
+    }
+
+    #[test]
+    fn day_of_light_writes_causes_no_flush() {
+        assert!(flushes(&vec![BUSY_BYTES - 1; 43_200]).is_empty());
     }
 }

@@ -166,6 +166,11 @@ impl Store {
         backend.unflushed_bytes()
     }
 
+    /// Returns the bytes written since the start, or since the last installed snapshot.
+    pub fn written_bytes(&self) -> u64 {
+        self.shared.read().backend.written_bytes()
+    }
+
     /// Returns whether there is probably enough free space for [`Store::flush`]. After a flush hits ENOSPC, the store
     /// rejects writes until it is reopened.
     pub fn has_space_to_flush(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Checks that an idle member releases its memory.
+//! Checks that an idle member releases its memory, and that a quiet one doesn't flush for that.
 
 use std::time::Duration;
 
@@ -31,4 +31,19 @@ async fn idle_member_flushes_memtables_and_uses_under_60_mb() {
     })
     .await
     .unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs time"]
+async fn quiet_member_writes_no_sst_files() {
+    let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+    // The rate is the subject. These puts span four checks for idleness.
+    let mut pace = tokio::time::interval(Duration::from_millis(200));
+    let before = cluster.members()[0].largest_sst();
+    for _ in 0..40 {
+        pace.tick().await;
+        client.put("key", vec![b'x'; 500], None).await.unwrap();
+    }
+    assert_eq!(cluster.members()[0].largest_sst(), before);
 }

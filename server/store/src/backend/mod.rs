@@ -134,8 +134,13 @@ pub trait Backend: View + Send + Sync {
     /// Makes all earlier writes durable.
     fn flush(&self) -> Result<(), Error>;
 
-    /// Returns the size of the memtables.
+    /// Returns the memory of the memtables, which grows in steps of [`MEMTABLE_BLOCK_BYTES`].
     fn unflushed_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Returns the bytes written to the memtables since the backend was opened.
+    fn written_bytes(&self) -> u64 {
         0
     }
 

@@ -8,7 +8,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use quorate_machine::background::YieldTimer;
@@ -66,6 +66,11 @@ const FLUSH_OVERHEAD_BYTES: u64 = 256 << 10;
 const READAHEAD_BYTES: usize = 1 << 20;
 /// Writeback of an SST file starts after this many bytes. One fsync of the whole file would stall the WAL's fsyncs.
 const WRITEBACK_BYTES: u64 = 1 << 20;
+/// Size of the SST files that compactions write.
+const SST_FILE_BYTES: u64 = SST_COMPACTION_BYTES / 4;
+/// Size above which RocksDB rewrites a `MANIFEST` that is mostly obsolete. Every Raft snapshot contains that file, and
+/// the default is 1 GiB.
+const MAX_MANIFEST_BYTES: usize = 2 << 20;
 
 /// RocksDB on the machine's file system.
 #[derive(Debug, Clone, Copy, Default)]
@@ -97,6 +102,7 @@ pub struct RocksBackend {
     /// Identifies this database in its checkpoints, so that their SST files can be compared by name. It is chosen at
     /// random on each open, because RocksDB guarantees unique SST file names only while the database stays open.
     source: u64,
+    written_bytes: AtomicU64,
     corruption: CorruptionTracker,
     disk_full_gate: DiskFullGate,
 }
@@ -155,6 +161,7 @@ impl RocksBackend {
             write,
             discard: DeleteOnDrop { dir: dir.to_owned(), is_armed: AtomicBool::new(false) },
             source: rand::random(),
+            written_bytes: AtomicU64::new(0),
             corruption,
             disk_full_gate,
         }
@@ -455,6 +462,7 @@ impl Backend for RocksBackend {
                 None => changes.delete_cf(self.family(*family)?, key),
             }
         }
+        self.written_bytes.fetch_add(changes.size_in_bytes() as u64, Ordering::Relaxed);
         self.check_corruption(self.db.write_opt(changes, &self.write))
     }
 
@@ -466,6 +474,10 @@ impl Backend for RocksBackend {
 
     fn unflushed_bytes(&self) -> u64 {
         self.total_property(rocksdb::properties::CUR_SIZE_ALL_MEM_TABLES)
+    }
+
+    fn written_bytes(&self) -> u64 {
+        self.written_bytes.load(Ordering::Relaxed)
     }
 
     fn has_space_to_flush(&self) -> bool {
@@ -480,13 +492,18 @@ impl Backend for RocksBackend {
         for family in Family::ALL {
             let handle = self.family(family)?;
             let sst_files = sst_files.iter().filter(|table| table.column_family_name == family.name());
-            let mut ends: Vec<&[u8]> = sst_files.filter_map(|table| table.end_key.as_deref()).collect();
+            let mut ends: Vec<_> =
+                sst_files.filter_map(|table| Some((table.end_key.as_deref()?, table.size as u64))).collect();
             ends.sort_unstable();
-            // Compact one SST file at a time. A single full compaction would temporarily double the disk usage.
-            let mut from: Option<Vec<u8>> = None;
-            for end in ends {
-                self.db.compact_range_cf_opt(handle, from.as_deref(), Some(end), &options);
-                from = Some([end, &[0]].concat());
+            // Compact one large SST file at a time, or several small ones, which merges them. A single full compaction
+            // would temporarily double the disk usage.
+            let (mut from, mut bytes) = (None::<Vec<u8>>, 0);
+            for (end, file_bytes) in ends {
+                bytes += file_bytes;
+                if bytes >= SST_FILE_BYTES / 4 {
+                    self.db.compact_range_cf_opt(handle, from.as_deref(), Some(end), &options);
+                    (from, bytes) = (Some([end, &[0]].concat()), 0);
+                }
             }
             self.db.compact_range_cf_opt(handle, from.as_deref(), None::<&[u8]>, &options);
         }
@@ -535,6 +552,7 @@ fn settings(
     database.set_bytes_per_sync(WRITEBACK_BYTES);
     // Only one thread writes at a time, so support for concurrent writes would only cost time.
     database.set_allow_concurrent_memtable_write(false);
+    database.set_max_manifest_file_size(MAX_MANIFEST_BYTES);
     database.set_keep_log_file_num(2);
     database.set_max_log_file_size(1 << 20);
     database.set_log_level(LogLevel::Warn);
@@ -570,7 +588,7 @@ fn family_settings(family: Family, options: &Options, cache: &Cache) -> rocksdb:
     // trigger a compaction.
     settings.set_max_bytes_for_level_base(SST_COMPACTION_BYTES / 2);
     settings.set_max_compaction_bytes(SST_COMPACTION_BYTES / 2);
-    settings.set_target_file_size_base(SST_COMPACTION_BYTES / 4);
+    settings.set_target_file_size_base(SST_FILE_BYTES);
     settings.set_arena_block_size(MEMTABLE_BLOCK_BYTES);
     settings.set_write_buffer_size(match family {
         Family::Key => options.write_buffer_bytes,
@@ -599,6 +617,20 @@ mod tests {
             let line = format!("{limit}={}\n", SST_COMPACTION_BYTES / 2);
             assert_eq!(settings.matches(&line).count(), Family::ALL.len(), "{limit}: {settings}");
         }
+    }
+
+    #[test]
+    fn compact_merges_small_sst_files() {
+        let (_dir, rocks) = open();
+        let keys: Vec<_> = (2..22).map(|main| RowKey::put(crate::kv::revision::Revision::new(main, 0))).collect();
+        for key in &keys {
+            rocks.write(Batch { rows: vec![(*key, Bytes::from_static(b"row"))], ..Batch::default() }).unwrap();
+            rocks.flush().unwrap();
+        }
+        // The first run skips the files that background compactions write meanwhile.
+        (0..2).for_each(|_| rocks.compact().unwrap());
+        assert_eq!(rocks.db.live_files().unwrap().len(), 1);
+        assert!(rocks.rows(&keys).unwrap().iter().all(Option::is_some));
     }
 
     #[test]
