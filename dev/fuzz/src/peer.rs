@@ -5,6 +5,7 @@ use std::fmt::Debug;
 use prost::Message;
 use quorate_consensus as consensus;
 use quorate_consensus::transport::wire;
+use quorate_proto::peer;
 
 use crate::{Verdict, rejected};
 
@@ -14,7 +15,10 @@ pub fn message(input: &[u8]) -> Verdict {
     let Some((kind, message)) = input.split_first() else { return Verdict::Rejected };
     match kind % 7 {
         0 => check(message, |request| wire::append_request_from_wire(request).map(wire::append_request)),
-        1 => check(message, |response| wire::append_response(response).map(wire::append_response_to_wire)),
+        1 => check(message, |response| {
+            let prev = wire::log_id_from_wire(Some(peer::LogId { term: 1, index: 1 }))?;
+            wire::append_response(response, prev, prev).map(wire::append_response_to_wire)
+        }),
         2 => check(message, |request| wire::vote_request_from_wire(request).map(wire::vote_request)),
         3 => check(message, |response| wire::vote_response(response).map(wire::vote_response_to_wire)),
         4 => check(message, |request| {

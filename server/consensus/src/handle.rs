@@ -398,9 +398,9 @@ impl Handle {
             return reason;
         }
         let native = self.0.native.wait().await;
-        // The full metrics change with every request, but these rarely do. Their channel closes when openraft exits.
-        let mut server = native.core.raft.server_metrics();
-        while server.changed().await.is_ok() {}
+        // The metrics change with every request, but the vote rarely does. Its channel closes when openraft exits.
+        let mut vote = native.core.raft.watch_vote_progress();
+        while vote.changed().await.is_ok() {}
         if let Some(reason) = native.apply_failure.borrow().clone() {
             return reason;
         }
@@ -421,7 +421,7 @@ impl Handle {
 
 impl Core {
     pub async fn shutdown(&self) {
-        if let Err(error) = self.raft.shutdown().await {
+        if let Err(error) = self.raft.try_shutdown().await {
             tracing::warn!(%error, "raft did not shut down cleanly");
         }
     }

@@ -15,8 +15,10 @@
 //! test these decisions.
 //!
 //! Only this crate uses openraft, which counts indexes and terms from 0. Other crates see etcd's numbers, which begin
-//! at 1.
+//! at 1. The tests in `contract` check the behaviour of openraft that this crate relies on.
 
+#[cfg(test)]
+mod contract;
 mod election;
 mod handle;
 mod integrity;
@@ -24,6 +26,7 @@ mod membership;
 mod mixed;
 mod observer;
 mod request;
+mod role;
 mod snapshot;
 mod start;
 mod status;

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use openraft::storage::{RaftLogReader, RaftLogStorage};
 use openraft::{Config, Raft, SnapshotPolicy};
 use quorate_format::position::Position;
 use quorate_member::identity::Identity;
@@ -30,13 +29,14 @@ use super::request::propose::Proposals;
 use super::request::proposer::Proposer;
 use super::request::quorum::ConfirmationLimiter;
 use super::request::read::{self, Reads};
+use super::role::RoleWatch;
 use super::snapshot::schedule;
 use super::status::{self, Status};
 use super::storage::log_store::LogStore;
 use super::storage::state_machine::{ForwardedProposals, StateMachine};
 use super::timing::Timing;
 use super::transport::Transport;
-use super::types::{self, Peer, TypeConfig};
+use super::types::{Peer, TypeConfig};
 
 pub struct Options {
     pub identity: Identity,
@@ -67,8 +67,6 @@ pub struct Options {
 pub enum Error {
     #[error("failed to replay the WAL into the store")]
     Replay(#[source] io::Error),
-    #[error("failed to record that this member is no longer the leader")]
-    StepDown(#[source] io::Error),
     #[error("invalid raft settings: {0}")]
     Settings(String),
     #[error("raft did not start: {0}")]
@@ -142,12 +140,13 @@ impl Startup {
     pub async fn start(self, writer: Writer, min_campaign_log: Position) -> Result<Handle, Error> {
         let Self { options, handle, status, applied } = self;
         let (inner, identity) = (&handle.0, options.identity);
-        let mut log = LogStore::new(inner.wal.clone()).with_store(inner.store.clone());
+        let log = LogStore::new(inner.wal.clone()).with_store(inner.store.clone());
         let forwarded = Arc::new(ForwardedProposals::default());
         let replayed = replay(&options, &inner.wal, &log, writer, forwarded.clone(), applied).await;
         let machine = replayed.map_err(Error::Replay)?;
         let apply_failure = machine.failure();
-        let was_leader = step_down(&mut log, identity.member_id).await.map_err(Error::StepDown)?;
+        let was_leader =
+            inner.wal.state().is_some_and(|state| state.vote_committed && state.vote == identity.member_id);
 
         let raft = Raft::new(identity.member_id, Arc::new(config(&options)?), inner.transport.clone(), log, machine)
             .await
@@ -156,7 +155,7 @@ impl Startup {
         let last_leader_contact = Arc::new(parking_lot::Mutex::new(Instant::now()));
         let check_quorum =
             CheckQuorum::new(identity.member_id, raft.metrics(), last_leader_contact.clone(), options.election);
-        status::spawn_tracker(status, identity, raft.server_metrics(), check_quorum, inner.leader_changes.clone());
+        status::spawn_tracker(status, identity, RoleWatch::new(&raft), check_quorum, inner.leader_changes.clone());
         inner.transport.track_membership(inner.status.clone());
         let core = Arc::new(Core {
             raft,
@@ -250,38 +249,23 @@ fn check_reported_terms(inner: &Arc<Inner>) {
     });
 }
 
-/// Steps down if the WAL shows that this member was leader before the restart. Returns whether it was.
-///
-/// openraft would resume leadership in the same term, without an election. But a leader may acknowledge entries that a
-/// quorum of the others has on disk while its own disk doesn't. After a crash of all members, it would return with a
-/// shorter log and overwrite theirs. An election compares the logs first.
-async fn step_down(log: &mut LogStore, member_id: u64) -> io::Result<bool> {
-    let leader_vote = log.read_vote().await?.filter(|vote| types::elected(vote) == Some(member_id));
-    let Some(mut vote) = leader_vote else { return Ok(false) };
-    vote.committed = false;
-    log.save_vote(&vote).await?;
-    Ok(true)
-}
-
 fn config(options: &Options) -> Result<Config, Error> {
     // openraft uses `election_timeout_max` as the leader lease. Followers reject other candidates for this long after a
     // leader RPC, and the leader accepts proposals for this long after a quorum acknowledgement. The lease must expire
     // just before followers campaign, or they would get no votes.
-    //
-    // openraft uses `election_timeout_min` as the timeout of vote RPCs. They include an fsync, so it is as long as
-    // possible.
     let lease_ms = options.election.as_millis() as u64 * 9 / 10;
     let config = Config {
         cluster_name: format!("{:x}", options.identity.cluster_id),
         // Serves only as the heartbeat RPC timeout. Must be below the election timeouts.
         heartbeat_interval: lease_ms.saturating_sub(2),
+        // How long the target of a leadership transfer waits for the leader's last entries.
         election_timeout_min: lease_ms.saturating_sub(1),
         election_timeout_max: lease_ms,
         // The `election` module has its own timers for elections and heartbeats.
         enable_tick: false,
         enable_elect: false,
-        // A leader without a quorum suspends its heartbeats, so that its remaining followers can help elect a new
-        // leader.
+        // A leader without a quorum suspends its heartbeats, appends and snapshots for this long, so that its remaining
+        // followers can help elect a new leader.
         quorum_loss_probe_interval: Some(2 * lease_ms),
         enable_pre_vote: Some(options.pre_vote),
         // Covers the whole transfer, so it is generous. `snapshot::send` aborts stalled transfers itself.
@@ -292,7 +276,7 @@ fn config(options: &Options) -> Result<Config, Error> {
         purge_batch_size: options.purge_batch,
         replication_lag_threshold: u64::MAX / 2,
         // For snapshot transfers. Appends have their own backoff, in `transport::network`.
-        backoff: "50ms 100ms 200ms ..1s".to_owned(),
+        backoff: Some("50ms 100ms 200ms ..1s".to_owned()),
         ..Config::default()
     };
     config.validate().map_err(|error| Error::Settings(error.to_string()))

@@ -4,8 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use openraft::alias::WatchReceiverOf;
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use quorate_member::identity::Identity;
 use quorate_member::wakeups;
@@ -13,6 +11,7 @@ use tokio::sync::watch;
 
 use super::election::check_quorum::CheckQuorum;
 use super::membership::{convert, logging};
+use super::role::RoleWatch;
 use super::types::{self, TypeConfig};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -69,23 +68,23 @@ fn log_leader(own: u64, before: u64, now: &Status) {
 pub fn spawn_tracker(
     status: watch::Sender<Status>,
     own: Identity,
-    mut metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    mut role: RoleWatch,
     check_quorum: CheckQuorum,
     leader_changes: Arc<AtomicU64>,
 ) {
-    let first = Status::from_metrics(&metrics.borrow_and_update());
+    let first = Status::from_metrics(role.current());
     update(&status, first, own, &leader_changes);
     tokio::spawn(async move {
         let mut idle = Duration::ZERO;
         loop {
             let pause = wakeups::after(idle, check_quorum.check_interval());
-            let has_changed = match tokio::time::timeout(pause, metrics.changed()).await {
+            let has_changed = match tokio::time::timeout(pause, role.changed()).await {
                 Ok(Ok(())) => true,
                 Ok(Err(_)) => return,
                 // Recheck on timeout too: the leader may have become unresponsive, or responsive again.
                 Err(_) => false,
             };
-            let mut now = Status::from_metrics(&metrics.borrow_and_update());
+            let mut now = Status::from_metrics(role.current());
             let alive_for = check_quorum.alive_for(now.leader);
             if alive_for.is_none() {
                 now.leader = 0;
@@ -136,6 +135,7 @@ mod tests {
                 vote: types::vote(7, voted_for, committed).unwrap(),
                 state: openraft::ServerState::Follower,
                 current_leader: Some(5),
+                last_leader_contact: None,
                 membership_config: Arc::default(),
                 committed_membership_config: Arc::default(),
             };

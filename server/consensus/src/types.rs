@@ -27,7 +27,9 @@ impl RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = leader_id_std::LeaderId<u64, u64>;
     type Vote = openraft::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<Proposal, u64, Peer>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, Peer>;
+    type Payload = openraft::EntryPayload<Proposal, Membership>;
     type Entry = openraft::Entry<CommittedLeaderId<u64>, Self::Payload>;
     type AsyncRuntime = openraft::TokioRuntime;
     type Responder<T>

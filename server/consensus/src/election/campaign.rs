@@ -26,6 +26,7 @@ use quorate_tls::net::dial::Dialer;
 
 use super::policy::{ElectionAction, ElectionPolicy, ElectionState, VoterRank};
 use crate::handle::{Core, Error};
+use crate::role::RoleWatch;
 use crate::transport::{DEFAULT_PEER_PORT, NO_MEMBER};
 use crate::types::{self, LogId, Peer, TypeConfig, Vote};
 
@@ -47,7 +48,7 @@ pub fn start(core: Weak<Core>, options: CampaignOptions) {
     let mut policy = ElectionPolicy::new(heartbeat, election, rand::random());
     let mut log = CampaignLog::default();
     tokio::spawn(async move {
-        let Some(mut metrics) = core.upgrade().map(|core| core.raft.server_metrics()) else { return };
+        let Some(mut role) = core.upgrade().map(|core| RoleWatch::new(&core.raft)) else { return };
         loop {
             let Some(core) = core.upgrade() else { return };
             let Ok(pause) = core.tick_election(&mut policy, &mut log, pre_vote).await else { return };
@@ -56,8 +57,8 @@ pub fn start(core: Weak<Core>, options: CampaignOptions) {
                 tokio::time::sleep(pause).await;
                 continue;
             }
-            // The metrics don't show a leadership transfer. One tick per election timeout finds it before it times out.
-            match tokio::time::timeout(wakeups::next(election), metrics.changed()).await {
+            // The role doesn't show a leadership transfer. One tick per election timeout finds it before it times out.
+            match tokio::time::timeout(wakeups::next(election), role.changed()).await {
                 // Let an election finish first: a tick during one picks the long timeout of competing candidates.
                 Ok(Ok(())) => tokio::time::sleep(heartbeat / 2).await,
                 Ok(Err(_)) => return,
@@ -143,7 +144,7 @@ impl Core {
     }
 
     /// Drops the leader lease, so that this member can vote for another candidate immediately.
-    async fn forget_leader(&self, leader: Vote) {
+    pub(crate) async fn forget_leader(&self, leader: Vote) {
         tracing::info!(leader = format!("{:x}", leader.leader_id.voted_for), "the leader's process has exited");
         self.transport.activity_log().on_unreachable(leader.leader_id.voted_for, "connection refused");
         // Use a leadership transfer to a nonexistent member to make openraft drop the leader lease. It has no other

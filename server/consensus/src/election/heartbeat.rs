@@ -58,6 +58,7 @@ mod tests {
             vote: types::vote(1, 2, true).unwrap(),
             state,
             current_leader: None,
+            last_leader_contact: None,
             membership_config: members.clone(),
             committed_membership_config: members,
         }

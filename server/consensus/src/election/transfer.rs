@@ -87,7 +87,7 @@ impl Core {
         let request = VoteRequest::<TypeConfig> {
             vote: types::vote(term + 1, target, false).unwrap_or(vote),
             last_log_id: types::log_id(Position::new(term, u64::MAX)),
-            leadership_transfer: true,
+            leadership_transfer_from: Some(vote),
         };
         Ok(self.raft.vote(request).await.map_err(|_| Error::Stopped)?.vote_granted)
     }

@@ -37,8 +37,7 @@ pub fn entry(members: Vec<(u64, Vec<String>, bool)>) -> Result<Bytes, Error> {
     let voters: BTreeSet<u64> = members.iter().filter(|(_, _, learner)| !learner).map(|(id, _, _)| *id).collect();
     let nodes: BTreeMap<u64, Peer> =
         members.into_iter().map(|(id, peer_urls, learner)| (id, Peer { peer_urls, wants_vote: !learner })).collect();
-    let membership = Membership::new(vec![voters], nodes).map_err(|error| Error::Invalid(error.to_string()))?;
-    Ok(encode(&membership))
+    Ok(encode(&validate(vec![voters], nodes)?))
 }
 
 /// Returns the members of an encoded membership.
@@ -81,6 +80,13 @@ fn from_peer(stored: peer::Membership) -> Result<Membership, Error> {
     if configs.is_empty() && nodes.is_empty() {
         return Ok(Membership::default());
     }
+    validate(configs, nodes)
+}
+
+fn validate(configs: Vec<BTreeSet<u64>>, nodes: BTreeMap<u64, Peer>) -> Result<Membership, Error> {
+    if configs.iter().any(BTreeSet::is_empty) {
+        return Err(Error::Invalid("it has no voters".to_owned()));
+    }
     Membership::new(configs, nodes).map_err(|error| Error::Invalid(error.to_string()))
 }
 
@@ -99,6 +105,13 @@ mod tests {
         let membership =
             Membership::new(vec![BTreeSet::from([1, 2]), BTreeSet::from([2, 3])], nodes(&[1, 2, 3, 4])).unwrap();
         assert_eq!(decode(&encode(&membership)).unwrap(), membership);
+    }
+
+    #[test]
+    fn empty_voter_set_is_rejected() {
+        assert!(matches!(entry(vec![(1, Vec::new(), true)]), Err(Error::Invalid(_))));
+        let stored = peer::Membership { configs: vec![peer::VoterSet::default()], members: Vec::new() };
+        assert!(matches!(from_peer(stored), Err(Error::Invalid(_))));
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! The membership loop. The leader promotes pending voters that have caught up, and leaves any joint consensus that a
-//! previous leader entered. Every member checks whether it has been removed.
+//! leader of an earlier release entered. Every member checks whether it has been removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use super::reconfigure::{Change, Reconfigurator};
 use super::removal::{self, PROBE_INTERVAL, RemovalDetector};
 use crate::handle::{Core, Error};
 use crate::request::quorum;
+use crate::role::RoleWatch;
 use crate::transport::probe;
 use crate::types::{Membership, StoredMembership};
 
@@ -25,7 +26,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 pub fn start(members: &Arc<Reconfigurator>, is_stalled: watch::Receiver<bool>, seed_urls: Vec<String>) {
     let mut removed = members.core.integrity.removed();
     let mut removal = RemovalDetector::new(members.core.transport.timing().rpc, Instant::now());
-    let (mut metrics, mut status) = (members.core.raft.server_metrics(), members.core.status.clone());
+    let (mut role, mut status) = (RoleWatch::new(&members.core.raft), members.core.status.clone());
     let members = Arc::downgrade(members);
     tokio::spawn(async move {
         let mut has_had_leader = false;
@@ -36,7 +37,7 @@ pub fn start(members: &Arc<Reconfigurator>, is_stalled: watch::Receiver<bool>, s
         loop {
             let is_due = tokio::select! {
                 () = tokio::time::sleep(wakeups::after(idle, CHECK_INTERVAL)) => true,
-                _ = metrics.changed(), if !idle.is_zero() => false,
+                _ = role.changed(), if !idle.is_zero() => false,
                 _ = status.changed(), if !idle.is_zero() => false,
                 _ = removed.wait_for(|removed| *removed) => return,
             };

@@ -327,7 +327,8 @@ impl Reconfigurator {
         Self { core, rules, reconfiguring: tokio::sync::Mutex::default(), leader_changes }
     }
 
-    /// Leaves joint consensus if a membership change was interrupted between its two entries.
+    /// Leaves joint consensus if a membership change was interrupted between its two entries. Only earlier releases
+    /// enter it: a change of one voter takes a single entry.
     pub(crate) async fn finish_joint_change(&self) -> Result<(), Error> {
         let membership = self.core.membership();
         match membership.membership().get_joint_config().as_slice() {
@@ -349,7 +350,11 @@ impl Reconfigurator {
             Precondition::LastMembershipLogId { last_membership_log_id: *membership.log_id() };
         match self.core.raft.change_membership_if(change, false, [unchanged]).await {
             Ok(_) => Ok(()),
-            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Err(Error::NotLeader),
+            // A new leader may change the membership only once its first entry is committed. Callers retry.
+            Err(RaftError::APIError(
+                ClientWriteError::ForwardToLeader(_)
+                | ClientWriteError::ChangeMembershipError(ChangeMembershipError::UncommittedLeaderLog(_)),
+            )) => Err(Error::NotLeader),
             Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                 ChangeMembershipError::EmptyMembership(_),
             ))) => Err(Error::Change(Refusal::LastVoter)),

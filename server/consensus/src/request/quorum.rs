@@ -12,7 +12,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::ReadPolicy;
 use openraft::errors::{LinearizableReadError, RaftError};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use quorate_format::position::Position;
 use quorate_proto::peer;
@@ -157,9 +157,9 @@ impl Core {
             let _permit = permit;
             let call = transport.append_once(target, &[], wire::append_request(heartbeat));
             let response = tokio::time::timeout(transport.timing().rpc, call).await.ok()?.ok()?;
-            wire::append_response(response).ok()
+            wire::append_response(response, None, None).ok()
         });
-        matches!(call.await, Ok(Some(AppendEntriesResponse::Success)))
+        matches!(call.await, Ok(Some(Ok(_))))
     }
 }
 

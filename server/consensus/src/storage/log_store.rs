@@ -120,8 +120,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
         stream::iter(queued)
     }
 
+    /// Returns the vote with which openraft starts. It is never committed, so the member starts without a leader.
+    ///
+    /// Otherwise a former leader would campaign before it knows its peers' logs. A follower would grant that leader a
+    /// new lease, which delays the first election after a restart of all members.
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.wal.state().and_then(|state| types::vote(state.term, state.vote, state.vote_committed)))
+        Ok(self.wal.state().and_then(|state| types::vote(state.term, state.vote, false)))
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
+use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use prost::Message;
 use quorate_member::wakeups;
 use quorate_proto::peer::{AppendRequest, AppendResponse};
 use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::network::rpc_error;
 use super::{C, Transport, framed, wire};
@@ -69,8 +71,7 @@ where
             () = sent.closed() => None,
             request = input.next() => request,
         }?;
-        let prev = request.prev_log_id;
-        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
+        let (prev, last) = (request.prev_log_id, request.last_log_id());
         let (term, request) = (request.vote.leader_id.term, wire::append_request(request));
         if protocol == Protocol::Grpc || framed::appends::has_response(&request, Option::is_none(&last_sent)) {
             permit.send((term, prev, last));
@@ -83,6 +84,20 @@ where
         let bytes = request.encoded_len();
         Some((AppendRequest { sum, ..request }, (input, sent, transport, Some(last), bytes)))
     })
+}
+
+/// Pulls each requested item of `input` in a task, which completes even if the returned stream isn't polled again.
+///
+/// HTTP/2 flow control can suspend a request stream for as long as the follower hangs. openraft holds a lock while it
+/// reads entries for a request, and a purge of the log waits for that lock.
+pub fn pull_in_tasks<T: Send + 'static>(
+    input: impl Stream<Item = T> + Send + 'static,
+) -> impl Stream<Item = T> + Send + Unpin {
+    let pull = |input: BoxStream<'static, T>| async {
+        let (item, input) = AbortOnDropHandle::new(tokio::spawn(input.into_future())).await.ok()?;
+        Some((item?, input))
+    };
+    futures::stream::unfold(input.boxed(), pull).boxed()
 }
 
 /// Awaits a response, polling `should_abort` every `poll_interval`. Returns `None` once that is true.
@@ -115,19 +130,24 @@ fn is_stalled(transport: &Transport, protocol: Protocol, silent_ticks: u32) -> b
 
 /// Returns the response side of an append stream, and records the follower's acknowledgements. Ends after the first
 /// append that isn't fully accepted.
+///
+/// openraft polls it to its end, even after a leader change. So it must end although the follower is silent.
 pub fn read_results(
     responses: impl Stream<Item = Result<AppendResponse, tonic::Status>> + Unpin,
     in_flight: mpsc::Receiver<InFlight>,
     target: u64,
     transport: Transport,
     protocol: Protocol,
-) -> impl Stream<Item = Result<StreamAppendResult<C>, RPCError<C>>> {
+) -> impl Stream<Item = Result<AppendResult<C>, RPCError<C>>> {
+    let own_term = |transport: &Transport| Some(transport.integrity().wal()?.state()?.term);
+    let opened_in = own_term(&transport);
     futures::stream::unfold(Some((responses, in_flight, transport)), move |state| async move {
         let (mut responses, mut in_flight, transport) = state?;
         let mut silent_ticks = 0;
         let should_abort = || {
-            silent_ticks += u32::from(!in_flight.is_empty());
-            is_stalled(&transport, protocol, silent_ticks)
+            // After the last request, the follower owes the end of the stream.
+            silent_ticks += u32::from(!in_flight.is_empty() || in_flight.is_closed());
+            is_stalled(&transport, protocol, silent_ticks) || own_term(&transport) != opened_in
         };
         let Some(response) = await_unless(responses.next(), transport.timing().rpc, should_abort).await else {
             let reason = "the follower acknowledges nothing";
@@ -138,8 +158,8 @@ pub fn read_results(
             Err(status) => return Some((Err(rpc_error(status)), None)),
         };
         let (term, prev, last) = in_flight.recv().await?;
-        match wire::append_response(response) {
-            Ok(AppendEntriesResponse::Success) => {
+        match wire::append_response(response, prev, last) {
+            Ok(Ok(matched)) if matched == last => {
                 transport.integrity().acknowledged.record(
                     target,
                     types::term(term),
@@ -147,17 +167,7 @@ pub fn read_results(
                 );
                 Some((Ok(Ok(last)), Some((responses, in_flight, transport))))
             }
-            Ok(AppendEntriesResponse::PartialSuccess(matched)) => Some((Ok(Ok(matched)), None)),
-            Ok(AppendEntriesResponse::HigherVote(vote)) => Some((Ok(Err(StreamAppendError::HigherVote(vote))), None)),
-            Ok(AppendEntriesResponse::Conflict) => match prev {
-                Some(prev) => Some((Ok(Err(StreamAppendError::Conflict(prev))), None)),
-                None => Some((
-                    Err(RPCError::Network(NetworkError::from_string(
-                        "the follower reports a conflict at the start of the log",
-                    ))),
-                    None,
-                )),
-            },
+            Ok(result) => Some((Ok(result), None)),
             Err(error) => Some((Err(RPCError::Network(NetworkError::new(&error))), None)),
         }
     })
@@ -167,12 +177,15 @@ pub fn read_results(
 mod tests {
     use std::sync::Arc;
 
+    use futures::FutureExt;
+    use openraft::storage::RaftLogStorage;
     use quorate_store::backend::MemoryBackend;
     use quorate_store::{self as store, Store};
 
     use super::*;
     use crate::integrity::heartbeat_state::HeartbeatState;
     use crate::integrity::state::Integrity;
+    use crate::storage::log_store::LogStore;
     use crate::transport::peer::tests::{Fixture, OWN_ID, PEER_ID, TEST_TIMEOUT, transport};
 
     #[test]
@@ -197,6 +210,38 @@ mod tests {
         heartbeats.set_disk_full(true);
         assert!(matches!(tokio::time::timeout(TEST_TIMEOUT, results.next()).await.unwrap(), Some(Err(_))));
         assert!(results.next().await.is_none() && sent.is_closed());
+    }
+
+    #[tokio::test]
+    async fn deposed_leader_aborts_silent_append_stream() {
+        let (store, _writer) = Store::open_on(Arc::new(MemoryBackend::default()), store::Options::default()).unwrap();
+        let fixture = Fixture::new();
+        let wal = fixture.create_wal(&[OWN_ID]);
+        let integrity = Integrity::new(OWN_ID, wal.clone(), Arc::new(HeartbeatState::new(OWN_ID, store, || 1)));
+        let transport = transport(Duration::from_millis(1)).with_integrity(Arc::new(integrity));
+        let (_sent, in_flight) = mpsc::channel(1);
+        let results = read_results(futures::stream::pending(), in_flight, PEER_ID, transport, Protocol::Grpc);
+        LogStore::new(wal).save_vote(&types::vote(5, PEER_ID, true).unwrap()).await.unwrap();
+        assert_eq!(tokio::time::timeout(TEST_TIMEOUT, results.count()).await, Ok(1));
+    }
+
+    #[tokio::test]
+    async fn framed_stream_is_aborted_if_follower_ignores_its_end() {
+        let (_, in_flight) = mpsc::channel(1);
+        let transport = transport(Duration::from_millis(1));
+        let results = read_results(futures::stream::pending(), in_flight, PEER_ID, transport, Protocol::Framed);
+        assert_eq!(tokio::time::timeout(TEST_TIMEOUT, results.count()).await, Ok(1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn suspended_stream_completes_only_requested_read() {
+        let (done, mut reads) = mpsc::channel(2);
+        let input = futures::stream::repeat(()).then(|()| tokio::task::yield_now());
+        let mut requests = pull_in_tasks(input.map(move |()| done.try_send(()).unwrap()));
+        assert_eq!(requests.next().now_or_never(), None);
+        assert_eq!(tokio::time::timeout(TEST_TIMEOUT, reads.recv()).await, Ok(Some(())));
+        assert!(tokio::time::timeout(TEST_TIMEOUT, reads.recv()).await.is_err());
+        assert_eq!(requests.next().now_or_never(), Some(Some(())));
     }
 
     #[tokio::test]

@@ -8,15 +8,14 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use quorate_backoff::Backoff;
 use quorate_proto::peer::peer_client::PeerClient;
 use tokio::sync::mpsc;
 use tonic::transport::Channel;
 
-use super::append_stream::{APPENDS_IN_FLIGHT_MAX, Protocol, read_results, send_requests};
+use super::append_stream::{APPENDS_IN_FLIGHT_MAX, Protocol, pull_in_tasks, read_results, send_requests};
 use super::framed::appends::{self, Upgrade};
 use super::framed::commits;
 use super::{Traffic, Transport, wire};
@@ -28,11 +27,9 @@ use crate::types::{self, Peer, TypeConfig, Vote};
 
 type C = TypeConfig;
 
-/// Backoff for reopening an append stream. Short, because the quorum may depend on the follower.
-const REOPEN_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(100));
-/// Delay of each append after a failure, until the follower acknowledges one. It doesn't grow with an outage, because
-/// openraft also applies it to the first two appends after the follower's return.
-const APPEND_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Delay before a failed append stream is reopened, and between its appends until the follower acknowledges one. It
+/// doesn't grow with an outage, because the quorum may depend on the follower.
+const APPEND_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Maximum delay before a failed snapshot transfer is retried.
 const MAX_SNAPSHOT_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Delay before a failed checkpoint is retried. Short, because the quorum may depend on the follower that needs it.
@@ -62,8 +59,6 @@ pub struct Network {
     traffic: Traffic,
     /// Baseline for detecting late heartbeats: the next one is due one interval after it.
     last_heartbeat: Option<Instant>,
-    /// Exists while attempts to open an append stream fail.
-    reopen: Option<Backoff>,
     upgrade: Upgrade,
 }
 
@@ -75,7 +70,6 @@ impl Network {
             peer_urls: node.peer_urls.clone(),
             traffic,
             last_heartbeat: None,
-            reopen: None,
             upgrade: Upgrade::default(),
         }
     }
@@ -154,7 +148,8 @@ impl RaftNetworkV2<C> for Network {
         &mut self,
         rpc: AppendEntriesRequest<C>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
+    ) -> Result<AppendResult<C>, RPCError<C>> {
+        let (prev_id, last_id) = (rpc.prev_log_id, rpc.last_log_id());
         let mut message = wire::append_request(rpc);
         let heartbeats = self.transport.integrity().heartbeats().filter(|_| self.traffic == Traffic::Heartbeat);
         message.beat = heartbeats.map(|heartbeats| heartbeats.request_for(self.target));
@@ -181,14 +176,14 @@ impl RaftNetworkV2<C> for Network {
         if let (Some(heartbeats), Some(report)) = (heartbeats, &response.beat) {
             heartbeats.on_response(self.target, report);
         }
-        wire::append_response(response).map_err(|error| RPCError::Network(NetworkError::new(&error)))
+        wire::append_response(response, prev_id, last_id).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<C>, RPCError<C>>>, RPCError<C>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<C>, RPCError<C>>>, RPCError<C>>>
     where
         S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
     {
@@ -206,19 +201,13 @@ impl RaftNetworkV2<C> for Network {
                 let responses = appends::send(connection, requests, reported);
                 return Ok(read_results(responses, in_flight, target, transport, Protocol::Framed).boxed());
             }
-            // openraft backs off between requests, but the stream opens before the first request, so back off here.
-            match &mut self.reopen {
-                Some(backoff) => backoff.wait().await,
-                None => self.reopen = Some(REOPEN_BACKOFF),
-            }
             // End this stream once a framed connection is ready. openraft then opens the next one.
             let input = input.take_until(Box::pin(self.upgrade.prepare(transport.clone(), target)));
-            let requests = send_requests(input, sent, target, transport.clone(), Protocol::Grpc);
+            let requests = send_requests(pull_in_tasks(input), sent, target, transport.clone(), Protocol::Grpc);
             let request = transport.append_stream_request(target, requests);
             let mut client = self.client()?;
             // No timeout: the follower sends the response headers immediately, and the keepalive detects a hang.
             let responses = self.inspect_rejection(client.append(request)).await.map_err(rpc_error)?.into_inner();
-            self.reopen = None;
             Ok(read_results(responses, in_flight, target, transport, Protocol::Grpc).boxed())
         }
         .boxed()

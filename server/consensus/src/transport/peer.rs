@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use futures::{Stream, StreamExt};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use quorate_proto::peer;
 use quorate_store as store;
 use tokio::sync::oneshot;
@@ -85,7 +85,7 @@ impl Handle {
             }
         });
         let responses = core.raft.stream_append(requests).map(|result| match result {
-            Ok(result) => Ok(wire::append_response_to_wire(AppendEntriesResponse::from(result))),
+            Ok(result) => Ok(wire::append_response_to_wire(result)),
             Err(fatal) => Err(stopped(fatal)),
         });
         responses.right_stream()
@@ -123,8 +123,8 @@ impl Handle {
 
     /// Serves a single append. Responds to a heartbeat as soon as Raft has accepted its sender as leader.
     ///
-    /// openraft responds only once all earlier entries are durable, but a heartbeat only confirms leadership. Waiting
-    /// for a slow disk would cost the leader its quorum.
+    /// openraft's response can wait for the disk, as after a leader change or during a snapshot installation. But a
+    /// heartbeat only confirms leadership, and waiting for a slow disk would cost the leader its quorum.
     pub async fn append_once(&self, request: peer::AppendRequest) -> Result<peer::AppendResponse, PeerError> {
         let beat = request.beat;
         // A confirmation of leadership has only a vote. If that is this member's, Raft needn't see it.
@@ -132,7 +132,7 @@ impl Handle {
             request == peer::AppendRequest { vote: Some(self.core()?.logged_vote()), ..Default::default() };
         let request = self.read_append(request).await?;
         if is_confirmed {
-            return Ok(wire::append_response_to_wire(AppendEntriesResponse::Success));
+            return Ok(wire::append_response_to_wire(Ok(None)));
         }
         let (leader, is_heartbeat) = (request.vote, request.entries.is_empty());
         let appended = self.core()?.raft.append_entries(request);
@@ -152,11 +152,11 @@ impl Handle {
             biased;
             response = &mut appended => response.map_err(stopped)?,
             follows = &mut follows, if is_heartbeat => match follows? {
-                true => AppendEntriesResponse::Success,
+                true => Ok(None),
                 false => appended.await.map_err(stopped)?,
             },
         };
-        let is_follower = matches!(response, AppendEntriesResponse::Success);
+        let is_follower = response.is_ok();
         let beat = beat.filter(|_| is_follower);
         if beat.is_some_and(|beat| beat.lacks_committed) {
             self.declare_committed_lost();
@@ -200,8 +200,14 @@ impl Handle {
     }
 
     pub async fn vote(&self, request: peer::VoteRequest) -> Result<peer::VoteResponse, PeerError> {
-        let request = self.core()?.read_vote_request(request)?;
+        let is_transfer = request.leadership_transfer;
+        let mut request = self.core()?.read_vote_request(request)?;
         self.core()?.wait_for_vote_gate(types::position_or_start(request.last_log_id.as_ref())).await;
+        if is_transfer {
+            // A transferee campaigns in the term after its leader's, and may override only that leader's lease.
+            let (own, _) = self.core()?.own_vote().await.map_err(stopped)?;
+            request.leadership_transfer_from = (own.leader_id.term + 1 == request.vote.leader_id.term).then_some(own);
+        }
         let response = self.core()?.raft.vote(request).await.map_err(stopped)?;
         Ok(wire::vote_response_to_wire(response))
     }
@@ -295,7 +301,7 @@ impl Handle {
 
 /// Tests one real member against peers that are down or played by the test.
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use std::net::TcpListener;
     use std::sync::Arc;
     use std::time::{Duration, Instant};
@@ -362,11 +368,15 @@ pub(super) mod tests {
         }
 
         pub async fn start(&self, wal: Wal) -> Handle {
+            self.start_with(wal, Duration::from_secs(1)).await
+        }
+
+        pub async fn start_with(&self, wal: Wal, election: Duration) -> Handle {
             let (store, writer) = Store::open(&self.dir.path().join("store"), store::Options::default()).unwrap();
             let options = Options {
                 identity: Identity { cluster_id: 1, member_id: OWN_ID },
                 heartbeat: Duration::from_millis(100),
-                election: Duration::from_secs(1),
+                election,
                 pre_vote: true,
                 snapshot_count: 10_000,
                 catchup_entries: 5000,

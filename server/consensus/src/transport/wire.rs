@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use openraft::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
+};
 use quorate_format::position::Position;
 use quorate_proto::peer;
 
@@ -22,6 +24,8 @@ pub enum Error {
     Missing(&'static str),
     #[error("a peer's log id or vote is not valid")]
     Invalid,
+    #[error("the follower reports a conflict at the start of the log")]
+    ConflictAtStart,
     #[error("a peer sent a membership that can't be read")]
     Membership(#[source] convert::Error),
 }
@@ -97,29 +101,30 @@ pub fn membership_from_wire(data: &Bytes) -> Result<types::Membership, Error> {
     convert::decode(data).map_err(Error::Membership)
 }
 
-pub fn append_response_to_wire(response: AppendEntriesResponse<C>) -> peer::AppendResponse {
+/// Encodes the result of an append. No log ID is needed: a follower accepts all entries, or has a conflict at the
+/// request's `prev`.
+pub fn append_response_to_wire(response: AppendResult<C>) -> peer::AppendResponse {
     use peer::append_response::Result as Wire;
     let result = match response {
-        AppendEntriesResponse::Success => Wire::Accepted(peer::AppendAccepted { last: None, partial: false }),
-        AppendEntriesResponse::PartialSuccess(last) => {
-            Wire::Accepted(peer::AppendAccepted { last: last.as_ref().map(log_id_to_wire), partial: true })
-        }
-        // No log ID is needed: the conflict is always at the request's `prev_log_id`.
-        AppendEntriesResponse::Conflict => Wire::Conflict(peer::LogId::default()),
-        AppendEntriesResponse::HigherVote(vote) => Wire::HigherVote(vote_to_wire(&vote)),
+        Ok(_) => Wire::Accepted(peer::AppendAccepted { last: None, partial: false }),
+        Err(AppendError::Conflict { log_id: _, hint: _ }) => Wire::Conflict(peer::LogId::default()),
+        Err(AppendError::HigherVote(vote)) => Wire::HigherVote(vote_to_wire(&vote)),
     };
     peer::AppendResponse { result: Some(result), beat: None }
 }
 
-pub fn append_response(response: peer::AppendResponse) -> Result<AppendEntriesResponse<C>, Error> {
+/// Decodes the response to an append of the entries after `prev` through `last`.
+pub fn append_response(
+    response: peer::AppendResponse,
+    prev: Option<LogId>,
+    last: Option<LogId>,
+) -> Result<AppendResult<C>, Error> {
     use peer::append_response::Result as Wire;
     Ok(match response.result.ok_or(Error::Missing("result"))? {
-        Wire::Accepted(peer::AppendAccepted { partial: false, .. }) => AppendEntriesResponse::Success,
-        Wire::Accepted(peer::AppendAccepted { partial: true, last }) => {
-            AppendEntriesResponse::PartialSuccess(log_id_from_wire(last)?)
-        }
-        Wire::Conflict(_) => AppendEntriesResponse::Conflict,
-        Wire::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote_from_wire(Some(vote))?),
+        Wire::Accepted(peer::AppendAccepted { partial: false, .. }) => Ok(last),
+        Wire::Accepted(peer::AppendAccepted { partial: true, last }) => Ok(log_id_from_wire(last)?),
+        Wire::Conflict(_) => Err(AppendError::Conflict { log_id: prev.ok_or(Error::ConflictAtStart)?, hint: None }),
+        Wire::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_wire(Some(vote))?)),
     })
 }
 
@@ -158,15 +163,16 @@ pub fn vote_request(rpc: VoteRequest<C>) -> peer::VoteRequest {
     peer::VoteRequest {
         vote: Some(vote_to_wire(&rpc.vote)),
         last_log_id: rpc.last_log_id.as_ref().map(log_id_to_wire),
-        leadership_transfer: rpc.leadership_transfer,
+        leadership_transfer: rpc.leadership_transfer_from.is_some(),
     }
 }
 
+/// Leaves `leadership_transfer_from` to the receiver, because the message doesn't name the former leader.
 pub fn vote_request_from_wire(request: peer::VoteRequest) -> Result<VoteRequest<C>, Error> {
     Ok(VoteRequest {
         vote: vote_from_wire(request.vote)?,
         last_log_id: log_id_from_wire(request.last_log_id)?,
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer_from: None,
     })
 }
 

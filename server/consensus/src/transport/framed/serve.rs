@@ -28,13 +28,9 @@ impl Handle {
         let appends = reader.enumerate().scan(wanted.clone(), |wanted, (number, append)| {
             ready(append.ok().inspect(|append| wanted.lock().push_back(has_response(append, number == 0))))
         });
-        let (appends, reading) = futures::stream::abortable(appends);
         let responses = self.append_stream(appends).try_filter(move |_| ready(wanted.lock().pop_front() == Some(true)));
         let frames = responses.map_ok(|response| AppendResponseFrame { response, has_readers: self.has_readers() });
-        let served = frames.map_err(io::Error::other).forward(writer).await;
-        // openraft reads in a task of its own, which would keep the connection open.
-        reading.abort();
-        served
+        frames.map_err(io::Error::other).forward(writer).await
     }
 
     /// Serves the calls of member `from` until the connection ends or that member is removed.
