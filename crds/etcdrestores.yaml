@@ -504,6 +504,13 @@ spec:
                     - Skip
                     - Detach
                     type: string
+                  liveLeases:
+                    default: Keep
+                    description: What happens to keys that have a live lease, or would get one back, such as locks.
+                    enum:
+                    - Keep
+                    - Overwrite
+                    type: string
                   newer:
                     default: Keep
                     description: What happens to keys with newer changes.
@@ -1114,6 +1121,11 @@ spec:
                     type: integer
                   expired:
                     description: Number of keys that are left alone because their lease has expired.
+                    format: int64
+                    type: integer
+                  leased:
+                    default: 0
+                    description: Number of keys that are left alone because of a live lease.
                     format: int64
                     type: integer
                   newer:

@@ -70,6 +70,8 @@ async fn undo_writes_after_confirmation(namespace: Namespace<'_>) {
     for key in ["app$$/a", "app$$/b", "app$/c"] {
         namespace.put("sample", key, "old").await;
     }
+    let granted = ctl(&["lease", "grant", "3600"]).await;
+    ctl(&["put", "app$$/lock", "held", "--lease", granted.split(' ').nth(1).unwrap()]).await;
     namespace.back_up("good").await;
     ctl(&["del", "--prefix", "app"]).await;
     namespace.put("sample", "app$$/b", "new").await;
@@ -84,7 +86,7 @@ async fn undo_writes_after_confirmation(namespace: Namespace<'_>) {
         namespace.until(reason, RESTORE, has_reason).await["status"]["undo"].take()
     };
     let preview = until_reason("ConfirmationMissing").await;
-    assert!(preview["recreated"] == 1 && preview["newer"] == 1, "{preview:#}");
+    assert!(preview["recreated"] == 1 && preview["newer"] == 1 && preview["leased"] == 1, "{preview:#}");
     let log = namespace.kubernetes.kubectl(&["logs", "--namespace", namespace.name, "job/back-preview"]).await.unwrap();
     assert!(log.stdout.contains("app$$/a"), "{log:?}");
     assert_eq!(ctl(&["get", "--prefix", "app"]).await, "app$$/b\nnew\n");

@@ -84,6 +84,10 @@ pub struct Undo {
     #[serde(default)]
     pub expired_leases: ExpiredLeases,
 
+    /// What happens to keys that have a live lease, or would get one back, such as locks.
+    #[serde(default)]
+    pub live_leases: LiveLeases,
+
     /// Deletes the keys that didn't exist in the last good state.
     #[serde(default)]
     pub delete_added: bool,
@@ -131,6 +135,16 @@ pub enum ExpiredLeases {
     Detach,
 }
 
+#[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum LiveLeases {
+    /// They stay as they are.
+    #[default]
+    Keep,
+    /// They are treated like other keys, which can give a lock a second holder.
+    Overwrite,
+}
+
 /// Progress and result of a full restore or of an undo.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -168,6 +182,9 @@ pub struct Differences {
     pub added: i64,
     /// Number of keys that are left alone because their lease has expired.
     pub expired: i64,
+    /// Number of keys that are left alone because of a live lease.
+    #[serde(default)]
+    pub leased: i64,
 }
 
 impl AnyRestore {
@@ -189,6 +206,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn undo_of_release_cec0e9d6_decodes_and_keeps_leased_keys() {
+        let spec = json!({"clusterName": "a", "undo": {"prefix": "app/", "origin": {"backupName": "b"}}});
+        let mut differences = json!(Differences::default());
+        differences.as_object_mut().unwrap().remove("leased").unwrap();
+        let object = json!({"metadata": {"name": "r"}, "spec": spec, "status": {"undo": differences}});
+        let restore: AnyRestore = serde_json::from_value(object).unwrap();
+        assert_eq!(restore.spec.undo.unwrap().live_leases, LiveLeases::Keep);
+    }
 
     #[test]
     fn undo_is_never_a_full_restore() {

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use etcd_client::{Client, DeleteOptions, GetOptions, PutOptions};
+use etcd_client::{Client, DeleteOptions, GetOptions, LockOptions, PutOptions};
 use quorate_e2e::binaries::{self, Flavour};
 use quorate_e2e::cluster::Cluster;
 use serde_json::{Value, json};
@@ -74,6 +74,34 @@ async fn recorded_mistake_is_reverted_and_later_writes_stay() {
 }
 
 #[tokio::test]
+async fn held_lock_stays_held_and_released_lock_stays_released() {
+    let (fixture, cluster) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
+    let (client, live) = (&mut cluster.client().await.unwrap(), endpoints(&cluster));
+    let lease = client.lease_grant(1000, None).await.unwrap().id();
+    let session = || Some(LockOptions::new().with_lease(lease));
+    let released = client.lock("a/released", session()).await.unwrap();
+    let good = write(client, "a/config=good").await;
+    fixture.succeeds(&format!("take {live}")).await;
+    client.unlock(released.key()).await.unwrap();
+    client.lock("a/held", session()).await.unwrap();
+    let end = write(client, "a/config=bad").await;
+    let wanted = format!("a/config=good a/held/{lease:x}=");
+
+    let from_history = format!("undo {live} --prefix=a/ --yes --at-revision={good} --until-revision={end}");
+    let table = fixture.cli.run(&from_history.split(' ').collect::<Vec<_>>()).await.unwrap().success().unwrap();
+    assert_eq!(contents(client).await, wanted);
+    assert!(table.matches("keep: live lease").count() == 2 && table.contains("Warning: keys with live"), "{table}");
+
+    let from_backup = format!("undo {live} --prefix=a/ --yes --newer=overwrite --delete-added --expired-leases=detach");
+    assert_eq!(fixture.succeeds(&from_backup).await["undo"]["leased"], 2);
+    assert_eq!(contents(client).await, wanted);
+
+    let rows = stdout(&fixture, &format!("{from_backup} --live-leases=overwrite -w json")).await;
+    assert!(rows.contains(&format!(r#""lease":"{lease:016x}""#)) && rows.contains("breaks any locks"), "{rows}");
+    assert_eq!(contents(client).await, format!("a/config=good a/released/{lease:x}="));
+}
+
+#[tokio::test]
 async fn changes_span_backups_and_suggest_a_working_undo() {
     let (fixture, cluster) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
     let (client, live) = (&mut cluster.client().await.unwrap(), endpoints(&cluster));
@@ -115,7 +143,7 @@ async fn backup_alone_restores_leased_keys_and_fills_etcd_only_if_allowed() {
     client.put(b"a/\xff".to_vec(), "hush", None).await.unwrap();
     fixture.succeeds(&format!("take {live}")).await;
     write(client, "a/ a/new=1").await;
-    fixture.succeeds(&format!("undo {live} --prefix=a/ --yes")).await;
+    fixture.succeeds(&format!("undo {live} --prefix=a/ --yes --live-leases=overwrite")).await;
     assert_eq!(contents(client).await, r"a/leased=1 a/new=1 a/\xff=hush");
     assert_eq!(client.get("a/leased", None).await.unwrap().kvs()[0].lease(), lease);
 

@@ -15,7 +15,7 @@ use crate::crd::auth::ROOT;
 use crate::crd::backup::{Compression, EtcdBackup};
 use crate::crd::schedule::Retention;
 use crate::crd::store::Worker;
-use crate::crd::undo::{AnyRestore, ExpiredLeases, Newer, Undo};
+use crate::crd::undo::{AnyRestore, ExpiredLeases, LiveLeases, Newer, Undo};
 use crate::crd::{EtcdCluster, EtcdMember, EtcdRestore, label};
 use crate::desired::auth::RootAccess;
 use crate::desired::{member, name, pod};
@@ -206,6 +206,10 @@ pub fn undo(
     }
     command.flag("newer", if spec.newer == Newer::Overwrite { "overwrite" } else { "keep" });
     command.flag("expired-leases", if spec.expired_leases == ExpiredLeases::Detach { "detach" } else { "skip" });
+    // The default is left out, because a worker image of release cec0e9d6 lacks this flag.
+    if spec.live_leases == LiveLeases::Overwrite {
+        command.flag("live-leases", "overwrite");
+    }
     command.arguments.extend(spec.delete_added.then(|| "--delete-added".to_owned()));
     command.arguments.extend(spec.allow_other_cluster.then(|| "--allow-other-cluster".to_owned()));
     let (mode, retries) = match stage {

@@ -122,10 +122,10 @@ fn differences(report: Option<&Value>) -> Option<Differences> {
     serde_json::from_value(report?.get("undo")?.clone()).ok()
 }
 
-fn summary(Differences { recreated, reverted, deleted, newer, added, expired, .. }: &Differences) -> String {
+fn summary(Differences { recreated, reverted, deleted, newer, added, expired, leased, .. }: &Differences) -> String {
     format!(
         "{recreated} keys recreated, {reverted} reverted and {deleted} deleted; left alone: {newer} with newer changes, \
-         {added} added later, {expired} with expired leases"
+         {added} added later, {expired} with expired leases, {leased} with live leases"
     )
 }
 

@@ -78,6 +78,7 @@ impl Undo {
         let (prefix, id) = (escape(&self.prefix), cluster.id);
         self.listing.note(format!("Bringing {prefix} in cluster {id:x} back to revision {revision}.\n"));
         self.show(&plan, end);
+        let lease_warning = plan.lease_warning();
         if !self.dry_run {
             if counts.writes() > 0 {
                 if !self.yes && !confirm().await {
@@ -98,8 +99,9 @@ impl Undo {
         undo["revision"] = json!(revision);
         undo["untilRevision"] = json!(until_revision);
         undo["clusterRevision"] = json!(cluster_revision);
-        if let Some(warning) = backup.and_then(|backup| backup.warning) {
-            report["warning"] = json!(warning);
+        let warnings: Vec<String> = backup.and_then(|backup| backup.warning).into_iter().chain(lease_warning).collect();
+        if !warnings.is_empty() {
+            report["warning"] = json!(warnings.join("; "));
         }
         Ok(report)
     }
@@ -163,13 +165,13 @@ impl Undo {
         };
         listing.note(line(["ACTION", "BYTES THEN", "BYTES NOW", "MOD REVISION", "KEY"]));
         for difference in plan.differences.iter().take(listing.limit.get()) {
-            let Difference { action, good_bytes, live_bytes, mod_revision, .. } = *difference;
+            let Difference { action, good_bytes, live_bytes, mod_revision, live_lease, .. } = *difference;
             let (key, revision) = (escape(&difference.key), live_bytes.and(Some(mod_revision)));
             listing.row(
                 line([label(action), &cell(good_bytes), &cell(live_bytes), &cell(revision), &key]),
                 &json!({
                     "action": action, "key": key, "bytesThen": good_bytes, "bytesNow": live_bytes,
-                    "modRevision": revision,
+                    "modRevision": revision, "lease": live_lease.map(|id| format!("{id:016x}")),
                 }),
             );
         }
@@ -181,6 +183,9 @@ impl Undo {
         listing.note(format!(
             "Left alone: {unchanged} unchanged, {newer} newer, {added} added later, {expired} whose lease is gone."
         ));
+        if let Some(warning) = plan.lease_warning() {
+            listing.note(format!("Warning: {warning}."));
+        }
         if plan.differences.is_empty() {
             listing.note("If the mistake is still there, choose an earlier state with --at, --at-revision or --id.");
         }
@@ -202,6 +207,7 @@ fn label(action: Action) -> &'static str {
         Action::KeepNewer => "keep: newer",
         Action::KeepChanged => "keep: changed",
         Action::KeepAdded => "keep: added",
+        Action::KeepLeased => "keep: live lease",
         Action::SkipExpired => "skip: lease gone",
         Action::Unchanged => "unchanged",
     }

@@ -10,7 +10,6 @@ mod cluster;
 mod error;
 mod past;
 mod plan;
-mod rules;
 mod spool;
 mod write;
 
@@ -18,6 +17,6 @@ pub use cluster::Cluster;
 pub use error::Error;
 pub use past::{Past, Source};
 pub use plan::{Counts, Difference, Plan};
-pub use rules::{Action, End, ExpiredLeases, Newer, Rules};
+pub use quorate_undo::{Action, End, Rules};
 pub use spool::Spool;
 pub use write::apply;

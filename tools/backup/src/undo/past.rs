@@ -9,9 +9,9 @@ use quorate_format::bbolt::Reader;
 use quorate_format::revision::RevisionKey;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_restore::database::{Change, Changes};
+use quorate_undo::{After, Version};
 use tokio::runtime::Handle;
 
-use super::rules::{After, Version};
 use super::{Cluster, Error, Spool};
 use crate::changes::{ChunkStore, RecoveryTarget};
 use crate::restore::{self, Replay, ReplayBase};

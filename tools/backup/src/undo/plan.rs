@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use quorate_undo::{States, Version};
 use serde::Serialize;
 
 use super::past::PastKey;
-use super::rules::{States, Version};
 use super::{Action, Cluster, End, Error, Past, Rules, Spool};
 
 /// The differences between the last good state and the cluster.
@@ -27,6 +27,8 @@ pub struct Difference {
     pub live_bytes: Option<usize>,
     /// The key's revision in the cluster. As in a txn compare, it is 0 for a missing key.
     pub mod_revision: i64,
+    /// The live lease that the key has, or that a write would give it.
+    pub live_lease: Option<i64>,
     pub(super) offset: u64,
     pub(super) lease: i64,
 }
@@ -41,6 +43,7 @@ pub struct Counts {
     pub newer: usize,
     pub added: usize,
     pub expired: usize,
+    pub leased: usize,
     pub changed: usize,
 }
 
@@ -58,7 +61,8 @@ impl Plan {
         let mut compare = |key: &[u8], PastKey { good, offset, after }: PastKey, live: Option<Version>| {
             let lease = good.map_or(0, |good| good.lease);
             let is_expired = expired.contains(&lease);
-            let action = rules.decide(end, States { good, after, live, is_expired });
+            let states = States { good, after, live, is_expired };
+            let action = rules.decide(end, states);
             *counts.of(action) += 1;
             if !matches!(action, Action::Unchanged | Action::KeepAdded) {
                 differences.push(Difference {
@@ -67,6 +71,7 @@ impl Plan {
                     good_bytes: good.map(|good| good.bytes),
                     live_bytes: live.map(|live| live.bytes),
                     mod_revision: live.map_or(0, |live| live.mod_revision),
+                    live_lease: states.live_lease(),
                     offset,
                     lease: if is_expired { 0 } else { lease },
                 });
@@ -86,6 +91,19 @@ impl Plan {
         differences.sort_unstable_by(|a, b| (a.action, &a.key).cmp(&(b.action, &b.key)));
         Ok(Self { differences, counts, cluster_revision, spool })
     }
+
+    /// Describes what happens to keys with live leases, if any of them differ.
+    pub fn lease_warning(&self) -> Option<String> {
+        let written = self.differences.iter().filter(|key| key.action.is_write() && key.live_lease.is_some()).count();
+        match (self.counts.leased, written) {
+            (0, 0) => None,
+            (kept, 0) => Some(format!(
+                "keys with live leases are left alone, because they may be locks: {kept} (--live-leases overwrite \
+                 writes them)"
+            )),
+            _ => Some(format!("keys with live leases are written, which breaks any locks among them: {written}")),
+        }
+    }
 }
 
 impl Counts {
@@ -98,6 +116,7 @@ impl Counts {
             Action::KeepNewer => &mut self.newer,
             Action::KeepAdded => &mut self.added,
             Action::SkipExpired => &mut self.expired,
+            Action::KeepLeased => &mut self.leased,
             Action::KeepChanged => &mut self.changed,
         }
     }

@@ -8,6 +8,7 @@ use quorate_client::Error;
 use quorate_client::key_range::{KeyRange, next_key};
 use quorate_client::scan::Scan;
 use quorate_proto::mvccpb::KeyValue;
+use quorate_undo::{Action, After, End, Rules, States, Version};
 
 use super::action::KEYS_SHOWN;
 use super::key::{WriteOutcome, put};
@@ -39,7 +40,6 @@ pub(crate) struct Restore {
 #[derive(Default)]
 struct Skipped {
     existing: usize,
-    /// Restoring these would revive released locks, and the registrations of clients that are gone.
     leased: usize,
 }
 
@@ -175,7 +175,8 @@ impl Restore {
         Ok(true)
     }
 
-    /// Returns the selected keys of a sorted batch that have no lease and don't exist at `revision`.
+    /// Returns the selected keys of a sorted batch that don't exist at `revision`, and that an undo with the
+    /// default [`Rules`] recreates.
     async fn restorable(
         &self,
         cluster: &Cluster,
@@ -187,7 +188,7 @@ impl Restore {
             remove_existing(cluster, &mut batch, deleted_at).await?;
         }
         skipped.existing += remove_existing(cluster, &mut batch, revision).await?;
-        skipped.leased += batch.extract_if(.., |kv| kv.lease != 0).count();
+        skipped.leased += batch.extract_if(.., |kv| decide_missing(kv) != Action::Recreate).count();
         Ok(batch)
     }
 
@@ -215,6 +216,13 @@ impl Skipped {
         let counts = counts.into_iter().filter(|(count, _)| *count > 0);
         counts.map(|(count, cause)| format!("Keys skipped because {cause}: {}.", text::grouped(count)))
     }
+}
+
+/// Decides about a key that is missing now.
+fn decide_missing(good: &KeyValue) -> Action {
+    // The default rules skip a key whether or not its lease has expired, so leases needn't be looked up.
+    let states = States { good: Some(Version::of(good)), after: After::Unknown, live: None, is_expired: false };
+    Rules::default().decide(End::Unknown, states)
 }
 
 /// Removes the keys that exist at `revision` from a sorted batch, and returns their number.

@@ -1,4 +1,6 @@
-//! Decides what an undo does with one key.
+//! Decides what an undo does with one key. `quorate-backup undo` and the console both ask [`Rules::decide`].
+//!
+//! This crate is internal to Quorate's binaries.
 
 use quorate_proto::mvccpb::KeyValue;
 use sha2::{Digest, Sha256};
@@ -12,6 +14,9 @@ pub struct Rules {
     /// What to do with keys whose lease no longer exists; default: skip them, and exit with 1
     #[arg(long, value_name = "ACTION")]
     pub expired_leases: Option<ExpiredLeases>,
+    /// What to do with keys that have a live lease, or would get one back, such as locks
+    #[arg(long, value_name = "ACTION", default_value = "keep")]
+    pub live_leases: LiveLeases,
     /// Delete all keys that didn't exist in the last good state
     #[arg(long, conflicts_with_all = ["until", "until_revision"])]
     pub delete_added: bool,
@@ -33,6 +38,14 @@ pub enum ExpiredLeases {
     Detach,
 }
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum LiveLeases {
+    #[default]
+    Keep,
+    /// Treat them like other keys. A held lock can get a second holder, and a released one can block again
+    Overwrite,
+}
+
 /// What is known about the end of the mistake. Changes after it are newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
@@ -46,31 +59,31 @@ pub enum End {
 
 /// A version of a key, without its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Version {
-    pub(super) create_revision: i64,
-    pub(super) mod_revision: i64,
-    pub(super) lease: i64,
-    pub(super) bytes: usize,
+pub struct Version {
+    pub create_revision: i64,
+    pub mod_revision: i64,
+    pub lease: i64,
+    pub bytes: usize,
     /// The first half of the value's SHA-256.
     digest: [u8; 16],
 }
 
 impl Version {
-    pub(super) fn of(pair: &KeyValue) -> Self {
+    pub fn of(pair: &KeyValue) -> Self {
         let KeyValue { create_revision, mod_revision, lease, .. } = *pair;
         let sha256: [u8; 32] = Sha256::digest(&pair.value).into();
         let digest = sha256.first_chunk().copied().unwrap_or_default();
         Self { create_revision, mod_revision, lease, bytes: pair.value.len(), digest }
     }
 
-    pub(super) fn has_contents_of(&self, other: &Self) -> bool {
+    pub fn has_contents_of(&self, other: &Self) -> bool {
         self.digest == other.digest && self.lease == other.lease
     }
 }
 
 /// How the mistake left a key, according to the change log or the MVCC history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum After {
+pub enum After {
     #[default]
     Unknown,
     Put(Version),
@@ -81,12 +94,21 @@ pub(super) enum After {
 
 /// The three states of a key. `None` means that it doesn't exist.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct States {
-    pub(super) good: Option<Version>,
-    pub(super) after: After,
-    pub(super) live: Option<Version>,
+pub struct States {
+    pub good: Option<Version>,
+    pub after: After,
+    pub live: Option<Version>,
     /// Whether the good version has a lease that no longer exists.
-    pub(super) is_expired: bool,
+    pub is_expired: bool,
+}
+
+impl States {
+    /// Returns the live lease that the key has, or that a write would give it. The lease's client relies on the key's
+    /// current state: it believes that it holds a lock, or that it has released one.
+    pub fn live_lease(&self) -> Option<i64> {
+        let versions = [self.live, self.good.filter(|_| !self.is_expired)];
+        versions.into_iter().flatten().map(|version| version.lease).find(|lease| *lease != 0)
+    }
 }
 
 /// What happens to a key. Differences are listed in this order, so that a truncated list shows losses of data first.
@@ -98,6 +120,7 @@ pub enum Action {
     KeepNewer,
     /// The key or its lease changed after the differences were shown.
     KeepChanged,
+    KeepLeased,
     SkipExpired,
     Recreate,
     KeepAdded,
@@ -105,13 +128,13 @@ pub enum Action {
 }
 
 impl Action {
-    pub(super) fn is_write(self) -> bool {
+    pub fn is_write(self) -> bool {
         matches!(self, Self::Delete | Self::Revert | Self::Recreate)
     }
 }
 
 impl Rules {
-    pub(super) fn decide(&self, end: End, states: States) -> Action {
+    pub fn decide(&self, end: End, states: States) -> Action {
         let States { good, after, live, is_expired } = states;
         let write = match (good, live) {
             (None, None) => return Action::Unchanged,
@@ -134,7 +157,9 @@ impl Rules {
             // Versions are compared for equality, because a restored cluster may have reused revisions.
             End::Recorded => after != live.map_or(After::Deleted, After::Put),
         };
-        if is_newer && self.newer != Some(Newer::Overwrite) {
+        if states.live_lease().is_some() && self.live_leases == LiveLeases::Keep {
+            Action::KeepLeased
+        } else if is_newer && self.newer != Some(Newer::Overwrite) {
             Action::KeepNewer
         } else if is_expired && self.expired_leases != Some(ExpiredLeases::Detach) {
             Action::SkipExpired
@@ -196,6 +221,30 @@ mod tests {
         ] {
             let actions = [End::Unknown, End::Revision(5)].map(|end| Rules::default().decide(end, states(good, live)));
             assert_eq!(actions, wanted, "{good:?} {live:?}");
+        }
+    }
+
+    #[test]
+    fn key_with_live_lease_is_kept_despite_other_flags() {
+        let (newer, expired_leases) = (Some(Newer::Overwrite), Some(ExpiredLeases::Detach));
+        let keep = Rules { newer, expired_leases, delete_added: true, ..Rules::default() };
+        let overwrite = Rules { live_leases: LiveLeases::Overwrite, ..keep };
+        let leased = |version, lease| Some(Version { lease, ..version });
+        for (good, is_expired, live, wanted) in [
+            (None, false, leased(BAD, 1), [KeepLeased, Delete]),
+            (Some(GOOD), false, leased(BAD, 1), [KeepLeased, Revert]),
+            (leased(GOOD, 1), false, None, [KeepLeased, Recreate]),
+            (leased(GOOD, 1), false, Some(BAD), [KeepLeased, Revert]),
+            (leased(GOOD, 1), false, leased(BAD, 1), [KeepLeased, Revert]),
+            (leased(GOOD, 1), false, leased(GOOD, 2), [KeepLeased, Revert]),
+            (leased(GOOD, 1), false, leased(GOOD, 1), [Unchanged, Unchanged]),
+            (leased(GOOD, 1), true, leased(BAD, 2), [KeepLeased, Revert]),
+            (leased(GOOD, 1), true, None, [Recreate, Recreate]),
+        ] {
+            let states = States { is_expired, ..states(good, live) };
+            for end in [End::Unknown, End::Revision(5), End::Recorded] {
+                assert_eq!([keep, overwrite].map(|rules| rules.decide(end, states)), wanted, "{end:?} {states:?}");
+            }
         }
     }
 
