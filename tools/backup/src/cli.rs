@@ -217,12 +217,13 @@ async fn run_export(command: FromStore<Export>) -> Result<Value, Failure> {
 
 async fn run_restore(command: FromStore<Restore>) -> Result<Value, Failure> {
     let FromStore { access, command } = command;
-    if command.member.should_skip()? {
+    let source = command.source(&access.redacted_url());
+    if command.member.should_skip(&source)? {
         return Ok(restore_report(None::<()>));
     }
     let store = access.open()?;
     if let Some(name) = command.snapshot.clone() {
-        return Ok(restore_report(command.run_from_snapshot(&*store, &name).await?));
+        return Ok(restore_report(command.run_from_snapshot(&source, &*store, &name).await?));
     }
     let keys = access.keys()?;
     let chosen = restore::choose(&*store, &command.choice).await?;
@@ -232,16 +233,17 @@ async fn run_restore(command: FromStore<Restore>) -> Result<Value, Failure> {
         let file = quorate_format::private_file::create(path).map_err(to_error)?;
         transfer::download(&*store, &chosen.manifest, &keys, file).await.map(drop).map_err(restore::Error::Transfer)
     };
-    Ok(restore_report(command.run(&chosen, chunk_store, fetch).await?))
+    Ok(restore_report(command.run(&source, &chosen, chunk_store, fetch).await?))
 }
 
 async fn run_copy(command: FromMembers<Copy>) -> Result<Value, Failure> {
     let FromMembers { members, command } = command;
+    let source = members.source();
     // Check this first: an init container reruns after the source's credentials may have been deleted.
-    if command.member.should_skip()? {
+    if command.member.should_skip(&source)? {
         return Ok(restore_report(None::<()>));
     }
-    Ok(restore_report(command.run(&members.members()?).await?))
+    Ok(restore_report(command.run(&source, &members.members()?).await?))
 }
 
 fn restore_report(result: Option<impl serde::Serialize>) -> Value {

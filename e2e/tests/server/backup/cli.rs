@@ -14,6 +14,9 @@ use quorate_e2e::wait::{self, Check};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use super::undo::endpoints;
+
+const RECIPIENT: &str = "--recipient=age1mq6lu0q7phlhvnkp0xjh9vd2gdq8xxlq4xj2ar2kue70cx3eudvsy23rah";
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// `quorate-backup` with an empty backup store in a temporary directory.
@@ -68,11 +71,15 @@ impl Fixture {
 
     /// Starts `quorate-backup record` and waits until its watch is open. Its last log line will be its result.
     pub(super) async fn record(&self, flags: &str) -> Process {
-        let mut command = Command::new(binaries::backup().unwrap());
-        command.env_clear().args(self.args(&format!("record {flags}")));
-        let mut recorder = Process::start("recorder", command, &self.path("recorder.log")).unwrap();
+        let mut recorder = self.start_recorder(flags);
         recorder.wait_for_log("watching").await.unwrap();
         recorder
+    }
+
+    fn start_recorder(&self, flags: &str) -> Process {
+        let mut command = Command::new(binaries::backup().unwrap());
+        command.env_clear().args(self.args(&format!("record {flags}")));
+        Process::start("recorder", command, &self.path("recorder.log")).unwrap()
     }
 
     /// Waits until `verify` succeeds with these flags.
@@ -126,35 +133,123 @@ async fn with_backup(cluster: &Cluster) -> Fixture {
 }
 
 #[tokio::test]
-async fn repeated_take_or_delete_fails_unless_idempotent() {
-    let cluster = start_member().await;
+async fn repeated_take_succeeds_only_for_same_backup() {
+    let (cluster, other) = (start_member().await, start_member().await);
     let fixture = with_backup(&cluster).await;
-    let again = format!("take --id=first --spool=@ {}", source_flags(&cluster).await);
-    fixture.fails(&again, "BackupExists").await;
-    assert_eq!(fixture.succeeds(&format!("{again} --idempotent")).await["existed"], true);
-    fixture.succeeds("delete --id=first").await;
-    fixture.fails("delete --id=first", "BackupMissing").await;
-    fixture.succeeds("delete --id=first --idempotent").await;
+    let long = async |cluster| format!("take --id=first --spool=@ {}", source_flags(cluster).await);
+    let short = |cluster| format!("take --id=first {}", endpoints(cluster));
+    assert_eq!(fixture.succeeds(&short(&cluster)).await["existed"], true);
+    put(&cluster).await;
+    for same in [long(&cluster).await, short(&cluster) + " --idempotent"] {
+        let report = fixture.succeeds(&same).await;
+        assert!(report["existed"] == true && report["backup"]["revision"] == 2, "{report}");
+    }
+    for different in [
+        short(&cluster),
+        short(&other),
+        short(&other) + " --idempotent",
+        long(&other).await,
+        long(&cluster).await + " --series=weekly",
+        long(&cluster).await + " " + RECIPIENT,
+    ] {
+        fixture.fails(&different, "BackupExists").await;
+    }
 }
 
 #[tokio::test]
-async fn missing_store_is_created_only_with_create_store() {
-    let (cluster, fixture) = (start_member().await, Fixture::new());
-    std::fs::remove_dir(fixture.path("store")).unwrap();
-    let take = format!("take --id=first --spool=@ {}", source_flags(&cluster).await);
-    for line in [&take, "list", "prune", &format!("record {}", source_flags(&cluster).await)] {
+async fn repeated_delete_succeeds_and_warns_unless_idempotent() {
+    let fixture = with_backup(&start_member().await).await;
+    for (flag, warns) in [("", false), ("", true), ("--idempotent", false)] {
+        let report = fixture.succeeds(&format!("delete --id=first {flag}")).await;
+        assert!(report["deleted"] == "first" && report["warning"].is_string() == warns, "{report}");
+    }
+}
+
+#[tokio::test]
+async fn missing_store_is_created_only_with_create_store_or_in_long_form() {
+    const WARNING: &str = "created the store's directory";
+    let (cluster, fixture, port) = (start_member().await, Fixture::new(), Port::reserve().unwrap());
+    let source = source_flags(&cluster).await;
+    let remove_store = || std::fs::remove_dir_all(fixture.path("store")).unwrap();
+    remove_store();
+    let take = format!("take --id=first {source}");
+    for line in [&take, "list", "prune", "delete --id=first", &format!("record {source}")] {
         fixture.fails(line, "StoreMissing").await;
     }
-    fixture.succeeds(&format!("{take} --create-store")).await;
+    for (flag, warns) in [("--create-store", false), ("--spool=@", true)] {
+        let output = fixture.cli.run(&fixture.args(&format!("{take} {flag}"))).await.unwrap();
+        assert!(output.code == 0 && output.stderr.contains(WARNING) == warns, "{output:?}");
+        remove_store();
+    }
+    let mut recorder = fixture.start_recorder(&format!("{source} --listen={}", port.address()));
+    recorder.wait_for_log(WARNING).await.unwrap();
+    assert!(fixture.path("store").is_dir());
 }
 
 #[tokio::test]
-async fn restore_and_copy_reject_existing_data_dir() {
-    let cluster = start_member().await;
+async fn restore_and_copy_reject_original_member_even_with_its_own_ids() {
+    let builder = Cluster::builder(Flavour::under_test(), 1).flag("--initial-cluster-token=restored");
+    let cluster = builder.start().await.unwrap();
+    put(&cluster).await;
     let (fixture, target) = (with_backup(&cluster).await, target_flags(&cluster));
-    for command in ["restore".to_owned(), format!("copy --endpoints={}", cluster.members()[0].client_url())] {
+    for command in ["restore".to_owned(), format!("copy {}", endpoints(&cluster))] {
         fixture.fails(&format!("{command} {target}"), "MemberExists").await;
         assert!(fixture.succeeds(&format!("{command} {target} --idempotent")).await["untouched"].is_string());
+    }
+}
+
+#[tokio::test]
+async fn start_script_repeats_its_restore_or_copy_after_source_is_gone() {
+    let mut cluster = start_member().await;
+    let fixture = with_backup(&cluster).await;
+    let mut scripts = ["restore".to_owned(), format!("copy {}", endpoints(&cluster))].map(|line| (line, unstarted()));
+    for (command, target) in &scripts {
+        assert!(fixture.succeeds(&format!("{command} {}", target_flags(target))).await["restored"].is_object());
+    }
+    cluster.kill_all().unwrap();
+    std::fs::remove_dir_all(fixture.path("store")).unwrap();
+    for (command, target) in &mut scripts {
+        let flags = target_flags(target);
+        for revision in [3, 4] {
+            assert!(fixture.succeeds(&format!("{command} {flags}")).await["untouched"].is_string());
+            target.launch_all().await.unwrap();
+            assert_eq!(put(target).await, revision);
+            target.kill_all().unwrap();
+        }
+        for other in ["restore --id=second", "restore --at-revision=3", &format!("copy {}", endpoints(target))] {
+            fixture.fails(&format!("{other} {flags}"), "MemberExists").await;
+        }
+        fixture.fails(&format!("{command} {}", flags.replace("=restored", "=other")), "MemberExists").await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs history"]
+async fn start_script_recognizes_member_that_release_90d04af5_restored() {
+    let (fixture, mut target) = (with_backup(&start_member().await).await, unstarted());
+    let restore = format!("restore {}", target_flags(&target));
+    let old = Ctl::new(binaries::from_history("previous/quorate-backup").unwrap());
+    old.run(&fixture.args(&restore)).await.unwrap().success().unwrap();
+    for server in [binaries::from_history("previous/etcd"), Flavour::Quorate.etcd()] {
+        target.member(0).set_binary(&server.unwrap());
+        target.launch_all().await.unwrap();
+        target.member(0).terminate().await.unwrap();
+        assert!(fixture.succeeds(&restore).await["untouched"].is_string());
+    }
+}
+
+#[tokio::test]
+async fn newest_backup_stays_the_default_after_a_restore() {
+    let (fixture, mut restored) = (with_backup(&start_member().await).await, unstarted());
+    fixture.succeeds(&format!("restore {}", target_flags(&restored))).await;
+    restored.launch_all().await.unwrap();
+    fixture.succeeds(&format!("take --id=second {}", endpoints(&restored))).await;
+    let target = unstarted();
+    let restore = format!("restore {}", target_flags(&target));
+    for (line, field) in [("verify", "verified"), ("export --output=@/exported.db", "exported"), (&restore, "restored")]
+    {
+        let report = fixture.succeeds(line).await;
+        assert!(report[field]["id"] == "second" && report.to_string().contains("other clusters"), "{report}");
     }
 }
 
@@ -315,8 +410,7 @@ async fn backup_must_be_selected_if_store_has_several_clusters_or_branches() {
 #[tokio::test]
 async fn verifying_encrypted_change_log_requires_key() {
     let (cluster, fixture) = (start_member().await, Fixture::new());
-    let recipient = "--recipient=age1mq6lu0q7phlhvnkp0xjh9vd2gdq8xxlq4xj2ar2kue70cx3eudvsy23rah";
-    fixture.succeeds(&format!("take --id=first --spool=@ {recipient} {}", source_flags(&cluster).await)).await;
+    fixture.succeeds(&format!("take --id=first --spool=@ {RECIPIENT} {}", source_flags(&cluster).await)).await;
     fixture.fails("verify --at-revision=99", "KeyMissing").await;
     assert_eq!(fixture.succeeds("verify").await["checked"], "checksums");
 }

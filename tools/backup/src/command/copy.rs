@@ -5,7 +5,7 @@ use quorate_format::bbolt::Reader;
 use serde::Serialize;
 
 use crate::etcd::ClusterAccess;
-use crate::restore::{Error, LockedDataDir, NewMember, RestoreOutcome, snapshot};
+use crate::restore::{DataSource, Error, LockedDataDir, NewMember, RestoreOutcome, snapshot};
 
 /// Remaining TTL of all leases in the copy: one day. No lease may expire before the clients have migrated to the copy
 /// and renew it there.
@@ -35,11 +35,11 @@ pub struct CopyReport {
 impl Copy {
     /// Restores the snapshot of the first member that serves one. Returns `None` if the data directory is already
     /// initialized.
-    pub async fn run(self, source: &ClusterAccess) -> Result<Option<CopyReport>, Error> {
-        let Some(prepared) = self.member.prepare()? else { return Ok(None) };
+    pub async fn run(self, source: &DataSource, members: &ClusterAccess) -> Result<Option<CopyReport>, Error> {
+        let Some(prepared) = self.member.prepare(source)? else { return Ok(None) };
         let mut last = Err(Error::Incomplete);
-        for endpoint in &source.endpoints {
-            match fetch(source, endpoint, &prepared).await {
+        for endpoint in &members.endpoints {
+            match fetch(members, endpoint, &prepared).await {
                 Ok(fetched) => {
                     last = Ok(fetched);
                     break;

@@ -14,6 +14,7 @@ use crate::etcd::{self, ClusterAccess, Password, User};
 use crate::layout;
 use crate::manifest::Compression;
 use crate::report::{Failure, Reason};
+use crate::restore::DataSource;
 use crate::store::{self, IfMissing, StoreArguments};
 
 /// etcdctl's default endpoint.
@@ -64,6 +65,12 @@ pub fn spool_dir(flag: Option<PathBuf>) -> PathBuf {
 }
 
 impl MemberArguments {
+    pub fn source(&self) -> DataSource {
+        let mut endpoints: Vec<_> = self.endpoints.iter().map(|url| quorate_format::secret::address(url)).collect();
+        endpoints.sort();
+        DataSource::Endpoints(endpoints)
+    }
+
     pub fn members(&self) -> Result<ClusterAccess, Failure> {
         let is_empty = |path: &PathBuf| path.as_os_str().is_empty();
         let key_pair = self.cert.clone().zip(self.key.clone()).filter(|(cert, key)| !is_empty(cert) || !is_empty(key));
@@ -113,11 +120,10 @@ pub struct StoreAccess {
 
 impl StoreAccess {
     pub fn open(&self) -> Result<Arc<dyn ObjectStore>, Failure> {
-        self.open_or_create(false)
+        self.open_with(IfMissing::Fail)
     }
 
-    pub fn open_or_create(&self, may_create: bool) -> Result<Arc<dyn ObjectStore>, Failure> {
-        let if_missing = if may_create { IfMissing::Create } else { IfMissing::Fail };
+    pub fn open_with(&self, if_missing: IfMissing) -> Result<Arc<dyn ObjectStore>, Failure> {
         store::open(&self.store, if_missing).map_err(|error| Failure::new(error.reason(), &error))
     }
 
@@ -154,11 +160,21 @@ pub struct BackupArguments {
 }
 
 impl BackupArguments {
+    /// Returns whether `--endpoints` and `--cluster-id` are given.
+    pub fn names_cluster(&self) -> bool {
+        !self.members.endpoints.is_empty() && self.cluster_id.is_some()
+    }
+
     /// Opens the backup store. A missing directory may mean an unmounted file system, so it is normally created only
     /// with `--create-store`. In the operator's pods it is always created, because Kubernetes guarantees that the PVC
-    /// is mounted.
-    pub fn open(&self, is_operator: bool) -> Result<Arc<dyn ObjectStore>, Failure> {
-        self.access.open_or_create(self.create_store || is_operator)
+    /// is mounted. The long form of a command has all flags that release 90d04af5 required. It may be in a script that
+    /// relies on that release's behaviour.
+    pub fn open(&self, is_operator: bool, is_long_form: bool) -> Result<Arc<dyn ObjectStore>, Failure> {
+        self.access.open_with(match (self.create_store || is_operator, is_long_form) {
+            (true, _) => IfMissing::Create,
+            (false, true) => IfMissing::CreateAndWarn,
+            (false, false) => IfMissing::Fail,
+        })
     }
 
     pub fn encoding(&self, compression: Compression) -> Result<Encoding, Failure> {

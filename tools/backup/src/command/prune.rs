@@ -7,6 +7,7 @@ use super::flags::StoreAccess;
 use crate::catalogue::{self, PruneOutcome, Scope};
 use crate::report::Failure;
 use crate::retention::Retention;
+use crate::store::IfMissing;
 use crate::{etcd, layout};
 
 /// Size limits for the list of deleted backup IDs and for the error message in the JSON report. The report must fit in
@@ -35,7 +36,7 @@ pub struct Delete {
     /// Name of the backup
     #[arg(long, value_parser = layout::parse_id)]
     pub id: String,
-    /// Succeed if the backup doesn't exist
+    /// Don't warn if the backup doesn't exist
     #[arg(long)]
     idempotent: bool,
 }
@@ -53,12 +54,15 @@ impl Delete {
     pub async fn run(self, is_operator: bool) -> Result<Value, Failure> {
         let Self { access, id, idempotent } = self;
         // The store's directory may be missing: the operator also deletes backups that failed before creating it.
-        let store = access.open_or_create(is_operator)?;
+        let store = access.open_with(if is_operator { IfMissing::Create } else { IfMissing::Fail })?;
+        let mut report = json!({"deleted": id});
         if !idempotent && !is_operator && !catalogue::exists(&*store, &id).await? {
-            return Err(catalogue::Error::Missing(id).into());
+            let warning = "this backup doesn't exist: it was deleted before, or --id or --store is wrong";
+            tracing::warn!(id, "{warning}");
+            report["warning"] = json!(warning);
         }
         catalogue::delete(&*store, &id).await?;
-        Ok(json!({"deleted": id}))
+        Ok(report)
     }
 }
 

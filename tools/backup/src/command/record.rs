@@ -45,7 +45,8 @@ impl Record {
         let Self { target, interval_ms, listen } = self;
         let to_error = |error: record::Error| Failure::new(error.reason(), &error);
         let (members, encoding) = (target.members.members()?, target.encoding(Compression::Zstd)?);
-        let (keys, store) = (target.access.keys()?, target.open(is_operator)?);
+        let is_long_form = target.names_cluster() && listen.is_some();
+        let (keys, store) = (target.access.keys()?, target.open(is_operator, is_long_form)?);
         let monitor = RecorderMonitor::default();
         if let Some(address) = listen {
             let bound = listen::bind(address, false).map_err(|source| ListenError { address, source });

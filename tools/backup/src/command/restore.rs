@@ -10,7 +10,8 @@ use serde::Serialize;
 
 use crate::changes::ChunkStore;
 use crate::restore::{
-    BackupSelector, Error, NewMember, Replay, ReplayBase, RestoreOutcome, SelectedBackup, await_recorder, snapshot,
+    BackupSelector, DataSource, Error, NewMember, Replay, ReplayBase, RestoreOutcome, SelectedBackup, await_recorder,
+    snapshot,
 };
 use crate::store::ClientError;
 
@@ -72,17 +73,27 @@ pub struct RestoreReport {
 }
 
 impl Restore {
+    pub fn source(&self, redacted_url: &str) -> DataSource {
+        let Self { choice, snapshot, bump_revision, member: _, mark_compacted: _ } = self.clone();
+        let BackupSelector { id, cluster_id, at, at_revision } = choice;
+        // A query may contain a token.
+        let url = redacted_url.split('?').next().unwrap_or_default().trim_end_matches('/').to_owned();
+        let at = at.map(|at| if at.is_now { "now".to_owned() } else { at.time.to_string() });
+        DataSource::Store { url, snapshot, id, cluster_id, at, at_revision, bump_revision }
+    }
+
     /// Restores the chosen backup. `fetch` writes the backup's database to the given path, and verifies it against the
     /// manifest.
     ///
     /// Returns `None` if the data directory is already initialized.
     pub async fn run(
         self,
+        source: &DataSource,
         chosen: &SelectedBackup,
         chunk_store: ChunkStore,
         fetch: impl AsyncFnOnce(&Path) -> Result<(), Error>,
     ) -> Result<Option<RestoreReport>, Error> {
-        let Some(prepared) = self.member.prepare()? else { return Ok(None) };
+        let Some(prepared) = self.member.prepare(source)? else { return Ok(None) };
         if prepared.has_peers() && self.choice.at.is_some_and(|at| at.is_now) {
             return Err(Error::AmbiguousNow);
         }
@@ -124,8 +135,13 @@ impl Restore {
     }
 
     /// Restores a snapshot file. Returns `None` if the data directory is already initialized.
-    pub async fn run_from_snapshot(self, store: &dyn ObjectStore, name: &str) -> Result<Option<RestoreReport>, Error> {
-        let Some(prepared) = self.member.prepare()? else { return Ok(None) };
+    pub async fn run_from_snapshot(
+        self,
+        source: &DataSource,
+        store: &dyn ObjectStore,
+        name: &str,
+    ) -> Result<Option<RestoreReport>, Error> {
+        let Some(prepared) = self.member.prepare(source)? else { return Ok(None) };
         let to_error = |error| Error::File { name: name.to_owned(), source: ClientError(error) };
         let found = store.head(&Location::from(name)).await.map_err(to_error)?;
         prepared.check_space(found.size, 0)?;

@@ -23,7 +23,7 @@ pub struct Take {
     /// Unique name of the backup; default: the time and random digits, such as 20261128T050000Z-4f3a9c1e
     #[arg(long, value_parser = layout::parse_id)]
     pub id: Option<String>,
-    /// Succeed without taking a backup if --id exists already
+    /// Succeed without taking a backup if this cluster has one with this --id, however old
     #[arg(long, requires = "id")]
     idempotent: bool,
     /// If the cluster has no leader, back up the member with the newest data. It may lack the last writes
@@ -50,6 +50,7 @@ fn parse_compression(text: &str) -> Result<Compression, String> {
 impl Take {
     pub async fn run(self, is_operator: bool, stop: CancellationToken) -> Result<Value, Failure> {
         let Self { target, id, idempotent, allow_no_quorum, spool, compression, retention } = self;
+        let is_long_form = target.names_cluster() && id.is_some() && spool.is_some();
         let id = id.unwrap_or_else(|| layout::id(Timestamp::now(), &format!("{:08x}", rand::random::<u32>())));
         let spec = BackupSpec {
             members: &target.members.members()?,
@@ -58,12 +59,13 @@ impl Take {
             series: retention.series.as_deref(),
             branch: target.branch.as_deref(),
             is_idempotent: idempotent || is_operator,
+            is_long_form,
             allows_no_quorum: allow_no_quorum,
             spool: &flags::spool_dir(spool),
             encoding: target.encoding(compression)?,
             keys: target.access.keys()?,
         };
-        let store = target.open(is_operator)?;
+        let store = target.open(is_operator, is_long_form)?;
         let taken = take::take(&*store, &spec, &stop).await;
         let CompletedBackup { manifest, origin } = taken.map_err(|error| Failure::new(error.reason(), &error))?;
         let (cluster_id, branch) = manifest.history();
@@ -85,7 +87,10 @@ impl Take {
             Origin::MemberWithoutLeader => {
                 report["warning"] = json!("the member had no leader, so the backup may lack the last writes");
             }
-            Origin::OtherRun => report["existed"] = json!(true),
+            Origin::OtherRun => {
+                tracing::warn!(id, taken = %manifest.taken, "this backup exists already, so no new one was taken");
+                report["existed"] = json!(true);
+            }
         }
         Ok(report)
     }

@@ -6,10 +6,12 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use quorate_format::bbolt::Reader;
+use quorate_format::data_dir::RESTORING;
 use quorate_restore::database::{Contents, RestoreStats};
 use quorate_restore::{Cluster, Format, Staging, TargetDirs};
 
 use super::auth::AuthOptions;
+use super::provenance::{self, DataSource, Provenance};
 use super::{Error, Replay, space};
 use crate::changes::RecoveryPoint;
 
@@ -20,7 +22,7 @@ const SPOOL_DIR: &str = "quorate-restore.spool";
 /// Flags for the new member and its data directory, named as in etcd.
 #[derive(Clone, Debug, clap::Args)]
 pub struct NewMember {
-    /// Data directory of the new member; it must not be initialized yet
+    /// Data directory of the new member; it must have no member, unless the same command has created it
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
 
@@ -40,7 +42,7 @@ pub struct NewMember {
     #[arg(long, value_name = "LIST")]
     pub initial_advertise_peer_urls: String,
 
-    /// Succeed without changing anything if the data directory is already initialized
+    /// Succeed without changing anything if the data directory has any member
     #[arg(long)]
     pub idempotent: bool,
 
@@ -57,6 +59,7 @@ pub struct NewMember {
 pub struct LockedDataDir {
     data_dir: PathBuf,
     cluster: Cluster,
+    provenance: Provenance,
     auth: AuthOptions,
     /// An empty temporary directory on the same file system as the data directory.
     pub spool: PathBuf,
@@ -84,35 +87,54 @@ impl NewMember {
 
     /// Returns whether to skip the restore, because the data directory is initialized or the member has run before.
     ///
-    /// An initialized directory is normally an error. It is accepted with `--idempotent` and under the operator, whose
-    /// init container runs the restore again whenever the pod is recreated.
-    pub fn should_skip(&self) -> Result<bool, Error> {
+    /// An initialized directory is an error unless this command has restored it. Any is accepted with `--idempotent`
+    /// and under the operator, whose init container runs the restore again whenever the pod is recreated.
+    pub fn should_skip(&self, source: &DataSource) -> Result<bool, Error> {
         match self.member_dir() {
             Some(_) if self.idempotent || self.member_state.is_some() => Ok(true),
+            Some(dir) if provenance::matches(&dir, &self.cluster()?, source) => {
+                tracing::warn!(
+                    path = %self.data_dir.display(),
+                    "this member was restored before, and keeps its data; to restore it again, move the directory away"
+                );
+                Ok(true)
+            }
             Some(_) => Err(Error::MemberExists(self.data_dir.clone())),
             None => Ok(self.member_state.as_deref() == Some("existing")),
         }
     }
 
+    fn cluster(&self) -> Result<Cluster, Error> {
+        let Self { name, initial_cluster, initial_cluster_token, initial_advertise_peer_urls, .. } = self;
+        Ok(Cluster::from_flags(initial_cluster, initial_cluster_token, initial_advertise_peer_urls, name)?)
+    }
+
     /// Validates the flags, locks the data directory, and removes leftovers of a killed restore. Returns `None` if the
     /// restore must be skipped.
-    pub fn prepare(&self) -> Result<Option<LockedDataDir>, Error> {
-        let Self { data_dir, name, initial_cluster, initial_cluster_token, initial_advertise_peer_urls, .. } = self;
-        let cluster = Cluster::from_flags(initial_cluster, initial_cluster_token, initial_advertise_peer_urls, name)?;
-        if self.should_skip()? {
+    pub fn prepare(&self, source: &DataSource) -> Result<Option<LockedDataDir>, Error> {
+        let (data_dir, cluster) = (&self.data_dir, self.cluster()?);
+        if self.should_skip(source)? {
             return Ok(None);
         }
         let to_error = |source| Error::Dir { path: data_dir.clone(), source };
         DirBuilder::new().recursive(true).mode(0o700).create(data_dir).map_err(to_error)?;
         let dirs = TargetDirs::lock(data_dir, None)?;
         // Check again: the previous lock holder may have completed the restore.
-        if self.should_skip()? {
+        if self.should_skip(source)? {
             return Ok(None);
         }
         let spool = data_dir.join(SPOOL_DIR);
         remove_spool(&spool).map_err(to_error)?;
         DirBuilder::new().mode(0o700).create(&spool).map_err(to_error)?;
-        Ok(Some(LockedDataDir { data_dir: data_dir.clone(), cluster, auth: self.auth.clone(), spool, dirs }))
+        let provenance = Provenance::new(&cluster, source);
+        Ok(Some(LockedDataDir {
+            data_dir: data_dir.clone(),
+            cluster,
+            provenance,
+            auth: self.auth.clone(),
+            spool,
+            dirs,
+        }))
     }
 }
 
@@ -158,6 +180,7 @@ impl LockedDataDir {
         let reached = replay.map(Replay::finish).transpose().map_err(Error::ChangesMissing)?;
         staging.write_wal(&self.cluster)?;
         let to_error = |source| Error::Dir { path: self.data_dir.clone(), source };
+        self.provenance.write(&self.data_dir.join(RESTORING)).map_err(to_error)?;
         // Remove the temporary files first. Once the member directory exists, later runs skip the restore and would
         // never clean up.
         remove_spool(&self.spool).map_err(to_error)?;
@@ -194,6 +217,8 @@ mod tests {
     use super::super::ReplayBase;
     use super::*;
     use crate::changes::{Chunk, ChunkStore, RecoveryTarget, Row, Watermark};
+
+    const SOURCE: DataSource = DataSource::Endpoints(Vec::new());
 
     fn new_member(data_dir: PathBuf) -> NewMember {
         let [name, initial_cluster_token] = ["a", "t"].map(str::to_owned);
@@ -252,7 +277,7 @@ mod tests {
         chunk_store: &ChunkStore,
         target: RecoveryTarget,
     ) -> Result<RestoreOutcome, Error> {
-        let prepared = new_member.prepare().unwrap().unwrap();
+        let prepared = new_member.prepare(&SOURCE).unwrap().unwrap();
         let snapshot = snapshot(4);
         let base = ReplayBase::from_snapshot(&snapshot).unwrap();
         let objects = chunk_store.objects(base.revision, target).await.unwrap();
@@ -291,9 +316,23 @@ mod tests {
             assert_eq!(rows(&new_member), (2..=last).map(row).collect::<Vec<_>>());
             assert_eq!(names(&new_member.data_dir), ["member"]);
             // A second run changes nothing.
-            assert!(matches!(new_member.prepare(), Err(Error::MemberExists(_))));
-            assert!(NewMember { idempotent: true, ..new_member }.prepare().unwrap().is_none());
+            assert!(new_member.prepare(&SOURCE).unwrap().is_none());
         }
+    }
+
+    #[test]
+    fn restored_directory_is_refused_for_peer_and_other_cluster_with_or_without_provenance() {
+        let root = tempfile::tempdir().unwrap();
+        let initial_cluster = "a=http://127.0.0.1:2380,b=http://127.0.0.1:2381".to_owned();
+        let own = NewMember { initial_cluster, ..new_member(root.path().join("data")) };
+        own.prepare(&SOURCE).unwrap().unwrap().write(&snapshot(4), None, None, None).unwrap();
+        let initial_advertise_peer_urls = "http://127.0.0.1:2381".to_owned();
+        let peer = NewMember { name: "b".to_owned(), initial_advertise_peer_urls, ..own.clone() };
+        let other = NewMember { initial_cluster_token: "other".to_owned(), ..own.clone() };
+        let skips = || [&own, &peer, &other].map(|member| member.should_skip(&SOURCE).ok());
+        assert_eq!(skips(), [Some(true), None, None]);
+        fs::remove_file(own.data_dir.join("member/restored-from")).unwrap();
+        assert_eq!(skips(), [Some(true), None, None]);
     }
 
     #[tokio::test]
@@ -320,8 +359,8 @@ mod tests {
             fs::create_dir_all(new_member.data_dir.join(left)).unwrap();
             fs::write(new_member.data_dir.join(left).join("db"), "half").unwrap();
         }
-        let prepared = new_member.prepare().unwrap().unwrap();
-        assert!(matches!(new_member.prepare(), Err(Error::Restore(quorate_restore::Error::Locked(_)))));
+        let prepared = new_member.prepare(&SOURCE).unwrap().unwrap();
+        assert!(matches!(new_member.prepare(&SOURCE), Err(Error::Restore(quorate_restore::Error::Locked(_)))));
         assert_eq!(names(&prepared.spool), [""; 0]);
         let huge = prepared.check_space(u64::MAX / 4, 0).unwrap_err();
         assert_eq!(huge.reason(), crate::report::Reason::NoSpace);
@@ -334,7 +373,7 @@ mod tests {
     fn kill_after_completed_restore_leaves_no_temp_files() {
         let root = tempfile::tempdir().unwrap();
         let new_member = new_member(root.path().join("data"));
-        let prepared = new_member.prepare().unwrap().unwrap();
+        let prepared = new_member.prepare(&SOURCE).unwrap().unwrap();
         fs::write(prepared.spool.join("snapshot.db"), "large").unwrap();
         prepared.write(&snapshot(4), None, None, None).unwrap();
         std::mem::forget(prepared);
@@ -346,10 +385,10 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let state =
             |state: &str| NewMember { member_state: Some(state.to_owned()), ..new_member(root.path().join("data")) };
-        assert!(state("existing").prepare().unwrap().is_none());
+        assert!(state("existing").prepare(&SOURCE).unwrap().is_none());
         assert_eq!(names(root.path()), [""; 0]);
         for first in ["new", ""] {
-            assert!(state(first).prepare().unwrap().is_some());
+            assert!(state(first).prepare(&SOURCE).unwrap().is_some());
         }
     }
 }

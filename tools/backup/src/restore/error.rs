@@ -17,8 +17,8 @@ pub enum Error {
     #[error("{} has {free_bytes} bytes free, and {required_bytes} are needed: enlarge the volume", path.display())]
     NoSpace { path: PathBuf, free_bytes: u64, required_bytes: u64 },
     #[error(
-        "{} already has a member, so nothing was restored: stop that member and move the directory away, or choose \
-         another --data-dir",
+        "{} already has a member that this command didn't create, so nothing was restored: stop that member and move \
+         the directory away, choose another --data-dir, or accept any member with --idempotent",
         .0.display()
     )]
     MemberExists(PathBuf),

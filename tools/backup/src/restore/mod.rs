@@ -2,12 +2,14 @@
 //!
 //! - [`choose`] selects the backup, and [`Replay`] streams the changes after it.
 //! - [`NewMember`] holds the new member's flags and writes its data directory.
+//! - [`provenance`] recognizes a directory that the same command has written.
 //! - [`auth`] keeps the restored data from locking out the new cluster's administrator.
 //! - [`snapshot`] downloads a snapshot.
 
 mod auth;
 mod data_dir;
 mod error;
+mod provenance;
 mod replay;
 mod select;
 pub mod snapshot;
@@ -15,5 +17,6 @@ mod space;
 
 pub use data_dir::{LockedDataDir, NewMember, RestoreOutcome};
 pub use error::Error;
+pub use provenance::DataSource;
 pub use replay::{Replay, ReplayBase, await_recorder, verify_replay};
 pub use select::{BackupSelector, SelectedBackup, TargetTime, choose};

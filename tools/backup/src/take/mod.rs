@@ -34,12 +34,29 @@ pub struct BackupSpec<'a> {
     pub id: &'a str,
     pub series: Option<&'a str>,
     pub branch: Option<&'a str>,
-    /// Whether an existing backup with this ID counts as success.
+    /// Whether any backup of this cluster and branch with this ID counts as success.
     pub is_idempotent: bool,
+    /// Whether the command has all flags that release 90d04af5 required.
+    pub is_long_form: bool,
     pub allows_no_quorum: bool,
     pub spool: &'a Path,
     pub encoding: Encoding,
     pub keys: DecryptionKeys,
+}
+
+impl BackupSpec<'_> {
+    /// Returns whether an existing backup may lack later writes. By default it may not, so that a schedule with a
+    /// constant `--id` fails.
+    fn accepts_older(&self) -> bool {
+        self.is_idempotent || self.is_long_form
+    }
+}
+
+/// What the members report.
+#[derive(Clone, Copy)]
+struct LiveCluster {
+    id: u64,
+    revision: i64,
 }
 
 /// A complete backup.
@@ -67,7 +84,13 @@ pub async fn take(
     stop: &CancellationToken,
 ) -> Result<CompletedBackup, Error> {
     match catalogue::read(store, spec.id).await {
-        Ok(manifest) => return accept_existing(manifest, spec, spec.cluster_id),
+        Ok(manifest) => {
+            let live = match spec.cluster_id {
+                Some(_) if spec.accepts_older() => None,
+                _ => stop.run_until_cancelled(source::live_cluster(spec)).await.ok_or(Error::Stopped)?,
+            };
+            return accept_existing(manifest, spec, live);
+        }
         Err(catalogue::Error::Missing(_)) => {}
         Err(error) => return Err(error.into()),
     }
@@ -95,16 +118,18 @@ pub async fn take(
     result
 }
 
-/// Handles an existing backup with the requested ID: succeeds for an idempotent retry on the same cluster and branch,
-/// and fails otherwise.
+/// Handles an existing backup with the requested ID: succeeds if it is the one that `spec` asks for.
 fn accept_existing(
     manifest: Manifest,
     spec: &BackupSpec<'_>,
-    cluster_id: Option<u64>,
+    live: Option<LiveCluster>,
 ) -> Result<CompletedBackup, Error> {
-    let is_same = cluster_id.is_none_or(|id| format!("{id:x}") == manifest.cluster_id)
+    let cluster_id = spec.cluster_id.or(live.map(|live| live.id));
+    let is_same_cluster = cluster_id.is_none_or(|id| format!("{id:x}") == manifest.cluster_id)
         && manifest.branch.as_deref() == spec.branch;
-    match spec.is_idempotent && is_same {
+    let has_same_flags = manifest.series.as_deref() == spec.series && manifest.encryption == spec.encoding.encryption();
+    let is_recent = spec.accepts_older() || live.is_some_and(|live| live.revision == manifest.revision);
+    match is_same_cluster && is_recent && (has_same_flags || spec.is_idempotent) {
         true => Ok(CompletedBackup { manifest, origin: Origin::OtherRun }),
         false => {
             Err(Error::AlreadyExists { id: manifest.id, cluster_id: manifest.cluster_id, revision: manifest.revision })
@@ -157,7 +182,7 @@ async fn run_attempt(
         None => Ok(CompletedBackup { manifest, origin }),
         Some(first) => {
             may_be_committed.set(false);
-            accept_existing(first, spec, Some(snapshot.cluster_id))
+            accept_existing(first, spec, Some(LiveCluster { id: snapshot.cluster_id, revision: manifest.revision }))
         }
     }
 }
@@ -215,6 +240,7 @@ mod tests {
             series: None,
             branch: None,
             is_idempotent: true,
+            is_long_form: false,
             allows_no_quorum: false,
             spool,
             encoding,

@@ -12,7 +12,7 @@ use quorate_format::short_error_chain;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{HashKvRequest, ResponseHeader, StatusRequest, StatusResponse};
 
-use super::{BackupSpec, Error, remove_spool_file};
+use super::{BackupSpec, Error, LiveCluster, remove_spool_file};
 use crate::contents;
 use crate::etcd::{self, ClusterAccess, Session};
 use crate::manifest::KvHash;
@@ -81,6 +81,13 @@ pub(super) async fn fetch(spec: &BackupSpec<'_>, path: &Path) -> Result<Snapshot
         }
     }
     Err(last_error)
+}
+
+/// Returns the cluster's ID and newest revision, or `None` if no member could serve a backup.
+pub(super) async fn live_cluster(spec: &BackupSpec<'_>) -> Option<LiveCluster> {
+    let headers = candidates(spec).await.ok()?.into_iter().map(|member| member.header);
+    let newest = headers.max_by_key(|header| header.revision)?;
+    Some(LiveCluster { id: newest.cluster_id, revision: newest.revision })
 }
 
 /// Returns the members to take a snapshot from, the best first.

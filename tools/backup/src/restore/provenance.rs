@@ -1,0 +1,92 @@
+//! Recognizes a data directory that the same command has restored before.
+//!
+//! Start scripts run `restore` or `copy` before every start. Equal IDs don't show that the job is done: the damaged
+//! original has them too if its token is reused, and so has a restore of another backup.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, Write};
+use std::path::Path;
+
+use prost::Message;
+use quorate_format::wal::{Decoder, Record};
+use quorate_proto::{raftpb, snappb};
+use quorate_restore::Cluster;
+use serde::{Deserialize, Serialize};
+
+/// File in `member/` with a [`Provenance`] as JSON. Servers ignore it, so it outlasts imports and member replacements.
+const FILE: &str = "restored-from";
+
+/// The flags that select the data, without credentials. The source itself isn't asked, because it may be gone or have
+/// newer backups by the next start.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub enum DataSource {
+    Store {
+        url: String,
+        snapshot: Option<String>,
+        id: Option<String>,
+        cluster_id: Option<String>,
+        at: Option<String>,
+        at_revision: Option<i64>,
+        bump_revision: Option<u64>,
+    },
+    /// Sorted.
+    Endpoints(Vec<String>),
+}
+
+/// The member that a command creates, and the source of its data.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Provenance {
+    cluster_id: String,
+    member_id: String,
+    source: DataSource,
+}
+
+impl Provenance {
+    pub(super) fn new(cluster: &Cluster, source: &DataSource) -> Self {
+        let [cluster_id, member_id] = [cluster.id, cluster.local_id].map(|id| format!("{id:x}"));
+        Self { cluster_id, member_id, source: source.clone() }
+    }
+
+    pub(super) fn write(&self, member_dir: &Path) -> io::Result<()> {
+        let mut file = quorate_format::private_file::create(&member_dir.join(FILE))?;
+        writeln!(file, "{}", serde_json::to_string(self)?)?;
+        file.sync_all()
+    }
+}
+
+/// Returns whether `member_dir` was restored from `source`, for the local member of `cluster`.
+pub(super) fn matches(member_dir: &Path, cluster: &Cluster, source: &DataSource) -> bool {
+    match fs::read(member_dir.join(FILE)) {
+        Ok(json) => serde_json::from_slice(&json).ok() == Some(Provenance::new(cluster, source)),
+        Err(error) => error.kind() == io::ErrorKind::NotFound && matches_without_source(member_dir, cluster),
+    }
+}
+
+/// Releases up to cec0e9d6 didn't record the source, so any restore of this member counts.
+fn matches_without_source(member_dir: &Path, cluster: &Cluster) -> bool {
+    let ids: Vec<u64> = cluster.members.iter().map(|member| member.id).collect();
+    // A member that was replaced after data loss has none of the initial IDs.
+    let is_peer = wal_owner(member_dir).is_some_and(|id| id != cluster.local_id && ids.contains(&id));
+    !is_peer && restored_voters(member_dir, ids.len()) == Some(ids)
+}
+
+/// Reads the Raft snapshot of term 1. Only a restore writes one, because the first election starts term 2.
+fn restored_voters(member_dir: &Path, members: usize) -> Option<Vec<u64>> {
+    let file = fs::read(member_dir.join(format!("snap/0000000000000001-{members:016x}.snap"))).ok()?;
+    let snapshot = raftpb::Snapshot::decode(snappb::Snapshot::decode(file.as_slice()).ok()?.data?).ok()?;
+    Some(snapshot.metadata?.conf_state?.voters)
+}
+
+/// Returns the member ID with which every WAL segment begins.
+fn wal_owner(member_dir: &Path) -> Option<u64> {
+    let mut paths = fs::read_dir(member_dir.join("wal")).ok()?.flatten().map(|entry| entry.path());
+    let segment = File::open(paths.find(|path| path.extension().is_some_and(|extension| extension == "wal"))?).ok()?;
+    let mut decoder = Decoder::new(BufReader::new(&segment), segment.metadata().ok()?.len(), None, false);
+    loop {
+        if let Record::Metadata { node_id, .. } = decoder.next().ok()?? {
+            return Some(node_id);
+        }
+    }
+}
