@@ -44,10 +44,8 @@ impl Import {
             }
             checked => checked?,
         }
-        // The estimate ignores compression. A restored member has no etcd to fall back to, so it tries anyway.
-        if source.has_run() {
-            source.space(&layout)?.iter().try_for_each(Space::check)?;
-        }
+        // A restored member has no etcd to fall back to, so it needs no spare space.
+        let estimate = if source.has_run() { source.space(&layout)? } else { Vec::new() };
         tracing::info!(
             database = %source.database.path.display(),
             size_bytes = source.database_bytes(),
@@ -57,9 +55,23 @@ impl Import {
             "importing the database of etcd"
         );
         let import = Self { data_dir, layout, source, _lock };
+        match estimate.iter().try_for_each(Space::check) {
+            Ok(()) => import.write_store(false)?,
+            Err(shortage) => import.write_store_if_it_fits().map_err(|error| {
+                tracing::warn!(error = &error as &dyn std::error::Error, "the import failed on a nearly full disk");
+                shortage
+            })?,
+        }
         import.write_segment(false)?;
-        import.write_store(false)?;
         Ok(Some(import))
+    }
+
+    /// The estimate ignores compression, so only an attempt shows whether the store leaves enough space to run.
+    fn write_store_if_it_fits(&self) -> Result<(), Error> {
+        let check_rest = || self.source.space_for(&self.layout, 0)?.iter().try_for_each(Space::check);
+        check_rest()?;
+        self.write_store(false)?;
+        check_rest()
     }
 
     pub fn source(&self) -> &EtcdDir {

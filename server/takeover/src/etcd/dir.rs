@@ -109,19 +109,21 @@ impl EtcdDir {
 
     /// Returns the space that an import needs if the data doesn't compress.
     pub fn space(&self, layout: &Layout) -> Result<Vec<Space>, Error> {
-        let measure = |data_bytes| -> Result<Vec<Space>, Error> {
-            // Quorate also preallocates the next segment.
-            let wal_bytes = self.unapplied_bytes.max(SEGMENT_BYTES) + SEGMENT_BYTES;
-            let spaces = Space::measure(layout, data_bytes + self.unapplied_bytes, wal_bytes)?;
-            Ok(spaces.into_iter().map(Space::with_headroom).collect())
-        };
-        let generous = measure(self.database_bytes())?;
+        let generous = self.space_for(layout, self.database_bytes())?;
         // Most of the file may be free pages. Only a full scan tells.
         if generous.iter().all(|space| space.check().is_ok()) {
             Ok(generous)
         } else {
-            measure(self.database.row_bytes()?)
+            self.space_for(layout, self.database.row_bytes()?)
         }
+    }
+
+    /// Returns the space that an import needs to write `data_bytes` of the store, and to run afterwards.
+    pub(crate) fn space_for(&self, layout: &Layout, data_bytes: u64) -> Result<Vec<Space>, Error> {
+        // Quorate also preallocates the next segment.
+        let wal_bytes = self.unapplied_bytes.max(SEGMENT_BYTES) + SEGMENT_BYTES;
+        let spaces = Space::measure(layout, data_bytes + self.unapplied_bytes, wal_bytes)?;
+        Ok(spaces.into_iter().map(Space::with_headroom).collect())
     }
 
     /// Passes the entries after [`EtcdDir::applied`] to `each`, unchanged.

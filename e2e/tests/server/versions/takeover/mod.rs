@@ -2,6 +2,7 @@
 
 mod commands;
 mod round_trip;
+mod space;
 
 use std::time::Duration;
 
