@@ -69,7 +69,7 @@ enum Task {
     /// Builds the binaries of the first release, and the images of earlier releases. Links them in bin/earlier/ and
     /// bin/images/.
     Earlier,
-    /// Builds the binaries of the previous release, and links them in bin/previous/.
+    /// Builds the releases that rolling upgrades begin with: 90d04af5 in bin/previous/, and cec0e9d6 in bin/cec0e9d6/.
     Previous,
     /// Builds the files of a release in bin/release/.
     Release {

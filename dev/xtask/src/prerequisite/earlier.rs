@@ -26,14 +26,17 @@ const FIRST: Release = Release {
 /// The first release without its server, which is slow to compile and which the operator's tests don't need.
 const FIRST_OPERATOR: Release =
     Release { commit: FIRST.commit, binaries: &["quorate-backup", "quorate-operator"], link: "earlier-operator" };
-/// The release before this one. Its members and ours form one cluster during a rolling upgrade.
-const PREVIOUS: Release = Release {
+/// The first release with rolling upgrades. Its members and ours form one cluster during a rolling upgrade.
+const SECOND: Release = Release {
     commit: "90d04af5273ab521890a6f203ec40206875d4e9e",
     binaries: &["etcd", "etcdctl", "etcdutl", "quorate-backup", "quorate-operator"],
     link: "previous",
 };
+/// The first release that joins clusters of etcd. Rolling upgrades need only its server.
+const THIRD: Release =
+    Release { commit: "cec0e9d60753117e91f0a01cff147fa7e1d5bf9e", binaries: &["etcd"], link: "cec0e9d6" };
 
-/// Builds all binaries of the first release, and the images of both releases.
+/// Builds all binaries of the first release, and the images of the first two.
 pub fn build(paths: &Paths) -> Result<(), Failure> {
     if is_available(paths) {
         binaries(paths)?;
@@ -47,14 +50,14 @@ pub fn images(paths: &Paths) -> Result<(), Failure> {
     if !is_available(paths) {
         return Ok(());
     }
-    let (first, previous) = (FIRST_OPERATOR.ensure_built(paths)?, PREVIOUS.ensure_built(paths)?);
+    let (first, previous) = (FIRST_OPERATOR.ensure_built(paths)?, SECOND.ensure_built(paths)?);
     let dockerfile = paths.checkout.join("Dockerfile");
-    let built = clients::build_once(PREVIOUS.cache(paths).join("images"), |dir| {
+    let built = clients::build_once(SECOND.cache(paths).join("images"), |dir| {
         let context = dir.join("context");
         images::lay_out(paths, &previous, &context)?;
         images::archive(paths, &dockerfile, "server", "previous-server", dir)?;
         images::archive(paths, &dockerfile, "operator", "previous-operator", dir)?;
-        // Build the first release's operator image from the previous release's build context. Only the binaries differ,
+        // Build the first release's operator image from the second release's build context. Only the binaries differ,
         // so overwrite them.
         for binary in FIRST_OPERATOR.binaries {
             let path_in_image = context.join("image/operator/usr/local/bin").join(binary);
@@ -73,19 +76,22 @@ pub fn binaries(paths: &Paths) -> Result<PathBuf, Failure> {
     FIRST.ensure_built(paths)
 }
 
-/// Builds the previous release's binaries unless the cache has them, and links their directory as `bin/previous`.
-/// Skipped in a shallow clone.
+/// Builds the releases that rolling upgrades begin with, unless the cache has them, and links their directories in
+/// `bin/`. Skipped in a shallow clone.
 pub fn previous(paths: &Paths) -> Result<(), Failure> {
     if is_available(paths) {
-        PREVIOUS.ensure_built(paths)?;
+        SECOND.ensure_built(paths)?;
+        THIRD.ensure_built(paths)?;
     }
     Ok(())
 }
 
-/// Returns whether the checkout has the commits of both releases. A shallow clone doesn't.
+/// Returns whether the checkout has the commits of all releases. A shallow clone doesn't.
 pub fn is_available(paths: &Paths) -> bool {
     let checkout = paths.checkout.to_string_lossy();
-    [FIRST, PREVIOUS].iter().all(|release| run::succeeds(&["git", "-C", &checkout, "cat-file", "-e", release.commit]))
+    [FIRST, SECOND, THIRD]
+        .iter()
+        .all(|release| run::succeeds(&["git", "-C", &checkout, "cat-file", "-e", release.commit]))
 }
 
 impl Release {
@@ -112,7 +118,7 @@ impl Release {
         extract.arg(&source);
         run::run(extract)?;
 
-        // The tests put little load on these binaries, so they aren't optimised.
+        // The tests put little load on these binaries, so their development profile is enough.
         let settings =
             ["debug", "debug-assertions", "incremental"].map(|name| format!("--config=profile.dev.{name}=false"));
         let mut cargo = run::cargo(paths, &["build", "--locked", "--manifest-path"]);
@@ -128,7 +134,8 @@ impl Release {
     }
 }
 
-/// Returns the directory of this checkout's `librocksdb.a`. Earlier releases link against a prebuilt RocksDB.
+/// Returns the directory of this checkout's `librocksdb.a`. The first two releases link against a prebuilt RocksDB.
+/// Later ones find the same build through `ROCKSDB_LIB_DIR`.
 fn rocksdb(paths: &Paths) -> Result<PathBuf, Failure> {
     let messages = build::messages(Build::Development.command(paths)?, &["etcdutl"])?;
     let mut directories = messages.split("\"native=").filter_map(|rest| rest.split('"').next()).map(PathBuf::from);

@@ -1,4 +1,4 @@
-//! Tests a rolling upgrade from the previous release, and the rollback. The mixed-version cluster must keep working.
+//! Tests rolling upgrades from earlier releases, and the rollback. The mixed-version cluster must keep working.
 
 use quorate_e2e::binaries::{self, Flavour};
 use quorate_e2e::cluster::Cluster;
@@ -8,9 +8,12 @@ use crate::cluster::{PREFIX, check_history, wait_for_progress};
 use crate::recovery::data_loss::{count_keys, member_ids, wait_for_rejoin};
 use crate::recovery::replacement::{KEYS, prepare_cluster, start_and_fill};
 
-/// Returns three members of the previous release that haven't started.
-fn previous_release_cluster() -> Cluster {
-    let previous = binaries::from_history("previous/etcd").unwrap();
+const SERVER_90D04AF5: &str = "previous/etcd";
+pub(super) const SERVER_CEC0E9D6: &str = "cec0e9d6/etcd";
+
+/// Returns three members of an earlier release that haven't started.
+fn earlier_cluster(server: &str) -> Cluster {
+    let previous = binaries::from_history(server).unwrap();
     let mut cluster = prepare_cluster();
     (0..3).for_each(|at| cluster.member(at).set_binary(&previous));
     cluster
@@ -23,9 +26,9 @@ async fn upgrade(cluster: &mut Cluster, at: usize) {
     cluster.member(at).ready().await.unwrap();
 }
 
-async fn roll_back(cluster: &mut Cluster, at: usize) {
+async fn roll_back(cluster: &mut Cluster, at: usize, server: &str) {
     cluster.member(at).terminate().await.unwrap();
-    cluster.member(at).set_binary(&binaries::from_history("previous/etcd").unwrap());
+    cluster.member(at).set_binary(&binaries::from_history(server).unwrap());
     cluster.launch(at).unwrap();
     cluster.member(at).ready().await.unwrap();
 }
@@ -47,8 +50,18 @@ async fn assert_all_serve(cluster: &Cluster) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs history"]
-async fn rolling_upgrade_and_rollback_stay_linearizable_under_load() {
-    let mut cluster = previous_release_cluster();
+async fn rolling_upgrade_from_90d04af5_and_rollback_stay_linearizable_under_load() {
+    upgrade_and_roll_back(SERVER_90D04AF5).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs history"]
+async fn rolling_upgrade_from_cec0e9d6_and_rollback_stay_linearizable_under_load() {
+    upgrade_and_roll_back(SERVER_CEC0E9D6).await;
+}
+
+async fn upgrade_and_roll_back(server: &str) {
+    let mut cluster = earlier_cluster(server);
     cluster.launch_all().await.unwrap();
     let before = member_ids(&cluster).await;
     let traffic = Traffic::start_light(Dialer::from(&cluster.endpoints()), PREFIX, 6, 12, rand::random());
@@ -65,7 +78,7 @@ async fn rolling_upgrade_and_rollback_stay_linearizable_under_load() {
         }
     }
     for at in 0..3 {
-        roll_back(&mut cluster, at).await;
+        roll_back(&mut cluster, at, server).await;
         assert_all_serve(&cluster).await;
         wait_for_progress(&progress, "a rollback").await;
     }
@@ -87,7 +100,7 @@ async fn upgraded_leader_replaces_old_release_member_after_wal_loss() {
 
 /// Upgrades one member. Then member 2 loses its WAL while member 0 leads.
 async fn replace_in_mixed_cluster(upgraded: usize) {
-    let mut cluster = previous_release_cluster();
+    let mut cluster = earlier_cluster(SERVER_90D04AF5);
     let before = start_and_fill(&mut cluster).await;
     upgrade(&mut cluster, upgraded).await;
     cluster.transfer_leadership(0).await.unwrap();

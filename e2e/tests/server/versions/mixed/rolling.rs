@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use etcd_client::{Client, Permission};
+use quorate_e2e::binaries;
 use quorate_e2e::binaries::Flavour::{self, Quorate, Upstream};
 use quorate_proto::takeover::Stage;
 use tokio::task::JoinSet;
@@ -10,6 +11,7 @@ use tokio::time::timeout;
 
 use super::workload::{Workload, put_leased};
 use super::{Mixed, TIMEOUT, or_applied, retry};
+use crate::versions::upgrade::SERVER_CEC0E9D6;
 
 const USER: &str = "app";
 const PASSWORD: &str = "secret";
@@ -54,6 +56,37 @@ async fn etcd_3_6_members_are_replaced_under_load() {
 #[ignore = "needs time"]
 async fn etcd_3_7_members_are_replaced_under_load() {
     add_and_remove("3.7").await;
+}
+
+#[tokio::test]
+#[ignore = "needs history"]
+async fn members_beside_etcd_are_upgraded_from_cec0e9d6_under_load() {
+    let mut migration = Migration::start("3.7", &[]).await;
+    for at in 0..2 {
+        let mixed = &mut migration.mixed;
+        mixed.terminate(at).await;
+        mixed.select(at, Quorate);
+        mixed.cluster.member(at).set_binary(&binaries::from_history(SERVER_CEC0E9D6).unwrap());
+        mixed.launch(&[at]).await;
+        migration.workload.wait_for_writes().await;
+    }
+    (0..3).for_each(|at| migration.mixed.cluster.member(at).flag(LONG_ELECTION_TIMEOUT));
+    migration.mixed.terminate(0).await;
+    migration.mixed.swap(0, Quorate).await;
+    // etcd, the old release and this one each lead the other two.
+    for leader in [2, 1, 0] {
+        migration.mixed.cluster.transfer_leadership(leader).await.unwrap();
+        migration.workload.compact(&migration.mixed).await;
+        migration.check_members().await;
+    }
+    for at in 1..3 {
+        // After a kill, this release must replay the other's WAL.
+        migration.mixed.kill(at);
+        migration.workload.wait_for_writes().await;
+        migration.mixed.swap(at, Quorate).await;
+        migration.check_step().await;
+    }
+    migration.finalize().await;
 }
 
 async fn swap_in_place(release: &'static str) {
