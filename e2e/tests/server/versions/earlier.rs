@@ -87,6 +87,23 @@ async fn earlier_data_dirs_open_with_purged_wal_separate_wal_or_peers() {
 }
 
 #[tokio::test]
+async fn earlier_data_dirs_of_format_2_open_before_and_after_finalization() {
+    let samples: Vec<_> = samples().into_iter().filter(|sample| sample.join("mixed.tgz").exists()).collect();
+    assert!(!samples.is_empty());
+    for sample in samples {
+        for state in ["mixed", "finalized"] {
+            let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
+            unpack(&sample.join(format!("{state}.tgz")), cluster.dir());
+            let data_dir = cluster.members()[0].data_dir();
+            std::fs::rename(cluster.dir().join("sample.etcd"), &data_dir).unwrap();
+            assert_eq!(read(&data_dir.join("member/format")), 2);
+            let ctl = assert_has_keys(&mut cluster, &sample.join(format!("{state}.json"))).await;
+            ctl.run(&["put", "new", "value"]).await.unwrap().success().unwrap();
+        }
+    }
+}
+
+#[tokio::test]
 async fn encrypted_backups_of_earlier_releases_restore() {
     for sample in samples() {
         let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
