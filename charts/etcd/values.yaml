@@ -36,13 +36,21 @@ image:
 # Three members survive the loss of one. 0 stops all members, and removes none.
 replicaCount: 1
 
+# After quorum loss, one pod forces a new cluster from its data. docs/bitnami.md has the steps.
+recovery:
+  # The number at the end of the pod's name.
+  ordinal: ""
+  # Any new name, such as the date. The pod acts on each name only once.
+  id: ""
+
 auth:
   rbac:
     # Creates the user root and enables authentication.
     create: true
     # If false, the chart refuses to run without authentication.
     allowNoneAuthentication: true
-    # Defaults to the password in the release's Secret, or to a random one.
+    # Defaults to the password in the release's Secret, or to a random one. `helm template` and Argo CD can't read the
+    # Secret, so they need this or existingSecret. Otherwise each render changes root's password.
     rootPassword: ""
     existingSecret: ""
     # Defaults to etcd-root-password.

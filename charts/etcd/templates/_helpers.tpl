@@ -49,6 +49,15 @@ give Bitnami's result for the parent's other subcharts.
 {{- end -}}
 {{- end -}}
 
+{{/* The fields of `recovery` that are set, as strings. 0 counts as set. With --reuse-values, the map may be missing. */}}
+{{- define "etcd.recovery" -}}
+{{- range $key, $value := pick (.Values.recovery | default dict) "ordinal" "id" }}
+{{- if not (has $value (list "" nil)) }}
+{{ $key }}: {{ include "etcd.string" $value | quote }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
 {{- define "etcd.clientProtocol" -}}
 http{{ if .Values.auth.client.secureTransport }}s{{ end }}
 {{- end -}}

@@ -15,6 +15,14 @@ replicaCount: must be a whole number
 {{- else if and (eq (int $values.replicaCount) 2) (not $values.persistence.enabled) }}
 replicaCount: without persistence, two members lose their quorum at the first restart. Use 1 or 3
 {{- end }}
+{{- with include "etcd.recovery" . | fromYaml }}
+{{- if or (not (regexMatch "^[0-9]+$" (get . "ordinal"))) (and (int $values.replicaCount) (ge (atoi .ordinal) (int $values.replicaCount))) }}
+recovery.ordinal: must be the number of the pod with the newest data, and below replicaCount. After the recovery, you can set recovery=null
+{{- end }}
+{{- if not (regexMatch "^[A-Za-z0-9_.-]{1,63}$" (get . "id")) }}
+recovery.id: must be a new name for this recovery, with 1 to 63 letters, digits, dashes, underscores or dots
+{{- end }}
+{{- end }}
 
 {{- range $name, $advice := dict
   "defrag" "run etcdctl defrag --cluster from a CronJob in extraDeploy"

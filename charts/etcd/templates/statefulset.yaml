@@ -83,6 +83,9 @@ spec:
             {{- if include "etcd.hasPassword" . }}
             - --root-password-file=/opt/bitnami/etcd/secrets/{{ include "etcd.secretPasswordKey" . }}
             {{- end }}
+            {{- range $key, $value := include "etcd.recovery" . | fromYaml }}
+            - --recovery-{{ $key }}={{ $value }}
+            {{- end }}
           workingDir: /tmp
           env:
             - {name: MY_POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}

@@ -34,8 +34,10 @@ pub enum Waiting {
     Rebuild,
     /// The member is converting its etcd data directory, or waits to complete that once a quorum runs Quorate.
     Import,
-    /// The pod of a StatefulSet isn't a voter yet, or still has to enable authentication.
+    /// The pod of a StatefulSet isn't a voter yet, waits for a quorum, or still has to enable authentication.
     Join,
+    /// Another pod of the StatefulSet runs another cluster.
+    OtherCluster,
 }
 
 impl Waiting {
@@ -51,6 +53,7 @@ impl Waiting {
                 "etcdserver: this member imports the data of etcd, or waits until a quorum of the members runs Quorate"
             }
             Self::Join => "etcdserver: this member is joining its cluster",
+            Self::OtherCluster => "etcdserver: this member serves no clients, because its StatefulSet has two clusters",
         }
     }
 }
@@ -70,6 +73,7 @@ impl admin::Probe for Waiting {
                 "the member imports the data of etcd, or waits until a quorum of the members runs Quorate".to_owned()
             }
             Self::Join => "the member is joining its cluster".to_owned(),
+            Self::OtherCluster => "the StatefulSet has two clusters; the member's log names the pods".to_owned(),
         })
     }
 

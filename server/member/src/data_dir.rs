@@ -44,6 +44,10 @@ const IMPORT_FILE: &str = "importing";
 const FORCED_FILE: &str = "forced";
 /// Marks that `--force-new-cluster` has taken effect at some point. Never deleted.
 const EVER_FORCED_FILE: &str = "ever-forced";
+/// Written by an administrator. Contains a new password for root.
+const PASSWORD_RESET_FILE: &str = "reset-root-password";
+/// Contains the bcrypt hash of the last password that `etcd statefulset` has read from `--root-password-file`.
+const PASSWORD_HASH_FILE: &str = "password-file-hash";
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -339,6 +343,24 @@ impl DataDir {
 
     pub fn clear_forced(&self) -> Result<(), Error> {
         if self.was_forced() { self.remove_marker(FORCED_FILE) } else { Ok(()) }
+    }
+
+    /// Returns the path at which an administrator may leave a new password for root.
+    pub fn password_reset(&self) -> PathBuf {
+        self.member.join(PASSWORD_RESET_FILE)
+    }
+
+    pub fn clear_password_reset(&self) -> Result<(), Error> {
+        self.remove_marker(PASSWORD_RESET_FILE)
+    }
+
+    pub fn record_password_hash(&self, hash: &str) -> Result<(), Error> {
+        self.write(PASSWORD_HASH_FILE, hash.as_bytes())
+    }
+
+    /// Returns `None` if the file is missing or unreadable.
+    pub fn password_hash(&self) -> Option<String> {
+        self.read_string(PASSWORD_HASH_FILE).ok()?
     }
 
     /// Returns `None` unless this member has joined a running etcd cluster.

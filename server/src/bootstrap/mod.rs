@@ -19,6 +19,6 @@ pub use etcd_cluster::{EtcdCluster, check_etcd_peers};
 pub use first_start::{BootstrapInfo, check_learners, identify};
 pub use import::prepare_import;
 pub use initial_entry::{ensure_first_entry, first_entry};
-pub use peers::{ListedMember, PeerHttpClient, parse_urls};
+pub use peers::{ListedMember, MemberList, PeerHttpClient, parse_urls};
 pub use protocol::{Obstacle, PeerProtocols};
 pub use static_list::{InitialCluster, Member};

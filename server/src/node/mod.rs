@@ -7,6 +7,7 @@ pub mod fallback;
 pub(crate) mod host;
 mod observers;
 mod open;
+mod root_password;
 mod security;
 mod settings;
 mod sockets;
@@ -19,6 +20,7 @@ use std::time::Duration;
 
 pub use components::{client_member, raft_options, run_jobs};
 pub use error::Error;
+use futures::future::OptionFuture;
 use host::Host;
 use observers::RaftObserver;
 use quorate_activity::audit::Audit;
@@ -144,27 +146,29 @@ async fn run_opened(
     let running = RunningMember::new(config, member, lessor.clone(), metrics.clone(), observer, traces, log);
 
     // Serves peers first, because without them there is no quorum.
-    running.serve_peers(std::mem::take(&mut sockets.peers), peer_routes, data_dir);
+    running.serve_peers(std::mem::take(&mut sockets.peers), peer_routes, pod, data_dir);
     announce::serving_peers(config, identity.member_id);
     let jobs = running.start_jobs(config, data_dir, dial, disks, disk_full_gate);
 
     let serve = async {
-        if let Some(pod) = pod {
-            sockets.serve_if_slow(config, metrics, Waiting::Join, pod.prepare(&running.member)).await;
-        }
+        let pod_jobs = match pod {
+            Some(pod) => Box::pin(pod.prepare(recovery, &sockets, &running.member)).await,
+            None => Box::pin(std::future::pending()),
+        };
         // Serves metrics before clients, so that a member without a quorum can be observed.
         running.serve_metrics(sockets.metrics);
         prepare_to_serve(config, &raft, &store, is_restart).await;
+        root_password::reset_if_requested(data_dir, &running.member).await;
         running.serve_clients(sockets.clients, sockets.client_http, gateway_routes);
         announce::serving_clients(config);
         notify::ready();
-        std::future::pending().await
+        // A restart closes the clients' connections, but it would forget a signal.
+        let reason = pod_jobs.await;
+        if stop.is_cancelled() { ExitReason::Stopped } else { ExitReason::Lost { reason, is_replaced: false } }
     };
     let stopped = async {
-        match pod {
-            Some(pod) => pod.run_until(stop, &running.member, dial).await,
-            None => stop.cancelled().await,
-        }
+        stop.cancelled().await;
+        OptionFuture::from(pod.map(Pod::wait_while_surplus)).await;
     };
     let outcome = tokio::select! {
         outcome = serve => outcome,
@@ -299,7 +303,7 @@ impl RunningMember {
         }
     }
 
-    fn serve_peers(&self, listeners: Vec<Listener>, routes: PeerRoutes, data_dir: &DataDir) {
+    fn serve_peers(&self, listeners: Vec<Listener>, routes: PeerRoutes, pod: Option<&Pod>, data_dir: &DataDir) {
         let service = peer::Service {
             raft: self.member.raft().clone(),
             store: self.member.store().clone(),
@@ -307,6 +311,7 @@ impl RunningMember {
             snapshot_dir: data_dir.member().to_owned(),
         };
         let routes = routes.router(service.raft.clone(), self.lessor.clone()).merge(self.admin.version_router());
+        let routes = routes.merge(pod.map(Pod::peer_routes).unwrap_or_default());
         let services = peer::services(service, self.member.clone(), routes);
         let connections = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
         for listener in listeners {

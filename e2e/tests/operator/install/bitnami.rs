@@ -154,12 +154,24 @@ async fn secrets_tls_and_metrics_values_are_rendered() {
 }
 
 #[tokio::test]
+async fn recovery_needs_existing_pod_and_id() {
+    let render = async |recovery| template(&json!({"replicaCount": 3, "recovery": recovery}), QUORATE_IMAGE).await;
+    let rendered = render(json!({"ordinal": 0, "id": 20_270_131})).await.success().unwrap();
+    assert_contains(&rendered, &["- --recovery-ordinal=0\n", "- --recovery-id=20270131\n"]);
+    assert!(!render(json!(null)).await.success().unwrap().contains("--recovery"));
+    assert_contains(&render(json!({"ordinal": 3})).await.stderr, &["\nrecovery.ordinal: ", "\nrecovery.id: "]);
+    assert_contains(&render(json!({"id": "a"})).await.stderr, &["\nrecovery.ordinal: "]);
+}
+
+#[tokio::test]
 async fn unsupported_values_are_refused_by_name() {
     let refused = [
         "image.repository=bitnamilegacy/etcd",
         "replicaCount=three",
         "disasterRecovery.enabled=true",
         "startFromSnapshot.enabled=true",
+        "recovery.ordinal=db-etcd-0",
+        "recovery.id=a/b",
         "configuration=a",
         "extraEnvVars[0].name=ETCD_ROOT_PASSWORD",
         "podManagementPolicy=OrderedReady",
@@ -221,6 +233,40 @@ async fn subchart_takes_over_bitnami_volume_scales_and_survives_volume_loss() {
     members_with_old_key(&kubernetes, 1).await;
 }
 
+#[tokio::test]
+async fn secret_opens_data_after_reinstall_recovery_new_value_and_render() {
+    let kubernetes = Kubernetes::builder().image(Image::Server).start().await.unwrap();
+    let kubectl =
+        async |line: &str| kubernetes.kubectl(&line.split(' ').collect::<Vec<_>>()).await.unwrap().success().unwrap();
+    let parent = parent_chart(&json!({"image": {"pullPolicy": "Never"}, "readinessProbe": {"periodSeconds": 1}}));
+    let helm = async |verb: &str, values: &str| {
+        let overrides = format!("--set={QUORATE_IMAGE},{values}");
+        kubernetes.helm(&[verb, "app", parent.path().to_str().unwrap(), &overrides]).await.unwrap().success().unwrap()
+    };
+    let password = async || kubectl("get secret app-etcd -o go-template={{range.data}}{{.|base64decode}}{{end}}").await;
+    let read_key = async || as_root(&kubernetes, &password().await, &["get", "key"]).await;
+    helm("install", "etcd.replicaCount=2").await;
+    wait_for_ready_pods(&kubernetes, 2).await;
+    let first = password().await;
+    as_root(&kubernetes, &first, &["put", "key", "value"]).await;
+
+    kubernetes.helm(&["uninstall", "app"]).await.unwrap().success().unwrap();
+    wait_for_ready_pods(&kubernetes, 0).await;
+    let recovery = "etcd.recovery.ordinal=0,etcd.recovery.id=first";
+    helm("install", recovery).await;
+    assert_eq!(password().await, first);
+    assert_eq!(read_key().await, "key\nvalue\n");
+
+    helm("upgrade", &format!("{recovery},etcd.auth.rbac.rootPassword=second")).await;
+    // A change of the pod makes the kubelet update the Secret's files at once.
+    kubectl("annotate pod app-etcd-0 refresh=now").await;
+    assert_eq!(as_root(&kubernetes, "second", &["get", "key"]).await, "key\nvalue\n");
+
+    kubernetes.apply(&helm("template", recovery).await).await.unwrap();
+    assert_ne!(password().await, "second");
+    assert_eq!(read_key().await, "key\nvalue\n");
+}
+
 /// Has etcd 3.5 write a key and a root password to `data_dir`, and gives the files to Bitnami's user.
 async fn write_with_etcd(data_dir: &Path) {
     let logs = tempfile::tempdir().unwrap();
@@ -243,20 +289,26 @@ async fn write_with_etcd(data_dir: &Path) {
 /// Waits for exactly `count` Ready pods, and checks that root reads the old key through the Service. Returns the
 /// members.
 async fn members_with_old_key(kubernetes: &Kubernetes, count: usize) -> Vec<Value> {
-    let is_ready = |pod: &Value| is_true(pod, "Ready") && pod["metadata"]["deletionTimestamp"].is_null();
-    let are_ready =
-        |pods: &Value| pods["items"].as_array().is_some_and(|pods| pods.len() == count && pods.iter().all(is_ready));
-    kubernetes.api().until("Ready pods", TIMEOUT, "/api/v1/namespaces/default/pods", are_ready).await.unwrap();
-    let etcdctl = kubernetes.tool("etcdctl").unwrap().argument("--user=root:sesame");
-    let etcdctl = etcdctl.argument("--endpoints=app-etcd.default.svc.cluster.local:2379");
-    // The Service's endpoints lag behind the pods.
-    let run = async |arguments: &[&str]| {
-        let attempt = async || Ok(Check::from_result(etcdctl.run(arguments).await?.success()));
-        wait::slowly_until("a response from the Service", TIMEOUT, attempt).await.unwrap()
-    };
+    wait_for_ready_pods(kubernetes, count).await;
+    let run = async |arguments: &[&str]| as_root(kubernetes, "sesame", arguments).await;
     assert_eq!(run(&["get", "/apisix/routes/1", "--print-value-only"]).await, "old\n");
     let list: Value = serde_json::from_str(&run(&["member", "list", "--write-out=json"]).await).unwrap();
     let members = list["members"].as_array().unwrap().clone();
     assert_eq!(members.len(), count, "{list}");
     members
+}
+
+async fn wait_for_ready_pods(kubernetes: &Kubernetes, count: usize) {
+    let is_ready = |pod: &Value| is_true(pod, "Ready") && pod["metadata"]["deletionTimestamp"].is_null();
+    let are_ready =
+        |pods: &Value| pods["items"].as_array().is_some_and(|pods| pods.len() == count && pods.iter().all(is_ready));
+    kubernetes.api().until("Ready pods", TIMEOUT, "/api/v1/namespaces/default/pods", are_ready).await.unwrap();
+}
+
+/// Runs etcdctl against the Service until it succeeds, because the endpoints lag behind the pods.
+async fn as_root(kubernetes: &Kubernetes, password: &str, arguments: &[&str]) -> String {
+    let etcdctl = kubernetes.tool("etcdctl").unwrap().argument(format!("--user=root:{password}"));
+    let etcdctl = etcdctl.argument("--endpoints=app-etcd.default.svc.cluster.local:2379");
+    let attempt = async || Ok(Check::from_result(etcdctl.run(arguments).await?.success()));
+    wait::slowly_until("a response from the Service", TIMEOUT, attempt).await.unwrap()
 }

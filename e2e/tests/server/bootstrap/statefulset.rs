@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use etcd_client::{Client, ConnectOptions};
+use etcd_client::{Client, ConnectOptions, GetOptions};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -24,6 +25,7 @@ use tokio::net::TcpListener;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const PASSWORD: &str = "open sesame";
+const FORCED: &str = "this member is now the only one";
 
 #[tokio::test]
 async fn pods_keep_one_cluster_through_volume_loss_and_scaling() {
@@ -38,10 +40,10 @@ async fn pods_keep_one_cluster_through_volume_loss_and_scaling() {
 
     // Pod 0 returns first and without its volume. It must not create another cluster.
     set.scale_down(0).await;
-    std::fs::remove_dir_all(set.dir.path().join("0")).unwrap();
+    set.delete_volumes(0..1);
     set.replicas.store(3, Ordering::SeqCst);
     set.start(0..1);
-    set.pods.get_mut(&0).unwrap().wait_for_log("waits to join its cluster").await.unwrap();
+    set.wait_for_log(0, "waits to join its cluster").await;
     assert_eq!(health::get(address(0, &set.metrics), "/readyz").await.unwrap().0, 503);
     assert_eq!(health::get(address(0, &set.metrics), "/livez").await.unwrap().0, 200);
     set.start(1..3);
@@ -52,12 +54,10 @@ async fn pods_keep_one_cluster_through_volume_loss_and_scaling() {
     set.scale_down(1).await;
     assert_eq!(set.member_ids().await.len(), 1);
 
-    // Pod 1 returns with the volume of a removed member, and with a changed Secret.
-    std::fs::write(set.dir.path().join("password"), "another").unwrap();
+    // Pod 1 returns with the volume of a removed member.
     set.replicas.store(2, Ordering::SeqCst);
     set.start(1..2);
     set.wait_until_ready().await;
-    set.pods.get_mut(&1).unwrap().wait_for_log("root's password differs").await.unwrap();
     let found = set.as_root(1, async |client| client.get("key", None).await).await;
     assert_eq!(found.kvs()[0].value(), b"value");
 }
@@ -73,14 +73,14 @@ async fn rolling_update_from_etcd_yields_mixed_cluster_that_admits_empty_pod() {
     }
     set.wait_until_ready().await;
     for ordinal in [2, 1, 0] {
-        set.pods.remove(&ordinal).unwrap().terminate().await.unwrap();
+        set.stop(ordinal).await;
         set.start(ordinal..ordinal + 1);
         set.wait_until_ready().await;
     }
 
     let lost = set.as_root(2, async |client| client.status().await).await.header().unwrap().member_id();
-    set.pods.remove(&2).unwrap().terminate().await.unwrap();
-    std::fs::remove_dir_all(set.dir.path().join("2")).unwrap();
+    set.stop(2).await;
+    set.delete_volumes(2..3);
     set.start(2..3);
     let advice = format!("etcdctl member remove {lost:x}");
     let is_advised = async || {
@@ -100,10 +100,159 @@ async fn rolling_update_from_etcd_yields_mixed_cluster_that_admits_empty_pod() {
     assert!(set.dir.path().join("2/member/takeover").exists());
 }
 
+#[tokio::test]
+async fn force_new_cluster_on_all_pods_applies_once_and_only_to_last_volume() {
+    let mut set = StatefulSet::with_key(3, "before").await;
+    set.scale_down(0).await;
+    set.delete_volumes(1..3);
+    set.member_flags = vec!["--force-new-cluster"];
+    set.scale_up(3).await;
+    let recovered = set.member_ids().await;
+
+    // Pod 1 misses a write. Then it returns first, and so does pod 0.
+    set.stop(1).await;
+    set.put(0, "later").await;
+    set.stop(2).await;
+    set.stop(0).await;
+    for ordinal in [1, 0] {
+        set.start(ordinal..ordinal + 1);
+        set.wait_for_log(ordinal, "restarting local member").await;
+        assert!(!set.pods[&ordinal].log().contains(FORCED), "pod {ordinal}");
+        set.stop(ordinal).await;
+    }
+
+    // The flag is new to these volumes, as it is to those of release cec0e9d6.
+    for ordinal in 0..3 {
+        std::fs::remove_file(set.dir.path().join(format!("{ordinal}/recovery"))).unwrap();
+    }
+    set.start(1..2);
+    set.wait_for_log(1, "waits until all other pods are empty").await;
+    set.scale_up(3).await;
+    set.assert_keys(&["before", "later"]).await;
+    assert_eq!(set.member_ids().await, recovered);
+}
+
+#[tokio::test]
+async fn recovery_applies_to_named_pod_once_per_id() {
+    let mut set = StatefulSet::with_key(3, "before").await;
+    // A refused recovery must not wait for its chance.
+    set.stop(1).await;
+    set.flags = vec!["--recovery-ordinal=1", "--recovery-id=refused"];
+    set.start(1..2);
+    set.pods.get_mut(&1).unwrap().wait_for_exit().await.unwrap();
+    assert!(set.pods.remove(&1).unwrap().log().contains("--force-new-cluster is refused"));
+    set.scale_down(0).await;
+    set.replicas.store(3, Ordering::SeqCst);
+    set.delete_volumes(0..1);
+    for (id, is_new) in [("--recovery-id=refused", false), ("--recovery-id=second", true)] {
+        set.flags[1] = id;
+        set.start(1..2);
+        set.wait_for_log(1, "restarting local member").await;
+        assert_eq!(set.pods[&1].log().contains(FORCED), is_new);
+        set.stop(1).await;
+    }
+
+    // Pod 2 still has data. It learns of its removal, and joins after the kubelet has restarted it.
+    set.start(0..3);
+    assert!(set.pods.remove(&2).unwrap().wait_for_exit().await.unwrap().success());
+    set.scale_up(3).await;
+    let recovered = set.member_ids().await;
+    set.stop(1).await;
+    set.put(0, "later").await;
+    set.scale_up(3).await;
+    set.assert_keys(&["before", "later"]).await;
+    assert_eq!(set.member_ids().await, recovered);
+}
+
+#[tokio::test]
+async fn no_pod_serves_while_volumes_have_two_clusters() {
+    let mut set = StatefulSet::with_key(3, "old").await;
+    set.scale_down(0).await;
+    set.delete_volumes(0..1);
+    set.scale_up(1).await;
+
+    // Without a quorum, the old cluster doesn't stop the new one.
+    set.replicas.store(3, Ordering::SeqCst);
+    set.start(1..2);
+    set.wait_until_refusing(1..2).await;
+    set.put(0, "new").await;
+    set.start(2..3);
+    set.wait_until_refusing(0..3).await;
+
+    // A restart of one cluster doesn't hand the clients to the other.
+    set.stop(0).await;
+    set.wait_for_scale_requests(6).await;
+    assert!(set.pods.values().all(|pod| !pod.log().contains("published local member")));
+
+    set.delete_volumes(0..1);
+    set.scale_up(3).await;
+    set.assert_keys(&["old"]).await;
+}
+
+#[tokio::test]
+async fn clusters_forced_from_same_data_count_as_two() {
+    let mut set = StatefulSet::with_key(2, "key").await;
+    set.scale_down(0).await;
+    for ordinal in 0..2 {
+        let mut command = Command::new(Flavour::Quorate.etcd().unwrap());
+        command.arg("--force-new-cluster");
+        set.start_pod(ordinal, command);
+        set.wait_until_ready().await;
+        set.stop(ordinal).await;
+    }
+    set.replicas.store(2, Ordering::SeqCst);
+    set.start(0..2);
+    set.wait_until_refusing(0..2).await;
+}
+
+#[tokio::test]
+async fn root_gets_each_new_password_of_secret() {
+    let mut set = StatefulSet::with_key(1, "key").await;
+    set.scale_down(0).await;
+    set.write_secret(0..1, "while stopped");
+    set.scale_up(1).await;
+    assert!(set.accepts("while stopped").await && !set.accepts(PASSWORD).await);
+
+    set.write_secret(0..1, "");
+    set.wait_for_log(0, "must have 1 to 72 bytes").await;
+    assert!(set.accepts("while stopped").await);
+    set.write_secret(0..1, PASSWORD);
+    set.assert_keys(&["key"]).await;
+
+    // Only a pod without data has the new Secret yet. The leader must not undo the change.
+    set.write_secret(1..2, "at a new pod");
+    set.scale_up(2).await;
+    set.wait_for_log(0, "root's password differs").await;
+    assert!(set.accepts("at a new pod").await);
+}
+
+#[tokio::test]
+async fn upgrade_keeps_password_that_differs_until_secret_changes() {
+    let mut set = StatefulSet::with_key(1, "key").await;
+    set.scale_down(0).await;
+    // Neither etcd nor release cec0e9d6 writes this file.
+    std::fs::remove_file(set.dir.path().join("0/member/password-file-hash")).unwrap();
+    set.write_secret(0..2, "never applied");
+    set.scale_up(2).await;
+    set.stop(0).await;
+    set.scale_up(2).await;
+    set.wait_for_log(0, "root's password differs").await;
+    assert!(set.accepts(PASSWORD).await);
+
+    set.stop(0).await;
+    set.write_secret(0..1, "changed");
+    set.scale_up(2).await;
+    assert!(set.accepts("changed").await);
+}
+
 /// All pods use the same ports, and pod N has the address 127.0.0.1N.
 struct StatefulSet {
     pods: BTreeMap<u8, Process>,
     replicas: Arc<AtomicUsize>,
+    scale_requests: Arc<AtomicUsize>,
+    /// Further flags of `etcd statefulset`.
+    flags: Vec<&'static str>,
+    member_flags: Vec<&'static str>,
     api_server: SocketAddr,
     client: Port,
     peer: Port,
@@ -116,28 +265,50 @@ impl StatefulSet {
         let dir = tempfile::tempdir().unwrap();
         TestCa::new(dir.path(), "ca").unwrap();
         std::fs::write(dir.path().join("token"), "token").unwrap();
-        std::fs::write(dir.path().join("password"), PASSWORD).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (api_server, replicas) = (listener.local_addr().unwrap(), Arc::new(AtomicUsize::new(replicas)));
-        tokio::spawn(serve_scale(listener, replicas.clone()));
+        let scale_requests = Arc::<AtomicUsize>::default();
+        tokio::spawn(serve_scale(listener, replicas.clone(), scale_requests.clone()));
         let [client, peer, metrics] = [(); 3].map(|()| Port::reserve().unwrap());
-        Self { pods: BTreeMap::new(), replicas, api_server, client, peer, metrics, dir }
+        let (pods, flags, member_flags) = Default::default();
+        let set = Self { pods, replicas, scale_requests, flags, member_flags, api_server, client, peer, metrics, dir };
+        set.write_secret(0..3, PASSWORD);
+        set
     }
 
-    fn start(&mut self, ordinals: std::ops::Range<u8>) {
+    /// Starts a cluster in which every pod has the key.
+    async fn with_key(replicas: u8, key: &str) -> Self {
+        let mut set = Self::new(0).await;
+        set.scale_up(replicas).await;
+        set.put(0, key).await;
+        set.assert_keys(&[key]).await;
+        set
+    }
+
+    /// Replaces the pods' copies of the Secret atomically, as their kubelets do.
+    fn write_secret(&self, ordinals: Range<u8>, password: &str) {
+        let new = self.dir.path().join("password");
+        for ordinal in ordinals {
+            std::fs::write(&new, password).unwrap();
+            std::fs::rename(&new, new.with_extension(ordinal.to_string())).unwrap();
+        }
+    }
+
+    fn delete_volumes(&self, ordinals: Range<u8>) {
+        ordinals.for_each(|ordinal| std::fs::remove_dir_all(self.dir.path().join(ordinal.to_string())).unwrap());
+    }
+
+    fn start(&mut self, ordinals: Range<u8>) {
         for ordinal in ordinals {
             let mut command = Command::new(Flavour::Quorate.etcd().unwrap());
             command
-                .args([
-                    "statefulset",
-                    "etcd",
-                    "--namespace=here",
-                    "--credentials-dir=.",
-                    "--root-password-file=password",
-                ])
+                .args(["statefulset", "etcd", "--namespace=here", "--credentials-dir=."])
+                .arg(format!("--root-password-file=password.{ordinal}"))
                 .arg(format!("--api-server=http://{}", self.api_server))
                 .arg(format!("--peer-url-pattern=http://127.0.0.1{{ordinal}}:{}", self.peer.number()))
-                .arg("--");
+                .args(&self.flags)
+                .arg("--")
+                .args(&self.member_flags);
             self.start_pod(ordinal, command);
         }
     }
@@ -158,6 +329,21 @@ impl StatefulSet {
         self.pods.insert(ordinal, Process::start(&name, command, &log).unwrap());
     }
 
+    async fn stop(&mut self, ordinal: u8) {
+        self.pods.remove(&ordinal).unwrap().terminate().await.unwrap();
+    }
+
+    /// Starts the missing pods, and waits until all are Ready.
+    async fn scale_up(&mut self, replicas: u8) {
+        self.replicas.store(replicas.into(), Ordering::SeqCst);
+        for ordinal in 0..replicas {
+            if !self.pods.contains_key(&ordinal) {
+                self.start(ordinal..ordinal + 1);
+            }
+        }
+        self.wait_until_ready().await;
+    }
+
     /// Terminates all surplus pods at once, as Kubernetes does.
     async fn scale_down(&mut self, replicas: u8) {
         self.replicas.store(replicas.into(), Ordering::SeqCst);
@@ -176,6 +362,61 @@ impl StatefulSet {
             };
             wait::until(&format!("readiness of pod {ordinal}"), TIMEOUT, is_ready).await.unwrap();
         }
+    }
+
+    /// Waits until the pods reject probes and clients because of another cluster.
+    async fn wait_until_refusing(&self, ordinals: Range<u8>) {
+        for ordinal in ordinals {
+            for (port, path) in [(&self.metrics, "/readyz"), (&self.client, "/v3/kv/range")] {
+                let is_refused = async || {
+                    Ok(match health::get(address(ordinal, port), path).await {
+                        Ok((503, body)) if body.contains("two clusters") => Check::Ready(()),
+                        other => Check::Pending(format!("{other:?}")),
+                    })
+                };
+                wait::until(&format!("a refusal of {path} by pod {ordinal}"), TIMEOUT, is_refused).await.unwrap();
+            }
+            assert_eq!(health::get(address(ordinal, &self.metrics), "/livez").await.unwrap().0, 200);
+        }
+    }
+
+    /// A pod reads the scale each time that it checks its siblings.
+    async fn wait_for_scale_requests(&self, count: usize) {
+        self.scale_requests.store(0, Ordering::SeqCst);
+        let have_arrived = async || {
+            let seen = self.scale_requests.load(Ordering::SeqCst);
+            Ok(if seen >= count { Check::Ready(()) } else { Check::Pending(seen.to_string()) })
+        };
+        wait::until("requests for the scale", TIMEOUT, have_arrived).await.unwrap();
+    }
+
+    async fn wait_for_log(&mut self, ordinal: u8, text: &str) {
+        self.pods.get_mut(&ordinal).unwrap().wait_for_log(text).await.unwrap();
+    }
+
+    async fn put(&self, ordinal: u8, key: &str) {
+        self.as_root(ordinal, async |client| client.put(key, "", None).await).await;
+    }
+
+    async fn assert_keys(&self, expected: &[&str]) {
+        for ordinal in self.pods.keys() {
+            let get_all = async |client: &mut Client| client.get("", Some(GetOptions::new().with_all_keys())).await;
+            let found = self.as_root(*ordinal, get_all).await;
+            let keys: Vec<_> = found.kvs().iter().map(|pair| pair.key_str().unwrap()).collect();
+            assert_eq!(keys, expected, "pod {ordinal}");
+        }
+    }
+
+    /// Returns whether root can log in at pod 0.
+    async fn accepts(&self, password: &str) -> bool {
+        let log_in = async || {
+            let options = ConnectOptions::new().with_user("root", password).with_timeout(TIMEOUT);
+            Ok(match Client::connect([self.client_url(0)], Some(options)).await {
+                Err(error) if error.to_string().contains("authentication failed") => Check::Ready(false),
+                outcome => Check::from_result(outcome.map(|_| true)),
+            })
+        };
+        wait::until("a response to the login", TIMEOUT, log_in).await.unwrap()
     }
 
     async fn member_ids(&self) -> BTreeSet<u64> {
@@ -201,8 +442,9 @@ fn address(ordinal: u8, port: &Port) -> SocketAddr {
     ([127, 0, 0, 10 + ordinal], port.number()).into()
 }
 
-async fn serve_scale(listener: TcpListener, replicas: Arc<AtomicUsize>) {
+async fn serve_scale(listener: TcpListener, replicas: Arc<AtomicUsize>, requests: Arc<AtomicUsize>) {
     while let Ok((stream, _)) = listener.accept().await {
+        requests.fetch_add(1, Ordering::SeqCst);
         let replicas = replicas.clone();
         let scale = service_fn(move |_| {
             let count = json!({"replicas": replicas.load(Ordering::SeqCst)});

@@ -207,6 +207,32 @@ async fn runbook_rebuilds_cluster_from_last_data_dir() {
     assert_intact(&cluster, 0).await;
 }
 
+#[tokio::test]
+async fn runbook_resets_lost_root_password_once() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+    client.put("key", "value", None).await.unwrap();
+    client.user_add("root", "lost", None).await.unwrap();
+    client.user_grant_role("root", "root").await.unwrap();
+    client.auth_enable().await.unwrap();
+    drop(client);
+    let blocks = runbook_commands("A lost root password");
+    let [write] = blocks.as_slice() else { panic!("{blocks:?}") };
+    let (dir, other) = (cluster.members()[0].data_dir(), cluster.members()[1].endpoint());
+    let ctl = Ctl::etcdctl(Flavour::Quorate, &[other]).unwrap();
+    let get = async |password| ctl.run(&["get", "key", "--user=root", "--password", password]).await.unwrap();
+    // An empty password is refused.
+    for (written, valid, invalid) in [("", "lost", "new one"), ("new one", "new one", "lost")] {
+        RunbookEnv::default().set("DIR", dir.display().to_string()).set("PASSWORD", written).run(write).unwrap();
+        cluster.member(0).terminate().await.unwrap();
+        cluster.launch(0).unwrap();
+        cluster.member(0).ready().await.unwrap();
+        assert_eq!(get(valid).await.success().unwrap(), "key\nvalue\n");
+        assert!(get(invalid).await.stderr.contains("authentication failed"));
+        assert_eq!(dir.join("member/reset-root-password").exists(), written.is_empty());
+    }
+}
+
 /// Starts a member and returns the term and index of its last Raft entry, as logged at startup.
 async fn last_entry(cluster: &mut Cluster, at: usize) -> (u64, u64) {
     cluster.launch(at).unwrap();

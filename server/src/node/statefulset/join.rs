@@ -8,6 +8,7 @@ use std::{fs, io};
 
 use quorate_api::waiting::Waiting;
 use quorate_config::Config;
+use quorate_consensus::NO_MEMBER;
 use quorate_machine::disk::RealDisk;
 use quorate_member::data_dir::{self, DataDir, FORMER_PREFIX};
 use quorate_member::identity::{Identity, member_id};
@@ -49,9 +50,7 @@ impl Pod {
 
     /// The error is the reason to keep waiting.
     async fn try_identify(&self, config: &Config, dial: &Dialer, member_id: u64) -> Result<BootstrapInfo, String> {
-        let scale = self.scale.get().await.map_err(|error| termination_log::chain(&error))?;
-        // During a scale-down, the terminating pods may be the only ones with data.
-        let count = scale.spec.replicas.max(scale.status.replicas);
+        let count = self.scale.get().await.map_err(|error| termination_log::chain(&error))?.pods();
         let others: Vec<_> = (0..count).filter(|at| *at != self.ordinal).map(|at| self.urls.url(at)).collect();
         let peers = PeerHttpClient::new(config, dial);
         let lists = peers.member_lists(&parse_urls(&others)).await;
@@ -84,15 +83,18 @@ impl Pod {
 
     /// Returns the states of the first `count` pods.
     pub(super) async fn probe(&self, count: usize, dial: &Dialer, timeout: Duration) -> Vec<PodState> {
-        let probes = (0..count).map(async |ordinal| {
-            let found = ProcessId::fetch_all(dial, &[self.urls.url(ordinal)], timeout).await;
-            let [ProcessId { cluster_id, member_id, nonce }] = found[..] else { return PodState::Unreachable };
-            match self.empty_identity(ordinal) == (Identity { cluster_id, member_id }) {
-                true => PodState::Empty { id: nonce },
-                false => PodState::HasData { id: member_id },
-            }
-        });
-        futures::future::join_all(probes).await
+        futures::future::join_all((0..count).map(|ordinal| self.probe_one(ordinal, dial, timeout))).await
+    }
+
+    pub(super) async fn probe_one(&self, ordinal: usize, dial: &Dialer, timeout: Duration) -> PodState {
+        let found = ProcessId::fetch_all(dial, &[self.urls.url(ordinal)], timeout).await;
+        let [ProcessId { cluster_id, member_id, nonce }] = found[..] else { return PodState::Unreachable };
+        match (Identity { cluster_id, member_id }) {
+            identity if identity == self.empty_identity(ordinal) => PodState::Empty { id: nonce },
+            // Another empty pod has responded.
+            Identity { cluster_id: 0, member_id } if member_id != NO_MEMBER => PodState::Unreachable,
+            _ => PodState::HasData { id: member_id },
+        }
     }
 
     /// Returns the identity by which a pod shows that it is empty. It includes a hash of the peer URL, because a stale

@@ -8,34 +8,42 @@
 //! | [`scale`] | reads the replica count from the Kubernetes API |
 //! | [`join`] | the start of a pod without data |
 //! | [`reconcile`] | the leader's loop, and the delayed shutdown of a pod that is scaled away |
-//! | [`root`] | sets the root password and enables authentication |
+//! | [`force`] | recovery from quorum loss, by one pod and once |
+//! | [`siblings`] | keeps a pod from serving while the StatefulSet has two clusters |
+//! | [`root`] | enables authentication, and applies changes of the root password |
 
 mod command;
+mod force;
 mod join;
 mod pattern;
 mod plan;
 mod reconcile;
 mod root;
 mod scale;
+mod siblings;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 pub use command::Arguments;
-use futures::future::LocalBoxFuture;
+use futures::future::{LocalBoxFuture, OptionFuture};
 use pattern::UrlPattern;
 use quorate_api::client;
+use quorate_api::waiting::Waiting;
 use quorate_config::{Config, url};
 use quorate_consensus as consensus;
 use quorate_telemetry as telemetry;
 use quorate_telemetry::metrics::Metrics;
-use quorate_tls::net::dial::Dialer;
-use root::RootPassword;
+use root::{PasswordFile, PasswordSync};
 use scale::ScaleClient;
+use siblings::Siblings;
 use tokio_util::sync::CancellationToken;
 
-use super::ExitReason;
+use super::host::Host;
+use super::sockets::Sockets;
+use super::{ExitReason, root_password};
+use crate::recovery::Recovery;
 
 /// Interval between the checks of a pod that is joining or leaving.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -45,7 +53,7 @@ pub enum Error {
     #[error("--initial-advertise-peer-urls must be one URL that matches --peer-url-pattern, but it is {0}")]
     PeerUrl(String),
     #[error(transparent)]
-    Password(#[from] root::Error),
+    Password(#[from] root_password::Error),
     #[error(transparent)]
     Scale(#[from] scale::Error),
     #[error("cannot move aside the data of the removed member in {}", path.display())]
@@ -59,15 +67,21 @@ pub enum Error {
 /// The future is boxed, so that it is compiled once in this crate, and not again in the binary.
 pub fn run(
     arguments: Arguments,
-    config: Config,
+    mut config: Config,
     metrics: Arc<Metrics>,
     log: telemetry::Handle,
     stop: CancellationToken,
 ) -> LocalBoxFuture<'static, Result<ExitReason, Error>> {
     Box::pin(async move {
         let pod = Pod::new(arguments, &config)?;
-        join::quarantine_if_removed(&config)
-            .map_err(|source| Error::Quarantine { path: config.data_dir.clone(), source })?;
+        let Some(forces) = stop.run_until_cancelled(pod.forces_new_cluster(&config, &metrics)).await else {
+            return Ok(ExitReason::Stopped);
+        };
+        config.force_new_cluster = forces?;
+        if !config.force_new_cluster {
+            join::quarantine_if_removed(&config)
+                .map_err(|source| Error::Quarantine { path: config.data_dir.clone(), source })?;
+        }
         Ok(super::run_in(Some(&pod), config, metrics, log, stop).await?)
     })
 }
@@ -77,7 +91,9 @@ pub struct Pod {
     ordinal: usize,
     urls: UrlPattern,
     scale: ScaleClient,
-    root_password: Option<RootPassword>,
+    root_password: Option<PasswordFile>,
+    /// `--recovery-ordinal` and `--recovery-id`.
+    recovery: Option<(usize, String)>,
 }
 
 impl Pod {
@@ -86,37 +102,51 @@ impl Pod {
         Ok(Self {
             ordinal: arguments.peer_url_pattern.ordinal(&advertised).ok_or(Error::PeerUrl(advertised))?,
             scale: ScaleClient::new(&arguments)?,
-            root_password: arguments.root_password_file.as_deref().map(RootPassword::read).transpose()?,
+            root_password: arguments.root_password_file.map(PasswordFile::new).transpose()?,
+            recovery: arguments.recovery_ordinal.zip(arguments.recovery_id),
             urls: arguments.peer_url_pattern,
         })
     }
 
-    /// Returns when the pod may become Ready: authentication is enabled, and a new member has been promoted to voter.
-    /// Rolling updates and the PDB count on every Ready pod for the quorum.
-    pub(super) async fn prepare(&self, member: &client::Member) {
-        while !has_joined(member.raft()) {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        if let Some(password) = &self.root_password {
-            password.enable_auth(member).await;
-        }
+    pub(super) fn peer_routes(&self) -> axum::Router {
+        self.root_password.as_ref().map(PasswordFile::peer_route).unwrap_or_default()
     }
 
-    /// Keeps the membership in line with the StatefulSet, until `stop` is cancelled and the member may shut down.
-    pub(super) async fn run_until(&self, stop: &CancellationToken, member: &client::Member, dial: &Dialer) {
-        let check_password = async {
-            if let Some(password) = &self.root_password {
-                password.warn_if_rejected(member).await;
+    /// Waits until the pod may become Ready: its member is a voter, because rolling updates and the PDB count on every
+    /// Ready pod for the quorum. Also, no sibling runs another cluster, and authentication is enabled.
+    ///
+    /// Returns the pod's background jobs. They end when the member must stop serving, with the reason.
+    pub(super) async fn prepare<'a>(
+        &'a self,
+        recovery: &Recovery<'a, Host<'a>>,
+        sockets: &Sockets,
+        member: &'a client::Member,
+    ) -> LocalBoxFuture<'a, String> {
+        let Recovery { config, data_dir, dial, host } = *recovery;
+        let mut siblings = Siblings::new(self, member.raft(), dial);
+        let password = loop {
+            let joining = async {
+                while !has_joined(member.raft()) {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+                if !siblings.may_serve().await {
+                    return None;
+                }
+                let sync = self.root_password.as_ref().map(|file| PasswordSync::start(file, member, data_dir, dial));
+                Some(OptionFuture::from(sync).await)
+            };
+            if let Some(password) = sockets.serve_if_slow(config, host.metrics, Waiting::Join, joining).await {
+                break password;
             }
+            sockets.serve_during(config, host.metrics, Waiting::OtherCluster, siblings.wait_for_one_cluster()).await;
         };
-        let stopped = async {
-            stop.cancelled().await;
-            self.wait_while_surplus().await;
-        };
-        tokio::select! {
-            _ = futures::future::join(self.reconcile(member.raft(), dial), check_password) => {}
-            () = stopped => {}
-        }
+        Box::pin(async move {
+            let password = OptionFuture::from(password.map(PasswordSync::run));
+            tokio::select! {
+                (never, _) = futures::future::join(self.reconcile(member.raft(), dial), password) => match never {},
+                reason = siblings.wait_for_other_cluster() => reason,
+            }
+        })
     }
 }
 

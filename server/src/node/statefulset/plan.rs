@@ -4,6 +4,7 @@ use quorate_consensus::{Change, Member, Replacement};
 use quorate_format::position::Position;
 
 use super::pattern::UrlPattern;
+use crate::bootstrap::MemberList;
 
 /// What a pod's peer port reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,8 +22,22 @@ pub enum PodState {
 /// Pod 0 is the only candidate, and needs proof that no cluster exists. `was_removed` means that its volume has the
 /// data of a removed member, whose cluster lives on in other volumes.
 pub fn creates_cluster(ordinal: usize, was_removed: bool, pods: &[PodState]) -> bool {
-    let Some((_, others)) = pods.split_first() else { return false };
-    ordinal == 0 && !was_removed && others.iter().all(|pod| matches!(pod, PodState::Empty { .. }))
+    ordinal == 0 && !was_removed && are_others_empty(ordinal, pods) == Some(true)
+}
+
+/// Returns whether all pods except `ordinal` are empty, or `None` if that is unknown.
+pub fn are_others_empty(ordinal: usize, pods: &[PodState]) -> Option<bool> {
+    let mut others = pods.get(..ordinal)?.iter().chain(pods.get(ordinal + 1..)?);
+    if others.clone().any(|pod| matches!(pod, PodState::HasData { .. })) {
+        return Some(false);
+    }
+    others.all(|pod| matches!(pod, PodState::Empty { .. })).then_some(true)
+}
+
+/// Returns whether `list` describes another cluster than the one of `members`. Clusters that were forced from the same
+/// data have the same ID, but no common member.
+pub fn is_other_cluster(cluster_id: u64, members: &[Member], list: &MemberList) -> bool {
+    list.cluster_id != cluster_id || !list.members.iter().any(|listed| members.iter().any(|own| own.id == listed.id))
 }
 
 /// Returns whether a pod's member has to leave the cluster. Scaling to zero only stops the members.
@@ -110,6 +125,15 @@ mod tests {
         assert!(!creates_cluster(0, false, &[empty, HasData { id: 2 }, empty]));
         assert!(!creates_cluster(0, true, &[empty]));
         assert!(!creates_cluster(0, false, &[]));
+    }
+
+    #[test]
+    fn unreachable_pod_leaves_open_whether_others_are_empty() {
+        let (empty, full) = (Empty { id: 1 }, HasData { id: 2 });
+        assert_eq!(are_others_empty(1, &[empty, full, empty]), Some(true));
+        assert_eq!(are_others_empty(1, &[Unreachable, full, full]), Some(false));
+        assert_eq!(are_others_empty(1, &[Unreachable, full, empty]), None);
+        assert_eq!(are_others_empty(1, &[empty]), None);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Makes the membership follow the StatefulSet. The leader changes it, and surplus pods wait for their removal.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use quorate_consensus::{self as consensus, Change, Replacement};
@@ -16,8 +17,8 @@ const API_OUTAGE_TIMEOUT: Duration = Duration::from_secs(20);
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Pod {
-    /// Changes the membership whenever this member is the leader. Never returns.
-    pub(super) async fn reconcile(&self, raft: &consensus::Handle, dial: &Dialer) {
+    /// Changes the membership whenever this member is the leader.
+    pub(super) async fn reconcile(&self, raft: &consensus::Handle, dial: &Dialer) -> Infallible {
         let mut warnings = Warnings::default();
         loop {
             if raft.is_leader()
@@ -58,7 +59,7 @@ impl Pod {
 
     /// Delays the shutdown of a pod that is scaled away. Kubernetes terminates all such pods at once, and the leader
     /// needs their votes to remove them. The wait ends with the member's removal, or with the pod's grace period.
-    pub(super) async fn wait_while_surplus(&self) {
+    pub(in crate::node) async fn wait_while_surplus(&self) {
         let (mut warnings, mut last_response) = (Warnings::default(), Instant::now());
         loop {
             let reason = match self.scale.get().await {

@@ -41,6 +41,13 @@ pub struct Scale {
     pub status: Count,
 }
 
+impl Scale {
+    /// Returns the number of pods that may run. During a scale-down, the terminating ones may have the only data.
+    pub fn pods(&self) -> usize {
+        self.spec.replicas.max(self.status.replicas)
+    }
+}
+
 #[derive(Debug, Deserialize)]
 pub struct Count {
     /// Kubernetes omits a zero.

@@ -180,6 +180,11 @@ impl Authenticator {
         self.passwords.hash(password).await
     }
 
+    /// Returns whether a password matches a bcrypt hash.
+    pub async fn verify(&self, password: &str, hash: &[u8]) -> Result<bool, Status> {
+        self.passwords.check(password.to_owned(), String::from_utf8(hash.to_vec()).ok()).await
+    }
+
     /// Removes idle tokens at regular intervals. Never returns.
     pub async fn expire_tokens(&self, store: &Store) {
         let mut ticker = tokio::time::interval(TOKEN_EXPIRY_INTERVAL);

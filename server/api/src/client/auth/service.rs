@@ -23,6 +23,25 @@ impl Service {
         Self { member }
     }
 
+    /// Gives root a password, without checking any credentials. No RPC may lead here. If root has this password
+    /// already, its tokens stay valid.
+    pub async fn set_root_password(&self, password: &str) -> Result<(), Status> {
+        let (raft, authenticator) = (self.member.raft(), self.member.authenticator());
+        raft.read_barrier().await.map_err(status::raft)?;
+        let registry = self.member.store().auth();
+        let root = registry.user(ROOT).ok_or_else(|| status::auth(AuthError::RootUserMissing))?;
+        if root.options.is_some_and(|options| options.no_password) {
+            return Err(Status::failed_precondition("root was added with --no-password: use a client certificate"));
+        }
+        if authenticator.verify(password, &root.password).await? {
+            return Ok(());
+        }
+        let hashed_password = STANDARD.encode(authenticator.hash(password.to_owned()).await?);
+        let change = pb::AuthUserChangePasswordRequest { name: ROOT.to_owned(), hashed_password, ..Default::default() };
+        let request = pb::InternalRaftRequest { auth_user_change_password: Some(change), ..Default::default() };
+        raft.propose_as_root(request).await.map(drop).map_err(status::raft)
+    }
+
     /// Proposes a change of users, roles or permissions, and waits until it is applied.
     async fn propose(&self, credentials: &Credentials, request: pb::InternalRaftRequest) -> Result<Header, Status> {
         self.member.propose(credentials, request).await?;
