@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::{Cursor, Write};
 
 use proptest::prelude::*;
-use quorate_format::bbolt::{Error, PAGE_BYTES, Reader, Writer};
+use quorate_format::bbolt::{Error, PAGE_BYTES, Reader, UnderfullNodes, Writer};
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -77,6 +77,22 @@ fn max_size_keys_and_overflow_values_round_trip() {
     let reader = Reader::new(file(&write(&buckets))).unwrap();
     reader.check().unwrap();
     assert!(read(&reader).unwrap() == buckets);
+}
+
+#[test]
+fn no_number_of_rows_leaves_underfull_node() {
+    for (key_bytes, rows) in [700, 1300, 5000].into_iter().flat_map(|bytes| (0..140).map(move |rows| (bytes, rows))) {
+        let buckets =
+            BTreeMap::from([("key".to_owned(), (0..rows).map(|key| (vec![key; key_bytes], vec![])).collect())]);
+        let reader = Reader::new(file(&write(&buckets))).unwrap();
+        assert_eq!(reader.check_balance().unwrap(), UnderfullNodes::default(), "{rows} keys of {key_bytes} bytes");
+    }
+}
+
+#[test]
+fn rows_larger_than_page_share_pages() {
+    // Four rows take five pages.
+    assert!(write(&BTreeMap::from([("key".to_owned(), numbered(400, 4200))])).len() < 510 * PAGE_BYTES);
 }
 
 #[test]
@@ -178,7 +194,7 @@ proptest! {
     #[test]
     fn arbitrary_buckets_round_trip(buckets in proptest::collection::btree_map("[a-z]{1,9}", any_rows(), 0..6)) {
         let reader = Reader::new(file(&write(&buckets))).unwrap();
-        reader.check().unwrap();
+        prop_assert_eq!(reader.check_balance().unwrap(), UnderfullNodes::default());
         prop_assert_eq!(read(&reader).unwrap(), buckets.clone());
         for (name, rows) in &buckets {
             let bucket = reader.bucket(name.as_bytes()).unwrap().unwrap();

@@ -119,7 +119,7 @@ impl Group {
         build::compile(paths, Build::Development, &build::all())?;
         tests.env("QUORATE_BIN", if self == Group::Emulated { paths.emulated() } else { paths.development() });
         if matches!(self, Group::ProcessesBasic | Group::Emulated) {
-            tools::build(paths, &["etcd".to_owned(), "etcd-tools".to_owned()])?;
+            tools::build(paths, &["bbolt", "etcd", "etcd-tools"].map(str::to_owned))?;
         } else {
             tools::build(paths, &[])?;
         }

@@ -1,6 +1,7 @@
 //! Compares our etcdctl and etcdutl with etcd's.
 
 pub(crate) mod auth;
+pub(crate) mod bbolt;
 pub(crate) mod check;
 pub(crate) mod dump_logs;
 pub(crate) mod etcdutl;

@@ -4,8 +4,18 @@
 use bytes::Bytes;
 
 use super::Error;
-use super::layout::{COUNT_OVERFLOW, FREELIST, HEADER_BYTES, Header, NO_FREELIST, u64_at};
+use super::layout::{COUNT_OVERFLOW, ELEMENTS_MIN, FREELIST, HEADER_BYTES, Header, NO_FREELIST, u64_at};
 use super::reader::{DEPTH_MAX, Page, Reader, Root};
+
+/// Counts the nodes with fewer elements than bbolt leaves in one. Releases up to cec0e9d6 wrote them. Such a file is
+/// readable, but etcd should get a copy of its rows from [`Writer`](super::Writer).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct UnderfullNodes {
+    /// bbolt panics when the only child of a branch shrinks.
+    pub branches: u64,
+    /// Leaves with one row make the file larger than etcd's.
+    pub leaves: u64,
+}
 
 /// Which pages have been visited, by page number.
 struct VisitedPages(Vec<bool>);
@@ -27,6 +37,12 @@ struct PendingPage {
 impl Reader {
     /// Reads the whole file and returns the first inconsistency.
     pub fn check(&self) -> Result<(), Error> {
+        self.check_balance().map(drop)
+    }
+
+    /// Like [`Reader::check`], and also counts the underfull nodes.
+    pub fn check_balance(&self) -> Result<UnderfullNodes, Error> {
+        let mut underfull = UnderfullNodes::default();
         let pages = usize::try_from(self.pages()).map_err(|_| Error::Invalid)?;
         let mut visited = VisitedPages(vec![false; pages]);
         visited.mark(0, 1)?;
@@ -41,12 +57,17 @@ impl Reader {
             }
             visited.mark(next.page, u64::from(page.header.overflow) + 1)?;
             check_page(&page, &next, &mut pending)?;
+            if page.len() < ELEMENTS_MIN {
+                let is_root = next.from.is_none();
+                underfull.branches += u64::from(!page.is_leaf());
+                underfull.leaves += u64::from(page.is_leaf() && !is_root);
+            }
         }
         match visited.0.iter().position(|visited| !visited) {
             Some(page) if self.meta.freelist != NO_FREELIST => {
                 Err(Error::Damaged { page: page as u64, reason: "neither reachable nor free" })
             }
-            _ => Ok(()),
+            _ => Ok(underfull),
         }
     }
 

@@ -24,6 +24,9 @@ pub(super) const BUCKET_BYTES: usize = 16;
 /// Size of a meta page's fields, including the checksum.
 pub(super) const META_BYTES: usize = 64;
 
+/// Fewest elements that bbolt leaves in a node, unless the node is a whole tree.
+pub(super) const ELEMENTS_MIN: usize = 2;
+
 pub(super) const BRANCH: u16 = 0x01;
 pub(super) const LEAF: u16 = 0x02;
 pub(super) const META: u16 = 0x04;

@@ -16,6 +16,7 @@ mod rows;
 mod tree;
 mod writer;
 
+pub use check::UnderfullNodes;
 pub use layout::{KEY_BYTES_MAX, PAGE_BYTES, VALUE_BYTES_MAX};
 pub use reader::{Bucket, Reader};
 pub use rows::{Row, Rows};

@@ -1,8 +1,17 @@
 //! Bulk-loads a B+tree bottom-up from rows in key order.
+//!
+//! The nodes have the shapes that bbolt's splits and merges leave: at least [`ELEMENTS_MIN`] elements, and either one
+//! page or at most [`UNSPLIT_ELEMENTS_MAX`] elements.
 
+use std::cmp::Reverse;
 use std::io::{self, Write};
 
-use super::layout::{BRANCH, ELEMENT_BYTES, HEADER_BYTES, Header, LEAF, PAGE_BYTES};
+use super::layout::{BRANCH, ELEMENT_BYTES, ELEMENTS_MIN, HEADER_BYTES, Header, LEAF, PAGE_BYTES};
+
+/// bbolt doesn't split a node with this many elements, whatever its size.
+const UNSPLIT_ELEMENTS_MAX: usize = 2 * ELEMENTS_MIN;
+/// bbolt addresses a node's data with 31 bits. Only a single row may exceed this.
+const DATA_BYTES_MAX: usize = 1 << 30;
 
 /// Appends pages to the file and assigns their numbers.
 pub(super) struct Pages<W> {
@@ -10,25 +19,28 @@ pub(super) struct Pages<W> {
     pub(super) next: u64,
 }
 
-/// A tree that is being built. It keeps one page per level in memory.
+/// One level of a tree that is being built. It keeps little more than one node in memory.
 #[derive(Default)]
 pub(super) struct Tree {
-    leaf: Page,
-    /// One unfinished page per level, starting with the parents of leaves.
-    branches: Vec<Page>,
-}
-
-/// A page that is being filled.
-#[derive(Default)]
-struct Page {
-    first_key: Vec<u8>,
+    /// The elements that aren't written yet.
     elements: Vec<Element>,
+    /// Their keys and values.
     data: Vec<u8>,
+    /// The level above. It exists once this one has written a node.
+    parent: Option<Box<Tree>>,
 }
 
-enum Element {
-    Row { flags: u32, key_bytes: u32, value_bytes: u32 },
-    Child { page: u64, key_bytes: u32 },
+struct Element {
+    kind: Kind,
+    key_bytes: usize,
+    /// Where its data ends in [`Tree::data`].
+    end: usize,
+}
+
+#[derive(Clone, Copy)]
+enum Kind {
+    Row { flags: u32 },
+    Child { page: u64 },
 }
 
 impl Tree {
@@ -40,110 +52,92 @@ impl Tree {
         key: &[u8],
         value: &[u8],
     ) -> io::Result<()> {
-        if !self.leaf.elements.is_empty() && !self.leaf.fits(key.len() + value.len()) {
-            self.close_leaf(pages)?;
-        }
-        let element = Element::Row { flags, key_bytes: key.len() as u32, value_bytes: value.len() as u32 };
-        self.leaf.push(element, key, value);
-        Ok(())
+        self.push(pages, Kind::Row { flags }, key, value)
     }
 
-    /// Writes the remaining pages and returns the root's page number. The root of an empty tree is an empty leaf.
+    /// Writes the remaining nodes and returns the root's page number. The root of an empty tree is an empty leaf.
     pub(super) fn finish<W: Write>(mut self, pages: &mut Pages<W>) -> io::Result<u64> {
-        if self.branches.is_empty() {
-            return self.leaf.write(pages, LEAF);
+        while !self.is_one_node(self.elements.len()) {
+            self.split(pages)?;
         }
-        self.close_leaf(pages)?;
-        // A new level begins only when a page of the level below is full, so the root has at least two children.
-        let mut level = 0;
-        loop {
-            let page = self.branches[level].write(pages, BRANCH)?;
-            let first_key = std::mem::take(&mut self.branches[level].first_key);
-            level += 1;
-            if level == self.branches.len() {
-                return Ok(page);
-            }
-            self.add_child(pages, level, &first_key, page)?;
-        }
+        let page = self.write(pages, self.elements.len())?;
+        let Some(mut parent) = self.parent.take() else { return Ok(page) };
+        parent.push(pages, Kind::Child { page }, &self.data[..self.elements[0].key_bytes], &[])?;
+        parent.finish(pages)
     }
 
-    fn close_leaf<W: Write>(&mut self, pages: &mut Pages<W>) -> io::Result<()> {
-        let page = self.leaf.write(pages, LEAF)?;
-        let first_key = std::mem::take(&mut self.leaf.first_key);
-        self.add_child(pages, 0, &first_key, page)
-    }
-
-    fn add_child<W: Write>(&mut self, pages: &mut Pages<W>, level: usize, key: &[u8], child: u64) -> io::Result<()> {
-        if level == self.branches.len() {
-            self.branches.push(Page::default());
-        }
-        // bbolt requires at least two children per branch, even if their keys don't fit on one page.
-        if self.branches[level].elements.len() >= 2 && !self.branches[level].fits(key.len()) {
-            let page = self.branches[level].write(pages, BRANCH)?;
-            let first_key = std::mem::take(&mut self.branches[level].first_key);
-            self.add_child(pages, level + 1, &first_key, page)?;
-        }
-        self.branches[level].push(Element::Child { page: child, key_bytes: key.len() as u32 }, key, &[]);
-        Ok(())
-    }
-}
-
-impl Page {
-    fn bytes(&self) -> usize {
-        HEADER_BYTES + self.elements.len() * ELEMENT_BYTES + self.data.len()
-    }
-
-    fn fits(&self, data_bytes: usize) -> bool {
-        self.bytes() + ELEMENT_BYTES + data_bytes <= PAGE_BYTES
-    }
-
-    fn push(&mut self, element: Element, key: &[u8], value: &[u8]) {
-        if self.elements.is_empty() {
-            self.first_key.clear();
-            self.first_key.extend_from_slice(key);
-        }
-        self.elements.push(element);
+    fn push<W: Write>(&mut self, pages: &mut Pages<W>, kind: Kind, key: &[u8], value: &[u8]) -> io::Result<()> {
         self.data.extend_from_slice(key);
         self.data.extend_from_slice(value);
+        self.elements.push(Element { kind, key_bytes: key.len(), end: self.data.len() });
+        // The newest element is left out, so that a node can be full and still leave two for the next one.
+        while !self.is_one_node(self.elements.len() - 1) {
+            self.split(pages)?;
+        }
+        Ok(())
     }
 
-    /// Writes the page after the last one, returns its page number, and empties the buffer. Keeps `first_key`, which
-    /// the parent needs.
-    fn write<W: Write>(&mut self, pages: &mut Pages<W>, flags: u16) -> io::Result<u64> {
-        let id = pages.next;
-        let used_bytes = self.bytes();
+    /// Writes a node of the first elements, and leaves enough for another node.
+    fn split<W: Write>(&mut self, pages: &mut Pages<W>) -> io::Result<()> {
+        // Prefer full pages, and then few. etcd counts the file's size against its quota: two rows of 4.1 KiB take three
+        // pages, but four take only five.
+        let rank = |count: &usize| {
+            let bytes = self.node_bytes(*count);
+            let padded_bytes = bytes.next_multiple_of(PAGE_BYTES);
+            (bytes as u64 * 100 / padded_bytes as u64, Reverse(padded_bytes))
+        };
+        let counts = (ELEMENTS_MIN..=self.elements.len() - ELEMENTS_MIN).filter(|count| self.is_one_node(*count));
+        let count = counts.max_by_key(rank).unwrap_or(1);
+        let (page, written) = (self.write(pages, count)?, self.data_bytes(count));
+        let first_key = &self.data[..self.elements[0].key_bytes];
+        self.parent.get_or_insert_default().push(pages, Kind::Child { page }, first_key, &[])?;
+        self.data.drain(..written);
+        self.elements.drain(..count);
+        self.elements.iter_mut().for_each(|element| element.end -= written);
+        Ok(())
+    }
+
+    /// Returns whether the first `count` elements may share a node.
+    fn is_one_node(&self, count: usize) -> bool {
+        match count {
+            0 | 1 => true,
+            ELEMENTS_MIN..=UNSPLIT_ELEMENTS_MAX => self.data_bytes(count) <= DATA_BYTES_MAX,
+            _ => self.node_bytes(count) <= PAGE_BYTES,
+        }
+    }
+
+    fn data_bytes(&self, count: usize) -> usize {
+        self.elements[..count].last().map_or(0, |last| last.end)
+    }
+
+    fn node_bytes(&self, count: usize) -> usize {
+        HEADER_BYTES + count * ELEMENT_BYTES + self.data_bytes(count)
+    }
+
+    /// Appends a node of the first `count` elements to the file, and returns its page number.
+    fn write<W: Write>(&self, pages: &mut Pages<W>, count: usize) -> io::Result<u64> {
+        let (id, used_bytes) = (pages.next, self.node_bytes(count));
         let page_count = used_bytes.div_ceil(PAGE_BYTES);
-        let header = Header { id, flags, count: self.elements.len() as u16, overflow: (page_count - 1) as u32 };
+        let flags = match self.elements.first().map(|first| first.kind) {
+            Some(Kind::Child { .. }) => BRANCH,
+            Some(Kind::Row { .. }) | None => LEAF,
+        };
+        let header = Header { id, flags, count: count as u16, overflow: (page_count - 1) as u32 };
         pages.out.write_all(&header.to_bytes())?;
 
-        // An element stores the distance from itself to its data.
-        let mut position = (self.elements.len() * ELEMENT_BYTES) as u32;
-        for element in &self.elements {
-            let mut bytes = [0; ELEMENT_BYTES];
-            let data_bytes = match *element {
-                Element::Row { flags, key_bytes, value_bytes } => {
-                    bytes[0..4].copy_from_slice(&flags.to_le_bytes());
-                    bytes[4..8].copy_from_slice(&position.to_le_bytes());
-                    bytes[8..12].copy_from_slice(&key_bytes.to_le_bytes());
-                    bytes[12..16].copy_from_slice(&value_bytes.to_le_bytes());
-                    key_bytes + value_bytes
-                }
-                Element::Child { page, key_bytes } => {
-                    bytes[0..4].copy_from_slice(&position.to_le_bytes());
-                    bytes[4..8].copy_from_slice(&key_bytes.to_le_bytes());
-                    bytes[8..16].copy_from_slice(&page.to_le_bytes());
-                    key_bytes
-                }
+        for (at, &Element { kind, key_bytes, end }) in self.elements[..count].iter().enumerate() {
+            let start = self.data_bytes(at);
+            // An element stores the distance from itself to its data.
+            let position = ((count - at) * ELEMENT_BYTES + start) as u32;
+            let fields = match kind {
+                Kind::Row { flags } => [flags, position, key_bytes as u32, (end - start - key_bytes) as u32],
+                Kind::Child { page } => [position, key_bytes as u32, page as u32, (page >> 32) as u32],
             };
-            pages.out.write_all(&bytes)?;
-            position = position + data_bytes - ELEMENT_BYTES as u32;
+            pages.out.write_all(fields.map(u32::to_le_bytes).as_flattened())?;
         }
-        pages.out.write_all(&self.data)?;
+        pages.out.write_all(&self.data[..self.data_bytes(count)])?;
         pages.out.write_all(&[0; PAGE_BYTES][..page_count * PAGE_BYTES - used_bytes])?;
-
         pages.next += page_count as u64;
-        self.elements.clear();
-        self.data.clear();
         Ok(id)
     }
 }

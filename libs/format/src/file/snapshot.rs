@@ -3,7 +3,7 @@
 //! A database consists of whole pages, so its size is a multiple of 512 bytes. If a file is 32 bytes longer than such a
 //! multiple, it ends in a checksum.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read, Seek, Write};
 
 use sha2::{Digest, Sha256};
 
@@ -81,6 +81,14 @@ pub fn verify_to(
 /// Verifies the checksum without copying the database.
 pub fn verify(input: &mut impl Read, file_bytes: u64) -> Result<u64, Error> {
     verify_to(input, file_bytes, &mut io::sink(), |_| {})
+}
+
+/// Turns a complete database into a snapshot file.
+pub fn append_checksum(database: &mut (impl Read + Write + Seek)) -> io::Result<()> {
+    let mut hashed = Appender::new(io::sink());
+    database.rewind()?;
+    io::copy(database, &mut hashed)?;
+    Appender { out: database, checksum: hashed.checksum }.finish().map(drop)
 }
 
 /// Hashes a database as it is written. [`Appender::finish`] appends the checksum, which makes it a snapshot file.

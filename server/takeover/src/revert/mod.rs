@@ -129,7 +129,7 @@ fn stage(
     let (applied, cluster) = (store.applied(), cluster(&store, layout)?);
 
     let total_bytes = store.size().in_use.unsigned_abs();
-    // Rows don't fill bbolt's pages: one that is a little larger than a page takes two.
+    // Rows don't fill bbolt's pages: a leaf that is a little larger than a page takes two.
     Space::measure(layout, 2 * total_bytes, SEGMENT_BYTES)?.iter().try_for_each(Space::check)?;
     let mut segment = SegmentWriter::create(&layout.staged_segment(), identity, applied, cluster.conf_state())?;
     if target.is_mixed {

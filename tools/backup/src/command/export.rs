@@ -5,8 +5,9 @@ use std::io::{self, BufWriter};
 use std::path::{Path, PathBuf};
 
 use object_store::ObjectStore;
+use quorate_format::bbolt::{self, Reader, UnderfullNodes, Writer};
 use quorate_format::private_file;
-use quorate_format::snapshot_file::Appender;
+use quorate_format::snapshot_file::{self, Appender};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
@@ -81,7 +82,43 @@ async fn write(store: &dyn ObjectStore, manifest: &Manifest, keys: &DecryptionKe
     let file = private_file::create(path).map_err(to_error)?;
     let out = transfer::download(store, manifest, keys, Appender::new(BufWriter::new(file))).await?;
     let file = out.finish().and_then(|out| Ok(out.into_inner()?)).map_err(to_error)?;
-    file.sync_all().map_err(to_error)
+    let owned_path = path.to_owned();
+    let balanced = tokio::task::spawn_blocking(move || balance(file, &owned_path)?.sync_all()).await;
+    balanced.map_err(io::Error::other).flatten().map_err(to_error)
+}
+
+/// Replaces the snapshot at `path` if it has underfull nodes, because etcd's restore keeps a snapshot's pages.
+fn balance(snapshot: File, path: &Path) -> io::Result<File> {
+    let reader = match Reader::open(path).and_then(|reader| Ok((reader.check_balance()?, reader))) {
+        Ok((underfull, _)) if underfull == UnderfullNodes::default() => return Ok(snapshot),
+        Ok((_, reader)) => reader,
+        Err(bbolt::Error::Read(error)) => return Err(error),
+        // Other tools may still salvage its rows.
+        Err(error) => {
+            tracing::warn!(%error, "the database was corrupt when it was backed up; exporting it unchanged");
+            return Ok(snapshot);
+        }
+    };
+    // This unlinks the old file, which the reader keeps open.
+    let mut file = copy_rows(&reader, private_file::create(path)?).map_err(|error| match error {
+        bbolt::Error::Read(source) | bbolt::Error::Write(source) => source,
+        error => io::Error::other(error),
+    })?;
+    snapshot_file::append_checksum(&mut file)?;
+    Ok(file)
+}
+
+fn copy_rows(from: &Reader, to: File) -> Result<File, bbolt::Error> {
+    let mut writer = Writer::create(to)?;
+    for name in from.buckets()? {
+        let Some(bucket) = from.bucket(&name)? else { continue };
+        let (mut rows, mut copied) = (bucket.rows(), writer.bucket(name)?);
+        while let Some(row) = rows.next()? {
+            copied.put(&row.key, &row.value)?;
+        }
+        copied.finish()?;
+    }
+    Ok(writer.finish()?.0)
 }
 
 fn publish(from: &Path, output: &Path) -> Result<(), Error> {
@@ -105,7 +142,6 @@ mod tests {
 
     use object_store::ObjectStoreExt;
     use object_store::memory::InMemory;
-    use quorate_format::snapshot_file;
 
     use super::*;
     use crate::codec::Encoding;

@@ -45,9 +45,15 @@ impl Status {
 
 fn summarize(reader: &Reader) -> Result<Summary, String> {
     let to_message = |error: Error| error_chain(&error);
-    reader
-        .check()
+    let underfull = reader
+        .check_balance()
         .map_err(|error| format!("snapshot file integrity check failed. 1 errors found.\n{}", to_message(error)))?;
+    if underfull.branches > 0 {
+        eprintln!(
+            "Warning: the file has a branch page with one child, on which etcd can panic. Restore it with this etcdutl, \
+             which writes new pages, and not with etcd's."
+        );
+    }
     let version = match reader.bucket(b"meta").map_err(to_message)? {
         Some(meta) => meta.get(b"storageVersion").map_err(to_message)?,
         None => None,
