@@ -150,5 +150,9 @@ fn takeover(source: &EtcdDir, protocols: &PeerProtocols) -> Result<Option<Takeov
     if let Some(found) = source.v2_keys().next() {
         protocols.reject_rafthttp(Obstacle::V2Key(found.key.to_owned()))?;
     }
-    protocols.takeover()
+    let state = protocols.takeover()?;
+    if let Some(id) = state.and_then(|state| source.mismatches().first(state.etcd_version)) {
+        protocols.reject_rafthttp(Obstacle::MembersDiffer(id))?;
+    }
+    Ok(state)
 }

@@ -30,6 +30,11 @@ pub enum Obstacle {
     NativePeer(Url),
     #[error("a mixed cluster can't have keys of the v2 API: delete them first, such as {0:?}")]
     V2Key(String),
+    #[error(
+        "etcd's member list and its Raft configuration disagree on member {0:x}, so remove that member first, while \
+         etcd runs here"
+    )]
+    MembersDiffer(u64),
     #[error("--force-new-cluster needs the other members stopped")]
     Force,
     #[error("all members of a new cluster must run the same server at first")]

@@ -42,6 +42,11 @@ pub enum Error {
     MissingEntry { dir: PathBuf, index: u64 },
     #[error("entry {index} of the WAL can't be converted: {reason}. Migrate with a snapshot instead")]
     Entry { index: u64, reason: String },
+    #[error(
+        "entry {index} of the WAL promotes member {id:x} after a `member update`, and etcd's patch releases differ on \
+         its effect. Start etcd on this directory, and stop it once it is healthy"
+    )]
+    UncertainPromotion { index: u64, id: u64 },
     #[error("{} names no members: the member hasn't joined a cluster yet. Remove it, and add it again", .0.display())]
     NoMembers(PathBuf),
     #[error("cannot use the database {}", path.display())]

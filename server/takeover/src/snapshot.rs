@@ -9,7 +9,7 @@ use quorate_store::{self as store, Bucket, ExportMeta, POLICY_KEY, PreparedSnaps
 
 use crate::etcd::cluster::decode_membership;
 use crate::etcd::database::{self, Database, DatabaseWriter};
-use crate::etcd::{Cluster, Release, snap};
+use crate::etcd::{Cluster, Mismatches, Release, snap};
 use crate::files;
 
 #[derive(Debug, thiserror::Error)]
@@ -104,14 +104,8 @@ impl Received {
             return Err(Error::DatabaseAhead { index: position.index, applied });
         }
         let cluster = if Release::of(sender) < Release::V3_6 { v2_cluster(snapshot)? } else { database.cluster()? };
-        // etcd counts quorums by these, but validates changes by the member list. Quorate has one list for both.
         let raftpb::ConfState { voters, learners, .. } = metadata.conf_state.ok_or(Error::NoMembers)?;
-        let is_consistent = |id: &u64| match cluster.members.get(id) {
-            Some(member) if member.is_learner => learners.contains(id),
-            Some(_) => voters.contains(id),
-            None => false,
-        };
-        if let Some(id) = cluster.members.keys().chain(&voters).chain(&learners).find(|id| !is_consistent(id)) {
+        if let Some(id) = Mismatches::between(&cluster, &cluster.with_configuration(&voters, &learners)).known.first() {
             return Err(Error::MembersDiffer(*id));
         }
         Ok(Self { position, cluster, database })

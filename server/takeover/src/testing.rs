@@ -88,9 +88,16 @@ impl Fixture {
 }
 
 pub fn write_database(path: &Path, version: &str, applied: Position) {
+    write_members(path, version, applied, &[1], "{}");
+}
+
+pub fn write_members(path: &Path, version: &str, applied: Position, listed_voters: &[u64], conf_state: &str) {
     let mut rows = RowWriter::create(files::create(path).unwrap()).unwrap();
     rows.put("cluster", database::CLUSTER_VERSION, version.as_bytes()).unwrap();
-    rows.put("members", b"1", br#"{"id":1}"#).unwrap();
+    for id in listed_voters {
+        rows.put("members", format!("{id:x}").as_bytes(), json!({"id": id}).to_string().as_bytes()).unwrap();
+    }
+    rows.put("meta", database::CONF_STATE, conf_state.as_bytes()).unwrap();
     rows.put("meta", database::CONSISTENT_INDEX, &applied.index.to_be_bytes()).unwrap();
     rows.put("meta", database::TERM, &applied.term.to_be_bytes()).unwrap();
     rows.finish().unwrap();
@@ -103,6 +110,15 @@ pub fn conf_change(kind: ConfChangeType, id: u64, mut context: Value) -> ConfCha
 
 pub fn add_learner(term: u64, index: u64, id: u64) -> Record {
     let change = conf_change(ConfChangeType::ConfChangeAddLearnerNode, id, json!({"isLearner": true}));
+    entry(EntryType::ConfChange, term, index, &change)
+}
+
+pub fn update(term: u64, index: u64, id: u64) -> Record {
+    entry(EntryType::ConfChange, term, index, &conf_change(ConfChangeType::ConfChangeUpdateNode, id, json!({})))
+}
+
+pub fn promote(term: u64, index: u64, id: u64) -> Record {
+    let change = conf_change(ConfChangeType::ConfChangeAddNode, id, json!({"isPromote": true}));
     entry(EntryType::ConfChange, term, index, &change)
 }
 

@@ -115,6 +115,20 @@ impl Cluster {
         true
     }
 
+    pub(crate) fn is_learner(&self, id: u64) -> bool {
+        self.members.get(&id).is_some_and(|member| member.is_learner)
+    }
+
+    /// Returns the members of a Raft configuration. This list supplies only their URLs and names.
+    pub(crate) fn with_configuration(&self, voters: &[u64], learners: &[u64]) -> Self {
+        let member = |&id: &u64| {
+            let listed = self.members.get(&id).cloned().unwrap_or_default();
+            (id, Member { id, is_learner: !voters.contains(&id), ..listed })
+        };
+        let members: BTreeMap<_, _> = voters.iter().chain(learners).map(member).collect();
+        Self { removed: self.removed.iter().copied().filter(|id| !members.contains_key(id)).collect(), members }
+    }
+
     pub fn conf_state(&self) -> ConfState {
         let (learners, voters) = self.members.keys().partition(|id| self.members[id].is_learner);
         ConfState { voters, learners, ..ConfState::default() }

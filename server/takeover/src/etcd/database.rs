@@ -12,6 +12,7 @@ use quorate_format::position::Position;
 use quorate_proto::authpb::User;
 use quorate_store::auth::ROOT;
 use quorate_store::{Bucket, MemberRows, POLICY_KEY};
+use serde::Deserialize;
 use serde_json::json;
 
 use super::cluster::parse_id;
@@ -21,6 +22,8 @@ use crate::{Error, files};
 pub const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 /// Since etcd 3.5.
 pub const TERM: &[u8] = b"term";
+/// Since etcd 3.5.
+pub const CONF_STATE: &[u8] = b"confState";
 /// Since etcd 3.6.
 pub const STORAGE_VERSION: &[u8] = b"storageVersion";
 pub const CLUSTER_VERSION: &[u8] = b"clusterVersion";
@@ -28,6 +31,15 @@ pub const CLUSTER_VERSION: &[u8] = b"clusterVersion";
 pub struct Database {
     pub path: PathBuf,
     reader: Reader,
+}
+
+/// The database's copy of Raft's configuration. etcd doesn't start from it, and a restore leaves the old cluster's. So
+/// it only settles what the WAL can't.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct SavedConfState {
+    pub voters: Vec<u64>,
+    pub learners: Vec<u64>,
 }
 
 /// Returns the members in a database, without reading the WAL. The list may be outdated.
@@ -99,6 +111,11 @@ impl Database {
             Ok(())
         })?;
         Ok(cluster)
+    }
+
+    pub fn conf_state(&self) -> Result<SavedConfState, Error> {
+        let Some(json) = self.get(Bucket::Meta, CONF_STATE)? else { return Ok(SavedConfState::default()) };
+        serde_json::from_slice(&json).map_err(|_| self.corrupt(CONF_STATE))
     }
 
     /// Returns whether the database comes from a Quorate snapshot with a policy.

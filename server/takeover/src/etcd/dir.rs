@@ -1,13 +1,13 @@
 //! Recovers a member's state from etcd's files, whether etcd was stopped, killed or copied while it ran.
 
 use quorate_format::position::Position;
-use quorate_format::wal::{Entry, FRAME_OVERHEAD_BYTES_MAX, State};
+use quorate_format::wal::{ConfState, Entry, FRAME_OVERHEAD_BYTES_MAX, State};
 use quorate_member::identity::Identity;
 
 use super::database::Database;
-use super::replay::Replay;
+use super::replay::{AppliedChanges, Replay};
 use super::wal::EtcdWal;
-use super::{Cluster, Release, V2Key, snap};
+use super::{Cluster, Member, Mismatches, Release, V2Key, snap};
 use crate::segment::{SEGMENT_BYTES, hard_state};
 use crate::{Error, Layout, Space};
 
@@ -38,18 +38,15 @@ impl EtcdDir {
     pub fn read(layout: &Layout, max_learners: usize) -> Result<Self, Error> {
         let wal = EtcdWal::scan(&layout.wal_dir)?;
         let database = newest_database(layout, &wal)?;
-        let (release, stored, listed) = (database.release()?, database.applied()?, database.cluster()?);
+        let (release, stored) = (database.release()?, database.applied()?);
         if let Some(found) = release.filter(|release| *release > Release::V3_7) {
             return Err(Error::TooNew(found));
         }
         let (applied, last) = bounds(stored, &wal);
-        let Replay { cluster, v2, .. } = match release >= Some(Release::V3_6) {
-            true => Replay { cluster: listed, ..Replay::default() },
-            false => recover_v2_store(layout, &wal, applied, listed)?,
-        };
+        let recovered = recover_members(layout, &wal, &database, applied)?;
         let last_reverted = std::fs::read_to_string(layout.last_reverted()).unwrap_or_default();
         let last_reverted = last_reverted.parse().unwrap_or_default();
-        let at_applied = Replay { cluster, v2, max_learners, admins: database.admins()?, last_reverted };
+        let at_applied = Replay { release, max_learners, admins: database.admins()?, last_reverted, ..recovered };
         let identity = wal.identity;
         let state = hard_state(wal.state, identity.member_id, applied, last);
         let mut is_removed = at_applied.cluster.removed.contains(&identity.member_id);
@@ -80,6 +77,13 @@ impl EtcdDir {
     /// Returns the members as of the last entry.
     pub fn cluster(&self) -> &Cluster {
         &self.at_last.cluster
+    }
+
+    /// Returns the mismatches as of the last applied entry, and those that later entries add. They rule out a mixed
+    /// cluster.
+    pub fn mismatches(&self) -> Mismatches {
+        let (first, last) = (&self.at_applied.mismatches, &self.at_last.mismatches);
+        Mismatches { known: &first.known | &last.known, possible: &first.possible | &last.possible }
     }
 
     pub(crate) fn applied_cluster(&self) -> &Cluster {
@@ -163,17 +167,49 @@ fn bounds(stored: Position, wal: &EtcdWal) -> (Position, Position) {
     }
 }
 
-/// Rebuilds the v2 store as of `applied`, from the newest `.snap` file before it and the entries between them.
-fn recover_v2_store(layout: &Layout, wal: &EtcdWal, applied: Position, listed: Cluster) -> Result<Replay, Error> {
+/// Returns Raft's configuration and the v2 store as of `applied`, from where the cluster's release takes them.
+fn recover_members(layout: &Layout, wal: &EtcdWal, database: &Database, applied: Position) -> Result<Replay, Error> {
+    let (release, listed) = (database.release()?, database.cluster()?);
+    // Since 3.7, each start builds the configuration from the member list.
+    if release >= Some(Release::V3_7) {
+        return Ok(Replay { cluster: listed, ..Replay::default() });
+    }
+    let saved = database.conf_state()?;
+    let changes = AppliedChanges { listed: &listed, voters: &saved.voters };
+    if release < Some(Release::V3_6) {
+        return replay_from_snapshot(layout, wal, applied, &changes);
+    }
+    // 3.6 has its member list in the database, but still replays the configuration.
+    let mut cluster = listed.clone();
+    if wal.term_of(applied.index) == Some(applied.term) {
+        let replayed = replay_from_snapshot(layout, wal, applied, &changes)?.cluster;
+        let ConfState { voters, learners, .. } = replayed.conf_state();
+        cluster.members = replayed.members.into_iter().chain(cluster.members).collect();
+        cluster = cluster.with_configuration(&voters, &learners);
+    } else {
+        // The database is ahead of the WAL.
+        for Member { id, is_learner, .. } in cluster.members.values_mut() {
+            *is_learner |= saved.learners.contains(id);
+        }
+    }
+    Ok(Replay { mismatches: Mismatches::between(&listed, &cluster), cluster, ..Replay::default() })
+}
+
+/// Reads the newest `.snap` file before `applied`, and follows the entries between them.
+fn replay_from_snapshot(
+    layout: &Layout,
+    wal: &EtcdWal,
+    applied: Position,
+    changes: &AppliedChanges<'_>,
+) -> Result<Replay, Error> {
     let mut candidates = wal.snapshots.iter().rev().filter(|snapshot| snapshot.index <= applied.index);
     let read = |at: &Position| Ok::<_, Error>(snap::read(&layout.snap_dir(), *at)?.map(|content| (at.index, content)));
-    let (start, (cluster, v2)) = candidates.find_map(|at| read(at).transpose()).transpose()?.unwrap_or_default();
-    let mut replay = Replay { cluster, v2, ..Replay::default() };
-    wal.for_each(start, applied.index.min(wal.last().index), |entry| replay.skip(&entry, &listed))?;
+    let (start, mut replay) = candidates.find_map(|at| read(at).transpose()).transpose()?.unwrap_or_default();
+    wal.for_each(start, applied.index.min(wal.last().index), |entry| replay.skip(&entry, changes))?;
     // A restore writes the names only to the database.
-    for (id, member) in listed.members {
-        if replay.cluster.members.get(&id).is_some_and(|known| known.name.is_empty()) {
-            replay.cluster.set_attributes(id, member.into_attributes());
+    for (id, member) in &changes.listed.members {
+        if replay.cluster.members.get(id).is_some_and(|known| known.name.is_empty()) {
+            replay.cluster.set_attributes(*id, member.clone().into_attributes());
         }
     }
     Ok(replay)
@@ -182,9 +218,10 @@ fn recover_v2_store(layout: &Layout, wal: &EtcdWal, applied: Position, listed: C
 #[cfg(test)]
 mod tests {
     use quorate_format::wal::{Record, Snapshot};
+    use quorate_member::takeover::EtcdVersion;
 
     use super::*;
-    use crate::testing::{Fixture, add_learner, put, state, write_database};
+    use crate::testing::{Fixture, add_learner, promote, put, state, update, write_database, write_members};
 
     fn snapshot(term: u64, index: u64) -> Record {
         Record::Snapshot(Snapshot { index, term, conf_state: None })
@@ -196,12 +233,54 @@ mod tests {
     }
 
     #[test]
-    fn members_come_from_log_before_3_6_and_from_database_since() {
-        for (version, learners) in [("3.0.0", 1), ("3.4.0", 1), ("3.5.0", 1), ("3.6.0", 0), ("3.7.0", 0)] {
+    fn members_come_from_log_before_3_7_and_from_database_since() {
+        for (version, learners) in [("3.0.0", 1), ("3.4.0", 1), ("3.5.0", 1), ("3.6.0", 1), ("3.7.0", 0)] {
             let dir = Fixture::new(version, 2, &[add_learner(2, 2, 9), state(2, 1, 2)]).read().unwrap();
             assert_eq!(dir.cluster().conf_state().learners.len(), learners, "{version}");
         }
         assert!(matches!(Fixture::new("3.8.0", 1, &[]).read(), Err(Error::TooNew(_))));
+    }
+
+    /// Entries 2 to 4 add, update and promote member 9. The database lists it as a voter, and has `saved` as its
+    /// `confState`.
+    fn updated_learner(version: &str, applied: u64, last: u64, saved: &str) -> Result<EtcdDir, Error> {
+        let entries = [add_learner(2, 2, 9), update(2, 3, 9), promote(2, 4, 9)];
+        let fixture = Fixture::new(version, 0, &[&entries[..last as usize - 1], &[state(2, 1, last)]].concat());
+        write_members(&fixture.layout.database(), version, Position::new(2, applied), &[1, 9], saved);
+        fixture.read()
+    }
+
+    const STILL_LEARNER: &str = r#"{"voters":[1],"learners":[9]}"#;
+
+    #[test]
+    fn learner_that_etcd_lists_as_voter_stays_learner() {
+        for (minor, applied, last) in [(5, 3, 3), (5, 4, 4), (6, 3, 3), (6, 3, 4), (6, 4, 4), (6, 7, 3)] {
+            let dir = updated_learner(&format!("3.{minor}.0"), applied, last, STILL_LEARNER).unwrap();
+            assert_eq!(dir.cluster().conf_state().voters, [1], "3.{minor}, {applied} of {last}");
+            assert_eq!(dir.mismatches().first(EtcdVersion::new(3, minor, 8)), Some(9));
+        }
+    }
+
+    #[test]
+    fn update_of_learner_is_harmless_on_releases_that_keep_the_flag() {
+        let mismatches = updated_learner("3.5.0", 3, 3, STILL_LEARNER).unwrap().mismatches();
+        assert_eq!(mismatches.first(EtcdVersion::new(3, 5, 31)), None);
+        for version in ["3.5.0", "3.6.0"] {
+            let dir = updated_learner(version, 4, 4, r#"{"voters":[1,9]}"#).unwrap();
+            assert_eq!((dir.cluster().conf_state().voters, dir.mismatches().contains(9)), (vec![1, 9], false));
+        }
+    }
+
+    #[test]
+    fn unapplied_promotion_with_unknown_effect_is_refused() {
+        let outcome = updated_learner("3.5.0", 3, 4, STILL_LEARNER);
+        assert!(matches!(outcome, Err(Error::UncertainPromotion { index: 4, id: 9 })));
+    }
+
+    #[test]
+    fn listed_member_that_raft_lacks_is_no_voter() {
+        let dir = updated_learner("3.6.0", 1, 1, "{}").unwrap();
+        assert_eq!((dir.cluster().conf_state().voters, dir.mismatches().known), (vec![1], [9].into()));
     }
 
     #[test]

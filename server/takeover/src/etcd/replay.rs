@@ -17,7 +17,7 @@ use quorate_store::auth::ROOT;
 
 use super::cluster::parse_id;
 use super::v2_store::{self, V2Store};
-use super::{Cluster, Member};
+use super::{Cluster, Member, Mismatches, Release};
 use crate::Error;
 
 /// etcd's default for `--bcrypt-cost`.
@@ -28,13 +28,22 @@ const MIN_LEASE_TTL_SECONDS: i64 = 2;
 /// The state that a conversion needs, as of one entry.
 #[derive(Clone, Default)]
 pub struct Replay {
+    /// The members of Raft's configuration.
     pub cluster: Cluster,
+    pub mismatches: Mismatches,
+    pub release: Option<Release>,
     pub v2: V2Store,
     pub max_learners: usize,
     /// The users that have the root role.
     pub admins: BTreeSet<String>,
     /// The last entry that Quorate wrote before a revert. Members that weren't reverted still have its bytes.
     pub last_reverted: Position,
+}
+
+/// What the database shows of the membership changes that etcd has applied.
+pub struct AppliedChanges<'a> {
+    pub listed: &'a Cluster,
+    pub voters: &'a [u64],
 }
 
 /// What an entry does to the data that Quorate keeps.
@@ -47,18 +56,15 @@ enum Effect {
 }
 
 impl Replay {
-    /// Follows an entry whose result the database has. `listed` are the database's members.
-    pub fn skip(&mut self, entry: &Entry, listed: &Cluster) -> Result<(), Error> {
-        // `--max-learners` may have changed since. A learner beyond the default was added only if the database has it.
-        let is_listed = |id| listed.members.contains_key(&id) || listed.removed.contains(&id);
-        self.step(entry, |id| if is_listed(id) { usize::MAX } else { 1 }).map(drop)
+    /// Follows an entry whose result the database has.
+    pub fn skip(&mut self, entry: &Entry, applied: &AppliedChanges<'_>) -> Result<(), Error> {
+        self.step(entry, Some(applied)).map(drop)
     }
 
     /// Follows an entry, and returns the entry that has the same effect in Quorate.
     pub fn convert(&mut self, entry: &Entry) -> Result<Entry, Error> {
         let &Entry { term, index, .. } = entry;
-        let max_learners = self.max_learners;
-        let (entry_type, data) = match self.step(entry, |_| max_learners)? {
+        let (entry_type, data) = match self.step(entry, None)? {
             Effect::None => (EntryType::Normal, Bytes::new()),
             Effect::Membership => (EntryType::ConfChangeV2, self.cluster.to_membership()),
             Effect::Request(_) if Position::new(term, index) <= self.last_reverted => return Ok(entry.clone()),
@@ -75,11 +81,10 @@ impl Replay {
         Ok(Entry { entry_type, term, index, data })
     }
 
-    /// `max_learners` returns the limit that applies when the member with that ID is added.
     fn step(
         &mut self,
         &Entry { entry_type, index, ref data, .. }: &Entry,
-        max_learners: impl Fn(u64) -> usize,
+        applied: Option<&AppliedChanges<'_>>,
     ) -> Result<Effect, Error> {
         match entry_type {
             EntryType::Normal if data.is_empty() => Ok(Effect::None),
@@ -90,7 +95,7 @@ impl Replay {
             },
             EntryType::ConfChange => {
                 let change = ConfChange::decode(data.clone()).map_err(Error::entry(index))?;
-                if self.cluster.apply(&change, max_learners(change.node_id())).map_err(Error::entry(index))?.is_err() {
+                if !self.change_members(index, &change, applied)? {
                     return Ok(Effect::None);
                 }
                 // In the v2 store, a removal deletes one node and creates another.
@@ -99,6 +104,43 @@ impl Replay {
             }
             EntryType::ConfChangeV2 => Err(Error::entry(index)("etcd didn't write it")),
         }
+    }
+
+    /// Applies a change unless etcd skips it, and returns whether it did.
+    fn change_members(
+        &mut self,
+        index: u64,
+        change: &ConfChange,
+        applied: Option<&AppliedChanges<'_>>,
+    ) -> Result<bool, Error> {
+        let Self { cluster, mismatches, .. } = self;
+        let id = change.node_id();
+        // etcd doesn't promote a learner that it lists as a voter.
+        if change.r#type() == ConfChangeType::ConfChangeAddNode && cluster.is_learner(id) && mismatches.contains(id) {
+            let is_promoted = match applied {
+                Some(applied) => applied.voters.contains(&id),
+                None if mismatches.known.contains(&id) => false,
+                None => return Err(Error::UncertainPromotion { index, id }),
+            };
+            if !is_promoted {
+                mismatches.known.insert(id);
+                return Ok(false);
+            }
+        }
+        let max_learners = match applied.map(|applied| applied.listed) {
+            // `--max-learners` may have changed since. A learner beyond the default was added only if the database has it.
+            Some(listed) if listed.members.contains_key(&id) || listed.removed.contains(&id) => usize::MAX,
+            Some(_) => 1,
+            // etcd counts only the learners that it lists as such.
+            None => {
+                self.max_learners.saturating_add(mismatches.known.iter().filter(|id| cluster.is_learner(**id)).count())
+            }
+        };
+        let is_valid = cluster.apply(change, max_learners).map_err(Error::entry(index))?.is_ok();
+        if is_valid && self.release < Some(Release::V3_7) {
+            mismatches.follow(change, cluster).map_err(Error::entry(index))?;
+        }
+        Ok(is_valid)
     }
 
     fn v2_request(&mut self, request: &v2_store::Request) -> Result<Effect, serde_json::Error> {

@@ -14,8 +14,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::cluster::parse_id;
+use super::replay::Replay;
 use super::v2_store::{self, V2Store};
-use super::{Cluster, Member, Release};
+use super::{Cluster, Member, Mismatches, Release};
 use crate::{Error, files};
 
 #[derive(Serialize, Deserialize)]
@@ -41,7 +42,7 @@ fn path(snap_dir: &Path, Position { term, index }: Position) -> PathBuf {
 }
 
 /// Returns `None` if the file is missing or corrupt. etcd then tries an older one.
-pub(super) fn read(snap_dir: &Path, position: Position) -> Result<Option<(Cluster, V2Store)>, Error> {
+pub(super) fn read(snap_dir: &Path, position: Position) -> Result<Option<Replay>, Error> {
     let path = path(snap_dir, position);
     match std::fs::read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -49,13 +50,13 @@ pub(super) fn read(snap_dir: &Path, position: Position) -> Result<Option<(Cluste
     }
 }
 
-fn decode(content: &[u8]) -> Option<(Cluster, V2Store)> {
+fn decode(content: &[u8]) -> Option<Replay> {
     let file = snappb::Snapshot::decode(content).ok().filter(|file| file.crc() == crc32c_append(0, file.data()))?;
     let snapshot = raftpb::Snapshot::decode(file.data()).ok()?;
-    let (mut cluster, store) = parse_v2_store(snapshot.data())?;
-    let learners = snapshot.metadata?.conf_state?.learners;
-    cluster.members.values_mut().for_each(|member| member.is_learner = learners.contains(&member.id));
-    Some((cluster, store))
+    let (listed, v2) = parse_v2_store(snapshot.data())?;
+    let raftpb::ConfState { voters, learners, .. } = snapshot.metadata?.conf_state?;
+    let cluster = listed.with_configuration(&voters, &learners);
+    Some(Replay { mismatches: Mismatches::between(&listed, &cluster), cluster, v2, ..Replay::default() })
 }
 
 pub(crate) fn parse_v2_store(json: &[u8]) -> Option<(Cluster, V2Store)> {

@@ -5,6 +5,7 @@ mod faults;
 mod kube_apiserver;
 mod rolling;
 mod shadow;
+mod voters;
 mod workload;
 
 use std::collections::BTreeMap;

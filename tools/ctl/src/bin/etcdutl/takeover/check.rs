@@ -161,6 +161,19 @@ impl Report {
             count => (Status::Warning, format!("is one of {count} members. Stop etcd on all before you start Quorate")),
         };
         self.add(status, "members", format!("{id:x} in cluster {cluster_id:x} {state}"));
+        let mismatches = dir.mismatches();
+        for id in mismatches.known.union(&mismatches.possible) {
+            let (status, condition) = match mismatches.known.contains(id) {
+                true if can_mix => (Status::Failed, ""),
+                true => (Status::Warning, ""),
+                false => (Status::Warning, "before 3.5.31 and 3.6.12, "),
+            };
+            let message = format!(
+                "{condition}etcd's member list and its Raft configuration disagree on member {id:x}. Run `etcdctl \
+                 member remove {id:x}` before you swap one member at a time"
+            );
+            self.add(status, "members", message);
+        }
     }
 
     fn space(&mut self, dir: &EtcdDir, layout: &Layout) -> Result<(), Error> {
