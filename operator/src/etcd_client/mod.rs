@@ -238,7 +238,7 @@ impl Client {
     }
 
     pub async fn finalize_takeover(&self) -> Result<(), Error> {
-        let request = self.request(PROPOSAL_TIMEOUT, FinalizeRequest {});
+        let request = self.request(MAINTENANCE_TIMEOUT, FinalizeRequest {});
         let call = TakeoverClient::new(self.channel.clone()).finalize(request).await;
         call.map(drop).map_err(|status| self.rpc_error(status))
     }

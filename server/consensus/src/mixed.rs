@@ -41,6 +41,8 @@ pub trait MixedEngine: Send + Sync {
 
     fn takeover_status(&self, raft: &Handle) -> StatusResponse;
 
+    async fn finalize_obstacles(&self, raft: &Handle) -> Result<Vec<String>, Error>;
+
     /// Proposes the finalize entry. The leader drops it unless every member is connected and runs Quorate.
     async fn propose_finalize(&self);
 
@@ -61,7 +63,18 @@ impl Handle {
         self.0.native.wait().await;
     }
 
-    /// Finalizes the takeover. After a timeout, that may still happen.
+    /// Compares the data of all members. Returns the reasons to refuse finalization, each with its fix.
+    pub async fn finalize_obstacles(&self) -> Result<Vec<String>, Error> {
+        let Some(mixed) = self.mixed() else { return Ok(Vec::new()) };
+        tokio::select! {
+            biased;
+            // Another request may finalize meanwhile.
+            () = self.finalized() => Ok(Vec::new()),
+            obstacles = mixed.finalize_obstacles(self) => obstacles,
+        }
+    }
+
+    /// Finalizes the takeover. After a timeout, that may still happen. Check [`Handle::finalize_obstacles`] first.
     pub async fn finalize(&self) -> Result<(), Error> {
         let attempts = async {
             while let Some(mixed) = self.mixed() {

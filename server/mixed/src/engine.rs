@@ -13,6 +13,7 @@ use quorate_wal::EntryKind;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::apply::encode_change;
+use crate::compare::{self, Digests};
 use crate::driver::{Command, Proposal, Reply, Report};
 use crate::rafthttp::Transport;
 
@@ -22,6 +23,7 @@ pub struct Engine {
     pub report: watch::Receiver<Report>,
     pub state: watch::Receiver<TakeoverState>,
     pub comparison: watch::Receiver<Option<Comparison>>,
+    pub digests: Digests,
     pub transport: Transport,
     pub store: Store,
     pub election: Duration,
@@ -141,6 +143,12 @@ impl MixedEngine for Engine {
             members,
             comparison: *self.comparison.borrow(),
         }
+    }
+
+    async fn finalize_obstacles(&self, raft: &Handle) -> Result<Vec<String>, Error> {
+        let obstacles = compare::obstacles(self, raft).await;
+        // A member that is switching has no peers on etcd's protocol.
+        if self.state.borrow().finalized.is_some() { Ok(Vec::new()) } else { obstacles }
     }
 
     async fn propose_finalize(&self) {

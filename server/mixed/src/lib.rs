@@ -25,6 +25,7 @@ use quorate_member::termination_log;
 use quorate_store::{self as store, Store, Writer};
 use quorate_wal::Wal;
 
+use crate::compare::Digests;
 use crate::driver::Storage;
 use crate::rafthttp::Transport;
 
@@ -56,7 +57,7 @@ pub struct PeerRoutes(Protocol);
 
 enum Protocol {
     Native,
-    Mixed(Transport),
+    Mixed(Transport, Digests),
     Finalized(Position, Store),
 }
 
@@ -64,7 +65,7 @@ impl PeerRoutes {
     pub fn router(self, raft: Handle, lessor: Lessor) -> Router {
         match self.0 {
             Protocol::Native => Router::new(),
-            Protocol::Mixed(transport) => transport.router(raft, lessor),
+            Protocol::Mixed(transport, digests) => transport.router(raft, lessor, digests),
             Protocol::Finalized(entry, store) => rafthttp::finalized_router(raft.identity(), entry, store),
         }
     }

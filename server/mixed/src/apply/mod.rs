@@ -21,6 +21,8 @@ use quorate_wal::{self as wal, EntryKind};
 
 pub use membership::encode_change;
 
+use crate::compare::Digests;
+
 /// The flags that affect how etcd applies entries. They must be the same on all members.
 #[derive(Debug, Clone, Copy)]
 pub struct Settings {
@@ -70,9 +72,12 @@ enum Effect {
     Refuse(ChangeRefusal),
     /// It stores a string that isn't UTF-8, if this caller is an admin.
     StoreInvalidUtf8(Caller),
+    /// Nothing, but the member records its digest under this marker's ID.
+    RecordDigest(u64),
 }
 
 pub struct Applier {
+    pub digests: Digests,
     writer: Writer,
     store: Store,
     settings: Settings,
@@ -82,7 +87,7 @@ impl Applier {
     pub fn new(mut writer: Writer, settings: Settings) -> Self {
         // Peers may request a HashKV before the first entry. It is the same in all releases.
         writer.set_rules(Rules::Etcd { minor: 7, patch: 0 });
-        Self { store: writer.store(), writer, settings }
+        Self { digests: Digests::new(writer.store()), store: writer.store(), writer, settings }
     }
 
     /// Returns one result per entry. After an error, the member must stop.
@@ -108,6 +113,10 @@ impl Applier {
                     (Payload::Blank, None)
                 }
                 Effect::StoreInvalidUtf8(_) => return Err(unsupported(Unsupported::NotUtf8)),
+                Effect::RecordDigest(marker) => {
+                    self.digests.record(marker, &membership::applied(&self.store).map_err(unsupported)?);
+                    (Payload::Blank, None)
+                }
             };
             batch.push(((id, refusal), Entry { position, payload }));
             // The next entries are validated against the store's membership.

@@ -9,6 +9,7 @@ use quorate_takeover::etcd::{replay, v2_store};
 
 use super::lenient::Decoder;
 use super::{Effect, Settings, Unsupported, malformed, membership};
+use crate::compare::is_marker;
 
 const NOTHING: Effect = Effect::Apply(Payload::Blank);
 
@@ -35,6 +36,9 @@ pub(super) fn decode(
     let id = header.id;
     if request == (pb::InternalRaftRequest { id: request.id, ..Default::default() }) {
         return Err(Unsupported::UnknownRequest);
+    }
+    if is_marker(&request) {
+        return Ok((id, Effect::RecordDigest(request.id)));
     }
     // The other requests only look such a string up. They find nothing under the empty one either.
     if decoder.has_dropped_string

@@ -2,11 +2,17 @@
 //!
 //! etcd can't commit to its backend while it hashes. So each round involves one [`peer`], preferably a follower, and
 //! rounds are rare if hashes are slow. A difference is only reported: it raises no alarm, and stops no member.
+//!
+//! Before a finalization, [`finalize`] compares the [`digest`] of every member.
 
+mod digest;
+mod finalize;
 mod peer;
 
 use std::time::Duration;
 
+pub use digest::{Digest, Digests, is_marker};
+pub use finalize::obstacles;
 use peer::{Error, Peer, Verdict};
 use quorate_consensus::Handle;
 use quorate_proto::takeover::{Comparison, Member, Server, StatusResponse};
@@ -42,7 +48,7 @@ pub async fn run(raft: Handle, store: Store, dial: Dialer, result: watch::Sender
             continue;
         }
         previous = member.id;
-        let max_cost = Duration::from_millis(store.size().in_use.unsigned_abs() / MIN_BYTES_PER_MS);
+        let max_cost = max_hash_time(&store);
         let peer = Peer { raft: &raft, store: &store, dial: &dial, member, timeout: raft.request_timeout() + max_cost };
 
         let started = Instant::now();
@@ -80,6 +86,10 @@ pub async fn run(raft: Handle, store: Store, dial: Dialer, result: watch::Sender
         }
         result.send_replace(Some(comparison));
     }
+}
+
+fn max_hash_time(store: &Store) -> Duration {
+    Duration::from_millis(store.size().in_use.unsigned_abs() / MIN_BYTES_PER_MS)
 }
 
 fn concerns_removed_member(comparison: &Comparison, status: &StatusResponse) -> bool {

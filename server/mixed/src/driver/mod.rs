@@ -174,11 +174,13 @@ fn spawn(
     };
     let transport = Transport::new(network, event_sender);
     let (report, comparison) = (watch::Sender::<Report>::default(), watch::Sender::new(None));
+    let digests = storage.digests.clone();
     let engine = Engine {
         commands: command_sender,
         report: report.subscribe(),
         state,
         comparison: comparison.subscribe(),
+        digests: digests.clone(),
         transport: transport.clone(),
         store: store.clone(),
         election,
@@ -210,7 +212,7 @@ fn spawn(
         comparing.abort();
         report.send_modify(|report| report.failure = outcome.err().map(|error| termination_log::chain(&error)));
     });
-    Ok((handle, Protocol::Mixed(transport)))
+    Ok((handle, Protocol::Mixed(transport, digests)))
 }
 
 impl Driver {

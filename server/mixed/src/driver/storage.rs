@@ -16,6 +16,7 @@ use tokio::sync::{Mutex, watch};
 
 use super::Error;
 use crate::apply::{Applier, Settings};
+use crate::compare::Digests;
 use crate::raft::Log;
 
 /// Limits of the entries that are read or applied at once. Decoding can make a transaction a hundred times larger.
@@ -30,6 +31,7 @@ pub struct Storage {
     pub wal: Wal,
     pub store: Store,
     pub state: watch::Sender<TakeoverState>,
+    pub digests: Digests,
     data_dir: DataDir,
     /// The thread has `None` after [`Storage::take_writer`].
     applier: Arc<Mutex<DedicatedThread<Option<Applier>>>>,
@@ -48,8 +50,17 @@ impl Storage {
         writer.set_wal_index_source(move || logged.durable_index());
         let &consensus::Options { heartbeat, election, rules, .. } = options;
         let applier = Applier::new(writer, Settings { max_learners: rules.max_learners, heartbeat, election });
+        let digests = applier.digests.clone();
         let applier = Arc::new(Mutex::new(DedicatedThread::start("apply", Some(applier))?));
-        Ok(Self { wal, store, state: watch::Sender::new(state), data_dir, applier, observer: options.observer.clone() })
+        Ok(Self {
+            wal,
+            store,
+            state: watch::Sender::new(state),
+            digests,
+            data_dir,
+            applier,
+            observer: options.observer.clone(),
+        })
     }
 
     pub fn state(&self) -> TakeoverState {

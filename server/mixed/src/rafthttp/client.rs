@@ -20,7 +20,7 @@ use super::{Error, Event};
 
 pub const IDLE_CONNECTIONS_MAX: usize = 64;
 /// Applies to all responses but streams.
-const RESPONSE_BYTES_MAX: usize = 1 << 20;
+pub const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 pub struct Client {
     local: Arc<Local>,

@@ -7,8 +7,10 @@
 //! - [`peer`]: the state and the tasks for one peer. [`client`] has its connections, and [`queue`] its unsent messages.
 //! - [`routes`]: the handlers. [`frame`]: the encoding of streams.
 //! - [`snapshot`], [`forward`]: both sides of snapshot transfers, and of the requests that only the leader serves.
+//! - [`digest`]: the comparison before a finalization.
 
 mod client;
+mod digest;
 mod error;
 mod forward;
 mod frame;
@@ -32,7 +34,7 @@ use quorate_tls::net::dial::Dialer;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::DropGuard;
 
-use self::error::Error;
+pub use self::error::Error;
 use self::local::Local;
 use self::peer::Peer;
 pub use self::routes::finalized_router;

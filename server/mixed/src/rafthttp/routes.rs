@@ -21,7 +21,8 @@ use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use super::local::{FINALIZED_HEADER, FROM_HEADER, Server, TO_HEADER, URLS_HEADER, header, hex, id_header, set_header};
-use super::{Error, Options, Peer, Transport, forward, frame, snapshot};
+use super::{Error, Options, Peer, Transport, digest, forward, frame, snapshot};
+use crate::compare::Digests;
 use crate::message::Message;
 
 pub const MESSAGE_PATH: &str = "/raft";
@@ -30,11 +31,12 @@ pub const SNAPSHOT_PATH: &str = "/raft/snapshot";
 pub const PROBING_PATH: &str = "/raft/probing";
 
 impl Transport {
-    pub fn router(&self, raft: Handle, lessor: Lessor) -> Router {
-        self.router_with(forward::router(raft, lessor, self.0.local.options.store.clone()))
+    pub fn router(&self, raft: Handle, lessor: Lessor, digests: Digests) -> Router {
+        let digest = digest::router(self.clone(), digests, raft.request_timeout());
+        self.router_with(forward::router(raft, lessor, self.0.local.options.store.clone()).merge(digest))
     }
 
-    pub(super) fn router_with(&self, leader_routes: Router) -> Router {
+    pub(super) fn router_with(&self, other_routes: Router) -> Router {
         Router::new()
             .route(MESSAGE_PATH, post(receive_message))
             .route(&format!("{STREAM_PATH}/{{from}}"), get(message_stream))
@@ -42,7 +44,7 @@ impl Transport {
             .route(SNAPSHOT_PATH, post(snapshot::receive))
             .route(PROBING_PATH, get(probing))
             .with_state(self.clone())
-            .merge(leader_routes)
+            .merge(other_routes)
             .route_layer(middleware::from_fn_with_state(self.clone(), serve_while_mixed))
     }
 }

@@ -2,6 +2,7 @@
 
 mod differential;
 mod faults;
+mod finalize;
 mod kube_apiserver;
 mod rolling;
 mod shadow;

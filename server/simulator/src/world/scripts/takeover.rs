@@ -129,6 +129,15 @@ impl World {
         Ok(())
     }
 
+    /// Continues a request whose comparison ended just before a fault. A new request would be refused.
+    fn finalize_after_comparison(&mut self, host: Id) -> Result<(), String> {
+        self.cluster.log_fault(format_args!("member {host} proposes to finalize"));
+        if let Some(Components { raft, .. }) = self.cluster.serving_components(host) {
+            self.machine(host)?.spawn(async move { drop(raft.finalize().await) });
+        }
+        Ok(())
+    }
+
     /// Runs until the moment at which `find` returns a machine. Faults may prevent that, so the wait is bounded.
     fn stop_at(&mut self, find: impl Fn(&Self) -> Option<Id>) -> Result<Option<Id>, String> {
         let end = self.cluster.now + self.election_timeouts(3);
@@ -207,7 +216,7 @@ async fn finalize(components: Components) -> Result<(), String> {
 /// Checks that the request succeeds, that all members then serve, and that it costs at most one election.
 fn without_faults(world: &mut World) -> Result<(), String> {
     let (term, host) = (world.checks.elections.term(), world.any_machine());
-    let response = world.call(host, world.election_timeouts(1), finalize)?;
+    let response = world.call(host, world.election_timeouts(3), finalize)?;
     if response != Some(Ok(())) {
         return Err(format!("the finalization has failed without a fault: {response:?}"));
     }
@@ -229,7 +238,7 @@ fn leave_member_behind(world: &mut World) -> Result<(), String> {
     let behind = followers[0];
     let others = world.machines_except(behind);
     world.cluster.partition(&[behind], &others);
-    world.request_finalization(leader)?;
+    world.finalize_after_comparison(leader)?;
     world.stop_at(|world| world.first_at(Step::Native))?;
     world.run_for_up_to(SECOND)?;
     // Otherwise its connections would deliver the entry after the partition.
@@ -254,7 +263,7 @@ fn depose_leader(world: &mut World) -> Result<(), String> {
     let reached = world.nemesis.random.below(followers.len() as u64 + 1) as usize;
     world.cluster.partition(&[leader], &followers);
     followers[..reached].iter().for_each(|host| world.cluster.network.set_link(leader, *host, Link::default()));
-    world.request_finalization(leader)?;
+    world.finalize_after_comparison(leader)?;
     world.run_for(2 * MAX_RTT)?;
     world.cluster.partition(&[leader], &followers);
     if world.nemesis.random.chance(50) {
@@ -308,7 +317,7 @@ fn change_membership(world: &mut World) -> Result<(), String> {
     world.cluster.add_member(new, &[])?;
     world.stop_at(|world| world.is_ready(leader).then_some(leader))?;
     world.power_off(new);
-    world.request_finalization(leader)?;
+    world.finalize_after_comparison(leader)?;
     world.run_for(world.election_timeouts(1))?;
     world.cluster.restart(new)?;
     world.expect_finalized()?;

@@ -3,6 +3,8 @@
 //! Only Quorate members serve these RPCs, and only voters serve logins and the member list. So each step tries all
 //! endpoints.
 
+use std::time::Duration;
+
 use futures::future::{join_all, select_ok};
 use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::globals::Globals;
@@ -11,8 +13,12 @@ use quorate_client::{Client, Endpoint, Error};
 use quorate_format::secret;
 use quorate_proto::etcdserverpb::MemberListRequest;
 use quorate_proto::takeover::{FinalizeRequest, StatusRequest, StatusResponse};
+use tokio::time::Instant;
 
 use crate::command::Setup;
+
+/// Replaces the default of `--command-timeout`, because each member first hashes its database.
+const FINALIZE_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(clap::Subcommand, Clone, Debug)]
 pub(crate) enum Takeover {
@@ -38,7 +44,9 @@ impl Takeover {
         }
         let (mut client, mut status) = find_quorate(&session.globals).await?;
         if matches!(self, Self::Finalize { .. }) {
-            client.call(FinalizeRequest {}).await.map_err(finalize_failure)?;
+            let is_given = session.globals.command_timeout_given;
+            let deadline = if is_given { client.deadline() } else { Instant::now() + FINALIZE_TIMEOUT };
+            client.call_until(FinalizeRequest {}, deadline).await.map_err(finalize_failure)?;
             status = TakeoverStatus(StatusResponse { member_id: status.0.member_id, ..Default::default() });
         }
         if session.output.format != Format::Table {

@@ -1,0 +1,87 @@
+//! Tests that `takeover finalize` compares all members.
+
+use std::fs;
+
+use etcd_client::{LeaseGrantOptions, Permission};
+use quorate_e2e::binaries::Flavour;
+use quorate_proto::takeover::Stage;
+
+use super::{Mixed, retry};
+
+const VOTER: usize = 0;
+/// The voter's periodic comparison skips a Quorate learner.
+const LEARNER: usize = 1;
+const LEASE: i64 = 7;
+/// A TTL in seconds, and its field in a lease's row.
+const TTL: (i64, &[u8]) = (1 << 28, b"\x10\x80\x80\x80\x80\x01");
+
+#[tokio::test]
+async fn finalize_is_refused_until_keys_leases_users_and_roles_agree() {
+    let mut mixed = Mixed::start("3.7", 1, &["--bcrypt-cost=4"]).await;
+    let mut client = mixed.client(VOTER).await;
+    client.put("key", "some value", None).await.unwrap();
+    client.lease_grant(TTL.0, Some(LeaseGrantOptions::new().with_id(LEASE))).await.unwrap();
+    client.role_add("reader").await.unwrap();
+    client.role_grant_permission("reader", Permission::read("some key")).await.unwrap();
+    client.user_add("ann", "secret", None).await.unwrap();
+    client.user_grant_role("ann", "root").await.unwrap();
+    drop(client);
+    mixed.add_learner(LEARNER, Flavour::Upstream).await;
+    mixed.terminate(LEARNER).await;
+
+    // bbolt has no checksums for data pages. Free pages may hold copies of a row.
+    let path = mixed.member(LEARNER).data_dir().join("member/snap/db");
+    let mut database = fs::read(&path).unwrap();
+    for part in [b"some value", TTL.1, b"some key", b"$2a$04", b"\x04root"] {
+        while let Some(at) = database.windows(part.len()).position(|bytes| bytes == part) {
+            database[at + part.len() - 1] += 1;
+        }
+    }
+    fs::write(&path, database).unwrap();
+    mixed.swap(LEARNER, Flavour::Quorate).await;
+    mixed.terminate(VOTER).await;
+    mixed.swap(VOTER, Flavour::Quorate).await;
+    assert_differs(&mixed, "keys, leases, users, password hashes, roles").await;
+
+    // The way back is still open. After a kill, etcd has to apply the comparison's entry.
+    for flavour in [Flavour::Upstream, Flavour::Quorate] {
+        mixed.kill(VOTER);
+        mixed.swap(VOTER, flavour).await;
+    }
+
+    let mut client = mixed.client(VOTER).await;
+    let revision = client.put("key", "new", None).await.unwrap().header().unwrap().revision();
+    client.compact(revision, None).await.unwrap();
+    assert_differs(&mixed, "leases, users, password hashes, roles").await;
+    client.lease_revoke(LEASE).await.unwrap();
+    client.user_change_password("ann", "secret").await.unwrap();
+    assert_differs(&mixed, "users, roles").await;
+    client.user_delete("ann").await.unwrap();
+    assert_differs(&mixed, "roles").await;
+    client.role_delete("reader").await.unwrap();
+
+    // Changes during the comparison are no difference.
+    let change = async {
+        loop {
+            // The switch may fail a request.
+            let _ = client.lease_grant(TTL.0, None).await;
+            let _ = client.put("key", "newer", None).await;
+        }
+    };
+    tokio::select! {
+        output = mixed.etcdctl(VOTER, "takeover finalize") => drop(output.success().unwrap()),
+        () = change => {}
+    }
+    mixed.wait_for_stage(Stage::Native).await;
+}
+
+async fn assert_differs(mixed: &Mixed, parts: &str) {
+    mixed.wait_for_stage(Stage::Ready).await;
+    let refusal = retry("a comparison", async || {
+        let output = mixed.etcdctl(VOTER, "takeover finalize").await;
+        assert_ne!(output.code, 0, "finalized, although these differ: {parts}");
+        if output.stderr.contains("differs") { Ok(output.stderr) } else { Err(output) }
+    })
+    .await;
+    assert!(refusal.contains(&format!("({parts})")) && refusal.contains("[m1 ("), "{refusal}");
+}
