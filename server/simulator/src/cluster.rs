@@ -44,6 +44,8 @@ pub struct Phase {
     pub is_final: bool,
     /// Whether clients hardly write. This exposes bugs that the next write would mask.
     pub is_read_mostly: bool,
+    /// Machines to which the regular clients send nothing, and until when.
+    pub avoided: (Vec<Id>, Time),
     /// Whether clients have stopped sending requests.
     pub is_workload_stopped: bool,
 }

@@ -21,7 +21,7 @@ pub fn hold_links(cluster: &mut Cluster, random: &mut Random) -> Time {
     others.retain(|id| !minority.contains(id));
 
     // Most timers of a member expire after about an election timeout.
-    let (shortest, longest) = if random.chance(70) { (8, 12) } else { (4, 25) };
+    let (shortest, longest) = if random.chance(70) { (8, 11) } else { (4, 25) };
     let release_at = now + random.duration(election * shortest / 10, election * longest / 10);
     let heal_at = release_at + random.duration(100 * MS, SECOND);
     // The minority can send a little longer than it can receive, so that responses are among the held packets.
@@ -41,8 +41,12 @@ pub fn hold_links(cluster: &mut Cluster, random: &mut Random) -> Time {
         }
     }
 
-    // The regular clients soon all wait for the minority, and would observe nothing.
-    cluster.event_queue.schedule(now, Event::OneShotPut);
+    // Requests that wait at the minority delay later ones, which would then never see the late packets.
+    if random.chance(75) {
+        cluster.phase.avoided = (minority.clone(), release_at);
+    }
+    // The regular clients may all be waiting, so others write on both sides, and then read.
+    cluster.event_queue.schedule(now, Event::OneShotPutTo(first));
     for other in others {
         cluster.event_queue.schedule(release_at - random.duration(MS, election / 4), Event::OneShotPutTo(other));
     }

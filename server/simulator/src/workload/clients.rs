@@ -75,7 +75,8 @@ impl Clients {
 
     /// Sends a client's next request to a random member. Retries later if none is running.
     pub fn request(&mut self, cluster: &mut Cluster, history: &History, client: usize) {
-        let running = cluster.running();
+        let (mut running, (avoided, until)) = (cluster.running(), &cluster.phase.avoided);
+        running.retain(|id| cluster.now >= *until || !avoided.contains(id));
         let Some(id) = self.random.pick(&running) else { return self.schedule_next(cluster, client) };
         let number = self.clients[client].last + 1;
         let random = &mut self.random;
