@@ -125,7 +125,11 @@ async fn watch_over_http(gateway: &Gateway) -> Vec<Value> {
 #[tokio::test]
 async fn watch_responses_match_etcd() {
     let [(theirs, upstream), (ours, own)] = start_both().await.unwrap();
-    let expected = watch_over_websocket(&theirs, &upstream).await;
+    let mut expected = watch_over_websocket(&theirs, &upstream).await;
+    if Flavour::under_test() == Flavour::Quorate {
+        // etcd creates the second watcher with a header that is ahead of its backlog.
+        expected[1]["result"]["header"]["revision"] = "1".into();
+    }
     let got = watch_over_websocket(&ours, &own).await;
     for (expected, got) in expected.iter().zip(&got) {
         assert_eq!(got, expected);

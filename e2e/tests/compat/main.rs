@@ -15,3 +15,4 @@ mod openapi;
 mod rbac;
 mod surface;
 mod tools;
+mod watch;

@@ -30,7 +30,7 @@ pub enum Request {
 pub enum Notification {
     /// Changes, each with its revision.
     Changes(Vec<(i64, Change)>),
-    /// A progress notification: all events up to this revision were delivered.
+    /// A progress notification, or the header of another response: all events up to this revision were delivered.
     Progress(i64),
     /// The watcher's next revision is compacted. This is the compact revision.
     Compacted(i64),
@@ -86,9 +86,13 @@ pub async fn serve(
             }
         };
         for batch in batches {
+            let header = match batch {
+                WatchBatch::Events { revision, .. } => Some(Notification::Progress(revision)),
+                WatchBatch::Compacted { .. } => None,
+            };
             let (id, notification) = to_notification(batch);
             if let Some(watch) = watches.get(&id) {
-                notify(*watch, notification);
+                [notification].into_iter().chain(header).for_each(|notification| notify(*watch, notification));
             }
         }
         tokio::time::sleep(read_delay).await;
@@ -112,7 +116,10 @@ fn handle_request(
                 progress_notify: false,
             };
             match cursor.watch(0, interest) {
-                Ok(created) => drop(watches.insert(created.watch_id, watch)),
+                Ok(created) => {
+                    watches.insert(created.watch_id, watch);
+                    notify(watch, Notification::Progress(created.revision));
+                }
                 Err(error) => notify(watch, Notification::Failed(error.to_string())),
             }
         }

@@ -29,21 +29,10 @@ impl Cursor {
             self.unsynced.push_front(id);
             return Ok(());
         };
-        // Read the compact revision again: a compaction may have removed previous versions while the chunk was read.
-        let compact_revision = self.history.compact_revision();
-        let mut through = chunk.through;
-        let mut frames = 0;
-        while let Some(slot) = chunk.slots.pop_front() {
-            frames += 1;
-            self.deliver(&slot, Some(from), compact_revision);
-            let full = frames == STEP_FRAMES || self.pending_bytes >= self.hub.options().batch_bytes;
-            if full && !chunk.slots.is_empty() {
-                through = slot.revision();
-                break;
-            }
-        }
-        self.load_prev_kvs().await?;
-        self.flush_pending(Some(self.hub.revision()), batches);
+        let count = self.fill_batch(chunk.slots.make_contiguous(), Some(from)).await?;
+        chunk.slots.drain(..count);
+        let through = chunk.slots.front().map_or(chunk.through, |next| next.revision() - 1);
+        self.flush_pending(Some(through), batches);
         self.advance_unsynced(from, through);
         if self.watchers.get(&id).is_some_and(|watcher| watcher.unsynced) {
             if through < chunk.through {

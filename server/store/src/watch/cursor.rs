@@ -8,7 +8,7 @@ use super::catch_up::HistoryChunk;
 use super::inbox::{Inbox, RevisionSpan};
 use super::matcher::Matcher;
 use super::watcher::Watcher;
-use super::{Error, History, Hub, WatchBatch, WatchSpec};
+use super::{Error, History, Hub, Range, WatchBatch, WatchSpec};
 
 /// One client's watch stream and its position in the published revisions. It is owned by the task that serves the
 /// stream. Only the `async` methods can take long.
@@ -37,13 +37,12 @@ pub struct Cursor {
     pub(super) unsynced_count: usize,
     /// History that was read but isn't delivered yet.
     pub(super) chunk: Option<HistoryChunk>,
-    /// IDs of the watchers with pending deliveries. `pending_bytes` is the size of these deliveries.
+    /// IDs of the watchers with pending deliveries.
     pub(super) dirty: Vec<i64>,
-    pub(super) pending_bytes: usize,
 }
 
-/// The result of adding a watcher. The watcher will receive every event of its range after `revision`, or from its
-/// start revision on if it has one.
+/// The result of adding a watcher. It has no events up to `revision`, so its client may resume after that. Without a
+/// start revision, it receives all later events.
 #[derive(Debug, PartialEq, Eq)]
 pub struct CreatedWatcher {
     pub watch_id: i64,
@@ -82,7 +81,6 @@ impl Cursor {
             unsynced_count: 0,
             chunk: None,
             dirty: Vec::new(),
-            pending_bytes: 0,
         }
     }
 
@@ -108,6 +106,7 @@ impl Cursor {
             self.unread = Some(RevisionSpan { first, last: revision }.join(self.unread));
         }
         self.head = self.head.max(revision);
+        let revision = self.before_next_event(&spec.range, next_revision, revision);
         self.watchers.insert(watch_id, Watcher::new(spec, next_revision, false));
         if unsynced {
             self.mark_unsynced(watch_id, next_revision);
@@ -115,9 +114,11 @@ impl Cursor {
         Ok(CreatedWatcher { watch_id, revision })
     }
 
-    /// Removes a watcher. Returns false if no watcher has this ID.
-    pub fn cancel(&mut self, id: i64) -> bool {
-        let Some(watcher) = self.watchers.remove(&id) else { return false };
+    /// Removes a watcher. Returns the revision up to which it has all events, or `None` if no watcher has this ID.
+    pub fn cancel(&mut self, id: i64) -> Option<i64> {
+        let watcher = self.watchers.remove(&id)?;
+        let passed = if watcher.unsynced { 0 } else { self.position() };
+        let revision = self.before_next_event(&watcher.spec.range, watcher.next_revision.max(passed + 1), self.head);
         if watcher.unsynced {
             self.adjust_unsynced_count(-1);
             if self.unsynced.len() > 2 * self.unsynced_count + 64 {
@@ -128,7 +129,13 @@ impl Cursor {
             self.hub.unsubscribe(self.slot, &watcher.spec.range);
         }
         self.hub.counters().watchers.fetch_sub(1, Ordering::Relaxed);
-        true
+        Some(revision)
+    }
+
+    /// Returns a revision up to `newest` that precedes all events of the range from revision `from` on.
+    fn before_next_event(&self, range: &Range, from: i64, newest: i64) -> i64 {
+        // Revision 1 has no events, and clients take 0 for the current revision.
+        if from > newest { newest } else { (self.history.next_change(range, from) - 1).max(1).min(newest) }
     }
 
     /// Returns true if [`Cursor::advance`] may have something to do.
@@ -147,8 +154,7 @@ impl Cursor {
         let mut batches = Vec::new();
         self.pull();
         if self.unread.is_some() {
-            self.read_ring();
-            self.load_prev_kvs().await?;
+            self.read_ring().await?;
             self.flush_pending(None, &mut batches);
         }
         if self.unsynced_count > 0 {
@@ -238,25 +244,19 @@ impl Cursor {
 
     /// Matches unread revisions in the ring buffer against the watchers, until there are enough events for one
     /// response.
-    fn read_ring(&mut self) {
-        let Some(span) = self.unread else { return };
+    async fn read_ring(&mut self) -> Result<(), Error> {
+        let Some(span) = self.unread else { return Ok(()) };
         let Some(slots) = self.hub.frames(self.position + 1, span.last, STEP_FRAMES) else {
             self.skip_to_head();
-            return;
+            return Ok(());
         };
-        let partial = slots.len() == STEP_FRAMES;
-        let compact_revision = self.history.compact_revision();
-        for slot in slots {
-            self.position = slot.revision();
-            self.deliver(&slot, None, compact_revision);
-            if self.pending_bytes >= self.hub.options().batch_bytes && self.position < span.last {
-                return;
-            }
+        let count = self.fill_batch(&slots, None).await?;
+        let is_partial = count < slots.len() || count == STEP_FRAMES;
+        match slots[..count].last() {
+            Some(last) if is_partial && last.revision() < span.last => self.position = last.revision(),
+            _ => (self.unread, self.position) = (None, self.head),
         }
-        if !partial || self.position >= span.last {
-            self.unread = None;
-            self.position = self.head;
-        }
+        Ok(())
     }
 
     /// Jumps to the newest revision because the ring buffer has evicted unread events. The watchers become unsynced and

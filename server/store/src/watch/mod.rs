@@ -136,7 +136,7 @@ mod tests {
 
     impl Harness {
         fn new() -> Self {
-            let options = Options { ring_bytes: 1500, chunk_bytes: 700, batch_bytes: 300, ..Options::default() };
+            let options = Options { ring_bytes: 2200, chunk_bytes: 1000, batch_bytes: 300, ..Options::default() };
             let store = Arc::new(MemoryHistory::default());
             let hub = Hub::new(options, store.revision());
             let streams = (0..STREAMS).map(|_| (Cursor::new(&hub, Arc::clone(&store) as _), HashMap::new())).collect();
@@ -146,8 +146,10 @@ mod tests {
         async fn step(&mut self, step: Step) {
             match step {
                 Step::Write(changes) => {
-                    let changes: Vec<_> =
-                        changes.into_iter().map(|(number, value)| (key(number), value.map(|v| [v]))).collect();
+                    let changes: Vec<_> = changes
+                        .into_iter()
+                        .map(|(number, value)| (key(number), value.map(|v| vec![v; v.into()])))
+                        .collect();
                     let mut distinct: Vec<(&[u8], Option<&[u8]>)> = Vec::new();
                     for (key, value) in &changes {
                         if distinct.iter().all(|(known, _)| known != key) {
@@ -184,8 +186,8 @@ mod tests {
                     let mut ids: Vec<i64> = received.keys().copied().collect();
                     ids.sort_unstable();
                     if let Some(id) = ids.get(nth) {
-                        assert!(cursor.cancel(*id));
-                        received.remove(id);
+                        let revision = cursor.cancel(*id).unwrap();
+                        received.remove(id).unwrap().assert_complete(&self.store.log(), revision);
                     }
                 }
                 Step::Advance { stream, times } => {
@@ -204,6 +206,7 @@ mod tests {
                     let start_revision = spec.start_revision;
                     let from = if start_revision == 0 { created.revision + 1 } else { start_revision };
                     let new = WatcherRecord { spec, from, events: Vec::new(), last_revision: 0 };
+                    new.assert_complete(&self.store.log(), created.revision);
                     assert!(received.insert(created.watch_id, new).is_none(), "a watch ID was assigned twice");
                 }
                 Err(error) => assert!(error == CreateError::DuplicateId && received.contains_key(&id)),
@@ -249,6 +252,10 @@ mod tests {
                         let (first, last) = (events[0].revision(), events[events.len() - 1].revision());
                         assert!(first > received.last_revision, "a revision was split or repeated");
                         assert!(revision >= last && revision <= self.hub.revision());
+                        let bytes: usize = events.iter().map(Delivery::bytes).sum();
+                        assert!(
+                            first == last || bytes <= delivery::MAX_MERGED_BATCHES * self.hub.options().batch_bytes
+                        );
                         received.last_revision = last;
                         for delivery in &events {
                             let event = delivery.event();
@@ -259,6 +266,7 @@ mod tests {
                             assert!(delivery.previous() == expected || compacted_meanwhile);
                             received.events.push((delivery.revision(), event.clone()));
                         }
+                        received.assert_complete(&log, revision);
                     }
                     WatchBatch::Compacted { watch_id, compact_revision } => {
                         let received = received.remove(&watch_id).expect("a cancel only for a watcher that exists");
@@ -300,6 +308,11 @@ mod tests {
     }
 
     impl WatcherRecord {
+        #[track_caller]
+        fn assert_complete(&self, log: &[Arc<Frame>], header_revision: i64) {
+            assert_eq!(self.events, self.expected(log, header_revision), "a header doesn't match the delivered events");
+        }
+
         fn expected(&self, log: &[Arc<Frame>], to: i64) -> Vec<(i64, Event)> {
             log.iter()
                 .filter(|frame| frame.revision >= self.from && frame.revision <= to)
@@ -484,5 +497,17 @@ mod tests {
         hub.evict_old();
         hub.evict_old();
         assert_eq!(hub.ring_bytes(), 0);
+    }
+
+    #[tokio::test]
+    async fn one_step_loads_one_batch_of_previous_values() {
+        let (store, value) = (Arc::new(MemoryHistory::default()), vec![0; 40 << 10]);
+        (0..9).for_each(|number| drop(store.write(&[(&key(number), Some(&value))])));
+        let hub = Hub::new(Options::default(), store.revision());
+        let mut cursor = Cursor::new(&hub, Arc::clone(&store) as _);
+        cursor.watch(1, WatchSpec { range: range((0, 1)), prev_kv: true, ..watch_key(b"", 0) }).unwrap();
+        hub.publish((0..9).filter_map(|number| store.write(&[(&key(number), None)])).collect());
+        assert!(matches!(cursor.advance().await.unwrap()[..], [WatchBatch::Events { revision: 12, .. }]));
+        assert_eq!(drain(&mut cursor, 19).await.len(), 7);
     }
 }

@@ -17,5 +17,5 @@ mod termination;
 #[cfg(test)]
 mod test_member;
 
-pub use responses::into_fragments;
+pub use responses::{before_start, into_fragments, mod_revision};
 pub use service::{Authorizer, HeaderFn, Options, Service, StreamContext};

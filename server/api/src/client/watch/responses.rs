@@ -60,7 +60,7 @@ fn event(delivery: &Delivery) -> Event {
 }
 
 /// Splits a message into fragments of less than `limit_bytes`. Each fragment has at least one event, and all fragments
-/// except the last have `fragment` set.
+/// except the last have `fragment` set. Their headers have the last revision that is complete with them.
 pub fn into_fragments(response: pb::WatchResponse, limit_bytes: usize) -> Vec<pb::WatchResponse> {
     if response.events.len() < 2 || response.encoded_len() < limit_bytes {
         return vec![response];
@@ -73,6 +73,9 @@ pub fn into_fragments(response: pb::WatchResponse, limit_bytes: usize) -> Vec<pb
     for event in response.events {
         let event_bytes = field_bytes(event.encoded_len());
         if !current.events.is_empty() && current_bytes + event_bytes >= limit_bytes {
+            if let Some((header, next)) = current.header.as_mut().zip(mod_revision(&event)) {
+                header.revision = next - 1;
+            }
             fragments.push(std::mem::replace(&mut current, head.clone()));
             current_bytes = head_bytes;
         }
@@ -82,6 +85,17 @@ pub fn into_fragments(response: pb::WatchResponse, limit_bytes: usize) -> Vec<pb
     current.fragment = false;
     fragments.push(current);
     fragments
+}
+
+/// Returns the revision of an event, or `None` if it is malformed.
+pub fn mod_revision(event: &Event) -> Option<i64> {
+    Some(event.kv.as_ref()?.decode().ok()?.mod_revision)
+}
+
+/// Lowers a header's revision to one after which a watcher that has received nothing may resume.
+pub fn before_start(revision: i64, start_revision: i64) -> i64 {
+    // Revision 1 has no events, and clients take 0 for the current revision.
+    if start_revision > 0 { revision.min((start_revision - 1).max(1)) } else { revision }
 }
 
 /// Returns the size of an event in the field `events`: a tag of one byte, the length, and the event itself.

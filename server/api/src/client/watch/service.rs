@@ -348,7 +348,8 @@ mod tests {
             fragments.push(fragmented.next().await);
         }
         assert_eq!(fragments.iter().map(|fragment| fragment.events.len()).collect::<Vec<_>>(), [2, 2, 2, 1]);
-        assert!(fragments.iter().all(|fragment| revision(fragment) == 2 && fragment.watch_id == 0));
+        assert_eq!(fragments.iter().map(revision).collect::<Vec<_>>(), [1, 1, 1, 2]);
+        assert!(fragments.iter().all(|fragment| fragment.watch_id == 0));
     }
 
     #[tokio::test]

@@ -181,9 +181,8 @@ impl Session {
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(create).await,
             Some(RequestUnion::CancelRequest(cancel)) => {
-                if self.cursor.cancel(cancel.watch_id) {
+                if let Some(revision) = self.cursor.cancel(cancel.watch_id) {
                     self.counted.remove(&cancel.watch_id);
-                    let revision = self.cursor.hub().revision();
                     self.responses.push_back(responses::canceled(&self.shared.header, cancel.watch_id, revision));
                 }
             }
@@ -197,6 +196,7 @@ impl Session {
     }
 
     async fn create(&mut self, create: pb::WatchCreateRequest) {
+        let start_revision = create.start_revision;
         let response = match self.validate(create).await {
             Ok((watch_id, interest, counted)) => {
                 if interest.progress_notify && self.progress_timer.is_none() {
@@ -207,19 +207,22 @@ impl Session {
                         self.counted.insert(created.watch_id, counted);
                         responses::created(&self.shared.header, created.watch_id, created.revision)
                     }
-                    Err(refusal) => self.reject(&refusal),
+                    Err(refusal) => {
+                        if refusal != CreateError::DuplicateId {
+                            tracing::warn!(%refusal, "refusing a watcher");
+                        }
+                        self.refused(start_revision, refusal.to_string())
+                    }
                 }
             }
-            Err(reason) => responses::refused(&self.shared.header, self.cursor.hub().revision(), reason),
+            Err(reason) => self.refused(start_revision, reason),
         };
         self.responses.push_back(response);
     }
 
-    fn reject(&self, refusal: &CreateError) -> pb::WatchResponse {
-        if *refusal != CreateError::DuplicateId {
-            tracing::warn!(%refusal, "refusing a watcher");
-        }
-        responses::refused(&self.shared.header, self.cursor.hub().revision(), refusal.to_string())
+    fn refused(&self, start_revision: i64, reason: String) -> pb::WatchResponse {
+        let revision = responses::before_start(self.cursor.hub().revision(), start_revision);
+        responses::refused(&self.shared.header, revision, reason)
     }
 
     /// Checks a request in etcd's order. The error is the cancel reason for the watcher.

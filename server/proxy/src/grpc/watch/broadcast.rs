@@ -41,6 +41,8 @@ pub(super) struct State {
     pub next: i64,
     /// Header of the member's last message. `None` before the first message.
     pub header: Option<pb::ResponseHeader>,
+    /// The cluster's revision when it was first known during this watch. Headers don't show it during a backlog.
+    pub backlog_end: Option<i64>,
     pub subscribers: Vec<Subscriber>,
     /// The broadcast has ended, and accepts no subscribers.
     pub is_closed: bool,
@@ -52,7 +54,7 @@ impl State {
     /// at a future revision, which would make them miss events.
     pub fn is_caught_up(&self) -> bool {
         self.header.as_ref().is_some_and(|header| {
-            let next_revision = header.revision + 1;
+            let next_revision = header.revision.max(self.backlog_end.unwrap_or_default()) + 1;
             (next_revision.saturating_sub(MAX_LAG_REVISIONS)..=next_revision).contains(&self.next)
         })
     }
@@ -80,7 +82,7 @@ enum Update {
 
 impl Broadcast {
     pub fn new(spec: WatchSpec, next: i64) -> Arc<Self> {
-        let state = State { next, header: None, subscribers: Vec::new(), is_closed: false };
+        let state = State { next, header: None, backlog_end: None, subscribers: Vec::new(), is_closed: false };
         Arc::new(Self { spec, state: Mutex::new(state), changed: Notify::new() })
     }
 
@@ -197,7 +199,7 @@ impl Broadcast {
             let mut state = self.state();
             state.header = message.header;
             if is_created && state.next == 0 {
-                state.next = revision + 1;
+                (state.next, state.backlog_end) = (revision + 1, Some(revision));
             }
             state.next = state.next.max(next);
         }

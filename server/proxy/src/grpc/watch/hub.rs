@@ -86,9 +86,11 @@ impl Hub {
     /// Adds a client watcher to the shared upstream watch for `spec`, or opens a new upstream watch if it can't join.
     /// `newest` is a header just received from a member, if any. It supplies the revision for the `created` response.
     fn join(&self, spec: WatchSpec, mut subscriber: Subscriber, newest: Option<pb::ResponseHeader>) {
+        let revision = newest.map(|header| header.revision);
         let mut joinable = self.shared.joinable.lock();
         if let Some(broadcast) = joinable.get(&spec) {
             let mut state = broadcast.state();
+            state.backlog_end = state.backlog_end.or(revision);
             if !state.is_closed && may_join(&state, subscriber.from) && send_created(&mut subscriber, &state, newest) {
                 let handle = subscriber.handle.clone();
                 state.subscribers.push(subscriber);
@@ -99,7 +101,7 @@ impl Hub {
         }
         // Members reject a negative start revision, which would end the watch for all subscribers.
         let may_be_joined = subscriber.from >= 0;
-        let broadcast = self.open(&spec, subscriber);
+        let broadcast = self.open(&spec, subscriber, revision);
         if may_be_joined {
             joinable.entry(spec).or_insert(broadcast);
         }
@@ -107,12 +109,13 @@ impl Hub {
 
     /// Gives a subscriber its own upstream watch. It rejoins the shared watch once it has caught up.
     pub(super) fn split_off(&self, spec: &WatchSpec, subscriber: Subscriber) {
-        self.open(spec, subscriber);
+        self.open(spec, subscriber, None);
     }
 
-    fn open(&self, spec: &WatchSpec, subscriber: Subscriber) -> Arc<Broadcast> {
+    fn open(&self, spec: &WatchSpec, subscriber: Subscriber, backlog_end: Option<i64>) -> Arc<Broadcast> {
         let broadcast = Broadcast::new(spec.clone(), subscriber.from);
         let handle = subscriber.handle.clone();
+        broadcast.state().backlog_end = backlog_end;
         broadcast.state().subscribers.push(subscriber);
         handle.attach(&broadcast);
         tokio::spawn(broadcast.clone().run(self.clone()));
@@ -257,7 +260,8 @@ mod tests {
     #[test]
     fn watcher_joining_idle_shared_watch_starts_at_latest_revision() {
         let header = |revision| pb::ResponseHeader { revision, ..Default::default() };
-        let state = State { next: 6, header: Some(header(5)), subscribers: Vec::new(), is_closed: false };
+        let state =
+            State { next: 6, header: Some(header(5)), backlog_end: None, subscribers: Vec::new(), is_closed: false };
         let (deliveries, mut queue) = mpsc::channel(1);
         let mut subscriber = Subscriber { handle: WatcherHandle::new(), from: 0, created_sent: false, deliveries };
         assert!(send_created(&mut subscriber, &state, Some(header(900))));
@@ -265,5 +269,20 @@ mod tests {
         assert!(
             matches!(queue.try_recv().unwrap().notification, Notification::Created(Some(header)) if header.revision == 900)
         );
+    }
+
+    #[test]
+    fn new_watcher_does_not_join_watch_with_long_backlog() {
+        for (revision, is_joinable) in [(5, false), (4990, true), (9000, true)] {
+            let header = Some(pb::ResponseHeader { revision, ..Default::default() });
+            let state = State {
+                next: revision + 1,
+                header,
+                backlog_end: Some(5000),
+                subscribers: Vec::new(),
+                is_closed: false,
+            };
+            assert_eq!(may_join(&state, 0), is_joinable, "{revision}");
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures::{Stream, stream};
-use quorate_api::client::watch::into_fragments;
+use quorate_api::client::watch::{before_start, into_fragments, mod_revision};
 use quorate_api::status;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::watch_request::RequestUnion;
@@ -76,6 +76,9 @@ struct Watcher {
     id: i64,
     handle: Arc<WatcherHandle>,
     fragment: bool,
+    start_revision: i64,
+    /// The client has all events up to this revision. 0 until the watcher is created.
+    revision: i64,
 }
 
 /// Pending request for the progress of the whole stream.
@@ -142,15 +145,15 @@ impl Session {
             Some(RequestUnion::CreateRequest(create)) => self.create(create).await,
             Some(RequestUnion::CancelRequest(cancel)) => {
                 let found = self.watchers.iter().find(|(_, watcher)| watcher.id == cancel.watch_id);
-                if let Some(number) = found.map(|(number, _)| *number) {
-                    self.remove(number);
-                    let canceled = pb::WatchResponse { canceled: true, ..self.message(cancel.watch_id) };
+                if let Some((number, revision)) = found.map(|(number, watcher)| (*number, watcher.revision)) {
+                    let canceled = pb::WatchResponse { canceled: true, ..self.message(cancel.watch_id, revision) };
                     self.replies.push_back(canceled);
+                    self.remove(number);
                 }
             }
             Some(RequestUnion::ProgressRequest(_)) if self.watchers.is_empty() => {
                 self.header = self.service.hub.header(&self.headers).await?;
-                self.replies.push_back(self.message(NO_WATCHER));
+                self.replies.push_back(self.message(NO_WATCHER, self.revision()));
             }
             Some(RequestUnion::ProgressRequest(_)) => {
                 self.progress =
@@ -177,7 +180,7 @@ impl Session {
                     created: true,
                     canceled: true,
                     cancel_reason: reason,
-                    ..self.message(NO_WATCHER)
+                    ..self.message(NO_WATCHER, before_start(self.revision(), create.start_revision))
                 };
                 self.replies.push_back(refused);
                 return;
@@ -193,43 +196,52 @@ impl Session {
         filters.dedup();
         let spec = WatchSpec { key, range_end, filters, prev_kv, progress_notify, headers: self.headers.clone() };
         let handle = WatcherHandle::new();
-        self.watchers.insert(handle.number, Watcher { id, handle: handle.clone(), fragment: create.fragment });
+        let pb::WatchCreateRequest { fragment, start_revision, .. } = create;
+        self.watchers
+            .insert(handle.number, Watcher { id, handle: handle.clone(), fragment, start_revision, revision: 0 });
         // A progress response covers all watchers of the stream, so a pending one must wait for this watcher too.
         if let Some(progress) = &mut self.progress {
             progress.remaining.insert(handle.number);
             handle.request_progress();
         }
-        let subscriber = Subscriber {
-            handle,
-            from: create.start_revision,
-            created_sent: false,
-            deliveries: self.deliveries.clone(),
-        };
+        let subscriber =
+            Subscriber { handle, from: start_revision, created_sent: false, deliveries: self.deliveries.clone() };
         self.service.hub.subscribe(spec, subscriber).await;
     }
 
+    /// A member's headers aren't passed on unchanged: they describe the shared watch, and etcd's run ahead of a backlog.
     fn handle_delivery(&mut self, Delivery { watcher_number, notification }: Delivery) -> Result<(), Status> {
         // The client may have cancelled the watcher in the meantime.
-        let Some(watcher) = self.watchers.get(&watcher_number) else { return Ok(()) };
+        let Some(watcher) = self.watchers.get_mut(&watcher_number) else { return Ok(()) };
         let (id, fragment) = (watcher.id, watcher.fragment);
         match notification {
             Notification::Created(header) => {
                 self.header = header;
-                self.replies.push_back(pb::WatchResponse { created: true, ..self.message(id) });
+                let revision = before_start(header.unwrap_or_default().revision, watcher.start_revision);
+                watcher.revision = revision;
+                self.replies.push_back(pb::WatchResponse { created: true, ..self.message(id, revision) });
             }
             Notification::Message { message, from } => {
                 self.header = message.header;
+                let revision = message.header.unwrap_or_default().revision;
                 if message.canceled {
+                    let (watch_id, revision) = match message.created {
+                        true => (NO_WATCHER, before_start(revision, watcher.start_revision)),
+                        false => (id, revision.min(watcher.revision)),
+                    };
+                    let header = self.message(watch_id, revision).header;
+                    self.replies.push_back(pb::WatchResponse { header, watch_id, ..(*message).clone() });
                     self.remove(watcher_number);
-                    let watch_id = if message.created { NO_WATCHER } else { id };
-                    self.replies.push_back(pb::WatchResponse { watch_id, ..(*message).clone() });
                     return Ok(());
                 }
                 let events = from_revision(&message.events, from)?;
-                if events.is_empty() && !message.events.is_empty() {
+                // The shared watch may be behind this watcher.
+                if events.is_empty() && (!message.events.is_empty() || revision + 1 < from) {
                     return Ok(());
                 }
-                let whole = pb::WatchResponse { events, ..self.message(id) };
+                let revision = events.last().and_then(mod_revision).unwrap_or(revision);
+                watcher.revision = revision;
+                let whole = pb::WatchResponse { events, ..self.message(id, revision) };
                 match fragment {
                     true => self.replies.extend(into_fragments(whole, FRAGMENT_BYTES)),
                     false => self.replies.push_back(whole),
@@ -258,6 +270,8 @@ impl Session {
         }
     }
 
+    /// May complete a progress request. Queue the watcher's cancellation first, or its client would apply that progress
+    /// to it.
     fn remove(&mut self, number: u64) {
         if let Some(watcher) = self.watchers.remove(&number) {
             watcher.handle.cancel();
@@ -268,8 +282,13 @@ impl Session {
         }
     }
 
-    fn message(&self, watch_id: i64) -> pb::WatchResponse {
-        pb::WatchResponse { header: self.header, watch_id, ..Default::default() }
+    fn revision(&self) -> i64 {
+        self.header.unwrap_or_default().revision
+    }
+
+    fn message(&self, watch_id: i64, revision: i64) -> pb::WatchResponse {
+        let header = self.header.map(|header| pb::ResponseHeader { revision, ..header });
+        pb::WatchResponse { header, watch_id, ..Default::default() }
     }
 }
 
