@@ -322,6 +322,11 @@ impl Store {
         self.shared.auth()
     }
 
+    /// Subscribes to changes of [`Store::auth`].
+    pub fn auth_changes(&self) -> tokio::sync::watch::Receiver<()> {
+        self.shared.auth_changed.subscribe()
+    }
+
     /// Returns the policy as of the last applied entry. Never blocks on the writer.
     pub fn policy(&self) -> Arc<Policy> {
         self.shared.policy()

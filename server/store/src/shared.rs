@@ -40,6 +40,7 @@ pub(super) struct Shared {
     alarms: ArcSwap<Alarms>,
     cluster: ArcSwap<Cluster>,
     auth: ArcSwap<AuthStore>,
+    pub auth_changed: watch::Sender<()>,
     policy: ArcSwap<Policy>,
     pub tokens: Arc<Tokens>,
     /// Position of the last applied entry that is known to be on disk.
@@ -68,6 +69,7 @@ impl Shared {
             alarms: ArcSwap::new(state.alarms.clone()),
             cluster: ArcSwap::new(state.cluster.clone()),
             auth: ArcSwap::new(state.auth.clone()),
+            auth_changed: watch::Sender::default(),
             policy: ArcSwap::new(state.policy.clone()),
             tokens: state.tokens.clone(),
             flushed: Mutex::new(state.applied),
@@ -137,7 +139,9 @@ impl Shared {
         *self.applied.lock() = state.applied;
         store_if_changed(&state.alarms, &self.alarms);
         store_if_changed(&state.cluster, &self.cluster);
-        store_if_changed(&state.auth, &self.auth);
+        if store_if_changed(&state.auth, &self.auth) {
+            self.auth_changed.send_replace(());
+        }
         store_if_changed(&state.policy, &self.policy);
         self.revision.store(state.revision, Ordering::Release);
     }
@@ -187,8 +191,10 @@ impl Shared {
     }
 }
 
-fn store_if_changed<T>(value: &Arc<T>, to: &ArcSwap<T>) {
-    if !Arc::ptr_eq(&to.load(), value) {
+fn store_if_changed<T>(value: &Arc<T>, to: &ArcSwap<T>) -> bool {
+    let has_changed = !Arc::ptr_eq(&to.load(), value);
+    if has_changed {
         to.store(value.clone());
     }
+    has_changed
 }

@@ -4,6 +4,7 @@ pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod passwords;
+pub(crate) mod revocation;
 pub(crate) mod sockets;
 pub(crate) mod tls;
 pub(crate) mod v2_members;

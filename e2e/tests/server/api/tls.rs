@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use etcd_client::{Certificate, Identity, TlsOptions};
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::certs::{CertSpec, IssuedCert, TestCa};
 use quorate_e2e::client::ctl::Ctl;
@@ -15,6 +16,12 @@ use quorate_e2e::tls_cluster::{TlsCluster, ctl, enable_mtls};
 use quorate_e2e::wait::{self, Check};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub fn client_options(secured: &TlsCluster) -> TlsOptions {
+    let [ca, cert, key] =
+        [&secured.ca.certificate(), &secured.client.cert, &secured.client.key].map(|file| fs::read(file).unwrap());
+    TlsOptions::new().ca_certificate(Certificate::from_pem(ca)).identity(Identity::from_pem(cert, key))
+}
 
 async fn can_connect(ctl: &Ctl) -> bool {
     ctl.run(&["get", "anything"]).await.unwrap().code == 0

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_activity::{Access, Call, KeyRange, Kind, top};
 use quorate_config::Config;
 use quorate_store::auth;
+use quorate_store::watch::Range;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -13,8 +14,9 @@ use super::auth::Credentials;
 use super::hook::PendingCall;
 use super::member::Member;
 use super::watch::{Authorizer, Options, Service, StreamContext};
+use crate::status;
 
-/// Checks read permission on the key range when a watcher is created, and records the request.
+/// Checks read permission on a watcher's key range, and records its creation.
 struct ReadAuthorizer(Member);
 
 #[tonic::async_trait]
@@ -29,13 +31,38 @@ impl Authorizer for ReadAuthorizer {
         let call =
             Call { path: "/etcdserverpb.Watch/Watch", kind: Kind::Watch, keys: vec![range.clone()], ..Call::default() };
         let mut call = PendingCall::start(&self.0, credentials.clone(), call.into());
-        let authorize =
-            |caller: &auth::Caller, registry: &auth::AuthStore| caller.check_read(registry, &range.key, range_end);
+        let authorize = |user: &auth::Caller, registry: &auth::AuthStore| {
+            user.check_read(registry, &range.key, range_end)?;
+            if !user.name.is_empty() {
+                caller.user.get_or_init(|| user.name.clone());
+            }
+            Ok(())
+        };
         let result = self.0.authorize(&credentials, authorize).await.and_then(|permit| permit.confirm(&self.0));
         call.observe(result.as_ref());
         result?;
         let client = caller.client.get_or_init(|| Arc::new(self.0.client(&credentials)));
         Ok(self.0.hook().top.watcher(client, &range))
+    }
+
+    fn version(&self) -> u64 {
+        let registry = self.0.store().auth();
+        // Enabling authentication doesn't increase the auth revision.
+        if registry.enabled() { registry.revision() } else { 0 }
+    }
+
+    fn recheck(&self, caller: &StreamContext, range: &Range) -> Result<(), Status> {
+        let registry = self.0.store().auth();
+        let user = match caller.user.get() {
+            Some(name) => auth::Caller { name: name.clone(), revision: registry.revision() },
+            // The watcher was created while authentication was disabled.
+            None => {
+                let credentials = Credentials::from_parts(&caller.metadata, &caller.extensions);
+                self.0.authenticator().certificate_user(&credentials, &registry)
+            }
+        };
+        let (key, range_end) = range.as_request();
+        user.check_read(&registry, key, range_end).map_err(status::auth)
     }
 }
 
@@ -54,6 +81,12 @@ pub fn watch_service(config: &Config, member: &Member, stop: CancellationToken) 
             has_leader.send_if_modified(|before| std::mem::replace(before, leader != 0) != (leader != 0));
         }
     });
+    let (mut auth_changes, hub) = (member.store().auth_changes(), member.store().watch().clone());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
+        while auth_changes.changed().await.is_ok() {
+            hub.wake_all();
+        }
+    }));
     let header = member.clone();
     let options = Options {
         progress_interval: config.watch_progress_notify_interval,

@@ -36,10 +36,8 @@ impl History for Store {
         if from <= state.compacted {
             return from;
         }
-        let range = match range {
-            watch::Range::Key(key) => KeyRange::new(key, b""),
-            watch::Range::Span { start, end } => KeyRange::new(start, end.as_deref().unwrap_or(b"\0")),
-        };
+        let (key, range_end) = range.as_request();
+        let range = KeyRange::new(key, range_end);
         let next = state.index.next_change(&range, from, MAX_SCANNED_KEYS);
         next.map_or(from, |next| next.min(state.revision + 1))
     }

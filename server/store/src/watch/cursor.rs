@@ -199,6 +199,11 @@ impl Cursor {
         self.hub.wake_at_publication(&self.inbox);
     }
 
+    /// Returns each watcher's ID and range.
+    pub fn ranges(&self) -> impl Iterator<Item = (i64, &Range)> {
+        self.watchers.iter().map(|(id, watcher)| (*id, &watcher.spec.range))
+    }
+
     pub fn is_empty(&self) -> bool {
         self.watchers.is_empty()
     }

@@ -181,6 +181,12 @@ impl Hub {
         woken.iter().for_each(|inbox| inbox.wake());
     }
 
+    /// Wakes all streams, also those without events.
+    pub fn wake_all(&self) {
+        let inboxes = self.shared.index.lock().inboxes.clone();
+        inboxes.iter().flatten().for_each(|inbox| inbox.wake());
+    }
+
     /// The newest published revision.
     pub fn revision(&self) -> i64 {
         self.shared.revision.load(Ordering::Acquire)

@@ -27,6 +27,14 @@ impl Range {
         }
     }
 
+    /// Returns the `key` and `range_end` that select this range.
+    pub fn as_request(&self) -> (&Bytes, &[u8]) {
+        match self {
+            Self::Key(key) => (key, &[]),
+            Self::Span { start, end } => (start, end.as_deref().unwrap_or(&[0])),
+        }
+    }
+
     pub fn contains(&self, key: &[u8]) -> bool {
         match self {
             Self::Key(only) => only == key,

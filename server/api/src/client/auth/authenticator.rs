@@ -87,7 +87,15 @@ impl Authenticator {
         }
         if let Some(token) = &credentials.token {
             let caller = match &self.jwt {
-                Some(jwt) => jwt.caller(token),
+                Some(jwt) => match jwt.caller(token) {
+                    // As in etcd, only the permission checks for keys look at the auth revision.
+                    Some(caller)
+                        if caller.revision < registry.revision() && !jwt.matches_password(token, &registry) =>
+                    {
+                        return Err(status::auth(AuthError::OldRevision));
+                    }
+                    caller => caller,
+                },
                 None => self
                     .token_user(token, raft, store)
                     .await?
@@ -98,9 +106,14 @@ impl Authenticator {
                 status::auth(AuthError::InvalidToken)
             });
         }
+        Ok(self.certificate_user(credentials, &registry))
+    }
+
+    /// Identifies the caller by its client certificate alone. The result is anonymous if that isn't possible.
+    pub fn certificate_user(&self, credentials: &Credentials, registry: &AuthStore) -> Caller {
         match &credentials.common_name {
-            Some(name) if self.client_cert_auth => Ok(Caller { name: name.to_string(), revision: registry.revision() }),
-            Some(_) | None => Ok(Caller::default()),
+            Some(name) if self.client_cert_auth => Caller { name: name.to_string(), revision: registry.revision() },
+            Some(_) | None => Caller::default(),
         }
     }
 
@@ -140,7 +153,7 @@ impl Authenticator {
             let registry = store.auth();
             self.check_password(&name, &password, &registry).await?;
             if let Some(jwt) = &self.jwt {
-                return jwt.sign(&name, registry.revision()).ok_or_else(status::verify_only);
+                return jwt.issue(&name, &registry).ok_or_else(status::verify_only);
             }
             let request = pb::InternalAuthenticateRequest {
                 name: name.clone(),

@@ -4,13 +4,16 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, ECDSA_P521_SHA512_FIXED_SIGNING, EcdsaKeyPair,
     EcdsaSigningAlgorithm, Ed25519KeyPair, KeyPair, RsaKeyPair,
 };
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, EncodingKey, Header, Validation};
 use parking_lot::Mutex;
-use quorate_store::auth::Caller;
+use quorate_store::auth::{AuthStore, Caller};
 use serde::{Deserialize, Serialize};
 
 use super::es512;
@@ -54,6 +57,8 @@ struct IssuedClaims<'a> {
     revision: u64,
     /// Expiry time in seconds since the Unix epoch.
     exp: u64,
+    /// See [`password_id`]. etcd and earlier releases ignore this claim.
+    quorate_password_id: Option<String>,
 }
 
 /// Claims that are read from a token. The token may come from another issuer with the same key. Numbers are floats, as
@@ -65,6 +70,7 @@ struct Claims {
     /// Expiry time in seconds since the Unix epoch; `None` if the token never expires.
     exp: Option<f64>,
     nbf: Option<f64>,
+    quorate_password_id: Option<String>,
 }
 
 impl Claims {
@@ -138,8 +144,12 @@ impl Jwt {
     }
 
     /// Returns a signed token, or `None` if this member has no key for signing.
-    pub fn sign(&self, user: &str, revision: u64) -> Option<String> {
-        let claims = IssuedClaims { username: user, revision, exp: (now() + self.ttl).as_secs() };
+    pub fn issue(&self, user: &str, registry: &AuthStore) -> Option<String> {
+        self.sign(user, registry.revision(), password_id(user, registry))
+    }
+
+    fn sign(&self, user: &str, revision: u64, quorate_password_id: Option<String>) -> Option<String> {
+        let claims = IssuedClaims { username: user, revision, exp: (now() + self.ttl).as_secs(), quorate_password_id };
         let key = self.signing_key.as_ref()?;
         match self.method {
             Method::Library(algorithm) => jsonwebtoken::encode(&Header::new(algorithm), &claims, key).ok(),
@@ -156,6 +166,12 @@ impl Jwt {
         // Raise the token's auth revision to at least 1, because 0 marks an unauthenticated caller. This grants no
         // access: with auth enabled, the current auth revision is above 1, so the token is rejected as stale.
         Some(Caller { name: claims.username, revision: (claims.revision as u64).max(1) })
+    }
+
+    /// Returns true if the token shows that it was issued for its user's current password.
+    pub fn matches_password(&self, token: &str, registry: &AuthStore) -> bool {
+        let Some(Claims { username, quorate_password_id: Some(id), .. }) = self.verify(token) else { return false };
+        password_id(&username, registry) == Some(id)
     }
 
     /// Returns the claims if the signature is correct.
@@ -176,11 +192,16 @@ impl Jwt {
     }
 
     fn check_pair(&self) -> Result<(), Error> {
-        match self.sign("root", 1) {
+        match self.sign("root", 1, None) {
             Some(token) if self.ttl > Duration::from_secs(1) && self.caller(&token).is_none() => Err(Error::Mismatch),
             Some(_) | None => Ok(()),
         }
     }
+}
+
+/// Returns a digest of the user's bcrypt hash. It hides the salt, so it doesn't help to guess the password.
+fn password_id(user: &str, registry: &AuthStore) -> Option<String> {
+    Some(STANDARD_NO_PAD.encode(digest(&SHA256, &registry.user(user)?.password)))
 }
 
 /// Returns the time since the Unix epoch.
@@ -306,10 +327,10 @@ mod tests {
             let (private, public) = pair(dir.path(), method, algorithm);
             let signer = Jwt::new(&[option("sign-method", method), option("priv-key", &private)]).unwrap();
             let verifier = Jwt::new(&[option("sign-method", method), option("pub-key", &public)]).unwrap();
-            let token = signer.sign("alice", 7).unwrap();
+            let token = signer.sign("alice", 7, None).unwrap();
             let expected = Some(Caller { name: "alice".to_owned(), revision: 7 });
             assert_eq!((signer.caller(&token), verifier.caller(&token)), (expected.clone(), expected), "{method}");
-            assert_eq!(verifier.sign("alice", 7), None, "{method}");
+            assert_eq!(verifier.sign("alice", 7, None), None, "{method}");
         }
     }
 
@@ -322,7 +343,7 @@ mod tests {
         let pem = format!("-----BEGIN EC PRIVATE KEY-----\n{text}\n-----END EC PRIVATE KEY-----\n");
         let path = file(dir.path(), "key", &pem);
         let jwt = Jwt::new(&[option("sign-method", "ES256"), option("priv-key", &path)]).unwrap();
-        assert!(jwt.caller(&jwt.sign("alice", 7).unwrap()).is_some());
+        assert!(jwt.caller(&jwt.sign("alice", 7, None).unwrap()).is_some());
         let other = Jwt::new(&[option("sign-method", "ES384"), option("priv-key", &path)]).err().unwrap();
         assert!(other.to_string().contains("holds no key for ES384"), "{other}");
     }
@@ -350,9 +371,9 @@ mod tests {
             secret("a", "one secret of some length, thirty-two bytes", "5m"),
             secret("b", "another secret of some length, also long enough", "5m"),
         );
-        let token = theirs.sign("root", 1).unwrap();
+        let token = theirs.sign("root", 1, None).unwrap();
         assert_eq!(ours.caller(&token), None);
-        let own = ours.sign("root", 1).unwrap();
+        let own = ours.sign("root", 1, None).unwrap();
         assert!(ours.caller(&own).is_some());
         let (body, _) = own.rsplit_once('.').unwrap();
         for forged in
@@ -391,7 +412,7 @@ mod tests {
     #[test]
     fn exp_and_nbf_are_enforced_without_leeway() {
         let at = |now, exp, nbf| {
-            let claims = Claims { username: "a".to_owned(), revision: 3.0, exp, nbf };
+            let claims = Claims { username: "a".to_owned(), revision: 3.0, exp, nbf, quorate_password_id: None };
             claims.is_valid_at(Duration::from_secs_f64(now))
         };
         assert!(at(99.999, Some(100.0), None) && at(99.999, Some(100.9), None));

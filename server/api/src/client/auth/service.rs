@@ -44,6 +44,10 @@ impl Service {
 
     /// Proposes a change of users, roles or permissions, and waits until it is applied.
     async fn propose(&self, credentials: &Credentials, request: pb::InternalRaftRequest) -> Result<Header, Status> {
+        // Apply checks only the caller's role, and a lagging member would still accept a revoked token.
+        if credentials.token.is_some() {
+            self.member.raft().read_barrier().await.map_err(status::raft)?;
+        }
         self.member.propose(credentials, request).await?;
         Ok(self.header())
     }

@@ -8,7 +8,7 @@ use futures::{Stream, stream};
 use quorate_activity::{Client, top};
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::watch_server::Watch;
-use quorate_store::watch::{Cursor, History, Hub};
+use quorate_store::watch::{Cursor, History, Hub, Range};
 use quorate_telemetry::metrics::Metrics;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -29,15 +29,23 @@ pub struct StreamContext {
     pub extensions: Extensions,
     /// Shared by the stream's watchers.
     pub client: OnceLock<Arc<Client>>,
+    /// The user that has created the watchers, which outlive its token.
+    pub user: OnceLock<String>,
 }
 
-/// Permission check for watchers. It is called once for each watcher that is created.
+/// Permission checks for watchers.
 #[tonic::async_trait]
 pub trait Authorizer: Send + Sync + 'static {
     /// Checks whether the caller may watch a range. `key` and `range_end` come from the request, but an empty key is
     /// replaced by a zero byte. The client receives the error as the watcher's cancel reason, and the stream stays
     /// open. The result counts the watcher in `top` until it is dropped.
     async fn check(&self, caller: &StreamContext, key: &[u8], range_end: &[u8]) -> Result<top::Watcher, Status>;
+
+    /// Returns a number that changes whenever permissions may have changed. Each change must wake the hub's streams.
+    fn version(&self) -> u64;
+
+    /// Checks whether an existing watcher may continue.
+    fn recheck(&self, caller: &StreamContext, range: &Range) -> Result<(), Status>;
 }
 
 #[derive(Debug, Clone)]
@@ -125,7 +133,7 @@ impl Watch for Service {
         );
         let cursor = Cursor::new(&shared.hub, Arc::clone(&shared.history));
         let send_timer = SendTimer::new(self.metrics.clone());
-        let caller = StreamContext { metadata, extensions, client: OnceLock::new() };
+        let caller = StreamContext { metadata, extensions, client: OnceLock::new(), user: OnceLock::new() };
         let session = Session::new(shared, caller, cursor, requests, Box::pin(end), send_timer);
         // The connection polls the session directly, without a queue, so a slow client exerts backpressure.
         let responses = stream::unfold(Box::new(session), |mut session| async move {

@@ -1,6 +1,6 @@
 //! State of one watch stream. A single task reads requests, advances the event cursor and produces responses.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use quorate_proto::go_status;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::served::etcdserverpb::watch_request::RequestUnion;
-use quorate_store::watch::{CreateError, Cursor, Filters, Range, WatchBatch, WatchSpec};
+use quorate_store::watch::{CreateError, Cursor, Delivery, Filters, Range, WatchBatch, WatchSpec};
 use tokio::time::{Instant, Sleep};
 use tonic::{Status, Streaming};
 
@@ -29,6 +29,8 @@ const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Session {
     shared: Arc<Shared>,
     caller: StreamContext,
+    /// The version of the permissions that all watchers have passed.
+    authorized_version: u64,
     cursor: Cursor,
     /// Each watcher's entry in `top`, by watch ID.
     counted: HashMap<i64, top::Watcher>,
@@ -60,6 +62,7 @@ impl Session {
         send_timer: SendTimer,
     ) -> Self {
         Self {
+            authorized_version: shared.authorizer.version(),
             shared,
             caller,
             cursor,
@@ -97,7 +100,7 @@ impl Session {
                 self.cursor.hub().counters().add_pending_events(-(response.events.len() as i64));
                 return Ok(Some(response));
             }
-            if self.send_requested_progress() || self.send_due_progress() {
+            if self.cancel_unauthorized(&mut Vec::new()) || self.send_requested_progress() || self.send_due_progress() {
                 continue;
             }
             if self.cursor.has_work() {
@@ -122,13 +125,15 @@ impl Session {
             status = &mut self.end => return Err(status),
             batches = self.cursor.advance() => batches,
         };
-        let batches = batches.map_err(|error| {
+        let mut batches = batches.map_err(|error| {
             tracing::error!(
                 error = &error as &dyn std::error::Error,
                 "closing watch stream: failed to read event history"
             );
             Status::unavailable(format!("etcdserver: {error}"))
         })?;
+        // The store publishes permissions before events, so this check covers every change that precedes the events.
+        self.cancel_unauthorized(&mut batches);
         self.queue(batches);
         if self.responses.is_empty() {
             tokio::task::yield_now().await;
@@ -158,6 +163,34 @@ impl Session {
             } => {}
         }
         Ok(())
+    }
+
+    /// Cancels the watchers that have lost their permission, and removes their events from `unsent`. Returns whether
+    /// there were any.
+    fn cancel_unauthorized(&mut self, unsent: &mut Vec<WatchBatch>) -> bool {
+        let Shared { authorizer, header, .. } = &*self.shared;
+        let version = authorizer.version();
+        if std::mem::replace(&mut self.authorized_version, version) == version {
+            return false;
+        }
+        let refusal = |(id, range)| Some((id, go_status::describe(&authorizer.recheck(&self.caller, range).err()?)));
+        let refused: BTreeMap<i64, String> = self.cursor.ranges().filter_map(refusal).collect();
+        let mut first_withheld = HashMap::new();
+        unsent.retain(|batch| match batch {
+            WatchBatch::Events { watch_id, events, .. } if refused.contains_key(watch_id) => {
+                first_withheld.entry(*watch_id).or_insert(events.first().map_or(0, Delivery::revision));
+                false
+            }
+            _ => true,
+        });
+        let has_refused = !refused.is_empty();
+        for (id, cancel_reason) in refused {
+            self.counted.remove(&id);
+            let delivered = self.cursor.cancel(id).unwrap_or_default();
+            let revision = first_withheld.get(&id).map_or(delivered, |first| first - 1);
+            self.responses.push_back(pb::WatchResponse { cancel_reason, ..responses::canceled(header, id, revision) });
+        }
+        has_refused
     }
 
     fn queue(&mut self, batches: Vec<WatchBatch>) {

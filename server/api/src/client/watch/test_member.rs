@@ -33,6 +33,14 @@ impl Authorizer for NoSecrets {
             Ok(Top::default().watcher(&Arc::default(), &range))
         }
     }
+
+    fn version(&self) -> u64 {
+        0
+    }
+
+    fn recheck(&self, _: &StreamContext, _: &store::Range) -> Result<(), Status> {
+        Ok(())
+    }
 }
 
 pub(super) struct TestMember {
