@@ -147,6 +147,12 @@ fn restore_auth(state: &mut State, backend: &dyn Backend) -> Result<(), Error> {
         Ok(())
     })?;
     auth_store.rebuild_permissions();
+    if !auth_store.invalid_roles.is_empty() {
+        tracing::warn!(
+            roles = ?auth_store.invalid_roles,
+            "a permission with an empty key or range grants nothing; recreate these roles with the intended ranges"
+        );
+    }
     state.auth = Arc::new(auth_store);
     Ok(())
 }

@@ -12,7 +12,7 @@ use quorate_store::auth::{AuthError, AuthStore, Caller};
 use quorate_store::{self as store, Store, apply};
 use tonic::Status;
 
-use super::auth::{Authenticator, Credentials};
+use super::auth::{Authenticator, Credentials, proposal};
 use super::hook::Hook;
 use super::kv::long_reads::LongReadLimiter;
 use super::kv::mixed;
@@ -192,6 +192,9 @@ impl Member {
     async fn submit(&self, request: Box<pb::InternalRaftRequest>) -> Result<apply::Response, consensus::Error> {
         match self.0.raft.mixed() {
             Some(engine) => Box::pin(mixed::propose(self, engine.etcd_version(), request)).await,
+            None if request.header.is_some() && self.0.store.auth().needs_check_before_proposal() => {
+                Box::pin(async { self.0.raft.propose(proposal::authorize(self, request).await?).await }).await
+            }
             None => self.0.raft.propose(request).await,
         }
     }

@@ -3,13 +3,17 @@
 use bytes::Bytes;
 use quorate_proto::served::etcdserverpb as pb;
 
-use crate::auth::{AuthError, Caller};
+use crate::auth::{AuthError, AuthStore, Caller};
 use crate::state::State;
 
 /// Returns an error if `caller` may not make this request. Requests that members propose by themselves (versions,
 /// attributes, lease checkpoints, alarms) have no caller and are always allowed.
-pub(super) fn authorize(state: &State, caller: &Caller, request: &pb::InternalRaftRequest) -> Result<(), AuthError> {
-    let auth_store = &*state.auth;
+pub(super) fn authorize(
+    state: &State,
+    auth_store: &AuthStore,
+    caller: &Caller,
+    request: &pb::InternalRaftRequest,
+) -> Result<(), AuthError> {
     if !auth_store.enabled() {
         return Ok(());
     }

@@ -135,7 +135,9 @@ pub(super) fn dispatch(exec: &mut Execution<'_>, mut request: pb::InternalRaftRe
 impl Store {
     /// Checks a request against the current alarms and permissions, by the native rules.
     pub fn check_request(&self, caller: &Caller, request: &pb::InternalRaftRequest) -> Result<(), RequestError> {
-        check(&self.shared.read(), Rules::Native, caller, request)
+        let state = self.shared.read();
+        check_alarms(|alarm| state.alarms.has(alarm), Rules::Native, request)?;
+        Ok(authorize(&state, &state.auth, caller, request)?)
     }
 }
 
@@ -143,7 +145,7 @@ fn check(state: &State, rules: Rules, caller: &Caller, request: &pb::InternalRaf
     let is_raised = |alarm| state.alarms.has(alarm) && (rules.combines_alarms() || state.alarms.is_latest(alarm));
     check_alarms(is_raised, rules, request)?;
     if !rules.is_etcd() {
-        authorize(state, caller, request)?;
+        authorize(state, &state.auth.for_apply(&caller.name), caller, request)?;
     } else if rules.combines_alarms() || !(is_raised(pb::AlarmType::Corrupt) || is_raised(pb::AlarmType::Nospace)) {
         Authorizer { state, rules, caller }.request(request)?;
     }

@@ -18,9 +18,10 @@ pub(super) struct Permissions {
 }
 
 impl Permissions {
-    pub fn new(user: &User, roles: &BTreeMap<String, Role>) -> Self {
+    pub fn new(user: &User, roles: &BTreeMap<String, Role>, counts: impl Fn(&Permission) -> bool) -> Self {
         let (mut read, mut write) = (Vec::new(), Vec::new());
-        for permission in user.roles.iter().filter_map(|role| roles.get(role)).flat_map(|role| &role.key_permission) {
+        let granted = user.roles.iter().filter_map(|role| roles.get(role)).flat_map(|role| &role.key_permission);
+        for permission in granted.filter(|permission| counts(permission)) {
             let range = Range::new(&permission.key, &permission.range_end);
             match Type::try_from(permission.perm_type) {
                 Ok(Type::Read) => read.push(range),
@@ -109,6 +110,7 @@ impl Ranges {
 }
 
 /// Returns true if etcd allows a permission with this range: the key isn't empty, and the range can contain a key.
+/// Before 3.5.8, etcd stored other permissions too. They grant nothing.
 pub(crate) fn is_grantable(permission: &Permission) -> bool {
     let Permission { key, range_end, .. } = permission;
     !key.is_empty() && (range_end.is_empty() || range_end[..] == [0] || key < range_end)

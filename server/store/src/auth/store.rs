@@ -1,10 +1,11 @@
 //! The users and roles as of the last applied entry.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use quorate_proto::authpb::{Role, User};
 
-use super::permissions::Permissions;
+use super::permissions::{Permissions, is_grantable};
 
 /// Name of the user that must exist while authentication is enabled, and of the role that has all permissions.
 pub const ROOT: &str = "root";
@@ -21,6 +22,10 @@ pub struct AuthStore {
     pub(crate) roles: BTreeMap<String, Role>,
     /// The permissions of each user, derived from `users` and `roles`.
     permissions: BTreeMap<String, Permissions>,
+    /// The roles with a permission that fails [`is_grantable`].
+    pub(crate) invalid_roles: Vec<String>,
+    /// The users that have other permissions at apply time. See [`AuthStore::for_apply`].
+    wider_at_apply: BTreeMap<String, Permissions>,
 }
 
 impl Default for AuthStore {
@@ -31,6 +36,8 @@ impl Default for AuthStore {
             users: BTreeMap::new(),
             roles: BTreeMap::new(),
             permissions: BTreeMap::new(),
+            invalid_roles: Vec::new(),
+            wider_at_apply: BTreeMap::new(),
         }
     }
 }
@@ -67,10 +74,31 @@ impl AuthStore {
         self.permissions.get(user)
     }
 
+    /// Returns the permissions against which an entry of `user` is applied.
+    ///
+    /// Releases up to cec0e9d6 took a permission's empty key for the smallest key, and have applied such writes. An
+    /// entry must have the same outcome on every member and in every replay, so only its proposer can refuse it.
+    pub(crate) fn for_apply(&self, user: &str) -> Cow<'_, Self> {
+        let Some(wider) = self.wider_at_apply.get(user) else { return Cow::Borrowed(self) };
+        let permissions = BTreeMap::from([(user.to_owned(), wider.clone())]);
+        Cow::Owned(Self { enabled: self.enabled, revision: self.revision, permissions, ..Self::default() })
+    }
+
+    /// Returns true if apply would accept writes that some role doesn't permit. This can't become true in a native
+    /// cluster, so a lagging member may rely on it.
+    pub fn needs_check_before_proposal(&self) -> bool {
+        self.enabled && !self.invalid_roles.is_empty()
+    }
+
     /// Rebuilds the per-user permission cache. Must be called after every change of users or roles.
     pub(crate) fn rebuild_permissions(&mut self) {
-        let Self { users, roles, permissions, .. } = self;
-        *permissions = users.iter().map(|(name, user)| (name.clone(), Permissions::new(user, roles))).collect();
+        let Self { users, roles, permissions, invalid_roles, wider_at_apply, .. } = self;
+        *permissions =
+            users.iter().map(|(name, user)| (name.clone(), Permissions::new(user, roles, is_grantable))).collect();
+        let invalid = roles.iter().filter(|(_, role)| !role.key_permission.iter().all(is_grantable));
+        *invalid_roles = invalid.map(|(name, _)| name.clone()).collect();
+        let holders = users.iter().filter(|(_, user)| user.roles.iter().any(|role| invalid_roles.contains(role)));
+        *wider_at_apply = holders.map(|(name, user)| (name.clone(), Permissions::new(user, roles, |_| true))).collect();
     }
 }
 

@@ -2,6 +2,7 @@
 
 use quorate_proto::authpb::{Permission, permission::Type};
 use quorate_store::apply::Rules;
+use quorate_store::auth::Caller;
 
 use super::*;
 
@@ -74,4 +75,17 @@ fn keeping_value_of_deleted_key_is_fatal() {
     let payload = Payload::Request(Box::new(by("root", u64::MAX, txn_by_app(vec![delete_op("a", "\0"), keep]))));
     let result = secured((7, 0)).writer.apply(vec![Entry { position: Position::new(2, 99), payload }]);
     assert!(matches!(result, Err(Error::CrashesEtcd { index: 99, .. })));
+}
+
+#[test]
+fn permission_with_empty_key_is_refused_before_proposal_and_applied_as_in_earlier_releases() {
+    let mut store = secured((5, 7));
+    let perm = Some(Permission { perm_type: Type::Write as i32, key: Bytes::new(), range_end: bytes("\0") });
+    let grant = request!(auth_role_grant_permission: pb::AuthRoleGrantPermissionRequest { name: "app".into(), perm });
+    assert!(store.apply_all(vec![by("root", 1, grant)])[0].is_ok());
+    let write = txn_by_app(vec![put_op("z", "")]);
+    assert!(store.apply_all(vec![write.clone()])[0].is_err());
+    store.writer.set_rules(Rules::Native);
+    assert!(store.store.check_request(&Caller::from_header(write.header.clone()), &write).is_err());
+    assert!(store.apply_all(vec![write])[0].is_ok());
 }

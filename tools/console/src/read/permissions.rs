@@ -26,12 +26,13 @@ pub(crate) struct Grant {
 impl Grant {
     pub(crate) fn new(role: &str, permission: &Permission) -> Self {
         let Permission { key, range_end, .. } = permission.clone();
-        let kind = permission.perm_type();
+        // An empty key, which old releases of etcd accepted, grants nothing.
+        let kind = (!key.is_empty()).then(|| permission.perm_type());
         Self {
             role: role.to_owned(),
             range: KeyRange { key, range_end },
-            reads: matches!(kind, Type::Read | Type::Readwrite),
-            writes: matches!(kind, Type::Write | Type::Readwrite),
+            reads: matches!(kind, Some(Type::Read | Type::Readwrite)),
+            writes: matches!(kind, Some(Type::Write | Type::Readwrite)),
         }
     }
 
@@ -150,7 +151,10 @@ mod tests {
             assert_eq!(permissions.allow(operation, &range), allowed, "{operation:?} {range:?}");
         }
         assert!(permissions.allow_some_writes() && !permissions.allow_management());
-        assert!(!Permissions::Granted(vec![grant(Type::Read, "", "\0")]).allow_some_writes());
+        assert!(
+            !Permissions::Granted(vec![grant(Type::Read, "\0", "\0"), grant(Type::Write, "", "\0")])
+                .allow_some_writes()
+        );
         let firsts: Vec<_> = permissions.readable().into_iter().map(|range| range.key).collect();
         assert_eq!(firsts, ["/a/", "/b", "m", "p"]);
     }

@@ -1,6 +1,7 @@
 //! Tests the import of data directories that etcd 3.4 to 3.7 wrote, and `etcdutl takeover`.
 
 mod commands;
+mod permissions;
 mod round_trip;
 mod space;
 

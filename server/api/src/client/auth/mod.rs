@@ -5,6 +5,7 @@ mod credentials;
 mod es512;
 pub mod jwt;
 mod passwords;
+pub(super) mod proposal;
 mod service;
 
 pub use authenticator::{Authenticator, Settings};

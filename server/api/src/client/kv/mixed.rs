@@ -5,11 +5,10 @@ use bytes::Bytes;
 use quorate_consensus as consensus;
 use quorate_member::takeover::EtcdVersion;
 use quorate_proto::served::etcdserverpb::{self as pb, alarm_request::AlarmAction, request_op::Request as Op};
-use quorate_store::Store;
 use quorate_store::apply::{Response, Rules};
-use quorate_store::auth::Caller;
 use tonic::Status;
 
+use crate::client::auth::proposal::authorize;
 use crate::client::member::Member;
 use crate::status::{Invalid, invalid};
 
@@ -55,25 +54,6 @@ pub async fn propose(member: &Member, version: EtcdVersion, request: Request) ->
         txn.responses.pop();
     }
     Ok(response)
-}
-
-async fn authorize(member: &Member, request: Request) -> Result<Request, consensus::Error> {
-    let (store, caller) = (member.store(), Caller::from_header(request.header.clone()));
-    // This member may lag. That is harmless for a permitted write, because its old auth revision is rejected at apply
-    // time. But etcd may not look at the revision of the other requests.
-    let is_rechecked =
-        request.put.is_some() || request.delete_range.is_some() || request.txn.as_ref().is_some_and(is_flat);
-    let is_current = is_rechecked && caller.revision <= store.auth().revision() && store.alarms().is_empty();
-    if is_current && store.is_uncontended() && store.check_request(&caller, &request).is_ok() {
-        return Ok(request);
-    }
-    member.raft().read_barrier().await?;
-    let check = move |store: &Store| store.check_request(&caller, &request).map(|()| request);
-    Ok(member.read_store(check).await.map_err(|_| consensus::Error::Stopped)??)
-}
-
-fn is_flat(txn: &pb::TxnRequest) -> bool {
-    !txn.success.iter().chain(&txn.failure).any(|op| matches!(op.request, Some(Op::RequestTxn(_))))
 }
 
 /// A range at a compacted or future revision must fail its transaction, but the rules check only nested ranges. So if

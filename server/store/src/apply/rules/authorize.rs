@@ -64,7 +64,7 @@ impl Authorizer<'_> {
     fn keys(&self, access: Type, key: &Bytes, range_end: &[u8]) -> Result<(), AuthError> {
         let auth = &*self.state.auth;
         let check = if access == Type::Read { Caller::check_read } else { Caller::check_write };
-        check(self.caller, auth, key, range_end)?;
+        check(self.caller, &auth.for_apply(&self.caller.name), key, range_end)?;
         let roles = auth.user(&self.caller.name).into_iter().flat_map(|user| &user.roles);
         let granted = roles.filter_map(|role| auth.role(role)).flat_map(|role| &role.key_permission);
         let granted = granted.filter(|one| [access as i32, Type::Readwrite as i32].contains(&one.perm_type));
