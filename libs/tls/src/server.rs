@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ServerConfig;
-use rustls::server::NoClientAuth;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoClientAuth, NoServerSessionStorage};
 use rustls::sign::SingleCertAndKey;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
@@ -114,6 +114,11 @@ fn load_config(settings: &Settings) -> Result<ServerConfig, Error> {
     let mut config =
         builder.with_client_cert_verifier(verifier).with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    if *verify_clients {
+        // A resumed session skips the verifier, so it would outlive the client's certificate.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+    }
     Ok(config)
 }
 
@@ -123,6 +128,7 @@ mod tests {
     use std::pin::pin;
 
     use futures::FutureExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
     use crate::client::{self, Connector};
@@ -191,5 +197,20 @@ mod tests {
         let (opened, accepted) = futures::future::join(opening, accepting).await;
         assert!(opened.is_ok() && accepted.is_ok());
         assert_eq!(acceptor.signing.available_permits(), SIGNING_PERMITS);
+    }
+
+    #[tokio::test]
+    async fn client_verifies_server_on_every_connection() {
+        let dir = tempfile::tempdir().unwrap();
+        let (connector, acceptor) = both_sides(dir.path());
+        for _ in 0..2 {
+            let (near, far) = tokio::io::duplex(16 << 10);
+            let (opened, accepted) = tokio::join!(connector.connect("member.test", near), acceptor.accept(far));
+            let (mut opened, mut accepted) = (opened.unwrap(), accepted.unwrap());
+            // Session tickets arrive before the first data.
+            accepted.write_u8(0).await.unwrap();
+            opened.read_u8().await.unwrap();
+            assert_ne!(opened.get_ref().1.handshake_kind(), Some(rustls::HandshakeKind::Resumed));
+        }
     }
 }

@@ -157,6 +157,7 @@ impl Startup {
             CheckQuorum::new(identity.member_id, raft.metrics(), last_leader_contact.clone(), options.election);
         status::spawn_tracker(status, identity, RoleWatch::new(&raft), check_quorum, inner.leader_changes.clone());
         inner.transport.track_membership(inner.status.clone());
+        inner.transport.keep_standby_connections(inner.status.clone());
         let core = Arc::new(Core {
             raft,
             identity,

@@ -1,5 +1,6 @@
 //! Tests the API and its listeners.
 
+pub(crate) mod certificate_expiry;
 pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod lock;

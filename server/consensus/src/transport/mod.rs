@@ -10,6 +10,7 @@ pub(crate) mod network;
 pub(crate) mod peer;
 pub(crate) mod probe;
 mod rpc;
+mod standby;
 pub mod wire;
 
 use std::collections::HashMap;
@@ -68,7 +69,8 @@ pub const REASON_HEADER: &str = "x-quorate-reason";
 /// Header of membership changes: the nonce of the caller's [`ProcessId`].
 pub const PROCESS_HEADER: &str = "x-quorate-process";
 
-/// Connections to the other members. Each member has one channel per kind of traffic, which is opened on first use.
+/// Connections to the other members. Each member has one channel per kind of traffic, which is opened on first use, or
+/// in advance with TLS.
 #[derive(Clone)]
 pub struct Transport {
     identity: Identity,

@@ -166,7 +166,9 @@ impl Transport {
                 upgrade.caller = Some(Caller::start(connection, transport.timing));
             }
             // Saves the pings of the gRPC connection, which closes once its calls have ended.
-            transport.channels.lock().remove(&key);
+            if !transport.needs_standby(target) {
+                transport.channels.lock().remove(&key);
+            }
         });
     }
 }
