@@ -2,4 +2,5 @@
 
 pub(crate) mod gateway;
 pub(crate) mod grpc_proxy;
+pub(crate) mod namespace;
 pub(crate) mod rbac;

@@ -9,6 +9,8 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use quorate_api::admin;
 use quorate_api::headers::is_grpc;
+use quorate_proto::insight::insight_server::InsightServer;
+use quorate_proto::policy::policy_server::PolicyServer;
 use quorate_proto::served::etcdserverpb::cluster_server::ClusterServer;
 use quorate_proto::served::etcdserverpb::kv_server::KvServer;
 use quorate_proto::served::etcdserverpb::lease_server::LeaseServer;
@@ -17,7 +19,7 @@ use tonic::body::Body;
 use tower::Service;
 
 use super::upstream::Upstream;
-use super::{cluster, kv, lease, watch};
+use super::{cluster, insight, kv, lease, policy, watch};
 
 /// Entry point for client requests. Cheap to clone.
 #[derive(Clone)]
@@ -25,6 +27,8 @@ pub struct Dispatcher {
     pub upstream: Upstream,
     /// If `None`, KV calls are forwarded without decoding them.
     pub kv: Option<KvServer<kv::Service>>,
+    /// Present if the proxy has a namespace.
+    pub namespaced: Option<(InsightServer<insight::Service>, PolicyServer<policy::Service>)>,
     pub watch: WatchServer<watch::Service>,
     pub lease: LeaseServer<lease::Service>,
     pub cluster: ClusterServer<cluster::Service>,
@@ -44,13 +48,15 @@ impl Dispatcher {
             tracing::info!(method = path, "received an RPC");
         }
         let service = path.strip_prefix('/').and_then(|path| path.split_once('/')).map(|(service, _)| service);
-        match (service, &self.kv) {
-            (Some("etcdserverpb.KV"), Some(kv)) => kv.clone().call(request),
-            (Some("etcdserverpb.Watch"), _) => self.watch.clone().call(request),
-            (Some("etcdserverpb.Lease"), _) => self.lease.clone().call(request),
-            (Some("etcdserverpb.Cluster"), _) => self.cluster.clone().call(request),
-            (Some(_), _) => self.forward(request),
-            (None, _) => Box::pin(ready(Ok(tonic::Status::unimplemented("malformed method name").into_http()))),
+        match (service, &self.kv, &self.namespaced) {
+            (Some("etcdserverpb.KV"), Some(kv), _) => kv.clone().call(request),
+            (Some("quorate.insight.Insight"), _, Some((insight, _))) => insight.clone().call(request),
+            (Some("quorate.policy.Policy"), _, Some((_, policy))) => policy.clone().call(request),
+            (Some("etcdserverpb.Watch"), ..) => self.watch.clone().call(request),
+            (Some("etcdserverpb.Lease"), ..) => self.lease.clone().call(request),
+            (Some("etcdserverpb.Cluster"), ..) => self.cluster.clone().call(request),
+            (Some(_), ..) => self.forward(request),
+            (None, ..) => Box::pin(ready(Ok(tonic::Status::unimplemented("malformed method name").into_http()))),
         }
     }
 

@@ -2,16 +2,18 @@
 //! keepalives.
 //!
 //! [`dispatch`] routes incoming RPCs, and [`upstream`] sends them to a member. [`watch`] and [`lease`] share streams
-//! between clients, [`kv`] adds the namespace to keys, and [`cluster`] lists the proxies instead of the members. The
-//! proxy has no cache: a read through it is as fresh as a direct one.
+//! between clients, [`kv`], [`insight`] and [`policy`] add the namespace to keys, and [`cluster`] lists the proxies
+//! instead of the members. The proxy has no cache: a read through it is as fresh as a direct one.
 
 mod admin;
 mod body;
 mod cluster;
 mod dispatch;
+mod insight;
 mod kv;
 mod lease;
 mod namespace;
+mod policy;
 mod start;
 mod upstream;
 mod watch;

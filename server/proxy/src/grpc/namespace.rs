@@ -24,7 +24,7 @@ impl Namespace {
         self.0.is_empty()
     }
 
-    fn prefix_key(&self, key: &mut Bytes) {
+    pub fn prefix_key(&self, key: &mut Bytes) {
         let mut prefixed = BytesMut::with_capacity(self.0.len() + key.len());
         prefixed.extend_from_slice(&self.0);
         prefixed.extend_from_slice(key);
@@ -50,9 +50,29 @@ impl Namespace {
         }
     }
 
+    /// Removes the prefix. Returns false if the key is outside the namespace.
+    pub fn strip_own_key(&self, key: &mut Bytes) -> bool {
+        let is_own = key.starts_with(&self.0);
+        self.strip_key(key);
+        is_own
+    }
+
+    /// Limits a range to the namespace, and removes the prefix. Returns false if no part of it is in the namespace.
+    pub fn clip_interval(&self, key: &mut Bytes, range_end: &mut Bytes) -> bool {
+        if range_end.is_empty() {
+            return self.strip_own_key(key);
+        }
+        *key = key.clone().max(self.0.clone());
+        let is_open = range_end == OPEN_RANGE_END;
+        let overlaps = (is_open || key < range_end) && self.strip_own_key(key);
+        if is_open || !self.strip_own_key(range_end) {
+            *range_end = Bytes::from_static(OPEN_RANGE_END);
+        }
+        overlaps
+    }
+
     pub fn filter_and_strip_keys(&self, keys: &mut Vec<Bytes>) {
-        keys.retain(|key| key.starts_with(&self.0));
-        keys.iter_mut().for_each(|key| self.strip_key(key));
+        keys.retain_mut(|key| self.strip_own_key(key));
     }
 
     fn strip_pair(&self, pair: &mut EncodedKeyValue) -> Result<(), DecodeError> {

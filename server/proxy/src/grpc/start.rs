@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use quorate_api::listener::{self, Endpoint, Listener, ListenerTls};
 use quorate_config::{TlsVersion, Url, url};
+use quorate_proto::insight::insight_server::InsightServer;
+use quorate_proto::policy::policy_server::PolicyServer;
 use quorate_proto::served::etcdserverpb::cluster_server::ClusterServer;
 use quorate_proto::served::etcdserverpb::kv_server::KvServer;
 use quorate_proto::served::etcdserverpb::lease_server::LeaseServer;
@@ -22,7 +24,7 @@ use tonic::codec::CompressionEncoding;
 use super::cluster::{self, Advertised};
 use super::dispatch::Dispatcher;
 use super::upstream::{BadEndpoint, Settings, Upstream};
-use super::{Namespace, admin, kv, lease, watch};
+use super::{Namespace, admin, insight, kv, lease, policy, watch};
 use crate::command::GrpcProxy;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -103,9 +105,15 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<(), Error>
             .max_decoding_message_size(limit)
             .max_encoding_message_size(usize::MAX)
     });
+    let namespaced = (!namespace.is_empty()).then(|| {
+        let insight = InsightServer::new(insight::Service { upstream: upstream.clone(), namespace: namespace.clone() });
+        let policy = PolicyServer::new(policy::Service { upstream: upstream.clone(), namespace: namespace.clone() });
+        (insight.accept_compressed(CompressionEncoding::Gzip), policy.accept_compressed(CompressionEncoding::Gzip))
+    });
     let watch = watch::Service { hub, stop: stop.clone() };
     let dispatcher = Dispatcher {
         kv,
+        namespaced,
         watch: WatchServer::new(watch)
             .accept_compressed(CompressionEncoding::Gzip)
             .max_decoding_message_size(limit)

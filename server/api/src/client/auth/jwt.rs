@@ -293,7 +293,6 @@ fn check_private_key(pem: &[u8]) -> Result<&[u8], quorate_tls::InvalidPem> {
 #[cfg(test)]
 mod tests {
     use aws_lc_rs::encoding::{AsDer, EcPrivateKeyRfc5915Der};
-    use base64::Engine;
 
     use super::*;
 
