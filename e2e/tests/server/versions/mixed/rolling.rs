@@ -79,12 +79,17 @@ async fn members_beside_etcd_are_upgraded_from_cec0e9d6_under_load() {
         migration.workload.compact(&migration.mixed).await;
         migration.check_members().await;
     }
-    for at in 1..3 {
+    for at in [2, 1] {
         // After a kill, this release must replay the other's WAL.
         migration.mixed.kill(at);
         migration.workload.wait_for_writes().await;
         migration.mixed.swap(at, Quorate).await;
         migration.check_step().await;
+        if at == 2 {
+            // The old release can't take part in the comparison.
+            let refusal = migration.mixed.etcdctl(0, "takeover finalize").await;
+            assert!(refusal.code != 0 && refusal.stderr.contains("so upgrade it"), "{refusal:?}");
+        }
     }
     migration.finalize().await;
 }
