@@ -318,8 +318,11 @@ impl World {
     /// Runs the final checks: members have converged, watchers have caught up, leases have expired, and nothing has
     /// leaked.
     fn check_final_state(&mut self) -> Result<(), String> {
-        // Auto-compaction continues while the cluster is idle.
-        self.run_while(self.cluster.now + MAX_COMPACTION_TIME, |world| snapshots::is_compacting(&world.cluster))?;
+        // Auto-compaction continues while the cluster is idle. Until its fsync, a WAL may exceed its memory limit.
+        self.run_while(self.cluster.now + MAX_COMPACTION_TIME, |world| {
+            snapshots::is_compacting(&world.cluster)
+                || world.cluster.members.values().any(|member| member.disk.exceeds_tail_limit())
+        })?;
         let newest = self.checks.history.latest_revision();
         let Some(most_advanced) = self.cluster.most_advanced() else {
             return Err("no member runs at the end".to_owned());
