@@ -70,6 +70,8 @@ impl<'a> Siblings<'a> {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             if let Some(reason) = self.check().await {
+                // The other cluster may have just got its quorum. Its pods must find this one before it restarts.
+                tokio::time::sleep(self.peers.timeout).await;
                 return reason;
             }
         }
