@@ -9,10 +9,10 @@ use quorate_e2e::resource_usage::ResourceUsage;
 use quorate_e2e::wait::{self, Check};
 
 const VALUE_BYTES: usize = 1 << 20;
-/// Each test reads or writes this many values, which is more than [`MAX_PEAK_BYTES`].
-const VALUES: usize = 320;
+/// Each test reads or writes this many values, which alone would take [`MAX_PEAK_BYTES`].
+const VALUES: usize = 220;
 /// Covers the memtables, the block cache, the newest watch events and the newest WAL entries.
-const MAX_PEAK_BYTES: u64 = 300 << 20;
+const MAX_PEAK_BYTES: u64 = 220 << 20;
 
 /// Waits until a member has applied the put of `done`, and checks its peak memory.
 async fn check_peak(cluster: &mut Cluster, at: usize) {
