@@ -219,6 +219,7 @@ async fn start_script_repeats_its_restore_or_copy_after_source_is_gone() {
         for other in ["restore --id=second", "restore --at-revision=3", &format!("copy {}", endpoints(target))] {
             fixture.fails(&format!("{other} {flags}"), "MemberExists").await;
         }
+        fixture.fails(&format!("{command} {flags} --root-password-file=@/password"), "MemberExists").await;
         fixture.fails(&format!("{command} {}", flags.replace("=restored", "=other")), "MemberExists").await;
     }
 }
@@ -239,18 +240,16 @@ async fn start_script_recognizes_member_that_release_90d04af5_restored() {
 }
 
 #[tokio::test]
-async fn newest_backup_stays_the_default_after_a_restore() {
-    let (fixture, mut restored) = (with_backup(&start_member().await).await, unstarted());
-    fixture.succeeds(&format!("restore {}", target_flags(&restored))).await;
-    restored.launch_all().await.unwrap();
-    fixture.succeeds(&format!("take --id=second {}", endpoints(&restored))).await;
-    let target = unstarted();
-    let restore = format!("restore {}", target_flags(&target));
-    for (line, field) in [("verify", "verified"), ("export --output=@/exported.db", "exported"), (&restore, "restored")]
-    {
-        let report = fixture.succeeds(line).await;
-        assert!(report[field]["id"] == "second" && report.to_string().contains("other clusters"), "{report}");
+async fn repeated_take_fails_if_backup_lacks_its_parts() {
+    let cluster = start_member().await;
+    let fixture = with_backup(&cluster).await;
+    for entry in std::fs::read_dir(fixture.path("store/backups/first")).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            std::fs::remove_dir_all(path).unwrap();
+        }
     }
+    fixture.fails(&format!("take --id=first --spool=@ {}", source_flags(&cluster).await), "BackupDamaged").await;
 }
 
 #[tokio::test]

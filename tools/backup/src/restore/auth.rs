@@ -22,7 +22,7 @@ pub struct AuthOptions {
 
     /// If authentication is enabled in the data, give the user root the password in this file
     #[arg(long, value_name = "FILE", conflicts_with = "refuse_authentication")]
-    root_password_file: Option<PathBuf>,
+    pub(super) root_password_file: Option<PathBuf>,
 }
 
 impl AuthOptions {

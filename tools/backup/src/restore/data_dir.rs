@@ -92,7 +92,7 @@ impl NewMember {
     pub fn should_skip(&self, source: &DataSource) -> Result<bool, Error> {
         match self.member_dir() {
             Some(_) if self.idempotent || self.member_state.is_some() => Ok(true),
-            Some(dir) if provenance::matches(&dir, &self.cluster()?, source) => {
+            Some(dir) if provenance::matches(&dir, &self.cluster()?, source, &self.auth) => {
                 tracing::warn!(
                     path = %self.data_dir.display(),
                     "this member was restored before, and keeps its data; to restore it again, move the directory away"
@@ -126,7 +126,7 @@ impl NewMember {
         let spool = data_dir.join(SPOOL_DIR);
         remove_spool(&spool).map_err(to_error)?;
         DirBuilder::new().mode(0o700).create(&spool).map_err(to_error)?;
-        let provenance = Provenance::new(&cluster, source);
+        let provenance = Provenance::new(&cluster, source, &self.auth);
         Ok(Some(LockedDataDir {
             data_dir: data_dir.clone(),
             cluster,

@@ -13,6 +13,8 @@ use quorate_proto::{raftpb, snappb};
 use quorate_restore::Cluster;
 use serde::{Deserialize, Serialize};
 
+use super::auth::AuthOptions;
+
 /// File in `member/` with a [`Provenance`] as JSON. Servers ignore it, so it outlasts imports and member replacements.
 const FILE: &str = "restored-from";
 
@@ -41,12 +43,13 @@ pub(super) struct Provenance {
     cluster_id: String,
     member_id: String,
     source: DataSource,
+    sets_root_password: bool,
 }
 
 impl Provenance {
-    pub(super) fn new(cluster: &Cluster, source: &DataSource) -> Self {
+    pub(super) fn new(cluster: &Cluster, source: &DataSource, auth: &AuthOptions) -> Self {
         let [cluster_id, member_id] = [cluster.id, cluster.local_id].map(|id| format!("{id:x}"));
-        Self { cluster_id, member_id, source: source.clone() }
+        Self { cluster_id, member_id, source: source.clone(), sets_root_password: auth.root_password_file.is_some() }
     }
 
     pub(super) fn write(&self, member_dir: &Path) -> io::Result<()> {
@@ -57,9 +60,9 @@ impl Provenance {
 }
 
 /// Returns whether `member_dir` was restored from `source`, for the local member of `cluster`.
-pub(super) fn matches(member_dir: &Path, cluster: &Cluster, source: &DataSource) -> bool {
+pub(super) fn matches(member_dir: &Path, cluster: &Cluster, source: &DataSource, auth: &AuthOptions) -> bool {
     match fs::read(member_dir.join(FILE)) {
-        Ok(json) => serde_json::from_slice(&json).ok() == Some(Provenance::new(cluster, source)),
+        Ok(json) => serde_json::from_slice(&json).ok() == Some(Provenance::new(cluster, source, auth)),
         Err(error) => error.kind() == io::ErrorKind::NotFound && matches_without_source(member_dir, cluster),
     }
 }

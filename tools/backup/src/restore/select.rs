@@ -68,12 +68,11 @@ impl BackupSelector {
 /// Result of [`choose`].
 pub struct SelectedBackup {
     pub manifest: Manifest,
-    /// Set if unreadable backups, or those of other clusters, were skipped.
+    /// Set if unreadable backups were skipped.
     pub warning: Option<String>,
 }
 
-/// Returns the newest backup that matches `choice`. Fails if backups of several clusters or branches match,
-/// unless one cluster has replaced the others.
+/// Returns the newest backup that matches `choice`. Fails if backups of several clusters or branches match.
 pub async fn choose(store: &dyn ObjectStore, choice: &BackupSelector) -> Result<SelectedBackup, Failure> {
     if let Some(id) = &choice.id {
         let manifest = catalogue::read(store, id).await?;
@@ -88,36 +87,15 @@ pub async fn choose(store: &dyn ObjectStore, choice: &BackupSelector) -> Result<
         return Err(Failure { error: Reason::BackupMissing, message });
     }
     let listed = catalogue::list(store, choice.cluster_id.as_deref()).await?;
-    let mut warnings = Vec::new();
     let id = match candidates(choice, &listed.entries, Timestamp::now()).as_slice() {
         [] => return Err(missing_error(choice, listed.entries.last())),
         [only] => &only.manifest.id,
-        [newest, older @ ..]
-            if older.iter().all(|old| supersedes(&newest.manifest, &old.manifest, &listed.entries)) =>
-        {
-            let Manifest { id, cluster_id, .. } = &newest.manifest;
-            let warning = format!("chose cluster {cluster_id}; the store also has older backups of other clusters");
-            tracing::warn!(id, "{warning}");
-            warnings.push(warning);
-            id
-        }
         several => return Err(ambiguous_error(several)),
     };
-    warnings.extend((listed.unreadable > 0).then(|| {
+    let warning = (listed.unreadable > 0).then(|| {
         format!("the store has unreadable backups ({}), which may be newer; the log names them", listed.unreadable)
-    }));
-    let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
+    });
     Ok(SelectedBackup { manifest: catalogue::read(store, id).await?, warning })
-}
-
-/// Returns whether the cluster of `new` has replaced that of `old`, as after a restore. Clusters whose backups overlap in
-/// time run side by side, and so do branches. A cluster with a lower revision may have started empty after a disaster.
-fn supersedes(new: &Manifest, old: &Manifest, entries: &[Entry]) -> bool {
-    let times = |of: &Manifest| -> Vec<Timestamp> {
-        let backups = entries.iter().map(|entry| &entry.manifest);
-        backups.filter(|backup| backup.history() == of.history()).map(|backup| backup.taken).collect()
-    };
-    new.branch == old.branch && new.revision >= old.revision && times(new).iter().min() > times(old).iter().max()
 }
 
 /// Returns the newest matching backup of each cluster and branch.
@@ -215,21 +193,6 @@ mod tests {
             (BackupSelector { id: Some("30".into()), at_revision: Some(199), ..any() }, ""),
         ] {
             assert_eq!(ids(&choice, &entries), expected, "{choice:?}");
-        }
-    }
-
-    #[test]
-    fn cluster_supersedes_another_only_with_later_backups_and_no_lower_revision() {
-        let mut clone = entry(30, 300, "a");
-        clone.manifest.branch = Some("drill".into());
-        for (newest, oldest, wanted) in [
-            (entry(30, 200, "b"), "a", true),
-            (entry(30, 1, "b"), "a", false),
-            (entry(30, 300, "b"), "b", false),
-            (clone, "a", false),
-        ] {
-            let entries = [newest, entry(20, 200, "a"), entry(10, 1, oldest)];
-            assert_eq!(supersedes(&entries[0].manifest, &entries[1].manifest, &entries), wanted);
         }
     }
 

@@ -89,7 +89,13 @@ pub async fn take(
                 Some(_) if spec.accepts_older() => None,
                 _ => stop.run_until_cancelled(source::live_cluster(spec)).await.ok_or(Error::Stopped)?,
             };
-            return accept_existing(manifest, spec, live);
+            let existing = accept_existing(manifest, spec, live)?;
+            if !spec.is_idempotent {
+                stop.run_until_cancelled(transfer::check_parts(store, &existing.manifest))
+                    .await
+                    .ok_or(Error::Stopped)??;
+            }
+            return Ok(existing);
         }
         Err(catalogue::Error::Missing(_)) => {}
         Err(error) => return Err(error.into()),
