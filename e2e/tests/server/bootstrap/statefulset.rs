@@ -144,6 +144,10 @@ async fn recovery_applies_to_named_pod_once_per_id() {
     set.scale_down(0).await;
     set.replicas.store(3, Ordering::SeqCst);
     set.delete_volumes(0..1);
+    // Writes that the other pods acknowledge before the named one starts would be lost.
+    set.start(2..3);
+    set.wait_for_log(2, "waits for the pod of --recovery-ordinal").await;
+    set.stop(2).await;
     for (id, is_new) in [("--recovery-id=refused", false), ("--recovery-id=second", true)] {
         set.flags[1] = id;
         set.start(1..2);

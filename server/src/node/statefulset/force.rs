@@ -2,7 +2,8 @@
 //! new cluster, and only once.
 //!
 //! A volume records a request before the member acts on it. So a request that was refused or interrupted can't take
-//! effect later, when the volume's data may be stale.
+//! effect later, when the volume's data may be stale. The other pods wait for the named one, because they could
+//! otherwise regain their quorum, and acknowledge writes that it then discards.
 
 use std::fs::{self, File};
 use std::io;
@@ -47,10 +48,19 @@ impl Pod {
         let data_dir = DataDir::open(&config.data_dir)?;
         let has_data =
             data_dir.is_initialized() || data_dir.has_store() || database_to_import(&config.data_dir).is_some();
+        let named_marker = |id: &str| config.data_dir.join(format!("{NAMED_MARKER_PREFIX}{id}"));
         let forces = match &self.recovery {
-            Some((ordinal, _)) if *ordinal != self.ordinal => false,
+            Some((ordinal, id)) if *ordinal != self.ordinal => {
+                if has_data && !named_marker(id).exists() {
+                    let has_started = async |dial: &Dialer| self.check_started(*ordinal, config, dial).await;
+                    wait_with_data(config, metrics, "this pod waits for the pod of --recovery-ordinal", has_started)
+                        .await?;
+                }
+                create_marker(named_marker(id))?;
+                false
+            }
             Some((_, id)) => {
-                let is_new = create_marker(config.data_dir.join(format!("{NAMED_MARKER_PREFIX}{id}")))?;
+                let is_new = create_marker(named_marker(id))?;
                 if !is_new {
                     tracing::info!(id, "ignoring --recovery-id, because an earlier start has used it");
                 } else if !has_data {
@@ -75,22 +85,20 @@ impl Pod {
         Ok(forces)
     }
 
-    /// Waits until all other pods are empty, or one has data. Meanwhile it shows them that this one has data.
+    /// Fails until a pod responds. It has then recorded the request.
+    async fn check_started(&self, ordinal: usize, config: &Config, dial: &Dialer) -> Result<(), String> {
+        match self.probe_one(ordinal, dial, Timing::from_config(config).fetch).await {
+            plan::PodState::Unreachable => Err(format!(
+                "pod {ordinal} doesn't respond. To cancel the recovery, remove the chart's recovery values, and delete all pods"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Waits until all other pods are empty, or one has data.
     async fn has_only_volume(&self, config: &Config, metrics: &Arc<Metrics>) -> Result<bool, Error> {
-        let security = Security::load(config)?;
-        let sockets = Sockets::bind(config, &security).await?;
-        let decided = async {
-            let mut warnings = Warnings::default();
-            loop {
-                match self.try_has_only_volume(config, &security.peer_dialer).await {
-                    Ok(is_only) => return is_only,
-                    Err(reason) => warnings.log("--force-new-cluster waits until all other pods are empty", &reason),
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        };
-        let anonymous = ProcessId::new(Identity { cluster_id: 0, member_id: NO_MEMBER });
-        Ok(sockets.serve_peers_during(anonymous, sockets.serve_during(config, metrics, Waiting::Join, decided)).await)
+        let check = async |dial: &Dialer| self.try_has_only_volume(config, dial).await;
+        wait_with_data(config, metrics, "--force-new-cluster waits until all other pods are empty", check).await
     }
 
     /// The error is the reason to keep waiting.
@@ -99,6 +107,29 @@ impl Pod {
         let pods = self.probe(count, dial, Timing::from_config(config).fetch).await;
         plan::are_others_empty(self.ordinal, &pods).ok_or_else(|| format!("the pods are {pods:x?}. {ADVICE}"))
     }
+}
+
+/// Repeats `check` until it succeeds. Meanwhile it shows the other pods that this one has data.
+async fn wait_with_data<T>(
+    config: &Config,
+    metrics: &Arc<Metrics>,
+    warning: &'static str,
+    check: impl AsyncFn(&Dialer) -> Result<T, String>,
+) -> Result<T, Error> {
+    let security = Security::load(config)?;
+    let sockets = Sockets::bind(config, &security).await?;
+    let decided = async {
+        let mut warnings = Warnings::default();
+        loop {
+            match check(&security.peer_dialer).await {
+                Ok(result) => return result,
+                Err(reason) => warnings.log(warning, &reason),
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    let anonymous = ProcessId::new(Identity { cluster_id: 0, member_id: NO_MEMBER });
+    Ok(sockets.serve_peers_during(anonymous, sockets.serve_during(config, metrics, Waiting::Join, decided)).await)
 }
 
 /// Creates a file durably, and returns whether it is new. It is empty, so that it fits on a full disk.

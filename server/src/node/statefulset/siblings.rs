@@ -87,8 +87,8 @@ impl<'a> Siblings<'a> {
         let pods: Vec<_> = self.conflicts.iter().map(|(ordinal, id)| format!("pod {ordinal} (ID {id:x})")).collect();
         (!pods.is_empty()).then(|| {
             format!(
-                "another cluster than this pod's (ID {:x}) runs in {}. Keep the PVCs of one cluster, and delete the \
-                 other PVCs and their pods: see docs/bitnami.md",
+                "another cluster than this pod's (ID {:x}) runs in {}. This pod may have the only copy of its data. \
+                 Keep the PVCs of one cluster, and delete the other PVCs and their pods: see docs/bitnami.md",
                 self.raft.identity().cluster_id,
                 pods.join(", ")
             )
