@@ -333,7 +333,9 @@ mod tests {
         }
 
         async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-            self.log.read_vote().await
+            // The suite tests `leader_bounded_stream`, which needs the flag. Neither openraft nor this crate calls it.
+            let committed = self.log.wal.state().is_some_and(|state| state.vote_committed);
+            Ok(self.log.read_vote().await?.map(|vote| Vote { committed, ..vote }))
         }
 
         async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
