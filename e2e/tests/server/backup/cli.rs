@@ -7,7 +7,9 @@ use std::time::Duration;
 use etcd_client::PutOptions;
 use quorate_e2e::binaries::{self, Flavour};
 use quorate_e2e::client::ctl::{Ctl, Output};
+use quorate_e2e::client::health;
 use quorate_e2e::cluster::Cluster;
+use quorate_e2e::environment::link::Link;
 use quorate_e2e::port::Port;
 use quorate_e2e::process::Process;
 use quorate_e2e::wait::{self, Check};
@@ -429,4 +431,25 @@ async fn export_works_without_renameat2_support() {
     fixture.wrap("strace", &["--follow-forks", "--output=/dev/null", "--inject=renameat2:error=EINVAL:when=1"]);
     fixture.succeeds("export --output=@/exported.db").await;
     assert!(fixture.path("exported.db").exists());
+}
+
+#[tokio::test]
+async fn recorder_reports_its_lag_while_it_catches_up() {
+    let (cluster, port) = (start_member().await, Port::reserve().unwrap());
+    let (fixture, mut client) = (with_backup(&cluster).await, cluster.client().await.unwrap());
+    let link = Link::start(cluster.endpoints()[0].parse().unwrap()).await.unwrap();
+    let _recorder = fixture.record(&format!("--endpoints={} --listen={}", link.url(), port.address())).await;
+    link.cut();
+    for _ in 0..40 {
+        client.put("key", vec![0; 100_000], None).await.unwrap();
+    }
+    link.throttle(Some(100_000));
+    link.heal();
+    wait::until("the whole lag", WAIT_TIMEOUT, async || {
+        let (_, status) = health::get(port.address(), "/status").await?;
+        let lag = serde_json::from_str::<Value>(&status).unwrap()["lagRevisions"].as_i64();
+        Ok(if lag > Some(20) { Check::Ready(()) } else { Check::Pending(status) })
+    })
+    .await
+    .unwrap();
 }

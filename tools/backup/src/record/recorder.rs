@@ -1,5 +1,6 @@
 //! The recorder's main loop, with endpoint failover and graceful shutdown.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -121,6 +122,7 @@ impl Recorder {
         let mut tick = tokio::time::interval(interval);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut last_response = Instant::now();
+        let mut reporting = pin!(watch.report_revision(self.monitor.clone()));
         loop {
             tokio::select! {
                 () = stop.cancelled() => {
@@ -131,6 +133,7 @@ impl Recorder {
                     return Ok(WatchExit::Stopped);
                 }
                 written = self.uploads.upload_next() => self.on_upload_result(&written),
+                () = &mut reporting => {}
                 _ = tick.tick() => {
                     if last_response.elapsed() > STALL_TIMEOUT.max(3 * interval) {
                         return Err(Error::Timeout);

@@ -5,8 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use quorate_proto::etcdserverpb::{
-    LeaseTimeToLiveRequest, RangeRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
-    kv_client::KvClient, lease_client::LeaseClient, watch_client::WatchClient, watch_request::RequestUnion,
+    LeaseTimeToLiveRequest, RangeRequest, ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest,
+    WatchResponse, kv_client::KvClient, lease_client::LeaseClient, watch_client::WatchClient,
+    watch_request::RequestUnion,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -14,11 +15,14 @@ use tonic::metadata::MetadataValue;
 use tonic::{Request, Streaming};
 
 use super::Error;
+use super::status::RecorderMonitor;
 use crate::changes::Lease;
 use crate::etcd::{self, ClusterAccess, Session};
 
 /// Timeout for unary RPCs and for opening the watch.
 const RPC_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval between reads of the cluster's revision.
+const REVISION_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum size of one response. A fragment has about 2 MiB, unless a single value is larger.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of concurrent lease RPCs.
@@ -56,10 +60,7 @@ pub async fn cluster_id(members: &ClusterAccess) -> Result<u64, Error> {
 impl Member {
     pub(super) async fn connect(members: &ClusterAccess, endpoint: &str) -> Result<Self, Error> {
         let session = members.session(endpoint).await?;
-        // The read is linearizable, so a lagging member responds only after it has caught up.
-        let request = RangeRequest { key: Bytes::from_static(b"\0"), count_only: true, ..RangeRequest::default() };
-        let response = with_timeout(KvClient::new(session.transport()).range(request)).await?.into_inner();
-        let header = response.header.unwrap_or_default();
+        let header = current_header(&session).await?;
         Ok(Self { session, cluster_id: header.cluster_id, revision: header.revision })
     }
 
@@ -92,6 +93,23 @@ impl Watch {
         self.responses.message().await.map_err(Error::Rpc)?.ok_or(Error::StreamClosed)
     }
 
+    /// Reports the cluster's revision, which the headers of a lagging watch don't show. Never completes, and leaves
+    /// connection errors to the watch.
+    pub(super) fn report_revision(&self, monitor: RecorderMonitor) -> impl Future<Output = ()> + use<> {
+        monitor.on_received(self.revision);
+        let session = self.session.clone();
+        async move {
+            loop {
+                tokio::time::sleep(REVISION_INTERVAL).await;
+                match current_header(&session).await {
+                    Ok(header) => monitor.on_received(header.revision),
+                    Err(Error::Rpc(status)) if etcd::is_token_stale(&status) => drop(session.log_in().await),
+                    Err(_) => {}
+                }
+            }
+        }
+    }
+
     /// Requests a progress notification. Does nothing if the request channel is full.
     pub(super) fn request_progress(&self) {
         let request = WatchRequest { request_union: Some(RequestUnion::ProgressRequest(WatchProgressRequest {})) };
@@ -122,6 +140,12 @@ impl Watch {
         });
         stream::iter(requests).buffered(CONCURRENT_RPCS_MAX).try_collect().await
     }
+}
+
+/// The read is linearizable, so a lagging member responds only after it has caught up.
+async fn current_header(session: &Session) -> Result<ResponseHeader, Error> {
+    let request = RangeRequest { key: Bytes::from_static(b"\0"), count_only: true, ..RangeRequest::default() };
+    Ok(with_timeout(KvClient::new(session.transport()).range(request)).await?.into_inner().header.unwrap_or_default())
 }
 
 async fn with_timeout<T>(response: impl Future<Output = Result<T, tonic::Status>>) -> Result<T, Error> {
