@@ -51,6 +51,15 @@ async fn assert_cancelled(watch: &mut WatchStream, reason: &str) {
     assert_eq!((response.watch_id(), response.header().unwrap().revision()), (0, 1));
 }
 
+/// Clients reopen a stream only after `Unavailable`.
+async fn assert_must_log_in(watch: &mut WatchStream) {
+    let ended = tokio::time::timeout(WAIT_TIMEOUT, watch.message()).await.unwrap();
+    assert!(
+        matches!(&ended, Err(etcd_client::Error::GRpcStatus(status)) if status.code() == tonic::Code::Unavailable),
+        "{ended:?}"
+    );
+}
+
 #[tokio::test]
 async fn watcher_is_cancelled_only_when_its_user_loses_permission() {
     let simple = Cluster::builder(Flavour::Quorate, 1).flag("--bcrypt-cost=4").start().await.unwrap();
@@ -88,7 +97,7 @@ async fn enabling_auth_keeps_only_watchers_that_a_certificate_permits() {
     let mut anonymous = plain.client().await.unwrap();
     let mut watch = open_watch(&mut anonymous, "a", None).await;
     enable_auth(&mut anonymous, &[]).await;
-    assert_cancelled(&mut watch, "user name is empty").await;
+    assert_must_log_in(&mut watch).await;
 
     let mut secured = TlsCluster::prepare(Flavour::Quorate, 1, &[]).unwrap();
     secured.start().await.unwrap();
@@ -98,7 +107,7 @@ async fn enabling_auth_keeps_only_watchers_that_a_certificate_permits() {
     let (mut permitted, mut other) =
         (open_watch(&mut client, "a", None).await, open_watch(&mut client, "z", None).await);
     enable_auth(&mut client, &["a client"]).await;
-    assert_cancelled(&mut other, "permission denied").await;
+    assert_must_log_in(&mut other).await;
     let mut root = Client::connect([&url], Some(options.with_user("root", "secret"))).await.unwrap();
     root.put("a", "", None).await.unwrap();
     assert_eq!(next(&mut permitted).await.events().len(), 1);

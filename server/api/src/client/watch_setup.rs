@@ -53,16 +53,17 @@ impl Authorizer for ReadAuthorizer {
 
     fn recheck(&self, caller: &StreamContext, range: &Range) -> Result<(), Status> {
         let registry = self.0.store().auth();
-        let user = match caller.user.get() {
-            Some(name) => auth::Caller { name: name.clone(), revision: registry.revision() },
-            // The watcher was created while authentication was disabled.
-            None => {
-                let credentials = Credentials::from_parts(&caller.metadata, &caller.extensions);
-                self.0.authenticator().certificate_user(&credentials, &registry)
-            }
-        };
         let (key, range_end) = range.as_request();
-        user.check_read(&registry, key, range_end).map_err(status::auth)
+        if let Some(name) = caller.user.get() {
+            let user = auth::Caller { name: name.clone(), revision: registry.revision() };
+            return user.check_read(&registry, key, range_end).map_err(status::auth);
+        }
+        // The watcher was created while authentication was disabled, so a client with a password got no token. It logs
+        // in when it reopens the stream.
+        let credentials = Credentials::from_parts(&caller.metadata, &caller.extensions);
+        let user = self.0.authenticator().certificate_user(&credentials, &registry);
+        user.check_read(&registry, key, range_end)
+            .map_err(|_| Status::unavailable("etcdserver: authentication was enabled: log in and watch again"))
     }
 }
 

@@ -89,9 +89,7 @@ impl Authenticator {
             let caller = match &self.jwt {
                 Some(jwt) => match jwt.caller(token) {
                     // As in etcd, only the permission checks for keys look at the auth revision.
-                    Some(caller)
-                        if caller.revision < registry.revision() && !jwt.matches_password(token, &registry) =>
-                    {
+                    Some(caller) if caller.revision < registry.revision() && jwt.is_revoked(token, &registry) => {
                         return Err(status::auth(AuthError::OldRevision));
                     }
                     caller => caller,

@@ -168,10 +168,10 @@ impl Jwt {
         Some(Caller { name: claims.username, revision: (claims.revision as u64).max(1) })
     }
 
-    /// Returns true if the token shows that it was issued for its user's current password.
-    pub fn matches_password(&self, token: &str, registry: &AuthStore) -> bool {
+    /// Returns true if the token shows that it was issued for a former password. Those of other issuers never do.
+    pub fn is_revoked(&self, token: &str, registry: &AuthStore) -> bool {
         let Some(Claims { username, quorate_password_id: Some(id), .. }) = self.verify(token) else { return false };
-        password_id(&username, registry) == Some(id)
+        password_id(&username, registry) != Some(id)
     }
 
     /// Returns the claims if the signature is correct.
@@ -374,6 +374,8 @@ mod tests {
         assert_eq!(ours.caller(&token), None);
         let own = ours.sign("root", 1, None).unwrap();
         assert!(ours.caller(&own).is_some());
+        let is_revoked = |id| ours.is_revoked(&ours.sign("root", 1, id).unwrap(), &AuthStore::default());
+        assert!(is_revoked(Some("former".to_owned())) && !is_revoked(None));
         let (body, _) = own.rsplit_once('.').unwrap();
         for forged in
             [body, &format!("{body}."), "", "a.b.c", "eyJhbGciOiJub25lIn0.eyJ1c2VybmFtZSI6InJvb3QiLCJyZXZpc2lvbiI6MX0."]

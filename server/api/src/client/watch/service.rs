@@ -44,7 +44,7 @@ pub trait Authorizer: Send + Sync + 'static {
     /// Returns a number that changes whenever permissions may have changed. Each change must wake the hub's streams.
     fn version(&self) -> u64;
 
-    /// Checks whether an existing watcher may continue.
+    /// Checks whether an existing watcher may continue. `Unavailable` ends its stream, and other errors cancel it.
     fn recheck(&self, caller: &StreamContext, range: &Range) -> Result<(), Status>;
 }
 

@@ -15,7 +15,7 @@ use quorate_proto::served::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::served::etcdserverpb::watch_request::RequestUnion;
 use quorate_store::watch::{CreateError, Cursor, Delivery, Filters, Range, WatchBatch, WatchSpec};
 use tokio::time::{Instant, Sleep};
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 use super::send_timer::SendTimer;
 use super::service::Shared;
@@ -100,7 +100,8 @@ impl Session {
                 self.cursor.hub().counters().add_pending_events(-(response.events.len() as i64));
                 return Ok(Some(response));
             }
-            if self.cancel_unauthorized(&mut Vec::new()) || self.send_requested_progress() || self.send_due_progress() {
+            if self.cancel_unauthorized(&mut Vec::new())? || self.send_requested_progress() || self.send_due_progress()
+            {
                 continue;
             }
             if self.cursor.has_work() {
@@ -133,7 +134,7 @@ impl Session {
             Status::unavailable(format!("etcdserver: {error}"))
         })?;
         // The store publishes permissions before events, so this check covers every change that precedes the events.
-        self.cancel_unauthorized(&mut batches);
+        self.cancel_unauthorized(&mut batches)?;
         self.queue(batches);
         if self.responses.is_empty() {
             tokio::task::yield_now().await;
@@ -167,14 +168,20 @@ impl Session {
 
     /// Cancels the watchers that have lost their permission, and removes their events from `unsent`. Returns whether
     /// there were any.
-    fn cancel_unauthorized(&mut self, unsent: &mut Vec<WatchBatch>) -> bool {
+    fn cancel_unauthorized(&mut self, unsent: &mut Vec<WatchBatch>) -> Result<bool, Status> {
         let Shared { authorizer, header, .. } = &*self.shared;
         let version = authorizer.version();
         if std::mem::replace(&mut self.authorized_version, version) == version {
-            return false;
+            return Ok(false);
         }
-        let refusal = |(id, range)| Some((id, go_status::describe(&authorizer.recheck(&self.caller, range).err()?)));
-        let refused: BTreeMap<i64, String> = self.cursor.ranges().filter_map(refusal).collect();
+        let mut refused = BTreeMap::new();
+        for (id, range) in self.cursor.ranges() {
+            let Err(refusal) = authorizer.recheck(&self.caller, range) else { continue };
+            if refusal.code() == Code::Unavailable {
+                return Err(refusal);
+            }
+            refused.insert(id, go_status::describe(&refusal));
+        }
         let mut first_withheld = HashMap::new();
         unsent.retain(|batch| match batch {
             WatchBatch::Events { watch_id, events, .. } if refused.contains_key(watch_id) => {
@@ -190,7 +197,7 @@ impl Session {
             let revision = first_withheld.get(&id).map_or(delivered, |first| first - 1);
             self.responses.push_back(pb::WatchResponse { cancel_reason, ..responses::canceled(header, id, revision) });
         }
-        has_refused
+        Ok(has_refused)
     }
 
     fn queue(&mut self, batches: Vec<WatchBatch>) {
