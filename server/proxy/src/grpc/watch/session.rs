@@ -287,7 +287,7 @@ impl Session {
     }
 
     fn message(&self, watch_id: i64, revision: i64) -> pb::WatchResponse {
-        let header = self.header.map(|header| pb::ResponseHeader { revision, ..header });
+        let header = Some(pb::ResponseHeader { revision, ..self.header.unwrap_or_default() });
         pb::WatchResponse { header, watch_id, ..Default::default() }
     }
 }
