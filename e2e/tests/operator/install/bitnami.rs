@@ -155,7 +155,9 @@ async fn secrets_tls_and_metrics_values_are_rendered() {
 
 #[tokio::test]
 async fn recovery_needs_existing_pod_and_id() {
-    let render = async |recovery| template(&json!({"replicaCount": 3, "recovery": recovery}), QUORATE_IMAGE).await;
+    let render = async |recovery| {
+        template(&json!({"service": {"port": 2379}, "replicaCount": 3, "recovery": recovery}), QUORATE_IMAGE).await
+    };
     let rendered = render(json!({"ordinal": 0, "id": 20_270_131})).await.success().unwrap();
     assert_contains(&rendered, &["- --recovery-ordinal=0\n", "- --recovery-id=20270131\n"]);
     assert!(!render(json!(null)).await.success().unwrap().contains("--recovery"));
@@ -238,7 +240,8 @@ async fn secret_opens_data_after_reinstall_recovery_new_value_and_render() {
     let kubernetes = Kubernetes::builder().image(Image::Server).start().await.unwrap();
     let kubectl =
         async |line: &str| kubernetes.kubectl(&line.split(' ').collect::<Vec<_>>()).await.unwrap().success().unwrap();
-    let parent = parent_chart(&json!({"image": {"pullPolicy": "Never"}, "readinessProbe": {"periodSeconds": 1}}));
+    let parent = parent_chart(&json!({"service": {"port": 2379}, "image": {"pullPolicy": "Never"},
+        "readinessProbe": {"periodSeconds": 1}}));
     let helm = async |verb: &str, values: &str| {
         let overrides = format!("--set={QUORATE_IMAGE},{values}");
         kubernetes.helm(&[verb, "app", parent.path().to_str().unwrap(), &overrides]).await.unwrap().success().unwrap()
