@@ -30,8 +30,10 @@ pub enum Request {
 pub enum Notification {
     /// Changes, each with its revision.
     Changes(Vec<(i64, Change)>),
-    /// A progress notification, or the header of another response: all events up to this revision were delivered.
+    /// A progress notification, or the header of events: all events up to this revision were delivered.
     Progress(i64),
+    /// The header of the response to a creation: the watcher has no events up to this revision.
+    Created(i64),
     /// The watcher's next revision is compacted. This is the compact revision.
     Compacted(i64),
     /// The member's store is corrupt. The watcher can resume on another member.
@@ -118,7 +120,7 @@ fn handle_request(
             match cursor.watch(0, interest) {
                 Ok(created) => {
                     watches.insert(created.watch_id, watch);
-                    notify(watch, Notification::Progress(created.revision));
+                    notify(watch, Notification::Created(created.revision));
                 }
                 Err(error) => notify(watch, Notification::Failed(error.to_string())),
             }

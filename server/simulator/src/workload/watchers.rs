@@ -213,6 +213,13 @@ impl Watcher {
                     Ok(false)
                 }
             },
+            // The watcher stays at its start revision, which a compaction may still pass, as in etcd.
+            Notification::Created(revision) => {
+                let start = self.next;
+                let checked = self.check_notification(Notification::Progress(revision), history);
+                self.next = start;
+                checked
+            }
             Notification::Corrupt => Ok(true),
             Notification::Compacted(revision) if *next < revision && revision <= history.compacted() => {
                 *next = revision;
