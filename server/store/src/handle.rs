@@ -30,7 +30,7 @@ use super::size::Size;
 use super::snapshot::store_dir::StoreDir;
 use super::state::meta;
 use super::watch::Hub;
-use super::{kv, open};
+use super::{kv, open, partial};
 
 /// Gives read access to the store. Clones are cheap and refer to the same store.
 #[derive(Clone)]
@@ -72,6 +72,7 @@ impl Store {
         store_dir: Option<StoreDir>,
     ) -> Result<(Self, Writer), Error> {
         let state = open::restore(backend)?;
+        partial::remove(&*state.backend)?;
         let checksums = Checksums::restore(&*state.backend, state.applied.index)?;
         let shared = Shared::new(state, checksums, options, store_dir);
         let hub = Hub::new(shared.options.watch.clone(), shared.revision());
@@ -222,7 +223,7 @@ impl Store {
 
     /// Returns a hash of all rows that log entries write: keys, leases, members, alarms, users and roles.
     pub fn hash(&self) -> Result<u32, Error> {
-        self.observe_hash(false, || kv::hash::hash(&self.shared))
+        self.observe_hash(false, || self.shared.with_snapshot(kv::hash::hash))
     }
 
     fn observe_hash<T>(&self, up_to_revision: bool, hash: impl FnOnce() -> T) -> T {

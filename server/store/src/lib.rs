@@ -26,6 +26,7 @@ mod observer;
 mod open;
 pub mod operation;
 mod options;
+mod partial;
 pub mod policy;
 pub mod repair;
 mod shared;

@@ -18,12 +18,13 @@ use super::error::Error;
 use super::integrity::terms::TermHistory;
 use super::kv::index::{Builder, RestoredRow};
 use super::kv::row::{KeyValueRef, RowKey};
+use super::partial;
 use super::policy::Policy;
 use super::size::row_bytes;
 use super::state::{State, meta};
 
 /// Builds the state by reading every row once. The key index, the keys of each lease and the size of the rows exist
-/// only in memory.
+/// only in memory. Ignores [partial] rows.
 pub(super) fn restore(backend: Arc<dyn Backend>) -> Result<State, Error> {
     let mut state = State::new(backend.clone());
     let applied = restore_meta(&mut state, &*backend)?;
@@ -82,7 +83,8 @@ fn restore_keys(state: &mut State, backend: &dyn Backend) -> Result<(), Error> {
     // The lease of each key, as of its newest row. Almost empty if few keys have leases.
     let mut leased: HashMap<Bytes, i64> = HashMap::new();
     let mut index = Builder::default();
-    for_each(backend, Family::Key, |key, value| {
+    let end = partial::start(backend)?;
+    for_each_before(backend, Family::Key, end.as_ref().map(|end| &end[..]), |key, value| {
         let (Some(row), Some(pair)) = (RowKey::parse(key), KeyValueRef::parse(value)) else {
             return Err(corrupt(Family::Key));
         };
@@ -161,10 +163,19 @@ fn restore_auth(state: &mut State, backend: &dyn Backend) -> Result<(), Error> {
 pub(super) fn for_each(
     view: &(impl View + ?Sized),
     family: Family,
+    each: impl FnMut(&[u8], &[u8]) -> Result<(), Error>,
+) -> Result<(), Error> {
+    for_each_before(view, family, None, each)
+}
+
+fn for_each_before(
+    view: &(impl View + ?Sized),
+    family: Family,
+    end: Option<&[u8]>,
     mut each: impl FnMut(&[u8], &[u8]) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let mut failure = None;
-    view.scan(family, &[], None, &mut |key, value| match each(key, value) {
+    view.scan(family, &[], end, &mut |key, value| match each(key, value) {
         Ok(()) => ControlFlow::Continue(()),
         Err(error) => {
             failure = Some(error);

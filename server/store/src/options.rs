@@ -16,6 +16,9 @@ pub struct Options {
     pub cache_bytes: usize,
     /// Size of one memtable of key rows in bytes. Up to three may exist at a time.
     pub write_buffer_bytes: usize,
+    /// Memory that the changes of one revision may take. A larger revision is stored in parts, and watchers read it
+    /// from the history.
+    pub revision_buffer_bytes: usize,
     /// Maximum number of files that RocksDB keeps open.
     pub max_open_files: i32,
     /// Number of rows that a compaction reads at once. It removes them in smaller steps.
@@ -39,6 +42,7 @@ impl Default for Options {
         Self {
             cache_bytes: 64 << 20,
             write_buffer_bytes: 16 << 20,
+            revision_buffer_bytes: 16 << 20,
             max_open_files: 1024,
             // Defaults of etcd's `--compaction-batch-limit` and `--compaction-sleep-interval`.
             compaction_batch_rows: 1000,

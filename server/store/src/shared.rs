@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use super::alarm::Alarms;
 use super::apply::{Awaited, Rules};
 use super::auth::{AuthStore, Tokens};
+use super::backend::View;
 use super::cluster::Cluster;
 use super::error::Error;
 use super::integrity::checksums::Checksums;
@@ -97,6 +98,15 @@ impl Shared {
         self.state.try_read_for(TRY_READ_TIMEOUT)
     }
 
+    /// Calls `read` with a snapshot of all rows. It is taken under the state lock, so it has no partial revision.
+    pub(super) fn with_snapshot<T>(&self, read: impl FnOnce(&dyn View) -> T) -> T {
+        let state = self.read();
+        let backend = state.backend.clone();
+        let snapshot = backend.snapshot();
+        drop(state);
+        read(&*snapshot)
+    }
+
     /// Locks the state for changes. A caller that changes a value copied by [`Shared::publish`] must call that function
     /// before it unlocks the state.
     pub(super) fn write(&self) -> RwLockWriteGuard<'_, State> {
@@ -113,7 +123,7 @@ impl Shared {
     }
 
     /// Requests a restart of the member if `error` means that the disk is full. The in-memory state is then ahead of
-    /// the stored rows, so the store must be reopened. This doesn't wait for free space, because the caller holds the
+    /// the stored rows, so the store must be reopened. This doesn't wait for free space, because the caller may hold the
     /// state lock and would block all readers.
     pub(super) fn restart_if_full(&self, error: &Error) {
         if error.is_out_of_space() {

@@ -1,4 +1,4 @@
-//! Checks that applying and replaying entries needs no memory for what they only read.
+//! Checks that applying and replaying entries needs little memory, whatever they read or change.
 
 use std::time::Duration;
 
@@ -87,4 +87,25 @@ async fn follower_catches_up_on_small_entries_with_large_effects_in_little_memor
     cluster.launch(2).unwrap();
     cluster.member(2).ready().await.unwrap();
     check_peak(&mut cluster, 2).await;
+}
+
+#[tokio::test]
+#[ignore = "needs time"]
+async fn revision_larger_than_memory_is_applied_beside_watchers() {
+    let (mut cluster, mut client) = start().await;
+    for key in 1..VALUES {
+        client.put(format!("data/{key}"), vec![1; VALUE_BYTES], None).await.unwrap();
+    }
+    cluster.kill_all().unwrap();
+    cluster.launch_all().await.unwrap();
+    let mut client = cluster.members()[0].client().await.unwrap();
+    let mut watch = client.watch("done", None).await.unwrap();
+
+    let keep = |key| TxnOp::put(format!("data/{key}"), "", Some(PutOptions::new().with_ignore_value()));
+    let puts: Vec<_> = (0..VALUES / 2).map(keep).chain([TxnOp::put("done", "", None)]).collect();
+    // On a slow machine, the request times out before it is applied.
+    let _ = client.txn(Txn::new().and_then(puts)).await;
+    check_peak(&mut cluster, 1).await;
+    while watch.message().await.unwrap().unwrap().events().is_empty() {}
+    check_peak(&mut cluster, 0).await;
 }

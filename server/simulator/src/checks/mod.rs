@@ -93,7 +93,7 @@ impl Checks {
         if after == through {
             return Ok(());
         }
-        let frames = store.events(after + 1, through, usize::MAX).map_err(|error| error.to_string())?;
+        let frames = store.events(after + 1, through, usize::MAX, &|_| true).map_err(|error| error.to_string())?;
         // A member may apply and compact a revision in the same step, which removes some of its changes.
         let after = after.max(store.compact_revision()).min(through);
         let (compacted, complete): (Vec<_>, Vec<_>) = frames.iter().partition(|frame| frame.revision <= after);

@@ -76,7 +76,15 @@ impl recovery::Host for Host {
             batch_bytes: 1 << (kernel::random() % 12),
         };
         let compaction_hashes = self.config.feature_gates.enabled(Gate::CompactHashCheck);
-        store::Options { engine: Arc::new(self.engine.clone()), watch, compaction_hashes, ..store::Options::default() }
+        // Some processes store every revision with two changes in parts.
+        let revision_buffer_bytes = 256 << (kernel::random() % 8);
+        store::Options {
+            engine: Arc::new(self.engine.clone()),
+            watch,
+            revision_buffer_bytes,
+            compaction_hashes,
+            ..store::Options::default()
+        }
     }
 
     fn open_wal(&self, dir: &Path) -> Result<(Wal, wal::Recovered), wal::Error> {

@@ -1,6 +1,7 @@
 //! RBAC checks at apply time, against the auth state as of the request's Raft entry.
 
-use bytes::Bytes;
+use std::collections::BTreeSet;
+
 use quorate_proto::served::etcdserverpb as pb;
 
 use crate::auth::{AuthError, AuthStore, Caller};
@@ -17,12 +18,19 @@ pub(super) fn authorize(
     if !auth_store.enabled() {
         return Ok(());
     }
-    let keys_of = |lease: i64| -> Vec<Bytes> { state.leases.keys(lease) };
+    // A put needs write permission for all keys of its lease. Thousands of puts can name one lease, so check it once.
+    let mut checked = BTreeSet::new();
+    let mut check_lease = |id| {
+        if !checked.insert(id) || caller.check_admin(auth_store).is_ok() {
+            return Ok(());
+        }
+        caller.check_write_all(auth_store, state.leases.keys(id))
+    };
     if let Some(request) = &request.put {
-        return caller.check_put(auth_store, request, &keys_of);
+        return caller.check_put(auth_store, request, &mut check_lease);
     }
     if let Some(request) = &request.txn {
-        return caller.check_txn(auth_store, request, &keys_of);
+        return caller.check_txn(auth_store, request, &mut check_lease);
     }
     if let Some(request) = &request.delete_range {
         return caller.check_delete(auth_store, request);
@@ -35,7 +43,7 @@ pub(super) fn authorize(
     }
     if let Some(request) = &request.lease_revoke {
         caller.check_authenticated(auth_store)?;
-        return caller.check_write_all(auth_store, &keys_of(request.id));
+        return caller.check_write_all(auth_store, state.leases.keys(request.id));
     }
     if request.compaction.is_some() || changes_auth(request) {
         return caller.check_admin(auth_store);

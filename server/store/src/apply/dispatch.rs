@@ -147,7 +147,7 @@ fn check(state: &State, rules: Rules, caller: &Caller, request: &pb::InternalRaf
     if !rules.is_etcd() {
         authorize(state, &state.auth.for_apply(&caller.name), caller, request)?;
     } else if rules.combines_alarms() || !(is_raised(pb::AlarmType::Corrupt) || is_raised(pb::AlarmType::Nospace)) {
-        Authorizer { state, rules, caller }.request(request)?;
+        Authorizer { state, rules, caller, checked_leases: Default::default() }.request(request)?;
     }
     Ok(())
 }

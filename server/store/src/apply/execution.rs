@@ -14,6 +14,7 @@ use crate::kv::revision::Revision;
 use crate::kv::row::{KeyValueRef, RowKey, key_range};
 use crate::kv::{ReadSource, Selection};
 use crate::observer::OpCounts;
+use crate::partial;
 use crate::policy::quotas::Exceeded;
 use crate::size::row_bytes;
 use crate::state::{State, meta};
@@ -34,17 +35,32 @@ pub(super) struct Execution<'a> {
     pub(super) frames: Vec<Arc<Frame>>,
     /// Operation counts of this batch, for metrics.
     pub(super) counts: OpCounts,
-    /// Index and row checksum ([`checksums::hash_rows`]) of each applied entry.
+    /// Index and row checksum ([`checksums::hash_row`]) of each applied entry.
     pub(super) checksums: Vec<(u64, u64)>,
     /// The quotas that have refused requests of this batch, for the log.
     pub(super) exceeded: Vec<Exceeded>,
-    /// Events of the entry that is being applied. They share one main revision.
+    /// Whether the last entry has stored rows [in parts](partial). Its revision then has no frame, and ends the batch.
+    pub(super) is_partly_stored: bool,
+    /// The first revision that this batch can write.
+    first_revision: i64,
+    revision_buffer_bytes: usize,
+    changes: Changes,
+}
+
+/// The key changes of the entry that is being applied. They share one main revision.
+#[derive(Default)]
+struct Changes {
+    count: i64,
+    checksum: u64,
+    /// The events whose rows aren't stored yet, and their memory.
     events: Vec<Event>,
+    bytes: usize,
 }
 
 impl<'a> Execution<'a> {
-    pub(super) fn new(state: &'a mut State, rules: Rules) -> Self {
+    pub(super) fn new(state: &'a mut State, rules: Rules, revision_buffer_bytes: usize) -> Self {
         Self {
+            first_revision: state.revision + 1,
             state,
             rules,
             index: 0,
@@ -55,37 +71,40 @@ impl<'a> Execution<'a> {
             counts: OpCounts::default(),
             checksums: Vec::new(),
             exceeded: Vec::new(),
-            events: Vec::new(),
+            is_partly_stored: false,
+            revision_buffer_bytes,
+            changes: Changes::default(),
         }
     }
 
     /// Returns the revision for a response header: the next revision if the current entry has written a key, otherwise
     /// the current revision.
     pub(super) fn revision(&self) -> i64 {
-        self.state.revision + i64::from(!self.events.is_empty())
+        self.state.revision + i64::from(self.changes.count > 0)
     }
 
     /// Finishes the current entry. If it has changed keys, its changes become one revision.
     pub(super) fn finish_entry(&mut self) {
-        // Each event adds exactly one row to the batch, so this entry's rows are the last `events.len()`.
-        let earlier = self.batch.rows.len() - self.events.len();
-        self.checksums.push((self.index, checksums::hash_rows(&self.batch.rows[earlier..])));
-        if self.events.is_empty() {
+        let Changes { count, checksum, events, bytes: _ } = mem::take(&mut self.changes);
+        self.checksums.push((self.index, checksum));
+        if count == 0 {
             return;
         }
         self.state.revision += 1;
-        let events = mem::take(&mut self.events).into_boxed_slice();
-        let frame = Frame { revision: self.state.revision, events };
+        if self.is_partly_stored {
+            return partial::unmark(&mut self.batch);
+        }
+        let frame = Frame { revision: self.state.revision, events: events.into_boxed_slice() };
         self.bytes += frame.cost();
         self.frames.push(Arc::new(frame));
     }
 
     fn next_revision(&self) -> Revision {
-        Revision::new(self.state.revision + 1, self.events.len() as i64)
+        Revision::new(self.state.revision + 1, self.changes.count)
     }
 
     /// Writes a new version of a key.
-    pub(super) fn put_key(&mut self, key: &[u8], value: &[u8], lease: i64) {
+    pub(super) fn put_key(&mut self, key: &[u8], value: &[u8], lease: i64) -> Result<(), Error> {
         let at = self.next_revision();
         self.state.quotas.record(&self.state.index, key, Some(value.len() as u64));
         let (version, replaced) = self.state.index.put(key, at, value.len());
@@ -100,18 +119,20 @@ impl<'a> Execution<'a> {
         };
         let kv = pair.encode();
         self.state.leases.attach(key, lease);
-        self.state.adjust_size(row_bytes(Family::Key, RowKey::put(at).as_bytes().len(), kv.len()));
-        self.batch.rows.push((RowKey::put(at), kv.clone()));
         let create = version.version == 1;
-        self.events.push(Event { kind: Kind::Put, key: kv.slice(key_range(key)), kv, create, prev });
+        self.push(
+            RowKey::put(at),
+            kv.clone(),
+            Event { kind: Kind::Put, key: kv.slice(key_range(key)), kv, create, prev },
+        )
     }
 
-    /// Deletes a key. Returns false if the key doesn't exist.
-    pub(super) fn delete_key(&mut self, key: &[u8]) -> bool {
+    /// Deletes a key, if it exists.
+    pub(super) fn delete_key(&mut self, key: &[u8]) -> Result<(), Error> {
         let at = self.next_revision();
         self.state.quotas.record(&self.state.index, key, None);
         let Some(deleted) = self.state.index.delete(key, at) else {
-            return false;
+            return Ok(());
         };
         let prev = self.prev_revision(key, Some(deleted));
         self.state.leases.detach(key);
@@ -120,10 +141,29 @@ impl<'a> Execution<'a> {
         let kv = KeyValueRef { key, mod_revision: at.main, ..KeyValueRef::default() }.encode();
         let key_at = key_range(key);
         let row = kv.slice(..key_at.end);
-        self.state.adjust_size(row_bytes(Family::Key, RowKey::tombstone(at).as_bytes().len(), row.len()));
-        self.batch.rows.push((RowKey::tombstone(at), row));
-        self.events.push(Event { kind: Kind::Delete, key: kv.slice(key_at), kv, create: false, prev });
-        true
+        self.push(
+            RowKey::tombstone(at),
+            row,
+            Event { kind: Kind::Delete, key: kv.slice(key_at), kv, create: false, prev },
+        )
+    }
+
+    /// Adds a change to the current revision. Stores the pending rows if they take too much memory.
+    fn push(&mut self, key: RowKey, row: Bytes, event: Event) -> Result<(), Error> {
+        self.state.adjust_size(row_bytes(Family::Key, key.as_bytes().len(), row.len()));
+        let changes = &mut self.changes;
+        changes.count += 1;
+        changes.checksum = changes.checksum.wrapping_add(checksums::hash_row(&key, &row));
+        changes.bytes += event.cost();
+        changes.events.push(event);
+        self.batch.rows.push((key, row));
+        if changes.bytes <= self.revision_buffer_bytes {
+            return Ok(());
+        }
+        changes.events.clear();
+        changes.bytes = 0;
+        self.is_partly_stored = true;
+        partial::write(&*self.state.backend, self.first_revision, mem::take(&mut self.batch.rows))
     }
 
     /// Returns the revision of an event's `prev_kv`. As in etcd, this is the key's version before the transaction, even

@@ -49,7 +49,7 @@ pub(super) fn put_checked(exec: &mut Execution<'_>, request: &pb::PutRequest) ->
     }
     exec.counts.puts += 1;
     exec.counts.put_bytes += (request.key.len() + value.len()) as u64;
-    exec.put_key(&request.key, value, lease);
+    exec.put_key(&request.key, value, lease)?;
     let prev_kv = if returns_old { old.map(Into::into) } else { None };
     Ok(pb::PutResponse { header: header(exec.revision()), prev_kv })
 }
@@ -77,9 +77,8 @@ pub(super) fn delete_range(
                 prev_revisions.push(version.modified);
             }
         });
-        for key in keys {
-            deleted += i64::from(exec.delete_key(&key));
-        }
+        deleted += keys.len() as i64;
+        keys.iter().try_for_each(|key| exec.delete_key(key))?;
     }
     let prev_kvs = exec.rows(&prev_revisions)?.into_iter().map(Into::into).collect();
     Ok(pb::DeleteRangeResponse { header: header(exec.revision()), deleted, prev_kvs })

@@ -41,11 +41,10 @@ pub(super) fn revoke(
         return Err(RequestError::LeaseNotFound.into());
     };
     exec.counts.revoked += 1;
-    for key in exec.state.leases.keys(id) {
+    for key in exec.state.leases.remove(id) {
         exec.counts.deletes += 1;
-        exec.delete_key(&key);
+        exec.delete_key(&key)?;
     }
-    exec.state.leases.remove(id);
     exec.write_row(Family::Lease, row_key(id), None, Some(row.len()));
     Ok(pb::LeaseRevokeResponse { header: header(exec.revision()) })
 }

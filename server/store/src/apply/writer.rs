@@ -71,7 +71,7 @@ impl Writer {
         let mut outcomes = Vec::with_capacity(entries.len());
         let mut entries = entries.into_iter();
         while entries.len() > 0 {
-            self.apply_batch(&mut entries, &mut outcomes)?;
+            self.apply_batch(&mut entries, &mut outcomes).inspect_err(|error| self.shared.restart_if_full(error))?;
         }
         Ok(outcomes)
     }
@@ -82,7 +82,8 @@ impl Writer {
         let mut state = self.shared.write();
         let (compacted_before, revision_before) = (state.compacted, state.revision);
         let mut is_new_term = false;
-        let mut execution = Execution::new(&mut state, *self.shared.rules.lock());
+        let mut execution =
+            Execution::new(&mut state, *self.shared.rules.lock(), self.shared.options.revision_buffer_bytes);
         let mut failed = Vec::new();
         for Entry { position, payload } in entries {
             execution.index = position.index;
@@ -110,7 +111,7 @@ impl Writer {
             execution.finish_entry();
             execution.state.applied = position;
             is_new_term |= execution.state.terms.add(position);
-            if execution.bytes >= WRITE_BATCH_BYTES {
+            if execution.bytes >= WRITE_BATCH_BYTES || execution.is_partly_stored {
                 break;
             }
         }
@@ -119,18 +120,22 @@ impl Writer {
             execution.write_meta(meta::TERMS, Some(terms));
         }
         self.write_progress(&mut execution);
-        let Execution { batch, frames, counts, exceeded, .. } = execution;
+        let Execution { batch, frames, counts, exceeded, is_partly_stored, .. } = execution;
+        let without_frame = is_partly_stored.then_some(state.revision);
         debug_assert!(
-            frames.iter().map(|frame| frame.revision).eq(revision_before + 1..=state.revision),
+            frames.iter().map(|frame| frame.revision).chain(without_frame).eq(revision_before + 1..=state.revision),
             "each new revision is published once and completely"
         );
-        state.backend.write(batch).inspect_err(|error| self.shared.restart_if_full(error))?;
+        state.backend.write(batch)?;
         self.shared.publish(&state);
         let compacts = state.compacted != compacted_before;
         drop(state);
         self.shared.notify(|observer| observer.on_batch(&counts));
         if !frames.is_empty() {
             self.hub.publish(frames);
+        }
+        if let Some(revision) = without_frame {
+            self.hub.reset(revision);
         }
         if compacts {
             self.compactor.wake();

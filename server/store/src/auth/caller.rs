@@ -61,14 +61,13 @@ impl Caller {
         self.check(auth_store, |permissions| permissions.write.cover(key, range_end))
     }
 
-    /// Checks every compare and every operation in both branches, including nested transactions. `keys_of` returns the
-    /// keys that are attached to a lease. To attach a key to a lease, the caller needs write permission for all keys
-    /// that are already attached to it.
+    /// Checks every compare and every operation in both branches, including nested transactions. `check_lease` decides
+    /// whether the caller may attach a key to a lease.
     pub fn check_txn(
         &self,
         auth_store: &AuthStore,
         request: &pb::TxnRequest,
-        keys_of: &impl Fn(i64) -> Vec<Bytes>,
+        check_lease: &mut impl FnMut(i64) -> Result<(), AuthError>,
     ) -> Result<(), AuthError> {
         if !auth_store.enabled() {
             return Ok(());
@@ -79,9 +78,9 @@ impl Caller {
         for op in request.success.iter().chain(&request.failure) {
             match &op.request {
                 Some(Op::RequestRange(range)) => self.check_read(auth_store, &range.key, &range.range_end)?,
-                Some(Op::RequestPut(put)) => self.check_put(auth_store, put, keys_of)?,
+                Some(Op::RequestPut(put)) => self.check_put(auth_store, put, check_lease)?,
                 Some(Op::RequestDeleteRange(range)) => self.check_delete(auth_store, range)?,
-                Some(Op::RequestTxn(nested)) => self.check_txn(auth_store, nested, keys_of)?,
+                Some(Op::RequestTxn(nested)) => self.check_txn(auth_store, nested, check_lease)?,
                 None => {}
             }
         }
@@ -92,14 +91,14 @@ impl Caller {
         &self,
         auth_store: &AuthStore,
         request: &pb::PutRequest,
-        keys_of: &impl Fn(i64) -> Vec<Bytes>,
+        check_lease: &mut impl FnMut(i64) -> Result<(), AuthError>,
     ) -> Result<(), AuthError> {
         if !auth_store.enabled() {
             return Ok(());
         }
         self.check_write(auth_store, &request.key, &[])?;
         if request.lease != 0 {
-            self.check_write_all(auth_store, &keys_of(request.lease))?;
+            check_lease(request.lease)?;
         }
         if request.prev_kv { self.check_read(auth_store, &request.key, &[]) } else { Ok(()) }
     }
@@ -113,8 +112,12 @@ impl Caller {
         keys.iter().try_for_each(|key| self.check_read(auth_store, key, &[]))
     }
 
-    pub fn check_write_all(&self, auth_store: &AuthStore, keys: &[Bytes]) -> Result<(), AuthError> {
-        keys.iter().try_for_each(|key| self.check_write(auth_store, key, &[]))
+    pub fn check_write_all<'k>(
+        &self,
+        auth_store: &AuthStore,
+        keys: impl IntoIterator<Item = &'k Bytes>,
+    ) -> Result<(), AuthError> {
+        keys.into_iter().try_for_each(|key| self.check_write(auth_store, key, &[]))
     }
 
     fn check(&self, auth_store: &AuthStore, covered: impl FnOnce(&Permissions) -> bool) -> Result<(), AuthError> {

@@ -87,7 +87,7 @@ pub struct Batch {
     pub rows: Vec<(RowKey, Bytes)>,
     /// Rows of [`Family::Key`] that compaction removes.
     pub removed: Vec<RowKey>,
-    /// Changes of the other column families; `None` removes the row.
+    /// Changes of all other rows; `None` removes the row.
     pub others: Vec<(Family, Bytes, Option<Bytes>)>,
 }
 

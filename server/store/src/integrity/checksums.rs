@@ -7,7 +7,6 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
 use twox_hash::XxHash3_64;
 
 use crate::backend::{Family, View};
@@ -40,11 +39,9 @@ pub struct Checksums {
     recent: VecDeque<u64>,
 }
 
-/// Hashes the key rows that one Raft entry wrote. The result is added to the store's running checksum.
-pub(crate) fn hash_rows(rows: &[(RowKey, Bytes)]) -> u64 {
-    let each =
-        rows.iter().map(|(key, value)| XxHash3_64::oneshot_with_seed(XxHash3_64::oneshot(key.as_bytes()), value));
-    each.fold(0, u64::wrapping_add)
+/// Hashes a key row. The result is added to the store's running checksum.
+pub(crate) fn hash_row(key: &RowKey, value: &[u8]) -> u64 {
+    XxHash3_64::oneshot_with_seed(XxHash3_64::oneshot(key.as_bytes()), value)
 }
 
 impl Checksums {

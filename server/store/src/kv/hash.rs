@@ -216,9 +216,7 @@ impl<F: Fn(&mut dyn FnMut(&State) -> Result<(), Error>) -> Result<(), Error>> Ro
 
 /// Returns the CRC-32C of all rows except the store's metadata. The removal of compacted rows changes it, so it is only
 /// useful for tests and inspection.
-pub(crate) fn hash(shared: &Shared) -> Result<u32, Error> {
-    let backend = shared.read().backend.clone();
-    let snapshot = backend.snapshot();
+pub(crate) fn hash(snapshot: &dyn View) -> Result<u32, Error> {
     let mut hash = 0;
     for family in [
         Family::Alarm,

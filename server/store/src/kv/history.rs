@@ -13,15 +13,21 @@ use crate::{
     Store,
     backend::Family,
     error::Error,
-    watch::{self, Event, Frame, History, Kind},
+    watch::{self, Event, Frame, History, KeyFilter, Kind},
 };
 
 /// Maximum number of keys scanned by [`History::next_change`]. This takes about 0.1 ms.
 const MAX_SCANNED_KEYS: usize = 16 << 10;
 
 impl History for Store {
-    fn events(&self, from: i64, to: i64, limit_bytes: usize) -> Result<Vec<Arc<Frame>>, watch::Error> {
-        events(self, from, to, limit_bytes).map_err(watch::Error::storage)
+    fn events(
+        &self,
+        from: i64,
+        to: i64,
+        limit_bytes: usize,
+        wanted: KeyFilter<'_>,
+    ) -> Result<Vec<Arc<Frame>>, watch::Error> {
+        events(self, from, to, limit_bytes, wanted).map_err(watch::Error::storage)
     }
 
     fn kv_at(&self, revision: Revision) -> Result<Option<Bytes>, watch::Error> {
@@ -51,59 +57,56 @@ impl History for Store {
     }
 }
 
-fn events(store: &Store, from: i64, to: i64, limit_bytes: usize) -> Result<Vec<Arc<Frame>>, Error> {
-    let backend = store.shared.read().backend.clone();
-    let mut rows: Vec<(RowKey, Bytes)> = Vec::new();
-    let mut bytes = 0;
-    let mut corrupt = None;
-    let upper = to.checked_add(1).map(RowKey::bound);
-    backend.scan(
-        Family::Key,
-        &RowKey::bound(from.max(0)),
-        upper.as_ref().map(<[u8; 8]>::as_slice),
-        &mut |key, value| {
-            let Some(key) = RowKey::parse(key) else {
-                corrupt = Some(Error::Corrupt("the history contains a row whose key is not a revision".to_owned()));
-                return ControlFlow::Break(());
-            };
+fn events(
+    store: &Store,
+    from: i64,
+    to: i64,
+    limit_bytes: usize,
+    wanted: KeyFilter<'_>,
+) -> Result<Vec<Arc<Frame>>, Error> {
+    let state = store.shared.read();
+    // Later rows may be a part of a revision.
+    let (backend, end) = (state.backend.clone(), RowKey::bound(to.min(state.revision).saturating_add(1)));
+    drop(state);
+    let mut revisions: Vec<(i64, Vec<Event>)> = Vec::new();
+    let (mut bytes, mut is_corrupt) = (0, false);
+    backend.scan(Family::Key, &RowKey::bound(from.max(0)).min(end), Some(&end), &mut |key, value| {
+        let (Some(row), Some(pair)) = (RowKey::parse(key), KeyValueRef::parse(value)) else {
+            is_corrupt = true;
+            return ControlFlow::Break(());
+        };
+        let event = wanted(pair.key).then(|| event(row, &pair, value));
+        match revisions.last_mut() {
+            Some((revision, events)) if *revision == row.revision().main => events.extend(event),
             // Stop only between two revisions, never within one.
-            let new = rows.last().is_some_and(|(last, _)| last.revision().main != key.revision().main);
-            if new && bytes >= limit_bytes {
-                return ControlFlow::Break(());
-            }
-            bytes += key.as_bytes().len() + value.len();
-            rows.push((key, Bytes::copy_from_slice(value)));
-            ControlFlow::Continue(())
-        },
-    )?;
-    if let Some(corrupt) = corrupt {
-        return Err(corrupt);
+            Some(_) if bytes >= limit_bytes => return ControlFlow::Break(()),
+            _ => revisions.push((row.revision().main, Vec::from_iter(event))),
+        }
+        bytes += key.len() + value.len();
+        ControlFlow::Continue(())
+    })?;
+    if is_corrupt {
+        return Err(Error::Corrupt("a row of the history cannot be read".to_owned()));
     }
-    frames(store, &rows)
+    Ok(revisions.into_iter().map(|(revision, events)| frame(store, revision, events)).collect())
 }
 
-fn frames(store: &Store, rows: &[(RowKey, Bytes)]) -> Result<Vec<Arc<Frame>>, Error> {
-    let mut frames = Vec::new();
-    for rows in rows.chunk_by(|a, b| a.0.revision().main == b.0.revision().main) {
-        let mut events = Vec::with_capacity(rows.len());
-        let mut revision = 0;
-        // Lock per revision, so that the writer isn't blocked for the whole read.
-        let state = store.shared.read();
-        for (row, kv) in rows {
-            revision = row.revision().main;
-            let pair = KeyValueRef::parse(kv).ok_or_else(|| Error::Corrupt(format!("row {row:?} cannot be read")))?;
-            let prev = || state.index.get(pair.key, revision - 1).map(|version| version.modified);
-            events.push(if row.is_tombstone() {
-                let kv = KeyValueRef { key: pair.key, mod_revision: revision, ..KeyValueRef::default() }.encode();
-                Event { kind: Kind::Delete, key: kv.slice(key_range(pair.key)), kv, create: false, prev: prev() }
-            } else {
-                let create = pair.version == 1;
-                let prev = if create { None } else { prev() };
-                Event { kind: Kind::Put, key: kv.slice_ref(pair.key), kv: kv.clone(), create, prev }
-            });
-        }
-        drop(state);
-        frames.push(Arc::new(Frame { revision, events: events.into_boxed_slice() }));
+/// Returns the event of a row, still without its previous version.
+fn event(row: RowKey, pair: &KeyValueRef<'_>, encoded: &[u8]) -> Event {
+    if row.is_tombstone() {
+        let kv = KeyValueRef { key: pair.key, mod_revision: row.revision().main, ..KeyValueRef::default() }.encode();
+        Event { kind: Kind::Delete, key: kv.slice(key_range(pair.key)), kv, create: false, prev: None }
+    } else {
+        let (key, kv) = (Bytes::copy_from_slice(pair.key), Bytes::copy_from_slice(encoded));
+        Event { kind: Kind::Put, key, kv, create: pair.version == 1, prev: None }
     }
-    Ok(frames)
+}
+
+fn frame(store: &Store, revision: i64, mut events: Vec<Event>) -> Arc<Frame> {
+    // Lock per revision, so that the writer isn't blocked for the whole read.
+    let state = store.shared.read();
+    for event in events.iter_mut().filter(|event| !event.create) {
+        event.prev = state.index.get(&event.key, revision - 1).map(|version| version.modified);
+    }
+    Arc::new(Frame { revision, events: events.into_boxed_slice() })
 }

@@ -4,7 +4,7 @@ use std::slice;
 
 use quorate_proto::served::etcdserverpb::{self as pb, request_op::Request, response_op::Response};
 
-use super::{ReadSource, check_revision, compare::evaluate_compare, pinned, range_response};
+use super::{ReadSource, check_revision, compare, pinned, range_response};
 use crate::{
     apply::header,
     error::{Error, RequestError},
@@ -30,29 +30,33 @@ impl TxnPathIter<'_> {
     }
 }
 
-/// Evaluates all compares before any operation is executed, including those of nested transactions in the taken
-/// branches.
+/// Evaluates all compares before any operation is executed, including those of nested transactions.
 pub(crate) fn txn_path(source: &impl ReadSource, request: &pb::TxnRequest) -> Result<TxnPath, Error> {
-    let mut path = TxnPath(Vec::new());
-    extend_path(source, request, &mut path)?;
+    let (mut compares, mut path) = (Vec::new(), TxnPath(Vec::new()));
+    collect_compares(request, &mut compares);
+    extend_path(request, true, &mut &compare::evaluate(source, &compares)?[..], &mut path);
     Ok(path)
 }
 
-fn extend_path(source: &impl ReadSource, request: &pb::TxnRequest, path: &mut TxnPath) -> Result<(), Error> {
-    let mut succeeded = true;
-    for compare in &request.compare {
-        if !evaluate_compare(source, compare)? {
-            succeeded = false;
-            break;
-        }
+fn collect_compares<'r>(request: &'r pb::TxnRequest, compares: &mut Vec<&'r pb::Compare>) {
+    compares.extend(&request.compare);
+    nested(&request.success).chain(nested(&request.failure)).for_each(|txn| collect_compares(txn, compares));
+}
+
+/// Consumes `results` in the order of [`collect_compares`].
+fn extend_path(request: &pb::TxnRequest, is_executed: bool, results: &mut &[bool], path: &mut TxnPath) {
+    let (own, rest) = results.split_at(request.compare.len());
+    *results = rest;
+    let succeeded = !own.contains(&false);
+    if is_executed {
+        path.0.push(succeeded);
     }
-    path.0.push(succeeded);
-    for op in if succeeded { &request.success } else { &request.failure } {
-        if let Some(Request::RequestTxn(nested)) = &op.request {
-            extend_path(source, nested, path)?;
-        }
-    }
-    Ok(())
+    nested(&request.success).for_each(|txn| extend_path(txn, is_executed && succeeded, results, path));
+    nested(&request.failure).for_each(|txn| extend_path(txn, is_executed && !succeeded, results, path));
+}
+
+fn nested(ops: &[pb::RequestOp]) -> impl Iterator<Item = &pb::TxnRequest> {
+    ops.iter().filter_map(|op| if let Some(Request::RequestTxn(txn)) = &op.request { Some(txn) } else { None })
 }
 
 /// Executes a read-only transaction at a single revision.

@@ -89,18 +89,15 @@ impl Leases {
     }
 
     /// Returns the keys of a lease in ascending order.
-    pub(super) fn keys(&self, id: i64) -> Vec<Bytes> {
-        self.by_id.get(&id).map(|lease| lease.keys.iter().cloned().collect()).unwrap_or_default()
+    pub(super) fn keys(&self, id: i64) -> impl Iterator<Item = &Bytes> {
+        self.by_id.get(&id).into_iter().flat_map(|lease| &lease.keys)
     }
 
-    /// Removes a lease. Its keys must already be deleted.
-    pub(super) fn remove(&mut self, id: i64) {
-        if let Some(lease) = self.by_id.remove(&id) {
-            for key in &lease.keys {
-                self.by_key.remove(key);
-            }
-            self.subscriber.send(LeaseChange::Revoked { id });
-        }
+    /// Removes a lease. Returns its keys, which the caller must delete.
+    pub(super) fn remove(&mut self, id: i64) -> BTreeSet<Bytes> {
+        let Some(lease) = self.by_id.remove(&id) else { return BTreeSet::new() };
+        self.subscriber.send(LeaseChange::Revoked { id });
+        lease.keys
     }
 
     /// Attaches a key to lease `id` and detaches it from any other lease. If `id` is 0 or the lease doesn't exist, the

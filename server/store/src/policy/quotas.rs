@@ -3,7 +3,7 @@
 //! The usage isn't stored. It always equals [`Index::usage`], which depends only on the applied entries, so members
 //! agree on it whenever they restart, install a snapshot or remove compacted rows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 use std::ops::ControlFlow;
 
@@ -74,21 +74,17 @@ impl Quotas {
     /// Checks the net effect of a request's writes on the quotas under which it puts a key.
     pub fn check(&self, index: &Index, writes: &[Write<'_>]) -> Result<(), Exceeded> {
         let mut trial =
-            Trial { quotas: self, index, usages: BTreeMap::new(), puts: BTreeMap::new(), deletes: Vec::new() };
+            Trial { quotas: self, index, usages: BTreeMap::new(), put_keys: BTreeSet::new(), values: BTreeMap::new() };
         for write in writes {
             if let Write::Put(put) = write {
                 trial.usages.extend(self.covering(&put.key).map(|at| (at, self.0[at].usage)));
+                trial.put_keys.insert(&put.key);
             }
         }
         if trial.usages.is_empty() {
             return Ok(());
         }
-        for write in writes {
-            match write {
-                Write::Put(put) => trial.put(put),
-                Write::Delete(delete) => trial.delete(KeyRange::new(&delete.key, &delete.range_end)),
-            }
-        }
+        trial.run(writes);
         trial.usages.into_iter().try_for_each(|(at, after)| self.0[at].check(after))
     }
 
@@ -142,45 +138,61 @@ impl Tracked {
     }
 }
 
-/// A dry run of one request.
+/// A dry run of one request. It visits each key once, however many of the deletes cover it.
 struct Trial<'a> {
     quotas: &'a Quotas,
     index: &'a Index,
     /// The usage so far of the quotas to check, by position.
     usages: BTreeMap<usize, Usage>,
-    /// The value sizes of the keys that the request has put, and not deleted since. It can write a key twice.
-    puts: BTreeMap<&'a [u8], u64>,
-    deletes: Vec<KeyRange>,
+    /// The keys that the request puts. Only for these does the order of its writes matter.
+    put_keys: BTreeSet<&'a [u8]>,
+    /// The value sizes of those that exist at this point of the request.
+    values: BTreeMap<&'a [u8], u64>,
 }
 
 impl<'a> Trial<'a> {
+    fn run(&mut self, writes: &[Write<'a>]) {
+        self.values.extend(self.put_keys.iter().filter_map(|key| Some((*key, current_value_bytes(self.index, key)?))));
+        let mut deletes = Vec::new();
+        for write in writes {
+            match write {
+                Write::Put(put) => self.put(put),
+                Write::Delete(delete) => {
+                    let range = KeyRange::new(&delete.key, &delete.range_end);
+                    while let Some((&key, _)) = self.values.range(&delete.key[..]..).next()
+                        && range.contains(key)
+                    {
+                        let old = self.values.remove(key);
+                        self.count(key, old, None);
+                    }
+                    deletes.push(range);
+                }
+            }
+        }
+        self.delete_other_keys(deletes);
+    }
+
     fn put(&mut self, put: &'a PutRequest) {
         let key = &put.key[..];
-        let old =
-            if self.has_written(key) { self.puts.get(key).copied() } else { current_value_bytes(self.index, key) };
+        let old = self.values.get(key).copied();
         let new = if put.ignore_value { old.unwrap_or(0) } else { put.value.len() as u64 };
         self.count(key, old, Some(new));
-        self.puts.insert(key, new);
+        self.values.insert(key, new);
     }
 
-    fn delete(&mut self, range: KeyRange) {
-        let index = self.index;
-        index.visit(&range, None, Order::Ascending, |key, version| {
-            if !self.has_written(key) {
-                self.count(key, Some(version.value_bytes as u64), None);
-            }
-            ControlFlow::Continue(())
-        });
-        let own_keys: Vec<&[u8]> = self.puts.keys().copied().filter(|key| range.contains(key)).collect();
-        for key in own_keys {
-            let old = self.puts.remove(key);
-            self.count(key, old, None);
+    fn delete_other_keys(&mut self, mut ranges: Vec<KeyRange>) {
+        ranges.sort_unstable_by(|one, other| one.start().cmp(other.start()));
+        // No quota covers the empty key.
+        let (index, mut last_key) = (self.index, Vec::new());
+        for range in ranges {
+            index.visit(&range.after(&last_key), None, Order::Ascending, |key, version| {
+                if !self.put_keys.contains(key) {
+                    self.count(key, Some(version.value_bytes as u64), None);
+                }
+                key.clone_into(&mut last_key);
+                ControlFlow::Continue(())
+            });
         }
-        self.deletes.push(range);
-    }
-
-    fn has_written(&self, key: &[u8]) -> bool {
-        self.puts.contains_key(key) || self.deletes.iter().any(|range| range.contains(key))
     }
 
     fn count(&mut self, key: &[u8], old: Option<u64>, new: Option<u64>) {

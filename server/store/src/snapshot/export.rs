@@ -97,8 +97,7 @@ pub struct ExportView<'a>(&'a dyn View);
 
 impl Store {
     pub fn with_export_view<T>(&self, read: impl FnOnce(&ExportView<'_>) -> T) -> T {
-        let backend = self.shared.read().backend.clone();
-        read(&ExportView(&*backend.snapshot()))
+        self.shared.with_snapshot(|snapshot| read(&ExportView(snapshot)))
     }
 
     /// Exports the current state: see [`ExportView::export`].

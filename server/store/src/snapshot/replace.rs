@@ -10,7 +10,7 @@ use crate::integrity::checksums::Checksums;
 use crate::kv::row::RowKey;
 use crate::shared::Shared;
 use crate::state::State;
-use crate::{Store, open};
+use crate::{Store, open, partial};
 
 /// Number of recent local revisions that are compared with a snapshot before it is installed.
 const COMPARED_REVISIONS: i64 = 100;
@@ -87,6 +87,7 @@ pub(crate) fn replace(
     let mut dir = dir.lock();
     dir.install(&from, state.applied)?;
     state.backend = shared.options.engine.open(&dir.db_path(), &shared.options)?;
+    partial::remove(&*state.backend)?;
     let checksums = Checksums::restore(&*state.backend, state.applied.index)?;
     install(shared, state, checksums);
     Ok(())

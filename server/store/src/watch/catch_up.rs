@@ -12,7 +12,7 @@ use super::{Error, WatchBatch};
 /// ms.
 const MAX_SKIPS_PER_STEP: usize = 16;
 
-/// Consecutive revisions read from history, with all events in `from..=through`.
+/// Consecutive revisions read from history, with the events of the stream's watchers in `from..=through`.
 pub(super) struct HistoryChunk {
     from: i64,
     through: i64,
@@ -113,8 +113,9 @@ impl Cursor {
             let through = slots.last().filter(|_| slots.len() == STEP_FRAMES).map_or(to, |slot| slot.revision());
             return Ok(Some(HistoryChunk { from, through, slots: slots.into() }));
         }
-        let chunk_bytes = self.hub.options().chunk_bytes;
-        let frames = self.read(move |history| history.events(from, to, chunk_bytes)).await?;
+        let (chunk_bytes, matcher) = (self.hub.options().chunk_bytes, self.matcher.clone());
+        let frames =
+            self.read(move |history| history.events(from, to, chunk_bytes, &|key| matcher.matches(key))).await?;
         if self.history.compact_revision() > from {
             return Ok(None);
         }

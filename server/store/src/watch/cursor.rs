@@ -22,7 +22,8 @@ pub struct Cursor {
     slot: u32,
     inbox: Arc<Inbox>,
     pub(super) watchers: HashMap<i64, Watcher>,
-    pub(super) matcher: Matcher<i64>,
+    /// Shared only with a history read in progress.
+    pub(super) matcher: Arc<Matcher<i64>>,
     next_id: i64,
     /// Synced watchers have received all events up to this revision.
     pub(super) position: i64,
@@ -72,7 +73,7 @@ impl Cursor {
             slot,
             inbox,
             watchers: HashMap::new(),
-            matcher: Matcher::default(),
+            matcher: Arc::default(),
             next_id: 0,
             position: revision,
             unread: None,
@@ -92,7 +93,10 @@ impl Cursor {
         }
         self.admit()?;
         let watch_id = if id == 0 { self.allocate_id() } else { id };
-        self.matcher.insert(&spec.range, watch_id);
+        if Arc::make_mut(&mut self.matcher).insert(&spec.range, watch_id) {
+            // It lacks the events of this range.
+            self.chunk = None;
+        }
         let revision = self.hub.subscribe(self.slot, &spec.range);
         let start = spec.start_revision;
         let next_revision = if start == 0 { revision + 1 } else { start };
@@ -125,7 +129,7 @@ impl Cursor {
                 self.unsynced.retain(|id| self.watchers.get(id).is_some_and(|watcher| watcher.unsynced));
             }
         }
-        if self.matcher.remove(&watcher.spec.range, id) {
+        if Arc::make_mut(&mut self.matcher).remove(&watcher.spec.range, id) {
             self.hub.unsubscribe(self.slot, &watcher.spec.range);
         }
         self.hub.counters().watchers.fetch_sub(1, Ordering::Relaxed);

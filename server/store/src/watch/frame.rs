@@ -41,7 +41,7 @@ impl Frame {
 }
 
 impl Event {
-    fn cost(&self) -> usize {
+    pub(crate) fn cost(&self) -> usize {
         const EVENT_OVERHEAD_BYTES: usize = 160;
         EVENT_OVERHEAD_BYTES + self.key.len() + self.kv.len()
     }

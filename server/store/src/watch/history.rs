@@ -7,6 +7,9 @@ use bytes::Bytes;
 use super::{Frame, Range};
 use crate::kv::revision::Revision;
 
+/// Returns whether to keep the events of a key.
+pub type KeyFilter<'a> = &'a dyn Fn(&[u8]) -> bool;
+
 /// Access to the history, for streams that need revisions that are no longer buffered in memory. Methods that read the
 /// disk are called only on threads that may block. The other methods read only memory, as documented on each. Every
 /// call sees all revisions that were published before it.
@@ -14,7 +17,9 @@ pub trait History: Send + Sync + 'static {
     /// Returns all frames within `from..=to`, in ascending order. May stop early after about `limit_bytes`, but always
     /// returns at least the first frame. An empty result means that this range has no events. If a part of the range is
     /// compacted, frames may be missing, so the caller must check [`History::compact_revision`] afterwards.
-    fn events(&self, from: i64, to: i64, limit_bytes: usize) -> Result<Vec<Arc<Frame>>, Error>;
+    ///
+    /// The frames have only the events of `wanted` keys, so that a large revision costs other watchers no memory.
+    fn events(&self, from: i64, to: i64, limit_bytes: usize, wanted: KeyFilter<'_>) -> Result<Vec<Arc<Frame>>, Error>;
 
     /// Returns the encoded `mvccpb.KeyValue` that was written at this revision, if it still exists.
     fn kv_at(&self, revision: Revision) -> Result<Option<Bytes>, Error>;

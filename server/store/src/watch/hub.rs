@@ -159,8 +159,8 @@ impl Hub {
         woken.iter().for_each(|inbox| inbox.wake());
     }
 
-    /// Informs all streams that a snapshot has replaced the store, whose newest revision is `revision`. The streams
-    /// read the revisions that they missed from history.
+    /// Publishes the revisions up to `revision` without frames: those of an installed snapshot, or one that is too
+    /// large for memory. The streams read them from history.
     pub fn reset(&self, revision: i64) {
         let shared = &*self.shared;
         let mut index = shared.index.lock();

@@ -12,7 +12,7 @@ use super::matcher::Subscribers;
 
 type Link = Option<u32>;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct IntervalTree<T> {
     nodes: Vec<Node<T>>,
     free: Vec<u32>,
@@ -21,7 +21,7 @@ pub(super) struct IntervalTree<T> {
     seed: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Node<T> {
     start: Bytes,
     /// Exclusive. `None` means that the range has no end.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::Range;
 use super::intervals::IntervalTree;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Matcher<T> {
     keys: HashMap<Bytes, Subscribers<T>>,
     spans: IntervalTree<T>,
@@ -53,6 +53,12 @@ impl<T: Copy + Eq + Hash> Matcher<T> {
         }
     }
 
+    pub(super) fn matches(&self, key: &[u8]) -> bool {
+        let mut has_subscriber = false;
+        self.visit(key, |_| has_subscriber = true);
+        has_subscriber
+    }
+
     /// Calls `visit` for each subscriber to `key`, once for every matching range of that subscriber.
     pub(super) fn visit(&self, key: &[u8], mut visit: impl FnMut(T)) {
         if let Some(subscribers) = self.keys.get(key) {
@@ -63,7 +69,7 @@ impl<T: Copy + Eq + Hash> Matcher<T> {
 }
 
 /// A set of subscribers. A single subscriber, which is the usual case, takes no extra memory.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) enum Subscribers<T> {
     None,
     One(T),

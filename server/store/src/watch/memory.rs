@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use quorate_proto::mvccpb::KeyValue;
 
-use super::{Error, Event, Frame, History, Kind, Range};
+use super::{Error, Event, Frame, History, KeyFilter, Kind, Range};
 use crate::kv::revision::Revision;
 
 #[derive(Default)]
@@ -110,7 +110,7 @@ impl MemoryHistory {
 }
 
 impl History for MemoryHistory {
-    fn events(&self, from: i64, to: i64, limit_bytes: usize) -> Result<Vec<Arc<Frame>>, Error> {
+    fn events(&self, from: i64, to: i64, limit_bytes: usize, wanted: KeyFilter<'_>) -> Result<Vec<Arc<Frame>>, Error> {
         let mut state = self.state.lock();
         if let Some(revision) = state.compact_in_read.take() {
             state.compact(revision);
@@ -122,7 +122,8 @@ impl History for MemoryHistory {
                 break;
             }
             size_bytes += frame.cost();
-            frames.push(Arc::clone(frame));
+            let events = frame.events.iter().filter(|event| wanted(&event.key)).cloned().collect();
+            frames.push(Arc::new(Frame { revision: frame.revision, events }));
         }
         Ok(frames)
     }

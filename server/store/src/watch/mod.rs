@@ -23,7 +23,7 @@ mod watcher;
 pub use cursor::{CreateError, CreatedWatcher, Cursor};
 pub use delivery::{Delivery, WatchBatch};
 pub use frame::{Event, Frame, Kind};
-pub use history::{Error, History};
+pub use history::{Error, History, KeyFilter};
 pub use hub::{Counters, Hub, Options};
 pub use memory::MemoryHistory;
 pub use range::Range;
@@ -439,7 +439,13 @@ mod tests {
     struct UnreadableHistory(Arc<MemoryHistory>);
 
     impl History for UnreadableHistory {
-        fn events(&self, _from: i64, _to: i64, _limit_bytes: usize) -> Result<Vec<Arc<Frame>>, Error> {
+        fn events(
+            &self,
+            _from: i64,
+            _to: i64,
+            _limit_bytes: usize,
+            _: KeyFilter<'_>,
+        ) -> Result<Vec<Arc<Frame>>, Error> {
             Err(Error::storage("the history was read"))
         }
 

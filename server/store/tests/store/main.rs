@@ -6,6 +6,7 @@ mod alarms;
 mod compaction;
 mod concurrency;
 mod kv;
+mod large_requests;
 mod leases;
 mod model;
 mod quotas;

@@ -477,6 +477,17 @@ proptest! {
     fn memory_store_matches_reference_model(actions in actions(80)) {
         check(&actions, TestStore::in_memory())?;
     }
+
+    #[test]
+    fn each_of_many_compares_matches_reference_model(
+        mut actions in actions(20),
+        compares in proptest::collection::vec(arb_compare(), 1..200),
+    ) {
+        let nested = |one| op(Request::RequestTxn(pb::TxnRequest { compare: vec![one], ..Default::default() }));
+        let success = compares.into_iter().map(nested).collect();
+        actions.push(Action::Txn(pb::TxnRequest { success, ..Default::default() }));
+        check(&actions, TestStore::in_memory())?;
+    }
 }
 
 proptest! {

@@ -16,7 +16,7 @@ fn history_returns_events_grouped_by_revision() {
             ..Default::default()
         };
         subject.txn(request); // revision 4
-        let frames = subject.store.events(2, 4, usize::MAX).unwrap();
+        let frames = subject.store.events(2, 4, usize::MAX, &|_| true).unwrap();
         assert_eq!(frames.iter().map(|frame| frame.revision).collect::<Vec<_>>(), [2, 3, 4]);
         let [first] = &*frames[0].events else { panic!() };
         assert_eq!((first.kind, &first.key[..], first.create, first.prev), (Kind::Put, &b"a"[..], true, None));
@@ -34,9 +34,9 @@ fn history_returns_events_grouped_by_revision() {
         assert_eq!(string(&EncodedKeyValue::from(old).decode().unwrap().value), "2");
 
         // At least one whole revision is returned, even if it exceeds the size limit.
-        assert_eq!(subject.store.events(2, 4, 1).unwrap().len(), 1);
-        assert_eq!(subject.store.events(4, 4, 1).unwrap()[0].events.len(), 3);
-        assert!(subject.store.events(5, 9, 1).unwrap().is_empty());
+        assert_eq!(subject.store.events(2, 4, 1, &|_| true).unwrap().len(), 1);
+        assert_eq!(subject.store.events(4, 4, 1, &|_| true).unwrap()[0].events.len(), 3);
+        assert!(subject.store.events(5, 9, 1, &|_| true).unwrap().is_empty());
     });
 }
 
@@ -62,7 +62,7 @@ fn live_and_historical_events_match_for_put_and_delete_in_txn() {
         let live: Vec<_> = events.iter().map(|delivery| delivery.event().clone()).collect();
         let before = Some(Revision::new(2, 0));
         assert_eq!(live.iter().map(|event| event.prev).collect::<Vec<_>>(), [None, before, before]);
-        let frames = subject.store.events(2, 3, usize::MAX).unwrap();
+        let frames = subject.store.events(2, 3, usize::MAX, &|_| true).unwrap();
         assert!(frames.iter().flat_map(|frame| frame.events.iter()).eq(&live));
     });
 }
@@ -74,7 +74,7 @@ fn history_keeps_delete_at_compact_revision_without_prev_kv() {
         subject.delete("a", "");
         subject.put("b", "1");
         subject.compact(3);
-        let frames = subject.store.events(3, 4, usize::MAX).unwrap();
+        let frames = subject.store.events(3, 4, usize::MAX, &|_| true).unwrap();
         assert_eq!(frames.len(), 2);
         let event = &frames[0].events[0];
         assert_eq!((event.kind, event.prev), (Kind::Delete, None));

@@ -58,8 +58,8 @@ impl Service {
         request: pb::TxnRequest,
     ) -> Result<pb::TxnResponse, Status> {
         self.member.raft().prepare_read(check::is_serializable(&request)).await.map_err(status::raft)?;
-        // A read-only transaction attaches no keys to leases, so the check doesn't need the keys of any lease.
-        let authorize = |caller: &Caller, registry: &AuthStore| caller.check_txn(registry, &request, &|_| Vec::new());
+        // A read-only transaction attaches no keys to leases.
+        let authorize = |caller: &Caller, registry: &AuthStore| caller.check_txn(registry, &request, &mut |_| Ok(()));
         let permit = self.member.authorize(credentials, authorize).await?;
         let (store, is_long) = (self.member.store().clone(), self.has_long_range(&request));
         let response = self.spawn_read(is_long, move || store.read_txn(&request)).await?.map_err(status::store)?;

@@ -1,5 +1,7 @@
 //! etcd's RBAC checks at apply time. They don't cover compactions and lease grants, which the proposer checks.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use quorate_proto::authpb::permission::Type;
 use quorate_proto::served::etcdserverpb::{self as pb, request_op::Request as Op};
@@ -13,10 +15,11 @@ pub(in crate::apply) struct Authorizer<'a> {
     pub state: &'a State,
     pub rules: Rules,
     pub caller: &'a Caller,
+    pub checked_leases: BTreeSet<i64>,
 }
 
 impl Authorizer<'_> {
-    pub fn request(&self, request: &pb::InternalRaftRequest) -> Result<(), AuthError> {
+    pub fn request(&mut self, request: &pb::InternalRaftRequest) -> Result<(), AuthError> {
         if !self.state.auth.enabled() {
             return Ok(());
         }
@@ -31,7 +34,7 @@ impl Authorizer<'_> {
         }
     }
 
-    fn txn(&self, txn: &pb::TxnRequest, checks_ranges: bool) -> Result<(), AuthError> {
+    fn txn(&mut self, txn: &pb::TxnRequest, checks_ranges: bool) -> Result<(), AuthError> {
         txn.compare.iter().try_for_each(|compare| self.keys(Type::Read, &compare.key, &compare.range_end))?;
         txn.success.iter().chain(&txn.failure).try_for_each(|op| match &op.request {
             Some(Op::RequestRange(range)) if checks_ranges => self.keys(Type::Read, &range.key, &range.range_end),
@@ -43,7 +46,7 @@ impl Authorizer<'_> {
         })
     }
 
-    fn put(&self, put: &pb::PutRequest) -> Result<(), AuthError> {
+    fn put(&mut self, put: &pb::PutRequest) -> Result<(), AuthError> {
         self.keys(Type::Write, &put.key, &[])?;
         self.lease(put.lease)?;
         if put.prev_kv { self.keys(Type::Read, &put.key, &[]) } else { Ok(()) }
@@ -54,11 +57,11 @@ impl Authorizer<'_> {
         if delete.prev_kv { self.keys(Type::Read, &delete.key, &delete.range_end) } else { Ok(()) }
     }
 
-    fn lease(&self, id: i64) -> Result<(), AuthError> {
-        if self.rules.lets_admins_use_any_lease() && self.is_admin() {
+    fn lease(&mut self, id: i64) -> Result<(), AuthError> {
+        if !self.checked_leases.insert(id) || self.rules.lets_admins_use_any_lease() && self.is_admin() {
             return Ok(());
         }
-        self.state.leases.keys(id).iter().try_for_each(|key| self.keys(Type::Write, key, &[]))
+        self.state.leases.keys(id).try_for_each(|key| self.keys(Type::Write, key, &[]))
     }
 
     fn keys(&self, access: Type, key: &Bytes, range_end: &[u8]) -> Result<(), AuthError> {
