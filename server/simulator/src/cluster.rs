@@ -169,7 +169,9 @@ impl Cluster {
     /// Returns how many voters can fail without losing quorum, assuming that all requested removals and replacements
     /// take effect.
     pub fn fault_tolerance(&self) -> u64 {
-        let is_replaced = |id| self.members.values().any(|member| member.id == id && member.has_successor());
+        // After a power loss, the running members may not have applied a replacement that has already happened.
+        let is_replaced =
+            |id| self.members.get(&machine_of(id)).is_some_and(|member| member.id != id || member.has_successor());
         self.voters().without(|id| self.pending_removals.contains(&id) || is_replaced(id)).fault_tolerance()
     }
 
