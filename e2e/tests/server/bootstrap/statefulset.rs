@@ -174,12 +174,12 @@ async fn no_pod_serves_while_volumes_have_two_clusters() {
     set.scale_down(0).await;
     set.delete_volumes(0..1);
     set.scale_up(1).await;
+    set.put(0, "new").await;
 
-    // Without a quorum, the old cluster doesn't stop the new one.
+    // Even without a quorum, this pod may have the only copy of the right data.
     set.replicas.store(3, Ordering::SeqCst);
     set.start(1..2);
-    set.wait_until_refusing(1..2).await;
-    set.put(0, "new").await;
+    set.wait_until_refusing(0..2).await;
     set.start(2..3);
     set.wait_until_refusing(0..3).await;
 

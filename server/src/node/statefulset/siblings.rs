@@ -2,7 +2,7 @@
 //!
 //! A pod looks for another cluster after it has seen its own quorum, and before it serves. So of two clusters that reach
 //! each other, the later one never serves. The earlier one stops too, because only an administrator knows which has the
-//! right data. A cluster without a quorum serves nobody, and stops no other.
+//! right data.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -95,7 +95,7 @@ impl<'a> Siblings<'a> {
         })
     }
 
-    /// Returns the ID of a pod's cluster, if that is another one, and has had a quorum.
+    /// Returns the ID of a pod's cluster, if that is another one.
     async fn other_cluster_at(&self, ordinal: usize) -> Option<u64> {
         let url = self.pod.urls.url(ordinal);
         let urls = parse_urls([&url]);
@@ -108,7 +108,9 @@ impl<'a> Siblings<'a> {
         match (fetch_list().await, self.conflicts.get(&ordinal).copied()) {
             (Some(list), _) if !is_other(&list) => None,
             (Some(list), Some(_)) => Some(list.cluster_id),
-            // The first list may be outdated, but the check for a quorum makes the pod catch up.
+            (Some(list), None) if list.cluster_id != self.raft.identity().cluster_id => Some(list.cluster_id),
+            // The pod may be a former member of this cluster, or have an outdated list. The check for a quorum rules
+            // out the first, and makes it catch up.
             (Some(_), None) if self.peers.has_quorum(&urls).await => {
                 fetch_list().await.filter(is_other).map(|list| list.cluster_id)
             }
