@@ -1,6 +1,6 @@
 //! Tests the web console in a real browser and over plain HTTP, against Quorate and etcd.
 //!
-//! With `QUORATE_WRITE_SCREENSHOTS` set, the tests write the screenshots for docs/console.md.
+//! With `QUORATE_WRITE_SCREENSHOTS` set, the tests write the screenshots for docs/operate/console.md.
 
 mod incidents;
 mod outage;
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use etcd_client::{Client, LeaseGrantOptions, LockOptions, Txn, TxnOp};
+use etcd_client::{Client, ConnectOptions, DeleteOptions, LeaseGrantOptions, LockOptions, Txn, TxnOp};
 use futures::future::join_all;
 use quorate_e2e::binaries::{Flavour, repository};
 use quorate_e2e::client::browser::Browser;
@@ -141,6 +141,50 @@ async fn shows_members_and_moves_leadership(flavour: Flavour) {
 async fn overview_shows_members_and_transfers_leadership() {
     shows_members_and_moves_leadership(Flavour::Quorate).await;
     shows_members_and_moves_leadership(Flavour::Upstream).await;
+}
+
+#[tokio::test]
+#[ignore = "needs browser"]
+async fn usage_load_and_audit_pages_name_prefix_and_user() {
+    let cluster = Cluster::builder(Flavour::Quorate, 1).flag("--bcrypt-cost=4").start().await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+    for user in ["root", "batch"] {
+        client.user_add(user, "hush", None).await.unwrap();
+        client.user_grant_role(user, "root").await.unwrap();
+    }
+    client.auth_enable().await.unwrap();
+    let options = ConnectOptions::new().with_user("batch", "hush");
+    let mut client = Client::connect(cluster.endpoints(), Some(options)).await.unwrap();
+    for (prefix, keys, bytes) in [("jobs", 4, 20_000), ("users", 60, 4000), ("config", 20, 900), ("carts", 30, 300)] {
+        for number in 0..60 {
+            client.put(format!("/app/{prefix}/{}", number % keys), vec![b'x'; bytes], None).await.unwrap();
+        }
+    }
+    client.delete("/app/config/7", None).await.unwrap();
+    client.delete("/app/carts/", Some(DeleteOptions::new().with_prefix())).await.unwrap();
+
+    let endpoints = format!("--endpoints={}", cluster.endpoints()[0]);
+    let flags = [endpoints.as_str(), "--user=root:hush", "--dial-timeout=60s", "--command-timeout=60s"];
+    let console = Console::start(cluster.dir(), &flags.map(str::to_owned)).await;
+    let screen = json!({ "width": 1280, "height": 640, "deviceScaleFactor": 1, "mobile": false });
+    console.browser.command("Emulation.setDeviceMetricsOverride", &screen).await.unwrap();
+    let visit = async {
+        for (page, text) in [("usage", "Most of that is history"), ("load", "batch 127."), ("audit", "deleted 30 keys")]
+        {
+            console.open(&format!("{page}?prefix=/app/")).await;
+            console.shows(text).await;
+            console.screenshot(page, Flavour::Quorate).await;
+        }
+    };
+    let read = async {
+        for key in ["/app/jobs/0", "/app/config/1", "/app/jobs/0", "/app/users/42"].into_iter().cycle() {
+            client.get(key, None).await.unwrap();
+        }
+    };
+    tokio::select! {
+        () = visit => {}
+        () = read => {}
+    }
 }
 
 async fn recovers_from_nospace(flavour: Flavour) {
