@@ -10,7 +10,8 @@
 #                       GROUPS="..." selects groups for both targets
 #   make verify         runs the checks that a commit must pass; changes nothing
 #   make fix            formats the code, applies clippy's suggestions, and writes crds/ and other generated files
-#   make compatibility  updates the tables of docs/compatibility.md
+#   make compatibility  updates the tables of docs/reference/compatibility.md
+#   make docs           builds the manual as a site with search, in bin/docs/
 #   make pictures       regenerates the console screenshots in docs/images/
 #   make cargo          runs cargo, for example with ARGS="test -p quorate-consensus"
 #   make fuzz           fuzzes each parser of untrusted input for a minute
@@ -77,6 +78,12 @@ compatibility:
 	@$(XTASK) tools etcd
 	@cargo build --workspace
 	@QUORATE_WRITE_PAGE=1 cargo test --workspace --test compat surface:: -- --include-ignored
+
+.PHONY: docs
+docs:
+	@$(NEED) docs
+	@mkdocs build --config-file=dev/site/mkdocs.yml
+	@echo Open bin/docs/index.html
 
 pictures:
 	@$(NEED) processes

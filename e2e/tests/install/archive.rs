@@ -23,10 +23,19 @@ async fn unpacked(name: &str, binaries: &[&str]) -> Chroot {
 #[tokio::test]
 async fn tarball_binaries_run_in_empty_chroot() {
     let root = unpacked("quorate-v", &["etcd", "etcdctl"]).await;
-    for name in ["etcd", "etcdctl", "etcdutl", "quorate-backup", "README.md", "LICENSE", "docs/running.md"] {
+    for name in ["etcd", "etcdctl", "etcdutl", "quorate-backup", "README.md", "LICENSE", "docs/start/install.md"] {
         assert!(root.path().join(name).is_file(), "{name}");
     }
     root.smoke_test("", "/", 0).await.unwrap();
+}
+
+#[tokio::test]
+async fn docs_tarball_has_pages_and_search_index() {
+    let root = Chroot::new().unwrap();
+    root.unpack(&release_artifact("quorate-docs-v", ".tar.gz").unwrap(), 1).await.unwrap();
+    for name in ["index.html", "docs/operate/troubleshooting.html", "search/sections.js"] {
+        assert!(root.path().join(name).is_file(), "{name}");
+    }
 }
 
 /// kubespray derives the directory from etcd's version, and restarts every member whose `--version` lacks it.

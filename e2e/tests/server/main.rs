@@ -9,5 +9,6 @@ mod console;
 mod process;
 mod proxy;
 mod recovery;
+mod site;
 mod tenants;
 mod versions;

@@ -1,10 +1,10 @@
-//! Builds the files of a release in `bin/release/`. `docs/releases.md` lists them.
+//! Builds the files of a release in `bin/release/`. `docs/internals/releases.md` lists them.
 //!
 //! Every file depends only on the commit, the profile of [`pgo`], and the versions of compilers and packers: all times
 //! are the commit's, lists are sorted, and owners and permissions are fixed. Builds are therefore reproducible.
 //!
 //! - [`archive`]: the archives of binaries. [`debian`]: the packages. [`image`]: the container images. [`chart`]: the Helm charts.
-//! - [`bundle`]: the operator for the Operator Lifecycle Manager.
+//! - [`bundle`]: the operator for the Operator Lifecycle Manager. [`site`]: the manual.
 //! - [`components`]: the list of all components and their licences. [`notes`]: the release notes.
 
 mod archive;
@@ -14,6 +14,7 @@ mod components;
 mod debian;
 mod image;
 mod notes;
+mod site;
 
 use std::path::{Path, PathBuf};
 
@@ -93,6 +94,7 @@ pub fn build_artifacts(paths: &Paths, builds: &[Build], profiles: &Profiles, dir
     image::layout(paths, &release, &builds.iter().map(|build| build.arch()).collect::<Vec<_>>(), &work)?;
     chart::pack(paths, &release)?;
     bundle::pack(paths, &release, &work)?;
+    site::pack(paths, &release, &work)?;
     notes::write(paths, &release)?;
     let bill = release.dir.join(format!("quorate-v{}.cdx.json", release.version));
     files::write(&bill, components::sbom(&release, &components))?;
