@@ -1,4 +1,4 @@
-# The values have the names and meanings of Bitnami's etcd chart. docs/bitnami.md lists the differences.
+# The values have the names and meanings of Bitnami's etcd chart. docs/migrate/bitnami.md lists the differences.
 # Labels, annotations, Secret names and Kubernetes fragments may contain templates.
 
 global:
@@ -36,7 +36,7 @@ image:
 # Three members survive the loss of one. 0 stops all members, and removes none.
 replicaCount: 1
 
-# After quorum loss, one pod forces a new cluster from its data. docs/bitnami.md has the steps.
+# After quorum loss, one pod forces a new cluster from its data. docs/operate/etcd-chart.md has the steps.
 recovery:
   # The number at the end of the pod's name.
   ordinal: ""

@@ -138,7 +138,7 @@ auth.{{ $side }}.enableAuthentication: needs secureTransport with existingSecret
 {{- if eq (dig "persistentVolumeClaimRetentionPolicy" "whenScaled" "" .spec) "Delete" -}}
 {{- $steps = print "set persistentVolumeClaimRetentionPolicy.whenScaled=Retain to keep the PVCs, then " $steps -}}
 {{- end -}}
-{{- fail (printf "%s still runs etcd, and can't be upgraded one pod at a time: %s. Change that, or first %s. See docs/bitnami.md" .metadata.name $obstacle $steps) -}}
+{{- fail (printf "%s still runs etcd, and can't be upgraded one pod at a time: %s. Change that, or first %s. See docs/migrate/bitnami.md" .metadata.name $obstacle $steps) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -1,5 +1,5 @@
 {{- with include "etcd.refusals" . }}
-{{- fail (print "the etcd chart can't honour these values (see docs/bitnami.md):" .) }}
+{{- fail (print "the etcd chart can't honour these values (see docs/migrate/bitnami.md):" .) }}
 {{- end }}
 {{- $name := include "etcd.fullname" . }}
 {{- $namespace := include "etcd.namespace" . }}

@@ -1,4 +1,4 @@
-//! Internal tool that runs the measurements of docs/benchmarks.md: `make bench BENCH=NAME`.
+//! Internal tool that runs the measurements of docs/reference/benchmarks.md: `make bench BENCH=NAME`.
 //!
 //! [`driver`] starts clusters and puts load on them, [`report`] prints the results, and [`Bench`] lists the benchmarks.
 

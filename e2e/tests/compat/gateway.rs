@@ -1,5 +1,5 @@
 //! Compares the JSON gateway's streams, WebSockets, headers and limits with upstream's, and runs the commands of
-//! docs/gateway.md.
+//! docs/reference/json-gateway.md.
 
 use std::time::Duration;
 
@@ -332,7 +332,7 @@ fn code_blocks(page: &str) -> Vec<(&str, &str)> {
 
 #[tokio::test]
 async fn documented_commands_print_documented_output() {
-    let page = std::fs::read_to_string(binaries::repository().join("docs/gateway.md")).unwrap();
+    let page = std::fs::read_to_string(binaries::repository().join("docs/reference/json-gateway.md")).unwrap();
     let blocks = code_blocks(&page);
     for flavour in [Flavour::Upstream, Flavour::under_test()] {
         let cluster = Cluster::single(flavour).await.unwrap();

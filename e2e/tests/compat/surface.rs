@@ -1,5 +1,5 @@
-//! Checks that docs/compatibility.md lists exactly the differences from etcd in flags, commands, HTTP paths and
-//! metrics, each with a reason.
+//! Checks that docs/reference/compatibility.md lists exactly the differences from etcd in flags, commands, HTTP paths
+//! and metrics, each with a reason.
 //!
 //! `make compatibility` updates its tables.
 
@@ -91,6 +91,15 @@ async fn commands(flavour: Flavour) -> Surface {
     all
 }
 
+/// Leaves out the flags and subcommands of a command that etcd lacks, because its own page describes them.
+async fn command_differences() -> BTreeMap<String, String> {
+    let (theirs, ours) = (commands(Flavour::Upstream).await, commands(Flavour::Quorate).await);
+    let is_added = |command: &str| ours.contains_key(command) && !theirs.contains_key(command);
+    let mut found = differences(&theirs, &ours);
+    found.retain(|name, _| !name.rsplit_once(' ').is_some_and(|(parent, _)| is_added(parent)));
+    found
+}
+
 /// Sends many kinds of requests, because a labelled metric only appears after its first sample.
 async fn run_workload(cluster: &Cluster) {
     let mut client = cluster.members()[0].client().await.unwrap();
@@ -150,7 +159,7 @@ fn read_files(dir: &Path) -> Vec<String> {
         .collect()
 }
 
-/// Checks that every test cited in docs/compatibility.md exists.
+/// Checks that every test cited in docs/reference/compatibility.md exists.
 fn check_cited_tests(page: &str) {
     let (_, table) = page.split_once("<!-- behaviour -->\n").unwrap();
     let (table, _) = table.split_once("<!-- end -->").unwrap();
@@ -176,11 +185,11 @@ async fn compatibility_doc_lists_exactly_all_differences_from_etcd() {
     assert_none_missing(&their_metrics, &our_metrics);
     let tables: [(&str, BTreeMap<String, String>); 4] = [
         ("flags", differences(&flags(Flavour::Upstream).await, &flags(Flavour::Quorate).await)),
-        ("commands", differences(&commands(Flavour::Upstream).await, &commands(Flavour::Quorate).await)),
+        ("commands", command_differences().await),
         ("paths", differences(&paths(&theirs).await, &paths(&ours).await)),
         ("metrics", differences(&their_metrics, &our_metrics)),
     ];
-    let file = repository().join("docs/compatibility.md");
+    let file = repository().join("docs/reference/compatibility.md");
     let page = std::fs::read_to_string(&file).unwrap();
     let mut updated = page.clone();
     for (name, differences) in &tables {

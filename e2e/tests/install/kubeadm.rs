@@ -1,4 +1,4 @@
-//! Replaces etcd under kubeadm and goes back, with the steps in docs/migrating.md.
+//! Replaces etcd under kubeadm and goes back, with the steps in docs/migrate/kubeadm.md.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Installs a release on a clean system in each way that docs/running.md describes, then puts and gets a key. Also
-//! runs the commands of the operations manual, and replaces etcd under kubeadm. Needs root.
+//! Installs a release on a clean system in each way that docs/start/install.md describes, then puts and gets a key.
+//! Also runs the commands of the operations manual, and replaces etcd under kubeadm. Needs root.
 //!
 //! `QUORATE_RELEASE` is the directory with the release artifacts. If `QUORATE_STATIC` is set, the binaries must run
 //! without shared libraries.

@@ -1,4 +1,5 @@
-//! A member's data directory: its layout, its lock and its marker files. docs/data-directory.md lists all files.
+//! A member's data directory: its layout, its lock and its marker files. docs/reference/data-directory.md lists all
+//! files.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;

@@ -52,7 +52,7 @@ impl Error {
     }
 }
 
-/// Checks the table of exit reasons in docs/recovery.md against the source code.
+/// Checks the table of exit reasons in docs/reference/exit-messages.md against the source code.
 #[cfg(test)]
 mod tests {
     const MAIN: &str = include_str!("../main.rs");
@@ -76,7 +76,7 @@ mod tests {
         ("traces::Error", include_str!("../../telemetry/src/traces.rs")),
     ];
 
-    /// Other source files with messages that docs/recovery.md quotes.
+    /// Other source files with messages that docs/reference/exit-messages.md quotes.
     const QUOTED: [&str; 6] = [
         include_str!("../../config/src/source/args.rs"),
         include_str!("../../config/src/error.rs"),
@@ -112,8 +112,8 @@ mod tests {
 
     /// Returns the messages quoted in the table, each split at placeholders such as `...` and `ID`.
     fn rows() -> Vec<Vec<String>> {
-        let page = std::fs::read_to_string("../docs/recovery.md").unwrap();
-        let (_, section) = page.split_once("\n## Exit codes and fatal errors\n").unwrap();
+        let page = std::fs::read_to_string("../docs/reference/exit-messages.md").unwrap();
+        let (_, section) = page.split_once("# Exit codes and fatal errors\n").unwrap();
         let cells = section.lines().filter_map(|line| match line.split(" | ").collect::<Vec<_>>()[..] {
             [code, text, _] if code.ends_with(|letter: char| letter.is_ascii_digit()) => Some(text),
             _ => None,
@@ -133,9 +133,9 @@ mod tests {
         pieces.iter().all(|piece| text.contains(piece))
     }
 
-    /// Returns whether a row of the error table in docs/recovery.md documents `message`. One catch-all row covers every
-    /// message that names a flag. It doesn't apply to messages that mention `--force-new-cluster`, which each need
-    /// their own recovery advice.
+    /// Returns whether a row of the error table in docs/reference/exit-messages.md documents `message`. One catch-all
+    /// row covers every message that names a flag. It doesn't apply to messages that mention `--force-new-cluster`,
+    /// which each need their own recovery advice.
     fn explains(row: &[String], message: &str) -> bool {
         let is_for_settings = row == ["--"];
         has(message, row) && !(is_for_settings && message.contains("--force-new-cluster"))
@@ -150,7 +150,7 @@ mod tests {
             let is_text = message.split(['{', '}']).step_by(2).any(|text| text.contains(char::is_alphabetic));
             let is_explained =
                 rows.iter().any(|row| explains(row, &message)) || UNDOCUMENTED.contains(&message.as_str());
-            assert!(!is_text || is_explained, "docs/recovery.md doesn't explain {message:?}");
+            assert!(!is_text || is_explained, "docs/reference/exit-messages.md doesn't explain {message:?}");
         }
     }
 

@@ -1,4 +1,5 @@
-//! Chooses the recovery action for a data fault. Pure logic without clock or I/O. docs/recovery.md has the same table.
+//! Chooses the recovery action for a data fault. Pure logic without clock or I/O.
+//! docs/concepts/automatic-recovery.md has the same table.
 
 use std::time::Duration;
 

@@ -104,7 +104,7 @@ impl<H: Host> Recovery<'_, H> {
                 reasons,
                 "waiting for the other members to elect a leader, which will replace this member by a new one. If too \
                  many members are lost for good, start the one with the newest data with --force-new-cluster: \
-                 docs/recovery.md says how to find it{}",
+                 docs/operate/recovery.md says how to find it{}",
                 if self.config.force_new_cluster { FORCE_IGNORED_HINT } else { "" }
             );
         }

@@ -62,7 +62,8 @@ pub enum Error {
     /// Happens only if a leader sends entries that conflict with committed ones.
     #[error(
         "the other members have lost entries that this one knows to be committed, {} to {committed}. Keep this data \
-         directory: it may be the only complete copy. docs/recovery.md explains how to create a new cluster from it",
+         directory: it may be the only complete copy. docs/operate/recovery.md explains how to create a new cluster \
+         from it",
         index + 1
     )]
     TruncatesCommitted { index: u64, committed: u64 },

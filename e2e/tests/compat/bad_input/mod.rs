@@ -80,7 +80,7 @@ impl Recorder {
         self.lines.push((name, response));
     }
 
-    /// Sends an RPC to Quorate only, because etcd wrongly accepts it or crashes. See docs/compatibility.md.
+    /// Sends an RPC to Quorate only, because etcd wrongly accepts it or crashes. See docs/reference/compatibility.md.
     async fn call_quorate_only(&mut self, method: &str, name: &str, request: impl Message, expected: &str) {
         if self.flavour == Flavour::Quorate {
             self.call(method, name, request).await;

@@ -1,4 +1,4 @@
-//! The four hosts of docs/deploy.md: Debian containers with systemd and SSH on a private network.
+//! The four hosts of docs/start/three-hosts.md: Debian containers with systemd and SSH on a private network.
 
 use std::cell::Cell;
 use std::process::Command;

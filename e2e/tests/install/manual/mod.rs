@@ -13,7 +13,7 @@ async fn cluster_is_deployed_backed_up_restored_and_upgraded_as_documented() {
     let hosts = Hosts::start().await;
     deploy(&hosts).await;
     back_up_and_restore(&hosts).await;
-    for name in ["production.md", "sizing.md", "runbooks.md"] {
+    for name in ["start/production.md", "operate/sizing.md", "operate/runbooks.md"] {
         hosts.follow(Page::read(name)).await;
     }
     upgrade_and_roll_back(&hosts).await;
@@ -21,7 +21,7 @@ async fn cluster_is_deployed_backed_up_restored_and_upgraded_as_documented() {
 }
 
 async fn deploy(hosts: &Hosts) {
-    let output = hosts.follow(Page::read("deploy.md")).await;
+    let output = hosts.follow(Page::read("start/three-hosts.md")).await;
     assert!(output.contains("greeting\nhello\n"), "{output}");
     assert_access_is_restricted(hosts).await;
 }
@@ -35,7 +35,7 @@ async fn assert_access_is_restricted(hosts: &Hosts) {
 }
 
 async fn back_up_and_restore(hosts: &Hosts) {
-    let mut page = Page::read("scheduled-backups.md");
+    let mut page = Page::read("operate/backups.md");
     hosts.follow(page.through("Record changes")).await;
     put_and_await_recorder(hosts, "good").await;
     hosts.admin("TIME=$(date -u +%FT%T.%NZ)").await;
@@ -65,7 +65,7 @@ async fn upgrade_and_roll_back(hosts: &Hosts) {
     let packages = "NEW=$(ls quorate_*.deb) OLD=$NEW";
     hosts.admin(packages).await;
     hosts.members(packages).await;
-    let mut page = Page::read("upgrades.md");
+    let mut page = Page::read("operate/upgrades.md");
     for step in [page.through("Upgrade"), page] {
         hosts.members("PID=$(pidof etcd)").await;
         hosts.follow_without_downtime(step).await;
@@ -80,7 +80,7 @@ async fn recover_from_nospace(hosts: &Hosts) {
     let fill = "for n in $(seq 8); do openssl rand -hex 200000 | etcdctl put /app/large; done";
     hosts.assert_fails(fill, "database space exceeded").await;
 
-    let mut page = Page::read("quota.md");
+    let mut page = Page::read("operate/out-of-space.md");
     let output = hosts.follow(page.through("Diagnose")).await;
     assert!(output.contains("alarm:NOSPACE") && output.contains(r#""dbSizeQuota":2000000"#), "{output}");
     hosts.follow(page.through("Free space")).await;
@@ -104,16 +104,16 @@ systemctl enable --now quorate";
 #[tokio::test]
 async fn tls_is_enabled_without_downtime_as_documented() {
     let hosts = Hosts::start().await;
-    let mut deploy = Page::read("deploy.md");
+    let mut deploy = Page::read("start/three-hosts.md");
     hosts.follow(deploy.through("Create the certificates")).await;
     hosts.members(START_WITHOUT_TLS).await;
     hosts.admin("export ETCDCTL_ENDPOINTS=10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379; etcdctl put before tls").await;
     for check in ["Automatic compaction", "mTLS and authentication", "Backups"] {
-        let result = hosts.try_follow(Page::read("production.md").section(check)).await;
+        let result = hosts.try_follow(Page::read("start/production.md").section(check)).await;
         assert!(result.is_err(), "{check} must fail with the default settings");
     }
 
-    let mut page = Page::read("enable-tls.md");
+    let mut page = Page::read("operate/enable-tls.md");
     hosts.follow_without_downtime(page.through("Switch the peers")).await;
     hosts.follow(deploy.section("Connect")).await;
     let output = hosts.follow_without_downtime(page).await;
@@ -129,6 +129,6 @@ fn every_alert_of_the_mixin_has_a_runbook() {
     let rules = std::fs::read(quorate_e2e::binaries::tool("etcd-rules.json").unwrap()).unwrap();
     let rules: serde_json::Value = serde_json::from_slice(&rules).unwrap();
     for rule in rules["groups"][0]["rules"].as_array().unwrap() {
-        Page::read("runbooks.md").section(rule["alert"].as_str().unwrap());
+        Page::read("operate/runbooks.md").section(rule["alert"].as_str().unwrap());
     }
 }

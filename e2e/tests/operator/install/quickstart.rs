@@ -71,6 +71,7 @@ async fn quickstart_commands_succeed() {
     for shown in ["sample   3/3", "greeting\nhello", "default/sample: Running"] {
         assert!(all.contains(shown), "{shown:?} is not in {all}");
     }
+    assert_eq!(all.matches("greeting\nhello").count(), 2, "the restore must bring the key back: {all}");
     let left = kubernetes
         .kubectl(&["get", "pods,services,deployments,pvc,secrets,crds", "--all-namespaces", "--output=name"])
         .await

@@ -183,8 +183,8 @@ async fn member_without_wal_rejoins_without_initial_cluster_flag() {
     wait_for_rejoin(&mut cluster, 2, &before).await;
 }
 
-/// Starts a single member with `--force-new-cluster`, and then again without it, as docs/recovery.md says. Returns the
-/// number of keys that are left.
+/// Starts a single member with `--force-new-cluster`, and then again without it, as docs/operate/recovery.md says.
+/// Returns the number of keys that are left.
 async fn force_new_cluster(cluster: &mut Cluster) -> i64 {
     let mut found = Vec::new();
     for flag in ["--force-new-cluster", "--force-new-cluster=false"] {

@@ -1,4 +1,4 @@
-//! A member that exits with a fatal error must log a reason that docs/recovery.md explains.
+//! A member that exits with a fatal error must log a reason that docs/reference/exit-messages.md explains.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -21,10 +21,10 @@ use crate::recovery::full_disk;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Asserts that the last log line contains `reason`, and that docs/recovery.md mentions it.
+/// Asserts that the last log line contains `reason`, and that docs/reference/exit-messages.md mentions it.
 pub fn assert_reason(output: &str, reason: &str) {
-    let page = fs::read_to_string(repository().join("docs/recovery.md")).unwrap();
-    assert!(page.contains(reason), "docs/recovery.md doesn't explain {reason:?}");
+    let page = fs::read_to_string(repository().join("docs/reference/exit-messages.md")).unwrap();
+    assert!(page.contains(reason), "docs/reference/exit-messages.md doesn't explain {reason:?}");
     let last = output.lines().last().unwrap_or_default();
     assert!(last.contains(reason), "{reason:?} is not in {last}");
 }

@@ -1,4 +1,4 @@
-//! Runs the disaster recovery runbooks of docs/recovery.md. Each must result in a healthy cluster.
+//! Runs the disaster recovery runbooks in docs/operate/. Each must result in a healthy cluster.
 
 pub(crate) mod copies;
 pub(crate) mod corruption;
@@ -30,10 +30,10 @@ use crate::recovery::data_loss::{
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const KEYS: i64 = 200;
 
-/// Returns the shell blocks under a heading of docs/recovery.md.
-fn runbook_commands(heading: &str) -> Vec<String> {
-    let page = fs::read_to_string(repository().join("docs/recovery.md")).unwrap();
-    let (_, section) = page.split_once(&format!("## {heading}\n")).unwrap_or_else(|| panic!("no heading {heading}"));
+/// Returns the shell blocks under a heading of a page in docs/operate/.
+fn runbook_commands(page: &str, heading: &str) -> Vec<String> {
+    let page = fs::read_to_string(repository().join("docs/operate").join(page)).unwrap();
+    let (_, section) = page.split_once(&format!("# {heading}\n")).unwrap_or_else(|| panic!("no heading {heading}"));
     let section = section.split("\n## ").next().unwrap();
     section.split("```sh\n").skip(1).map(|block| block.split("```").next().unwrap().to_owned()).collect()
 }
@@ -115,7 +115,7 @@ async fn delete_and_compact_make_full_disk_writable_again() {
     const FITTING_KEYS: i64 = 20;
     let (cluster, _volume) = full_disk::start_on_volume(1, 400).await;
     let mut client = cluster.client().await.unwrap();
-    let blocks = runbook_commands("The disk is full");
+    let blocks = runbook_commands("full-disk.md", "The disk is full");
     let [block] = blocks.as_slice() else { panic!("{blocks:?}") };
     let (delete, compact) = block.split_once('\n').unwrap();
     let values = RunbookEnv::default().set("ENDPOINTS", cluster.endpoints().join(",")).set("PREFIX", "key");
@@ -137,7 +137,7 @@ async fn delete_and_compact_make_full_disk_writable_again() {
 
 /// Adds member `at` with an empty data directory. If `lost` has a member ID, removes that member first.
 async fn add_member(cluster: &Cluster, at: usize, endpoints: String, lost: Option<String>) -> Process {
-    let blocks = runbook_commands("Replacing a failed member");
+    let blocks = runbook_commands("members.md", "Replacing a failed member");
     let [change, start] = blocks.as_slice() else { panic!("{blocks:?}") };
     let values = RunbookEnv::for_member(&cluster.members()[at], &new_dir(cluster, &format!("new{at}")));
     let change_values = values.clone().set("ENDPOINTS", endpoints).set("ID", lost.clone().unwrap_or_default());
@@ -166,7 +166,7 @@ async fn add_member(cluster: &Cluster, at: usize, endpoints: String, lost: Optio
 
 /// Starts a member on the given data directory with the runbook's `--force-new-cluster` command.
 async fn force_new_cluster(cluster: &Cluster, member: &Member, dir: &Path) -> Process {
-    let blocks = runbook_commands("Quorum loss");
+    let blocks = runbook_commands("recovery.md", "Quorum loss");
     let [start] = blocks.as_slice() else { panic!("{blocks:?}") };
     let log = cluster.dir().join(format!("{}-forced.log", member.name()));
     let mut process = RunbookEnv::for_member(member, dir).serve(start, &log);
@@ -216,7 +216,7 @@ async fn runbook_resets_lost_root_password_once() {
     client.user_grant_role("root", "root").await.unwrap();
     client.auth_enable().await.unwrap();
     drop(client);
-    let blocks = runbook_commands("A lost root password");
+    let blocks = runbook_commands("recovery.md", "A lost root password");
     let [write] = blocks.as_slice() else { panic!("{blocks:?}") };
     let (dir, other) = (cluster.members()[0].data_dir(), cluster.members()[1].endpoint());
     let ctl = Ctl::etcdctl(Flavour::Quorate, &[other]).unwrap();
@@ -331,7 +331,7 @@ async fn runbook_restores_three_member_cluster_from_snapshot() {
         cluster.member(at).kill().unwrap();
         fs::remove_dir_all(cluster.members()[at].data_dir()).unwrap();
     }
-    let blocks = runbook_commands("Restoring from a snapshot");
+    let blocks = runbook_commands("recovery.md", "Restoring from a snapshot");
     let [restore, start] = blocks.as_slice() else { panic!("{blocks:?}") };
     let mut members = Vec::new();
     for at in 0..3 {

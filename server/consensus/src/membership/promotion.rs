@@ -153,7 +153,7 @@ impl Core {
             members = addresses.collect::<Vec<_>>().join("; "),
             "there is no leader, because too many members are unreachable; check their processes, the network and the \
              peer certificates. If they can't come back, restart the member with the newest log with \
-             --force-new-cluster: see docs/recovery.md"
+             --force-new-cluster: see docs/operate/recovery.md"
         );
         true
     }

@@ -31,7 +31,7 @@ pub enum ReplacementError {
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the other members have lost entries that this one knows to be committed, through entry {0}. Keep this data \
-     directory: it may be the only complete copy. docs/recovery.md explains how to create a new cluster from it"
+     directory: it may be the only complete copy. docs/operate/recovery.md explains how to create a new cluster from it"
 )]
 pub struct CommittedLost(pub u64);
 

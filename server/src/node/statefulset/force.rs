@@ -32,7 +32,7 @@ const NAMED_MARKER_PREFIX: &str = "recovery-";
 const UNNAMED_MARKER: &str = "recovery";
 
 pub const ADVICE: &str = "To recover from quorum loss, set the chart's recovery.ordinal and a new recovery.id: see \
-                          docs/bitnami.md";
+                          docs/operate/etcd-chart.md";
 
 impl Pod {
     /// Returns whether this start forces a new cluster.

@@ -88,7 +88,7 @@ impl<'a> Siblings<'a> {
         (!pods.is_empty()).then(|| {
             format!(
                 "another cluster than this pod's (ID {:x}) runs in {}. This pod may have the only copy of its data. \
-                 Keep the PVCs of one cluster, and delete the other PVCs and their pods: see docs/bitnami.md",
+                 Keep the PVCs of one cluster, and delete the other PVCs and their pods: see docs/operate/etcd-chart.md",
                 self.raft.identity().cluster_id,
                 pods.join(", ")
             )
