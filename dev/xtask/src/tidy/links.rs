@@ -10,6 +10,7 @@ const EXEMPT_DIR: &str = "dev/xtask/";
 pub(super) fn check(files: &[File], violations: &mut Vec<String>) {
     let pages = files.iter().filter(|file| is_page(file));
     let pages: BTreeMap<&str, BTreeSet<String>> = pages.map(|page| (page.path.as_str(), anchors(&page.text))).collect();
+    let moved: Vec<&str> = files.iter().filter(|file| is_moved(file)).map(|file| file.path.as_str()).collect();
     for file in files.iter().filter(|file| !file.path.starts_with(EXEMPT_DIR)) {
         for (number, line) in (1..).zip(file.text.lines()) {
             let targets = if is_page(file) { links(&file.path, line) } else { mentions(line) };
@@ -18,22 +19,29 @@ pub(super) fn check(files: &[File], violations: &mut Vec<String>) {
                 let is_there = pages.get(page).is_some_and(|known| section.is_empty() || known.contains(section));
                 if !is_there {
                     violations.push(format!("{}:{number}: {target} doesn't exist", file.path));
+                } else if moved.contains(&page) {
+                    violations.push(format!("{}:{number}: {target} has moved; name the new page", file.path));
                 }
             }
         }
     }
 }
 
-fn is_page(file: &File) -> bool {
+pub(super) fn is_page(file: &File) -> bool {
     file.path.ends_with(".md")
 }
 
-/// Returns the anchors of a page's headings, as GitHub generates them.
-fn anchors(text: &str) -> BTreeSet<String> {
+/// Returns whether the page only forwards the users of earlier releases.
+pub(super) fn is_moved(file: &File) -> bool {
+    file.text.starts_with("# Moved\n")
+}
+
+/// Returns a page's explicit anchors, and those that GitHub generates for its headings.
+pub(super) fn anchors(text: &str) -> BTreeSet<String> {
     let mut is_code = false;
-    let headings = text.lines().filter(|line| {
+    let lines = text.lines().filter(|line| {
         is_code ^= line.trim_start().starts_with("```");
-        !is_code && line.starts_with('#')
+        !is_code
     });
     let anchor_char = |ch: char| match ch {
         ' ' => Some('-'),
@@ -41,11 +49,15 @@ fn anchors(text: &str) -> BTreeSet<String> {
         other => other.is_alphanumeric().then_some(other),
     };
     let section = |heading: &str| heading.to_lowercase().chars().filter_map(anchor_char).collect();
-    headings.map(|heading| section(heading.trim_start_matches('#').trim())).collect()
+    let anchor = |line: &str| match line.strip_prefix("<a id=\"") {
+        Some(rest) => rest.split('"').next().map(str::to_owned),
+        None => line.starts_with('#').then(|| section(line.trim_start_matches('#').trim())),
+    };
+    lines.filter_map(anchor).collect()
 }
 
 /// Returns the pages to which a line of the page `from` links. Quoted code doesn't count.
-fn links(from: &str, line: &str) -> Vec<String> {
+pub(super) fn links(from: &str, line: &str) -> Vec<String> {
     let text: String = line.split('`').step_by(2).collect();
     let targets = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
     let (dir, _) = from.rsplit_once('/').unwrap_or_default();
@@ -72,7 +84,7 @@ fn resolve(dir: &str, target: &str) -> String {
 }
 
 /// Returns the pages that a line of code or a chart names, such as `docs/operator/metrics.md#alerts`.
-fn mentions(line: &str) -> Vec<String> {
+pub(super) fn mentions(line: &str) -> Vec<String> {
     let is_outside = |ch: char| !ch.is_ascii_alphanumeric() && !"/._-#".contains(ch);
     let named = line.match_indices("docs/").map(|(start, _)| {
         let rest = &line[start..];
@@ -91,7 +103,8 @@ mod tests {
             text: "# A\n\n## It's *here*\n\n```sh\n# no heading\n```\n".into(),
         };
         let mut violations = Vec::new();
-        check(&[page, File { path: path.into(), text: text.into() }], &mut violations);
+        let moved = File { path: "docs/old.md".into(), text: "# Moved\n\n[a](operator/a.md)\n".into() };
+        check(&[page, moved, File { path: path.into(), text: text.into() }], &mut violations);
         violations
     }
 
@@ -117,6 +130,8 @@ mod tests {
             ("docs/b.md", "[code](operator/a.md#no-heading)"),
             ("src/a.rs", "\"see docs/operator/a.md#there\""),
             ("charts/a.yaml", "url: docs/c.md"),
+            ("docs/b.md", "[moved](old.md)"),
+            ("src/a.rs", "\"see docs/old.md\""),
         ] {
             assert_eq!(violations(path, text).len(), 1, "{text}");
         }

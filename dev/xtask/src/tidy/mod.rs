@@ -4,6 +4,7 @@
 //! - [`words`]: retired words.
 //! - [`name`]: forbidden file names, and the size of directories.
 //! - [`links`]: links to pages that don't exist.
+//! - [`manual`]: pages that releases name, and the manual's index.
 //! - [`layers`]: dependencies between the modules of the server, and of the operator.
 //! - [`crates`]: dependencies between our crates.
 //! - [`mutants`]: mutants that no longer apply to the source.
@@ -11,6 +12,7 @@
 mod crates;
 mod layers;
 mod links;
+mod manual;
 mod name;
 mod text;
 mod words;
@@ -21,7 +23,8 @@ use crate::run::Failure;
 use crate::{mutants, sources};
 
 /// Extensions of the files that are checked.
-const CHECKED_EXTENSIONS: [&str; 9] = ["rs", "toml", "md", "sh", "yaml", "yml", "proto", "mod", "json"];
+const CHECKED_EXTENSIONS: [&str; 12] =
+    ["rs", "toml", "md", "sh", "yaml", "yml", "proto", "mod", "json", "tpl", "service", "cc"];
 
 /// A file to check.
 pub(crate) struct File {
@@ -44,6 +47,7 @@ pub fn check(checkout: &Path) -> Result<(), Failure> {
     violations.extend(mutants::check(checkout)?);
     name::check_directories(&files, &mut violations);
     links::check(&files, &mut violations);
+    manual::check(&files, &mut violations);
     if violations.is_empty() {
         eprintln!("tidy: {} files follow the layout rules", files.len());
         return Ok(());
@@ -65,7 +69,8 @@ fn read(checkout: &Path) -> Result<Vec<File>, Failure> {
 
 fn is_checked(path: &Path) -> bool {
     let extension = path.extension().unwrap_or_default().to_string_lossy();
-    CHECKED_EXTENSIONS.contains(&extension.as_ref()) || path.file_name().is_some_and(|name| name == "Makefile")
+    CHECKED_EXTENSIONS.contains(&extension.as_ref())
+        || path.file_name().is_some_and(|name| name == "Makefile" || name == "NOTES.txt")
 }
 
 #[cfg(test)]
