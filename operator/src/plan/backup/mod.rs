@@ -595,4 +595,14 @@ mod tests {
         assert!(metadata.labels.unwrap().into_values().chain(metadata.name).all(|text| text.len() <= 63));
         assert_ne!(job::backup_job_name(&"b".repeat(77)), job::backup_job_name(&"b".repeat(78)));
     }
+
+    #[test]
+    fn pruning_spares_backup_with_same_id_in_another_store() {
+        let job = JobOutcome::Succeeded(Some(json!({"prunedIds": ["old"]})));
+        for (bucket, is_pruned) in [("c", true), ("another", false)] {
+            let spec = json!({"clusterName": "a", "store": {"s3": {"bucket": bucket}}});
+            let other = backup(json!({"spec": spec, "status": {"id": "old"}}));
+            assert_eq!(has_pruned(&backup(json!({})), &job, &other), is_pruned, "{bucket}");
+        }
+    }
 }

@@ -807,4 +807,18 @@ mod tests {
         };
         assert!(next(&observed).wait <= Duration::from_secs(5));
     }
+
+    #[test]
+    fn schedule_change_deletes_only_backup_that_is_unfinished_and_stuck() {
+        let mut changed = schedule(json!({"retries": 1}), json!({"observedGeneration": 1}));
+        changed.metadata.generation = Some(2);
+        let now = "2026-11-28T04:40:00Z";
+        for (phase, reason, deleted) in
+            [("Running", "HeldUp", 1), ("Running", "Running", 0), ("Completed", "HeldUp", 0)]
+        {
+            let condition = json!({"type": "Complete", "reason": reason, "lastTransitionTime": now});
+            let backups = vec![backup("s-1", json!({"phase": phase, "conditions": [condition]}))];
+            assert_eq!(decide_at(&changed, now, backups).delete.len(), deleted, "{phase}, {reason}");
+        }
+    }
 }

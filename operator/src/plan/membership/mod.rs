@@ -422,7 +422,8 @@ mod tests {
     use crate::crd::storage::Policy;
     use crate::desired::backup::worker;
     use crate::desired::name;
-    use crate::observe::MemberEntry;
+    use crate::observe::{MemberEntry, World};
+    use crate::plan::fixture::guards::*;
     use crate::plan::fixture::{Fault, Sim};
     use crate::plan::membership::pods;
     use crate::plan::next;
@@ -830,6 +831,23 @@ mod tests {
         sim.converge();
         assert_eq!(sim.entries, entries);
         assert_eq!(sim.pvcs.len(), 3);
+    }
+
+    #[test]
+    fn member_is_marked_as_joined_only_when_it_serves_under_recorded_id() {
+        assert_blocked_by(plans("Disarm"), &[Joining(2)], &[Down(2), Unstarted(2), NoId(2)]);
+    }
+
+    #[test]
+    fn hibernation_is_reported_only_when_pods_have_stopped() {
+        let is_hibernated = |world: &World| next(world).summary.phase == Phase::Hibernated;
+        assert_allowed_by(is_hibernated, &[Voters(1), Replicas(0), PodTerminating(0)], &[NoPod(0), HourLater]);
+    }
+
+    #[test]
+    fn new_cluster_id_is_accepted_only_after_restore() {
+        let new_id = With(|world| view_mut(world).cluster_id += 1);
+        assert_allowed_by(plans("Disarm"), &[Voters(1), Forming(0), new_id], &[Restored(0)]);
     }
 
     proptest! {

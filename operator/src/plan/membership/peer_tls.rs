@@ -92,9 +92,11 @@ mod tests {
 
     use crate::crd::tls::Mode;
     use crate::desired::name;
-    use crate::observe::pod;
+    use crate::observe::{World, pod};
+    use crate::plan::fixture::guards::*;
     use crate::plan::fixture::{Fault, Sim};
     use crate::plan::membership::peer_tls;
+    use crate::plan::rollout::rolling_update;
     use crate::plan::step::Step;
 
     fn all_use_tls(sim: &Sim) -> bool {
@@ -152,6 +154,27 @@ mod tests {
         let (world, view) = (sim.world(), sim.view());
         assert!(world.members[0].entry(&view.entries).is_some());
         assert!(peer_tls::update_peer_url(&world, &view).is_none());
+    }
+
+    #[test]
+    fn peer_url_changes_only_for_local_follower_that_can_restart() {
+        let plain = With(|world| world.cluster.spec.tls.peer.mode = Mode::Disabled);
+        assert_blocked_by(has_step(peer_tls::next), &[plain], &[Spanning, Down(2)]);
+        let mut sim = without_peer_tls();
+        sim.cluster.spec.tls.peer.mode = Mode::Auto;
+        sim.converge();
+        // The leader is the last to change.
+        assert!(sim.step_kinds().ends_with(&["HandOver", "Readdress", "Update", "DeletePod"]));
+    }
+
+    #[test]
+    fn member_with_new_peer_url_restarts_before_other_outdated_members() {
+        let restarts_last = |world: &World| {
+            let step = rolling_update::next(world, view(world)).unwrap().step.unwrap();
+            step.member() == Some(&world.members[2].name())
+        };
+        let new_url = With(|world| world.members[2].object.spec.peer_url = "http://plain.test:2380".to_owned());
+        assert_allowed_by(restarts_last, &[NewSpec], &[new_url]);
     }
 
     proptest! {

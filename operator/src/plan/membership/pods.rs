@@ -164,3 +164,50 @@ fn may_serve_clients(world: &World, member: &Member) -> bool {
 pub fn may_start_empty(member: &Member) -> bool {
     matches!(member.object.spec.begins, Begins::Forming | Begins::Joining)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::fixture::guards::*;
+
+    #[test]
+    fn member_that_had_data_never_starts_empty() {
+        assert_blocked_by(
+            for_member(2, needs_pvc),
+            &[Joining(2), NoPod(2), NoPvc(2)],
+            &[Joined(2), Survivor(2), InMemory],
+        );
+        assert_blocked_by(for_member(2, needs_pod), &[NoPod(2)], &[NoPvc(2), InMemory]);
+    }
+
+    #[test]
+    fn joining_member_starts_only_with_initial_cluster() {
+        let unrecorded = With(|world| world.members[2].object.spec.initial_cluster = None);
+        assert_blocked_by(for_member(2, needs_pod), &[Joining(2), NoPod(2)], &[unrecorded]);
+    }
+
+    #[test]
+    fn missing_bootstrap_source_stops_only_first_start() {
+        assert_blocked_by(for_member(0, needs_pod), &[SourceMissing, NoPod(0)], &[Forming(0)]);
+    }
+
+    #[test]
+    fn survivor_starts_only_after_other_pods_have_stopped() {
+        let state = [Survivor(0), NoPod(0), NoPod(1), PodTerminating(2), NoQuorum];
+        assert_allowed_by(for_member(0, needs_pod), &state, &[NoPod(2), HourLater]);
+    }
+
+    #[test]
+    fn member_without_id_is_not_removed_while_its_name_is_listed() {
+        let other_url = With(|world| world.members[2].object.spec.peer_url = "http://other.test:2380".to_owned());
+        let other_name = With(|world| view_mut(world).entries[2].name = "other".to_owned());
+        assert_allowed_by(for_member(2, is_removed), &[NoId(2), other_url], &[other_name]);
+    }
+
+    #[test]
+    fn clients_reach_only_voters_that_stay_and_have_all_data() {
+        let serves = for_member(2, |world, member| serves_clients(world, view(world), member));
+        assert_blocked_by(serves, &[], &[Learner(2), Unstarted(2), Marked(2), Migrating]);
+        assert_blocked_by(for_member(2, has_served_clients), &[NoQuorum], &[Joining(2), Marked(2), Migrating]);
+    }
+}

@@ -64,3 +64,37 @@ pub fn has_quorum_without(view: &ClusterView, id: u64) -> bool {
     ready.remove(&id);
     ready.len() >= quorum_size(view.voters().count())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::fixture::guards::*;
+
+    fn for_last(rule: fn(&ClusterView, u64) -> bool) -> impl Fn(&World) -> bool {
+        move |world| rule(view(world), view(world).entries.last().unwrap().id)
+    }
+
+    #[test]
+    fn quorum_requires_majority_of_ready_voters() {
+        assert_blocked_by(has_quorum, &[Down(2)], &[Down(1), PodTerminating(1), NoQuorum]);
+    }
+
+    #[test]
+    fn promotion_requires_quorum_before_and_after() {
+        assert_blocked_by(for_last(can_promote), &[Learner(2)], &[Down(1)]);
+        assert_blocked_by(for_last(can_promote), &[Voters(4), Learner(3), Down(1)], &[Down(3)]);
+    }
+
+    #[test]
+    fn removal_requires_quorum_before_and_after() {
+        assert_blocked_by(for_last(can_remove), &[], &[Down(1), Voters(1)]);
+        assert_blocked_by(for_last(can_remove), &[Voters(2)], &[Down(1)]);
+        assert_blocked_by(for_last(can_remove), &[Learner(2)], &[Down(1)]);
+    }
+
+    #[test]
+    fn restart_of_ready_voter_requires_quorum_without_it() {
+        assert_blocked_by(for_last(can_restart), &[], &[Down(1)]);
+        assert_blocked_by(for_last(can_restart), &[Voters(5), Down(1)], &[Down(2)]);
+    }
+}

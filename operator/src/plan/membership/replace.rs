@@ -70,9 +70,7 @@ pub fn mark_failed_member(world: &World, view: &ClusterView) -> Option<Decision>
             (Some(MemberFailure::Unreachable(why)), Auto::All) => why,
         };
         let name = member.name();
-        // If one of two voters fails, the other one can't know whether it has every committed entry.
-        let is_pair = view.voters().count() == 2 && !entry.is_learner;
-        if is_pair || !quorum_rules::can_remove(view, entry.id) {
+        if !quorum_rules::can_remove(view, entry.id) {
             let message =
                 format!("{name} is broken ({why}), and can't be replaced while the others have no quorum without it");
             blocked = Some(Summary::new(Phase::Degraded, Reason::Replacing, message).waiting());
@@ -140,7 +138,11 @@ fn quorum_since(world: &World) -> Option<Timestamp> {
 
 #[cfg(test)]
 mod tests {
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+    use serde_json::json;
+
     use super::*;
+    use crate::plan::fixture::guards::*;
 
     #[test]
     fn missing_files_mean_data_loss_unless_exit_reason_overrides() {
@@ -160,5 +162,49 @@ mod tests {
         ] {
             assert_eq!(reports_data_loss(&message), is_lost, "{message}");
         }
+    }
+
+    #[test]
+    fn evicted_pod_is_deleted_once() {
+        let evicted =
+            With(|world| world.members[2].pod.as_mut().unwrap().status = from_json(json!({"phase": "Failed"})));
+        assert_blocked_by(plans("DeletePod"), &[evicted], &[PodTerminating(2)]);
+    }
+
+    #[test]
+    fn member_without_storage_is_replaced_only_if_its_data_is_lost() {
+        let replaces = has_step(mark_failed_member);
+        assert_blocked_by(replaces, &[Down(2), NoPvc(2)], &[PvRetained(2), InMemory, Marked(2)]);
+        assert_allowed_by(replaces, &[Down(2), NoPvc(2), InMemory], &[NoPod(2)]);
+    }
+
+    #[test]
+    fn failed_member_is_replaced_only_if_others_have_quorum() {
+        assert_blocked_by(has_step(mark_failed_member), &[Down(2), NoPvc(2)], &[Down(1), Removed(1)]);
+    }
+
+    #[test]
+    fn unready_member_is_replaced_only_if_it_has_run_and_does_not_respond() {
+        let replaces = has_step(mark_failed_member);
+        assert_allowed_by(replaces, &[PodUnready(2), HourLater], &[Down(2)]);
+        assert_blocked_by(replaces, &[PodUnready(2), HourLater, Down(2)], &[Repair(Auto::DataLoss)]);
+        assert!(!replaces(&world_with(&[PodStuck(2), HourLater, Down(2)])));
+    }
+
+    #[test]
+    fn member_with_unschedulable_pv_is_replaced_only_if_it_has_joined() {
+        let unschedulable = With(|world| {
+            let condition = json!({"type": "PodScheduled", "status": "False", "message": "volume node affinity",
+                "lastTransitionTime": Time(world.now)});
+            world.members[2].pod.as_mut().unwrap().status = from_json(json!({"conditions": [condition]}));
+        });
+        assert_blocked_by(has_step(mark_failed_member), &[unschedulable, Down(2), HourLater], &[Joining(2)]);
+    }
+
+    #[test]
+    fn crashing_member_is_not_replaced_if_new_spec_may_be_cause() {
+        let crashing = With(|world| set_unready(world, 2, json!({"lastState": {"terminated": {"exitCode": 1}}})));
+        let other_outdated = With(|world| world.members[1].pod.as_mut().unwrap().metadata.annotations = None);
+        assert_blocked_by(has_step(mark_failed_member), &[crashing, Down(2), HourLater], &[other_outdated]);
     }
 }

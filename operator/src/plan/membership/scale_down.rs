@@ -182,3 +182,55 @@ fn keep_priority(
     let created = member.and_then(|member| member.object.metadata.creation_timestamp.as_ref().map(|time| time.0));
     (view.leader() == entry.id, view.is_ready(entry.id), !shares_node, std::cmp::Reverse(created), entry.name.clone())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::fixture::guards::*;
+    use crate::plan::next;
+
+    #[test]
+    fn removed_member_is_deleted_only_after_its_pod_has_stopped() {
+        let state = [Replicas(2), Removed(2), PodTerminating(2)];
+        assert_allowed_by(plans("Forget"), &state, &[NoPod(2), HourLater]);
+        assert_eq!(next(&world_with(&state)).summary.reason, Reason::Shrinking);
+    }
+
+    #[test]
+    fn removed_member_keeps_running_until_quorum_has_live_pvcs() {
+        assert_blocked_by(has_step(clean_up_removed), &[Removed(2)], &[PvcDeleted(1)]);
+        assert_blocked_by(has_step(clean_up_removed), &[Removed(2), NoPvc(2)], &[PvcDeleted(1)]);
+    }
+
+    #[test]
+    fn pvc_of_removed_member_is_deleted_once_and_only_if_unneeded() {
+        assert_blocked_by(plans("DeleteVolume"), &[Removed(2), NoPod(2), Joining(2)], &[PvcDeleted(2), Joined(2)]);
+    }
+
+    #[test]
+    fn unmanaged_voter_is_removed_only_if_others_have_quorum() {
+        assert_blocked_by(plans("Remove"), &[Unstarted(2), LastUnmanaged], &[Down(1)]);
+    }
+
+    #[test]
+    fn marked_member_stays_while_others_need_its_vote_or_data() {
+        assert_blocked_by(plans("Remove"), &[Marked(2)], &[Down(1), PvcDeleted(1)]);
+    }
+
+    #[test]
+    fn member_without_pvc_leaves_before_hibernation_only_with_repair_and_quorum() {
+        let facts = [Repair(Auto::Disabled), Down(1), PvRetained(2), Joining(2), InMemory];
+        assert_blocked_by(plans("Dismiss"), &[Replicas(0), NoPvc(2)], &facts);
+    }
+
+    #[test]
+    fn marked_member_counts_towards_scale_down() {
+        assert_blocked_by(has_step(mark_surplus), &[Replicas(2)], &[Marked(1)]);
+    }
+
+    #[test]
+    fn scale_down_removes_unready_member_first() {
+        let is_next = for_member(1, |world, member| next(world).step.unwrap().member() == Some(&member.name()));
+        assert_allowed_by(is_next, &[Replicas(2)], &[Down(1)]);
+    }
+}

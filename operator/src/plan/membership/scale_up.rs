@@ -209,3 +209,43 @@ pub fn report_blocked(world: &World, view: &ClusterView) -> Option<Decision> {
     let message = format!("another member joins as soon as these serve: {}", unready.join(", "));
     Some(Summary::new(Phase::Degraded, Reason::MembersMissing, message).waiting())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::fixture::guards::*;
+
+    #[test]
+    fn bootstrap_waits_for_its_source() {
+        assert_blocked_by(plans("Intend"), &[Unformed, With(|world| world.members.clear())], &[SourceMissing]);
+    }
+
+    #[test]
+    fn learner_is_added_only_if_needed_and_larger_cluster_has_quorum() {
+        assert_blocked_by(plans("Announce"), &[Voters(4), Joining(3), Removed(3), NoId(3)], &[Replicas(3), Down(1)]);
+    }
+
+    #[test]
+    fn member_is_never_added_twice() {
+        let adds = has_step(add_learner);
+        assert_allowed_by(adds, &[Joining(2), Removed(2)], &[NoId(2)]);
+        assert_allowed_by(adds, &[Joining(2), NoId(2)], &[Removed(2)]);
+        assert_allowed_by(adds, &[Removed(2), NoId(2)], &[Joining(2)]);
+    }
+
+    #[test]
+    fn learner_is_promoted_only_with_all_data_on_live_pvc_and_quorum() {
+        assert_blocked_by(plans("Promote"), &[Learner(2)], &[Lagging(2), Unstarted(2), PvcDeleted(2)]);
+        assert_blocked_by(has_step(advance_learner), &[Learner(2)], &[Down(1)]);
+    }
+
+    #[test]
+    fn unready_learner_is_replaced_before_its_timeout_only_for_data_loss() {
+        let long_timeout = With(|world| world.cluster.spec.repair.learner_timeout_seconds = 7200);
+        assert_allowed_by(
+            plans("Dismiss"),
+            &[long_timeout, Learner(2), Down(2), PodUnready(2), HourLater],
+            &[NoPvc(2)],
+        );
+    }
+}

@@ -114,11 +114,14 @@ pub fn owner(cluster: &EtcdCluster, etcd_members: &[EtcdMember], object: &impl R
 
 #[cfg(test)]
 mod tests {
+    use k8s_openapi::api::core::v1::Pod;
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
     use serde_json::json;
 
     use super::*;
+    use crate::observe::World;
     use crate::plan::fixture::Sim;
+    use crate::plan::fixture::guards::*;
 
     /// Returns a cluster, its EtcdMembers and its PVCs as restored from a Kubernetes backup.
     fn restored() -> (EtcdCluster, Vec<EtcdMember>, Vec<PersistentVolumeClaim>) {
@@ -162,5 +165,48 @@ mod tests {
         assert!(adoptable_members(&cluster, &found).is_empty());
         cluster.metadata.namespace = Some("another".to_owned());
         assert!(adoptable_members(&cluster, &found[1..]).is_empty() && original_state(&cluster).is_none());
+    }
+
+    #[test]
+    fn saved_state_is_used_only_if_original_has_formed_and_copy_has_not() {
+        let (mut cluster, ..) = restored();
+        let mut saved = original_state(&cluster).unwrap();
+        assert!(original_state(&EtcdCluster { status: Sim::converged(3).cluster.status, ..cluster.clone() }).is_none());
+        saved.status.remove("clusterId");
+        cluster.annotations_mut().insert(label::SAVED.to_owned(), json!(saved).to_string());
+        assert!(original_state(&cluster).is_none());
+    }
+
+    #[test]
+    fn restored_cluster_waits_for_last_pvc_and_client_secret() {
+        let (cluster, etcd_members, pvcs) = &restored();
+        let mut saved = original_state(cluster).unwrap();
+        saved.status.insert("clientSecret".to_owned(), json!("a-client"));
+        let now = Timestamp::from_second(10).unwrap();
+        for (count, has_client_secret, resumes) in [(3, true, true), (2, true, false), (3, false, false)] {
+            let found = RestoredObjects { etcd_members, pvcs: &pvcs[..count], has_client_secret, now };
+            assert_eq!(matches!(resume(cluster, &saved, &found), ResumeDecision::Resume(_)), resumes, "{count} PVCs");
+        }
+    }
+
+    #[test]
+    fn pod_is_adopted_only_if_it_is_live_orphan_of_own_member() {
+        fn pod(world: &mut World) -> &mut Pod {
+            world.members[0].pod.as_mut().unwrap()
+        }
+        let adopts = for_member(0, |world, member| {
+            owner(&world.cluster, std::slice::from_ref(&member.object), member.pod.as_ref().unwrap()).is_some()
+        });
+        let orphaned = With(|world| {
+            world.members[0].object.metadata.uid = Some("member".to_owned());
+            pod(world).owner_references_mut().clear();
+        });
+        let facts = [
+            PodTerminating(0),
+            With(|world| drop(pod(world).labels_mut().remove(label::MANAGED_BY.0))),
+            With(|world| drop(pod(world).labels_mut().remove(label::CLUSTER))),
+            With(|world| world.cluster.metadata.uid = Some("another".to_owned())),
+        ];
+        assert_blocked_by(adopts, &[orphaned], &facts);
     }
 }

@@ -153,8 +153,10 @@ mod tests {
 
     use crate::crd::label;
     use crate::crd::status::{EtcdClusterStatus, Phase};
-    use crate::observe::{EndpointStatus, EtcdState, ProbeFailure};
+    use crate::observe::{EndpointStatus, EtcdState, ProbeFailure, World};
+    use crate::plan::fixture::guards::*;
     use crate::plan::fixture::{Fault, Sim};
+    use crate::plan::membership::pods;
     use crate::plan::recovery::from_pvcs;
 
     /// Deletes the EtcdCluster with its EtcdMembers and pods, and creates another one of the same name with this
@@ -282,5 +284,26 @@ mod tests {
             EtcdState::Unavailable(ProbeFailure { statuses: BTreeMap::from(statuses), ..ProbeFailure::default() });
         let message = from_pvcs::wait(&world, "").unwrap().summary.message;
         assert!(message.contains("different clusters. Delete this EtcdCluster"), "{message}");
+    }
+
+    const FROM_PVCS: Fact = With(|world| world.cluster.spec.bootstrap = from_json(json!({"volumes": {}})));
+    const PVC_WITHOUT_MEMBER: Fact = With(|world| world.retained_pvcs.extend(world.members.pop().unwrap().pvc));
+
+    #[test]
+    fn members_are_recreated_only_before_cluster_has_formed() {
+        assert_allowed_by(plans("Intend"), &[FROM_PVCS, PVC_WITHOUT_MEMBER], &[Unformed]);
+    }
+
+    #[test]
+    fn no_pod_starts_until_every_pvc_has_member() {
+        assert_blocked_by(for_member(0, pods::needs_pod), &[FROM_PVCS, Unformed, NoPod(0)], &[PVC_WITHOUT_MEMBER]);
+    }
+
+    #[test]
+    fn cluster_id_is_recorded_only_if_all_members_exist_and_agree() {
+        let records = |world: &World| from_pvcs::cluster_id(world).is_some();
+        let unknown = With(|world| status_mut(world, 0).cluster_id = 0);
+        let other = With(|world| status_mut(world, 1).cluster_id += 1);
+        assert_blocked_by(records, &[FROM_PVCS, Unformed, NoQuorum, HourLater, unknown], &[other, PVC_WITHOUT_MEMBER]);
     }
 }

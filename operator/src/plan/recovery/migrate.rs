@@ -76,3 +76,33 @@ pub fn status(world: &World) -> Option<MigrationStatus> {
     let lag = if report.lag_revisions < 10 { 0 } else { 10_i64.pow(report.lag_revisions.ilog10()) };
     Some(MigrationStatus { phase, message: report.trouble.clone(), lag: Some(lag), ..empty() })
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::plan::fixture::guards::*;
+
+    const FOLLOWING: Fact = With(|world| report(world, "Following"));
+    const DONE: Fact =
+        With(|world| world.cluster.status.as_mut().unwrap().migration = from_json(json!({"phase": "Done"})));
+
+    fn report(world: &mut World, phase: &str) {
+        world.mirror = Some(Ok(from_json(json!({"phase": phase, "lagRevisions": 0}))));
+    }
+
+    #[test]
+    fn cut_over_happens_once_on_request_while_mirror_follows() {
+        let requested = With(|world| world.cluster.spec.cut_over = true);
+        let diverged = With(|world| report(world, "Diverged"));
+        assert_allowed_by(plans("CutOver"), &[Migrating, FOLLOWING], &[requested]);
+        assert_blocked_by(plans("CutOver"), &[Migrating, FOLLOWING, requested], &[diverged, DONE]);
+    }
+
+    #[test]
+    fn finished_migration_never_resumes() {
+        let follows = |world: &World| status(world).unwrap().phase == MigrationPhase::Following;
+        assert_blocked_by(follows, &[Migrating, FOLLOWING], &[DONE]);
+    }
+}

@@ -208,7 +208,9 @@ mod tests {
     use crate::crd::status::Phase;
     use crate::desired::pod::forces_new_cluster;
     use crate::observe::{EtcdState, ProbeFailure};
+    use crate::plan::fixture::guards::*;
     use crate::plan::fixture::{CLUSTER_ID, Fault, Sim};
+    use crate::plan::membership::pods;
     use crate::plan::next;
     use crate::plan::step::{Decision, Step};
     use crate::status;
@@ -468,6 +470,46 @@ mod tests {
         consent(&mut sim, "c1-1");
         sim.cluster.spec.recovery.as_mut().unwrap().survivor = Some(names[1].clone());
         assert_eq!(sim.reconcile(Fault::None).step, Some(Step::MarkJoined { member: names[0].clone() }));
+    }
+
+    /// Only member 0 has responded for an hour, and the user has consented to a recovery.
+    const CONSENTED: Fact = With(|world| {
+        let (mut sim, _) = with_lost_quorum();
+        consent(&mut sim, "c1-1");
+        sim.reconcile(Fault::None);
+        sim.now += SignedDuration::from_hours(1);
+        *world = sim.world();
+    });
+
+    #[test]
+    fn recovery_does_not_start_if_cluster_may_serve_or_newer_data_may_appear() {
+        let denied = With(|world| failure_mut(world).is_denied = true);
+        let partitioned = With(|world| failure_mut(world).is_partitioned = true);
+        assert_blocked_by(plans("Elect"), &[CONSENTED], &[denied, partitioned, Spanning, PodTerminating(1)]);
+    }
+
+    #[test]
+    fn survivor_must_be_voter_with_data_on_pvc() {
+        let learner = With(|world| status_mut(world, 0).is_learner = true);
+        assert_blocked_by(plans("Elect"), &[CONSENTED], &[learner, InMemory]);
+        let named =
+            With(|world| world.cluster.spec.recovery.as_mut().unwrap().survivor = Some(world.members[1].name()));
+        assert_blocked_by(plans("Elect"), &[CONSENTED, named], &[Joining(1), NoPvc(1)]);
+        assert_blocked_by(plans("Elect"), &[CONSENTED, Survivor(0), named], &[Joining(1), NoPvc(1)]);
+    }
+
+    #[test]
+    fn consent_is_not_assumed_without_cluster_id() {
+        let withdrawn = With(|world| (world.cluster.spec.recovery, world.cluster.status) = (None, None));
+        assert_blocked_by(super::has_consent, &[CONSENTED], &[withdrawn]);
+    }
+
+    #[test]
+    fn survivor_restarts_once_after_others_have_stopped() {
+        let restarts = plans("DeletePod");
+        assert_allowed_by(restarts, &[NoQuorum, Survivor(0), NoPod(1), PodTerminating(2)], &[NoPod(2), HourLater]);
+        let restarted = With(|world| world.members[0].pod = Some(pods::desired_pod(world, &world.members[0])));
+        assert_blocked_by(restarts, &[NoQuorum, Survivor(0), NoPod(1), NoPod(2)], &[restarted, PodTerminating(0)]);
     }
 
     proptest! {

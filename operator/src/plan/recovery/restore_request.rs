@@ -424,6 +424,8 @@ mod tests {
 
     use super::*;
     use crate::desired::backup::origin::{self, RestoreSource};
+    use crate::observe::World;
+    use crate::plan::fixture::guards::*;
     use crate::plan::readiness::tests::kstatus;
 
     fn restore_with(spec: Value, status: Value) -> EtcdRestore {
@@ -716,5 +718,49 @@ mod tests {
         assert_eq!(phase(json!({}), json!({"phase": "Restoring"})), Some(Phase::Failed));
         assert_eq!(phase(json!({}), json!({"phase": "Pending"})), None);
         assert_eq!(phase(json!({"phase": "Restoring"}), Value::Null), None);
+    }
+
+    #[test]
+    fn restore_does_not_start_in_spanning_hibernated_or_migrating_cluster() {
+        let restore = restore_with(json!({"confirm": "c1"}), json!({}));
+        let starts = |world: &World| decide(&restore, Some(&world.cluster), |_| {}).fetch == FetchAction::Start;
+        let following = With(|world| {
+            world.cluster.status.as_mut().unwrap().migration = from_json(json!({"phase": "Following"}));
+        });
+        assert_blocked_by(starts, &[], &[Spanning, Replicas(0), following]);
+    }
+
+    #[test]
+    fn old_members_with_deleted_pvcs_stop_only_with_delete_policy() {
+        let cluster = cluster(json!({}), json!({"clusterId": "c1"}));
+        for (policy, phase) in [("Retain", Phase::Checking), ("Delete", Phase::Restoring)] {
+            let restore = restore_with(json!({"confirm": "c1", "oldVolumes": policy}), json!({}));
+            let decision = decide(&restore, Some(&cluster), |observed| {
+                observed.fetch = JobOutcome::Succeeded(None);
+                observed.terminating.push("data-a".to_owned());
+            });
+            assert_eq!(decision.status.phase, Some(phase), "{policy}");
+        }
+    }
+
+    #[test]
+    fn target_pvc_is_usable_only_if_live_or_mounted_in_this_attempt() {
+        let is_usable = |world: &World| {
+            let member = &world.members[0];
+            TargetPvc::new(member.pvc.as_ref(), Some(member), world.restore.is_some()) == TargetPvc::Present
+        };
+        assert_allowed_by(is_usable, &[], &[Restore(Policy::Retain)]);
+        assert_blocked_by(is_usable, &[Restore(Policy::Retain), PvcDeleted(0)], &[NoPod(0), PodStuck(0)]);
+    }
+
+    #[test]
+    fn deleted_pvc_rolls_restore_back_only_before_new_cluster_serves() {
+        let restore = restore_with(json!({"confirm": "c1"}), json!({"phase": "Restoring"}));
+        for (id, phase) in [("c1", Phase::Checking), ("c2", Phase::Restoring)] {
+            let cluster = cluster(json!({}), json!({"clusterId": id, "phase": "Changing"}));
+            let new = decide(&restore, Some(&cluster), |observed| observed.target_pvc = TargetPvc::Missing);
+            let old = decide(&restore, Some(&cluster), |observed| observed.terminating.push("data-a".to_owned()));
+            assert_eq!([new.status.phase, old.status.phase], [Some(phase); 2], "{id}");
+        }
     }
 }

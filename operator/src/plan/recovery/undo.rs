@@ -201,4 +201,13 @@ mod tests {
         assert_eq!(recreated.unwrap().progress.phase, Some(Phase::Failed));
         assert_eq!(advance(&mut writing, JobOutcome::Absent, None), (Phase::Failed, None));
     }
+
+    #[test]
+    fn job_starts_only_if_backup_is_available() {
+        let (Sim { cluster, now, .. }, restore) = (Sim::converged(1), &restore(None));
+        for (missing, starts_job) in [(None, true), (Some(MissingSource::pending(String::new())), false)] {
+            let (cluster, job) = (Some(&cluster), JobOutcome::Absent);
+            assert_eq!(next(&ObservedUndo { restore, cluster, other: None, missing, job, now }).starts_job, starts_job);
+        }
+    }
 }

@@ -79,7 +79,7 @@ pub fn next(world: &World, view: &ClusterView) -> Option<Decision> {
     let is_blocking = |member: &Member| !is_pod_ready(member) && outdated.iter().all(|old| old.name() != member.name());
     let is_unready = |member: &&Member| {
         let entry = member.entry(&view.entries);
-        member.name() != name && entry.is_some_and(|entry| !is_healthy(view, entry.id) || is_blocking(member))
+        member.name() != name && entry.is_some_and(|entry| !view.has_caught_up(entry.id) || is_blocking(member))
     };
     if let Some(other) = world.members.iter().find(is_unready) {
         let why = other.pod.as_ref().and_then(pod::blocked_reason).unwrap_or_else(|| "it is starting".to_owned());
@@ -138,10 +138,6 @@ pub fn planned_outage(world: &World) -> Option<Reason> {
     (is_planned && pods::starting(world).next().is_some()).then_some(reason)
 }
 
-fn is_healthy(view: &ClusterView, id: u64) -> bool {
-    view.is_ready(id) && view.has_caught_up(id)
-}
-
 /// Deletes the member's pod, provided that its replacement passes a dry run.
 fn restart(world: &World, member: &Member, message: String) -> Option<Decision> {
     let next = pods::desired_pod(world, member);
@@ -173,7 +169,8 @@ mod tests {
     use crate::crd::label;
     use crate::crd::status::Phase;
     use crate::crd::storage::Medium;
-    use crate::observe::{EtcdState, pod};
+    use crate::observe::{EtcdState, World, pod};
+    use crate::plan::fixture::guards::*;
     use crate::plan::fixture::{Fault, Sim};
     use crate::plan::next;
     use crate::plan::rollout::version;
@@ -631,5 +628,26 @@ mod tests {
         sim.cluster.spec.paused = false;
         sim.converge();
         assert_eq!(sim.entries.len(), 5);
+    }
+
+    #[test]
+    fn stuck_pod_restarts_only_if_member_keeps_its_data() {
+        let restarts = |world: &World| super::restart_stuck_pod(world).is_some();
+        assert_blocked_by(restarts, &[NewSpec, PodStuck(2), NoQuorum], &[InMemory, PvcDeleted(2)]);
+        assert_blocked_by(restarts, &[NewSpec, PodStuck(2)], &[Removed(2)]);
+        assert_allowed_by(restarts, &[NewSpec, PodStuck(0), InMemory, Forming(0)], &[Unformed]);
+        assert_allowed_by(restarts, &[NewSpec, PodStuck(0), InMemory, Unformed], &[Forming(0)]);
+    }
+
+    #[test]
+    fn restart_waits_for_lagging_member_and_for_quorum_with_remote_members() {
+        assert_blocked_by(plans("DeletePod"), &[NewSpec], &[Lagging(2)]);
+        let remote_down = With(|world| drop(view_mut(world).statuses.pop_last()));
+        assert_blocked_by(plans("DeletePod"), &[NewSpec, Spanning, Replicas(2), LastUnmanaged], &[remote_down]);
+    }
+
+    #[test]
+    fn in_memory_member_is_replaced_only_among_three_voters() {
+        assert_blocked_by(has_step(super::next), &[NewSpec, InMemory], &[Removed(2)]);
     }
 }

@@ -255,6 +255,7 @@ mod tests {
 
     use super::*;
     use crate::crd::storage::Medium;
+    use crate::plan::fixture::guards::*;
     use crate::plan::fixture::takeover::{ETCD_REPOSITORY, ETCD_VERSION};
     use crate::plan::fixture::{Fault, Sim};
     use crate::status;
@@ -437,5 +438,19 @@ mod tests {
         sim.cluster.annotations_mut().clear();
         assert_eq!(sim.reconcile(Fault::None).step, None);
         assert_eq!(Stage::previous(&sim.world()), None);
+    }
+
+    #[test]
+    fn finalization_waits_for_remote_members_and_yields_to_return_to_etcd() {
+        let requested = With(|world| {
+            let mut sim = Sim::prepared("on Quorate".to_owned(), || on_quorate(3));
+            annotate(&mut sim, TAKEOVER_FINALIZE, "true");
+            *world = sim.world();
+        });
+        let returning = With(|world| {
+            world.cluster.spec.image.repository = Some(ETCD_REPOSITORY.to_owned());
+            world.cluster.spec.image.tag = Some(format!("v{ETCD_VERSION}"));
+        });
+        assert_blocked_by(has_step(|world, _| next(world)), &[requested], &[Spanning, returning]);
     }
 }

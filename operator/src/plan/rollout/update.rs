@@ -233,6 +233,7 @@ mod tests {
     use crate::crd::storage::Medium;
     use crate::crd::{EtcdCluster, label};
     use crate::observe::pod;
+    use crate::plan::fixture::guards::*;
     use crate::plan::fixture::{Fault, Sim};
     use crate::plan::step::{Decision, Step};
 
@@ -511,5 +512,13 @@ mod tests {
         assert_eq!(sim.reconcile(Fault::None).step, Some(Step::AdoptDefaults));
         sim.converge();
         assert_eq!(images(&sim), BTreeSet::from([NEW_IMAGE.to_owned()]));
+    }
+
+    #[test]
+    fn new_defaults_wait_for_ready_pods_and_allowed_version() {
+        let upgraded = With(|world| world.default_image = NEW_IMAGE.to_owned());
+        let too_new = With(|world| world.default_image = "image:v3.9.0".to_owned());
+        let other_major = With(|world| status_mut(world, 0).version = "2.7.0".to_owned());
+        assert_blocked_by(plans("AdoptDefaults"), &[upgraded], &[PodUnready(2), too_new, other_major]);
     }
 }

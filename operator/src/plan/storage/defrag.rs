@@ -192,7 +192,8 @@ mod tests {
     use crate::crd::maintenance::Auto;
     use crate::crd::status::Phase;
     use crate::desired::flags;
-    use crate::observe::Alarm;
+    use crate::observe::{Alarm, World};
+    use crate::plan::fixture::guards::*;
     use crate::plan::fixture::{Fault, Sim};
     use crate::plan::step::Step;
 
@@ -370,5 +371,34 @@ mod tests {
             assert_eq!((sim.converge().summary.phase, pvc_sizes(&sim)), (Phase::Unavailable, vec![size.to_owned(); 3]));
             sim.now += SignedDuration::from_mins(11);
         }
+    }
+
+    const FRAGMENTED: Fact = With(|world| status_mut(world, 2).database_bytes = 2040 << 20);
+
+    #[test]
+    fn routine_defrag_runs_only_if_safe_and_window_is_open() {
+        let closed = With(|world| {
+            world.cluster.spec.maintenance = from_json(json!({"windows": [{"schedule": "0 3 * * *", "minutes": 10}]}));
+        });
+        let no_space = With(|world| status_mut(world, 2).database_bytes = 7 << 30);
+        assert_blocked_by(
+            has_step(super::routine),
+            &[FRAGMENTED],
+            &[closed, no_space, Spanning, InMemory, PodUnready(1)],
+        );
+    }
+
+    #[test]
+    fn defrag_is_skipped_if_it_would_block_member_too_long() {
+        // Without PVCs, the disk's size is no limit.
+        let state = [NoPvc(0), NoPvc(1), NoPvc(2), With(|world| status_mut(world, 2).database_bytes = 20 << 30)];
+        let large = With(|world| status_mut(world, 2).in_use_bytes = 5 << 30);
+        assert_blocked_by(has_step(super::routine), &state, &[large]);
+    }
+
+    #[test]
+    fn nospace_alarm_is_left_to_user_if_defrag_is_unsafe() {
+        let resolves = |world: &World| super::handle_nospace(world, view(world), 1, "a").step.is_some();
+        assert_blocked_by(resolves, &[FRAGMENTED], &[Spanning, InMemory]);
     }
 }

@@ -266,11 +266,14 @@ fn pvc_name(member: &Member) -> String {
 mod tests {
     use proptest::prelude::*;
 
-    use super::has_lost_data;
+    use super::{has_lost_data, is_last_copy, must_block_evictions, must_run, replace, replicas_with_surge};
     use crate::crd::condition::Reason;
     use crate::crd::repair::Auto;
     use crate::crd::status::Phase;
+    use crate::crd::storage::Policy;
     use crate::desired::name::pvc;
+    use crate::observe::World;
+    use crate::plan::fixture::guards::*;
     use crate::plan::fixture::{Fault, Sim};
     use crate::plan::next;
     use crate::plan::step::Step;
@@ -553,6 +556,68 @@ mod tests {
                 assert!(pods <= wanted + 3 + wanted / 2, "{pods} pods instead of {wanted}");
             }
         }
+    }
+
+    fn may_stop(index: usize) -> impl Fn(&World) -> bool {
+        for_member(index, |world, member| !must_run(world, member))
+    }
+
+    #[test]
+    fn running_pod_stops_only_if_quorum_has_live_pvcs() {
+        assert_blocked_by(may_stop(2), &[PvcDeleted(1)], &[PvcDeleted(0), PvcDeleted(2), NoPvc(0)]);
+        assert_allowed_by(may_stop(2), &[PvcDeleted(1), NoPvc(0)], &[PvRetained(0), PodStuck(2), Joining(2)]);
+    }
+
+    #[test]
+    fn idle_pod_with_deleted_pvc_stops_only_if_pv_is_retained() {
+        assert_allowed_by(may_stop(0), &[Voters(1), PvcDeleted(0), PodStuck(0)], &[PvRetained(0)]);
+        assert_allowed_by(may_stop(0), &[Voters(1), PvcDeleted(0), PvRetained(0)], &[PodStuck(0), NoQuorum]);
+        // The PV of a removed member is about to be released.
+        assert_blocked_by(may_stop(2), &[PvcDeleted(1), PvcDeleted(2), PodStuck(2), PvRetained(2)], &[Removed(2)]);
+    }
+
+    #[test]
+    fn recovery_stops_pods_with_deleted_pvcs_except_survivor() {
+        assert_allowed_by(may_stop(2), &[NoQuorum, PvcDeleted(2)], &[Survivor(0)]);
+        assert_blocked_by(plans("DeletePod"), &[NoQuorum, Survivor(0), NoPod(1), NoPod(2)], &[PvcDeleted(0)]);
+    }
+
+    #[test]
+    fn restore_stops_pod_with_deleted_pvc_only_if_data_is_retained_or_unwanted() {
+        let old = [Voters(1), NoQuorum, Restore(Policy::Retain), Retired(0), PvcDeleted(0)];
+        assert_allowed_by(plans("DeletePod"), &old, &[PvRetained(0), Restore(Policy::Delete)]);
+        let cancelled = [Voters(2), NoQuorum, Retired(1), Restored(0), Forming(0), PvcDeleted(0)];
+        assert_blocked_by(may_stop(0), &cancelled, &[Joined(0), Restore(Policy::Retain)]);
+    }
+
+    #[test]
+    fn only_voter_with_deleted_pvc_gets_replacement_before_it_leaves() {
+        assert_allowed_by(plans("Intend"), &[Voters(1)], &[PvcDeleted(0)]);
+    }
+
+    #[test]
+    fn evictions_are_allowed_only_if_quorum_has_live_pvcs() {
+        assert_blocked_by(|world| !must_block_evictions(world), &[PvcDeleted(2)], &[PvcDeleted(1), NoQuorum]);
+    }
+
+    #[test]
+    fn members_with_deleted_pvcs_leave_one_at_a_time_with_quorum() {
+        assert_blocked_by(has_step(replace), &[PvcDeleted(2)], &[Marked(1), Down(1), PvcDeleted(1)]);
+    }
+
+    #[test]
+    fn last_member_with_live_pvc_stays_until_replacement_has_joined() {
+        assert_blocked_by(plans("Remove"), &[Replicas(2), Marked(2), PvcDeleted(1)], &[PvcDeleted(0)]);
+        let surges = |world: &World| replicas_with_surge(world, view(world)) > 2;
+        assert_allowed_by(surges, &[Replicas(2), Marked(2), PvcDeleted(1)], &[PvcDeleted(0)]);
+    }
+
+    #[test]
+    fn removed_member_is_deleted_only_if_newer_spare_copy_exists() {
+        let is_deletable = |index| for_member(index, |world, member| !is_last_copy(world, member));
+        let state = [PvcDeleted(0), Removed(1), Removed(2)];
+        assert_blocked_by(is_deletable(1), &state, &[Joining(2), NoPvc(2)]);
+        assert!(!is_deletable(2)(&world_with(&state)));
     }
 
     proptest! {

@@ -86,3 +86,22 @@ pub fn wait(world: &World, _: &ClusterView) -> Option<Decision> {
     );
     Some(Summary::new(Phase::Changing, Reason::RollingOut, message).waiting())
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::plan::fixture::guards::*;
+
+    #[test]
+    fn stopped_member_starts_again_when_quorum_is_lost() {
+        let resizing = With(|world| {
+            let member = &mut world.members[2];
+            let status = json!({"conditions": [{"type": "Resizing", "status": "True"}]});
+            member.pvc.as_mut().unwrap().status = from_json(status);
+            annotate_member(member, label::GROWS, &world.now.to_string());
+        });
+        assert_blocked_by(for_member(2, stays_stopped), &[resizing, NoPod(2), HourLater], &[NoQuorum]);
+    }
+}

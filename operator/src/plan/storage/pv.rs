@@ -125,6 +125,8 @@ mod tests {
     use super::*;
     use crate::crd::label;
     use crate::plan::fixture::Sim;
+    use crate::plan::fixture::guards::*;
+    use crate::plan::membership::replace::delete_pod;
 
     #[test]
     fn pv_is_retained_until_pod_runs_again() {
@@ -181,5 +183,54 @@ mod tests {
         sim.converge();
         assert!(sim.world().members.iter().all(|member| member.retained_pv().is_none()));
         assert!(sim.etcd_members.keys().eq(&names));
+    }
+
+    fn takes(action: PvAction) -> impl Fn(&World) -> bool + Copy {
+        move |world| next_action(world, world.members.iter().chain(&world.retired).last().unwrap()) == action
+    }
+
+    #[test]
+    fn pv_is_released_only_while_running_pod_protects_it() {
+        let facts = [Retired(2), PodTerminating(2), PodStuck(2), PvcDeleted(2)];
+        assert_blocked_by(takes(PvAction::Release), &[PvRetained(2)], &facts);
+    }
+
+    #[test]
+    fn pv_of_unlisted_member_stays_retained_during_restore() {
+        assert_blocked_by(takes(PvAction::Release), &[PvRetained(2), NoPod(2), Removed(2)], &[Retired(2)]);
+    }
+
+    #[test]
+    fn pv_is_retained_only_if_its_data_is_needed_and_at_risk() {
+        let retains = takes(PvAction::Retain);
+        assert_blocked_by(retains, &[Replicas(0), NoPod(2)], &[Replicas(3), Joining(2), Removed(2)]);
+        assert_allowed_by(retains, &[PvcDeleted(1), PvcDeleted(2)], &[PodStuck(2), NoQuorum]);
+        let retains_first =
+            for_member(2, |world, member| to_retain_before(world, &delete_pod(member.pod.as_ref().unwrap())).is_some());
+        assert_blocked_by(retains_first, &[], &[Removed(2)]);
+    }
+
+    #[test]
+    fn finalizer_protects_live_pvc_during_restart_but_not_hibernation() {
+        // Kubernetes rejects new finalizers on a terminating object.
+        assert_blocked_by(for_member(0, needs_finalizer), &[Voters(1)], &[PvcDeleted(0)]);
+        assert_allowed_by(for_member(0, can_remove_finalizer), &[Voters(1), NoPod(0)], &[Replicas(0)]);
+    }
+
+    #[test]
+    fn deleting_retired_member_releases_only_its_own_pv() {
+        let releases = for_member(2, |world, member| {
+            to_release_before(world, &Step::DeleteMember { member: member.name() }).is_some()
+        });
+        assert_allowed_by(releases, &[Retired(1), Retired(2), PvRetained(1)], &[PvRetained(2)]);
+    }
+
+    #[test]
+    fn deleting_retired_pvc_releases_only_its_own_pv() {
+        let releases = for_member(2, |world, member| {
+            let step = Step::DeletePvc { pvc: name::pvc(&member.name()), uid: String::new() };
+            to_release_before(world, &step).is_some()
+        });
+        assert_allowed_by(releases, &[Retired(1), Retired(2), PvRetained(1)], &[PvRetained(2)]);
     }
 }

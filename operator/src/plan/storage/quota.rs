@@ -33,3 +33,24 @@ pub fn raise(world: &World, view: &ClusterView) -> Option<Decision> {
     let summary = Summary::new(Phase::Changing, Reason::RollingOut, message);
     (capacity >= 2.0 * bytes as f64).then(|| summary.with_step(Step::RaiseQuota { bytes }))
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::plan::fixture::guards::*;
+
+    #[test]
+    fn default_quota_is_raised_only_if_every_volume_has_space() {
+        let filled = With(|world| {
+            world.cluster.spec.storage.max_size = from_json(json!("12Gi"));
+            status_mut(world, 0).in_use_bytes = 4 << 30;
+        });
+        let explicit = With(|world| world.cluster.spec.etcd.quota_backend_bytes = Some(2 << 30));
+        let small = With(|world| {
+            world.members[2].pvc.as_mut().unwrap().status = from_json(json!({"capacity": {"storage": "6Gi"}}));
+        });
+        assert_blocked_by(has_step(raise), &[filled], &[explicit, small, InMemory]);
+    }
+}

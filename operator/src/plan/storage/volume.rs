@@ -192,6 +192,7 @@ mod tests {
 
     use super::*;
     use crate::plan::fixture::Sim;
+    use crate::plan::fixture::guards::*;
     use crate::plan::next;
 
     #[test]
@@ -211,5 +212,25 @@ mod tests {
         world.cluster.spec.storage.size = Quantity("100Gi".to_owned());
         let pvc = crate::desired::name::pvc(&world.members[0].name());
         assert_eq!(next(&world).step, Some(Step::ExpandPvc { pvc, size: Quantity("100Gi".to_owned()) }));
+    }
+
+    #[test]
+    fn pvc_is_not_expanded_if_deleted_or_size_was_refused() {
+        let larger = With(|world| world.cluster.spec.storage.size = Quantity("9Gi".to_owned()));
+        let refused = With(|world| world.refused_sizes.push(Quantity("9Gi".to_owned())));
+        assert_blocked_by(has_step(expand), &[Voters(1), larger], &[refused, PvcDeleted(0)]);
+    }
+
+    #[test]
+    fn full_disk_is_not_expanded_again_during_expansion() {
+        let full = With(|world| {
+            world.cluster.spec.storage.max_size = Some(Quantity("20Gi".to_owned()));
+            status_mut(world, 0).alarms.insert((1, Alarm::DiskFull));
+        });
+        let resizing = With(|world| {
+            let status = json!({"conditions": [{"type": "Resizing", "status": "True"}]});
+            world.members[0].pvc.as_mut().unwrap().status = from_json(status);
+        });
+        assert_blocked_by(plans("GrowVolume"), &[full], &[resizing]);
     }
 }
