@@ -77,7 +77,6 @@ pub fn is_committed(world: &World) -> bool {
 /// Returns whether the member was created for an EtcdRestore that was deleted before the new cluster served.
 pub fn is_rolled_back(world: &World, member: &Member) -> bool {
     world.restore.is_none()
-        && !world.retired.is_empty()
         && !has_served(world)
         && new_members(world).any(|new_member| new_member.name() == member.name())
 }
@@ -98,7 +97,8 @@ fn roll_back(world: &World) -> Decision {
     if let Some(new) = new_members(world).next() {
         let summary =
             restoring(format!("the restore was cancelled or interrupted: the new member {} is deleted", new.name()));
-        if let Some(pod) = &new.pod {
+        // A pod on a dead node never terminates. The client Service has never selected it, so don't wait for it.
+        if let Some(pod) = new.pod.as_ref().filter(|pod| !pod::is_on_dead_node(pod, world.now)) {
             return if pod::is_terminating(pod) { summary.waiting() } else { summary.with_step(delete_pod(pod)) };
         }
         return delete_objects(new, Policy::Delete, summary);
@@ -141,7 +141,8 @@ mod tests {
     use crate::desired::backup::origin::{BootstrapSource, MissingSource};
     use crate::desired::{self, name, volume};
     use crate::observe::job::JobOutcome;
-    use crate::observe::{ActiveRestore, Member};
+    use crate::observe::{ActiveRestore, Member, World};
+    use crate::plan::fixture::guards::*;
     use crate::plan::fixture::{CLUSTER_ID, Fault, Sim};
     use crate::plan::membership::pods;
     use crate::plan::recovery::restore_request::{self, FetchAction, ObservedRestore, TargetPvc};
@@ -356,6 +357,43 @@ mod tests {
         new_member.pvc = Some(pvc);
         assert!(pods::needs_pod(&world, &new_member));
         assert_eq!(pods::desired_pod(&world, &new_member).spec.unwrap().init_containers, None);
+    }
+
+    #[test]
+    fn new_cluster_forms_only_after_old_pods_have_stopped() {
+        let state = [Voters(1), NoQuorum, Restore(Policy::Retain), Retired(0), PodTerminating(0)];
+        assert_allowed_by(plans("Intend"), &state, &[NoPod(0), HourLater]);
+    }
+
+    #[test]
+    fn rollback_waits_for_new_pod_unless_its_node_is_dead() {
+        let state = [Voters(2), NoQuorum, Retired(1), NoPod(1), Restored(0), Forming(0), PodTerminating(0)];
+        assert_allowed_by(plans("DeleteVolume"), &state, &[NoPod(0), HourLater]);
+        assert_allowed_by(plans("Forget"), &[&state[..], &[PvcDeleted(0)]].concat(), &[HourLater]);
+    }
+
+    #[test]
+    fn rollback_discards_only_members_that_restore_created() {
+        let is_discarded = for_member(0, super::is_rolled_back);
+        assert_allowed_by(is_discarded, &[Voters(2), Retired(1), Forming(0)], &[Restored(0)]);
+        // The first release didn't record which EtcdRestore replaces a member.
+        let unannotated = With(|world| world.members[1].object.annotations_mut().clear());
+        assert_allowed_by(is_discarded, &[Voters(2), Retired(1), unannotated, Forming(0), NoPod(1)], &[Restored(0)]);
+        assert_allowed_by(is_discarded, &[Voters(2), Retired(1), unannotated, Forming(0), Restored(0)], &[NoPod(1)]);
+    }
+
+    #[test]
+    fn delete_policy_spares_pvcs_that_earlier_restore_has_retained() {
+        let deletes =
+            |world: &World| matches!(super::delete_retired(world).unwrap().step, Some(Step::DeletePvc { .. }));
+        let earlier = With(|world| annotate_member(&mut world.members[2], label::SUCCESSOR, "earlier"));
+        assert_blocked_by(deletes, &[Restore(Policy::Delete), Retired(2), NoPod(2)], &[earlier]);
+    }
+
+    #[test]
+    fn retired_member_stays_until_its_retained_pv_has_live_pvc() {
+        let state = [Restore(Policy::Retain), Retired(2), NoPod(2), PvRetained(2)];
+        assert_blocked_by(has_step(|world, _| super::delete_retired(world)), &state, &[NoPvc(2), PvcDeleted(2)]);
     }
 
     /// An EtcdRestore that is reconciled together with the simulated cluster.
