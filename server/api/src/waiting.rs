@@ -18,7 +18,7 @@ use tonic::body::Body;
 
 use super::admin::{self, Admin};
 use super::headers::is_grpc;
-use super::listener::{Listener, drain};
+use super::listener::{Listener, Service, drain};
 use super::peer;
 
 /// Maximum number of concurrent connections. Every request gets an immediate response.
@@ -110,29 +110,29 @@ pub async fn serve_probes_during<'a, T>(
     admin: &Admin<Waiting>,
     access: admin::AccessRules,
 ) -> T {
+    serve_during(work, listeners, handler(probe_router(admin, access), admin.probe.refusal())).await
+}
+
+fn probe_router(admin: &Admin<Waiting>, access: admin::AccessRules) -> Router {
     let access = axum::middleware::from_fn_with_state(access, admin::check_access);
     let refusal = admin.probe.refusal();
     // Fallback for the JSON gateway and unknown paths.
     let refuse = move || std::future::ready(admin::plain_error(StatusCode::SERVICE_UNAVAILABLE, refusal));
-    let router = admin.metrics_router().merge(admin.version_router()).fallback(refuse).layer(access);
-    serve_during(work, listeners, move |request, _: &Totals| handle(request, &router, refusal)).await
+    admin.metrics_router().merge(admin.version_router()).fallback(refuse).layer(access)
 }
 
-/// Returns a peer port handler that serves `process_id` and rejects everything else.
-pub fn peer_handler(
-    process_id: ProcessId,
-) -> impl Fn(Request<Incoming>, &Totals) -> ResponseFuture + Clone + Send + Sync {
+/// Returns a peer port handler that serves `process_id` and `routes`, and rejects everything else.
+pub fn peer_handler(process_id: ProcessId, routes: Router) -> impl Service<Totals> {
     const REFUSAL: &str = "this member takes no part in its cluster yet";
     let refuse = || std::future::ready(admin::plain_error(StatusCode::SERVICE_UNAVAILABLE, REFUSAL));
-    let router = peer::process_route(process_id).fallback(refuse);
-    move |request, _| handle(request, &router, REFUSAL)
+    handler(peer::process_route(process_id).merge(routes).fallback(refuse), REFUSAL)
 }
 
 /// Passes the requests on the listeners to `serve` until `work` is done, and returns its output.
 pub async fn serve_during<'a, T>(
     work: impl Future<Output = T>,
     listeners: impl Iterator<Item = &'a Listener>,
-    serve: impl Fn(Request<Incoming>, &Totals) -> ResponseFuture + Clone + Send + Sync + 'static,
+    serve: impl Service<Totals>,
 ) -> T {
     let stop = CancellationToken::new();
     let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
@@ -145,6 +145,10 @@ pub async fn serve_during<'a, T>(
     };
     let (output, _) = futures::join!(working, join_all(served));
     output
+}
+
+fn handler(router: Router, refusal: &'static str) -> impl Service<Totals> {
+    move |request, _: &Totals| handle(request, &router, refusal)
 }
 
 fn handle(request: Request<Incoming>, router: &Router, refusal: &str) -> ResponseFuture {
@@ -181,7 +185,7 @@ mod tests {
                 assert_eq!(response.headers().contains_key("date"), has_date, "{kind}");
             }
         };
-        serve_during(client, listeners.iter(), |request, _: &Totals| handle(request, &Router::new(), "refused")).await;
+        serve_during(client, listeners.iter(), handler(Router::new(), "refused")).await;
     }
 
     #[tokio::test]

@@ -93,6 +93,8 @@ pub enum Remedy {
 #[derive(Clone)]
 pub struct Handle(pub(crate) Arc<Inner>);
 
+quorate_machine::send_and_sync!(Handle);
+
 /// The components behind a [`Handle`]. They outlast the switch from the mixed engine to openraft.
 pub(crate) struct Inner {
     pub identity: Identity,

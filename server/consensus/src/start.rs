@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use openraft::{Config, Raft, SnapshotPolicy};
 use quorate_format::position::Position;
 use quorate_member::identity::Identity;
@@ -137,7 +138,13 @@ impl Startup {
     }
 
     /// Starts openraft. The member doesn't campaign while its log ends before `min_campaign_log`.
-    pub async fn start(self, writer: Writer, min_campaign_log: Position) -> Result<Handle, Error> {
+    ///
+    /// The future is boxed, so that openraft is compiled in this crate, and not in each crate that polls it.
+    pub fn start(self, writer: Writer, min_campaign_log: Position) -> BoxFuture<'static, Result<Handle, Error>> {
+        Box::pin(self.start_openraft(writer, min_campaign_log))
+    }
+
+    async fn start_openraft(self, writer: Writer, min_campaign_log: Position) -> Result<Handle, Error> {
         let Self { options, handle, status, applied } = self;
         let (inner, identity) = (&handle.0, options.identity);
         let log = LogStore::new(inner.wal.clone()).with_store(inner.store.clone());

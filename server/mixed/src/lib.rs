@@ -17,6 +17,7 @@ mod raft;
 mod rafthttp;
 
 use axum::Router;
+use futures::future::LocalBoxFuture;
 use quorate_consensus::{self as consensus, Handle, StartError};
 use quorate_format::position::Position;
 use quorate_jobs::Lessor;
@@ -29,27 +30,29 @@ use crate::compare::Digests;
 use crate::driver::Storage;
 use crate::rafthttp::Transport;
 
-/// Starts Raft with the engine that the data directory needs.
-pub async fn start(
+/// Starts Raft with the engine that the data directory needs. The future is boxed, so that it is compiled once.
+pub fn start(
     options: consensus::Options,
     data_dir: DataDir,
     store_options: store::Options,
     wal: Wal,
     store: Store,
     writer: Writer,
-) -> Result<(Handle, PeerRoutes), StartError> {
-    let started = async {
+) -> LocalBoxFuture<'static, Result<(Handle, PeerRoutes), StartError>> {
+    let started = async move {
         let Some(state) = data_dir.takeover()? else {
             return Ok((consensus::start(options, wal, store, writer).await?, Protocol::Native));
         };
         let storage = Storage::new(&options, data_dir, state, wal, writer)?;
         Box::pin(driver::start(options, storage, store_options)).await
     };
-    match started.await {
-        Ok((raft, protocol)) => Ok((raft, PeerRoutes(protocol))),
-        Err(driver::Error::Native(error)) => Err(error),
-        Err(error) => Err(StartError::Start(termination_log::chain(&error))),
-    }
+    Box::pin(async {
+        match started.await {
+            Ok((raft, protocol)) => Ok((raft, PeerRoutes(protocol))),
+            Err(driver::Error::Native(error)) => Err(error),
+            Err(error) => Err(StartError::Start(termination_log::chain(&error))),
+        }
+    })
 }
 
 /// The routes of etcd's peer protocol that a member has to serve.

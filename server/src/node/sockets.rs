@@ -88,7 +88,7 @@ impl Sockets {
 
     /// Serves `process_id` on the peer listeners until `work` completes.
     pub async fn serve_peers_during<T>(&self, process_id: ProcessId, work: impl Future<Output = T>) -> T {
-        waiting::serve_during(work, self.peers.iter(), waiting::peer_handler(process_id)).await
+        waiting::serve_during(work, self.peers.iter(), waiting::peer_handler(process_id, axum::Router::new())).await
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::{BoxFuture, FutureExt};
 use quorate_activity::Client;
 use quorate_config::Config;
 use quorate_consensus as consensus;
@@ -23,6 +24,8 @@ use crate::status;
 /// Handle to the member, shared by the client services. Cheap to clone.
 #[derive(Clone)]
 pub struct Member(Arc<Inner>);
+
+quorate_machine::send_and_sync!(Member);
 
 struct Inner {
     raft: consensus::Handle,
@@ -158,13 +161,22 @@ impl Member {
     }
 
     /// Proposes a client's request, and waits until it is applied. The caller's permission is checked at apply time.
-    pub async fn propose(
+    ///
+    /// The future is boxed. Otherwise, rustc would prove that it is `Send` in each of the many RPCs that call it.
+    pub fn propose<'a>(
+        &'a self,
+        credentials: &'a Credentials,
+        request: impl Into<Box<pb::InternalRaftRequest>>,
+    ) -> BoxFuture<'a, Result<apply::Response, Status>> {
+        Box::pin(self.propose_with_retries(credentials, request.into()))
+    }
+
+    async fn propose_with_retries(
         &self,
         credentials: &Credentials,
-        request: impl Into<Box<pb::InternalRaftRequest>>,
+        request: Box<pb::InternalRaftRequest>,
     ) -> Result<apply::Response, Status> {
         const MAX_ATTEMPTS: usize = 3;
-        let request: Box<pb::InternalRaftRequest> = request.into();
         if self.0.raft.mixed().is_some() {
             mixed::validate(&request)?;
         }
@@ -217,7 +229,7 @@ impl Member {
         let refusal = status::no_space();
         quota::log_exceeded(size, quota_bytes, &refusal);
         let request = Box::new(pb::InternalRaftRequest { alarm: Some(alarm), ..Default::default() });
-        self.0.raft.propose(request).await.map_err(status::raft)?;
+        self.0.raft.propose(request).boxed().await.map_err(status::raft)?;
         Err(refusal)
     }
 }

@@ -143,14 +143,11 @@ impl Services {
     }
 
     pub fn serve(&self, request: Request<Incoming>) -> ResponseFuture {
-        if is_grpc(&request) { self.call(request) } else { self.serve_http(request) }
+        if is_grpc(&request) { self.call(request.map(Body::new)) } else { self.serve_http(request) }
     }
 
     /// Dispatches a gRPC request, which may come from the network or from within this process.
-    pub fn call<B>(&self, request: Request<B>) -> ResponseFuture
-    where
-        B: http_body::Body<Error: Into<tower::BoxError> + Send> + Send + 'static,
-    {
+    pub fn call(&self, request: Request<Body>) -> ResponseFuture {
         let in_process = request.extensions().get::<large::InProcess>().is_some();
         let path = request.uri().path();
         let rpc = self.metrics.rpcs.get(path);

@@ -30,7 +30,7 @@ use quorate_config::Url;
 use quorate_telemetry::traffic::{Meter, Metered};
 use socket::{Incoming, Io, Socket, is_tls};
 pub use tls::{Endpoint, ListenerTls};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
@@ -90,21 +90,10 @@ pub struct Remote {
 }
 
 /// Request handler. It also receives the connection's traffic meter.
-pub trait Service<M>:
-    Fn(Request<hyper::body::Incoming>, &M) -> BoxFuture<'static, Result<Response<Body>, Infallible>>
-    + Clone
-    + Send
-    + Sync
-    + 'static
-{
-}
+pub trait Service<M>: Fn(Request<hyper::body::Incoming>, &M) -> ResponseFuture + Clone + Send + Sync + 'static {}
 
 impl<M, S> Service<M> for S where
-    S: Fn(Request<hyper::body::Incoming>, &M) -> BoxFuture<'static, Result<Response<Body>, Infallible>>
-        + Clone
-        + Send
-        + Sync
-        + 'static
+    S: Fn(Request<hyper::body::Incoming>, &M) -> ResponseFuture + Clone + Send + Sync + 'static
 {
 }
 
@@ -189,8 +178,7 @@ impl Listener {
         M: Meter + 'static,
         S: Service<M>,
     {
-        let tasks = TaskTracker::new();
-        let abort = CancellationToken::new();
+        let open = OpenConnections::default();
         loop {
             let permit = stop.run_until_cancelled(connections.clone().acquire_owned());
             let Some(Ok(permit)) = permit.await else { break };
@@ -206,39 +194,34 @@ impl Listener {
                 },
                 () = stop.cancelled() => break,
             };
-            let server = Server {
-                options: self.options.clone(),
-                service: service.clone(),
-                meter: meter(),
-                remote,
-                stop: stop.clone(),
-            };
-            let tls = self.tls.clone();
-            let allow_plaintext = self.allow_plaintext;
-            let abort = abort.clone();
-            tasks.spawn(async move {
-                let connection = async {
-                    match (stream, tls) {
-                        (Incoming::Tcp(stream), None) => server.serve(stream, Extensions::new()).await,
-                        (Incoming::Tcp(stream), Some(_)) if allow_plaintext && !is_tls(&stream).await => {
-                            server.serve(stream, Extensions::new()).await;
-                        }
-                        (stream, Some(tls)) => {
-                            if let Some((stream, extensions)) = tls.accept(stream.boxed(), remote).await {
-                                server.serve(stream, extensions).await;
-                            }
-                        }
-                        (stream, None) => server.serve(stream.boxed(), Extensions::new()).await,
-                    }
-                };
-                tokio::select! {
-                    () = connection => {}
-                    () = abort.cancelled() => {}
-                }
-                drop(permit);
-            });
+            let server = Server::new(self.options.clone(), service.clone(), meter(), remote, stop.clone());
+            self.spawn_connection(stream, server, permit, &open);
         }
-        OpenConnections { tasks, abort }
+        open
+    }
+
+    fn spawn_connection(&self, stream: Incoming, server: Server, permit: OwnedSemaphorePermit, open: &OpenConnections) {
+        let (tls, allow_plaintext, abort) = (self.tls.clone(), self.allow_plaintext, open.abort.clone());
+        open.tasks.spawn(async move {
+            let connection = async {
+                match (stream, tls) {
+                    (Incoming::Tcp(stream), Some(_)) if allow_plaintext && !is_tls(&stream).await => {
+                        server.serve(Box::new(stream), Extensions::new()).await;
+                    }
+                    (stream, Some(tls)) => {
+                        if let Some((stream, extensions)) = tls.accept(stream.boxed(), server.remote).await {
+                            server.serve(Box::new(stream), extensions).await;
+                        }
+                    }
+                    (stream, None) => server.serve(stream.boxed(), Extensions::new()).await,
+                }
+            };
+            tokio::select! {
+                () = connection => {}
+                () = abort.cancelled() => {}
+            }
+            drop(permit);
+        });
     }
 }
 
@@ -250,6 +233,7 @@ pub(crate) fn share_socket(one: &Url, other: &Url) -> bool {
 }
 
 /// Connections that are still open after a listener has stopped accepting.
+#[derive(Default)]
 struct OpenConnections {
     tasks: TaskTracker,
     /// Cancel this to force the connections closed.
@@ -274,28 +258,38 @@ where
     M: Meter + 'static,
     S: Service<M>,
 {
-    Server { options, service, meter, remote: None, stop: CancellationToken::new() }
-        .serve(stream, Extensions::new())
-        .await;
+    Server::new(options, service, meter, None, CancellationToken::new()).serve_boxed(Box::new(stream)).await;
 }
 
-/// Everything that is needed to serve one connection.
-struct Server<S, M> {
+type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+/// Everything that is needed to serve one connection. It isn't generic, so that hyper is compiled once.
+struct Server {
     options: Options,
-    service: S,
-    meter: Arc<M>,
+    service: Box<dyn Fn(Request<hyper::body::Incoming>) -> ResponseFuture + Send + Sync>,
+    meter: Arc<dyn Meter>,
     remote: Option<SocketAddr>,
     stop: CancellationToken,
 }
 
-impl<S, M> Server<S, M>
-where
-    M: Meter + 'static,
-    S: Service<M>,
-{
+impl Server {
+    fn new<M: Meter + 'static>(
+        options: Options,
+        service: impl Service<M>,
+        meter: Arc<M>,
+        remote: Option<SocketAddr>,
+        stop: CancellationToken,
+    ) -> Self {
+        Self { options, meter: meter.clone(), service: Box::new(move |request| service(request, &meter)), remote, stop }
+    }
+
+    fn serve_boxed(self, stream: Box<dyn Io>) -> BoxFuture<'static, ()> {
+        Box::pin(self.serve(stream, Extensions::new()))
+    }
+
     /// Serves the connection until it ends. Each request gets the extensions. After `stop` is cancelled, running
     /// requests may finish.
-    async fn serve(self, stream: impl Io, mut extensions: Extensions) {
+    async fn serve(self, stream: Box<dyn Io>, mut extensions: Extensions) {
         let Self { options, service, meter, remote, stop } = self;
         let certificate = extensions.get::<tls::CommonName>().map(|name| name.0.clone());
         let address = remote.map(|remote| SocketAddr::new(remote.ip().to_canonical(), remote.port()));
@@ -324,11 +318,11 @@ where
             .keep_alive_timeout(options.keepalive_timeout);
         let io = TokioIo::new(Metered::new(
             LenientAuthority::new(Lingering::new(FirstRequestTimeout::new(stream, FIRST_REQUEST_TIMEOUT))),
-            meter.clone(),
+            meter,
         ));
         let service = service_fn(move |mut request: Request<hyper::body::Incoming>| {
             request.extensions_mut().extend(extensions.clone());
-            service(request, &meter)
+            service(request)
         });
         let connection = builder.serve_connection_with_upgrades(io, service);
         tokio::pin!(connection);

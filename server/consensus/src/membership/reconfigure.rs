@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
@@ -146,10 +147,11 @@ impl Handle {
     }
 
     /// Like [`change_members`](Self::change_members), with the client's auth token. An etcd leader checks it again.
-    pub async fn change_members_with_token(&self, change: Change, token: Option<String>) -> Result<(), Error> {
-        tokio::time::timeout(self.0.request_timeout, self.change_with_retries(change, token.as_deref()))
-            .await
-            .map_err(|_| Error::Timeout)?
+    pub fn change_members_with_token(&self, change: Change, token: Option<String>) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let changed = self.change_with_retries(change, token.as_deref());
+            tokio::time::timeout(self.0.request_timeout, changed).await.map_err(|_| Error::Timeout)?
+        })
     }
 
     async fn change_with_retries(&self, change: Change, token: Option<&str>) -> Result<(), Error> {

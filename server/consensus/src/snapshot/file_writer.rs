@@ -9,7 +9,6 @@ use bytes::Bytes;
 use quorate_machine::disk::{Disk, File};
 use quorate_machine::threads;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::checkpoint::blocking;
@@ -52,7 +51,7 @@ impl SyncLimiter {
     }
 }
 
-type Task = JoinHandle<io::Result<()>>;
+type Task = threads::Task<io::Result<()>>;
 
 pub struct FileWriter {
     disk: Arc<dyn Disk>,

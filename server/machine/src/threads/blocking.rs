@@ -1,11 +1,23 @@
 //! A `spawn_blocking` that also works in the simulator.
 
-use tokio::task::JoinHandle;
+use std::any::Any;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::task::{JoinError, JoinHandle};
 
 use super::simulated::{is_simulated, simulate_latency};
 
+type Output = Box<dyn Any + Send>;
+
 /// Like [`tokio::task::spawn_blocking`], but in simulation runs `work` as a task after a simulated delay.
-pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Task<T> {
+    Task(spawn_boxed(Box::new(|| Box::new(work()))), PhantomData)
+}
+
+/// Isn't generic, because tokio would compile six kinds of task for each closure.
+fn spawn_boxed(work: Box<dyn FnOnce() -> Output + Send>) -> JoinHandle<Output> {
     if !is_simulated() {
         return tokio::task::spawn_blocking(work);
     }
@@ -13,6 +25,18 @@ pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
         simulate_latency().await;
         work()
     })
+}
+
+/// The result of [`spawn_blocking`]. As with a [`JoinHandle`], dropping it doesn't cancel the work.
+pub struct Task<T>(JoinHandle<Output>, PhantomData<fn() -> T>);
+
+impl<T: 'static> Future for Task<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let downcast = |output: Output| *output.downcast().unwrap_or_else(|_| unreachable!("the work returns a T"));
+        Pin::new(&mut self.0).poll(cx).map_ok(downcast)
+    }
 }
 
 #[cfg(test)]

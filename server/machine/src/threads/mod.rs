@@ -11,10 +11,11 @@
 mod blocking;
 mod dedicated;
 mod feed;
+mod send_and_sync;
 mod simulated;
 mod worker;
 
-pub use blocking::spawn_blocking;
+pub use blocking::{Task, spawn_blocking};
 pub use dedicated::DedicatedThread;
 pub use feed::feed;
 pub use simulated::{LatencyFn, simulate};

@@ -103,7 +103,7 @@ impl recovery::Host for Host {
     }
 
     async fn serve_during<T>(&self, _: String, process_id: ProcessId, work: impl Future<Output = T>) -> T {
-        let handler = waiting::peer_handler(process_id);
+        let handler = waiting::peer_handler(process_id, Default::default());
         let serve =
             |socket| listener::serve_connection(socket, listener_options(), handler.clone(), Arc::<Totals>::default());
         tokio::select! {
