@@ -17,7 +17,7 @@ replicaCount: without persistence, two members lose their quorum at the first re
 {{- end }}
 {{- with include "etcd.recovery" . | fromYaml }}
 {{- if or (not (regexMatch "^[0-9]+$" (get . "ordinal"))) (and (int $values.replicaCount) (ge (atoi .ordinal) (int $values.replicaCount))) }}
-recovery.ordinal: must be the number of the pod with the newest data, and below replicaCount. After the recovery, you can set recovery=null
+recovery.ordinal: must be the number of the pod with the newest data, and below replicaCount. After the recovery, clear both with --set recovery.ordinal=,recovery.id=
 {{- end }}
 {{- if not (regexMatch "^[A-Za-z0-9_.-]{1,63}$" (get . "id")) }}
 recovery.id: must be a new name for this recovery, with 1 to 63 letters, digits, dashes, underscores or dots

@@ -169,6 +169,25 @@ async fn recovery_applies_to_named_pod_once_per_id() {
 }
 
 #[tokio::test]
+async fn recovery_from_pod_with_older_log_is_refused() {
+    let mut set = StatefulSet::with_key(3, "before").await;
+    set.stop(1).await;
+    set.put(2, "later").await;
+    set.scale_down(0).await;
+    set.delete_volumes(0..1);
+
+    set.flags = vec!["--recovery-ordinal=1", "--recovery-id=mistake"];
+    set.replicas.store(3, Ordering::SeqCst);
+    set.start(0..3);
+    set.wait_for_log(2, "waits for the pod of --recovery-ordinal").await;
+    let mut refused = set.pods.remove(&1).unwrap();
+    assert!(!refused.wait_for_exit().await.unwrap().success());
+    assert!(refused.log().contains("pod 2 has a newer Raft log"), "{}", refused.log());
+    set.scale_up(3).await;
+    set.assert_keys(&["before", "later"]).await;
+}
+
+#[tokio::test]
 async fn no_pod_serves_while_volumes_have_two_clusters() {
     let mut set = StatefulSet::with_key(3, "old").await;
     set.scale_down(0).await;
@@ -228,6 +247,14 @@ async fn root_gets_each_new_password_of_secret() {
     set.scale_up(2).await;
     set.wait_for_log(0, "root's password differs").await;
     assert!(set.accepts("at a new pod").await);
+
+    // A rollback replaces that pod. No other pod has seen the Secret change.
+    set.wait_for_log(0, "another pod's version of the Secret").await;
+    set.scale_down(1).await;
+    set.delete_volumes(1..2);
+    set.write_secret(1..2, PASSWORD);
+    set.scale_up(2).await;
+    assert!(set.accepts(PASSWORD).await);
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_api::waiting::Waiting;
+use quorate_api::waiting::{self, Waiting};
 use quorate_config::Config;
 use quorate_consensus::{NO_MEMBER, Timing};
 use quorate_member::data_dir::{self, DataDir, database_to_import};
@@ -21,7 +21,7 @@ use quorate_telemetry::metrics::Metrics;
 use quorate_tls::net::dial::Dialer;
 
 use super::reconcile::Warnings;
-use super::{POLL_INTERVAL, Pod, plan};
+use super::{POLL_INTERVAL, Pod, newest, plan};
 use crate::node::Error;
 use crate::node::security::Security;
 use crate::node::sockets::Sockets;
@@ -89,7 +89,8 @@ impl Pod {
     async fn check_started(&self, ordinal: usize, config: &Config, dial: &Dialer) -> Result<(), String> {
         match self.probe_one(ordinal, dial, Timing::from_config(config).fetch).await {
             plan::PodState::Unreachable => Err(format!(
-                "pod {ordinal} doesn't respond. To cancel the recovery, remove the chart's recovery values, and delete all pods"
+                "pod {ordinal} doesn't respond. To cancel the recovery, upgrade with `--set recovery.ordinal=,recovery.id=`, \
+                 and delete all pods"
             )),
             _ => Ok(()),
         }
@@ -116,6 +117,7 @@ async fn wait_with_data<T>(
     warning: &'static str,
     check: impl AsyncFn(&Dialer) -> Result<T, String>,
 ) -> Result<T, Error> {
+    let last_entry = newest::peer_route(config);
     let security = Security::load(config)?;
     let sockets = Sockets::bind(config, &security).await?;
     let decided = async {
@@ -129,7 +131,8 @@ async fn wait_with_data<T>(
         }
     };
     let anonymous = ProcessId::new(Identity { cluster_id: 0, member_id: NO_MEMBER });
-    Ok(sockets.serve_peers_during(anonymous, sockets.serve_during(config, metrics, Waiting::Join, decided)).await)
+    let decided = sockets.serve_during(config, metrics, Waiting::Join, decided);
+    Ok(waiting::serve_during(decided, sockets.peers.iter(), waiting::peer_handler(anonymous, last_entry)).await)
 }
 
 /// Creates a file durably, and returns whether it is new. It is empty, so that it fits on a full disk.

@@ -8,13 +8,14 @@
 //! | [`scale`] | reads the replica count from the Kubernetes API |
 //! | [`join`] | the start of a pod without data |
 //! | [`reconcile`] | the leader's loop, and the delayed shutdown of a pod that is scaled away |
-//! | [`force`] | recovery from quorum loss, by one pod and once |
+//! | [`force`], [`newest`] | recovery from quorum loss, by the pod with the newest data and once |
 //! | [`siblings`] | keeps a pod from serving while the StatefulSet has two clusters |
 //! | [`root`] | enables authentication, and applies changes of the root password |
 
 mod command;
 mod force;
 mod join;
+mod newest;
 mod pattern;
 mod plan;
 mod reconcile;
@@ -52,6 +53,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub enum Error {
     #[error("--initial-advertise-peer-urls must be one URL that matches --peer-url-pattern, but it is {0}")]
     PeerUrl(String),
+    #[error(
+        "the recovery is refused: pod {0} has a newer Raft log. If the pods don't regain their quorum, repeat it with \
+         recovery.ordinal={0} and a new recovery.id. To discard that pod's data instead, delete its PVC first"
+    )]
+    NewerPod(usize),
     #[error(transparent)]
     Password(#[from] root_password::Error),
     #[error(transparent)]
@@ -81,6 +87,13 @@ pub fn run(
         if !config.force_new_cluster {
             join::quarantine_if_removed(&config)
                 .map_err(|source| Error::Quarantine { path: config.data_dir.clone(), source })?;
+        } else if pod.recovery.is_some() {
+            let Some(newer) = stop.run_until_cancelled(pod.find_newer(&config, &metrics)).await else {
+                return Ok(ExitReason::Stopped);
+            };
+            if let Some(ordinal) = newer? {
+                return Err(Error::NewerPod(ordinal));
+            }
         }
         Ok(super::run_in(Some(&pod), config, metrics, log, stop).await?)
     })

@@ -5,11 +5,11 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_api::client::{self, auth};
 use quorate_member::data_dir::DataDir;
 use quorate_member::{fetch, termination_log};
@@ -22,26 +22,32 @@ use tonic::{Request, Status};
 use super::reconcile::Warnings;
 use crate::node::root_password::{self, Error, RETRY_BACKOFF};
 
-/// Path on the peer port that responds with `true` if root has the password in this pod's file.
-const IN_EFFECT_PATH: &str = "/quorate/root-password-in-effect";
+/// Path on the peer port that responds with [`PasswordFile::salt`].
+const SALT_PATH: &str = "/quorate/root-password-salt";
+/// Length of a bcrypt hash's version, cost and salt. They identify a password change, and reveal no password.
+const SALT_BYTES: usize = 29;
+/// How often a pod asks the others where an unknown password came from. The pod that set it may still be verifying it.
+const PEER_CHECKS: usize = 10;
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct PasswordFile {
     path: PathBuf,
-    is_in_effect: Arc<AtomicBool>,
+    /// The salt of root's last password that came from this file, or from another pod's. That pod may be gone, as after
+    /// the rollback of a rolling update.
+    salt: Arc<Mutex<Bytes>>,
 }
 
 impl PasswordFile {
     /// Fails unless the file has a valid password.
     pub fn new(path: PathBuf) -> Result<Self, Error> {
         root_password::read(&path)?;
-        Ok(Self { path, is_in_effect: Arc::default() })
+        Ok(Self { path, salt: Arc::default() })
     }
 
     pub fn peer_route(&self) -> Router {
-        let is_in_effect = self.is_in_effect.clone();
-        let respond = move || std::future::ready(is_in_effect.load(Ordering::Relaxed).to_string());
-        Router::new().route(IN_EFFECT_PATH, axum::routing::get(respond))
+        let salt = self.salt.clone();
+        let respond = move || std::future::ready(salt.lock().clone());
+        Router::new().route(SALT_PATH, axum::routing::get(respond))
     }
 }
 
@@ -53,6 +59,7 @@ pub struct PasswordSync<'a> {
     dial: &'a Dialer,
     /// The file's password and root's hash after the last sync. bcrypt is slow, so it runs only if they change.
     synced: Option<(String, Bytes)>,
+    peer_checks_left: usize,
     warnings: Warnings,
 }
 
@@ -64,7 +71,8 @@ impl<'a> PasswordSync<'a> {
         data_dir: &'a DataDir,
         dial: &'a Dialer,
     ) -> Self {
-        let mut sync = Self { file, member, data_dir, dial, synced: None, warnings: Warnings::default() };
+        let mut sync =
+            Self { file, member, data_dir, dial, synced: None, peer_checks_left: 0, warnings: Warnings::default() };
         let mut backoff = RETRY_BACKOFF;
         while let Err(error) = sync.enable_auth().await {
             let error = termination_log::chain(&error);
@@ -80,6 +88,13 @@ impl<'a> PasswordSync<'a> {
         loop {
             tokio::time::sleep(READ_INTERVAL).await;
             self.sync_or_warn().await;
+            if self.peer_checks_left > 0 {
+                self.peer_checks_left -= 1;
+                if let Some(salt) = self.salt_known_to_peer().await {
+                    tracing::info!("root's password comes from another pod's version of the Secret");
+                    (*self.file.salt.lock(), self.peer_checks_left) = (salt, 0);
+                }
+            }
         }
     }
 
@@ -119,7 +134,7 @@ impl<'a> PasswordSync<'a> {
             },
         };
         // Without persistence, a rolling update may replace all pods before any of them sees the file change.
-        if was_changed == Some(true) || was_changed.is_none() && self.is_in_effect_at_any_peer().await {
+        if was_changed == Some(true) || was_changed.is_none() && self.salt_known_to_peer().await.is_some() {
             auth::Service::new(self.member.clone()).set_root_password(&password).await?;
         }
         if was_changed != Some(false) {
@@ -127,13 +142,15 @@ impl<'a> PasswordSync<'a> {
         }
         let hash = self.root_hash();
         let is_in_effect = self.member.authenticator().verify(&password, &hash).await?;
-        if !is_in_effect {
+        if is_in_effect {
+            *self.file.salt.lock() = salt_of(&hash);
+        } else {
             tracing::warn!(
                 "root's password differs from --root-password-file. Unless the Secret has just changed, put root's \
                  password or a new one into it: root gets the Secret's password whenever that changes"
             );
         }
-        self.file.is_in_effect.store(is_in_effect, Ordering::Relaxed);
+        self.peer_checks_left = if is_in_effect { 0 } else { PEER_CHECKS };
         self.synced = Some((password, hash));
         Ok(())
     }
@@ -147,15 +164,25 @@ impl<'a> PasswordSync<'a> {
         Ok(())
     }
 
-    /// Returns whether root's password comes from the Secret, possibly from an older version than this pod's.
-    async fn is_in_effect_at_any_peer(&self) -> bool {
+    /// Returns the salt of root's password, if any pod knows that it comes from a version of the Secret.
+    async fn salt_known_to_peer(&self) -> Option<Bytes> {
+        let salt = Some(salt_of(&self.root_hash())).filter(|salt| !salt.is_empty())?;
         let (members, timeout) = (self.member.raft().status().members, self.member.raft().fetch_timeout());
         let urls = members.iter().flat_map(|member| &member.peer_urls);
-        let requests = urls.map(|url| fetch::get(self.dial, url, IN_EFFECT_PATH, timeout));
-        futures::future::join_all(requests).await.iter().flatten().any(|response| response.body() == "true")
+        let requests = urls.map(|url| fetch::get(self.dial, url, SALT_PATH, timeout));
+        futures::future::join_all(requests)
+            .await
+            .iter()
+            .flatten()
+            .any(|response| *response.body() == salt)
+            .then_some(salt)
     }
 
     fn root_hash(&self) -> Bytes {
         self.member.store().auth().user(ROOT).map(|root| root.password.clone()).unwrap_or_default()
     }
+}
+
+fn salt_of(hash: &Bytes) -> Bytes {
+    hash.slice(..hash.len().min(SALT_BYTES))
 }

@@ -22,3 +22,4 @@ pub use dir::EtcdDir;
 pub use mismatches::Mismatches;
 pub use release::Release;
 pub use v2_store::V2Key;
+pub use wal::EtcdWal;
