@@ -4,11 +4,13 @@
 #   make build          builds all binaries into bin/, optimised and static
 #   make pgo            builds bin/etcd as in a release, with link-time and profile-guided optimisation;
 #                       PROFILES=DIRECTORY reuses an earlier profile, also for `release` and `bench`
+#   make images         builds optimised images for this machine in bin/images-release/; REGISTRY=HOST also pushes them
 #   make demo           starts a Kubernetes cluster on this machine, with the operator and three members
 #   make test           runs the tests that any user can run; the last line is `N passed, M failed`
 #   make test-all       adds the tests that need root, a browser or Kubernetes;
 #                       GROUPS="..." selects groups for both targets
 #   make verify         runs the checks that a commit must pass; changes nothing
+#   make advisories     checks the dependencies for known vulnerabilities
 #   make fix            formats the code, applies clippy's suggestions, and writes crds/ and other generated files
 #   make compatibility  updates the tables of docs/reference/compatibility.md
 #   make docs           builds the manual as a site with search, in bin/docs/
@@ -28,14 +30,15 @@ XTASK = cargo xtask
 PGO_FLAGS = $(if $(PROFILES),--profiles "$(PROFILES)")
 DEBUG = $(or $(CARGO_TARGET_DIR),target)/debug
 
-test: override GROUPS := $(or $(GROUPS),in-process simulation processes-basic)
+test: override GROUPS := $(or $(GROUPS),in-process simulation-basic processes-basic)
 test-all: override GROUPS := $(or $(GROUPS),in-process simulation processes kubernetes install)
 
 # One of side-by-side, low-rate, fan-out, leases, growth, kubernetes, surface-marks, large-answers, large-store,
 # capacity, console, failover, hardship, catch-up, restore, operator-marks, operator-scale and backup-marks.
 BENCH ?= side-by-side
 
-.PHONY: build pgo run demo test test-all verify fix compatibility pictures cargo fuzz simulate mutants release publish bench
+.PHONY: build pgo images run demo test test-all verify advisories fix compatibility docs pictures cargo
+.PHONY: fuzz simulate mutants release publish bench
 
 build:
 	@$(NEED) build
@@ -44,6 +47,10 @@ build:
 pgo:
 	@$(NEED) build go
 	@$(XTASK) pgo $(PGO_FLAGS)
+
+images:
+	@$(NEED) images
+	@$(XTASK) release-images $(if $(REGISTRY),"$(REGISTRY)")
 
 run:
 	@$(NEED) build
@@ -60,8 +67,8 @@ run:
 
 demo:
 	@$(NEED) kubernetes
-	@$(XTASK) tools etcd coredns helm versitygw kube-router kubernetes
-	@cargo build --workspace --bins
+	@$(XTASK) tools etcd coredns helm versitygw quick-kubernetes
+	@cargo build --workspace $(addprefix --bin=,demo etcd etcdctl etcdutl quorate-backup quorate-operator kubectl-quorate)
 	@$(XTASK) images
 	@"$(DEBUG)/demo" $(ARGS)
 
@@ -69,7 +76,7 @@ test test-all:
 	@$(NEED) $(GROUPS)
 	@$(XTASK) test $(GROUPS)
 
-verify fix:
+verify advisories fix:
 	@$(NEED) workspace
 	@$(XTASK) $@
 
@@ -79,7 +86,6 @@ compatibility:
 	@cargo build --workspace
 	@QUORATE_WRITE_PAGE=1 cargo test --workspace --test compat surface:: -- --include-ignored
 
-.PHONY: docs
 docs:
 	@$(NEED) docs
 	@mkdocs build --config-file=dev/site/mkdocs.yml

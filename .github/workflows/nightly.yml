@@ -1,4 +1,4 @@
-# Simulation, mutation testing and fuzzing beyond the fixed seeds and corpus of `make test`.
+# All tests and the advisories. Also simulation, mutation testing and fuzzing beyond the fixed seeds and corpus.
 name: nightly
 on:
   schedule:
@@ -9,6 +9,9 @@ permissions:
   contents: read
 
 jobs:
+  test-all:
+    uses: ./.github/workflows/test-all.yml
+
   search:
     runs-on: ubuntu-24.04
     container: rust:1.95.0-bookworm
@@ -22,6 +25,7 @@ jobs:
           - target: simulate
             arguments: --takeover --seeds 10000 --first ${{ github.run_number }}0000
           - target: mutants
+          - target: advisories
           - target: fuzz
             arguments: --seconds 600
     steps:

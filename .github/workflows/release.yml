@@ -8,6 +8,9 @@ permissions:
   contents: read
 
 jobs:
+  test-all:
+    uses: ./.github/workflows/test-all.yml
+
   make:
     runs-on: ubuntu-24.04
     container:
@@ -37,7 +40,7 @@ jobs:
 
   # Only this job has write permissions, and it compiles nothing.
   publish:
-    needs: make
+    needs: [test-all, make]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

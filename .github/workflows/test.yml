@@ -1,4 +1,4 @@
-# Runs the same make targets as local development.
+# Runs the make targets of .ci/run.
 name: test
 on: [push, pull_request]
 
@@ -23,19 +23,14 @@ jobs:
         target:
           - verify
           - test
-          - test GROUPS=processes-extra
-          - test GROUPS=kubernetes
-          - test GROUPS=install
+          - test GROUPS="simulation-extra smoke"
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
         with:
           persist-credentials: false
-          # Some tests upgrade from earlier commits.
+          # `make verify` compares the version with the tags.
           fetch-depth: 0
       - uses: ./.github/actions/prepare
         with:
           cache: ${{ matrix.target }}
-      # CI must not skip the Node.js and Java client tests.
-      - if: contains(matrix.target, 'processes-extra')
-        run: apt-get update && apt-get install --yes --no-install-recommends nodejs npm default-jdk-headless maven
       - run: make ${{ matrix.target }}

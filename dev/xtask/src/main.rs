@@ -3,7 +3,7 @@
 //! - [`build`] builds our binaries. [`release`] builds packages, archives and images of them, for each [`Arch`].
 //! - [`pgo`] builds the server of a release, with profile-guided optimisation.
 //! - [`prerequisite`] builds the tools and images that tests need. [`mod@test`] runs the tests.
-//! - [`verify`] runs the checks that a commit must pass, among them the layout rules of [`tidy`].
+//! - [`verify`] runs the checks that a commit must pass, among them those of [`tidy`] and [`version`].
 //! - [`mod@fuzz`] fuzzes the parsers of untrusted input. [`mutants`] runs mutation tests of the simulator.
 //! - [`paths`], [`sources`], [`files`] and [`run`] have the paths, files and commands of all tasks.
 
@@ -21,6 +21,7 @@ mod sources;
 mod test;
 mod tidy;
 mod verify;
+mod version;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -79,13 +80,20 @@ enum Task {
         #[arg(long)]
         profiles: Option<PathBuf>,
     },
+    /// Builds optimised images for this machine in bin/images-release/.
+    ReleaseImages {
+        /// Registry to push them to, below `quorate/`.
+        registry: Option<String>,
+    },
     /// Builds everything that the tests need and runs them. The last line is `N passed, M failed`.
     Test {
-        /// Groups to run. The first three if omitted.
+        /// Groups to run. Those of `make test` if omitted.
         groups: Vec<test::Group>,
     },
     /// Checks formatting, clippy, layout rules, dependencies and documentation. Changes nothing.
     Verify,
+    /// Checks the dependencies against RustSec's advisories, which it downloads.
+    Advisories,
     /// Formats the code, applies clippy's suggestions, and writes the generated CRDs, the operator's reference page and
     /// the transcripts.
     Fix,
@@ -113,7 +121,7 @@ fn perform(task: Task) -> Result<(), Failure> {
     match task {
         Task::Build { names } => build::binaries(&paths, &names),
         Task::Pgo { profiles } => pgo::build(&paths, &Profiles::read(profiles.as_deref())?),
-        Task::Tools { groups } => tools::build(&paths, &groups),
+        Task::Tools { groups } => tools::build(&paths, &groups.iter().map(String::as_str).collect::<Vec<_>>()),
         Task::Clients => {
             clients::build(&paths).and_then(|()| schemathesis::build(&paths)).and_then(|()| azurite::build(&paths))
         }
@@ -130,8 +138,10 @@ fn perform(task: Task) -> Result<(), Failure> {
                 paths.release(),
             )
         }
+        Task::ReleaseImages { registry } => release::host_images(&paths, registry.as_deref()),
         Task::Test { groups } => test::run(&paths, &groups),
         Task::Verify => verify::verify(&paths),
+        Task::Advisories => verify::advisories(&paths),
         Task::Fix => verify::fix(&paths),
         Task::Fuzz(arguments) => fuzz::run(&paths, &arguments),
         Task::Mutants(arguments) => mutants::run(&paths, &arguments),

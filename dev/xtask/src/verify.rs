@@ -1,22 +1,43 @@
 //! Runs the checks that a commit must pass, and repairs what can be repaired automatically.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
 use crate::paths::Paths;
 use crate::prerequisite::cargo_tool;
 use crate::run::{self, Failure, cargo};
-use crate::tidy;
+use crate::{tidy, version};
 
 /// Runs all checks that must pass before a commit. Changes nothing in the checkout.
 pub fn verify(paths: &Paths) -> Result<(), Failure> {
     run::run(cargo(paths, &["fmt", "--all", "--check"]))?;
     tidy::check(&paths.checkout)?;
+    version::check(paths)?;
+    check_features(paths)?;
     clippy(paths, &["--", "--deny", "warnings"])?;
     run::run(documentation(paths))?;
     let deny = cargo_tool::deny(paths)?;
-    // Advisories need a database from the network, so they are checked separately with `cargo-deny check advisories`.
     run::run(run::command(paths, deny, &["check", "--hide-inclusion-graph", "bans", "licenses", "sources"]))
+}
+
+/// Isn't part of [`verify`], because it needs the network, and can fail without any change to the checkout.
+pub fn advisories(paths: &Paths) -> Result<(), Failure> {
+    run::run(run::command(paths, cargo_tool::deny(paths)?, &["check", "advisories"]))
+}
+
+/// Checks that `cargo test -p CRATE` reuses the dependencies that the workspace has compiled.
+fn check_features(paths: &Paths) -> Result<(), Failure> {
+    let features = |selection: &str| {
+        let tree = run::output(cargo(paths, &["tree", selection, "--prefix=none", "--format={p} {f}"]))?;
+        Ok::<BTreeSet<_>, Failure>(tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect())
+    };
+    match features("--package=quorate-features")?.difference(&features("--workspace")?).next() {
+        None => Ok(()),
+        Some(line) => Err(Failure(format!(
+            "the workspace enables more features than `{line}`: add the new dependency to dev/features/Cargo.toml"
+        ))),
+    }
 }
 
 /// Runs clippy twice: `--all-targets` skips the e2e suites, which have `test = false`, and overrides `--test`.
@@ -42,6 +63,7 @@ fn documentation(paths: &Paths) -> Command {
 /// Applies clippy's suggestions, writes the generated CRDs, the operator's reference page, the schema of a chart and
 /// the transcripts, and formats the code.
 pub fn fix(paths: &Paths) -> Result<(), Failure> {
+    version::write_charts(paths)?;
     clippy(paths, &["--fix", "--allow-dirty", "--allow-staged"])?;
     let operator = ["run", "--bin", "quorate-operator", "--"];
     for dir in ["crds", "charts/quorate-operator/files/crds"] {

@@ -12,8 +12,10 @@ use quorate_simulator::summary::Summary;
 const SIMULATOR: &str = env!("CARGO_BIN_EXE_quorate-simulator");
 /// Seeds that have failed in the past.
 const REGRESSION_SEEDS: &str = include_str!("../seeds.txt");
-/// Further seeds that every test run simulates, and their simulated time. `make simulate` tries more.
-const SMOKE_SEEDS: Range<u64> = 1..81;
+/// The seeds of `make test`.
+const BASIC_SEEDS: Range<u64> = 1..16;
+/// The seeds that `.ci/run` adds. `make simulate` tries more.
+const EXTRA_SEEDS: Range<u64> = 16..81;
 /// One for each script that finalizes a takeover.
 const TAKEOVER_SEEDS: Range<u64> = 1..8;
 const SECONDS: u64 = 30;
@@ -48,14 +50,21 @@ fn trace_is_determined_by_seed() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn regression_seeds_pass() {
     check(REGRESSION_SEEDS.lines().filter(|line| !line.starts_with('#')).map(parse));
 }
 
 #[test]
 fn invariants_hold_under_random_faults() {
-    let summary = check(SMOKE_SEEDS.map(|seed| Run { seed, seconds: SECONDS, is_takeover: false }));
+    let summary = check(BASIC_SEEDS.map(|seed| Run { seed, seconds: SECONDS, is_takeover: false }));
     assert!(summary.faults("installed snapshots") > 0, "no member needed a snapshot");
+}
+
+#[test]
+#[ignore = "needs time"]
+fn invariants_hold_for_more_seeds_and_scripts() {
+    let summary = check(EXTRA_SEEDS.map(|seed| Run { seed, seconds: SECONDS, is_takeover: false }));
     assert!(summary.faults("late deliveries") > 0, "no link has delivered late");
     assert!(summary.faults("leader priorities") > 0, "no seed has set leader priorities");
     assert!(summary.faults("faults during steady writes") > 0, "no seed has written steadily");

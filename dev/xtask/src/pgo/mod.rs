@@ -109,7 +109,7 @@ impl Server<'_> {
     fn train(&self) -> Result<Vec<u8>, Failure> {
         let paths = self.paths;
         let mut merge = run::command(paths, llvm_profdata(paths)?, &["merge", "--output"]);
-        tools::build(paths, &["etcd", "etcd-tools"].map(str::to_owned))?;
+        tools::build(paths, &["etcd", "etcd-tools"])?;
         // Without `--remap-path-prefix`, cargo names its files by the flags. The optimised build then doesn't overwrite
         // them.
         let binary = self.compile(&INSTRUMENTED.map(str::to_owned))?;

@@ -32,11 +32,11 @@ const SECOND: Release = Release {
     binaries: &["etcd", "etcdctl", "etcdutl", "quorate-backup", "quorate-operator"],
     link: "previous",
 };
-/// The first release that joins clusters of etcd. Rolling upgrades need only its server.
+/// The first release that joins clusters of etcd.
 const THIRD: Release =
-    Release { commit: "cec0e9d60753117e91f0a01cff147fa7e1d5bf9e", binaries: &["etcd"], link: "cec0e9d6" };
+    Release { commit: "cec0e9d60753117e91f0a01cff147fa7e1d5bf9e", binaries: SECOND.binaries, link: "cec0e9d6" };
 
-/// Builds all binaries of the first release, and the images of the first two.
+/// Builds all binaries of the first release, and the images of all three.
 pub fn build(paths: &Paths) -> Result<(), Failure> {
     if is_available(paths) {
         binaries(paths)?;
@@ -50,24 +50,9 @@ pub fn images(paths: &Paths) -> Result<(), Failure> {
     if !is_available(paths) {
         return Ok(());
     }
-    let (first, previous) = (FIRST_OPERATOR.ensure_built(paths)?, SECOND.ensure_built(paths)?);
-    let dockerfile = paths.checkout.join("Dockerfile");
-    let built = clients::build_once(SECOND.cache(paths).join("images"), |dir| {
-        let context = dir.join("context");
-        images::lay_out(paths, &previous, &context)?;
-        images::archive(paths, &dockerfile, "server", "previous-server", dir)?;
-        images::archive(paths, &dockerfile, "operator", "previous-operator", dir)?;
-        // Build the first release's operator image from the second release's build context. Only the binaries differ,
-        // so overwrite them.
-        for binary in FIRST_OPERATOR.binaries {
-            let path_in_image = context.join("image/operator/usr/local/bin").join(binary);
-            std::fs::copy(first.join(binary), path_in_image).map_err(Failure::io(format!("copying {binary}")))?;
-        }
-        images::archive(paths, &dockerfile, "operator", "earlier-operator", dir)?;
-        images::clear(dir)
-    })?;
-    let archives = ["previous-server.tar", "previous-operator.tar", "earlier-operator.tar"];
-    archives.into_iter().try_for_each(|file| run::link(&built.join(file), &paths.images(), file))
+    THIRD.images(paths, &["server", "operator"], "cec0e9d6")?;
+    SECOND.images(paths, &["server", "operator"], "previous")?;
+    FIRST_OPERATOR.images(paths, &["operator"], "earlier")
 }
 
 /// Builds the first release's binaries unless the cache has them. Links their directory as `bin/earlier`, and returns
@@ -101,6 +86,20 @@ impl Release {
         let dir = clients::build_once(dir, |dir| self.compile(paths, dir))?;
         run::link(&dir, &paths.bin(), self.link)?;
         Ok(dir)
+    }
+
+    /// Builds these targets of the Dockerfile, and links them as `bin/images/PREFIX-TARGET.tar`.
+    fn images(&self, paths: &Paths, targets: &[&str], prefix: &str) -> Result<(), Failure> {
+        let binaries = self.ensure_built(paths)?;
+        let built = clients::build_once(self.cache(paths).join("images"), |dir| {
+            images::lay_out(paths, &binaries, &dir.join("context"))?;
+            for target in targets {
+                images::archive(paths, &paths.checkout.join("Dockerfile"), target, &format!("{prefix}-{target}"), dir)?;
+            }
+            images::clear(dir)
+        })?;
+        let mut archives = targets.iter().map(|target| format!("{prefix}-{target}.tar"));
+        archives.try_for_each(|file| run::link(&built.join(&file), &paths.images(), &file))
     }
 
     fn cache(&self, paths: &Paths) -> PathBuf {

@@ -24,10 +24,8 @@ struct Group {
     binaries: &'static [&'static str],
     directory: fn(&Paths) -> PathBuf,
     /// Fills an empty directory with the files that the Dockerfile copies.
-    lay_out: fn(&Paths, &Path) -> Result<(), Failure>,
+    lay_out: fn(&Paths, &Group, &Path) -> Result<(), Failure>,
 }
-
-const THIRD_PARTY: [&str; 6] = ["coredns", "etcd", "etcd-3.6", "etcdctl", "etcdutl", "versitygw"];
 
 const GROUPS: [Group; 2] = [
     Group {
@@ -42,28 +40,37 @@ const GROUPS: [Group; 2] = [
     Group {
         name: "foreign",
         dockerfile: "e2e/images/Dockerfile",
-        images: &["pause", "coredns", "upstream-etcd", "etcd-3.6", "control-plane", "versitygw"],
+        images: &["pause", "coredns", "upstream-etcd", "versitygw"],
         sources: &["e2e/images/pause.c"],
-        binaries: &THIRD_PARTY,
+        binaries: &["coredns", "etcd", "etcdctl", "etcdutl", "versitygw"],
         directory: Paths::tools,
         lay_out: lay_out_third_party,
     },
 ];
+
+const KUBEADM: Group =
+    Group { name: "kubeadm", images: &["etcd-3.6", "control-plane"], binaries: &["etcd-3.6"], ..GROUPS[1] };
 
 /// Time without use after which the archives of an earlier build are removed.
 const MAX_UNUSED_AGE: Duration = Duration::from_hours(24);
 
 /// Builds the archives that the cache lacks, and links all archives in `bin/images/`.
 pub fn build(paths: &Paths) -> Result<(), Failure> {
-    for group in &GROUPS {
-        let built = build_group(paths, group)?;
-        for image in group.images {
-            let file = format!("{image}.tar");
-            run::link(&built.join(&file), &paths.images(), &file)?;
-        }
-        remove_unused(&built, group)?;
+    GROUPS.iter().try_for_each(|group| build_and_link(paths, group))
+}
+
+/// Like [`build`], for the images that only the test of kubeadm needs.
+pub fn kubeadm(paths: &Paths) -> Result<(), Failure> {
+    build_and_link(paths, &KUBEADM)
+}
+
+fn build_and_link(paths: &Paths, group: &Group) -> Result<(), Failure> {
+    let built = build_group(paths, group)?;
+    for image in group.images {
+        let file = format!("{image}.tar");
+        run::link(&built.join(&file), &paths.images(), &file)?;
     }
-    Ok(())
+    remove_unused(&built, group)
 }
 
 fn build_group(paths: &Paths, group: &Group) -> Result<PathBuf, Failure> {
@@ -73,7 +80,7 @@ fn build_group(paths: &Paths, group: &Group) -> Result<PathBuf, Failure> {
         let staging = dir.with_extension(format!("{}.unfinished", std::process::id()));
         let context = staging.join("context");
         std::fs::create_dir_all(&context).map_err(Failure::io(format!("creating {}", context.display())))?;
-        (group.lay_out)(paths, &context)?;
+        (group.lay_out)(paths, group, &context)?;
         for image in group.images {
             archive(paths, &paths.checkout.join(group.dockerfile), image, image, &staging)?;
         }
@@ -125,7 +132,7 @@ fn binaries_dir(paths: &Paths) -> PathBuf {
     std::env::var_os("QUORATE_BIN").map_or_else(|| paths.development(), PathBuf::from)
 }
 
-fn lay_out_ours(paths: &Paths, context: &Path) -> Result<(), Failure> {
+fn lay_out_ours(paths: &Paths, _: &Group, context: &Path) -> Result<(), Failure> {
     lay_out(paths, &binaries_dir(paths), context)
 }
 
@@ -136,8 +143,8 @@ pub fn lay_out(paths: &Paths, binaries: &Path, context: &Path) -> Result<(), Fai
     run::run(command)
 }
 
-fn lay_out_third_party(paths: &Paths, context: &Path) -> Result<(), Failure> {
-    for name in THIRD_PARTY {
+fn lay_out_third_party(paths: &Paths, group: &Group, context: &Path) -> Result<(), Failure> {
+    for name in group.binaries {
         std::fs::copy(paths.tools().join(name), context.join(name)).map_err(Failure::io(format!("copying {name}")))?;
     }
     let mut command = run::command(paths, "cc", &["-static", "-Os", "-s", "-Wall", "-Werror", "-o"]);

@@ -3,6 +3,7 @@
 pub(crate) mod azurite;
 pub(crate) mod cargo_tool;
 pub(crate) mod clients;
+mod conda;
 pub(crate) mod debian;
 pub(crate) mod earlier;
 pub(crate) mod images;

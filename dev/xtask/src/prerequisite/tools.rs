@@ -1,4 +1,4 @@
-//! Builds the third-party tools of the tests from pinned Go modules.
+//! Provides the third-party tools of the tests: from conda-forge where it has them, else from pinned Go modules.
 //!
 //! The modules are in `e2e/tools/`. All tools that use client-go pin the same version, so Go compiles that library
 //! once. A build is cached in a directory named by the hash of the module's files and the build options, and
@@ -10,7 +10,7 @@ use std::process::Command;
 use sha2::{Digest, Sha256};
 
 use crate::paths::Paths;
-use crate::prerequisite::{clients, debian, mixin};
+use crate::prerequisite::{clients, conda, debian, mixin};
 use crate::run::{self, Failure};
 
 /// Tools that are built together.
@@ -32,6 +32,12 @@ const KUBEADM_LDFLAGS: &str =
 
 /// The group of `etcd-3.4` and `etcdctl-3.4`. They come from Debian, because 3.4's tags aren't valid Go module versions.
 const ETCD_3_4: &str = "etcd-3.4";
+
+/// Selects the group `kubernetes`, in the older version that conda-forge has.
+pub const QUICK_KUBERNETES: &str = "quick-kubernetes";
+const KUBERNETES_PACKAGES: [&str; 3] =
+    ["kubernetes-client=1.34.3", "kubernetes-node=1.34.3", "kubernetes-server=1.34.3"];
+const HELM_PACKAGE: &str = "kubernetes-helm=3.19.0";
 
 impl Group {
     fn ldflags(&self) -> String {
@@ -96,20 +102,26 @@ const GROUPS: [Group; 13] = [
 
 /// Builds the named groups, or all groups if `names` is empty, unless the cache has them. Links their tools in
 /// `bin/tools/`.
-pub fn build(paths: &Paths, names: &[String]) -> Result<(), Failure> {
-    let known: Vec<_> = GROUPS.iter().map(|group| group.name).chain([ETCD_3_4]).collect();
-    if let Some(unknown) = names.iter().find(|name| !known.contains(&name.as_str())) {
+pub fn build(paths: &Paths, names: &[&str]) -> Result<(), Failure> {
+    let known: Vec<_> = GROUPS.iter().map(|group| group.name).chain([ETCD_3_4, QUICK_KUBERNETES]).collect();
+    if let Some(unknown) = names.iter().find(|name| !known.contains(name)) {
         return Err(Failure(format!("no group of tools is named {unknown}: choose from {}", known.join(", "))));
     }
-    let is_chosen = |group: &str| names.is_empty() || names.iter().any(|name| name == group);
+    let is_chosen = |group: &str| names.is_empty() || names.contains(&group);
     if is_chosen(ETCD_3_4) {
         let binaries = debian::unpack(paths, &["etcd-server", "etcd-client"])?;
         for name in ["etcd", "etcdctl"] {
             run::link(&binaries.join(name), &paths.tools(), &format!("{name}-3.4"))?;
         }
     }
-    for group in GROUPS.iter().filter(|group| is_chosen(group.name)) {
-        let built = build_group(paths, group)?;
+    for group in &GROUPS {
+        let prebuilt = match group.name {
+            "kubernetes" if names.contains(&QUICK_KUBERNETES) => conda::install(paths, &KUBERNETES_PACKAGES),
+            name if !is_chosen(name) => continue,
+            "helm" => conda::install(paths, &[HELM_PACKAGE]),
+            _ => None,
+        };
+        let built = prebuilt.map_or_else(|| build_group(paths, group), Ok)?;
         for (name, _) in group.tools {
             run::link(&built.join(name), &paths.tools(), name)?;
         }

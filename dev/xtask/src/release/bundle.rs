@@ -38,7 +38,7 @@ pub(super) fn pack(paths: &Paths, release: &Release, work: &Path) -> Result<(), 
 
 /// Renders the operator's chart as for OpenShift, without fixed UIDs, so that every platform accepts the objects.
 fn render(paths: &Paths) -> Result<Vec<Value>, Failure> {
-    tools::build(paths, &["helm".to_owned()])?;
+    tools::build(paths, &["helm"])?;
     let options = ["--kube-version=1.36", "--api-versions=security.openshift.io/v1", "--set=crds.install=false"];
     let mut helm = run::command(paths, paths.tools().join("helm"), &["template", PACKAGE, "charts/quorate-operator"]);
     helm.args(options);

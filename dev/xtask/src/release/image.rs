@@ -1,4 +1,4 @@
-//! Builds the container images from the Dockerfile, for all architectures, in one OCI image layout.
+//! Builds the container images from the Dockerfile, for all architectures in one OCI image layout, or for this machine.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,6 +14,8 @@ use crate::run::{self, Failure};
 /// Annotation by which containerd and Docker name an image that they import.
 const NAME: &str = "io.containerd.image.name";
 const REFERENCE: &str = "org.opencontainers.image.ref.name";
+/// The registry in the default image names.
+const REGISTRY: &str = "ghcr.io";
 
 /// A target of the Dockerfile, with the names of its image.
 pub(super) struct Image {
@@ -24,7 +26,7 @@ pub(super) struct Image {
 
 impl Image {
     fn new(target: &'static str, repository: &str, tags: &[String]) -> Image {
-        Image { target, names: tags.iter().map(|tag| format!("ghcr.io/quorate/{repository}:{tag}")).collect() }
+        Image { target, names: tags.iter().map(|tag| format!("{REGISTRY}/quorate/{repository}:{tag}")).collect() }
     }
 
     pub fn server(release: &Release) -> Image {
@@ -50,17 +52,11 @@ impl Image {
 /// Builds all images into a tarred OCI layout. `work` has a directory of binaries for each architecture.
 pub(super) fn layout(paths: &Paths, release: &Release, archs: &[Arch], work: &Path) -> Result<(), Failure> {
     let layout = work.join("layout");
-    for arch in archs {
-        let name = arch.name();
-        let binaries = work.join(name);
-        let mut root = run::command(paths, paths.checkout.join("dev/scripts/image-root"), &[&binaries, &binaries]);
-        root.arg(name);
-        run::run(root)?;
-    }
+    archs.iter().try_for_each(|arch| lay_out(paths, *arch, work))?;
     let images = Image::all(release);
     for Image { target, .. } in &images {
         for arch in archs {
-            run::run(build(paths, release, *arch, target, work))?;
+            run::run(build(paths, release, *arch, target, "--manifest", work))?;
         }
         // Each push compresses the layers again, so push once and add the names to the index afterwards.
         let mut push = buildah(paths, work);
@@ -76,6 +72,74 @@ pub(super) fn layout(paths: &Paths, release: &Release, archs: &[Arch], work: &Pa
     run::run(tar)
 }
 
+/// A registry to push to, as in the chart's `registry.mirror`.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Registry<'a> {
+    /// The host, with an optional port and path.
+    name: &'a str,
+    /// Whether it may lack TLS. As in Docker, that holds on this machine.
+    is_local: bool,
+}
+
+impl<'a> Registry<'a> {
+    pub fn parse(text: &'a str) -> Result<Self, Failure> {
+        let name = text.trim_end_matches('/');
+        let address = name.split('/').next().unwrap_or_default();
+        let is_local = matches!(address.split(':').next(), Some("localhost" | "127.0.0.1"));
+        // buildah would take a name without a host for an account at Docker Hub.
+        if name.contains("://") || !(is_local || address.contains(['.', ':'])) {
+            return Err(Failure(format!(
+                "REGISTRY={text} must be a host with an optional port and path, such as registry.example/team"
+            )));
+        }
+        if name == REGISTRY {
+            return Err(Failure(format!(
+                "REGISTRY={text} lacks your account. To only write archives, use `REGISTRY=`"
+            )));
+        }
+        Ok(Self { name, is_local })
+    }
+}
+
+/// Builds the images for this machine. Writes an archive for each name, and then pushes them to `registry`.
+pub(super) fn save_and_push(
+    paths: &Paths,
+    release: &Release,
+    registry: Option<&Registry>,
+    work: &Path,
+) -> Result<(), Failure> {
+    lay_out(paths, Arch::HOST, work)?;
+    let push = |target: &str, destination: String| {
+        let verify = format!("--tls-verify={}", !registry.is_some_and(|registry| registry.is_local));
+        let mut push = buildah(paths, work);
+        push.args(["push", "--quiet", &verify, target, &destination]);
+        run::run(push)
+    };
+    let images = [Image::server(release), Image::operator(release)];
+    for Image { target, names } in &images {
+        run::run(build(paths, release, Arch::HOST, target, "--tag", work))?;
+        for name in names {
+            let file = format!("{}.tar", name.rsplit('/').next().unwrap_or(name).replace(':', "-"));
+            push(target, format!("docker-archive:{}:{name}", release.dir.join(file).display()))?;
+        }
+    }
+    let Some(registry) = registry else { return Ok(()) };
+    for Image { target, names } in &images {
+        for name in names {
+            push(target, format!("docker://{}", name.replacen(REGISTRY, registry.name, 1)))?;
+        }
+    }
+    Ok(())
+}
+
+/// Adds the files that the Dockerfile copies to the architecture's directory of binaries.
+fn lay_out(paths: &Paths, arch: Arch, work: &Path) -> Result<(), Failure> {
+    let binaries = work.join(arch.name());
+    let mut root = run::command(paths, paths.checkout.join("dev/scripts/image-root"), &[&binaries, &binaries]);
+    root.arg(arch.name());
+    run::run(root)
+}
+
 /// Returns a buildah command with private storage under `work`.
 fn buildah(paths: &Paths, work: &Path) -> Command {
     let mut command = run::command(paths, "buildah", &["--storage-driver=vfs"]);
@@ -83,11 +147,12 @@ fn buildah(paths: &Paths, work: &Path) -> Command {
     command
 }
 
-/// Returns the command that builds the image for one architecture and adds it to the manifest list `target`.
-fn build(paths: &Paths, release: &Release, arch: Arch, target: &str, work: &Path) -> Command {
+/// Returns the command that builds the image for one architecture. `naming` is `--tag` to name it `target`, or
+/// `--manifest` to add it to the manifest list `target`.
+fn build(paths: &Paths, release: &Release, arch: Arch, target: &str, naming: &str, work: &Path) -> Command {
     let context = work.join(arch.name());
     let mut build = buildah(paths, work);
-    build.args(["build", "--quiet", "--isolation=chroot", "--pull-never", "--target", target, "--manifest", target]);
+    build.args(["build", "--quiet", "--isolation=chroot", "--pull-never", "--target", target, naming, target]);
     build.arg(format!("--platform=linux/{}", arch.debian_name())).arg(format!("--timestamp={}", release.time));
     // Omit the label with buildah's version, so that the image is reproducible.
     build.arg("--identity-label=false");
@@ -135,6 +200,15 @@ mod tests {
                 "ghcr.io/quorate/quorate-operator:v0.1.0"
             ]
         );
+    }
+
+    #[test]
+    fn registry_needs_host_and_tls_unless_it_is_local() {
+        assert_eq!(Registry::parse("localhost:5001/"), Ok(Registry { name: "localhost:5001", is_local: true }));
+        assert_eq!(Registry::parse("localhost.test/a"), Ok(Registry { name: "localhost.test/a", is_local: false }));
+        for text in ["team", "team/a.b", "https://registry.test", "ghcr.io/"] {
+            assert!(Registry::parse(text).is_err(), "{text}");
+        }
     }
 
     #[test]

@@ -26,9 +26,13 @@ use crate::files;
 use crate::paths::Paths;
 use crate::pgo::{self, Profiles};
 use crate::run::{self, Failure};
+use crate::version::{self, VERSION};
 
 /// Version of etcd that the server implements. The operator and etcd's installers select images and archives by it.
 const ETCD_VERSION: &str = "3.7.3";
+
+/// `git archive` writes the commit and its time into this file, as `dev/.gitattributes` requests.
+const ARCHIVED_COMMIT: &str = "dev/archived-commit";
 
 /// Metadata shared by all release artifacts.
 struct Release {
@@ -54,12 +58,17 @@ impl Release {
     /// Reads the version and the commit of the checkout.
     fn from_checkout(paths: &Paths, dir: PathBuf, compression: Compression) -> Result<Release, Failure> {
         let git = |arguments: &[&str]| run::output(run::command(paths, "git", arguments));
-        if !git(&["status", "--porcelain"])?.is_empty() {
-            eprintln!("release: the checkout has changes that aren't committed, and they are in this release");
-        }
-        let stdout = git(&["log", "-1", "--format=%H %ct"])?;
-        let (commit, time) = stdout.trim().split_once(' ').ok_or_else(|| Failure("git reports no commit".into()))?;
-        Ok(Release { version: version(paths)?, commit: commit.to_owned(), time: time.to_owned(), dir, compression })
+        let line = if paths.checkout.join(".git").exists() {
+            if !git(&["status", "--porcelain"])?.is_empty() {
+                eprintln!("release: the checkout has changes that aren't committed, and they are in this release");
+            }
+            git(&["log", "-1", "--format=%H %ct"])?
+        } else {
+            files::read(&paths.checkout.join(ARCHIVED_COMMIT))?
+        };
+        // A plain copy of the source still has the placeholder.
+        let (commit, time) = line.trim().split_once(' ').filter(|_| !line.starts_with('$')).unwrap_or(("unknown", "0"));
+        Ok(Release { version: VERSION.to_owned(), commit: commit.to_owned(), time: time.to_owned(), dir, compression })
     }
 
     #[cfg(test)]
@@ -69,15 +78,9 @@ impl Release {
     }
 }
 
-/// Returns the version of our packages in Cargo.toml.
-fn version(paths: &Paths) -> Result<String, Failure> {
-    let text = files::read(&paths.checkout.join("Cargo.toml"))?;
-    let version = text.lines().find_map(|line| line.strip_prefix("version = \"")?.strip_suffix('"'));
-    version.map(str::to_owned).ok_or_else(|| Failure("Cargo.toml has no version".into()))
-}
-
 /// Builds all files of a release in `dir`, with the binaries of these builds.
 pub fn build_artifacts(paths: &Paths, builds: &[Build], profiles: &Profiles, dir: PathBuf) -> Result<(), Failure> {
+    version::check(paths)?;
     let compression = if matches!(builds, [Build::Development]) { Compression::Fast } else { Compression::Small };
     let release = Release::from_checkout(paths, dir, compression)?;
     // Start empty, so that no stale artifact ends up in this release.
@@ -102,6 +105,20 @@ pub fn build_artifacts(paths: &Paths, builds: &[Build], profiles: &Profiles, dir
     write_checksums(&release.dir)
 }
 
+/// Builds the images for this machine without PGO, as archives in `bin/images-release/`, and pushes them to `registry`.
+pub fn host_images(paths: &Paths, registry: Option<&str>) -> Result<(), Failure> {
+    let registry = registry.map(image::Registry::parse).transpose()?;
+    version::check(paths)?;
+    let release = Release::from_checkout(paths, paths.bin().join("images-release"), Compression::Fast)?;
+    let names: Vec<_> = build::all().into_iter().filter(|name| *name != "kubectl-quorate").collect();
+    let binaries = build::compile(paths, Build::Release(Arch::HOST), &names)?;
+    let work = release.dir.join("work");
+    let _ = std::fs::remove_dir_all(&release.dir);
+    strip(paths, Arch::HOST, binaries, &work)?;
+    image::save_and_push(paths, &release, registry.as_ref(), &work)?;
+    files::remove_dir(&work)
+}
+
 /// Builds only the Debian package in `dir`, for this machine, from binaries that may be of another version.
 pub fn package(paths: &Paths, binaries: &Path, version: &str, dir: &Path) -> Result<(), Failure> {
     let release =
@@ -110,8 +127,7 @@ pub fn package(paths: &Paths, binaries: &Path, version: &str, dir: &Path) -> Res
     debian::package(paths, &release, Arch::HOST, binaries, &licences)
 }
 
-/// Builds all binaries for one architecture, and returns a directory of copies without debug info. The build ID is
-/// removed too, because it hashes debug info that contains the checkout's path.
+/// Builds all binaries for one architecture, and returns a directory of stripped copies.
 fn compile(
     paths: &Paths,
     release: &Release,
@@ -120,8 +136,6 @@ fn compile(
     work: &Path,
 ) -> Result<PathBuf, Failure> {
     let arch = build.arch();
-    let dir = work.join(arch.name());
-    files::create_dir(&dir)?;
     let binaries = match build {
         // Don't embed the commit in development builds, or every commit would recompile the server.
         Build::Development => build::compile(paths, build, &build::all())?,
@@ -135,6 +149,14 @@ fn compile(
             binaries
         }
     };
+    strip(paths, arch, binaries, work)
+}
+
+/// Returns a directory of copies without debug info. The build ID is removed too, because it hashes debug info that
+/// contains the checkout's path.
+fn strip(paths: &Paths, arch: Arch, binaries: Vec<PathBuf>, work: &Path) -> Result<PathBuf, Failure> {
+    let dir = work.join(arch.name());
+    files::create_dir(&dir)?;
     for binary in binaries {
         let options = ["--strip-debug", "--remove-section=.note.gnu.build-id", "-o"];
         let mut strip = run::command(paths, format!("{}-linux-gnu-strip", arch.name()), &options);
@@ -162,12 +184,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chart_versions_match_cargo_version() {
-        let paths = Paths::find().unwrap();
-        let version = version(&paths).unwrap();
-        for chart in files::names(&paths.checkout.join("charts")).unwrap() {
-            let text = std::fs::read_to_string(paths.checkout.join("charts").join(&chart).join("Chart.yaml")).unwrap();
-            assert!(text.contains(&format!("\nversion: {version}\n")), "{chart}");
+    fn source_archive_has_commit_without_git() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = Paths { checkout: dir.path().to_owned(), ..Paths::find().unwrap() };
+        for (text, expected) in [("0123abc 17\n", ["0123abc", "17"]), ("$Format:%H %ct$\n", ["unknown", "0"])] {
+            files::write(&dir.path().join(ARCHIVED_COMMIT), text).unwrap();
+            let release = Release::from_checkout(&paths, PathBuf::new(), Compression::Fast).unwrap();
+            assert_eq!([release.commit, release.time], expected);
         }
     }
 

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use clap::ValueEnum;
 
-use super::needs;
+use super::{needs, smoke};
 use crate::arch::{self, Arch};
 use crate::build::{self, Build};
 use crate::paths::Paths;
@@ -14,11 +14,18 @@ use crate::prerequisite::{azurite, clients, debian, earlier, images, schemathesi
 use crate::release;
 use crate::run::Failure;
 
+/// The binaries that have unit tests.
+const TESTED_BINARIES: [&str; 3] = ["etcdutl", "quorate-bench", "xtask"];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Group {
     /// Unit tests, and the integration tests of single crates.
     InProcess,
-    /// Simulated clusters.
+    /// Simulated clusters, with a few seeds.
+    SimulationBasic,
+    /// More seeds.
+    SimulationExtra,
+    /// Both `simulation-basic` and `simulation-extra`.
     Simulation,
     /// The quick tests of the e2e suites `server` and `compat` that any user can run. They need our binaries and
     /// etcd's.
@@ -28,6 +35,8 @@ pub enum Group {
     ProcessesExtra,
     /// Both `processes-basic` and `processes-extra`.
     Processes,
+    /// The tests in `e2e/smoke.txt`: at least one for each feature that `make test` can't reach.
+    Smoke,
     /// The e2e suite `operator`. It runs Kubernetes.
     Kubernetes,
     /// The e2e suite `install`, on packages of the development binaries.
@@ -41,14 +50,14 @@ pub enum Group {
 
 impl Group {
     /// The groups of `make test`.
-    pub const FIRST_TIER: [Group; 3] = [Group::InProcess, Group::Simulation, Group::ProcessesBasic];
+    pub const FIRST_TIER: [Group; 3] = [Group::InProcess, Group::SimulationBasic, Group::ProcessesBasic];
 
     /// Expands a combined group into its parts.
     pub fn parts(&self) -> &[Group] {
-        if *self == Group::Processes {
-            &[Group::ProcessesBasic, Group::ProcessesExtra]
-        } else {
-            std::slice::from_ref(self)
+        match self {
+            Group::Processes => &[Group::ProcessesBasic, Group::ProcessesExtra],
+            Group::Simulation => &[Group::SimulationBasic, Group::SimulationExtra],
+            _ => std::slice::from_ref(self),
         }
     }
 
@@ -58,14 +67,15 @@ impl Group {
     }
 
     pub fn needs_root(self) -> bool {
-        matches!(self, Group::Kubernetes | Group::Install | Group::Release)
+        matches!(self, Group::Smoke | Group::Kubernetes | Group::Install | Group::Release)
     }
 
     /// Returns the group's integration tests, by their names in the crates' directories `tests/`.
     fn suites(self) -> &'static [&'static str] {
         match self {
             Group::InProcess => &["bbolt", "store", "wal"],
-            Group::Simulation => &["seeds"],
+            Group::SimulationBasic | Group::SimulationExtra | Group::Simulation => &["seeds"],
+            Group::Smoke => &["server", "compat", "operator", "install"],
             Group::ProcessesBasic | Group::ProcessesExtra | Group::Processes => &["server", "compat"],
             Group::Kubernetes => &["operator"],
             Group::Install => &["install"],
@@ -74,19 +84,27 @@ impl Group {
         }
     }
 
-    /// Returns the arguments that select the group's tests for nextest.
-    pub fn arguments(self) -> Vec<&'static str> {
+    /// Returns the arguments that select the group's test binaries, for cargo and nextest.
+    pub fn targets(self) -> Vec<&'static str> {
         let mut arguments: Vec<_> = self.suites().iter().flat_map(|suite| ["--test", suite]).collect();
-        arguments.extend::<&[_]>(match self {
-            Group::InProcess => &["--lib", "--bin=xtask"],
-            // Simulations run at the same time as the other test groups. Hide their progress bar, or the two bars would
-            // overwrite each other.
-            Group::Simulation => &["--run-ignored=all", "--show-progress=none"],
-            Group::ProcessesBasic => &[],
-            Group::ProcessesExtra => &["--lib", "--run-ignored=only"],
-            _ => &["--run-ignored=all"],
-        });
+        if matches!(self, Group::InProcess | Group::ProcessesExtra) {
+            arguments.push("--lib");
+            arguments.extend(TESTED_BINARIES.iter().flat_map(|binary| ["--bin", binary]));
+        }
         arguments
+    }
+
+    /// Returns the value of nextest's `--run-ignored`.
+    pub fn ignored_tests(self) -> &'static str {
+        match self {
+            Group::InProcess | Group::SimulationBasic | Group::ProcessesBasic => "default",
+            Group::SimulationExtra | Group::ProcessesExtra => "only",
+            _ => "all",
+        }
+    }
+
+    pub fn starts_processes(self) -> bool {
+        self != Group::InProcess && !self.runs_in_background()
     }
 
     /// Returns the group's profile in `.config/nextest.toml`.
@@ -95,11 +113,15 @@ impl Group {
     }
 
     pub fn runs_in_background(self) -> bool {
-        self == Group::Simulation
+        matches!(self, Group::SimulationBasic | Group::SimulationExtra)
     }
 
-    pub fn filter(self) -> &'static str {
-        if self == Group::Emulated { "test(transcripts::)" } else { "all()" }
+    pub fn filter(self) -> String {
+        match self {
+            Group::Emulated => "test(transcripts::)".to_owned(),
+            Group::Smoke => smoke::filter(),
+            _ => "all()".to_owned(),
+        }
     }
 
     /// Returns whether the group runs the ignored tests of this source file.
@@ -111,20 +133,28 @@ impl Group {
         }
     }
 
+    /// Provides the group's third-party tools. This needs none of our binaries.
+    pub fn prepare_tools(self, paths: &Paths) -> Result<(), Failure> {
+        match self {
+            _ if !self.starts_processes() => Ok(()),
+            Group::ProcessesBasic | Group::Emulated => tools::build(paths, &["bbolt", "etcd"]),
+            Group::Smoke => tools::build(paths, &smoke::TOOLS).and_then(|()| debian::build(paths)),
+            _ => tools::build(paths, &[]),
+        }
+    }
+
     /// Builds the group's prerequisites, and passes their paths to `tests` through the environment.
     pub fn prepare(self, paths: &Paths, tests: &mut Command) -> Result<(), Failure> {
-        if matches!(self, Group::InProcess | Group::Simulation) {
+        if !self.starts_processes() {
             return Ok(());
         }
+        self.prepare_tools(paths)?;
         build::compile(paths, Build::Development, &build::all())?;
         tests.env("QUORATE_BIN", if self == Group::Emulated { paths.emulated() } else { paths.development() });
-        if matches!(self, Group::ProcessesBasic | Group::Emulated) {
-            tools::build(paths, &["bbolt", "etcd", "etcd-tools"].map(str::to_owned))?;
-        } else {
-            tools::build(paths, &[])?;
+        if matches!(self, Group::Install | Group::Release) {
+            images::kubeadm(paths)?;
         }
         match self {
-            Group::InProcess | Group::Simulation | Group::ProcessesBasic => Ok(()),
             Group::ProcessesExtra | Group::Processes => {
                 clients::build(paths)?;
                 schemathesis::build(paths)?;
@@ -134,7 +164,7 @@ impl Group {
                 earlier::previous(paths)
             }
             Group::Kubernetes => images::build(paths).and_then(|()| earlier::images(paths)),
-            Group::Install => {
+            Group::Smoke | Group::Install => {
                 images::build(paths)?;
                 debian::build(paths)?;
                 // Keep these test packages out of bin/release/, because `make publish` uploads that directory.
@@ -150,23 +180,38 @@ impl Group {
                 release::build_artifacts(paths, &Arch::ALL.map(Build::Release), &Profiles::default(), paths.release())
             }
             Group::Emulated => arch::emulated(paths),
+            _ => Ok(()),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use serde_json::Value;
 
     use super::*;
-    use crate::sources;
+    use crate::{files, run, sources};
+
+    /// Returns whether the sources that only this binary compiles have a test.
+    fn has_tests(main: &Path) -> bool {
+        let dir = main.parent().unwrap();
+        let owns_dir = main.ends_with("main.rs") && !dir.join("lib.rs").exists();
+        let sources = if owns_dir { sources::list(dir).unwrap() } else { [main.to_owned()].into() };
+        sources.iter().any(|file| files::read(&dir.join(file)).is_ok_and(|text| text.contains("#[cfg(test)]")))
+    }
 
     #[test]
-    fn every_integration_test_belongs_to_a_group() {
-        let files = sources::list(&Paths::find().unwrap().checkout).unwrap();
-        let suite = |file: &str| Some(file.split_once("/tests/")?.1.split(['/', '.']).next()?.to_owned());
-        let found: BTreeSet<String> = files.iter().filter_map(|file| suite(file.to_str()?)).collect();
-        let known = Group::value_variants().iter().flat_map(|group| group.suites());
-        assert_eq!(found, known.map(|name| (*name).to_owned()).collect());
+    fn every_target_with_tests_belongs_to_a_group() {
+        let cargo = run::cargo(&Paths::find().unwrap(), &["metadata", "--no-deps", "--format-version=1"]);
+        let metadata: Value = serde_json::from_str(&run::output(cargo).unwrap()).unwrap();
+        let selected: Vec<_> = Group::value_variants().iter().flat_map(|group| group.targets()).collect();
+        let packages = metadata["packages"].as_array().unwrap();
+        for target in packages.iter().flat_map(|package| package["targets"].as_array().unwrap()) {
+            let [kind, name, main] =
+                [&target["kind"][0], &target["name"], &target["src_path"]].map(|field| field.as_str().unwrap());
+            if kind == "test" || (kind == "bin" && has_tests(Path::new(main))) {
+                assert!(selected.windows(2).any(|pair| pair == [&format!("--{kind}"), name]), "{kind} {name}");
+            }
+        }
     }
 }

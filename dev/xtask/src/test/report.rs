@@ -10,8 +10,15 @@ pub struct Report {
     pub failed: Vec<String>,
     /// Tests that didn't run, each with the reason.
     pub skipped: Vec<String>,
-    /// Duration of each test group, including its builds.
-    pub durations: Vec<(String, Duration)>,
+    pub times: Vec<Times>,
+}
+
+/// The wall-clock times of a group, or of the builds that all groups share.
+#[derive(Debug)]
+pub struct Times {
+    pub name: String,
+    pub build: Duration,
+    pub run: Option<Duration>,
 }
 
 impl Report {
@@ -26,18 +33,24 @@ impl Report {
         }
     }
 
-    pub fn append(&mut self, Report { passed, failed, skipped, durations }: Report) {
+    pub fn append(&mut self, Report { passed, failed, skipped, times }: Report) {
         self.passed += passed;
         self.failed.extend(failed);
         self.skipped.extend(skipped);
-        self.durations.extend(durations);
+        self.times.extend(times);
     }
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (group, time) in &self.durations {
-            writeln!(f, "{:>3} min {:>2} s  {group}", time.as_secs() / 60, time.as_secs() % 60)?;
+        let show = |what, time: Duration| format!("{what} {:>2} min {:>2} s", time.as_secs() / 60, time.as_secs() % 60);
+        for Times { name, build, run } in &self.times {
+            writeln!(
+                f,
+                "{}  {:15}  {name}",
+                show("build", *build),
+                run.map(|run| show("run", run)).unwrap_or_default()
+            )?;
         }
         self.skipped.iter().try_for_each(|test| writeln!(f, "skipped: {test}"))?;
         self.failed.iter().try_for_each(|test| writeln!(f, "failed: {test}"))?;
@@ -57,8 +70,10 @@ mod tests {
         report.add(r#"<testcase name="a::d"/><testcase name="a::e"><skipped/></testcase>"#);
         assert_eq!(report.to_string(), "failed: a::c\n2 passed, 1 failed");
         report.skipped.push("f needs root".to_owned());
-        report.durations.push(("install".to_owned(), Duration::from_secs(125)));
-        let all = "  2 min  5 s  install\nskipped: f needs root\nfailed: a::c\n2 passed, 1 failed, 1 skipped";
+        let [build, run] = [125, 7].map(Duration::from_secs);
+        report.times.push(Times { name: "install".to_owned(), build, run: Some(run) });
+        let all = "build  2 min  5 s  run  0 min  7 s  install\n\
+                   skipped: f needs root\nfailed: a::c\n2 passed, 1 failed, 1 skipped";
         assert_eq!(report.to_string(), all);
         let mut total = Report { passed: 1, ..Report::default() };
         total.append(report);

@@ -19,10 +19,14 @@ pub enum Image {
     Operator,
     /// The operator of the first release, 82d7c89. Only checkouts with history have images of earlier releases.
     EarlierOperator,
-    /// The operator of the previous release.
+    /// The operator of release 90d04af5.
     PreviousOperator,
-    /// The server of the previous release.
+    /// The server of release 90d04af5.
     PreviousServer,
+    /// The operator of the third release, cec0e9d6.
+    ThirdOperator,
+    /// The server of release cec0e9d6.
+    ThirdServer,
     /// All images of a release, in one archive. [`Image::name`] returns the name of the server image.
     Released,
     /// Upstream's etcd and etcdctl, at the same paths as in our image.
@@ -56,6 +60,8 @@ impl Image {
             Image::EarlierOperator => "earlier-operator",
             Image::PreviousOperator => "previous-operator",
             Image::PreviousServer => "previous-server",
+            Image::ThirdOperator => "cec0e9d6-operator",
+            Image::ThirdServer => "cec0e9d6-server",
             Image::Released => "quorate",
             Image::UpstreamEtcd => "upstream-etcd",
             Image::Etcd36 => "etcd-3.6",
@@ -89,8 +95,12 @@ impl Image {
                 .into(),
             // The release archive already contains all tags.
             Image::Released => Vec::new(),
-            Image::EarlierOperator | Image::PreviousOperator | Image::PreviousServer => Vec::new(),
-            Image::Debug | Image::Pause | Image::Coredns | Image::Versitygw => Vec::new(),
+            // These releases share one tag.
+            Image::PreviousOperator | Image::ThirdOperator => {
+                vec!["ghcr.io/quorate/quorate-operator:v0.1.0".to_owned()]
+            }
+            Image::PreviousServer | Image::ThirdServer => vec!["ghcr.io/quorate/quorate:v0.1.0".to_owned()],
+            Image::EarlierOperator | Image::Debug | Image::Pause | Image::Coredns | Image::Versitygw => Vec::new(),
         }
     }
 

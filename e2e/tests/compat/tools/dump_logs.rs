@@ -23,6 +23,7 @@ fn indexes(dump: &str) -> Vec<u64> {
 }
 
 #[tokio::test]
+#[ignore = "needs tools"]
 async fn etcd_dump_logs_reads_whole_wal_without_gaps() {
     let mut cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let mut client = cluster.client().await.unwrap();
@@ -51,6 +52,7 @@ async fn etcd_dump_logs_reads_whole_wal_without_gaps() {
 }
 
 #[tokio::test]
+#[ignore = "needs tools"]
 async fn etcd_dump_logs_reads_wal_after_sigkill_and_restart() {
     let mut cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     for round in 0..3 {

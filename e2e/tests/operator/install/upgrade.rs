@@ -23,16 +23,27 @@ async fn pods(namespace: Namespace<'_>) -> BTreeSet<String> {
     items(&pods).iter().map(|pod| text(&pod["metadata"]["uid"]).to_owned()).collect()
 }
 
-/// Installs a release's operator, and a cluster with one key, a backup schedule and a PITR recorder. Returns the name
-/// of the schedule's backup.
-async fn install(env: &HelmEnv, charts: &Path, images: [Image; 2]) -> String {
-    let chart = |name: &str| charts.join(name).display().to_string();
-    env.kubernetes.load(images[0]).await.unwrap();
+/// Runs `helm install` or `helm upgrade` for the operator, with the chart's default values.
+async fn helm_with_defaults(env: &HelmEnv, command: &str, charts: &Path) {
+    let chart = charts.join("quorate-operator").display().to_string();
+    env.helm(&[command, "quorate-operator", &chart, "--namespace", SYSTEM, "--wait", "--timeout=3m"]).await;
+}
+
+/// Starts Kubernetes with the images of an earlier release too.
+async fn start(images: &[Image]) -> HelmEnv {
+    let env = HelmEnv::start().await;
+    for image in images {
+        env.kubernetes.load(*image).await.unwrap();
+    }
     env.namespace(SYSTEM).await;
     env.namespace(NAMESPACE).await;
-    let what = ["install", "quorate-operator"];
-    env.install_operator_chart(&chart("quorate-operator"), images, &what, SYSTEM, &["replicas=1"]).await;
-    env.install_cluster_chart(&chart("etcd-cluster"), &["install", "sample"], NAMESPACE, 3, &[]).await;
+    env
+}
+
+/// Installs a cluster with one key, a backup schedule and a PITR recorder. Returns the name of the schedule's backup.
+async fn install_cluster(env: &HelmEnv, charts: &Path) -> String {
+    let chart = charts.join("etcd-cluster").display().to_string();
+    env.install_cluster_chart(&chart, &["install", "sample"], NAMESPACE, 3, &[]).await;
     Namespace { kubernetes: &env.kubernetes, name: NAMESPACE }.put("sample", "greeting", "hello").await;
     back_up(env).await
 }
@@ -57,8 +68,11 @@ async fn backups_work(namespace: Namespace<'_>, old: &str) {
 #[ignore = "needs history"]
 async fn upgrade_from_first_release_keeps_pods_and_backups() {
     let charts = binaries::from_history("earlier-operator/charts").unwrap();
-    let env = HelmEnv::start().await;
-    let backup = install(&env, &charts, [Image::EarlierOperator, Image::server(Flavour::under_test())]).await;
+    let env = start(&[Image::EarlierOperator]).await;
+    let chart = charts.join("quorate-operator").display().to_string();
+    let images = [Image::EarlierOperator, Image::server(Flavour::under_test())];
+    env.install_operator_chart(&chart, images, &["install", "quorate-operator"], SYSTEM, &["replicas=1"]).await;
+    let backup = install_cluster(&env, &charts).await;
     let namespace = Namespace { kubernetes: &env.kubernetes, name: NAMESPACE };
     let before = pods(namespace).await;
 
@@ -75,30 +89,44 @@ async fn upgrade_from_first_release_keeps_pods_and_backups() {
 
 #[tokio::test]
 #[ignore = "needs history"]
-async fn upgrade_from_previous_release_rolls_members_and_keeps_backups() {
+async fn upgrade_from_90d04af5_rolls_members_and_keeps_backups() {
+    let env = start(&[Image::PreviousOperator, Image::PreviousServer]).await;
     let charts = binaries::from_history("previous/charts").unwrap();
-    let env = HelmEnv::start().await;
-    env.kubernetes.load(Image::PreviousServer).await.unwrap();
-    let backup = install(&env, &charts, [Image::PreviousOperator, Image::PreviousServer]).await;
-    let namespace = Namespace { kubernetes: &env.kubernetes, name: NAMESPACE };
-    let before = namespace.ready(CLUSTER).await;
+    helm_with_defaults(&env, "install", &charts).await;
+    let backup = install_cluster(&env, &charts).await;
+    let before = Namespace { kubernetes: &env.kubernetes, name: NAMESPACE }.ready(CLUSTER).await;
     let unreadable = Namespace::empty(&env.kubernetes, "unreadable").await;
     isolation::store_unreadable_resources(unreadable).await;
+    upgrade_with_defaults(&env, &before, &backup).await;
+    isolation::unreadable_resources_name_their_fields(unreadable).await;
+}
 
-    env.install_operator("upgrade", "quorate-operator", SYSTEM, &["replicas=1"]).await;
+#[tokio::test]
+#[ignore = "needs history"]
+async fn upgrade_from_cec0e9d6_rolls_members_and_keeps_backups() {
+    let env = start(&[Image::ThirdOperator, Image::ThirdServer]).await;
+    let charts = binaries::from_history("cec0e9d6/charts").unwrap();
+    helm_with_defaults(&env, "install", &charts).await;
+    let backup = install_cluster(&env, &charts).await;
+    let before = Namespace { kubernetes: &env.kubernetes, name: NAMESPACE }.ready(CLUSTER).await;
+    upgrade_with_defaults(&env, &before, &backup).await;
+}
+
+/// Upgrades both charts, and checks that the members get the default image that only the new operator knows.
+async fn upgrade_with_defaults(env: &HelmEnv, before: &Value, backup: &str) {
+    helm_with_defaults(env, "upgrade", &binaries::repository().join("charts")).await;
     env.install_cluster("upgrade", "sample", NAMESPACE, 3, &[]).await;
-    let image = Image::server(Flavour::under_test()).name();
+    let image = Image::Released.name();
+    assert_ne!(before["status"]["update"]["defaultImage"], image);
     let is_updated = |cluster: &Value| {
         let update = &cluster["status"]["update"];
         is_current(cluster) && is_true(cluster, "Ready") && update["defaultImage"] == image && update["phase"] == "Done"
     };
-    let updated = async {
-        let after = namespace.until("updated members", CLUSTER, is_updated).await;
-        assert_eq!(after["status"]["clusterId"], before["status"]["clusterId"]);
-        let pods = namespace.get("pods?labelSelector=quorate.io%2Fcluster%3Dsample").await;
-        assert!(items(&pods).iter().all(|pod| pod["spec"]["containers"][0]["image"] == image), "{pods:#}");
-        assert_eq!(namespace.contents("sample").await, "greeting hello");
-        backups_work(namespace, &backup).await;
-    };
-    tokio::join!(updated, isolation::unreadable_resources_name_their_fields(unreadable));
+    let namespace = Namespace { kubernetes: &env.kubernetes, name: NAMESPACE };
+    let after = namespace.until("updated members", CLUSTER, is_updated).await;
+    assert_eq!(after["status"]["clusterId"], before["status"]["clusterId"]);
+    let pods = namespace.get("pods?labelSelector=quorate.io%2Fcluster%3Dsample").await;
+    assert!(items(&pods).iter().all(|pod| pod["spec"]["containers"][0]["image"] == image), "{pods:#}");
+    assert_eq!(namespace.contents("sample").await, "greeting hello");
+    backups_work(namespace, backup).await;
 }
