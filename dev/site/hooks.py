@@ -68,6 +68,11 @@ def reindent_lists(markdown):
         yield line
 
 
+def on_page_content(html, page, config, files):
+    """GitHub needs a backslash before a pipe in a table's code, and Python-Markdown keeps it."""
+    return re.sub(r"<td.*?</td>", lambda cell: cell[0].replace(r"\|", "|"), html)
+
+
 def on_post_build(config):
     # A page that is opened from a file may load scripts, but not JSON.
     index = Path(config.site_dir, "search/search_index.json")
