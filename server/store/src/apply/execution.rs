@@ -18,7 +18,7 @@ use crate::partial;
 use crate::policy::quotas::Exceeded;
 use crate::size::row_bytes;
 use crate::state::{State, meta};
-use crate::watch::{Event, Frame, Kind};
+use crate::watch::{Event, Frame, Hub, Kind, Subscription};
 
 /// Write transaction for one batch of Raft entries: the locked state and the pending writes. Reads see the pending
 /// writes.
@@ -39,11 +39,12 @@ pub(super) struct Execution<'a> {
     pub(super) checksums: Vec<(u64, u64)>,
     /// The quotas that have refused requests of this batch, for the log.
     pub(super) exceeded: Vec<Exceeded>,
-    /// Whether the last entry has stored rows [in parts](partial). Its revision then has no frame, and ends the batch.
+    /// Whether the last entry has stored rows [in parts](partial). Its revision then ends the batch.
     pub(super) is_partly_stored: bool,
     /// The first revision that this batch can write.
     first_revision: i64,
     revision_buffer_bytes: usize,
+    hub: &'a Hub,
     changes: Changes,
 }
 
@@ -55,10 +56,13 @@ struct Changes {
     /// The events whose rows aren't stored yet, and their memory.
     events: Vec<Event>,
     bytes: usize,
+    /// The events of the stored rows that any watcher matches.
+    watched: Vec<Event>,
+    filtered_at: Option<Subscription>,
 }
 
 impl<'a> Execution<'a> {
-    pub(super) fn new(state: &'a mut State, rules: Rules, revision_buffer_bytes: usize) -> Self {
+    pub(super) fn new(state: &'a mut State, hub: &'a Hub, rules: Rules, revision_buffer_bytes: usize) -> Self {
         Self {
             first_revision: state.revision + 1,
             state,
@@ -73,6 +77,7 @@ impl<'a> Execution<'a> {
             exceeded: Vec::new(),
             is_partly_stored: false,
             revision_buffer_bytes,
+            hub,
             changes: Changes::default(),
         }
     }
@@ -85,16 +90,19 @@ impl<'a> Execution<'a> {
 
     /// Finishes the current entry. If it has changed keys, its changes become one revision.
     pub(super) fn finish_entry(&mut self) {
-        let Changes { count, checksum, events, bytes: _ } = mem::take(&mut self.changes);
+        let Changes { count, checksum, mut events, bytes: _, mut watched, filtered_at } = mem::take(&mut self.changes);
         self.checksums.push((self.index, checksum));
         if count == 0 {
             return;
         }
         self.state.revision += 1;
         if self.is_partly_stored {
-            return partial::unmark(&mut self.batch);
+            partial::unmark(&mut self.batch);
+            self.hub.retain_watched(&mut events);
+            watched.append(&mut events);
+            events = watched;
         }
-        let frame = Frame { revision: self.state.revision, events: events.into_boxed_slice() };
+        let frame = Frame { revision: self.state.revision, filtered_at, events: events.into_boxed_slice() };
         self.bytes += frame.cost();
         self.frames.push(Arc::new(frame));
     }
@@ -160,7 +168,8 @@ impl<'a> Execution<'a> {
         if changes.bytes <= self.revision_buffer_bytes {
             return Ok(());
         }
-        changes.events.clear();
+        changes.filtered_at.get_or_insert(self.hub.retain_watched(&mut changes.events));
+        changes.watched.append(&mut changes.events);
         changes.bytes = 0;
         self.is_partly_stored = true;
         partial::write(&*self.state.backend, self.first_revision, mem::take(&mut self.batch.rows))

@@ -83,7 +83,7 @@ impl Writer {
         let (compacted_before, revision_before) = (state.compacted, state.revision);
         let mut is_new_term = false;
         let mut execution =
-            Execution::new(&mut state, *self.shared.rules.lock(), self.shared.options.revision_buffer_bytes);
+            Execution::new(&mut state, &self.hub, *self.shared.rules.lock(), self.shared.options.revision_buffer_bytes);
         let mut failed = Vec::new();
         for Entry { position, payload } in entries {
             execution.index = position.index;
@@ -120,10 +120,9 @@ impl Writer {
             execution.write_meta(meta::TERMS, Some(terms));
         }
         self.write_progress(&mut execution);
-        let Execution { batch, frames, counts, exceeded, is_partly_stored, .. } = execution;
-        let without_frame = is_partly_stored.then_some(state.revision);
+        let Execution { batch, frames, counts, exceeded, .. } = execution;
         debug_assert!(
-            frames.iter().map(|frame| frame.revision).chain(without_frame).eq(revision_before + 1..=state.revision),
+            frames.iter().map(|frame| frame.revision).eq(revision_before + 1..=state.revision),
             "each new revision is published once and completely"
         );
         state.backend.write(batch)?;
@@ -133,9 +132,6 @@ impl Writer {
         self.shared.notify(|observer| observer.on_batch(&counts));
         if !frames.is_empty() {
             self.hub.publish(frames);
-        }
-        if let Some(revision) = without_frame {
-            self.hub.reset(revision);
         }
         if compacts {
             self.compactor.wake();

@@ -108,5 +108,5 @@ fn frame(store: &Store, revision: i64, mut events: Vec<Event>) -> Arc<Frame> {
     for event in events.iter_mut().filter(|event| !event.create) {
         event.prev = state.index.get(&event.key, revision - 1).map(|version| version.modified);
     }
-    Arc::new(Frame { revision, events: events.into_boxed_slice() })
+    Arc::new(Frame { revision, filtered_at: None, events: events.into_boxed_slice() })
 }

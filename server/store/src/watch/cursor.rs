@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use super::catch_up::HistoryChunk;
 use super::inbox::{Inbox, RevisionSpan};
 use super::matcher::Matcher;
+use super::ring::Slot;
 use super::watcher::Watcher;
 use super::{Error, History, Hub, Range, WatchBatch, WatchSpec};
 
@@ -93,11 +94,10 @@ impl Cursor {
         }
         self.admit()?;
         let watch_id = if id == 0 { self.allocate_id() } else { id };
-        if Arc::make_mut(&mut self.matcher).insert(&spec.range, watch_id) {
-            // It lacks the events of this range.
-            self.chunk = None;
-        }
-        let revision = self.hub.subscribe(self.slot, &spec.range);
+        Arc::make_mut(&mut self.matcher).insert(&spec.range, watch_id);
+        // It may lack the events of this range.
+        self.chunk = None;
+        let (subscription, revision) = self.hub.subscribe(self.slot, &spec.range);
         let start = spec.start_revision;
         let next_revision = if start == 0 { revision + 1 } else { start };
         let unsynced = next_revision <= revision
@@ -111,7 +111,7 @@ impl Cursor {
         }
         self.head = self.head.max(revision);
         let revision = self.before_next_event(&spec.range, next_revision, revision);
-        self.watchers.insert(watch_id, Watcher::new(spec, next_revision, false));
+        self.watchers.insert(watch_id, Watcher::new(spec, subscription, next_revision));
         if unsynced {
             self.mark_unsynced(watch_id, next_revision);
         }
@@ -255,7 +255,7 @@ impl Cursor {
     /// response.
     async fn read_ring(&mut self) -> Result<(), Error> {
         let Some(span) = self.unread else { return Ok(()) };
-        let Some(slots) = self.hub.frames(self.position + 1, span.last, STEP_FRAMES) else {
+        let Some(slots) = self.buffered(self.position + 1, span.last) else {
             self.skip_to_head();
             return Ok(());
         };
@@ -268,7 +268,16 @@ impl Cursor {
         Ok(())
     }
 
-    /// Jumps to the newest revision because the ring buffer has evicted unread events. The watchers become unsynced and
+    /// Returns up to [`STEP_FRAMES`] revisions within `from..=to`. `None` if the ring buffer lacks events of this stream.
+    pub(super) fn buffered(&self, from: i64, to: i64) -> Option<Vec<Arc<Slot>>> {
+        let slots = self.hub.frames(from, to, STEP_FRAMES)?;
+        let mut filtered = slots.iter().map(|slot| &slot.frame).filter(|frame| frame.filtered_at.is_some());
+        let is_incomplete =
+            filtered.any(|frame| self.watchers.values().any(|watcher| watcher.may_miss_events_of(frame)));
+        (!is_incomplete).then_some(slots)
+    }
+
+    /// Jumps to the newest revision because the ring buffer lacks unread events. The watchers become unsynced and
     /// read the gap from history.
     fn skip_to_head(&mut self) {
         let from = self.position + 1;

@@ -4,12 +4,18 @@ use bytes::Bytes;
 
 use crate::kv::revision::Revision;
 
-/// All changes of one revision, in the order in which they were applied. They are delivered to a watcher together.
+/// The changes of one revision, in the order in which they were applied. They are delivered to a watcher together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
     pub revision: i64,
+    /// The result of [`Hub::retain_watched`](super::Hub::retain_watched), if that has removed events. Watchers with a
+    /// later subscription must read this revision from history.
+    pub filtered_at: Option<Subscription>,
     pub events: Box<[Event]>,
 }
+
+/// Numbers a hub's watchers in the order of their creation.
+pub type Subscription = u64;
 
 /// One change of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 use super::inbox::{Inbox, RevisionSpan};
 use super::matcher::Matcher;
 use super::ring::{Ring, Slot};
-use super::{Frame, Range};
+use super::{Event, Frame, Range, Subscription};
 use crate::kv::revision::Revision;
 
 /// Fans out events from the writer to the watch streams. Clones are cheap and refer to the same hub.
@@ -101,6 +101,7 @@ struct StreamIndex {
     inboxes: Vec<Option<Arc<Inbox>>>,
     free: Vec<u32>,
     publications: u64,
+    last_subscription: Subscription,
     /// Streams to wake when the next revision is published, even without an event for them.
     waiting: Vec<Arc<Inbox>>,
 }
@@ -151,6 +152,12 @@ impl Hub {
                     }
                 });
             }
+            if let Some(filtered_at) = frame.filtered_at {
+                // The removed events may be for watchers that were created meanwhile.
+                let is_newer = |inbox: &&Arc<Inbox>| inbox.subscription.load(Ordering::Relaxed) > filtered_at;
+                let newer = inboxes.iter().flatten().filter(is_newer);
+                woken.extend(newer.filter(|inbox| inbox.add(span, *publications)).cloned());
+            }
         }
         // Publish the new revision only after recording which streams have events. Otherwise a stream could see the
         // revision, find no events for itself, and skip past them.
@@ -159,8 +166,16 @@ impl Hub {
         woken.iter().for_each(|inbox| inbox.wake());
     }
 
-    /// Publishes the revisions up to `revision` without frames: those of an installed snapshot, or one that is too
-    /// large for memory. The streams read them from history.
+    /// Removes the events that no watcher matches, so that a large revision needs less memory. Returns the newest
+    /// subscription that it has considered.
+    pub fn retain_watched(&self, events: &mut Vec<Event>) -> Subscription {
+        let index = self.shared.index.lock();
+        events.retain(|event| index.matcher.matches(&event.key));
+        index.last_subscription
+    }
+
+    /// Informs all streams that a snapshot has replaced the store, whose newest revision is `revision`. The streams
+    /// read the revisions that they missed from history.
     pub fn reset(&self, revision: i64) {
         let shared = &*self.shared;
         let mut index = shared.index.lock();
@@ -242,12 +257,16 @@ impl Hub {
         index.free.push(slot);
     }
 
-    /// Adds `range` to the ranges that a stream watches. Returns the newest revision that was published before this
-    /// call.
-    pub(super) fn subscribe(&self, slot: u32, range: &Range) -> i64 {
+    /// Adds `range` to the ranges that a stream watches. Also returns the newest revision that was published before
+    /// this call.
+    pub(super) fn subscribe(&self, slot: u32, range: &Range) -> (Subscription, i64) {
         let mut index = self.shared.index.lock();
         index.matcher.insert(range, slot);
-        self.shared.revision.load(Ordering::Relaxed)
+        index.last_subscription += 1;
+        if let Some(inbox) = &index.inboxes[slot as usize] {
+            inbox.subscription.store(index.last_subscription, Ordering::Relaxed);
+        }
+        (index.last_subscription, self.shared.revision.load(Ordering::Relaxed))
     }
 
     pub(super) fn unsubscribe(&self, slot: u32, range: &Range) {

@@ -16,6 +16,8 @@ pub(super) struct Inbox {
     publication: AtomicU64,
     /// Whether to wake the stream when the next revision is published, even without an event for it.
     pub(super) waiting: AtomicBool,
+    /// The stream's newest subscription.
+    pub(super) subscription: AtomicU64,
 }
 
 /// The first and the last revision with events for the stream. Revisions in between may have none.

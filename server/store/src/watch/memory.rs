@@ -87,7 +87,7 @@ impl MemoryHistory {
         if events.is_empty() {
             return None;
         }
-        let frame = Arc::new(Frame { revision: main, events: events.into() });
+        let frame = Arc::new(Frame { revision: main, filtered_at: None, events: events.into() });
         state.frames.insert(main, Arc::clone(&frame));
         state.log.push(Arc::clone(&frame));
         state.revision = main;
@@ -123,7 +123,7 @@ impl History for MemoryHistory {
             }
             size_bytes += frame.cost();
             let events = frame.events.iter().filter(|event| wanted(&event.key)).cloned().collect();
-            frames.push(Arc::new(Frame { revision: frame.revision, events }));
+            frames.push(Arc::new(Frame { revision: frame.revision, filtered_at: None, events }));
         }
         Ok(frames)
     }

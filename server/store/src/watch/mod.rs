@@ -22,7 +22,7 @@ mod watcher;
 
 pub use cursor::{CreateError, CreatedWatcher, Cursor};
 pub use delivery::{Delivery, WatchBatch};
-pub use frame::{Event, Frame, Kind};
+pub use frame::{Event, Frame, Kind, Subscription};
 pub use history::{Error, History, KeyFilter};
 pub use hub::{Counters, Hub, Options};
 pub use memory::MemoryHistory;
@@ -49,6 +49,8 @@ mod tests {
         Write(Vec<(u8, Option<u8>)>),
         /// Publishes up to this number of revisions that were written but not published yet.
         Publish(usize),
+        /// Treats the unpublished revisions as too large for memory.
+        Filter,
         /// Replaces the store, as a snapshot does. Unpublished revisions can then only be read from history.
         Snapshot,
         /// Compacts at this percentage of the newest revision.
@@ -106,6 +108,7 @@ mod tests {
         prop_oneof![
             6 => prop::collection::vec(change, 1..4).prop_map(Step::Write),
             4 => (1usize..4).prop_map(Step::Publish),
+            6 => Just(Step::Filter),
             1 => Just(Step::Snapshot),
             1 => (0u8..=100).prop_map(Step::Compact),
             1 => (0u8..=100).prop_map(Step::CompactInRead),
@@ -161,6 +164,13 @@ mod tests {
                 Step::Publish(count) => {
                     let count = count.min(self.unpublished.len());
                     self.hub.publish(self.unpublished.drain(..count).collect());
+                }
+                Step::Filter => {
+                    for frame in self.unpublished.iter_mut().map(Arc::make_mut) {
+                        let mut events = frame.events.to_vec();
+                        frame.filtered_at.get_or_insert(self.hub.retain_watched(&mut events));
+                        frame.events = events.into();
+                    }
                 }
                 Step::Snapshot => {
                     self.unpublished.clear();

@@ -117,11 +117,12 @@ impl Ring {
         Some(self.slots.range(start..).take_while(|slot| slot.revision() <= to).take(limit).cloned().collect())
     }
 
-    /// Returns the encoded `mvccpb.KeyValue` that was put at `revision`, if it is buffered. A published frame has all
-    /// events of its revision, so the sub revision is an index into them.
+    /// Returns the encoded `mvccpb.KeyValue` that was put at `revision`, if it is buffered. An unfiltered frame has
+    /// all events of its revision, so the sub revision is an index into them.
     pub(super) fn kv_at(&self, revision: Revision) -> Option<Bytes> {
         let at = self.slots.binary_search_by_key(&revision.main, |slot| slot.revision()).ok()?;
-        Some(self.slots[at].frame.events.get(revision.sub as usize)?.kv.clone())
+        let frame = Some(&self.slots[at].frame).filter(|frame| frame.filtered_at.is_none())?;
+        Some(frame.events.get(revision.sub as usize)?.kv.clone())
     }
 
     /// Caches the `prev_kv` of a watch event, so that other watchers needn't read it again. `slot` holds the events of
@@ -151,7 +152,7 @@ mod tests {
     fn frame(revision: i64, value_bytes: usize) -> Arc<Frame> {
         let kv = Bytes::from(vec![0; value_bytes]);
         let event = Event { kind: Kind::Put, key: Bytes::from_static(b"k"), kv, create: true, prev: None };
-        Arc::new(Frame { revision, events: Box::new([event]) })
+        Arc::new(Frame { revision, filtered_at: None, events: Box::new([event]) })
     }
 
     fn revisions(slots: Option<Vec<Arc<Slot>>>) -> Option<Vec<i64>> {

@@ -1,6 +1,6 @@
 //! A watcher: the client's request and the watcher's progress.
 
-use super::{Delivery, Frame, Kind, Range};
+use super::{Delivery, Frame, Kind, Range, Subscription};
 
 /// A client's request to watch a range.
 #[derive(Debug, Clone)]
@@ -36,6 +36,7 @@ impl Filters {
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub(super) spec: WatchSpec,
+    subscription: Subscription,
     /// Events before this revision aren't delivered: the watcher has already received them, or they are before its
     /// start.
     pub(super) next_revision: i64,
@@ -48,8 +49,13 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    pub(super) fn new(spec: WatchSpec, next_revision: i64, unsynced: bool) -> Self {
-        Self { spec, next_revision, unsynced, is_idle: true, pending: Vec::new() }
+    pub(super) fn new(spec: WatchSpec, subscription: Subscription, next_revision: i64) -> Self {
+        Self { spec, subscription, next_revision, unsynced: false, is_idle: true, pending: Vec::new() }
+    }
+
+    /// Returns whether events that this watcher needs may have been removed from the frame.
+    pub(super) fn may_miss_events_of(&self, frame: &Frame) -> bool {
+        frame.revision >= self.next_revision && frame.filtered_at.is_some_and(|last| last < self.subscription)
     }
 
     pub(super) fn wants(&self, frame: &Frame, kind: Kind) -> bool {

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use proptest::prelude::*;
 use quorate_store::backend::{Backend, Batch, Family, RocksBackend, RowVisitor, View};
 use quorate_store::kv::row::RowKey;
-use quorate_store::watch::{Cursor, Filters, History, Range, WatchBatch, WatchSpec};
+use quorate_store::watch::{Cursor, Delivery, Filters, History, Range, WatchBatch, WatchSpec};
 
 use super::model::{actions, to_request};
 use super::*;
@@ -134,13 +134,39 @@ fn snapshot_taken_between_parts_installs_without_them() {
     assert_eq!(contents(&follower), contents(&leader));
 }
 
+fn watch(subject: &TestStore, [start, end]: [&str; 2], start_revision: i64) -> Cursor {
+    let mut cursor = Cursor::new(subject.store.watch(), Arc::new(subject.store.clone()));
+    let (range, filters) = (Range::from_request(bytes(start), bytes(end)).unwrap(), Filters::default());
+    let spec = WatchSpec { range, filters, start_revision, prev_kv: true, fragment: false, progress_notify: false };
+    cursor.watch(0, spec).unwrap();
+    cursor
+}
+
+async fn next_events(cursor: &mut Cursor) -> Vec<Delivery> {
+    match cursor.advance().await.unwrap().pop() {
+        Some(WatchBatch::Events { events, .. }) => events,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn synced_watchers_share_revision_that_was_stored_in_parts_and_survive_its_compaction() {
+    let (mut subject, _) = observe(MemoryBackend::default(), |_: &MemoryBackend| ());
+    let [mut one, mut other, unrelated] = ["b", "b", "x"].map(|key| watch(&subject, [key, ""], 0));
+    subject.txn(put_all(&["a", "b", "c", "d", "e"]));
+    assert!(!unrelated.has_work());
+    assert_eq!(next_events(&mut watch(&subject, ["a", "f"], 2)).await.len(), 5);
+
+    subject.put("z", "later");
+    subject.apply(compact(3)).unwrap();
+    let (one, other) = (next_events(&mut one).await, next_events(&mut other).await);
+    assert!(std::ptr::eq(one[0].event(), other[0].event()));
+}
+
 #[tokio::test]
 async fn watcher_gets_revision_that_was_stored_in_parts_in_one_response() {
     let (mut subject, _) = observe(MemoryBackend::default(), |_: &MemoryBackend| ());
-    let mut cursor = Cursor::new(subject.store.watch(), Arc::new(subject.store.clone()));
-    let (range, filters) = (Range::from_request(bytes("b"), bytes("e")).unwrap(), Filters::default());
-    let spec = WatchSpec { range, filters, start_revision: 0, prev_kv: true, fragment: false, progress_notify: false };
-    cursor.watch(0, spec).unwrap();
+    let mut cursor = watch(&subject, ["b", "e"], 0);
     subject.put("c", "first");
     subject.txn(put_all(&["a", "b", "c", "d", "e"]));
 
