@@ -6,7 +6,7 @@ charts keep their own settings under `etcd`.
 {{- $values := .Values -}}
 
 {{- if regexMatch "(^|/)(bitnami[a-z]*|milvusdb|openebs|coreos|etcd-development)/etcd$" $values.image.repository }}
-image.repository: {{ $values.image.repository }} isn't Quorate. Set image.registry=ghcr.io, image.repository=quorate/quorate and image.tag=v{{ .Chart.Version }}
+image.repository: {{ $values.image.repository }} isn't Quorate. Set image.registry to the registry with its images, image.repository=quorate/quorate and image.tag=v{{ .Chart.Version }}
 {{- else if regexMatch "-debian-[0-9]+-r[0-9]+$" (toString $values.image.tag) }}
 image.tag: {{ $values.image.tag }} is a tag of Bitnami. Set image.tag=v{{ .Chart.Version }}
 {{- end }}

@@ -247,6 +247,11 @@ impl Handle {
         self.0.status.borrow().term
     }
 
+    /// Returns the position of the last entry in the WAL.
+    pub fn last_entry(&self) -> Position {
+        self.0.wal.last()
+    }
+
     pub fn identity(&self) -> Identity {
         self.0.identity
     }

@@ -311,7 +311,7 @@ impl RunningMember {
             snapshot_dir: data_dir.member().to_owned(),
         };
         let routes = routes.router(service.raft.clone(), self.lessor.clone()).merge(self.admin.version_router());
-        let routes = routes.merge(pod.map(Pod::peer_routes).unwrap_or_default());
+        let routes = routes.merge(pod.map(|pod| pod.peer_routes(service.raft.clone())).unwrap_or_default());
         let services = peer::services(service, self.member.clone(), routes);
         let connections = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
         for listener in listeners {

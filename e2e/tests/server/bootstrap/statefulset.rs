@@ -140,7 +140,7 @@ async fn recovery_applies_to_named_pod_once_per_id() {
     set.flags = vec!["--recovery-ordinal=1", "--recovery-id=refused"];
     set.start(1..2);
     set.pods.get_mut(&1).unwrap().wait_for_exit().await.unwrap();
-    assert!(set.pods.remove(&1).unwrap().log().contains("--force-new-cluster is refused"));
+    assert!(set.pods.remove(&1).unwrap().log().contains(" is refused: "));
     set.scale_down(0).await;
     set.replicas.store(3, Ordering::SeqCst);
     set.delete_volumes(0..1);
@@ -173,16 +173,21 @@ async fn recovery_from_pod_with_older_log_is_refused() {
     let mut set = StatefulSet::with_key(3, "before").await;
     set.stop(1).await;
     set.put(2, "later").await;
+    let assert_refused = async |set: &mut StatefulSet| {
+        let mut pod = set.pods.remove(&1).unwrap();
+        assert!(!pod.wait_for_exit().await.unwrap().success());
+        assert!(pod.log().contains("has a newer Raft log"), "{}", pod.log());
+    };
+    set.flags = vec!["--recovery-ordinal=1", "--recovery-id=beside-members"];
+    set.start(1..2);
+    assert_refused(&mut set).await;
     set.scale_down(0).await;
     set.delete_volumes(0..1);
 
-    set.flags = vec!["--recovery-ordinal=1", "--recovery-id=mistake"];
+    set.flags[1] = "--recovery-id=beside-waiting-pod";
     set.replicas.store(3, Ordering::SeqCst);
     set.start(0..3);
-    set.wait_for_log(2, "waits for the pod of --recovery-ordinal").await;
-    let mut refused = set.pods.remove(&1).unwrap();
-    assert!(!refused.wait_for_exit().await.unwrap().success());
-    assert!(refused.log().contains("pod 2 has a newer Raft log"), "{}", refused.log());
+    assert_refused(&mut set).await;
     set.scale_up(3).await;
     set.assert_keys(&["before", "later"]).await;
 }

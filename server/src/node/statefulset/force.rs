@@ -117,7 +117,7 @@ async fn wait_with_data<T>(
     warning: &'static str,
     check: impl AsyncFn(&Dialer) -> Result<T, String>,
 ) -> Result<T, Error> {
-    let last_entry = newest::peer_route(config);
+    let last_entry = newest::route_of_waiting_pod(config);
     let security = Security::load(config)?;
     let sockets = Sockets::bind(config, &security).await?;
     let decided = async {

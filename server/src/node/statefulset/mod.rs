@@ -53,11 +53,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub enum Error {
     #[error("--initial-advertise-peer-urls must be one URL that matches --peer-url-pattern, but it is {0}")]
     PeerUrl(String),
-    #[error(
-        "the recovery is refused: pod {0} has a newer Raft log. If the pods don't regain their quorum, repeat it with \
-         recovery.ordinal={0} and a new recovery.id. To discard that pod's data instead, delete its PVC first"
-    )]
-    NewerPod(usize),
+    #[error(transparent)]
+    Recovery(#[from] newest::Refusal),
     #[error(transparent)]
     Password(#[from] root_password::Error),
     #[error(transparent)]
@@ -88,11 +85,11 @@ pub fn run(
             join::quarantine_if_removed(&config)
                 .map_err(|source| Error::Quarantine { path: config.data_dir.clone(), source })?;
         } else if pod.recovery.is_some() {
-            let Some(newer) = stop.run_until_cancelled(pod.find_newer(&config, &metrics)).await else {
+            let Some(refusal) = stop.run_until_cancelled(pod.compare_logs(&config, &metrics)).await else {
                 return Ok(ExitReason::Stopped);
             };
-            if let Some(ordinal) = newer? {
-                return Err(Error::NewerPod(ordinal));
+            if let Some(refusal) = refusal? {
+                return Err(refusal.into());
             }
         }
         Ok(super::run_in(Some(&pod), config, metrics, log, stop).await?)
@@ -121,8 +118,9 @@ impl Pod {
         })
     }
 
-    pub(super) fn peer_routes(&self) -> axum::Router {
-        self.root_password.as_ref().map(PasswordFile::peer_route).unwrap_or_default()
+    pub(super) fn peer_routes(&self, raft: consensus::Handle) -> axum::Router {
+        newest::route_of_member(raft)
+            .merge(self.root_password.as_ref().map(PasswordFile::peer_route).unwrap_or_default())
     }
 
     /// Waits until the pod may become Ready: its member is a voter, because rolling updates and the PDB count on every
