@@ -9,7 +9,7 @@
 //! - [`faults`] has the nemesis, which injects faults during fault phases and heals them in recovery phases.
 //! - [`checks`] has the invariants: linearizability, election safety, durability, quotas, liveness and resource bounds.
 //! - [`world`] is the event loop. Some seeds run one of its scripts instead of random fault phases. With
-//!   `--takeover`, every seed runs a script that finalizes a mixed cluster.
+//!   `--takeover`, every seed runs a script that finalizes a mixed cluster. `--script` selects one by name.
 //!
 //! [`trace`] records the events, and [`log_capture`] captures the members' log lines. [`simulation`] runs one seed,
 //! [`runs`] runs many in parallel, and [`summary`] aggregates their reports.

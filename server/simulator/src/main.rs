@@ -9,9 +9,10 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Parser;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use parking_lot::Mutex;
 use quorate_simulator::runs::{self, Run};
-use quorate_simulator::simulation::{Options, simulate};
+use quorate_simulator::simulation::{Options, Script, simulate};
 use quorate_simulator::summary::Summary;
 
 /// The server's allocator, which is faster than that of the C library.
@@ -50,6 +51,14 @@ struct Arguments {
     /// Starts the members on etcd's peer protocol, and finalizes the takeover under faults. These runs are scripted.
     #[arg(long)]
     takeover: bool,
+    /// Runs this script with every seed.
+    #[arg(long, value_name = "NAME", value_parser = script_parser(), conflicts_with = "takeover")]
+    script: Option<Script>,
+}
+
+fn script_parser() -> impl TypedValueParser<Value = Script> {
+    PossibleValuesParser::new(Script::all().map(|script| script.name))
+        .try_map(|name| Script::named(&name).ok_or("unknown script"))
 }
 
 fn main() -> ExitCode {
@@ -63,8 +72,8 @@ fn main() -> ExitCode {
 
 /// Simulates one seed. Returns whether a check has failed.
 fn run_one(seed: u64, arguments: &Arguments) -> bool {
-    let length = Duration::from_secs(arguments.seconds);
-    let report = simulate(Options { seed, length, is_takeover: arguments.takeover, is_traced: arguments.trace });
+    let Arguments { seconds, takeover: is_takeover, script, trace: is_traced, .. } = *arguments;
+    let report = simulate(Options { seed, length: Duration::from_secs(seconds), is_takeover, script, is_traced });
     match serde_json::to_string(&report) {
         // Ignore a closed pipe, as with `| head`.
         Ok(line) => drop(writeln!(io::stdout(), "{line}")),
@@ -75,14 +84,14 @@ fn run_one(seed: u64, arguments: &Arguments) -> bool {
 
 /// Simulates many seeds. Returns whether a check has failed.
 fn run_many(arguments: &Arguments) -> bool {
-    let Arguments { seeds, first, seconds, at_once, takeover: is_takeover, .. } = *arguments;
+    let Arguments { seeds, first, seconds, at_once, takeover: is_takeover, script, .. } = *arguments;
     let binary = std::env::current_exe().unwrap_or_else(|_| "quorate-simulator".into());
     let first = first.unwrap_or_else(|| if seeds.is_some() { 1 } else { random_seed() });
     println!("simulating from seed {first} on");
     let is_stopped = listen_for_interrupt();
     let last = seeds.map_or(u64::MAX, |count| first.saturating_add(count.get() - 1));
     let runs = (first..=last)
-        .map(|seed| Run { seed, seconds, is_takeover })
+        .map(|seed| Run { seed, seconds, is_takeover, script })
         .take_while(|_| !is_stopped.load(Ordering::Relaxed));
     let progress = Mutex::new((Summary::default(), Instant::now()));
     runs::run_all(&binary, at_once.unwrap_or_else(runs::cpu_count), runs, |run, result| {

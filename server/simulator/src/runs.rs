@@ -8,32 +8,29 @@ use std::{fmt, io, thread};
 
 use parking_lot::Mutex;
 
-use crate::simulation::Report;
+use crate::simulation::{Report, Script};
 
 /// A seed and its simulated duration. Displays as the command that reproduces the run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy)]
 pub struct Run {
     pub seed: u64,
     /// Simulated time.
     pub seconds: u64,
     pub is_takeover: bool,
+    /// Overrides the seed's choice between the scripts and random fault phases.
+    pub script: Option<Script>,
 }
 
 impl fmt::Display for Run {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, seconds, is_takeover } = self;
-        let takeover = if *is_takeover { " --takeover" } else { "" };
-        write!(f, "make simulate ARGS=\"--seed {seed} --seconds {seconds}{takeover} --trace\"")
+        write!(f, "make simulate ARGS=\"{} --trace\"", self.arguments().join(" "))
     }
 }
 
 impl Run {
     /// Runs the seed in a child process of the simulator `binary`. Fails with `Interrupted` on Ctrl-C.
     pub fn report(self, binary: &Path) -> io::Result<Report> {
-        let Self { seed, seconds, is_takeover } = self;
-        let mut command = Command::new(binary);
-        command.args(["--seed", &seed.to_string(), "--seconds", &seconds.to_string()]).stdin(Stdio::null());
-        let output = command.args(is_takeover.then_some("--takeover")).output()?;
+        let output = Command::new(binary).args(self.arguments()).stdin(Stdio::null()).output()?;
         if output.status.signal() == Some(libc::SIGINT) {
             return Err(io::ErrorKind::Interrupted.into());
         }
@@ -43,6 +40,15 @@ impl Run {
             let stderr = String::from_utf8_lossy(&output.stderr);
             io::Error::other(format!("the simulation exited without a report ({}): {stderr}", output.status))
         })
+    }
+
+    fn arguments(self) -> Vec<String> {
+        let Self { seed, seconds, is_takeover, script } = self;
+        let (seed, seconds) = (seed.to_string(), seconds.to_string());
+        let mut arguments = vec!["--seed", &seed, "--seconds", &seconds];
+        arguments.extend(is_takeover.then_some("--takeover"));
+        arguments.extend(script.into_iter().flat_map(|script| ["--script", script.name]));
+        arguments.into_iter().map(str::to_owned).collect()
     }
 }
 

@@ -14,6 +14,7 @@ use crate::environment::{hardware, kernel};
 use crate::log_capture;
 use crate::watchdog::Watchdog;
 use crate::world::World;
+pub use crate::world::scripts::Script;
 
 /// A simulation counts as hung once its CPU time exceeds its simulated time by this factor.
 const CPU_LIMIT_FACTOR: u32 = 5;
@@ -26,6 +27,8 @@ pub struct Options {
     pub length: Duration,
     /// Whether the members start on etcd's peer protocol, and finalize the takeover.
     pub is_takeover: bool,
+    /// Overrides the seed's choice between the scripts and random fault phases.
+    pub script: Option<Script>,
     /// Whether to print every event.
     pub is_traced: bool,
 }

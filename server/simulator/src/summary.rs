@@ -85,7 +85,7 @@ mod tests {
             faults: BTreeMap::from([("cut links".to_owned(), 3), ("pauses".to_owned(), 1)]),
             finding: finding.map(str::to_owned),
         };
-        let run = |seed| Run { seed, seconds: 1800, is_takeover: false };
+        let run = |seed| Run { seed, seconds: 1800, is_takeover: false, script: None };
         assert_eq!(summary.add(run(1), Ok(report(None))), None);
         let found = summary.add(run(2), Ok(report(Some("a lost write")))).unwrap();
         assert_eq!(found, "seed 2: a lost write\n  make simulate ARGS=\"--seed 2 --seconds 1800 --trace\"");

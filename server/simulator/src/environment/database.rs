@@ -47,6 +47,10 @@ impl FakeEngine {
         self.fails_checkpoint.store(fails, Ordering::Relaxed);
     }
 
+    pub fn fails_next_checkpoint(&self) -> bool {
+        self.fails_checkpoint.load(Ordering::Relaxed)
+    }
+
     /// Corrupts one MVCC row of the open database. `number` selects the row.
     pub fn corrupt_row(&self, number: usize) {
         if let Some(rows) = &*self.open_rows.lock() {

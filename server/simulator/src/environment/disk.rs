@@ -237,6 +237,11 @@ impl Disk {
         self.engine.fail_next_checkpoint(true);
     }
 
+    /// Returns whether the fault of [`fail_next_checkpoint`](Self::fail_next_checkpoint) is still pending.
+    pub fn fails_next_checkpoint(&self) -> bool {
+        self.engine.fails_next_checkpoint()
+    }
+
     pub fn set_space(&mut self, space: Space) {
         self.space = space;
         self.healthy_since = self.healthy_since.filter(|_| space == Space::Enough);

@@ -1,7 +1,7 @@
 //! The event loop, which owns the cluster, the workload, the nemesis and the checks. Time jumps from one event to the
 //! next.
 
-mod scripts;
+pub(crate) mod scripts;
 
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ use crate::workload::leases::Leases;
 use crate::workload::maintenance::Maintenance;
 use crate::workload::tenants::Tenants;
 use crate::workload::watchers::Watchers;
+use crate::world::scripts::Script;
 use crate::{Id, Time, log_capture};
 
 /// Time before the first faults, in which the members elect a leader.
@@ -38,8 +39,6 @@ const IDLE_PERIOD: Duration = Duration::from_secs(5);
 const MAX_COMPACTION_TIME: Duration = Duration::from_secs(1);
 /// Delay before a supervisor restarts a member that has exited by itself.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
-/// Percentage of seeds that run a script instead of random fault phases.
-const SCRIPT_PERCENT: u64 = 25;
 
 /// Dispatches each event to the workload, the nemesis or the checks. None of them depends on this type.
 pub struct World {
@@ -49,14 +48,14 @@ pub struct World {
     nemesis: Nemesis,
     rollback: DiskRollback,
     snapshots: SnapshotFaults,
-    is_scripted: bool,
+    script: Option<Script>,
     end: Time,
 }
 
 impl World {
     /// Creates a simulation without members. It lasts `length`, unless it runs a script.
-    pub fn new(Options { seed, length, is_takeover, is_traced }: Options) -> Self {
-        // Reordering these random draws changes the behaviour of every seed, including those in `seeds.txt`.
+    pub fn new(Options { seed, length, is_takeover, script, is_traced }: Options) -> Self {
+        // Reordering these random draws changes the behaviour of every seed.
         let mut random = Random::new(seed);
         let network = Network::new(random.split());
         let workload = Workload {
@@ -69,26 +68,27 @@ impl World {
         };
         let (nemesis, rollback) = (Nemesis::new(random.split()), DiskRollback::new(random.split()));
         let snapshots = SnapshotFaults::new(random.split());
-        let flags = Flags { has_periodic_jobs: random.chance(50), is_takeover, ..Flags::default() };
-        let (is_scripted, end) = (random.chance(SCRIPT_PERCENT), length.max(WARM_UP + FINAL_PHASE));
+        let has_periodic_jobs = random.chance(50);
+        // Always draw, so that naming the script that a seed would choose reproduces its run.
+        let script = script.or(Script::choose(seed, is_takeover, &mut random));
+        let flags =
+            Flags { has_periodic_jobs, is_takeover: script.is_some_and(Script::is_takeover), ..Flags::default() };
+        let end = length.max(WARM_UP + FINAL_PHASE);
         let cluster = Cluster::new(network, flags, Trace::new(is_traced), random);
-        Self { cluster, workload, checks: Checks::default(), nemesis, rollback, snapshots, is_scripted, end }
+        Self { cluster, workload, checks: Checks::default(), nemesis, rollback, snapshots, script, end }
     }
 
     /// Runs the simulation, and reports its result.
     pub fn report(&mut self, seed: u64) -> Report {
-        let finding = self.run(seed).err().map(|reason| format!("after {:?}: {reason}", self.cluster.now));
+        let finding = self.run().err().map(|reason| format!("after {:?}: {reason}", self.cluster.now));
         let faults = self.cluster.faults.iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect();
         Report { seed, trace: self.cluster.trace.hash(), responses: self.workload.clients.responses, faults, finding }
     }
 
     /// Runs until the end, or until a check fails.
-    fn run(&mut self, seed: u64) -> Result<(), String> {
-        if self.cluster.flags.is_takeover {
-            return self.run_takeover(seed);
-        }
-        if self.is_scripted {
-            return self.run_script();
+    fn run(&mut self) -> Result<(), String> {
+        if let Some(script) = self.script {
+            return self.run_script(script);
         }
         self.cluster.bootstrap()?;
         self.start_workload();

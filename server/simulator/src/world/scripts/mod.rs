@@ -1,8 +1,9 @@
 //! Scripted runs, which follow one script from start to end instead of random fault phases.
 //!
-//! Each covers an administrator's mistake, or a fault that outlasts a fault phase. Most run with WAN latencies
-//! ([`wan`]) and matching timing flags, so scripts measure time in election timeouts.
+//! Each covers an administrator's mistake, a fault that outlasts a fault phase, or the state that exposed a bug. Most
+//! run with WAN latencies ([`wan`]) and matching timing flags, so scripts measure time in election timeouts.
 
+mod catch_up;
 mod duplicate_member;
 mod force_new_cluster;
 mod membership;
@@ -22,41 +23,98 @@ use quorate_consensus::Change;
 
 use crate::Id;
 use crate::environment::network::url;
+use crate::faults::nemesis::MS;
 use crate::member::process::Components;
 use crate::member::{Crash, Member, machine_of};
+use crate::random::Random;
 use crate::workload::operation::{KEYS, Operation};
 use crate::world::World;
 
+/// Percentage of seeds that run a script instead of random fault phases.
+const SCRIPT_PERCENT: u64 = 25;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Number of election timeouts within which a cluster with a quorum must be available again. Allows for several split
 /// votes.
 const RECOVERY_ELECTION_TIMEOUTS: u32 = 12;
 
-type Script = fn(&mut World) -> Result<(), String>;
-
-/// Each script with its name in reports.
-const SCRIPTS: [(&str, Script); 9] = [
-    ("faults over a WAN", wan::survive_faults),
-    ("leader priorities", priorities::follow_priorities),
-    ("storage faults of all members", storage::cluster_wide_outage),
-    ("storage faults that last", storage::permanent_outage),
-    ("forced recoveries in partitions", force_new_cluster::recover_in_partition),
-    ("copied data directories", duplicate_member::start_duplicate),
-    ("changes while a member catches up", membership::remove_during_catch_up),
-    ("faults during steady writes", steady_writes::survive_faults),
-    ("slow disks on all followers", slow_disks::keep_leader),
+const SCRIPTS: [Script; 12] = [
+    Script::new("wan-faults", Setup::Wan, wan::survive_faults),
+    Script::new("leader-priorities", Setup::Wan, priorities::follow_priorities),
+    Script::new("transient-storage-outage", Setup::Wan, storage::cluster_wide_outage),
+    Script::new("permanent-storage-outage", Setup::Wan, storage::permanent_outage),
+    Script::new("force-new-cluster", Setup::Wan, force_new_cluster::recover_in_partition),
+    Script::new("duplicate-member", Setup::Wan, duplicate_member::start_duplicate),
+    Script::new("removal-during-catch-up", Setup::Wan, membership::remove_during_catch_up),
+    Script::new("steady-writes", Setup::Wan, steady_writes::survive_faults),
+    Script::new("slow-disks", Setup::Wan, slow_disks::keep_leader),
+    Script::new("failed-checkpoint", Setup::Lan, catch_up::fail_checkpoint),
+    Script::new("returning-follower", Setup::Lan, catch_up::return_after_outage),
+    Script::new("lost-first-snapshot", Setup::Lan, catch_up::lose_first_snapshot),
 ];
 
+/// A sequence of faults and checks that must pass with any seed.
+#[derive(Debug, Clone, Copy)]
+pub struct Script {
+    /// Its name in reports and for `--script`.
+    pub name: &'static str,
+    setup: Setup,
+    steps: Steps,
+}
+
+type Steps = fn(&mut World) -> Result<(), String>;
+
+/// The cluster that a script starts with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Setup {
+    /// Round trips of a millisecond and the default timing flags, for scripts with tight deadlines.
+    Lan,
+    Wan,
+    /// Members on etcd's peer protocol.
+    Takeover,
+}
+
+impl Script {
+    const fn new(name: &'static str, setup: Setup, steps: Steps) -> Self {
+        Self { name, setup, steps }
+    }
+
+    pub fn all() -> impl Iterator<Item = Self> {
+        SCRIPTS.into_iter().chain(takeover::SCRIPTS)
+    }
+
+    pub fn named(name: &str) -> Option<Self> {
+        Self::all().find(|script| script.name == name)
+    }
+
+    /// Returns the script of a seed, or `None` if the seed runs random fault phases.
+    pub(super) fn choose(seed: u64, is_takeover: bool, random: &mut Random) -> Option<Self> {
+        let is_scripted = random.chance(SCRIPT_PERCENT);
+        let scripts = if is_takeover { &takeover::SCRIPTS[..] } else { &SCRIPTS };
+        (is_takeover || is_scripted).then(|| scripts[seed as usize % scripts.len()])
+    }
+
+    pub(super) fn is_takeover(self) -> bool {
+        self.setup == Setup::Takeover
+    }
+}
+
 impl World {
-    /// Bootstraps a cluster and runs a random script on it.
-    pub(super) fn run_script(&mut self) -> Result<(), String> {
-        wan::choose_latencies(&mut self.cluster, &mut self.nemesis.random);
+    /// Bootstraps a cluster and runs `script` on it.
+    pub(super) fn run_script(&mut self, script: Script) -> Result<(), String> {
+        match script.setup {
+            Setup::Lan => wan::set_latencies(&mut self.cluster, &mut self.nemesis.random, MS),
+            Setup::Wan => wan::choose_latencies(&mut self.cluster, &mut self.nemesis.random),
+            Setup::Takeover => return self.run_takeover(script),
+        }
         self.cluster.bootstrap()?;
         self.start_workload();
         self.expect_all_available("at the start")?;
-        let Some((name, script)) = self.nemesis.random.pick(&SCRIPTS) else { return Ok(()) };
+        self.run_steps(script)
+    }
+
+    fn run_steps(&mut self, Script { name, steps, .. }: Script) -> Result<(), String> {
         self.cluster.log_fault(format_args!("a script starts: {name}"));
-        script(self)?;
+        steps(self)?;
         self.cluster.count_fault(name);
         Ok(())
     }
@@ -97,6 +155,13 @@ impl World {
         } else {
             Err(failure.to_owned())
         }
+    }
+
+    /// Runs until the moment at which `find` returns a machine. Faults may prevent that, so the wait is bounded.
+    fn stop_at(&mut self, find: impl Fn(&Self) -> Option<Id>) -> Result<Option<Id>, String> {
+        let end = self.cluster.now + self.election_timeouts(3);
+        self.run_while(end, |world| find(world).is_none())?;
+        Ok(find(self))
     }
 
     /// Runs `work` in the process on a machine, and returns its result. `None` if no member runs there, or if `timeout`

@@ -10,7 +10,7 @@ use quorate_proto::takeover::{FinalizeRequest, Stage};
 use quorate_wal::EntryKind;
 use tonic::Request;
 
-use super::{RECOVERY_ELECTION_TIMEOUTS, Script, wan};
+use super::{RECOVERY_ELECTION_TIMEOUTS, Script, Setup, wan};
 use crate::Id;
 use crate::environment::network::Link;
 use crate::event_queue::Event;
@@ -20,15 +20,15 @@ use crate::member::Crash;
 use crate::member::process::Components;
 use crate::world::World;
 
-/// Each script with its name in reports. Consecutive seeds take them in turn.
-const SCRIPTS: [(&str, Script); 7] = [
-    ("finalizations without faults", without_faults),
-    ("finalizations that a member misses", leave_member_behind),
-    ("finalizations that lose their leader", depose_leader),
-    ("finalizations with a blackout", black_out),
-    ("finalizations with crash points", crash_between_disk_operations),
-    ("finalizations with a fault at each step", disturb_each_step),
-    ("finalizations between membership changes", change_membership),
+/// Consecutive seeds take these scripts in turn.
+pub(super) const SCRIPTS: [Script; 7] = [
+    Script::new("takeover-no-faults", Setup::Takeover, without_faults),
+    Script::new("takeover-missed-entry", Setup::Takeover, leave_member_behind),
+    Script::new("takeover-lost-leader", Setup::Takeover, depose_leader),
+    Script::new("takeover-power-loss", Setup::Takeover, black_out),
+    Script::new("takeover-crash-points", Setup::Takeover, crash_between_disk_operations),
+    Script::new("takeover-random-faults", Setup::Takeover, disturb_each_step),
+    Script::new("takeover-membership", Setup::Takeover, change_membership),
 ];
 const MAX_RTT: Duration = Duration::from_millis(40);
 /// Maximum number of random faults before the finalization.
@@ -68,8 +68,8 @@ impl Step {
 }
 
 impl World {
-    /// Runs a mixed cluster under random faults, and finalizes it with the script of this seed.
-    pub(in crate::world) fn run_takeover(&mut self, seed: u64) -> Result<(), String> {
+    /// Runs a mixed cluster under random faults, and finalizes it with `script`.
+    pub(super) fn run_takeover(&mut self, script: Script) -> Result<(), String> {
         let max_rtt = self.nemesis.random.duration(MS, MAX_RTT);
         wan::set_latencies(&mut self.cluster, &mut self.nemesis.random, max_rtt);
         self.cluster.bootstrap()?;
@@ -89,10 +89,7 @@ impl World {
             world.cluster.active_machines().into_iter().all(|host| world.is_ready(host))
         })?;
 
-        let (name, script) = SCRIPTS[seed as usize % SCRIPTS.len()];
-        self.cluster.log_fault(format_args!("a script starts: {name}"));
-        script(self)?;
-        self.cluster.count_fault(name);
+        self.run_steps(script)?;
         self.heal_all()?;
         self.expect_finalized()?;
 
@@ -136,13 +133,6 @@ impl World {
             self.machine(host)?.spawn(async move { drop(raft.finalize().await) });
         }
         Ok(())
-    }
-
-    /// Runs until the moment at which `find` returns a machine. Faults may prevent that, so the wait is bounded.
-    fn stop_at(&mut self, find: impl Fn(&Self) -> Option<Id>) -> Result<Option<Id>, String> {
-        let end = self.cluster.now + self.election_timeouts(3);
-        self.run_while(end, |world| find(world).is_none())?;
-        Ok(find(self))
     }
 
     /// Injects a random fault that heals by itself, and loses no durable data.
