@@ -117,9 +117,17 @@ impl Release {
         extract.arg(&source);
         run::run(extract)?;
 
-        // The tests put little load on these binaries, so their development profile is enough.
-        let settings =
-            ["debug", "debug-assertions", "incremental"].map(|name| format!("--config=profile.dev.{name}=false"));
+        // The tests put little load on these binaries, so they needn't be optimised. With equal settings, the releases
+        // share dependencies.
+        let settings = [
+            "opt-level=0",
+            "debug=false",
+            "debug-assertions=false",
+            "overflow-checks=false",
+            "incremental=false",
+            "codegen-units=4",
+        ]
+        .map(|setting| format!("--config=profile.dev.{setting}"));
         let mut cargo = run::cargo(paths, &["build", "--locked", "--manifest-path"]);
         cargo.arg(source.join("Cargo.toml")).args(settings).env("LIBRARY_PATH", rocksdb(paths)?);
         // Use a separate target directory, or the old binaries would overwrite those under test.
