@@ -109,7 +109,9 @@ impl Cursor {
         if from > to {
             return Ok(Some(HistoryChunk { from, through: to, slots: VecDeque::new() }));
         }
-        if let Some(slots) = self.buffered(from, to) {
+        if let Some(slots) = self.hub.frames(from, to, STEP_FRAMES)
+            && !self.watchers_with_gaps(&slots).any(|(_, watcher)| watcher.unsynced)
+        {
             let through = slots.last().filter(|_| slots.len() == STEP_FRAMES).map_or(to, |slot| slot.revision());
             return Ok(Some(HistoryChunk { from, through, slots: slots.into() }));
         }

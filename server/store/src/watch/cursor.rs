@@ -255,10 +255,14 @@ impl Cursor {
     /// response.
     async fn read_ring(&mut self) -> Result<(), Error> {
         let Some(span) = self.unread else { return Ok(()) };
-        let Some(slots) = self.buffered(self.position + 1, span.last) else {
+        let Some(slots) = self.hub.frames(self.position + 1, span.last, STEP_FRAMES) else {
             self.skip_to_head();
             return Ok(());
         };
+        let with_gaps: Vec<i64> = self.watchers_with_gaps(&slots).map(|(id, _)| *id).collect();
+        for id in with_gaps {
+            self.mark_unsynced(id, self.position + 1);
+        }
         let count = self.fill_batch(&slots, None).await?;
         let is_partial = count < slots.len() || count == STEP_FRAMES;
         match slots[..count].last() {
@@ -268,16 +272,13 @@ impl Cursor {
         Ok(())
     }
 
-    /// Returns up to [`STEP_FRAMES`] revisions within `from..=to`. `None` if the ring buffer lacks events of this stream.
-    pub(super) fn buffered(&self, from: i64, to: i64) -> Option<Vec<Arc<Slot>>> {
-        let slots = self.hub.frames(from, to, STEP_FRAMES)?;
-        let mut filtered = slots.iter().map(|slot| &slot.frame).filter(|frame| frame.filtered_at.is_some());
-        let is_incomplete =
-            filtered.any(|frame| self.watchers.values().any(|watcher| watcher.may_miss_events_of(frame)));
-        (!is_incomplete).then_some(slots)
+    /// Returns the watchers whose events may have been removed from these revisions.
+    pub(super) fn watchers_with_gaps(&self, slots: &[Arc<Slot>]) -> impl Iterator<Item = (&i64, &Watcher)> {
+        let filtered = slots.iter().map(|slot| &slot.frame).filter(|frame| frame.filtered_at.is_some());
+        filtered.flat_map(|frame| self.watchers.iter().filter(|(_, watcher)| watcher.may_miss_events_of(frame)))
     }
 
-    /// Jumps to the newest revision because the ring buffer lacks unread events. The watchers become unsynced and
+    /// Jumps to the newest revision because the ring buffer has evicted unread events. The watchers become unsynced and
     /// read the gap from history.
     fn skip_to_head(&mut self) {
         let from = self.position + 1;
@@ -296,7 +297,7 @@ impl Cursor {
     }
 
     fn mark_unsynced(&mut self, id: i64, from: i64) {
-        if let Some(watcher) = self.watchers.get_mut(&id) {
+        if let Some(watcher) = self.watchers.get_mut(&id).filter(|watcher| !watcher.unsynced) {
             watcher.unsynced = true;
             watcher.next_revision = watcher.next_revision.max(from);
             self.unsynced.push_back(id);

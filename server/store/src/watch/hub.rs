@@ -22,8 +22,8 @@ pub struct Hub {
 /// Limits on the memory and the number of watchers.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Maximum size in bytes of the ring buffer of recent events, including cached `prev_kv` values. Nothing is
-    /// buffered while there are no streams. Default 64 MiB.
+    /// Size in bytes of the ring buffer of recent events, including cached `prev_kv` values. Its oldest revision may
+    /// exceed it. Nothing is buffered while there are no streams. Default 64 MiB.
     pub ring_bytes: usize,
     /// Maximum number of watchers on this member. Each takes about 400 bytes. Default 1,000,000.
     pub max_watchers: usize,

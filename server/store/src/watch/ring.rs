@@ -14,6 +14,7 @@ use crate::kv::revision::Revision;
 pub(super) struct Slot {
     pub(super) frame: Arc<Frame>,
     previous: Box<[OnceLock<Option<Bytes>>]>,
+    frame_bytes: usize,
     /// Bytes of cached `prev_kv` values that count towards the ring's size.
     previous_bytes: AtomicUsize,
 }
@@ -21,7 +22,11 @@ pub(super) struct Slot {
 impl Slot {
     pub(super) fn new(frame: Arc<Frame>) -> Arc<Self> {
         let previous = frame.events.iter().map(|_| OnceLock::new()).collect();
-        Arc::new(Self { frame, previous, previous_bytes: AtomicUsize::new(0) })
+        Arc::new(Self { frame_bytes: frame.cost(), frame, previous, previous_bytes: AtomicUsize::new(0) })
+    }
+
+    fn bytes(&self) -> usize {
+        self.frame_bytes + self.previous_bytes.load(Ordering::Relaxed)
     }
 
     pub(super) fn revision(&self) -> i64 {
@@ -67,12 +72,13 @@ impl Ring {
         }
     }
 
-    /// Adds a frame, then removes the oldest frames until the size is within the limit. The newest frame stays even if
-    /// it is larger.
+    /// Adds a frame, then removes the oldest frames while the others fill the limit. So the next small write doesn't
+    /// evict a frame that is larger than the limit, before the streams have read it.
     pub(super) fn push(&mut self, frame: Arc<Frame>) {
-        self.frame_bytes += frame.cost();
-        self.slots.push_back(Slot::new(frame));
-        while self.bytes() > self.limit_bytes && self.slots.len() > 1 {
+        let slot = Slot::new(frame);
+        self.frame_bytes += slot.frame_bytes;
+        self.slots.push_back(slot);
+        while self.slots.len() > 1 && self.bytes() - self.slots[0].bytes() >= self.limit_bytes {
             let Some(dropped) = self.slots.pop_front() else { break };
             self.on_evicted(&dropped);
         }
@@ -98,7 +104,7 @@ impl Ring {
 
     /// Updates the accounting after a frame was evicted.
     fn on_evicted(&mut self, slot: &Slot) {
-        self.frame_bytes -= slot.frame.cost();
+        self.frame_bytes -= slot.frame_bytes;
         self.previous_bytes.fetch_sub(slot.previous_bytes.load(Ordering::Relaxed), Ordering::Relaxed);
         self.complete_from = self.complete_from.max(slot.revision() + 1);
     }
@@ -179,6 +185,14 @@ mod tests {
         ring.push(frame(4, 40));
         let length = |(main, sub)| ring.kv_at(Revision::new(main, sub)).map(|kv| kv.len());
         assert_eq!([(1, 0), (2, 0), (2, 1), (3, 0), (4, 0)].map(length), [None, Some(20), None, None, Some(40)]);
+    }
+
+    #[test]
+    fn oversized_revision_outlasts_small_ones() {
+        let mut ring = Ring::new(1000, 1);
+        ring.push(frame(2, 5000));
+        ring.push(frame(3, 1));
+        assert_eq!(revisions(ring.read(2, 3, 10)), Some(vec![2, 3]));
     }
 
     #[test]

@@ -134,16 +134,19 @@ fn snapshot_taken_between_parts_installs_without_them() {
     assert_eq!(contents(&follower), contents(&leader));
 }
 
-fn watch(subject: &TestStore, [start, end]: [&str; 2], start_revision: i64) -> Cursor {
-    let mut cursor = Cursor::new(subject.store.watch(), Arc::new(subject.store.clone()));
+fn spec([start, end]: [&str; 2], start_revision: i64) -> WatchSpec {
     let (range, filters) = (Range::from_request(bytes(start), bytes(end)).unwrap(), Filters::default());
-    let spec = WatchSpec { range, filters, start_revision, prev_kv: true, fragment: false, progress_notify: false };
-    cursor.watch(0, spec).unwrap();
+    WatchSpec { range, filters, start_revision, prev_kv: true, fragment: false, progress_notify: false }
+}
+
+fn watch(subject: &TestStore, range: [&str; 2], start_revision: i64) -> Cursor {
+    let mut cursor = Cursor::new(subject.store.watch(), Arc::new(subject.store.clone()));
+    cursor.watch(0, spec(range, start_revision)).unwrap();
     cursor
 }
 
 async fn next_events(cursor: &mut Cursor) -> Vec<Delivery> {
-    match cursor.advance().await.unwrap().pop() {
+    match cursor.advance().await.unwrap().into_iter().next() {
         Some(WatchBatch::Events { events, .. }) => events,
         other => panic!("{other:?}"),
     }
@@ -157,6 +160,8 @@ async fn synced_watchers_share_revision_that_was_stored_in_parts_and_survive_its
     assert!(!unrelated.has_work());
     assert_eq!(next_events(&mut watch(&subject, ["a", "f"], 2)).await.len(), 5);
 
+    // Only this new watcher needs the history.
+    other.watch(0, spec(["a", ""], 2)).unwrap();
     subject.put("z", "later");
     subject.apply(compact(3)).unwrap();
     let (one, other) = (next_events(&mut one).await, next_events(&mut other).await);
