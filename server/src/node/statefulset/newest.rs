@@ -51,8 +51,14 @@ pub enum Refusal {
     )]
     Newer(usize),
     #[error(
-        "the recovery is refused: pod {0} may have newer data, but its Raft log or this pod's can't be read. Scale to \
-         0, and repeat it with a new recovery.id. If it is refused again, delete all PVCs but the one to recover from"
+        "the recovery is refused: this pod's WAL is corrupt, and that of pod {0} is intact. Scale to 0, delete this \
+         pod's PVC, and repeat it with recovery.ordinal={0} and a new recovery.id. Copy the PV first: it may have \
+         newer writes"
+    )]
+    Corrupt(usize),
+    #[error(
+        "the recovery is refused: the WAL of pod {0} can't be read, and may be newer. Scale to 0, and repeat it with \
+         a new recovery.id. If it is refused again, copy that pod's PV, and delete its PVC"
     )]
     Unreadable(usize),
 }
@@ -68,14 +74,14 @@ pub fn route_of_member(raft: consensus::Handle) -> Router {
 }
 
 fn refusal(own: Option<LastEntry>, others: Vec<(usize, Option<LastEntry>)>) -> Option<Refusal> {
-    let mut newer = Vec::new();
-    for (ordinal, other) in others {
-        let Some((own, other)) = own.zip(other) else { return Some(Refusal::Unreadable(ordinal)) };
-        if other.cluster_id == own.cluster_id && other.position > own.position {
-            newer.push((other.position, ordinal));
-        }
+    let readable = others.iter().filter_map(|(ordinal, other)| Some((*ordinal, (*other)?)));
+    let is_newer =
+        |other: LastEntry| own.is_none_or(|own| other.cluster_id == own.cluster_id && other.position > own.position);
+    match readable.filter(|(_, other)| is_newer(*other)).max_by_key(|(_, other)| other.position) {
+        Some((ordinal, _)) if own.is_none() => Some(Refusal::Corrupt(ordinal)),
+        Some((ordinal, _)) => Some(Refusal::Newer(ordinal)),
+        None => others.iter().find(|(_, other)| other.is_none()).map(|(ordinal, _)| Refusal::Unreadable(*ordinal)),
     }
-    newer.into_iter().max().map(|(_, ordinal)| Refusal::Newer(ordinal))
 }
 
 impl Pod {
@@ -141,7 +147,7 @@ mod tests {
 
     #[test]
     fn unreadable_log_is_refused_unless_it_is_only_one() {
-        assert_eq!(refusal(None, vec![(2, at(1, 2, 5))]), Some(Refusal::Unreadable(2)));
+        assert_eq!(refusal(None, vec![(0, None), (2, at(1, 2, 5))]), Some(Refusal::Corrupt(2)));
         assert_eq!(refusal(at(1, 2, 5), vec![(2, None)]), Some(Refusal::Unreadable(2)));
         assert_eq!(refusal(None, Vec::new()), None);
     }
