@@ -1,6 +1,7 @@
 //! Runs commands, and defines the error type of all tasks.
 
 use std::ffi::OsStr;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -42,6 +43,10 @@ pub fn like_cargo<A: AsRef<OsStr>>(paths: &Paths, binary: impl AsRef<OsStr>, arg
     }
     command.env("CARGO_TARGET_DIR", &paths.target);
     command
+}
+
+pub fn is_root() -> bool {
+    std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)
 }
 
 /// Runs a command without output, and returns whether it succeeds.

@@ -23,7 +23,8 @@ pub fn check(paths: &Paths) -> Result<(), Failure> {
         let mut git = run::command(paths, "git", &["rev-parse", "--verify", &format!("{name}^{{commit}}")]);
         git.output().ok().filter(|output| output.status.success()).map(|output| output.stdout)
     };
-    let is_tag_of_other_commit = commit(&format!("v{VERSION}")).is_some_and(|tagged| Some(tagged) != commit("HEAD"));
+    let is_tag_of_other_commit = paths.checkout.join(".git").exists()
+        && commit(&format!("v{VERSION}")).is_some_and(|tagged| Some(tagged) != commit("HEAD"));
     if is_tag_of_other_commit || is_earlier(&files::read(&paths.checkout.join("CHANGELOG.md"))?, VERSION) {
         return Err(Failure(format!(
             "an earlier release has the image tag v{VERSION}: raise the version in Cargo.toml, and run `make fix`"

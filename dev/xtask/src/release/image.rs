@@ -82,7 +82,7 @@ pub(super) struct Registry<'a> {
 }
 
 impl<'a> Registry<'a> {
-    pub fn parse(text: &'a str) -> Result<Self, Failure> {
+    pub fn parse(text: &'a str) -> Result<Option<Self>, Failure> {
         let name = text.trim_end_matches('/');
         let address = name.split('/').next().unwrap_or_default();
         let is_local = matches!(address.split(':').next(), Some("localhost" | "127.0.0.1"));
@@ -93,12 +93,33 @@ impl<'a> Registry<'a> {
             )));
         }
         if name == REGISTRY {
-            return Err(Failure(format!(
-                "REGISTRY={text} lacks your account. To only write archives, use `REGISTRY=`"
-            )));
+            eprintln!("{REGISTRY} without an account is only the default name: writing only the archives");
+            return Ok(None);
         }
-        Ok(Self { name, is_local })
+        Ok(Some(Self { name, is_local }))
     }
+}
+
+/// Fails before the long build if buildah can't give files to the images' user.
+pub(super) fn check_user_ids(paths: &Paths) -> Result<(), Failure> {
+    if run::is_root()
+        || run::output(run::command(paths, "buildah", &["unshare", "cat", "/proc/self/uid_map"]))?.lines().count() > 1
+    {
+        return Ok(());
+    }
+    Err(Failure(
+        "buildah needs subordinate IDs: install uidmap, and add this user to /etc/subuid and /etc/subgid".into(),
+    ))
+}
+
+/// Removes a directory with buildah's storage, if it exists. Without root, that needs buildah's user namespace.
+pub(super) fn remove_dir(paths: &Paths, dir: &Path) -> Result<(), Failure> {
+    if std::fs::remove_dir_all(dir).is_ok() || !dir.exists() {
+        return Ok(());
+    }
+    let mut remove = run::command(paths, "buildah", &["unshare", "rm", "-rf"]);
+    remove.arg(dir);
+    run::run(remove)
 }
 
 /// Builds the images for this machine. Writes an archive for each name, and then pushes them to `registry`.
@@ -204,9 +225,13 @@ mod tests {
 
     #[test]
     fn registry_needs_host_and_tls_unless_it_is_local() {
-        assert_eq!(Registry::parse("localhost:5001/"), Ok(Registry { name: "localhost:5001", is_local: true }));
-        assert_eq!(Registry::parse("localhost.test/a"), Ok(Registry { name: "localhost.test/a", is_local: false }));
-        for text in ["team", "team/a.b", "https://registry.test", "ghcr.io/"] {
+        assert_eq!(Registry::parse("localhost:5001/"), Ok(Some(Registry { name: "localhost:5001", is_local: true })));
+        assert_eq!(
+            Registry::parse("localhost.test/a"),
+            Ok(Some(Registry { name: "localhost.test/a", is_local: false }))
+        );
+        assert_eq!(Registry::parse("ghcr.io"), Ok(None));
+        for text in ["team", "team/a.b", "https://registry.test"] {
             assert!(Registry::parse(text).is_err(), "{text}");
         }
     }

@@ -81,11 +81,12 @@ impl Release {
 /// Builds all files of a release in `dir`, with the binaries of these builds.
 pub fn build_artifacts(paths: &Paths, builds: &[Build], profiles: &Profiles, dir: PathBuf) -> Result<(), Failure> {
     version::check(paths)?;
+    image::check_user_ids(paths)?;
     let compression = if matches!(builds, [Build::Development]) { Compression::Fast } else { Compression::Small };
     let release = Release::from_checkout(paths, dir, compression)?;
     // Start empty, so that no stale artifact ends up in this release.
     let work = release.dir.join("work");
-    let _ = std::fs::remove_dir_all(&release.dir);
+    image::remove_dir(paths, &release.dir)?;
     files::create_dir(&work)?;
     let components = components::find(paths)?;
     let licences = components::licences(&components)?;
@@ -101,22 +102,23 @@ pub fn build_artifacts(paths: &Paths, builds: &[Build], profiles: &Profiles, dir
     notes::write(paths, &release)?;
     let bill = release.dir.join(format!("quorate-v{}.cdx.json", release.version));
     files::write(&bill, components::sbom(&release, &components))?;
-    files::remove_dir(&work)?;
+    image::remove_dir(paths, &work)?;
     write_checksums(&release.dir)
 }
 
 /// Builds the images for this machine without PGO, as archives in `bin/images-release/`, and pushes them to `registry`.
 pub fn host_images(paths: &Paths, registry: Option<&str>) -> Result<(), Failure> {
-    let registry = registry.map(image::Registry::parse).transpose()?;
+    let registry = registry.map(image::Registry::parse).transpose()?.flatten();
     version::check(paths)?;
+    image::check_user_ids(paths)?;
     let release = Release::from_checkout(paths, paths.bin().join("images-release"), Compression::Fast)?;
     let names: Vec<_> = build::all().into_iter().filter(|name| *name != "kubectl-quorate").collect();
     let binaries = build::compile(paths, Build::Release(Arch::HOST), &names)?;
     let work = release.dir.join("work");
-    let _ = std::fs::remove_dir_all(&release.dir);
+    image::remove_dir(paths, &release.dir)?;
     strip(paths, Arch::HOST, binaries, &work)?;
     image::save_and_push(paths, &release, registry.as_ref(), &work)?;
-    files::remove_dir(&work)
+    image::remove_dir(paths, &work)
 }
 
 /// Builds only the Debian package in `dir`, for this machine, from binaries that may be of another version.

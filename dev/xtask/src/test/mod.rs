@@ -31,7 +31,7 @@ pub fn run(paths: &Paths, groups: &[Group]) -> Result<(), Failure> {
     let nextest = cargo_tool::nextest(paths)?;
     let mut report = Report::default();
     let (groups, refused): (Vec<Group>, Vec<Group>) =
-        groups.iter().flat_map(Group::parts).partition(|group| !group.needs_root() || needs::is_root());
+        groups.iter().flat_map(Group::parts).partition(|group| !group.needs_root() || run::is_root());
     report.skipped.extend(refused.iter().map(|group| format!("the group {} needs root", group.name())));
     compile(paths, &groups)?;
     report.times.push(Times { name: "test binaries and tools".to_owned(), build: start.elapsed(), run: None });

@@ -1,7 +1,6 @@
 //! Tests with prerequisites have an attribute such as `#[ignore = "needs root, ipv6"]`, so a plain `cargo test` reports
 //! them as ignored. `make` runs those whose prerequisites this machine has.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::paths::Paths;
@@ -52,16 +51,12 @@ pub fn is_met(paths: &Paths, need: &str) -> Result<bool, Failure> {
         // "needs time" and "needs tools" are always satisfied. They only keep a test out of the quick `make test`. The
         // groups that run such tests build the tools first.
         "time" | "tools" => true,
-        "root" => is_root(),
+        "root" => run::is_root(),
         "ipv6" => std::net::TcpListener::bind("[::1]:0").is_ok(),
         "history" => earlier::is_available(paths),
         "browser" => run::succeeds(&["chromedriver", "--version"]),
         _ => clients::has_toolchain(need).ok_or_else(|| Failure(format!("no prerequisite is named {need:?}")))?,
     })
-}
-
-pub fn is_root() -> bool {
-    std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)
 }
 
 #[cfg(test)]

@@ -3,7 +3,8 @@
 use crate::prerequisite::tools;
 
 /// The groups of tools that its tests need.
-pub const TOOLS: [&str; 7] = ["etcd", "mixin", "kstatus", "coredns", "helm", "versitygw", tools::QUICK_KUBERNETES];
+pub const TOOLS: [&str; 9] =
+    ["etcd", "etcd-3.5", "mixin", "kstatus", "coredns", "helm", "versitygw", "kube-router", tools::QUICK_KUBERNETES];
 
 /// Returns the names of the test functions.
 pub fn tests() -> impl Iterator<Item = &'static str> {
