@@ -38,10 +38,11 @@ const THIRD: Release =
 
 /// Builds all binaries of the first release, and the images of all three.
 pub fn build(paths: &Paths) -> Result<(), Failure> {
+    images(paths)?;
     if is_available(paths) {
         binaries(paths)?;
     }
-    images(paths)
+    Ok(())
 }
 
 /// Builds the images that the test of `helm upgrade` begins with, unless the cache has them, and links them in
@@ -117,8 +118,7 @@ impl Release {
         extract.arg(&source);
         run::run(extract)?;
 
-        // The tests put little load on these binaries, so they needn't be optimised. With equal settings, the releases
-        // share dependencies.
+        // The tests put little load on these binaries, so they needn't be optimised.
         let settings = [
             "opt-level=0",
             "debug=false",
