@@ -89,8 +89,8 @@ impl Pod {
     async fn check_started(&self, ordinal: usize, config: &Config, dial: &Dialer) -> Result<(), String> {
         match self.probe_one(ordinal, dial, Timing::from_config(config).fetch).await {
             plan::PodState::Unreachable => Err(format!(
-                "pod {ordinal} doesn't respond. To cancel the recovery, upgrade with `--set recovery.ordinal=,recovery.id=`, \
-                 and delete all pods"
+                "pod {ordinal} doesn't respond. To cancel the recovery, upgrade with \
+                 `--set recovery.ordinal=,recovery.id=`, and delete all pods"
             )),
             _ => Ok(()),
         }
