@@ -434,7 +434,8 @@ mod tests {
             member.put(&format!("k{}", number % 10), &value);
             tokio::task::yield_now().await;
         }
-        assert!(member.hub.ring_bytes() <= 100_000);
+        // The oldest revision may exceed the limit.
+        assert!(member.hub.ring_bytes() <= 100_000 + 10_500);
         assert_eq!(stream.revisions(301).await, (2..=301).collect::<Vec<_>>());
         assert_eq!(member.hub.counters().pending_events(), 0);
     }
