@@ -1,30 +1,26 @@
 //! Serves clients, probes and peers while the member can't start yet, because it has lost data, is joining its
 //! cluster, or still has to import an etcd data directory.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::Router;
 use axum::http::StatusCode;
-use futures::future::{BoxFuture, join_all};
-use http::{Request, Response};
+use futures::future::join_all;
+use http::Request;
 use hyper::body::Incoming;
 use quorate_member::process_id::ProcessId;
 use quorate_telemetry::traffic::Totals;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
-use tonic::body::Body;
 
 use super::admin::{self, Admin};
 use super::headers::is_grpc;
-use super::listener::{Listener, Service, drain};
+use super::listener::{Listener, ResponseFuture, Service, drain};
 use super::peer;
 
 /// Maximum number of concurrent connections. Every request gets an immediate response.
 const MAX_CONNECTIONS: usize = 1000;
-
-type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
 /// Why the member can't start yet. `/livez` succeeds, because a restart wouldn't help. `/readyz` reports the reason.
 pub enum Waiting {
@@ -167,6 +163,7 @@ mod tests {
     use hyper::client::conn::http2;
     use hyper_util::rt::{TokioExecutor, TokioIo};
     use quorate_telemetry::metrics::Metrics;
+    use tonic::body::Body;
 
     use super::*;
     use crate::testing::{http_get, listen_in};

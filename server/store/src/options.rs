@@ -16,8 +16,8 @@ pub struct Options {
     pub cache_bytes: usize,
     /// Size of one memtable of key rows in bytes. Up to three may exist at a time.
     pub write_buffer_bytes: usize,
-    /// Memory that the changes of one revision may take. A larger revision is stored in parts, and watchers read it
-    /// from the history.
+    /// Memory that the changes of one revision may take. A larger revision is stored in parts, and only its
+    /// watched events stay in memory.
     pub revision_buffer_bytes: usize,
     /// Maximum number of files that RocksDB keeps open.
     pub max_open_files: i32,

@@ -92,9 +92,7 @@ async fn upgrade_from_first_release_keeps_pods_and_backups() {
 async fn upgrade_from_90d04af5_rolls_members_and_keeps_backups() {
     let env = start(&[Image::PreviousOperator, Image::PreviousServer]).await;
     let charts = binaries::from_history("previous/charts").unwrap();
-    helm_with_defaults(&env, "install", &charts).await;
-    let backup = install_cluster(&env, &charts).await;
-    let before = Namespace { kubernetes: &env.kubernetes, name: NAMESPACE }.ready(CLUSTER).await;
+    let (before, backup) = install_with_defaults(&env, &charts).await;
     let unreadable = Namespace::empty(&env.kubernetes, "unreadable").await;
     isolation::store_unreadable_resources(unreadable).await;
     upgrade_with_defaults(&env, &before, &backup).await;
@@ -106,10 +104,16 @@ async fn upgrade_from_90d04af5_rolls_members_and_keeps_backups() {
 async fn upgrade_from_cec0e9d6_rolls_members_and_keeps_backups() {
     let env = start(&[Image::ThirdOperator, Image::ThirdServer]).await;
     let charts = binaries::from_history("cec0e9d6/charts").unwrap();
-    helm_with_defaults(&env, "install", &charts).await;
-    let backup = install_cluster(&env, &charts).await;
-    let before = Namespace { kubernetes: &env.kubernetes, name: NAMESPACE }.ready(CLUSTER).await;
+    let (before, backup) = install_with_defaults(&env, &charts).await;
     upgrade_with_defaults(&env, &before, &backup).await;
+}
+
+/// Installs both charts. Returns the Ready cluster, and the name of its backup.
+async fn install_with_defaults(env: &HelmEnv, charts: &Path) -> (Value, String) {
+    helm_with_defaults(env, "install", charts).await;
+    let backup = install_cluster(env, charts).await;
+    let before = Namespace { kubernetes: &env.kubernetes, name: NAMESPACE }.ready(CLUSTER).await;
+    (before, backup)
 }
 
 /// Upgrades both charts, and checks that the members get the default image that only the new operator knows.

@@ -1,6 +1,6 @@
 //! Follows the console's links to find what fills a cluster, who loads it and who deleted keys, and restores them.
 
-use etcd_client::{Client, ConnectOptions, DeleteOptions, LockOptions, PutOptions, Txn, TxnOp};
+use etcd_client::{Client, DeleteOptions, LockOptions, PutOptions, Txn, TxnOp};
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 
@@ -12,15 +12,7 @@ const UNSUPPORTED: &str = "it is etcd, an older Quorate";
 
 /// Returns a cluster, a client of the user `<i>eve`, and a console of root.
 async fn start(flavour: Flavour) -> (Cluster, Client, Session) {
-    let cluster = Cluster::builder(flavour, 1).flag("--bcrypt-cost=4").start().await.unwrap();
-    let mut client = cluster.client().await.unwrap();
-    for user in ["root", "<i>eve"] {
-        client.user_add(user, "hush", None).await.unwrap();
-        client.user_grant_role(user, "root").await.unwrap();
-    }
-    client.auth_enable().await.unwrap();
-    let options = ConnectOptions::new().with_user("<i>eve", "hush");
-    let client = Client::connect(cluster.endpoints(), Some(options)).await.unwrap();
+    let (cluster, client) = super::cluster_with_admin(flavour, "<i>eve").await;
     let console = Session::start(&cluster, "root:hush").await;
     (cluster, client, console)
 }

@@ -146,15 +146,7 @@ async fn overview_shows_members_and_transfers_leadership() {
 #[tokio::test]
 #[ignore = "needs browser"]
 async fn usage_load_and_audit_pages_name_prefix_and_user() {
-    let cluster = Cluster::builder(Flavour::Quorate, 1).flag("--bcrypt-cost=4").start().await.unwrap();
-    let mut client = cluster.client().await.unwrap();
-    for user in ["root", "batch"] {
-        client.user_add(user, "hush", None).await.unwrap();
-        client.user_grant_role(user, "root").await.unwrap();
-    }
-    client.auth_enable().await.unwrap();
-    let options = ConnectOptions::new().with_user("batch", "hush");
-    let mut client = Client::connect(cluster.endpoints(), Some(options)).await.unwrap();
+    let (cluster, mut client) = cluster_with_admin(Flavour::Quorate, "batch").await;
     for (prefix, keys, bytes) in [("jobs", 4, 20_000), ("users", 60, 4000), ("config", 20, 900), ("carts", 30, 300)] {
         for number in 0..60 {
             client.put(format!("/app/{prefix}/{}", number % keys), vec![b'x'; bytes], None).await.unwrap();
@@ -640,4 +632,18 @@ async fn console_memory_stays_below_100_mib_with_million_keys() {
     }
     let bytes = ResourceUsage::from_pid(console.process.pid()).unwrap().rss_bytes;
     assert!(bytes < 100 << 20, "{bytes} bytes");
+}
+
+/// Starts a member with authentication, and logs in as `admin`. It and root have the role root and the password `hush`.
+async fn cluster_with_admin(flavour: Flavour, admin: &str) -> (Cluster, Client) {
+    let cluster = Cluster::builder(flavour, 1).flag("--bcrypt-cost=4").start().await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+    for user in ["root", admin] {
+        client.user_add(user, "hush", None).await.unwrap();
+        client.user_grant_role(user, "root").await.unwrap();
+    }
+    client.auth_enable().await.unwrap();
+    let options = ConnectOptions::new().with_user(admin, "hush");
+    let client = Client::connect(cluster.endpoints(), Some(options)).await.unwrap();
+    (cluster, client)
 }

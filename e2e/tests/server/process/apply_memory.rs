@@ -52,6 +52,17 @@ async fn start() -> (Cluster, Client) {
     (cluster, client)
 }
 
+async fn start_with_all_values() -> Cluster {
+    let (mut cluster, mut client) = start().await;
+    for key in 1..VALUES {
+        client.put(format!("data/{key}"), vec![1; VALUE_BYTES], None).await.unwrap();
+    }
+    // Resets the peaks.
+    cluster.kill_all().unwrap();
+    cluster.launch_all().await.unwrap();
+    cluster
+}
+
 #[tokio::test]
 async fn ranges_in_transaction_need_memory_only_at_receiving_member() {
     let (mut cluster, _) = start().await;
@@ -62,13 +73,7 @@ async fn ranges_in_transaction_need_memory_only_at_receiving_member() {
 #[tokio::test]
 #[ignore = "needs time"]
 async fn compared_and_deleted_values_need_memory_only_at_receiving_member() {
-    let (mut cluster, mut client) = start().await;
-    for key in 1..VALUES {
-        client.put(format!("data/{key}"), vec![1; VALUE_BYTES], None).await.unwrap();
-    }
-    // Resets the peaks.
-    cluster.kill_all().unwrap();
-    cluster.launch_all().await.unwrap();
+    let mut cluster = start_with_all_values().await;
     let compare = Compare::value("data/", CompareOp::NotEqual, "").with_prefix();
     let delete = TxnOp::delete("data/", Some(DeleteOptions::new().with_prefix().with_prev_key()));
     check_txn(&mut cluster, vec![compare], vec![delete]).await;
@@ -92,12 +97,7 @@ async fn follower_catches_up_on_small_entries_with_large_effects_in_little_memor
 #[tokio::test]
 #[ignore = "needs time"]
 async fn revision_larger_than_memory_is_applied_beside_watchers() {
-    let (mut cluster, mut client) = start().await;
-    for key in 1..VALUES {
-        client.put(format!("data/{key}"), vec![1; VALUE_BYTES], None).await.unwrap();
-    }
-    cluster.kill_all().unwrap();
-    cluster.launch_all().await.unwrap();
+    let mut cluster = start_with_all_values().await;
     let mut client = cluster.members()[0].client().await.unwrap();
     let mut watch = client.watch("done", None).await.unwrap();
 

@@ -1,12 +1,11 @@
 //! The gRPC services of the client port, and the dispatch of requests to them.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use futures::future::{BoxFuture, FutureExt as _};
-use http::{HeaderMap, Request, Response};
+use futures::future::FutureExt as _;
+use http::{HeaderMap, Request};
 use hyper::body::Incoming;
 use opentelemetry::context::FutureExt as _;
 use quorate_jobs::Lessor;
@@ -36,6 +35,7 @@ use super::member::Member;
 use super::rpc_tracker::RpcTracker;
 use super::{auth, cluster, concurrency, decode_error, health, insight, lease, maintenance, policy, takeover, watch};
 use crate::headers::{header, is_grpc};
+use crate::listener::ResponseFuture;
 use crate::{admin, status, timeout};
 
 /// gRPC overhead allowed on top of `--max-request-bytes`, as in etcd. Larger messages are rejected before decoding.
@@ -124,8 +124,6 @@ pub fn services(deps: Dependencies) -> Services {
 fn message_limit_bytes(member: &Member) -> usize {
     member.limits().max_request_bytes.saturating_add(OVERHEAD_BYTES)
 }
-
-type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
 impl Services {
     pub fn with_http(self, http: Router) -> Self {

@@ -89,6 +89,8 @@ pub struct Remote {
     pub certificate: Option<Arc<str>>,
 }
 
+pub(crate) type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
 /// Request handler. It also receives the connection's traffic meter.
 pub trait Service<M>: Fn(Request<hyper::body::Incoming>, &M) -> ResponseFuture + Clone + Send + Sync + 'static {}
 
@@ -260,8 +262,6 @@ where
 {
     Server::new(options, service, meter, None, CancellationToken::new()).serve_boxed(Box::new(stream)).await;
 }
-
-type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
 /// Everything that is needed to serve one connection. It isn't generic, so that hyper is compiled once.
 struct Server {
