@@ -42,7 +42,7 @@ impl Default for Options {
         Self {
             cache_bytes: 64 << 20,
             write_buffer_bytes: 16 << 20,
-            revision_buffer_bytes: 16 << 20,
+            revision_buffer_bytes: 4 << 20,
             max_open_files: 1024,
             // Defaults of etcd's `--compaction-batch-limit` and `--compaction-sleep-interval`.
             compaction_batch_rows: 1000,
