@@ -4,6 +4,7 @@
 //! Index ── tree/      a B+tree that counts: inner nodes know the number of live keys below, leaves hold up to 64 keys
 //!          ├─ packed_keys   the keys of a node, with their common prefix stored once
 //!          ├─ packed_rows   versions in 20 bytes each: revision, creation revision, number of puts and value size
+//!          ├─ tombstones    one bit for each deleted key
 //!          └─ older         earlier versions, only of keys that have changed since the last compaction
 //! ```
 //!
@@ -20,6 +21,7 @@ mod packed_keys;
 mod packed_rows;
 mod range;
 mod row;
+mod tombstones;
 mod tree;
 
 use std::ops::ControlFlow;
@@ -313,7 +315,12 @@ mod tests {
                         self.next();
                     }
                 }
-                Op::DeleteRange { from, count } => (from..from + count).for_each(|k| self.delete(&key(k))),
+                Op::DeleteRange { from, count } => {
+                    let mut keys: Vec<_> = (from..from + count).map(key).collect();
+                    // Only deletions in key order share their tombstones.
+                    keys[usize::from(count / 4)..].sort();
+                    keys.iter().for_each(|key| self.delete(key));
+                }
                 Op::Compact(age) => self.compact(self.revision(age)),
                 Op::Read(read) => self.read(&read),
             }
@@ -544,5 +551,23 @@ mod tests {
             assert!(kept.iter().all(|key| index.get(key, LATEST).is_some()));
         }
         assert!(matches!(&index.root, Node::Leaf(leaf) if leaf.len() == 0));
+    }
+
+    #[test]
+    fn deleting_all_keys_at_once_takes_less_than_one_byte_per_key() {
+        const KEYS: i64 = 100_000;
+        let key = |number: i64| format!("key/{number:08}").into_bytes();
+        let (mut index, mut compacted) = (Index::new(), Index::new());
+        for number in 0..KEYS {
+            index.put(&key(number), Revision::new(2 + number, 0), 1);
+        }
+        let limit_bytes = index.memory_bytes() + KEYS as usize;
+        for number in 0..KEYS {
+            let at = Revision::new(2 + KEYS, number);
+            index.delete(&key(number), at).unwrap();
+            // A restart reads only these rows, after a compaction at their revision.
+            compacted.restore(&key(number), Row::Tombstone(at));
+        }
+        assert!(index.memory_bytes() < limit_bytes && compacted.memory_bytes() < limit_bytes);
     }
 }

@@ -14,7 +14,7 @@ const AGE_BITS: u32 = 40;
 /// A list of rows. If all rows fit into the bit fields, each takes 20 bytes (`Narrow`). Otherwise, all of them are
 /// stored in full (`Wide`).
 ///
-/// A row doesn't fit if a transaction has more than 65,536 changes, or if a key has over 16 million versions. The list
+/// A put doesn't fit if a transaction has more than 65,536 changes, or if a key has over 16 million versions. The list
 /// can become narrow again when its node is split.
 #[derive(Debug)]
 pub enum PackedRows {
@@ -28,7 +28,7 @@ pub enum PackedRows {
 pub struct PackedRow {
     /// `main:48 sub:16`
     revision_bits: u64,
-    /// `main-created:40 version:24`. Version 0 means a tombstone.
+    /// `main-created:40 version:24`. Version 0 means a tombstone, which has its sub revision in these 40 bits.
     version_bits: u64,
     value_bytes: u32,
 }
@@ -155,14 +155,15 @@ fn shrink<T>(items: &mut Vec<T>) {
 
 fn pack(row: Row) -> Option<PackedRow> {
     let Revision { main, sub } = row.at();
-    let revision_bits = fit(main, MAIN_BITS)? << SUB_BITS | fit(sub, SUB_BITS)?;
-    let version_bits = match row {
-        Row::Tombstone(_) => 0,
+    let (sub_bits, version_bits) = match row {
+        Row::Tombstone(_) => (0, fit(sub, AGE_BITS)? << VERSION_BITS),
         Row::Put(Version { version: 0, .. }) => return None,
         Row::Put(Version { created, version, .. }) => {
-            fit(main.checked_sub(created)?, AGE_BITS)? << VERSION_BITS | fit(version, VERSION_BITS)?
+            let age_bits = fit(main.checked_sub(created)?, AGE_BITS)?;
+            (fit(sub, SUB_BITS)?, age_bits << VERSION_BITS | fit(version, VERSION_BITS)?)
         }
     };
+    let revision_bits = fit(main, MAIN_BITS)? << SUB_BITS | sub_bits;
     Some(PackedRow { revision_bits, version_bits, value_bytes: row.value_bytes().try_into().ok()? })
 }
 
@@ -170,7 +171,7 @@ fn unpack(PackedRow { revision_bits, version_bits, value_bytes }: PackedRow) -> 
     let modified =
         Revision { main: (revision_bits >> SUB_BITS) as i64, sub: (revision_bits & ((1 << SUB_BITS) - 1)) as i64 };
     match (version_bits & ((1 << VERSION_BITS) - 1)) as i64 {
-        0 => Row::Tombstone(modified),
+        0 => Row::Tombstone(Revision::new(modified.main, (version_bits >> VERSION_BITS) as i64)),
         version => {
             let created = modified.main - (version_bits >> VERSION_BITS) as i64;
             Row::Put(Version { modified, created, version, value_bytes: value_bytes as usize })
@@ -195,7 +196,7 @@ mod tests {
         let fits = [
             put(1, 0, 1, 1),
             put((1 << 48) - 1, 65_535, (1 << 48) - (1 << 40), (1 << 24) - 1),
-            Row::Tombstone(Revision { main: 7, sub: 65_535 }),
+            Row::Tombstone(Revision { main: 7, sub: (1 << 40) - 1 }),
         ];
         for row in fits {
             assert_eq!(unpack(pack(row).unwrap()), row);
@@ -207,7 +208,7 @@ mod tests {
             put(5, 0, 5, 1 << 24),
             put(5, 0, 6, 1),
             put(5, 0, 5, 0),
-            Row::Tombstone(Revision { main: 7, sub: 65_536 }),
+            Row::Tombstone(Revision { main: 7, sub: 1 << 40 }),
         ];
         assert!(oversized.into_iter().all(|row| pack(row).is_none()));
     }

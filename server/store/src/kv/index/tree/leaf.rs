@@ -6,6 +6,7 @@ use super::super::older::OlderVersions;
 use super::super::packed_keys::{PackedKeys, separator};
 use super::super::packed_rows::PackedRows;
 use super::super::row::{Row, Version};
+use super::super::tombstones::Tombstones;
 use super::super::{KeyRows, Order};
 use super::{Bounds, Node, Split, WriteEffect};
 use crate::kv::revision::Revision;
@@ -23,8 +24,9 @@ const SEQUENTIAL_INSERTS: u8 = 8;
 #[derive(Debug, Default)]
 pub struct Leaf {
     keys: PackedKeys,
-    /// The newest row of each key.
+    /// The newest row of each key, apart from `tombstones`.
     rows: PackedRows,
+    tombstones: Tombstones,
     older: OlderVersions,
     /// Position of the most recently inserted key, used to detect inserts in key order. `series` counts how many keys
     /// in a row were inserted directly after each other. If it is 0, `latest` is invalid.
@@ -43,17 +45,31 @@ impl Leaf {
 
     /// Returns the newest row at or before the main revision `at` of the key at `slot`.
     pub fn row(&self, slot: usize, at: i64) -> Option<Row> {
-        let newest = self.rows.get(slot);
-        if newest.at().main <= at { Some(newest) } else { self.older.newest(slot, at) }
+        if let Some(deleted) = self.tombstones.get(slot).filter(|deleted| deleted.main <= at) {
+            return Some(Row::Tombstone(deleted));
+        }
+        let last = self.rows.get(slot);
+        if last.at().main <= at { Some(last) } else { self.older.newest(slot, at) }
+    }
+
+    fn newest(&self, slot: usize) -> Row {
+        self.tombstones.get(slot).map_or_else(|| self.rows.get(slot), Row::Tombstone)
     }
 
     pub fn write(&mut self, key: &[u8], decide: impl FnOnce(Option<Row>) -> Option<Row>) -> Option<WriteEffect> {
         match self.search(key) {
             Ok(slot) => {
-                let before = self.rows.get(slot);
+                let before = self.newest(slot);
                 let after = decide(Some(before))?;
-                self.older.push(slot, before);
-                self.rows.set(slot, after);
+                if let (Row::Put(_), Row::Tombstone(at)) = (before, after) {
+                    self.tombstones.insert(slot, at);
+                } else {
+                    self.older.push(slot, self.rows.get(slot));
+                    if self.tombstones.remove(slot).is_some() {
+                        self.older.push(slot, before);
+                    }
+                    self.rows.set(slot, after);
+                }
                 Some(WriteEffect { before: Some(before), after, split: None })
             }
             Err(slot) => {
@@ -68,7 +84,7 @@ impl Leaf {
 
     pub fn count(&self, bounds: Bounds<'_>, at: i64) -> usize {
         let live = |&slot: &usize| {
-            let newest = self.rows.get(slot);
+            let newest = self.newest(slot);
             if newest.liveness_revision() <= at {
                 newest.live().is_some()
             } else {
@@ -115,7 +131,7 @@ impl Leaf {
 
     /// Returns the rows of `key`, which is at `slot`.
     pub fn key_rows<'a>(&'a self, slot: usize, key: &'a [u8]) -> KeyRows<'a> {
-        KeyRows { key, older: self.older.rows(slot), newest: self.rows.get(slot) }
+        KeyRows { key, older: self.older.rows(slot), last: self.rows.get(slot), deleted: self.tombstones.get(slot) }
     }
 
     pub fn next_change(&self, bounds: Bounds<'_>, from: i64, left: &mut usize) -> Option<i64> {
@@ -126,27 +142,27 @@ impl Leaf {
 
     /// Returns the first main revision `>= from` that changed the key at `slot`, or `i64::MAX`.
     pub fn next_change_at(&self, slot: usize, from: i64) -> i64 {
-        let newest = self.rows.get(slot).at().main;
-        if newest < from {
-            return i64::MAX;
+        let last = self.rows.get(slot).at().main;
+        if last < from {
+            return self.tombstones.get(slot).map(|at| at.main).filter(|main| *main >= from).unwrap_or(i64::MAX);
         }
-        let Some(older) = self.older.rows(slot) else { return newest };
+        let Some(older) = self.older.rows(slot) else { return last };
         let first = older.up_to(from - 1);
-        if first < older.len() { older.get(first).at().main } else { newest }
+        if first < older.len() { older.get(first).at().main } else { last }
     }
 
     pub fn compact(&mut self, key: &[u8], revision: i64, mut dropped: impl FnMut(Revision)) -> bool {
         let Ok(slot) = self.search(key) else {
             return false;
         };
-        let newest = self.rows.get(slot);
-        let is_newer = newest.at().main > revision;
-        self.older.compact(slot, revision, is_newer, &mut dropped);
-        let removed = !is_newer && newest.live().is_none();
+        let last = self.rows.get(slot).at();
+        self.older.compact(slot, revision, last.main > revision, &mut dropped);
+        let removed = matches!(self.newest(slot), Row::Tombstone(at) if at.main <= revision);
         if removed {
-            dropped(newest.at());
+            [last].into_iter().chain(self.tombstones.remove(slot)).for_each(dropped);
             self.keys.remove(slot);
             self.rows.remove(slot..slot + 1);
+            self.tombstones.key_removed(slot);
             self.older.key_removed(slot);
             self.series = 0;
         }
@@ -154,8 +170,9 @@ impl Leaf {
     }
 
     pub fn summary(&self) -> (usize, i64) {
-        let live = self.rows.iter().filter(|row| row.live().is_some()).count();
-        (live, self.rows.iter().map(|row| row.liveness_revision()).max().unwrap_or(i64::MIN))
+        let newest = (0..self.len()).map(|slot| self.newest(slot));
+        let live = newest.clone().filter(|row| row.live().is_some()).count();
+        (live, newest.map(|row| row.liveness_revision()).max().unwrap_or(i64::MIN))
     }
 
     /// Returns true if merging with the next leaf would leave spare capacity.
@@ -166,6 +183,7 @@ impl Leaf {
 
     /// Adds the keys of the next leaf.
     pub fn absorb(&mut self, next: Self) {
+        self.tombstones.append(next.tombstones, self.len());
         self.older.append(next.older, self.len());
         self.keys.append(&next.keys);
         self.rows.append(&next.rows);
@@ -173,7 +191,7 @@ impl Leaf {
     }
 
     pub fn heap_bytes(&self) -> usize {
-        self.keys.heap_bytes() + self.rows.heap_bytes() + self.older.heap_bytes()
+        self.keys.heap_bytes() + self.rows.heap_bytes() + self.tombstones.heap_bytes() + self.older.heap_bytes()
     }
 
     fn slots(&self, bounds: Bounds<'_>) -> Range<usize> {
@@ -184,6 +202,7 @@ impl Leaf {
     fn insert(&mut self, slot: usize, key: &[u8], row: Row) {
         self.keys.insert(slot, key);
         self.rows.insert(slot, row);
+        self.tombstones.key_inserted(slot);
         self.older.key_inserted(slot);
         let is_sequential = self.series > 0 && slot == usize::from(self.latest) + 1;
         self.series = if is_sequential { self.series.saturating_add(1) } else { 1 };
@@ -205,6 +224,7 @@ impl Leaf {
         let mut right = Leaf {
             keys: self.keys.slice(at..len),
             rows: self.rows.slice(at..len),
+            tombstones: self.tombstones.split_off(at),
             older: self.older.split_off(at),
             ..Leaf::default()
         };
@@ -229,9 +249,8 @@ impl Leaf {
         assert!(keys.iter().all(|key| bounds.from.is_none_or(|from| &**key >= from)));
         assert!(keys.iter().all(|key| bounds.to.is_none_or(|to| &**key < to)));
         self.older.check(keys.len());
-        for slot in 0..keys.len() {
-            let older = self.older.rows(slot).into_iter().flat_map(|rows| rows.iter());
-            assert!(older.chain([self.rows.get(slot)]).is_sorted_by(|a, b| a.at() < b.at()));
+        for (slot, key) in keys.iter().enumerate() {
+            assert!(self.key_rows(slot, key).newest_first(i64::MAX).is_sorted_by(|a, b| a.at() > b.at()));
         }
     }
 }
