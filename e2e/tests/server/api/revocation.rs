@@ -125,7 +125,15 @@ async fn jwt_administers_until_its_password_changes() {
     };
     let run = async |ctl: &Ctl, line: &str| ctl.run(&line.split(' ').collect::<Vec<_>>()).await.unwrap();
     let (root, deleted) = (with_token("root").await, with_token("deleted").await);
-    for line in ["user delete deleted", "user add deleted:secret", "user grant-role deleted root"] {
+    for line in [
+        "user delete deleted",
+        "user add deleted:secret",
+        "user grant-role deleted root",
+        "member list",
+        "endpoint status",
+        "defrag",
+        "lease list",
+    ] {
         run(&root, line).await.success().unwrap();
     }
     log_in(&cluster.endpoints()[0], "root").await.user_change_password("root", "another").await.unwrap();

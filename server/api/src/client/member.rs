@@ -156,8 +156,10 @@ impl Member {
         authorize: impl FnOnce(&Caller, &AuthStore) -> Result<(), AuthError>,
     ) -> Result<Permit, Status> {
         let caller = self.identify(credentials).await?;
-        authorize(&caller, &self.0.store.auth()).map_err(status::auth)?;
-        Ok(Permit { revision: caller.revision })
+        let registry = self.0.store.auth();
+        authorize(&caller, &registry).map_err(status::auth)?;
+        // A JWT may have an older revision. As in etcd, that matters only to the permission checks for keys.
+        Ok(Permit { revision: if caller.revision == 0 { 0 } else { registry.revision() } })
     }
 
     /// Proposes a client's request, and waits until it is applied. The caller's permission is checked at apply time.
