@@ -42,6 +42,9 @@ pub struct Digest {
     /// The compact revision when the keys were hashed. Their hash depends on it.
     pub hashed_after: i64,
     pub parts: BTreeMap<Part, i64>,
+    /// [`Part::Passwords`] by user, to name those that differ.
+    #[serde(default)]
+    pub passwords: BTreeMap<String, i64>,
 }
 
 /// Returns a request that lists the alarms. It has no effect, also when etcd applies it after a revert.
@@ -119,7 +122,8 @@ impl Digest {
             (Part::Alarms, hash(store.alarms().iter().map(Message::encode_to_vec))),
             (Part::Voters, hash(cluster.conf_state().voters.into_iter().map(u64::to_be_bytes))),
         ];
-        Self { revision, hashed_after: 0, parts: parts.into() }
+        let passwords = users().map(|user| (user.name.escape_ascii().to_string(), hash([&user.password]))).collect();
+        Self { revision, hashed_after: 0, parts: parts.into(), passwords }
     }
 
     fn with_keys(mut self, store: &Store) -> Result<Option<Self>, store::Error> {

@@ -15,6 +15,8 @@ use crate::rafthttp;
 
 /// A compaction, an election or a membership change spoils an attempt.
 const MAX_ATTEMPTS: usize = 16;
+/// The refusal is a gRPC status, which must fit into HTTP headers.
+const MAX_NAMED_USERS: usize = 20;
 
 /// Compares all members at one log entry. Returns the reasons to refuse finalization, each with its fix.
 pub async fn obstacles(engine: &Engine, raft: &Handle) -> Result<Vec<String>, Error> {
@@ -91,15 +93,27 @@ fn differences(status: &StatusResponse, digests: &BTreeMap<u64, Digest>) -> Opti
     }
     let describe = |(groups, parts): (Vec<String>, Vec<Part>)| {
         let fix = match parts[..] {
-            [Part::CompactRevision] => "compact the current revision",
+            [Part::CompactRevision] => "compact the current revision".to_owned(),
             // etcd 3.4 salted a password on each member separately.
-            [Part::Passwords] => "set the passwords again with `etcdctl user passwd`",
-            _ => "replace the members that are wrong",
+            [Part::Passwords] => {
+                format!("run `etcdctl user passwd` for {}", users_with_differing_passwords(own, digests))
+            }
+            _ => "replace the members that are wrong".to_owned(),
         };
         let (groups, parts) = (groups.join(" and "), parts.into_iter().map(noun).collect::<Vec<_>>().join(", "));
         format!("the data of members {groups} differs at revision {} ({parts}), so {fix}", own.revision)
     };
     (has_comparable_keys || !divisions.is_empty()).then(|| divisions.into_iter().map(describe).collect())
+}
+
+fn users_with_differing_passwords(own: &Digest, digests: &BTreeMap<u64, Digest>) -> String {
+    let differs = |name: &&String| digests.values().any(|other| other.passwords.get(*name) != own.passwords.get(*name));
+    let mut names = own.passwords.keys().filter(differs).map(String::as_str);
+    let named = names.by_ref().take(MAX_NAMED_USERS).collect::<Vec<_>>().join(", ");
+    match names.count() {
+        0 => named,
+        more => format!("{named} and {more} more users"),
+    }
 }
 
 fn noun(part: Part) -> &'static str {
@@ -178,10 +192,12 @@ mod tests {
     /// Compares three members. The last one differs in `changed`, and hashed its keys after `hashed_after`.
     fn compare(changed: &[Part], hashed_after: i64) -> Option<String> {
         let parts = [Part::CompactRevision, Part::Keys, Part::Passwords, Part::Roles];
-        let same = Digest { revision: 9, hashed_after: 3, parts: parts.map(|part| (part, 0)).into() };
-        let odd =
-            Digest { hashed_after, parts: parts.map(|part| (part, changed.contains(&part).into())).into(), ..same };
-        let digests = [(0xa, same.clone()), (0xb, same), (0xc, odd)].into();
+        let digest = |changed: &[Part], hashed_after| {
+            let hash = |part| changed.contains(&part).into();
+            let passwords = [("app".to_owned(), hash(Part::Passwords)), ("root".to_owned(), 0)].into();
+            Digest { revision: 9, hashed_after, parts: parts.map(|part| (part, hash(part))).into(), passwords }
+        };
+        let digests = [(0xa, digest(&[], 3)), (0xb, digest(&[], 3)), (0xc, digest(changed, hashed_after))].into();
         differences(&status(&[("m0", Server::Quorate)], 0), &digests).map(|found| found.concat())
     }
 
@@ -190,7 +206,7 @@ mod tests {
         assert_eq!(compare(&[], 3).unwrap(), "");
         let message = compare(&[Part::Keys, Part::Roles], 3).unwrap();
         assert!(message.contains("[c] and [m0 (a), b] differs at revision 9 (keys, roles), so replace"), "{message}");
-        assert!(compare(&[Part::Passwords], 3).unwrap().contains("user passwd"));
+        assert!(compare(&[Part::Passwords], 3).unwrap().ends_with("user passwd` for app"));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use http::Request;
 
-use super::client::RESPONSE_BYTES_MAX;
+use super::frame::MESSAGE_BYTES_MAX;
 use super::routes::Sender;
 use super::{Error, Transport};
 use crate::compare::{Digest, Digests};
@@ -21,7 +21,7 @@ impl Transport {
         let (peer, request) = (self.peer(id)?, Request::get(format!("{PATH}/{marker}")).body(Body::empty())?);
         let mut connection = peer.client.connect().await?;
         let response = peer.client.send(&mut connection, request).await?;
-        let body = to_bytes(response.into_body(), RESPONSE_BYTES_MAX).await?;
+        let body = to_bytes(response.into_body(), MESSAGE_BYTES_MAX).await?;
         serde_json::from_slice(&body).map_err(|_| Error::Invalid("the response is no digest"))
     }
 }
