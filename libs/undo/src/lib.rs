@@ -14,9 +14,10 @@ pub struct Rules {
     /// What to do with keys whose lease no longer exists; default: skip them, and exit with 1
     #[arg(long, value_name = "ACTION")]
     pub expired_leases: Option<ExpiredLeases>,
-    /// What to do with keys that have a live lease, or would get one back, such as locks
-    #[arg(long, value_name = "ACTION", default_value = "keep")]
-    pub live_leases: LiveLeases,
+    /// What to do with keys that have a live lease, or would get one back, such as locks; default: keep them, and exit
+    /// with 1 if a key will expire that had no lease in the last good state
+    #[arg(long, value_name = "ACTION")]
+    pub live_leases: Option<LiveLeases>,
     /// Delete all keys that didn't exist in the last good state
     #[arg(long, conflicts_with_all = ["until", "until_revision"])]
     pub delete_added: bool,
@@ -38,9 +39,8 @@ pub enum ExpiredLeases {
     Detach,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum LiveLeases {
-    #[default]
     Keep,
     /// Treat them like other keys. A held lock can get a second holder, and a released one can block again
     Overwrite,
@@ -157,7 +157,7 @@ impl Rules {
             // Versions are compared for equality, because a restored cluster may have reused revisions.
             End::Recorded => after != live.map_or(After::Deleted, After::Put),
         };
-        if states.live_lease().is_some() && self.live_leases == LiveLeases::Keep {
+        if states.live_lease().is_some() && self.live_leases != Some(LiveLeases::Overwrite) {
             Action::KeepLeased
         } else if is_newer && self.newer != Some(Newer::Overwrite) {
             Action::KeepNewer
@@ -228,7 +228,7 @@ mod tests {
     fn key_with_live_lease_is_kept_despite_other_flags() {
         let (newer, expired_leases) = (Some(Newer::Overwrite), Some(ExpiredLeases::Detach));
         let keep = Rules { newer, expired_leases, delete_added: true, ..Rules::default() };
-        let overwrite = Rules { live_leases: LiveLeases::Overwrite, ..keep };
+        let overwrite = Rules { live_leases: Some(LiveLeases::Overwrite), ..keep };
         let leased = |version, lease| Some(Version { lease, ..version });
         for (good, is_expired, live, wanted) in [
             (None, false, leased(BAD, 1), [KeepLeased, Delete]),

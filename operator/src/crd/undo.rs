@@ -182,9 +182,10 @@ pub struct Differences {
     pub added: i64,
     /// Number of keys that are left alone because their lease has expired.
     pub expired: i64,
-    /// Number of keys that are left alone because of a live lease.
-    #[serde(default)]
-    pub leased: i64,
+    /// Number of keys that are left alone because of a live lease. Absent if the worker image is older than 0.2.0, and
+    /// writes such keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leased: Option<i64>,
 }
 
 impl AnyRestore {
@@ -210,8 +211,7 @@ mod tests {
     #[test]
     fn undo_of_release_cec0e9d6_decodes_and_keeps_leased_keys() {
         let spec = json!({"clusterName": "a", "undo": {"prefix": "app/", "origin": {"backupName": "b"}}});
-        let mut differences = json!(Differences::default());
-        differences.as_object_mut().unwrap().remove("leased").unwrap();
+        let differences = json!(Differences { leased: None, ..Differences::default() });
         let object = json!({"metadata": {"name": "r"}, "spec": spec, "status": {"undo": differences}});
         let restore: AnyRestore = serde_json::from_value(object).unwrap();
         assert_eq!(restore.spec.undo.unwrap().live_leases, LiveLeases::Keep);

@@ -1124,9 +1124,11 @@ spec:
                     format: int64
                     type: integer
                   leased:
-                    default: 0
-                    description: Number of keys that are left alone because of a live lease.
+                    description: |-
+                      Number of keys that are left alone because of a live lease. Absent if the worker image is older than 0.2.0, and
+                      writes such keys.
                     format: int64
+                    nullable: true
                     type: integer
                   newer:
                     description: Number of keys that are left alone because they have newer changes.

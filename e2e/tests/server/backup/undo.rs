@@ -135,6 +135,22 @@ async fn changes_span_backups_and_suggest_a_working_undo() {
 }
 
 #[tokio::test]
+async fn undo_is_incomplete_while_permanent_key_keeps_mistaken_lease() {
+    let (fixture, cluster) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
+    let (client, live) = (&mut cluster.client().await.unwrap(), endpoints(&cluster));
+    write(client, "a/x=1 a/y=1").await;
+    fixture.succeeds(&format!("take {live}")).await;
+    let lease = client.lease_grant(1000, None).await.unwrap().id();
+    write(client, "a/").await;
+    client.put("a/x", "2", Some(PutOptions::new().with_lease(lease))).await.unwrap();
+
+    let undo = format!("undo {live} --prefix=a/ --yes --newer=overwrite");
+    fixture.fails(&undo, "Incomplete").await;
+    fixture.succeeds(&format!("{undo} --live-leases=keep")).await;
+    assert_eq!(contents(client).await, "a/x=2 a/y=1");
+}
+
+#[tokio::test]
 async fn backup_alone_restores_leased_keys_and_fills_etcd_only_if_allowed() {
     let (fixture, cluster) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
     let (client, live) = (&mut cluster.client().await.unwrap(), endpoints(&cluster));

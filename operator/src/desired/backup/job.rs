@@ -190,7 +190,8 @@ pub fn undo(
 ) -> Job {
     let mut command = BackupCommand::new("undo");
     // Write what the user has confirmed, even if the store or the cluster has changed since.
-    if let Some(previewed) = restore.status.as_ref().and_then(|status| status.undo.as_ref()) {
+    let previewed = restore.status.as_ref().and_then(|status| status.undo.as_ref());
+    if let Some(previewed) = previewed {
         source.id = Some(previewed.backup.clone());
         source.revision = source.time.take().map(|_| previewed.revision).or(source.revision);
         command.flag("previewed-revision", previewed.cluster_revision);
@@ -206,9 +207,11 @@ pub fn undo(
     }
     command.flag("newer", if spec.newer == Newer::Overwrite { "overwrite" } else { "keep" });
     command.flag("expired-leases", if spec.expired_leases == ExpiredLeases::Detach { "detach" } else { "skip" });
-    // The default is left out, because a worker image of release cec0e9d6 lacks this flag.
     if spec.live_leases == LiveLeases::Overwrite {
         command.flag("live-leases", "overwrite");
+    } else if previewed.is_some_and(|previewed| previewed.leased.is_some()) {
+        // A worker image of release 0.1.2 lacks both that count and this flag.
+        command.flag("live-leases", "keep");
     }
     command.arguments.extend(spec.delete_added.then(|| "--delete-added".to_owned()));
     command.arguments.extend(spec.allow_other_cluster.then(|| "--allow-other-cluster".to_owned()));

@@ -45,6 +45,9 @@ pub struct Counts {
     pub expired: usize,
     pub leased: usize,
     pub changed: usize,
+    /// The part of `leased` that had no lease in the last good state.
+    #[serde(skip)]
+    pub expiring: usize,
 }
 
 impl Plan {
@@ -64,6 +67,7 @@ impl Plan {
             let states = States { good, after, live, is_expired };
             let action = rules.decide(end, states);
             *counts.of(action) += 1;
+            counts.expiring += usize::from(action == Action::KeepLeased && good.is_some() && lease == 0);
             if !matches!(action, Action::Unchanged | Action::KeepAdded) {
                 differences.push(Difference {
                     key: Bytes::copy_from_slice(key),
@@ -127,7 +131,7 @@ impl Counts {
 
     /// Describes the keys that aren't restored although the user didn't choose that.
     pub fn unresolved(&self, rules: Rules, end: End) -> Option<String> {
-        let Self { newer, expired, changed, .. } = *self;
+        let Self { newer, expired, changed, expiring, .. } = *self;
         let mut parts = Vec::new();
         if newer > 0 && rules.newer.is_none() {
             let until = if end == End::Unknown { ", or give the mistake's end with --until-revision" } else { "" };
@@ -135,6 +139,11 @@ impl Counts {
         }
         if expired > 0 && rules.expired_leases.is_none() {
             parts.push(format!("keys whose lease is gone: {expired} (choose --expired-leases skip or detach)"));
+        }
+        if expiring > 0 && rules.live_leases.is_none() {
+            parts.push(format!(
+                "keys that have got a lease, and will expire: {expiring} (choose --live-leases keep or overwrite)"
+            ));
         }
         if changed > 0 {
             parts.push(format!("keys that changed after the differences were shown: {changed} (review them again)"));
