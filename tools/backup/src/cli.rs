@@ -219,7 +219,12 @@ async fn run_restore(command: FromStore<Restore>) -> Result<Value, Failure> {
     let FromStore { access, command } = command;
     let source = command.source(&access.redacted_url());
     if command.member.should_skip(&source)? {
-        return Ok(restore_report(None::<()>));
+        let mut report = restore_report(None::<()>);
+        if let Some(warning) = command.check_unrecorded(&access).await? {
+            tracing::warn!("{warning}");
+            report["warning"] = json!(warning);
+        }
+        return Ok(report);
     }
     let store = access.open()?;
     if let Some(name) = command.snapshot.clone() {

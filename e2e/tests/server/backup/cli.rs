@@ -242,6 +242,42 @@ async fn start_script_recognizes_member_that_release_90d04af5_restored() {
 }
 
 #[tokio::test]
+async fn repeated_restore_fails_for_newer_backup_of_unknown_source_and_for_lost_store() {
+    let (fixture, mut target) = (with_backup(&start_member().await).await, unstarted());
+    let (restore, member_dir) =
+        (format!("restore {}", target_flags(&target)), target.member(0).data_dir().join("member"));
+    fixture.succeeds(&restore).await;
+    // As after a restore by release 0.1.2.
+    std::fs::remove_file(member_dir.join("restored-from")).unwrap();
+    target.launch_all().await.unwrap();
+    fixture.succeeds(&format!("take --id=newer {}", endpoints(&target))).await;
+    target.kill_all().unwrap();
+
+    fixture.fails(&format!("{restore} --id=newer"), "MemberExists").await;
+    assert!(fixture.succeeds(&format!("{restore} --id=first")).await["warning"].is_string());
+    std::fs::remove_dir_all(member_dir.join("store")).unwrap();
+    fixture.fails(&format!("{restore} --id=first"), "MemberExists").await;
+}
+
+#[tokio::test]
+async fn repeated_take_and_restore_notice_authentication() {
+    let (cluster, target) = (start_member().await, unstarted());
+    let (fixture, mut client) = (with_backup(&cluster).await, cluster.client().await.unwrap());
+    client.user_add("root", "secret", None).await.unwrap();
+    client.user_grant_role("root", "root").await.unwrap();
+    client.auth_enable().await.unwrap();
+
+    let take = format!("take --user=root:secret {}", endpoints(&cluster));
+    fixture.fails(&format!("{take} --id=first"), "BackupExists").await;
+    let restore = format!("restore --id=second {}", target_flags(&target));
+    for _ in 0..2 {
+        fixture.succeeds(&format!("{take} --id=second")).await;
+        fixture.succeeds(&restore).await;
+    }
+    fixture.fails(&format!("{restore} --refuse-authentication"), "MemberExists").await;
+}
+
+#[tokio::test]
 async fn repeated_take_fails_if_backup_lacks_its_parts() {
     let cluster = start_member().await;
     let fixture = with_backup(&cluster).await;

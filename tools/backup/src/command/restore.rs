@@ -1,6 +1,7 @@
 //! `quorate-backup restore`
 
 use std::path::Path;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use object_store::path::Path as Location;
@@ -8,6 +9,8 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use quorate_format::bbolt::Reader;
 use serde::Serialize;
 
+use super::flags::StoreAccess;
+use crate::catalogue;
 use crate::changes::ChunkStore;
 use crate::restore::{
     BackupSelector, DataSource, Error, NewMember, Replay, ReplayBase, RestoreOutcome, SelectedBackup, await_recorder,
@@ -17,6 +20,8 @@ use crate::store::ClientError;
 
 /// Name of the snapshot's file in the spool directory.
 const SNAPSHOT_FILE: &str = "snapshot.db";
+/// How long an unreachable store may delay a start script.
+const MANIFEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Warning for a point-in-time recovery. The change log comes from a watch, so it lacks auth changes.
 const USERS_WARNING: &str = "users, roles and passwords are those of the backup, because their changes are not \
     recorded: repeat later changes, such as the deletion of a user";
@@ -80,6 +85,21 @@ impl Restore {
         let url = redacted_url.split('?').next().unwrap_or_default().trim_end_matches('/').to_owned();
         let at = at.map(|at| if at.is_now { "now".to_owned() } else { at.time.to_string() });
         DataSource::Store { url, snapshot, id, cluster_id, at, at_revision, bump_revision }
+    }
+
+    /// Handles an existing member whose restore didn't record its source: fails if that can't have been `--id`, and
+    /// otherwise returns a warning.
+    pub async fn check_unrecorded(&self, access: &StoreAccess) -> Result<Option<&'static str>, Error> {
+        let Some(restore) = self.member.unrecorded_restore() else { return Ok(None) };
+        // A start script must also work after the store or the backup is gone.
+        if let Some(id) = &self.choice.id
+            && let Ok(store) = access.open()
+            && let Ok(Ok(manifest)) = tokio::time::timeout(MANIFEST_TIMEOUT, catalogue::read(&*store, id)).await
+            && restore.precedes(&manifest)
+        {
+            return Err(Error::MemberExists(self.member.data_dir.clone()));
+        }
+        Ok(Some("the earlier restore didn't record its source, so this member may come from another backup"))
     }
 
     /// Restores the chosen backup. `fetch` writes the backup's database to the given path, and verifies it against the

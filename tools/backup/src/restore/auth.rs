@@ -18,7 +18,7 @@ const BCRYPT_COST: u32 = 10;
 pub struct AuthOptions {
     /// Fail if authentication is enabled in the data
     #[arg(long)]
-    refuse_authentication: bool,
+    pub(super) refuse_authentication: bool,
 
     /// If authentication is enabled in the data, give the user root the password in this file
     #[arg(long, value_name = "FILE", conflicts_with = "refuse_authentication")]
@@ -28,7 +28,7 @@ pub struct AuthOptions {
 impl AuthOptions {
     /// Returns the new row of the user `root`, or `None` to keep the snapshot's.
     pub(super) fn root_user(&self, snapshot: &Reader, cluster_id: u64) -> Result<Option<Vec<u8>>, Error> {
-        if row(snapshot, b"auth", b"authEnabled")?[..] != [1] {
+        if !AuthState::read(snapshot)?.is_enabled {
             return Ok(None);
         }
         if self.refuse_authentication {
@@ -36,6 +36,23 @@ impl AuthOptions {
         }
         let Some(file) = &self.root_password_file else { return Ok(None) };
         with_password(row(snapshot, b"authUsers", b"root")?, file, cluster_id).map(Some).map_err(Error::RootPassword)
+    }
+}
+
+/// Changes whenever authentication is switched, or a user or role changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AuthState {
+    pub is_enabled: bool,
+    pub revision: u64,
+}
+
+impl AuthState {
+    pub const INITIAL: Self = Self { is_enabled: false, revision: 1 };
+
+    pub fn read(snapshot: &Reader) -> Result<Self, Error> {
+        let is_enabled = row(snapshot, b"auth", b"authEnabled")?[..] == [1];
+        let revision = row(snapshot, b"auth", b"authRevision")?.first_chunk().copied();
+        Ok(Self { is_enabled, revision: revision.map_or(Self::INITIAL.revision, u64::from_be_bytes) })
     }
 }
 

@@ -10,8 +10,8 @@ use quorate_format::data_dir::RESTORING;
 use quorate_restore::database::{Contents, RestoreStats};
 use quorate_restore::{Cluster, Format, Staging, TargetDirs};
 
-use super::auth::AuthOptions;
-use super::provenance::{self, DataSource, Provenance};
+use super::auth::{AuthOptions, AuthState};
+use super::provenance::{self, DataSource, Provenance, UnrecordedRestore};
 use super::{Error, Replay, space};
 use crate::changes::RecoveryPoint;
 
@@ -91,8 +91,12 @@ impl NewMember {
     /// and under the operator, whose init container runs the restore again whenever the pod is recreated.
     pub fn should_skip(&self, source: &DataSource) -> Result<bool, Error> {
         match self.member_dir() {
-            Some(_) if self.idempotent || self.member_state.is_some() => Ok(true),
+            Some(_) if self.accepts_any_member() => Ok(true),
             Some(dir) if provenance::matches(&dir, &self.cluster()?, source, &self.auth) => {
+                // With peers, the start script must go on, so that the server gets the data from them.
+                if self.cluster()?.members.len() == 1 && !provenance::has_data(&dir) {
+                    return Err(Error::StoreLost(self.data_dir.clone()));
+                }
                 tracing::warn!(
                     path = %self.data_dir.display(),
                     "this member was restored before, and keeps its data; to restore it again, move the directory away"
@@ -102,6 +106,15 @@ impl NewMember {
             Some(_) => Err(Error::MemberExists(self.data_dir.clone())),
             None => Ok(self.member_state.as_deref() == Some("existing")),
         }
+    }
+
+    /// Returns the restore that [`Self::should_skip`] has accepted without knowing its source.
+    pub fn unrecorded_restore(&self) -> Option<UnrecordedRestore> {
+        UnrecordedRestore::find(&self.member_dir()?, &self.cluster().ok()?).filter(|_| !self.accepts_any_member())
+    }
+
+    fn accepts_any_member(&self) -> bool {
+        self.idempotent || self.member_state.is_some()
     }
 
     fn cluster(&self) -> Result<Cluster, Error> {
@@ -150,12 +163,13 @@ impl LockedDataDir {
 
     /// Writes the data directory on a blocking thread.
     pub async fn restore(
-        self,
+        mut self,
         snapshot: Reader,
         bump_revision: Option<u64>,
         remaining_ttl_s: Option<i64>,
         replay: Option<Replay>,
     ) -> Result<RestoreOutcome, Error> {
+        self.provenance.has_authentication = AuthState::read(&snapshot)?.is_enabled;
         tracing::info!(path = %self.data_dir.display(), "writing the data directory");
         let outcome =
             tokio::task::spawn_blocking(move || self.write(&snapshot, bump_revision, remaining_ttl_s, replay));

@@ -23,6 +23,12 @@ pub enum Error {
     )]
     MemberExists(PathBuf),
     #[error(
+        "the member in {} has lost its store, and nothing was restored: move the directory away to restore it again, \
+         or start the server if other members have the data",
+        .0.display()
+    )]
+    StoreLost(PathBuf),
+    #[error(
         "--at now would restore different data on each member: run `quorate-backup verify --at now`, and pass the \
          revision that it reports to all members with --at-revision"
     )]
@@ -89,7 +95,7 @@ impl Error {
                 Reason::InvalidArguments
             }
             Self::Connect(error) => error.reason(),
-            Self::MemberExists(_) => Reason::MemberExists,
+            Self::MemberExists(_) | Self::StoreLost(_) => Reason::MemberExists,
             Self::AmbiguousNow => Reason::InvalidArguments,
             Self::NoSpace { .. } => Reason::NoSpace,
             Self::Authentication | Self::RootPassword(_) => Reason::InvalidArguments,

@@ -15,6 +15,7 @@ mod select;
 pub mod snapshot;
 mod space;
 
+pub use auth::AuthState;
 pub use data_dir::{LockedDataDir, NewMember, RestoreOutcome};
 pub use error::Error;
 pub use provenance::DataSource;

@@ -5,18 +5,22 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use jiff::{SignedDuration, Timestamp};
 use prost::Message;
+use quorate_format::bbolt::Reader;
 use quorate_format::wal::{Decoder, Record};
 use quorate_proto::{raftpb, snappb};
 use quorate_restore::Cluster;
 use serde::{Deserialize, Serialize};
 
 use super::auth::AuthOptions;
+use crate::manifest::Manifest;
 
 /// File in `member/` with a [`Provenance`] as JSON. Servers ignore it, so it outlasts imports and member replacements.
 const FILE: &str = "restored-from";
+const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_hours(1);
 
 /// The flags that select the data, without credentials. The source itself isn't asked, because it may be gone or have
 /// newer backups by the next start.
@@ -44,12 +48,21 @@ pub(super) struct Provenance {
     member_id: String,
     source: DataSource,
     sets_root_password: bool,
+    /// Whether authentication was enabled in the data.
+    #[serde(default)]
+    pub(super) has_authentication: bool,
 }
 
 impl Provenance {
     pub(super) fn new(cluster: &Cluster, source: &DataSource, auth: &AuthOptions) -> Self {
         let [cluster_id, member_id] = [cluster.id, cluster.local_id].map(|id| format!("{id:x}"));
-        Self { cluster_id, member_id, source: source.clone(), sets_root_password: auth.root_password_file.is_some() }
+        Self {
+            cluster_id,
+            member_id,
+            source: source.clone(),
+            sets_root_password: auth.root_password_file.is_some(),
+            has_authentication: false,
+        }
     }
 
     pub(super) fn write(&self, member_dir: &Path) -> io::Result<()> {
@@ -62,8 +75,38 @@ impl Provenance {
 /// Returns whether `member_dir` was restored from `source`, for the local member of `cluster`.
 pub(super) fn matches(member_dir: &Path, cluster: &Cluster, source: &DataSource, auth: &AuthOptions) -> bool {
     match fs::read(member_dir.join(FILE)) {
-        Ok(json) => serde_json::from_slice(&json).ok() == Some(Provenance::new(cluster, source, auth)),
+        Ok(json) => serde_json::from_slice(&json).is_ok_and(|recorded: Provenance| {
+            let has_authentication = recorded.has_authentication && !auth.refuse_authentication;
+            recorded == Provenance { has_authentication, ..Provenance::new(cluster, source, auth) }
+        }),
         Err(error) => error.kind() == io::ErrorKind::NotFound && matches_without_source(member_dir, cluster),
+    }
+}
+
+/// Returns whether the member still has a store, or a database to import.
+pub(super) fn has_data(member_dir: &Path) -> bool {
+    fs::read_dir(member_dir.join("store")).is_ok_and(|mut entries| entries.next().is_some())
+        || Reader::open(&member_dir.join("snap/db")).is_ok()
+}
+
+/// A restore that didn't record its source.
+pub struct UnrecordedRestore {
+    cluster_id: u64,
+    time: Timestamp,
+}
+
+impl UnrecordedRestore {
+    pub(super) fn find(member_dir: &Path, cluster: &Cluster) -> Option<Self> {
+        let modified = fs::metadata(raft_snapshot(member_dir, cluster.members.len())).ok()?.modified().ok()?;
+        let restore = Self { cluster_id: cluster.id, time: modified.try_into().ok()? };
+        (!member_dir.join(FILE).exists()).then_some(restore)
+    }
+
+    /// Returns whether the backup is newer, and so wasn't the source. That is expected for the restored cluster's own
+    /// backups. Another cluster's may only seem newer because of its clock.
+    pub fn precedes(&self, backup: &Manifest) -> bool {
+        let is_own = backup.cluster_id == format!("{:x}", self.cluster_id);
+        backup.taken.duration_since(self.time) > if is_own { SignedDuration::ZERO } else { MAX_CLOCK_SKEW }
     }
 }
 
@@ -75,9 +118,13 @@ fn matches_without_source(member_dir: &Path, cluster: &Cluster) -> bool {
     !is_peer && restored_voters(member_dir, ids.len()) == Some(ids)
 }
 
-/// Reads the Raft snapshot of term 1. Only a restore writes one, because the first election starts term 2.
+/// Returns the path of the Raft snapshot of term 1. Only a restore writes one: the first election starts term 2.
+fn raft_snapshot(member_dir: &Path, members: usize) -> PathBuf {
+    member_dir.join(format!("snap/0000000000000001-{members:016x}.snap"))
+}
+
 fn restored_voters(member_dir: &Path, members: usize) -> Option<Vec<u64>> {
-    let file = fs::read(member_dir.join(format!("snap/0000000000000001-{members:016x}.snap"))).ok()?;
+    let file = fs::read(raft_snapshot(member_dir, members)).ok()?;
     let snapshot = raftpb::Snapshot::decode(snappb::Snapshot::decode(file.as_slice()).ok()?.data?).ok()?;
     Some(snapshot.metadata?.conf_state?.voters)
 }

@@ -12,6 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use jiff::Timestamp;
 use object_store::ObjectStore;
+use quorate_format::bbolt::Reader;
+use quorate_format::private_file;
 use rand::distr::{Alphanumeric, SampleString};
 use tokio_util::sync::CancellationToken;
 
@@ -19,6 +21,7 @@ use crate::codec::{DecryptionKeys, Encoding};
 use crate::etcd::ClusterAccess;
 use crate::manifest::{self, Manifest};
 use crate::report::Reason;
+use crate::restore::AuthState;
 use crate::{catalogue, layout, store, transfer};
 
 pub use error::Error;
@@ -49,6 +52,10 @@ impl BackupSpec<'_> {
     /// constant `--id` fails.
     fn accepts_older(&self) -> bool {
         self.is_idempotent || self.is_long_form
+    }
+
+    fn can_read_back(&self) -> bool {
+        self.encoding.recipients.is_empty() || !self.keys.identities.is_empty()
     }
 }
 
@@ -83,26 +90,18 @@ pub async fn take(
     spec: &BackupSpec<'_>,
     stop: &CancellationToken,
 ) -> Result<CompletedBackup, Error> {
+    let attempt = Alphanumeric.sample_string(&mut rand::rng(), 8);
+    // The file name is unique because concurrent runs may share the spool directory.
+    let file = spec.spool.join(format!("quorate-backup-{attempt}.db"));
     match catalogue::read(store, spec.id).await {
         Ok(manifest) => {
-            let live = match spec.cluster_id {
-                Some(_) if spec.accepts_older() => None,
-                _ => stop.run_until_cancelled(source::live_cluster(spec)).await.ok_or(Error::Stopped)?,
-            };
-            let existing = accept_existing(manifest, spec, live)?;
-            if !spec.is_idempotent {
-                stop.run_until_cancelled(transfer::check_parts(store, &existing.manifest))
-                    .await
-                    .ok_or(Error::Stopped)??;
-            }
-            return Ok(existing);
+            let checked = stop.run_until_cancelled(check_existing(store, manifest, spec, &file)).await;
+            remove_spool_file(&file);
+            return checked.ok_or(Error::Stopped)?;
         }
         Err(catalogue::Error::Missing(_)) => {}
         Err(error) => return Err(error.into()),
     }
-    let attempt = Alphanumeric.sample_string(&mut rand::rng(), 8);
-    // The file name is unique because concurrent runs may share the spool directory.
-    let file = spec.spool.join(format!("quorate-backup-{attempt}.db"));
     let may_be_committed = Cell::new(false);
     let result = tokio::select! {
         result = run_attempt(store, spec, &attempt, &file, &may_be_committed) => result,
@@ -124,7 +123,48 @@ pub async fn take(
     result
 }
 
-/// Handles an existing backup with the requested ID: succeeds if it is the one that `spec` asks for.
+/// Handles a backup that existed before this run: succeeds if it has done this run's job.
+async fn check_existing(
+    store: &dyn ObjectStore,
+    manifest: Manifest,
+    spec: &BackupSpec<'_>,
+    file: &Path,
+) -> Result<CompletedBackup, Error> {
+    let live = match spec.cluster_id {
+        Some(_) if spec.accepts_older() => None,
+        _ => source::live_cluster(spec).await,
+    };
+    let existing = accept_existing(manifest, spec, live)?;
+    if !spec.is_idempotent {
+        transfer::check_parts(store, &existing.manifest).await?;
+    }
+    if !spec.accepts_older() && !has_current_auth(store, &existing.manifest, spec, file).await? {
+        return Err(already_exists(existing.manifest));
+    }
+    Ok(existing)
+}
+
+/// Changes of users and roles don't increase the revision, so only the backup's database shows whether it has them.
+/// Returns false if that is unknown, as without the key of an encrypted backup.
+async fn has_current_auth(
+    store: &dyn ObjectStore,
+    manifest: &Manifest,
+    spec: &BackupSpec<'_>,
+    file: &Path,
+) -> Result<bool, Error> {
+    let live = source::live_auth(spec).await;
+    if live == Some(AuthState::INITIAL) {
+        return Ok(true);
+    }
+    if live.is_none() || !spec.can_read_back() {
+        return Ok(false);
+    }
+    let spool = private_file::create(file).map_err(|source| Error::Spool { path: file.to_owned(), source })?;
+    transfer::download(store, manifest, &spec.keys, spool).await?;
+    Ok(Reader::open(file).is_ok_and(|database| AuthState::read(&database).ok() == live))
+}
+
+/// Succeeds if the manifest describes the backup that `spec` asks for.
 fn accept_existing(
     manifest: Manifest,
     spec: &BackupSpec<'_>,
@@ -137,10 +177,12 @@ fn accept_existing(
     let is_recent = spec.accepts_older() || live.is_some_and(|live| live.revision == manifest.revision);
     match is_same_cluster && is_recent && (has_same_flags || spec.is_idempotent) {
         true => Ok(CompletedBackup { manifest, origin: Origin::OtherRun }),
-        false => {
-            Err(Error::AlreadyExists { id: manifest.id, cluster_id: manifest.cluster_id, revision: manifest.revision })
-        }
+        false => Err(already_exists(manifest)),
     }
+}
+
+fn already_exists(Manifest { id, cluster_id, revision, .. }: Manifest) -> Error {
+    Error::AlreadyExists { id, cluster_id, revision }
 }
 
 async fn run_attempt(
@@ -176,7 +218,7 @@ async fn run_attempt(
         parts: uploaded.parts,
     };
     // Read the upload back to verify it.
-    if spec.encoding.recipients.is_empty() || !spec.keys.identities.is_empty() {
+    if spec.can_read_back() {
         transfer::download(store, &manifest, &spec.keys, io::sink()).await?;
     } else {
         transfer::check_parts(store, &manifest).await?;

@@ -9,15 +9,16 @@ use quorate_backoff::Backoff;
 use quorate_format::bbolt::Reader;
 use quorate_format::etcd_error::EtcdError;
 use quorate_format::short_error_chain;
+use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use quorate_proto::etcdserverpb::{HashKvRequest, ResponseHeader, StatusRequest, StatusResponse};
+use quorate_proto::etcdserverpb::{AuthStatusRequest, HashKvRequest, ResponseHeader, StatusRequest, StatusResponse};
 
 use super::{BackupSpec, Error, LiveCluster, remove_spool_file};
 use crate::contents;
 use crate::etcd::{self, ClusterAccess, Session};
 use crate::manifest::KvHash;
 use crate::report::Reason;
-use crate::restore::{self, snapshot};
+use crate::restore::{self, AuthState, snapshot};
 
 /// Maximum number of attempts with each member. A member can stop, or compact the revision that it has just sent.
 const ATTEMPTS_MAX: usize = 3;
@@ -88,6 +89,14 @@ pub(super) async fn live_cluster(spec: &BackupSpec<'_>) -> Option<LiveCluster> {
     let headers = candidates(spec).await.ok()?.into_iter().map(|member| member.header);
     let newest = headers.max_by_key(|header| header.revision)?;
     Some(LiveCluster { id: newest.cluster_id, revision: newest.revision })
+}
+
+/// Returns `None` if no member responds. etcd 3.4 lacks this RPC.
+pub(super) async fn live_auth(spec: &BackupSpec<'_>) -> Option<AuthState> {
+    let mut client = AuthClient::new(candidates(spec).await.ok()?.first()?.session.transport());
+    let status =
+        tokio::time::timeout(RPC_TIMEOUT, client.auth_status(AuthStatusRequest {})).await.ok()?.ok()?.into_inner();
+    Some(AuthState { is_enabled: status.enabled, revision: status.auth_revision })
 }
 
 /// Returns the members to take a snapshot from, the best first.
