@@ -21,7 +21,7 @@ use super::integrity::checksums::{Checksum, Checksums};
 use super::integrity::corruption::CorruptionTracker;
 use super::kv::compactor::Compactor;
 use super::kv::hash::HashKv;
-use super::lease::LeaseView;
+use super::lease::{LeaseKeys, LeaseView};
 use super::observer::Observer;
 use super::options::Options;
 use super::policy::Policy;
@@ -249,6 +249,11 @@ impl Store {
 
     pub fn lease(&self, id: i64) -> Option<LeaseView> {
         self.shared.read().leases.view(id)
+    }
+
+    /// Reads a lease's keys without copying them, as there may be millions. `read` must not use the store.
+    pub fn with_lease_keys<T>(&self, id: i64, read: impl FnOnce(LeaseKeys<'_>) -> T) -> T {
+        read(self.shared.read().leases.keys(id))
     }
 
     /// Returns all leases without their keys, in ascending order of their IDs.

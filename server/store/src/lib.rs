@@ -43,7 +43,7 @@ pub use integrity::checksums::Checksum;
 pub use integrity::corruption::CorruptionTracker;
 pub use integrity::scrub::Scrub;
 pub use kv::hash::HashKv;
-pub use lease::LeaseView;
+pub use lease::{LeaseKeys, LeaseView};
 pub use observer::{Observer, OpCounts};
 pub use options::Options;
 pub use size::Size;

@@ -3,7 +3,6 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use quorate_backoff::Backoff;
 use quorate_consensus::{self as consensus, LeaseOp};
@@ -33,10 +32,6 @@ impl Service {
     pub fn new(member: Member, lessor: Lessor) -> Self {
         Self { member, lessor }
     }
-}
-
-fn lease_keys(store: &Store, lease: i64) -> Vec<Bytes> {
-    store.lease(lease).map(|lease| lease.keys).unwrap_or_default()
 }
 
 /// Serves the request locally. This member must be the leader.
@@ -85,12 +80,17 @@ async fn renew(
     credentials: &Credentials,
     id: i64,
 ) -> Result<pb::LeaseKeepAliveResponse, Status> {
-    let keys = member.read_store(move |store| lease_keys(store, id)).await?;
-    let authorize = |caller: &Caller, registry: &AuthStore| {
-        caller.check_authenticated(registry)?;
-        caller.check_write_all(registry, &keys)
+    let caller = member.identify(credentials).await?;
+    let registry = member.store().auth();
+    let authorize = move |store: &Store| {
+        caller.check_authenticated(&registry)?;
+        if registry.enabled() {
+            store.with_lease_keys(id, |keys| caller.check_write_all(&registry, keys))
+        } else {
+            Ok(())
+        }
     };
-    member.authorize(credentials, authorize).await?.confirm(member)?;
+    member.read_store(authorize).await?.map_err(status::auth)?;
     // Read the header's revision before renewing. If the lease is revoked right after the renewal, a
     // revision read later would wrongly tell the client that the lease still existed at that revision.
     let header = Some(member.header(member.store().revision()));
@@ -169,11 +169,13 @@ impl Lease for Service {
         self.member.raft().read_barrier().await.map_err(status::raft)?;
         // Read the revision first, so that the header is never newer than the lease state in the response.
         let header = Some(self.member.header(self.member.store().revision()));
-        let lease = self.member.read_store(move |store| store.lease(id)).await?;
+        let lease = self
+            .member
+            .read_store(move |store| if request.keys { store.lease(id) } else { store.lease_ttl(id) })
+            .await?;
         let authorize = |caller: &Caller, registry: &AuthStore| {
             caller.check_authenticated(registry)?;
-            let with_keys = lease.as_ref().filter(|_| request.keys);
-            with_keys.map_or(Ok(()), |lease| caller.check_read_all(registry, &lease.keys))
+            lease.as_ref().map_or(Ok(()), |lease| caller.check_read_all(registry, &lease.keys))
         };
         let permit = self.member.authorize(&credentials, authorize).await?;
         let Some(lease) = lease else {
@@ -184,8 +186,7 @@ impl Lease for Service {
         if ttl < 0 {
             return Ok(Response::new(pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }));
         }
-        let keys = if request.keys { lease.keys } else { Vec::new() };
-        Ok(Response::new(pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl: lease.ttl, keys }))
+        Ok(Response::new(pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl: lease.ttl, keys: lease.keys }))
     }
 
     async fn lease_leases(
@@ -196,7 +197,8 @@ impl Lease for Service {
         let ids = self.member.read_store(Store::leases).await?;
         let authorize = |caller: &Caller, registry: &AuthStore| {
             caller.check_authenticated(registry)?;
-            let may_see = |id: &i64| caller.check_read_all(registry, &lease_keys(self.member.store(), *id));
+            let may_see =
+                |id: &i64| self.member.store().with_lease_keys(*id, |keys| caller.check_read_all(registry, keys));
             if registry.enabled() { ids.iter().try_for_each(may_see) } else { Ok(()) }
         };
         self.member.authorize(&credentials, authorize).await?.confirm(&self.member)?;

@@ -108,8 +108,12 @@ impl Caller {
         if request.prev_kv { self.check_read(auth_store, &request.key, &request.range_end) } else { Ok(()) }
     }
 
-    pub fn check_read_all(&self, auth_store: &AuthStore, keys: &[Bytes]) -> Result<(), AuthError> {
-        keys.iter().try_for_each(|key| self.check_read(auth_store, key, &[]))
+    pub fn check_read_all<'k>(
+        &self,
+        auth_store: &AuthStore,
+        keys: impl IntoIterator<Item = &'k Bytes>,
+    ) -> Result<(), AuthError> {
+        keys.into_iter().try_for_each(|key| self.check_read(auth_store, key, &[]))
     }
 
     pub fn check_write_all<'k>(

@@ -2,7 +2,7 @@
 
 mod changes;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, btree_set};
 
 use bytes::Bytes;
 use prost::Message;
@@ -12,6 +12,9 @@ pub use changes::LeaseChange;
 
 /// The longest TTL that etcd allows, in seconds.
 pub const MAX_TTL_SECONDS: i64 = 9_000_000_000;
+
+/// The keys of a lease, in ascending order.
+pub type LeaseKeys<'a> = btree_set::Iter<'a, Bytes>;
 
 /// A copy of a lease's data for readers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,8 +92,8 @@ impl Leases {
     }
 
     /// Returns the keys of a lease in ascending order.
-    pub(super) fn keys(&self, id: i64) -> impl Iterator<Item = &Bytes> {
-        self.by_id.get(&id).into_iter().flat_map(|lease| &lease.keys)
+    pub(super) fn keys(&self, id: i64) -> LeaseKeys<'_> {
+        self.by_id.get(&id).map(|lease| lease.keys.iter()).unwrap_or_default()
     }
 
     /// Removes a lease. Returns its keys, which the caller must delete.

@@ -7,6 +7,7 @@ mod admission;
 mod kv;
 mod request;
 mod response;
+mod revoked;
 mod services;
 
 use std::time::Instant;
@@ -17,7 +18,7 @@ use quorate_activity::audit::Audit;
 use quorate_activity::holders::Holders;
 use quorate_activity::rate::{RangePermit, RateLimiter};
 use quorate_activity::top::Top;
-use quorate_activity::{Access, KeyRange, Kind, slow};
+use quorate_activity::{Kind, slow};
 use quorate_telemetry::metrics::Counter;
 pub use request::Description;
 pub use services::Hooked;
@@ -59,8 +60,7 @@ pub struct PendingCall {
     is_recorded: bool,
     /// Whether the latency is compared with `--warning-unary-request-duration`.
     may_be_slow: bool,
-    /// The keys that a lease revocation will delete.
-    lease_keys: Vec<KeyRange>,
+    revoked: revoked::RevokedKeys,
     permit: Option<RangePermit>,
 }
 
@@ -78,7 +78,7 @@ impl PendingCall {
             started: Instant::now(),
             is_recorded,
             may_be_slow: false,
-            lease_keys: Vec::new(),
+            revoked: Default::default(),
             permit: None,
         }
     }
@@ -94,9 +94,8 @@ impl PendingCall {
         self.permit = admission::admit(&self.member, &self.credentials, &self.request).await?;
         if self.request.revokes_lease {
             let id = self.request.call.lease;
-            let lease = self.member.read_store(move |store| store.lease(id)).await?;
-            let deleted = |key| KeyRange { access: Access::Delete, key, range_end: Default::default() };
-            self.lease_keys = lease.into_iter().flat_map(|lease| lease.keys).map(deleted).collect();
+            self.revoked =
+                self.member.read_store(move |store| store.with_lease_keys(id, revoked::RevokedKeys::new)).await?;
         }
         Ok(())
     }
@@ -123,8 +122,8 @@ impl PendingCall {
         call.outcome.code = Code::Ok;
         call.outcome.response_bytes += response.encoded_len();
         // Only now is it known that the client may access these keys.
-        call.outcome.deleted += self.lease_keys.len() as i64;
-        call.keys.append(&mut self.lease_keys);
+        call.outcome.deleted += self.revoked.count as i64;
+        call.keys.append(&mut self.revoked.ranges);
         response.summarize(&mut self.request);
     }
 
@@ -157,7 +156,7 @@ impl Drop for PendingCall {
         // A revocation with an unknown outcome may have deleted its keys. Unlike `top`, the audit search hides them from
         // a client that may not read them.
         if matches!(call.outcome.code, Code::Cancelled | Code::Unavailable) {
-            call.keys.append(&mut self.lease_keys);
+            call.keys.append(&mut self.revoked.ranges);
         }
         hook.audit.record(call);
         if matches!(call.kind, Kind::Lease | Kind::Renewal) || self.request.revokes_lease || self.request.acquires_lock

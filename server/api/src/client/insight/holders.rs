@@ -54,11 +54,10 @@ fn visible_leases(store: &Store, caller: &Caller, mut ids: Vec<i64>) -> Result<V
     }
     let mut visible = Vec::new();
     for id in ids {
-        let Some(lease) = store.lease(id).filter(|lease| !lease.keys.is_empty()) else { continue };
-        match caller.check_read_all(&auth, &lease.keys) {
-            Ok(()) => visible.push(id),
-            Err(AuthError::PermissionDenied) => {}
-            Err(error) => return Err(error),
+        match store.with_lease_keys(id, |keys| (keys.len() > 0).then(|| caller.check_read_all(&auth, keys))) {
+            Some(Ok(())) => visible.push(id),
+            Some(Err(AuthError::PermissionDenied)) | None => {}
+            Some(Err(error)) => return Err(error),
         }
     }
     Ok(visible)
