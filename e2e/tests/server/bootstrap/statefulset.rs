@@ -263,6 +263,28 @@ async fn root_gets_each_new_password_of_secret() {
 }
 
 #[tokio::test]
+async fn returning_pod_keeps_password_that_was_set_after_secret_changed() {
+    let mut set = StatefulSet::with_key(3, "key").await;
+    set.stop(2).await;
+    set.write_secret(2..3, "missed");
+    set.scale_up(3).await;
+    assert!(set.accepts("missed").await);
+    set.wait_for_log(0, "another pod's version of the Secret").await;
+    set.stop(2).await;
+
+    // Pod 2 misses the change back, and the client's.
+    set.write_secret(2..3, PASSWORD);
+    let options = ConnectOptions::new().with_user("root", "missed");
+    let mut client = Client::connect([set.client_url(0)], Some(options)).await.unwrap();
+    client.user_change_password("root", "by a client").await.unwrap();
+    set.stop(0).await;
+    set.start(0..1);
+    set.wait_for_log(0, "root's password differs").await;
+    set.scale_up(3).await;
+    assert!(set.accepts("by a client").await);
+}
+
+#[tokio::test]
 async fn upgrade_keeps_password_that_differs_until_secret_changes() {
     let mut set = StatefulSet::with_key(1, "key").await;
     set.scale_down(0).await;

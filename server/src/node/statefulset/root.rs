@@ -17,6 +17,7 @@ use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::auth_server::Auth;
 use quorate_store::auth::ROOT;
 use quorate_tls::net::dial::Dialer;
+use sha2::{Digest, Sha256};
 use tonic::{Request, Status};
 
 use super::reconcile::Warnings;
@@ -24,6 +25,8 @@ use crate::node::root_password::{self, Error, RETRY_BACKOFF};
 
 /// Path on the peer port that responds with [`PasswordFile::salt`].
 const SALT_PATH: &str = "/quorate/root-password-salt";
+/// Path on the peer port that responds with [`PasswordFile::overridden`].
+const OVERRIDDEN_PATH: &str = "/quorate/root-password-overridden";
 /// Length of a bcrypt hash's version, cost and salt. They identify a password change, and reveal no password.
 const SALT_BYTES: usize = 29;
 /// How often a pod asks the others where an unknown password came from. The pod that set it may still be verifying it.
@@ -35,19 +38,22 @@ pub struct PasswordFile {
     /// The salt of root's last password that came from this file, or from another pod's. That pod may be gone, as after
     /// the rollback of a rolling update.
     salt: Arc<Mutex<Bytes>>,
+    /// A [`fingerprint`], if root's password differs from a version of the file that this pod already knew.
+    overridden: Arc<Mutex<Bytes>>,
 }
 
 impl PasswordFile {
     /// Fails unless the file has a valid password.
     pub fn new(path: PathBuf) -> Result<Self, Error> {
         root_password::read(&path)?;
-        Ok(Self { path, salt: Arc::default() })
+        Ok(Self { path, salt: Arc::default(), overridden: Arc::default() })
     }
 
     pub fn peer_route(&self) -> Router {
-        let salt = self.salt.clone();
-        let respond = move || std::future::ready(salt.lock().clone());
-        Router::new().route(SALT_PATH, axum::routing::get(respond))
+        let respond = |body: Arc<Mutex<Bytes>>| axum::routing::get(move || std::future::ready(body.lock().clone()));
+        Router::new()
+            .route(SALT_PATH, respond(self.salt.clone()))
+            .route(OVERRIDDEN_PATH, respond(self.overridden.clone()))
     }
 }
 
@@ -133,8 +139,13 @@ impl<'a> PasswordSync<'a> {
                 None => None,
             },
         };
-        // Without persistence, a rolling update may replace all pods before any of them sees the file change.
-        if was_changed == Some(true) || was_changed.is_none() && self.salt_known_to_peer().await.is_some() {
+        let applies = match was_changed {
+            Some(true) => self.synced.is_some() || !self.is_overridden(&password).await?,
+            Some(false) => false,
+            // Without persistence, a rolling update may replace all pods before any of them sees the file change.
+            None => self.salt_known_to_peer().await.is_some(),
+        };
+        if applies {
             auth::Service::new(self.member.clone()).set_root_password(&password).await?;
         }
         if was_changed != Some(false) {
@@ -150,6 +161,8 @@ impl<'a> PasswordSync<'a> {
                  password or a new one into it: root gets the Secret's password whenever that changes"
             );
         }
+        let is_overridden = !is_in_effect && was_changed.is_some();
+        *self.file.overridden.lock() = if is_overridden { fingerprint(&password, &hash) } else { Bytes::new() };
         self.peer_checks_left = if is_in_effect { 0 } else { PEER_CHECKS };
         self.synced = Some((password, hash));
         Ok(())
@@ -167,15 +180,21 @@ impl<'a> PasswordSync<'a> {
     /// Returns the salt of root's password, if any pod knows that it comes from a version of the Secret.
     async fn salt_known_to_peer(&self) -> Option<Bytes> {
         let salt = Some(salt_of(&self.root_hash())).filter(|salt| !salt.is_empty())?;
+        self.any_peer_responds(SALT_PATH, &salt).await.then_some(salt)
+    }
+
+    /// Returns whether a client has changed root's password after other pods got this version of the Secret.
+    async fn is_overridden(&self, password: &str) -> Result<bool, Status> {
+        self.member.raft().read_barrier().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let differs = self.any_peer_responds(OVERRIDDEN_PATH, &fingerprint(password, &self.root_hash())).await;
+        Ok(differs && self.salt_known_to_peer().await.is_none())
+    }
+
+    async fn any_peer_responds(&self, path: &'static str, body: &Bytes) -> bool {
         let (members, timeout) = (self.member.raft().status().members, self.member.raft().fetch_timeout());
         let urls = members.iter().flat_map(|member| &member.peer_urls);
-        let requests = urls.map(|url| fetch::get(self.dial, url, SALT_PATH, timeout));
-        futures::future::join_all(requests)
-            .await
-            .iter()
-            .flatten()
-            .any(|response| *response.body() == salt)
-            .then_some(salt)
+        let requests = urls.map(|url| fetch::get(self.dial, url, path, timeout));
+        futures::future::join_all(requests).await.iter().flatten().any(|response| response.body() == body)
     }
 
     fn root_hash(&self) -> Bytes {
@@ -185,4 +204,10 @@ impl<'a> PasswordSync<'a> {
 
 fn salt_of(hash: &Bytes) -> Bytes {
     hash.slice(..hash.len().min(SALT_BYTES))
+}
+
+/// Identifies the file's password together with the hash of root's other one. Without that hash, which only members
+/// have, it doesn't help to guess the password.
+fn fingerprint(password: &str, root_hash: &[u8]) -> Bytes {
+    Bytes::copy_from_slice(&Sha256::new().chain_update(root_hash).chain_update(password).finalize())
 }
